@@ -27,8 +27,16 @@ pub use path_element::{PathElement, Scalar};
 pub use update::update;
 
 /// Fields of the metadata that nobody owns.
-const UNOWNED_METADATA: [&str; 8] =
-    ["name", "namespace", "creationTimestamp", "selfLink", "uid", "generation", "managedFields", "resourceVersion"];
+const UNOWNED_METADATA: [&str; 8] = [
+    "metadata.name",
+    "metadata.namespace",
+    "metadata.creationTimestamp",
+    "metadata.selfLink",
+    "metadata.uid",
+    "metadata.generation",
+    "metadata.managedFields",
+    "metadata.resourceVersion",
+];
 
 /// How a manager came by its fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -103,6 +111,25 @@ impl Entry {
             self.text = None;
         }
     }
+
+    /// Gives up the paths of a set.
+    fn give_up(&mut self, lost: &FieldSet) {
+        if self.fields.meets(lost) {
+            self.set_fields(self.fields.difference(lost));
+        }
+    }
+
+    /// Takes over the paths of a set.
+    fn take_over(&mut self, taken: &FieldSet) {
+        if !self.fields.contains(taken) {
+            self.set_fields(self.fields.union(taken));
+        }
+    }
+
+    /// What entries are sorted by.
+    fn place(&self) -> (Operation, &str, &str, &str, &str) {
+        (self.operation, &self.time, &self.manager, &self.api_version, &self.subresource)
+    }
 }
 
 /// Reads the entries; `None` if one of them cannot be read.
@@ -138,11 +165,7 @@ fn is_reset(object: &Object) -> bool {
 /// Writes the entries in upstream's order: appliers first, then by time, manager, version and subresource.
 fn write(object: &mut Object, mut entries: Vec<Entry>) {
     entries.retain(|entry| !entry.fields.is_empty());
-    entries.sort_by(|a, b| {
-        let key = |entry: &Entry| (entry.operation, entry.time.clone(), entry.manager.clone());
-        let rest = |entry: &Entry| (entry.api_version.clone(), entry.subresource.clone());
-        key(a).cmp(&key(b)).then_with(|| rest(a).cmp(&rest(b)))
-    });
+    entries.sort_by(|a, b| a.place().cmp(&b.place()));
     if entries.is_empty() {
         object.body.remove("metadata.managedFields");
         return;
@@ -171,10 +194,7 @@ fn write_entry(entry: Entry) -> Struct {
 /// Takes out of a set what nobody owns and what the endpoint ignores.
 fn strip(set: &mut FieldSet, ignored: &[&str]) {
     set.remove_member("metadata");
-    for name in UNOWNED_METADATA {
-        set.remove_tree(&format!("metadata.{name}"));
-    }
-    for path in ignored {
+    for path in UNOWNED_METADATA.iter().chain(ignored) {
         set.remove_tree(path);
     }
 }

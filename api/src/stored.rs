@@ -93,16 +93,7 @@ impl Header {
 impl StoredObject {
     /// Reads a stored value of the given revision. `fields` are the dotted paths whose values the header shall hold.
     pub fn parse(value: &Bytes, revision: i64, fields: &[&str]) -> Result<Self, Error> {
-        match value.first() {
-            Some(&FORMAT_JSON) => Self::from_json(value.slice(1..), revision, fields),
-            Some(_) if value.starts_with(protobuf::MAGIC) => {
-                let mut object = protobuf::decode(value)?;
-                object.set_resource_version(0);
-                Self::from_json(json::encode(&object).into(), revision, fields)
-            }
-            Some(byte) => Err(Error::Format(*byte)),
-            None => Err(Error::Empty),
-        }
+        Self::from_json(text(value)?, revision, fields)
     }
 
     /// Takes over canonical JSON that has no resourceVersion.
@@ -162,10 +153,29 @@ impl StoredObject {
 
     /// The object, with its resourceVersion.
     pub fn to_object(&self, ty: Type) -> Result<Object, Error> {
-        let mut object = json::decode(ty, &self.json, Options::LENIENT)?.object;
-        object.set_resource_version(self.revision);
-        Ok(object)
+        object(&self.json, self.revision, ty)
     }
+}
+
+/// The canonical JSON, without resourceVersion, of a stored value.
+pub fn text(value: &Bytes) -> Result<Bytes, Error> {
+    match value.first() {
+        Some(&FORMAT_JSON) => Ok(value.slice(1..)),
+        Some(_) if value.starts_with(protobuf::MAGIC) => {
+            let mut object = protobuf::decode(value)?;
+            object.set_resource_version(0);
+            Ok(json::encode(&object).into())
+        }
+        Some(byte) => Err(Error::Format(*byte)),
+        None => Err(Error::Empty),
+    }
+}
+
+/// The object that [`text`] is of, with its resourceVersion.
+pub fn object(text: &[u8], revision: i64, ty: Type) -> Result<Object, Error> {
+    let mut object = json::decode(ty, text, Options::LENIENT)?.object;
+    object.set_resource_version(revision);
+    Ok(object)
 }
 
 /// The bytes to store for an object. Removes its resourceVersion, which the write is about to change.

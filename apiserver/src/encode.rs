@@ -17,7 +17,7 @@ use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
 
 use crate::{
-    error::Result,
+    error::{Error, Result},
     negotiation::{Encoding, MediaType, Target},
     resource::Resource,
     table,
@@ -165,15 +165,21 @@ pub(crate) fn status_protobuf(json: &[u8]) -> Vec<u8> {
 
 /// Decodes a stored object and gives it the envelope under which it is served.
 pub(crate) fn decode(resource: &Resource, stored: &StoredObject) -> Result<Object> {
+    decode_text(resource, stored.json(), stored.revision())
+}
+
+/// The same from the canonical JSON.
+pub(crate) fn decode_text(resource: &Resource, json: &[u8], revision: i64) -> Result<Object> {
     let kind = resource.kind;
+    let read = |ty| api::stored::object(json, revision, ty).map_err(|error| Error::from(Status::internal(error)));
     if kind.custom.is_some() {
         // All versions have the same fields, and each shows those that it names. It may promise more than it did when
         // the object was written.
-        let mut object = kind.from_stored(stored.to_object(kind.ty).map_err(Status::internal)?);
+        let mut object = kind.from_stored(read(kind.ty)?);
         kind.default(&mut object);
         return Ok(object);
     }
-    let object = stored.to_object(kind.storage().ty).map_err(Status::internal)?;
+    let object = read(kind.storage().ty)?;
     Ok(if kind.stored_as.is_some() { kind.from_stored(object) } else { object })
 }
 

@@ -92,11 +92,11 @@ impl Call {
         if fresh {
             storage.barrier().await?;
         }
-        let Some(stored) = storage.get_in(&storage.view(), &self.resource, namespace, name)? else {
+        let Some(row) = storage.view().get(self.resource.key(namespace, name).as_bytes()) else {
             return Ok(None);
         };
-        let object = encode::decode(&self.resource, &stored)?;
-        Ok(Some(Live { object, revision: stored.revision(), json: stored.json().clone() }))
+        let (json, revision) = (storage.text(&row)?, row.mod_revision);
+        Ok(Some(Live { object: encode::decode_text(&self.resource, &json, revision)?, revision, json }))
     }
 
     /// An object as the answer.

@@ -168,7 +168,12 @@ impl Storage {
     pub(crate) fn decode(&self, resource: &Resource, row: &KeyValue) -> Result<StoredObject> {
         let value = self.open(&row.key, &row.value)?;
         StoredObject::parse(&value, row.mod_revision, resource.kind.field_paths)
-            .map_err(|error| Status::internal(format!("{}: {error}", String::from_utf8_lossy(&row.key))).into())
+            .map_err(|error| unreadable(row, &error))
+    }
+
+    /// Reads a row of the store as the canonical JSON of an object, and no more of it than that takes.
+    pub(crate) fn text(&self, row: &KeyValue) -> Result<Bytes> {
+        api::stored::text(&self.open(&row.key, &row.value)?).map_err(|error| unreadable(row, &error))
     }
 
     fn open(&self, key: &[u8], value: &Bytes) -> Result<Bytes> {
@@ -365,6 +370,10 @@ impl Storage {
             }
         }
     }
+}
+
+fn unreadable(row: &KeyValue, error: &api::stored::Error) -> Error {
+    Status::internal(format!("{}: {error}", String::from_utf8_lossy(&row.key))).into()
 }
 
 fn missing(what: &str) -> Error {

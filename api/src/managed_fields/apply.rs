@@ -2,7 +2,6 @@
 
 use super::compare::compare;
 use super::field_set::FieldSet;
-use super::update::take_from_others;
 use super::{Entry, Operation, UNOWNED_METADATA, Writer, last_applied, merge, read, strip, update, write};
 use crate::node::Struct;
 use crate::object::Object;
@@ -109,7 +108,7 @@ pub fn apply(writer: &Writer<'_>, force: bool, live: Option<&Object>, config: &O
         let check = |wanted: &FieldSet| conflicts(entries.iter().filter(|entry| other(entry)), wanted);
         check(&wanted).or_else(|_| check(&wanted.difference(&last_applied::untouched(writer, live))))?;
     }
-    take_from_others(&mut entries, &changes, other);
+    changes.take_from(entries.iter_mut().filter(|entry| other(entry)));
     entries.retain(|entry| !entry.fields.is_empty());
 
     let changed = live.is_none() || merged != base.body || !same_ownership(&before, &entries);
@@ -143,8 +142,8 @@ fn relevant(config: &Object, writer: &Writer<'_>, exists: bool) -> Struct {
         body.remove(path);
     }
     if exists {
-        for name in UNOWNED_METADATA {
-            body.remove(&format!("metadata.{name}"));
+        for path in UNOWNED_METADATA {
+            body.remove(path);
         }
     }
     body

@@ -3,6 +3,7 @@
 //! A field that Go writes even when nothing was given counts as present, so that ownership does not depend on whether
 //! someone spelled out a zero.
 
+use super::Entry;
 use super::field_set::FieldSet;
 use super::open;
 use super::path_element::PathElement;
@@ -31,6 +32,15 @@ impl Changes {
     /// Whether nothing changed.
     pub(super) fn are_none(&self) -> bool {
         self.added.is_empty() && self.modified.is_empty() && self.removed.is_empty()
+    }
+
+    /// Takes the changed paths from those who own them.
+    pub(super) fn take_from<'e>(&self, entries: impl Iterator<Item = &'e mut Entry>) {
+        for entry in entries {
+            for lost in [&self.added, &self.modified, &self.removed] {
+                entry.give_up(lost);
+            }
+        }
     }
 
     /// The changes of both.

@@ -87,6 +87,26 @@ impl FieldSet {
         }
     }
 
+    /// Whether a path is in both.
+    pub(super) fn meets(&self, other: &Self) -> bool {
+        other.steps.iter().any(|theirs| {
+            self.find(&theirs.element).is_ok_and(|at| {
+                let step = &self.steps[at];
+                step.member && theirs.member || step.below.meets(&theirs.below)
+            })
+        })
+    }
+
+    /// Whether every path of `other` is here too.
+    pub(super) fn contains(&self, other: &Self) -> bool {
+        other.steps.iter().all(|theirs| {
+            self.find(&theirs.element).is_ok_and(|at| {
+                let step = &self.steps[at];
+                (step.member || !theirs.member) && step.below.contains(&theirs.below)
+            })
+        })
+    }
+
     /// All paths of both.
     pub fn union(&self, other: &Self) -> Self {
         self.combine(other, &|a, b| a || b)
@@ -174,6 +194,8 @@ mod tests {
             assert_eq!(set(a).union(&set(b)).to_json(), union, "{a} | {b}");
             assert_eq!(set(a).intersection(&set(b)).to_json(), intersection, "{a} & {b}");
             assert_eq!(set(a).difference(&set(b)).to_json(), difference, "{a} - {b}");
+            assert_eq!(set(a).meets(&set(b)), intersection != "{}", "{a} and {b}");
+            assert_eq!(set(a).contains(&set(b)), union == a, "{b} in {a}");
         }
     }
 

@@ -1,7 +1,6 @@
 //! Ownership after a create, an update or a plain patch.
 
-use super::compare::{Changes, compare};
-use super::field_set::FieldSet;
+use super::compare::compare;
 use super::{Entry, Operation, Writer, is_reset, read, strip, write};
 use crate::node::Struct;
 use crate::object::Object;
@@ -32,16 +31,20 @@ pub fn update(writer: &Writer<'_>, live: Option<&Object>, new: &mut Object) {
     if live.is_some() && entries.is_empty() {
         return write(new, entries);
     }
-    take_from_others(&mut entries, &changes, |_| true);
-    let taken = changes.added.union(&changes.modified);
-    if !taken.is_empty() {
-        match entries.iter_mut().find(|entry| entry.continues(writer, Operation::Update)) {
-            Some(entry) => {
-                entry.set_fields(entry.fields.union(&taken));
+    let own = entries.iter().position(|entry| entry.continues(writer, Operation::Update));
+    changes.take_from(entries.iter_mut().enumerate().filter_map(|(at, entry)| (Some(at) != own).then_some(entry)));
+    let takes = !changes.added.is_empty() || !changes.modified.is_empty();
+    match own.map(|at| &mut entries[at]) {
+        Some(entry) => {
+            entry.give_up(&changes.removed);
+            entry.take_over(&changes.added);
+            entry.take_over(&changes.modified);
+            if takes {
                 entry.time = writer.now.into();
             }
-            None => entries.push(Entry::new(writer, Operation::Update, taken)),
         }
+        None if takes => entries.push(Entry::new(writer, Operation::Update, changes.added.union(&changes.modified))),
+        None => {}
     }
     entries.retain(|entry| !entry.fields.is_empty());
     cap(&mut entries);
@@ -75,18 +78,6 @@ fn current(writer: &Writer<'_>, live: Option<&Object>, new: &Object) -> Vec<Entr
         return vec![];
     }
     read(new).filter(|entries| !entries.is_empty()).unwrap_or_else(of_live)
-}
-
-/// Takes changed and removed paths from the entries that `concerned` names.
-pub(super) fn take_from_others(entries: &mut [Entry], changes: &Changes, concerned: impl Fn(&Entry) -> bool) {
-    if changes.are_none() {
-        return;
-    }
-    let lost: FieldSet = changes.added.union(&changes.modified).union(&changes.removed);
-    for entry in entries.iter_mut().filter(|entry| concerned(entry)) {
-        let fields = entry.fields.difference(&lost);
-        entry.set_fields(fields);
-    }
 }
 
 /// Merges the oldest managers by update into one per API version until few enough are left.

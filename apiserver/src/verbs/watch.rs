@@ -29,6 +29,8 @@ use crate::{
 /// A watch without a time of its own ends between these, so that watches do not all come back at once.
 const LIFETIME: std::ops::Range<u64> = 1800..3600;
 const BOOKMARKS: Duration = Duration::from_secs(60);
+/// Events that follow each other sooner than this leave together: a write costs more than an event. The first does not wait.
+const PACE: Duration = Duration::from_millis(4);
 /// A last bookmark shortly before the end saves the client a list.
 const BEFORE_END: Duration = Duration::from_secs(2);
 /// Initial events leave in pieces of about this size.
@@ -59,11 +61,13 @@ pub(super) async fn watch(call: &Call) -> Result<Response> {
         server: call.server.clone(),
         resource: call.resource.clone(),
         namespace: call.namespace().to_owned(),
-        cursor: hub.cursor(
-            start + i64::from(!initial && call.surroundings().has(Planted::ResumeTooLate)),
-            call.namespace(),
-            &selection,
-        ),
+        cursor: hub
+            .cursor(
+                start + i64::from(!initial && call.surroundings().has(Planted::ResumeTooLate)),
+                call.namespace(),
+                &selection,
+            )
+            .paced(PACE),
         selection,
         encoding: call.encoding,
         show,

@@ -7,13 +7,17 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::{Arc, Weak},
+    time::Duration,
 };
 
 use api::stored::StoredObject;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use store::{WatchBatch, WatchItem, WatchRange, WatchStream};
-use tokio::sync::watch;
+use store::{WatchBatch, WatchItem, WatchRange, WatchStream, mvccpb::KeyValue};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until},
+};
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -79,6 +83,18 @@ impl Ring {
     fn from(&self, revision: i64) -> Vec<Arc<Event>> {
         let start = self.events.partition_point(|event| event.revision < revision);
         self.events.range(start..).cloned().collect()
+    }
+
+    /// The object that a row was read as when it was new, if that is not long ago.
+    fn read_before(&self, row: &KeyValue) -> Option<Arc<StoredObject>> {
+        if row.mod_revision < self.first {
+            return None;
+        }
+        let start = self.events.partition_point(|event| event.revision < row.mod_revision);
+        let made = self.events.range(start..).take_while(|event| event.revision == row.mod_revision);
+        // An object is a part of its row's bytes, unless they were not JSON.
+        let text = row.value.get(1..)?.as_ptr();
+        made.filter_map(|event| event.object.as_ref()).find(|object| object.json().as_ptr() == text).cloned()
     }
 }
 
@@ -172,7 +188,7 @@ impl Hub {
     }
 
     fn events(&self, batch: &WatchBatch) -> Vec<Arc<Event>> {
-        let read = |record: &store::Record| match self.storage.decode(&self.resource, &record.kv) {
+        let read = |row: &KeyValue| match self.storage.decode(&self.resource, row) {
             Ok(object) => Some(Arc::new(object)),
             Err(error) => {
                 tracing::error!(%error, "a stored object cannot be read");
@@ -180,8 +196,11 @@ impl Hub {
             }
         };
         let event = |event: &store::Event| {
-            let object = if event.is_delete() { None } else { read(&event.record) };
-            let previous = event.previous.as_deref().and_then(read);
+            let object = if event.is_delete() { None } else { read(&event.record.kv) };
+            let previous = event.previous.as_ref().and_then(|record| {
+                let known = self.ring.lock().read_before(&record.kv);
+                known.or_else(|| read(&record.kv))
+            });
             Arc::new(Event { revision: event.revision(), object, previous, cached: Cached::default() })
         };
         batch.events.iter().map(event).collect()
@@ -190,7 +209,15 @@ impl Hub {
     /// A cursor that tells every event after `revision` of what is selected in a namespace, or in all of them.
     pub(crate) fn cursor(self: &Arc<Self>, revision: i64, namespace: &str, selection: &Arc<Selection>) -> Cursor {
         let audience = self.audience(namespace, selection);
-        Cursor { signal: audience.signal(), audience, hub: self.clone(), next: revision + 1, past: None }
+        Cursor {
+            hub: self.clone(),
+            signal: audience.signal(),
+            audience,
+            next: revision + 1,
+            past: None,
+            pace: Duration::ZERO,
+            rested: Instant::now(),
+        }
     }
 }
 
@@ -201,6 +228,10 @@ pub(crate) struct Cursor {
     signal: watch::Receiver<()>,
     next: i64,
     past: Option<WatchStream>,
+    /// From one batch until the next.
+    pace: Duration,
+    /// When the next batch may be told.
+    rested: Instant,
 }
 
 /// What a look at the recent events brought.
@@ -211,20 +242,31 @@ enum Look {
 }
 
 impl Cursor {
+    /// Lets what happens within this time of a batch gather for the next one.
+    pub(crate) fn paced(self, pace: Duration) -> Self {
+        Self { pace, ..self }
+    }
+
     /// What happened since the last call, all that is ready at once. Errors are final.
     pub(crate) async fn next(&mut self) -> Result<Batch, store::Error> {
+        let mut rang = self.signal.has_changed().unwrap_or(true);
         loop {
+            if rang && self.rested > Instant::now() {
+                sleep_until(self.rested).await;
+            }
             self.signal.mark_unchanged();
             match self.look() {
                 Look::Told(batch) => {
                     // Whoever falls behind again begins from here, not from where it caught up.
                     self.past = None;
+                    self.rested = Instant::now() + self.pace;
                     return Ok(batch);
                 }
                 Look::Behind => return self.catch_up().await,
                 Look::Nothing => {
                     self.past = None;
                     self.signal.changed().await.map_err(|_| store::Error::Stopped)?;
+                    rang = true;
                 }
             }
         }
@@ -267,5 +309,33 @@ impl Cursor {
             self.next = self.next.max(reached + 1);
         }
         self.next - 1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_object_is_read_once_while_it_is_recent() {
+        let row = |revision| {
+            let json = format!(r#"J{{"kind":"Pod","apiVersion":"v1","metadata":{{"name":"{revision}"}}}}"#);
+            KeyValue { value: json.into(), mod_revision: revision, ..KeyValue::default() }
+        };
+        let mut ring = Ring { events: VecDeque::new(), bytes: 0, first: 5, reached: 4 };
+        // One change of two objects, and one of another.
+        let rows = [row(5), row(5), row(6)];
+        let objects = rows.clone().map(|row| Arc::new(StoredObject::parse(&row.value, row.mod_revision, &[]).unwrap()));
+        let events = objects.clone().map(|object| {
+            let (revision, object) = (object.revision(), Some(object));
+            Arc::new(Event { revision, object, previous: None, cached: Cached::default() })
+        });
+        ring.push(&events, 6);
+        for (row, object) in rows.iter().zip(&objects) {
+            assert!(Arc::ptr_eq(&ring.read_before(row).unwrap(), object));
+        }
+        for stranger in [row(4), row(5), row(7)] {
+            assert!(ring.read_before(&stranger).is_none());
+        }
     }
 }
