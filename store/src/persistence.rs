@@ -14,7 +14,6 @@
 use std::{
     io,
     path::{Path, PathBuf},
-    pin::Pin,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -23,19 +22,21 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
-use futures_util::{Stream, StreamExt};
 use parking_lot::Mutex;
 
 use crate::{
     checkpoint::{self, Checkpoint, CheckpointError},
     engine::EngineError,
     rows::{Damage, Owner},
-    snapshot::{self, Check, LoadError, Restored, SnapshotSink},
+    snapshot::{self, Check, LoadError},
     state_machine::{Position, StateMachine, View},
     wal::Wal,
-    world::{Disk, GrowingFile, World},
+    world::{Disk, World},
 };
+
+pub(crate) mod incoming;
+
+use incoming::Received;
 
 /// What sled may need to open its files.
 const ROOM_TO_OPEN: u64 = 16 << 20;
@@ -109,6 +110,7 @@ pub(crate) struct Persistence {
     saved: Mutex<Option<Position>>,
     /// Held by whoever puts another snapshot file in place.
     naming: Mutex<()>,
+    incoming: incoming::Slot,
 }
 
 /// The checkpoint, as far as there is one.
@@ -121,12 +123,6 @@ enum Rows {
     },
     /// The store has stopped.
     Closed,
-}
-
-/// A snapshot received whole and verified, in a file of its own.
-pub(crate) struct Received {
-    file: PathBuf,
-    restored: Restored,
 }
 
 impl Persistence {
@@ -161,9 +157,10 @@ impl Persistence {
         }
         let size_on_disk = AtomicU64::new(if let Rows::Open(rows) = &checkpoint { rows.size_on_disk() } else { 0 });
         let (checkpoint, saved) = (Mutex::new(checkpoint), Mutex::new(saved));
+        let (naming, incoming) = Default::default();
         Ok((
             machine,
-            Self { world, snapshot, owner, rows: state_dir, checkpoint, size_on_disk, saved, naming: Mutex::default() },
+            Self { world, snapshot, owner, rows: state_dir, checkpoint, size_on_disk, saved, naming, incoming },
         ))
     }
 
@@ -324,31 +321,14 @@ impl Persistence {
         Ok(())
     }
 
-    /// Takes a snapshot in; nothing of it counts before all of it is verified and on disk. What the view has already takes no
-    /// more memory.
-    pub(crate) async fn receive<S>(&self, mut pieces: Pin<Box<S>>, at_hand: &View) -> io::Result<Received>
-    where
-        S: Stream<Item = io::Result<Bytes>> + Send + ?Sized,
-    {
-        let path = self.snapshot.with_extension("received");
-        let sink = SnapshotSink::new(self.owner.cluster_id).sharing(at_hand).released_on(self.world.threads);
-        let (disk, at) = (self.world.disk.clone(), path.clone());
-        let file = self.world.threads.run(move || disk.create(&at)).await??;
-        let mut incoming = Incoming { file: GrowingFile::new(file), path, sink };
-        while let Some(piece) = pieces.next().await {
-            let piece = piece?;
-            incoming = self.world.threads.run(move || incoming.take(&piece)).await??;
-        }
-        self.world.threads.run(move || incoming.finish()).await?
-    }
-
     /// Makes a received snapshot the state.
     pub(crate) async fn install(self: &Arc<Self>, machine: &StateMachine, received: Received) -> io::Result<()> {
         let (this, machine) = (self.clone(), machine.clone());
         let installed = self.world.threads.run(move || {
             let _naming = this.naming.lock();
             let disk = &*this.world.disk;
-            disk.rename(&received.file, &this.snapshot)?;
+            disk.rename(&this.received_path(), &this.snapshot)?;
+            drop(received.file);
             if let Some(dir) = this.snapshot.parent() {
                 disk.flush_folder(dir)?;
             }
@@ -386,26 +366,6 @@ fn open_checkpoint(disk: &dyn Disk, dir: &Path, owner: Owner) -> Result<(StateMa
             checkpoint::set_aside(disk, dir).map_err(|source| StateError::Io { path: dir.to_path_buf(), source })?;
             Ok(opened(checkpoint::open(disk, dir, owner)?))
         }
-    }
-}
-
-/// A snapshot on its way in.
-struct Incoming {
-    path: PathBuf,
-    file: GrowingFile,
-    sink: SnapshotSink,
-}
-
-impl Incoming {
-    fn take(mut self, piece: &[u8]) -> io::Result<Self> {
-        self.sink.push(piece).map_err(io::Error::other)?;
-        self.file.append(piece)?;
-        Ok(self)
-    }
-
-    fn finish(self) -> io::Result<Received> {
-        self.file.finish()?;
-        Ok(Received { file: self.path, restored: self.sink.finish().map_err(io::Error::other)? })
     }
 }
 

@@ -47,6 +47,8 @@ pub struct SnapshotSource {
     rows: u64,
     hash: ContentHash,
     stage: Stage,
+    /// So many pieces are still to be left out.
+    known: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,13 +72,27 @@ impl SnapshotSource {
     pub fn new(view: View, owner: Owner) -> Self {
         let hash = ContentHash(Box::new(Xxh3::new()));
         let view = Threads::None.release(view);
-        Self { view, owner, cursor: RowCursor::default(), raw: Vec::new(), rows: 0, hash, stage: Stage::Header }
+        Self {
+            view,
+            owner,
+            cursor: RowCursor::default(),
+            raw: Vec::new(),
+            rows: 0,
+            hash,
+            stage: Stage::Header,
+            known: 0,
+        }
     }
 
     /// Has the view freed where these run.
     pub(crate) fn released_on(mut self, threads: Threads) -> Self {
         self.view = threads.release(self.view.take());
         self
+    }
+
+    /// The same snapshot once more, for somebody who has its first pieces.
+    pub(crate) fn again_after(&self, known: u64) -> Self {
+        Self { known, ..Self::new(self.view.clone(), self.owner).released_on(self.view.threads()) }
     }
 
     /// The last log entry it holds.
@@ -93,22 +109,27 @@ impl SnapshotSource {
         to.into()
     }
 
-    fn block(&mut self) -> io::Result<Option<Bytes>> {
+    /// The raw bytes of the next block.
+    fn rows(&mut self) -> Option<Vec<u8>> {
         self.rows += self.cursor.fill(self.view.state(), &mut self.raw, BLOCK_BYTES);
         if self.raw.is_empty() {
-            return Ok(None);
+            return None;
         }
         let rest = self.raw.split_off(self.raw.len().min(BLOCK_BYTES));
         let raw = std::mem::replace(&mut self.raw, rest);
         self.hash.0.update(&raw);
-        let packed = zstd::bulk::compress(&raw, ZSTD_LEVEL)?;
+        Some(raw)
+    }
+
+    fn block(raw: &[u8]) -> io::Result<Bytes> {
+        let packed = zstd::bulk::compress(raw, ZSTD_LEVEL)?;
         let mut to = Vec::with_capacity(packed.len() + 13);
         to.put_u8(BLOCK);
         to.put_u32(u32::try_from(raw.len()).unwrap_or(u32::MAX));
         to.put_u32(u32::try_from(packed.len()).unwrap_or(u32::MAX));
         to.put_u32(crc32fast::hash(&packed));
         to.extend_from_slice(&packed);
-        Ok(Some(to.into()))
+        Ok(to.into())
     }
 
     fn trailer(&self) -> Bytes {
@@ -124,20 +145,27 @@ impl Iterator for SnapshotSource {
     type Item = io::Result<Bytes>;
 
     fn next(&mut self) -> Option<io::Result<Bytes>> {
-        match self.stage {
-            Stage::Header => {
-                self.stage = Stage::Blocks;
-                Some(Ok(self.header()))
-            }
-            Stage::Blocks => match self.block() {
-                Ok(Some(block)) => Some(Ok(block)),
-                Ok(None) => {
-                    self.stage = Stage::Done;
-                    Some(Ok(self.trailer()))
+        loop {
+            let is_wanted = self.known == 0;
+            self.known = self.known.saturating_sub(1);
+            let piece = match self.stage {
+                Stage::Header => {
+                    self.stage = Stage::Blocks;
+                    Ok(self.header())
                 }
-                Err(error) => Some(Err(error)),
-            },
-            Stage::Done => None,
+                Stage::Blocks => match self.rows() {
+                    Some(raw) if is_wanted => Self::block(&raw),
+                    Some(_) => continue,
+                    None => {
+                        self.stage = Stage::Done;
+                        Ok(self.trailer())
+                    }
+                },
+                Stage::Done => return None,
+            };
+            if is_wanted {
+                return Some(piece);
+            }
         }
     }
 }
@@ -288,6 +316,11 @@ impl SnapshotSink {
         }
         self.complete = true;
         Ok(true)
+    }
+
+    /// Whether the trailer has confirmed all that came before it.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.complete
     }
 
     /// The state, once everything has arrived.

@@ -40,6 +40,9 @@ pub(crate) async fn run(store: Weak<Inner>) {
         if let Err(error) = store.wal.seal().await {
             tracing::debug!(%error, "the log is closed");
         }
+        if let Err(error) = store.persistence.forget_abandoned().await {
+            tracing::warn!(%error, "the file of a snapshot that never arrived whole cannot be removed");
+        }
         upkeep.checkpoint(&store).await;
         shorten_log(&store).await;
     }

@@ -7,7 +7,10 @@ use proto::{
     raftpb::{Command, command::Body},
 };
 
-use super::*;
+use super::{
+    incoming::{KEPT_FOR, Transfer},
+    *,
+};
 use crate::{
     StartError,
     wal::failing_disk::{Failing, FailingDisk},
@@ -97,11 +100,77 @@ async fn a_snapshot_file_never_takes_the_place_of_a_newer_one() {
     let persistence = Arc::new(persistence);
     let (older, newer) = (put(&machine, 1), put(&machine, 2));
     let pieces = crate::raft::snapshot::blocks(persistence.source(newer.clone()), Threads::System);
-    let received = persistence.receive(Box::pin(pieces), &older).await.unwrap();
+    let received = persistence.receive(Transfer::default(), 0, pieces, older.clone()).await.unwrap();
     persistence.install(&machine, received).await.unwrap();
     persistence.save(older).await.unwrap();
     assert_eq!(persistence.saved(), newer.position());
     persistence.close().await;
     let (machine, _) = Persistence::open(World::unreachable(), dir.path(), OWNER).unwrap();
     assert_eq!(machine.view().position(), newer.position());
+}
+
+/// A member, and a snapshot for it of three pieces: header, block, trailer.
+struct Receiver {
+    persistence: Persistence,
+    source: snapshot::SnapshotSource,
+    _dir: tempfile::TempDir,
+}
+
+impl Receiver {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let (machine, persistence) = Persistence::open(World::unreachable(), dir.path(), OWNER).unwrap();
+        Self { source: persistence.source(put(&machine, 1)), persistence, _dir: dir }
+    }
+
+    /// The leader of a term sends so many pieces.
+    async fn gets(&self, term: u64, first: u64, count: usize) -> Option<Received> {
+        let pieces = futures_util::stream::iter(self.source.again_after(first).take(count));
+        self.persistence.receive(Transfer { term, index: 1 }, first, pieces, View::default()).await.ok()
+    }
+
+    async fn has(&self, term: u64) -> u64 {
+        self.persistence.pieces_received(Transfer { term, index: 1 }).await
+    }
+}
+
+#[tokio::test]
+async fn a_snapshot_goes_on_from_any_piece_that_has_arrived() {
+    let member = Receiver::new();
+    for (arrived, first) in [(1, 0), (1, 1), (2, 1), (2, 2)] {
+        assert!(member.gets(7, 0, arrived).await.is_none());
+        assert_eq!(member.has(7).await, arrived as u64);
+        assert!(member.gets(7, first, 3).await.is_some(), "from {first} of {arrived}");
+        snapshot::load(&*member.persistence.world.disk, &member.persistence.received_path(), 1).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn pieces_of_two_leaders_are_not_mixed_and_none_is_left_out() {
+    let member = Receiver::new();
+    member.gets(7, 0, 2).await;
+    member.gets(8, 0, 1).await;
+    assert!(member.gets(7, 1, 2).await.is_none() && member.gets(8, 2, 1).await.is_none());
+    assert_eq!((member.has(7).await, member.has(8).await), (0, 1));
+}
+
+/// It would be given the name of the snapshot file half written.
+#[tokio::test(start_paused = true)]
+async fn the_file_of_a_received_snapshot_is_not_begun_anew_before_it_is_installed() {
+    let member = Receiver::new();
+    let received = member.gets(7, 0, 3).await.unwrap();
+    assert!(tokio::time::timeout(DEADLINE, member.gets(8, 0, 3)).await.is_err());
+    drop(received);
+    assert!(member.gets(8, 0, 3).await.is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_that_nobody_goes_on_with_is_forgotten() {
+    let member = Receiver::new();
+    member.gets(7, 0, 2).await;
+    for kept in [2, 0] {
+        tokio::time::advance(KEPT_FOR / 2).await;
+        member.persistence.forget_abandoned().await.unwrap();
+        assert_eq!((member.has(7).await, member.persistence.received_path().exists()), (kept, kept > 0));
+    }
 }

@@ -30,7 +30,7 @@ use proto::raftpb::{Frame, SnapshotChunk, raft_client::RaftClient};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Streaming};
+use tonic::{Code, Request, Streaming};
 
 use super::{
     codec,
@@ -40,6 +40,7 @@ use super::{
 };
 use crate::{
     peers::Peers,
+    persistence::incoming::{KEPT_FOR, Transfer},
     world::{PeerChannel, Threads, Traffic},
 };
 
@@ -62,13 +63,24 @@ pub(crate) enum CallKind {
     Commit = 6,
     /// What the member noted at a hash check.
     HashCheck = 7,
+    /// How many pieces of a snapshot have arrived.
+    SnapshotProgress = 8,
 }
 
 impl CallKind {
     pub(super) fn from_number(number: u32) -> Option<Self> {
-        [Self::Vote, Self::PreVote, Self::TransferLeader, Self::Append, Self::Hello, Self::Commit, Self::HashCheck]
-            .into_iter()
-            .find(|kind| *kind as u32 == number)
+        [
+            Self::Vote,
+            Self::PreVote,
+            Self::TransferLeader,
+            Self::Append,
+            Self::Hello,
+            Self::Commit,
+            Self::HashCheck,
+            Self::SnapshotProgress,
+        ]
+        .into_iter()
+        .find(|kind| *kind as u32 == number)
     }
 }
 
@@ -77,6 +89,15 @@ impl CallKind {
 pub(super) struct SnapshotHeader {
     pub(super) vote: Vote,
     pub(super) meta: SnapshotMeta,
+    /// The number of the piece that follows. It is 0 unless the member has said that it has those before.
+    #[serde(default)]
+    pub(super) first: u64,
+}
+
+impl SnapshotHeader {
+    pub(super) fn transfer(&self) -> Transfer {
+        Transfer { term: self.vote.leader_id.term, index: self.meta.last_log_id.map_or(0, |id| id.index) }
+    }
 }
 
 fn unreachable(error: &(impl std::error::Error + 'static)) -> RPCError<Types> {
@@ -196,16 +217,49 @@ impl Peer {
         Ok(Box::pin(stream::once(std::future::ready(Ok(answer)))))
     }
 
+    /// Goes on where a connection broke, as long as each attempt gets further. openraft would begin anew with a newer state, and
+    /// never come to an end where a connection lasts less long than a snapshot takes.
     async fn send_snapshot(
         &self,
-        header: SnapshotHeader,
+        mut header: SnapshotHeader,
         source: SnapshotSource,
     ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
-        let header = serde_json::to_vec(&header).map_err(|error| broken(&error))?;
+        loop {
+            let error = match self.send_pieces(&header, source.again_after(header.first)).await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            match tokio::time::timeout(KEPT_FOR, self.pieces_received(&header)).await {
+                Ok(Some(pieces)) if pieces > header.first => header.first = pieces,
+                _ => return Err(error),
+            }
+            tracing::info!(member = self.id, pieces = header.first, %error, "a snapshot goes on where it broke off");
+        }
+    }
+
+    /// Asks until the member answers; `None` when it is of a version that keeps nothing, or no member any more.
+    async fn pieces_received(&self, header: &SnapshotHeader) -> Option<u64> {
+        let question = Frame { kind: CallKind::SnapshotProgress as u32, body: serde_json::to_vec(header).ok()?.into() };
+        for pause in pauses() {
+            match tokio::time::timeout(IDLE_TIMEOUT, self.client().ok()?.call(question.clone())).await {
+                Ok(Ok(answer)) => return serde_json::from_slice(&answer.into_inner().body).ok(),
+                Ok(Err(status)) if status.code() == Code::Unimplemented => break,
+                Ok(Err(_)) | Err(_) => tokio::time::sleep(pause).await,
+            }
+        }
+        None
+    }
+
+    async fn send_pieces(
+        &self,
+        header: &SnapshotHeader,
+        source: SnapshotSource,
+    ) -> Result<SnapshotResponse<Types>, RPCError<Types>> {
+        let header = serde_json::to_vec(header).map_err(|error| broken(&error))?;
         let (failure, failed) = tokio::sync::oneshot::channel();
         let mut failure = Some(failure);
         let blocks = blocks(source, self.threads).scan((), move |(), block| {
-            // A block that cannot be produced ends the stream early; the receiver misses the trailer and discards it all.
+            // A block that cannot be produced ends the stream early; the receiver misses the trailer.
             let block = block.map(|data| SnapshotChunk { data });
             std::future::ready(block.map_err(|error| failure.take().map(|failure| failure.send(error))).ok())
         });
@@ -329,7 +383,7 @@ impl RaftNetworkV2<Types> for Peer {
             let error = io::Error::other("a received snapshot is not sent on");
             return Err(StreamingError::Network(NetworkError::new(&error)));
         };
-        let header = SnapshotHeader { vote, meta: snapshot.meta };
+        let header = SnapshotHeader { vote, meta: snapshot.meta, first: 0 };
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
@@ -341,7 +395,12 @@ impl RaftNetworkV2<Types> for Peer {
     }
 
     fn backoff(&self) -> Option<Backoff> {
-        let last = BACKOFF_MS[BACKOFF_MS.len() - 1];
-        Some(Backoff::new(BACKOFF_MS.into_iter().chain(std::iter::repeat(last)).map(Duration::from_millis)))
+        Some(Backoff::new(pauses()))
     }
+}
+
+/// Between attempts, without end.
+fn pauses() -> impl Iterator<Item = Duration> + Send + 'static {
+    let last = BACKOFF_MS[BACKOFF_MS.len() - 1];
+    BACKOFF_MS.into_iter().chain(std::iter::repeat(last)).map(Duration::from_millis)
 }

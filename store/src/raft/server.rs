@@ -141,6 +141,10 @@ impl raft_server::Raft for Server {
                 let question = HashCheck::decode(body).map_err(invalid)?;
                 self.store.state.noted_at(question.index).encode_to_vec().into()
             }
+            Some(CallKind::SnapshotProgress) => {
+                let question: SnapshotHeader = decode(&body)?;
+                encode(&self.store.persistence.pieces_received(question.transfer()).await)?
+            }
             Some(CallKind::Commit) | None => {
                 return Err(Status::unimplemented(format!("this member does not know calls of kind {kind}")));
             }
@@ -155,9 +159,8 @@ impl raft_server::Raft for Server {
         let header: SnapshotHeader = decode(&first.data)?;
         check_speaker(&header.vote, sender)?;
         let blocks = chunks.map(|chunk| chunk.map(|chunk| chunk.data).map_err(io::Error::other));
-        // It may be the last to hold the state that is replaced.
-        let view = self.store.world.threads.release(self.store.state.view());
-        let received = self.store.persistence.receive(Box::pin(blocks), &view).await.map_err(|error| {
+        let received = self.store.persistence.receive(header.transfer(), header.first, blocks, self.store.state.view());
+        let received = received.await.map_err(|error| {
             tracing::warn!(%error, "a snapshot was not received whole");
             Status::data_loss(error.to_string())
         })?;

@@ -11,7 +11,7 @@ use tokio_stream::wrappers::ReceiverStream;
 const BLOCKS_AHEAD: usize = 4;
 
 use crate::world::Threads;
-pub(crate) use crate::{persistence::Received, snapshot::SnapshotSource};
+pub(crate) use crate::{persistence::incoming::Received, snapshot::SnapshotSource};
 
 /// The blocks of the state, compressed on a thread of their own, if there is one, and only as fast as they are sent.
 pub(crate) fn blocks(

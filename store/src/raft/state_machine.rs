@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     applied::Progress,
-    persistence::Persistence,
+    persistence::{Persistence, incoming::Transfer},
     state_machine::{Position, StateMachine, View},
     world::{Planted, Released},
 };
@@ -210,7 +210,7 @@ impl RaftStateMachine<Types> for Machine {
             SnapshotData::Source(source) if source.position() == self.state.view().position() => {}
             SnapshotData::Source(source) => {
                 let blocks = super::snapshot::blocks(source, self.persistence.world().threads);
-                let received = self.persistence.receive(Box::pin(blocks), &self.state.view()).await?;
+                let received = self.persistence.receive(Transfer::default(), 0, blocks, self.state.view()).await?;
                 self.persistence.install(&self.state, received).await?;
             }
         }

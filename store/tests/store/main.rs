@@ -14,6 +14,7 @@ mod recipes;
 mod refusals;
 mod scripts;
 mod single;
+mod snapshots;
 mod space;
 mod target;
 mod watching;
