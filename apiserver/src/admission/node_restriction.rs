@@ -9,7 +9,10 @@ use api::{
 };
 
 use super::{Change, Operation};
-use crate::error::{Error, Result};
+use crate::{
+    authorization::node::{LEASE_NAMESPACE, pod_mentions},
+    error::{Error, Result},
+};
 
 /// The mark of a pod that an agent runs from a file of its own.
 const MIRROR: &str = "kubernetes.io/config.mirror";
@@ -37,7 +40,7 @@ pub(super) fn admit(change: &Change<'_>, object: Option<&Object>) -> Result<()> 
         ("", "pods") => own_pod(change, object, node),
         ("coordination.k8s.io", "leases") => {
             let name = object.map_or(change.name, Object::name);
-            let own = name == node && change.namespace == crate::authorization::node::LEASE_NAMESPACE;
+            let own = name == node && change.namespace == LEASE_NAMESPACE;
             own.then_some(()).ok_or_else(|| refuse(change, "can only access its own lease"))
         }
         ("storage.k8s.io", "csinodes") => {
@@ -124,14 +127,10 @@ fn mirror(change: &Change<'_>, pod: Option<&Object>) -> Result<()> {
     if !pod.str_at("spec.serviceAccountName").is_empty() {
         return Err(refuse(change, "can not create pods that reference a service account"));
     }
-    for (field, what) in
-        [("secret", "secrets"), ("configMap", "configmaps"), ("persistentVolumeClaim", "persistentvolumeclaims")]
-    {
-        let mentioned = pod.body.items_at("spec.volumes").iter().any(|volume| {
-            volume.get(field).is_some()
-                || volume.items_at("projected.sources").iter().any(|source| source.get(field).is_some())
-        });
-        if mentioned {
+    // By the very rule by which the agent would be allowed to read it.
+    let pod: serde_json::Value = serde_json::from_slice(&api::json::encode(pod)).map_err(Status::internal)?;
+    for what in ["secrets", "configmaps", "persistentvolumeclaims"] {
+        if pod_mentions(&pod["spec"], what, |_| true) {
             return Err(refuse(change, &format!("can not create pods that reference {what}")));
         }
     }

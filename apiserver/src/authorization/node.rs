@@ -111,7 +111,7 @@ impl NodeAuthorizer {
         self.storage.visit_local("", "pods", namespace, |pods, pod| {
             if pods.field(pod.header(), "spec.nodeName") == Some(node) {
                 found |= serde_json::from_slice::<serde_json::Value>(pod.json())
-                    .is_ok_and(|pod| pod_mentions(&pod["spec"], resource, name));
+                    .is_ok_and(|pod| pod_mentions(&pod["spec"], resource, |own| own == name));
             }
             !found
         });
@@ -119,10 +119,10 @@ impl NodeAuthorizer {
     }
 }
 
-/// True when a pod's spec mentions the object in a volume, an environment variable or a pull secret.
-fn pod_mentions(spec: &serde_json::Value, resource: &str, name: &str) -> bool {
+/// True when a pod's spec mentions an object of such a name in a volume, an environment variable or a pull secret.
+pub(crate) fn pod_mentions(spec: &serde_json::Value, resource: &str, named: impl Fn(&str) -> bool) -> bool {
     let list = |value: &serde_json::Value| value.as_array().cloned().unwrap_or_default();
-    let is = |value: &serde_json::Value| value.as_str() == Some(name);
+    let is = |value: &serde_json::Value| value.as_str().is_some_and(&named);
     let (volume, field, from, key) = match resource {
         "secrets" => ("secret", "secretName", "secretRef", "secretKeyRef"),
         "configmaps" => ("configMap", "name", "configMapRef", "configMapKeyRef"),
@@ -170,7 +170,7 @@ mod tests {
             ("configmaps", "key", false),
             ("persistentvolumeclaims", "data", true),
         ] {
-            assert_eq!(pod_mentions(&spec, resource, name), expected, "{resource} {name}");
+            assert_eq!(pod_mentions(&spec, resource, |own| own == name), expected, "{resource} {name}");
         }
     }
 }

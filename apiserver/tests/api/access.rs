@@ -252,3 +252,51 @@ async fn an_agent_reads_the_secrets_of_its_pods_and_not_their_namesakes() {
         assert_eq!(code(&api, &agent, Method::GET, &format!("/api/v1/{path}")).await, expected, "{path}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_gets_at_no_secret_by_making_a_pod_that_mentions_it() {
+    let api = Fixture::start().await;
+    let agent = UserInfo::new("system:node:one", ["system:nodes"]);
+    let db = json!({ "name": "db" });
+    let variable = json!({ "name": "A", "valueFrom": { "secretKeyRef": { "name": "db", "key": "a" } } });
+    for (parent, field, element, code) in [
+        ("/spec", "volumes", json!({ "name": "v", "secret": { "secretName": "db" } }), 403),
+        ("/spec", "imagePullSecrets", db.clone(), 403),
+        ("/spec/containers/0", "env", variable, 403),
+        ("/spec/containers/0", "envFrom", json!({ "secretRef": db }), 403),
+        ("/spec/containers/0", "envFrom", json!({ "configMapRef": db }), 403),
+        ("/spec/containers/0", "env", json!({ "name": "A", "value": "db" }), 201),
+    ] {
+        let mut pod = json!({
+            "metadata": { "name": "p", "annotations": { "kubernetes.io/config.mirror": "1" } },
+            "spec": { "nodeName": "one", "containers": [{ "name": "c", "image": "i" }] },
+        });
+        pod.pointer_mut(parent).unwrap()[field] = json!([element]);
+        let pods = "/api/v1/namespaces/kube-system/pods";
+        api.send_as(Some(agent.clone()), Method::POST, pods, "application/json", pod).await.expect(code);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_may_bind_or_escalate_grants_what_they_do_not_hold() {
+    let api = Fixture::start().await;
+    let jane = writer_of_roles(&api).await;
+    let rules = json!([{ "apiGroups": [""], "resources": ["nodes"], "verbs": ["get"] }]);
+    for (verb, collection, body) in [
+        ("escalate", "clusterroles", json!({ "metadata": { "name": "more" }, "rules": rules })),
+        ("bind", "clusterrolebindings", binding("more", json!([]))),
+    ] {
+        let path = format!("{RBAC}/{collection}");
+        let grant = async || api.send_as(Some(jane.clone()), Method::POST, &path, "application/json", &body).await;
+        assert_eq!(grant().await.code, 403, "without {verb}");
+        let allow = json!([{ "op": "add", "path": "/rules/0/verbs/-", "value": verb }]);
+        api.send(Method::PATCH, &format!("{RBAC}/clusterroles/writer"), "application/json-patch+json", allow)
+            .await
+            .expect(200);
+        testing::eventually(SOON, async || match grant().await {
+            answer if answer.code == 201 => Ok(()),
+            answer => Err(answer.text()),
+        })
+        .await;
+    }
+}
