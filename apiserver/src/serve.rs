@@ -3,7 +3,14 @@
 //! Bounded in connections, in the time a handshake and a request's header may take, and in the time a drain may take.
 //! A false certificate never gets here: the TLS configuration's verifier refuses it.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use axum::{Router, body::Body};
 use hyper::{Request, body::Incoming};
@@ -21,7 +28,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tower::ServiceExt;
 
-use crate::authentication::x509;
+use crate::{authentication::x509, user::UserInfo};
 
 const MAX_CONNECTIONS: usize = 8192;
 const HANDSHAKE: Duration = Duration::from_secs(10);
@@ -111,7 +118,19 @@ async fn connection(
         Err(_) => return tracing::debug!("TLS handshake took too long"),
     };
     let identity = tls.get_ref().1.peer_certificates().and_then(|chain| x509::identity(chain.first()?));
-    let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
+    requests(tls, identity, router, shutdown).await;
+}
+
+/// Answers the requests of one connection.
+async fn requests(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    identity: Option<Arc<UserInfo>>,
+    router: Router,
+    shutdown: CancellationToken,
+) {
+    let has_asked = AtomicBool::new(false);
+    let service = hyper::service::service_fn(|mut request: Request<Incoming>| {
+        has_asked.store(true, Ordering::Relaxed);
         if let Some(user) = &identity {
             request.extensions_mut().insert(user.clone());
         }
@@ -121,10 +140,16 @@ async fn connection(
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER);
     builder.http2().timer(TokioTimer::new()).max_concurrent_streams(STREAMS).adaptive_window(true);
     builder.http2().keep_alive_interval(Duration::from_secs(30)).keep_alive_timeout(Duration::from_secs(15));
-    let connection = builder.serve_connection_with_upgrades(TokioIo::new(tls), service);
+    let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
     tokio::pin!(connection);
+    // hyper's own clock begins only when it knows which version of HTTP is spoken.
+    let silence = async {
+        tokio::time::sleep(HEADER).await;
+        !has_asked.load(Ordering::Relaxed)
+    };
     let ended = tokio::select! {
         ended = &mut connection => ended,
+        true = silence => Err("no request in time".into()),
         () = shutdown.cancelled() => {
             connection.as_mut().graceful_shutdown();
             connection.await
@@ -132,5 +157,29 @@ async fn connection(
     };
     if let Err(error) = ended {
         tracing::debug!(error, "connection ended");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{io::AsyncWriteExt as _, time::Instant};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn who_is_silent_or_stops_in_a_header_is_let_go_and_who_waits_for_an_answer_is_not() {
+        let router = Router::new().fallback(async || tokio::time::sleep(HEADER * 2).await);
+        for (said, kept) in [
+            ("", HEADER),
+            ("PRI * HT", HEADER),
+            ("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", HEADER),
+            ("GET / HTTP/1.1\r\nhost: kuber", HEADER),
+            ("GET / HTTP/1.1\r\nconnection: close\r\n\r\n", HEADER * 2),
+        ] {
+            let ((mut client, server), start) = (tokio::io::duplex(4096), Instant::now());
+            client.write_all(said.as_bytes()).await.unwrap();
+            timeout(HEADER * 3, requests(server, None, router.clone(), CancellationToken::new())).await.expect(said);
+            assert_eq!(start.elapsed().as_secs(), kept.as_secs(), "{said:?}");
+        }
     }
 }

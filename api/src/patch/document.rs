@@ -6,7 +6,7 @@ use super::Error;
 use crate::json::{self, Problem, Scanner};
 
 /// Patches nest at most this deep; the deepest built-in type needs less than 30.
-const DEPTH_MAX: usize = 200;
+pub(super) const DEPTH_MAX: usize = 200;
 
 pub(super) fn parse(bytes: &[u8], problems: &mut Vec<Problem>) -> Result<Value, Error> {
     let text = String::from_utf8_lossy(bytes);

@@ -3,10 +3,12 @@
 
 use serde_json::Value;
 
-use super::{Error, JSON_PATCH_OPERATIONS_MAX};
+use super::{Error, JSON_PATCH_OPERATIONS_MAX, document::DEPTH_MAX};
 
 /// What `copy` operations may add in total, so that a small patch cannot make a huge object.
 const COPIED_BYTES_MAX: usize = 3 * 1024 * 1024;
+/// Values that one patch may put somewhere: each is looked at, also when the same ones are moved again and again.
+const PLACED_MAX: usize = 4 * 1024 * 1024;
 
 pub(super) enum Operation {
     Add { path: String, value: Value },
@@ -49,15 +51,22 @@ fn operation(mut operation: Value) -> Result<Operation, Error> {
 }
 
 pub(super) fn apply(document: &mut Value, operations: Vec<Operation>) -> Result<(), Error> {
-    let mut copied = 0;
+    let (mut copied, mut placed) = (0, 0);
+    // Whatever reads, copies or frees a tree goes down it on the stack.
+    let mut checked = |path: &str, value: Value| match fits(&value, path.matches('/').count(), &mut placed) {
+        true => Ok(value),
+        false => {
+            Err(Error::Inapplicable(format!("a JSON patch may nest {DEPTH_MAX} deep and place {PLACED_MAX} values")))
+        }
+    };
     for operation in operations {
         match operation {
-            Operation::Add { path, value } => add(document, &path, value)?,
+            Operation::Add { path, value } => add(document, &path, checked(&path, value)?)?,
             Operation::Remove { path } => drop(remove(document, &path, "remove")?),
-            Operation::Replace { path, value } => replace(document, &path, value)?,
+            Operation::Replace { path, value } => replace(document, &path, checked(&path, value)?)?,
             Operation::Move { from, path } => {
                 let value = remove(document, &from, "move")?;
-                add(document, &path, value)?;
+                add(document, &path, checked(&path, value)?)?;
             }
             Operation::Copy { from, path } => {
                 let value = find(document, &from).ok_or_else(|| missing("copy", &from))?.clone();
@@ -67,7 +76,7 @@ pub(super) fn apply(document: &mut Value, operations: Vec<Operation>) -> Result<
                         "Unable to complete the copy, the accumulated size increase of copy is {copied}, exceeding the limit {COPIED_BYTES_MAX}"
                     )));
                 }
-                add(document, &path, value)?;
+                add(document, &path, checked(&path, value)?)?;
             }
             Operation::Test { path, value } => {
                 // An absent value passes for null.
@@ -78,6 +87,18 @@ pub(super) fn apply(document: &mut Value, operations: Vec<Operation>) -> Result<
         }
     }
     Ok(())
+}
+
+/// Whether a value may stand so deep; counts what it holds.
+fn fits(value: &Value, depth: usize, placed: &mut usize) -> bool {
+    *placed += 1;
+    depth <= DEPTH_MAX
+        && *placed <= PLACED_MAX
+        && match value {
+            Value::Object(map) => map.values().all(|inner| fits(inner, depth + 1, placed)),
+            Value::Array(items) => items.iter().all(|inner| fits(inner, depth + 1, placed)),
+            _ => true,
+        }
 }
 
 fn missing(operation: &str, path: &str) -> Error {

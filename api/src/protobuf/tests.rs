@@ -112,6 +112,21 @@ proptest! {
         prop_assert!(decode(&noise).is_err() || noise.starts_with(MAGIC));
     }
 
+    /// JSON and YAML are where most protobuf comes from.
+    #[test]
+    fn damaged_texts_never_panic(damage in proptest::collection::vec((any::<usize>(), "[ -~\n]|.{0,3}"), 1..4)) {
+        for mut text in [POD.as_bytes().to_vec(), crate::yaml::from_json(POD.into())] {
+            for (at, instead) in &damage {
+                let at = at % text.len();
+                text.splice(at..=at, instead.bytes());
+            }
+            let from_yaml = crate::yaml::to_json(&String::from_utf8_lossy(&text)).unwrap_or_default();
+            for read in [text, from_yaml].iter().flat_map(|text| json::decode(&types::CORE_V1_POD, text, Options::CHECKED)) {
+                prop_assert!(decode_as(&types::CORE_V1_POD, &encode(&read.object)).is_ok());
+            }
+        }
+    }
+
     #[test]
     fn damaged_objects_never_panic(at in 0_usize..400, byte in any::<u8>(), cut in 0_usize..600) {
         let mut bytes = encode(&pod());

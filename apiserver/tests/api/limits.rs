@@ -1,10 +1,11 @@
 //! What is too large is refused, whole and early.
 
+use apiserver::UserInfo;
 use http::Method;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::harness::{CONFIG_MAPS, Fixture, config_map, config_map_path};
+use crate::harness::{CONFIG_MAPS, Fixture, SOON, config_map, config_map_path};
 
 const MIB: usize = 1 << 20;
 
@@ -88,4 +89,58 @@ async fn deep_nesting_is_refused() {
     api.post(CONFIG_MAPS, &config_map("x", "1")).await.expect(201);
     let kind = "application/merge-patch+json";
     assert_eq!(api.send(Method::PATCH, &config_map_path("x"), kind, &deep).await.code, 400);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_json_patch_cannot_nest_without_end() {
+    let api = Fixture::start().await;
+    api.post(CONFIG_MAPS, &config_map("x", "1")).await.expect(201);
+    // Each copy of it into its own innermost place makes it twice as deep.
+    let copies = (0..17).map(|turn| json!({ "op": "copy", "from": "/a", "path": "/a".repeat((1 << turn) + 1) }));
+    let patch: Value = [json!({ "op": "add", "path": "/a", "value": {} })].into_iter().chain(copies).collect();
+    api.send(Method::PATCH, &config_map_path("x"), "application/json-patch+json", patch).await.expect(422);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn yaml_that_is_deep_or_multiplies_itself_is_refused() {
+    let api = Fixture::start().await;
+    let doubling: String = (1..40).map(|n| format!("a{n}: &a{n} [*a{0}, *a{0}]\n", n - 1)).collect();
+    for odd in [
+        format!("a0: &a0 x\n{doubling}"),
+        format!("a: &a {}\nb: [{}]", "x".repeat(MIB), "*a,".repeat(1000)),
+        format!("a: {}{}", "[".repeat(100_000), "]".repeat(100_000)),
+        format!("a:\n{}x", "- ".repeat(100_000)),
+    ] {
+        let answer =
+            api.send(Method::POST, CONFIG_MAPS, "application/yaml", format!("metadata: {{name: x}}\n{odd}")).await;
+        assert_eq!(answer.code, 400, "{}", &odd[..20]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_writers_take_so_many_places_and_give_them_back_when_they_go() {
+    let api = Fixture::start().await;
+    let (jane, path) = (UserInfo::new("jane", ["dev"]), "/apis/authentication.k8s.io/v1/selfsubjectreviews");
+    let head = format!("POST {path} HTTP/1.1\r\nexpect: 100-continue\r\ncontent-length: 2\r\n\r\n");
+    let ask = async || api.send_as(Some(jane.clone()), Method::POST, path, "application/json", "{}").await;
+    let served = async || (ask().await.code == 201).then_some(()).ok_or("refused");
+    testing::eventually(SOON, &served).await;
+    let mut slow: Vec<_> = (0..200).map(|_| api.connect(Some(jane.clone()))).collect();
+    for connection in &mut slow {
+        connection.write_all(head.as_bytes()).await.unwrap();
+        connection.read_u8().await.expect("it is asked for its body");
+    }
+    let refused = ask().await;
+    assert_eq!((refused.code.as_u16(), refused.header("retry-after")), (429, "1"));
+    api.post(CONFIG_MAPS, &config_map("administrator", "1")).await.expect(201);
+    drop(slow);
+    testing::eventually(SOON, &served).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn events_are_kept_for_a_time_only() {
+    let api = Fixture::start().await;
+    let event = json!({ "metadata": { "name": "e" }, "involvedObject": { "namespace": "default" } });
+    api.post("/api/v1/namespaces/default/events", &event).await.expect(201);
+    assert_ne!(api.store.view().get(b"/registry/events/default/e").unwrap().lease, 0);
 }
