@@ -28,9 +28,9 @@ use crate::{
 
 /// A watch without a time of its own ends between these, so that watches do not all come back at once.
 const LIFETIME: std::ops::Range<u64> = 1800..3600;
+/// Whoever asks for longer gets a year: the clock cannot count to every number.
+const SECONDS_MAX: u64 = 365 * 24 * 3600;
 const BOOKMARKS: Duration = Duration::from_secs(60);
-/// Events that follow each other sooner than this leave together: a write costs more than an event. The first does not wait.
-const PACE: Duration = Duration::from_millis(4);
 /// A last bookmark shortly before the end saves the client a list.
 const BEFORE_END: Duration = Duration::from_secs(2);
 /// Initial events leave in pieces of about this size.
@@ -51,7 +51,7 @@ pub(super) async fn watch(call: &Call) -> Result<Response> {
         _ => storage.view_at_least(asked).await?.revision(),
     };
     let hub = call.server.hub(&call.resource);
-    let seconds = options.timeout_seconds.filter(|seconds| *seconds > 0);
+    let seconds = options.timeout_seconds.filter(|seconds| *seconds > 0).map(|seconds| seconds.min(SECONDS_MAX));
     let seconds =
         seconds.unwrap_or_else(|| LIFETIME.start + call.surroundings().random() % (LIFETIME.end - LIFETIME.start));
     let end = Instant::now() + Duration::from_secs(seconds);
@@ -61,13 +61,11 @@ pub(super) async fn watch(call: &Call) -> Result<Response> {
         server: call.server.clone(),
         resource: call.resource.clone(),
         namespace: call.namespace().to_owned(),
-        cursor: hub
-            .cursor(
-                start + i64::from(!initial && call.surroundings().has(Planted::ResumeTooLate)),
-                call.namespace(),
-                &selection,
-            )
-            .paced(PACE),
+        cursor: hub.cursor(
+            start + i64::from(!initial && call.surroundings().has(Planted::ResumeTooLate)),
+            call.namespace(),
+            &selection,
+        ),
         selection,
         encoding: call.encoding,
         show,
@@ -205,9 +203,14 @@ impl Watcher {
                 self.stage = Stage::Ended;
                 Ok(Bytes::new())
             }
-            () = async { tokio::select! { () = shutdown.cancelled() => (), () = gone.cancelled() => () } } => {
+            () = shutdown.cancelled() => {
                 self.stage = Stage::Ended;
                 Ok(Bytes::new())
+            }
+            () = gone.cancelled() => {
+                self.stage = Stage::Ended;
+                // The deletions of a kind's last objects come just before its end.
+                self.cursor.last().map_or(Ok(Bytes::new()), |batch| self.frames(&batch))
             }
         }
     }

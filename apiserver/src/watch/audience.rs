@@ -1,6 +1,6 @@
 //! Those who watch the same objects: an event is looked at once for all of them, and wakes none whom it does not concern.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -10,6 +10,10 @@ use super::{
     hub::Event,
 };
 use crate::storage::read::Selection;
+
+/// Some times what a write to one watcher costs, so that writing to all of them leaves most of a core to others.
+const PACE_A_WATCHER: Duration = Duration::from_micros(150);
+const PACE_MAX: Duration = Duration::from_millis(20);
 
 /// An event, and what it means to an audience.
 pub(crate) type Told = (Meaning, Arc<Event>);
@@ -85,6 +89,13 @@ impl Audience {
         (revision > recent.after).then(|| recent.events.range(start..).cloned().collect())
     }
 
+    /// How long events gather after a watcher was told some: a write costs more than an event. The first after a pause never
+    /// waits, nor does a watcher who is alone.
+    pub(crate) fn pace(&self) -> Duration {
+        let others = u32::try_from(self.signal.receiver_count().saturating_sub(1)).unwrap_or(u32::MAX);
+        (PACE_A_WATCHER * others).min(PACE_MAX)
+    }
+
     /// Rings when something concerns the audience.
     pub(crate) fn signal(&self) -> watch::Receiver<()> {
         self.signal.subscribe()
@@ -119,6 +130,15 @@ mod tests {
 
     fn seen(told: Option<Vec<Told>>) -> Option<Vec<(Meaning, i64)>> {
         Some(told?.iter().map(|(meaning, event)| (*meaning, event.revision)).collect())
+    }
+
+    #[test]
+    fn the_more_watch_the_longer_events_gather() {
+        let audience = audience("", 0);
+        for (watchers, pace) in [(1, Duration::ZERO), (3, PACE_A_WATCHER * 2), (5000, PACE_MAX)] {
+            let _signals: Vec<_> = (0..watchers).map(|_| audience.signal()).collect();
+            assert_eq!(audience.pace(), pace);
+        }
     }
 
     #[test]

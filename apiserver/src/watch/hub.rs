@@ -13,7 +13,7 @@ use std::{
 use api::stored::StoredObject;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use store::{WatchBatch, WatchItem, WatchRange, WatchStream, mvccpb::KeyValue};
+use store::{WatchBatch, WatchItem, WatchRange, WatchStream, mvccpb::KeyValue, watch::Step};
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until},
@@ -181,7 +181,7 @@ impl Hub {
             key,
             range_end: end.into(),
             start_revision,
-            progress: Some(std::time::Duration::from_secs(5)),
+            progress: Some(Duration::from_secs(5)),
             ..WatchRange::default()
         };
         self.storage.store().watch(range)
@@ -215,7 +215,6 @@ impl Hub {
             audience,
             next: revision + 1,
             past: None,
-            pace: Duration::ZERO,
             rested: Instant::now(),
         }
     }
@@ -228,8 +227,6 @@ pub(crate) struct Cursor {
     signal: watch::Receiver<()>,
     next: i64,
     past: Option<WatchStream>,
-    /// From one batch until the next.
-    pace: Duration,
     /// When the next batch may be told.
     rested: Instant,
 }
@@ -242,11 +239,6 @@ enum Look {
 }
 
 impl Cursor {
-    /// Lets what happens within this time of a batch gather for the next one.
-    pub(crate) fn paced(self, pace: Duration) -> Self {
-        Self { pace, ..self }
-    }
-
     /// What happened since the last call, all that is ready at once. Errors are final.
     pub(crate) async fn next(&mut self) -> Result<Batch, store::Error> {
         let mut rang = self.signal.has_changed().unwrap_or(true);
@@ -259,7 +251,7 @@ impl Cursor {
                 Look::Told(batch) => {
                     // Whoever falls behind again begins from here, not from where it caught up.
                     self.past = None;
-                    self.rested = Instant::now() + self.pace;
+                    self.rested = Instant::now() + self.audience.pace();
                     return Ok(batch);
                 }
                 Look::Behind => return self.catch_up().await,
@@ -270,6 +262,16 @@ impl Cursor {
                 }
             }
         }
+    }
+
+    /// One last batch, at once and from the store itself: the hub may have ended before it told it.
+    pub(crate) fn last(&self) -> Option<Batch> {
+        let Ok(Step::Events(batch)) = self.hub.rows(self.next).step() else { return None };
+        Some(self.concerning(&batch))
+    }
+
+    fn concerning(&self, batch: &WatchBatch) -> Batch {
+        Batch { revision: batch.revision, events: self.audience.concerning(&self.hub.events(batch)) }
     }
 
     fn look(&mut self) -> Look {
@@ -293,9 +295,7 @@ impl Cursor {
     async fn catch_up(&mut self) -> Result<Batch, store::Error> {
         let rows = self.past.get_or_insert_with(|| self.hub.rows(self.next));
         let batch = match rows.next().await? {
-            WatchItem::Events(batch) => {
-                Batch { revision: batch.revision, events: self.audience.concerning(&self.hub.events(&batch)) }
-            }
+            WatchItem::Events(batch) => self.concerning(&batch),
             WatchItem::Progress(revision) => Batch { revision, events: Vec::new() },
         };
         self.next = batch.revision + 1;

@@ -164,3 +164,18 @@ async fn caches_in_this_process_get_the_same_objects() {
     assert!(gone > object.revision() && last.revision() == object.revision(), "it went after its last change");
     assert!(api.server.local_source("", "v1", "nothing").is_none());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_without_end_hears_every_one_of_many_close_changes() {
+    let api = Fixture::start().await;
+    api.post(CONFIG_MAPS, &config_map("x", "new")).await.expect(201);
+    let mut events = api.watch(&format!("{CONFIG_MAPS}?watch=true&timeoutSeconds={}", i64::MAX)).await;
+    // Among so many, events gather.
+    let path = format!("{CONFIG_MAPS}?watch=true");
+    let _others = futures_util::future::join_all((0..100).map(|_| api.watch(&path))).await;
+    assert_eq!(events.summary().await, "ADDED x new");
+    for turn in 0..50 {
+        change(&api, "x", &turn.to_string()).await;
+        assert_eq!(events.summary().await, format!("MODIFIED x {turn}"));
+    }
+}
