@@ -76,7 +76,9 @@ pub(crate) struct Change<'a> {
 impl Change<'_> {
     /// True when the whole object of this resource is created, changed or deleted.
     pub(crate) fn is(&self, group: &str, plural: &str) -> bool {
-        self.subresource.is_empty() && self.kind.group == group && self.kind.plural == plural
+        // An old version of another group is no way around a rule.
+        let kind = self.kind.storage();
+        self.subresource.is_empty() && kind.group == group && kind.plural == plural
     }
 
     /// True when a part of an object of the core group is written.

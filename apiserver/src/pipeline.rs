@@ -39,7 +39,7 @@ use crate::{
     warnings::Warnings,
 };
 
-/// How often a write starts again because another one came first.
+/// How often a write starts again because what it needs beside its object was taken or changed.
 const ATTEMPTS: u32 = 6;
 const REPRESENTATIONS: [&str; 5] = [
     "application/json",
@@ -286,7 +286,9 @@ pub(crate) struct Written {
 /// How one attempt to write ended.
 pub(crate) enum Attempt<T> {
     Done(T),
-    /// Another write came first.
+    /// The object is not what it was taken for. Only the request's time bounds how often: each time somebody else got on.
+    Stale,
+    /// Another write took its name, or changed what it needs.
     Overtaken(Error),
     /// The store gave an error, and may have written all the same: what is tried again now could be refused for what it has done
     /// itself, or, under a name made for it, be there twice.
@@ -302,8 +304,8 @@ pub(crate) async fn write(
     options: &WriteOptions,
     draft: Drafter<'_>,
 ) -> Result<Written> {
-    let mut fresh = false;
-    for round in 1.. {
+    let (mut fresh, mut round) = (false, 1);
+    loop {
         let live = match presence {
             Presence::Absent if fresh => call.server.storage.barrier().await.map(|_| None)?,
             Presence::Absent => None,
@@ -330,13 +332,13 @@ pub(crate) async fn write(
             {
                 return Err(error);
             }
-            Ok(Attempt::Overtaken(_)) => fresh = true,
+            Ok(Attempt::Overtaken(_)) => (fresh, round) = (true, round + 1),
+            Ok(Attempt::Stale) => fresh = true,
             Ok(Attempt::Unknown(error)) => return Err(error),
             Err(error) if fresh => return Err(error),
             Err(_) => fresh = true,
         }
     }
-    Err(Status::internal("a write did not end").into())
 }
 
 /// The refusal of a name that is taken. It says so if the name will soon be free.
@@ -408,7 +410,7 @@ async fn attempt(
     {
         // Nothing changes: nothing is written. A replica that lags must not say so.
         if !fresh {
-            return Ok(Attempt::Overtaken(modified()));
+            return Ok(Attempt::Stale);
         }
         object.set_resource_version(live.revision);
         return Ok(Attempt::Done(Written { object, created: false, raw: Raw::of(&stored, live.revision) }));
@@ -436,7 +438,7 @@ async fn attempt(
         // Whose turn comes next sees what this one has booked.
         Ok(Committed::Outdated) => Ok(Attempt::Overtaken(modified())),
         Ok(Committed::Changed) if live.is_none() => Ok(Attempt::Overtaken(already_exists(call, name))),
-        Ok(Committed::Changed) => Ok(Attempt::Overtaken(modified())),
+        Ok(Committed::Changed) => Ok(Attempt::Stale),
         Err(error) => Ok(Attempt::Unknown(error)),
     }
 }

@@ -24,7 +24,7 @@ pub(crate) struct Charges {
 /// Refuses an object that uses too much, or books what it uses.
 pub(crate) async fn charge(change: &Change<'_>, turns: &Turns, object: &Object) -> Result<Charges> {
     let part = change.subresource.is_empty() || change.is_part("pods", "resize");
-    if change.namespace.is_empty() || !part || !quota::counts(change.kind) {
+    if change.namespace.is_empty() || !part || !quota::counts(change.kind.storage()) {
         return Ok(Charges::default());
     }
     if !has_quotas(change) {
@@ -76,7 +76,7 @@ fn increase(change: &Change<'_>, object: &Object, quota: &Quota, hard: &Amounts)
     let is_pod = change.kind.group.is_empty() && change.kind.plural == "pods";
     let used = |object: Option<&Object>| {
         let counted = object.filter(|object| scope::matches(&quota.spec, object, is_pod));
-        counted.map(|object| quota::only(&usage::of(change.kind, object), hard)).unwrap_or_default()
+        counted.map(|object| quota::only(&usage::of(change.kind.storage(), object), hard)).unwrap_or_default()
     };
     let before = used(change.old);
     let mut more = used(Some(object));

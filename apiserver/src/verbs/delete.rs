@@ -16,8 +16,6 @@ use crate::{
     storage::{Commit, Committed, Expected},
 };
 
-const ATTEMPTS: u32 = 6;
-
 /// What a deletion did.
 pub(crate) enum Deleted {
     /// The object is gone.
@@ -27,9 +25,6 @@ pub(crate) enum Deleted {
 }
 
 pub(super) async fn delete(call: &Call, body: Body) -> Result<Response> {
-    if let Some(why) = (call.resource.kind.undeletable)(&call.info.name) {
-        return Err(Status::forbidden(call.resource.kind.resource(), &call.info.name, why).into());
-    }
     let options = options(call, body).await?;
     match one(call, &call.info.name, &options).await? {
         Deleted::Pending(object) => Ok(call.answer(StatusCode::OK, object)),
@@ -75,22 +70,23 @@ pub(crate) async fn one(call: &Call, name: &str, options: &DeleteOptions) -> Res
 
 /// Deletes one object; starts again from the latest state when what the local replica has does not hold.
 pub(crate) async fn one_in(call: &Call, namespace: &str, name: &str, options: &DeleteOptions) -> Result<Deleted> {
+    if let Some(why) = (call.resource.kind.undeletable)(name) {
+        return Err(Status::forbidden(call.resource.kind.resource(), name, why).into());
+    }
     let mut fresh = false;
-    for round in 1.. {
+    loop {
         let attempt = match call.load_in(namespace, name, fresh).await? {
-            Some(live) => attempt(call, namespace, name, live, options).await,
+            Some(live) => attempt(call, namespace, name, live, options, fresh).await,
             None => Err(Status::not_found(call.resource.kind.resource(), name).into()),
         };
         match attempt {
             Ok(Attempt::Done(deleted)) => return Ok(deleted),
-            Ok(Attempt::Overtaken(error)) if round >= ATTEMPTS => return Err(error),
-            Ok(Attempt::Overtaken(_)) => fresh = true,
-            Ok(Attempt::Unknown(error)) => return Err(error),
+            Ok(Attempt::Stale) => fresh = true,
+            Ok(Attempt::Overtaken(error) | Attempt::Unknown(error)) => return Err(error),
             Err(error) if fresh => return Err(error),
             Err(_) => fresh = true,
         }
     }
-    Err(Status::internal("a deletion did not end").into())
 }
 
 async fn attempt(
@@ -99,6 +95,7 @@ async fn attempt(
     name: &str,
     live: Live,
     options: &DeleteOptions,
+    fresh: bool,
 ) -> Result<Attempt<Deleted>> {
     let kind = call.resource.kind;
     check(call, &live, &options.preconditions)?;
@@ -108,6 +105,10 @@ async fn attempt(
     let gone = prepare::is_released(call, &object);
     let value = crate::encode::value(kind, &mut object);
     if !gone && live.json == value.slice(1..) {
+        // A replica that lags may show one that is on its way out, where another has its name by now.
+        if !fresh {
+            return Ok(Attempt::Stale);
+        }
         object.set_resource_version(live.revision);
         return Ok(Attempt::Done(Deleted::Pending(object)));
     }
@@ -133,7 +134,8 @@ async fn attempt(
             object.set_resource_version(revision);
             Attempt::Done(if gone { Deleted::Gone(object) } else { Deleted::Pending(object) })
         }
-        Ok(Committed::Changed | Committed::Claimed | Committed::Outdated) => {
+        Ok(Committed::Changed) => Attempt::Stale,
+        Ok(Committed::Claimed | Committed::Outdated) => {
             Attempt::Overtaken(Status::modified(kind.resource(), name).into())
         }
         Err(error) => Attempt::Unknown(error),

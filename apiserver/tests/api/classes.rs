@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::harness::Fixture;
+use crate::harness::{Fixture, SOON};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const PRIORITIES: &str = "/apis/scheduling.k8s.io/v1/priorityclasses";
@@ -110,4 +110,26 @@ async fn a_pod_carries_the_overhead_of_its_runtime() {
     assert_eq!(made["spec"]["nodeSelector"], json!({ "vm": "yes" }));
     let message = api.post(PODS, &pod("q", json!({ "runtimeClassName": "none" }))).await.refusal(403);
     assert_eq!(message, "pods \"q\" is forbidden: pod rejected: RuntimeClass \"none\" not found");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_ingress_of_any_version_gets_the_default_class() {
+    let api = Fixture::start().await;
+    let metadata = json!({ "name": "usual", "annotations": { "ingressclass.kubernetes.io/is-default-class": "true" } });
+    let class = json!({ "metadata": metadata, "spec": { "controller": "example.com/ingress" } });
+    api.post("/apis/networking.k8s.io/v1/ingressclasses", &class).await.expect(201);
+    let ingress = json!({ "metadata": { "generateName": "i" }, "spec": { "rules": [{ "host": "example.com" }] } });
+    for version in ["networking.k8s.io/v1", "extensions/v1beta1"] {
+        let made = api.post(&format!("/apis/{version}/namespaces/default/ingresses"), &ingress).await.expect(201);
+        assert_eq!(made["spec"]["ingressClassName"], "usual", "{version}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_classes_of_the_system_do_not_go_with_their_collection() {
+    let api = Fixture::start().await;
+    let path = format!("{PRIORITIES}/system-node-critical");
+    testing::eventually(SOON, async || (api.get(&path).await.code == 200).then_some(()).ok_or("not made yet")).await;
+    api.delete(PRIORITIES).await.expect(403);
+    api.get(&path).await.expect(200);
 }

@@ -37,10 +37,10 @@ async fn concurrent_patches_without_a_revision_all_take_place() {
     let api = Fixture::start().await;
     api.post(CONFIG_MAPS, &config_map("many", "1")).await.expect(201);
     let path = config_map_path("many");
-    let patches: Vec<_> = (0..5).map(|at| json!({ "data": { (format!("k{at}")): "v" } })).collect();
+    let patches: Vec<_> = (0..50).map(|at| json!({ "data": { (format!("k{at}")): "v" } })).collect();
     let answers = futures_util::future::join_all(patches.iter().map(|patch| api.merge(&path, patch))).await;
     answers.iter().for_each(|answer| drop(answer.expect(200)));
-    assert_eq!(api.get(&path).await.expect(200)["data"].as_object().unwrap().len(), 6);
+    assert_eq!(api.get(&path).await.expect(200)["data"].as_object().unwrap().len(), 51);
 }
 
 #[tokio::test(flavor = "multi_thread")]

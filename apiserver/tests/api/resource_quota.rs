@@ -124,3 +124,14 @@ async fn a_new_quota_counts_what_is_there_already() {
     assert!(message.contains("requested: services.nodeports=1, used: services.nodeports=0"), "{message}");
     api.merge(&config_map_path("a"), &json!({ "data": { "a": "2" } })).await.expect(200);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_version_is_no_way_around_a_quota() {
+    let api = Fixture::start().await;
+    quota(&api, json!({ "hard": { "count/deployments.apps": "1" } })).await;
+    let template = json!({ "metadata": { "labels": { "a": "b" } }, "spec": pod("", json!({}))["spec"] });
+    let deployment = json!({ "metadata": { "generateName": "d" }, "spec": { "template": template } });
+    let path = "/apis/extensions/v1beta1/namespaces/default/deployments";
+    api.post(path, &deployment).await.expect(201);
+    assert!(api.post(path, &deployment).await.refusal(403).contains("exceeded quota"));
+}
