@@ -1,4 +1,4 @@
-//! A cluster lives longer than its certificates, which end after a year.
+//! A cluster lives longer than its certificates, which end after a year, and than the keys that sign its tokens.
 
 use std::fs;
 
@@ -6,6 +6,7 @@ use chaos_tests::{Cluster, cluster::PATIENCE};
 use jiff::{SignedDuration, Timestamp};
 use kontiki::pki::Pair;
 use nix::sys::signal::Signal;
+use serde_json::{Value, json};
 use testing::eventually_blocking;
 
 use crate::{chaos_command::is_whole, program};
@@ -65,4 +66,41 @@ fn a_cluster_outlives_its_certificates() {
         let renewed: Timestamp = said.parse().map_err(|error| format!("{said:?}: {error}"))?;
         if renewed > Timestamp::now() + days(399) { Ok(()) } else { Err(said) }
     });
+}
+
+/// The steps of docs/how-to/masters.md.
+#[test]
+fn tokens_of_an_old_key_are_good_until_it_is_taken_away() {
+    let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "1"]);
+    let kubectl = cluster.kubectl("kubectl").against("m1");
+    let file = cluster.host_dir("m1", "server").join("pki/service-account.key");
+    let restart_with = |keys: &str| {
+        fs::write(&file, keys).expect("the file of the keys");
+        cluster.signal("m1", "server", Signal::SIGKILL);
+        eventually_blocking(PATIENCE, || if cluster.runs("m1", "server") { Err("m1 runs") } else { Ok(()) });
+        cluster.kontiki("up", &[]);
+    };
+    let ask = |path: &str, kind: &str, spec: Value| -> Value {
+        let body = json!({ "apiVersion": "authentication.k8s.io/v1", "kind": kind, "spec": spec }).to_string();
+        serde_json::from_str(&kubectl.with_input(&format!("create --raw {path} -f -"), &body)).expect("an answer")
+    };
+    let token = || {
+        ask("/api/v1/namespaces/default/serviceaccounts/robot/token", "TokenRequest", json!({}))["status"]["token"]
+            .take()
+    };
+    let is_good = |token: &Value| {
+        let review = ask("/apis/authentication.k8s.io/v1/tokenreviews", "TokenReview", json!({ "token": token }));
+        review["status"]["authenticated"] == true
+    };
+    kubectl.ok("create serviceaccount robot");
+    let (old_key, old) = (fs::read_to_string(&file).expect("the first key"), token());
+    let new_key = rcgen::KeyPair::generate().expect("a key").serialize_pem();
+
+    restart_with(&format!("{new_key}{old_key}"));
+    let new = token();
+    assert!(is_good(&old) && is_good(&new));
+    assert_eq!(kubectl.ok("get --raw /openid/v1/jwks").matches("\"kid\"").count(), 2);
+
+    restart_with(&new_key);
+    assert!(!is_good(&old) && is_good(&new));
 }

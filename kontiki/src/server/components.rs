@@ -33,8 +33,10 @@ pub(super) fn api_server(
     master_key: [u8; 32],
     runtime_config: RuntimeConfig,
 ) -> Result<ApiServer> {
-    let token_key =
-        PrivateKeyDer::from_pem_slice(service_account_key.as_bytes()).context("service-account.key is damaged")?;
+    // The first one signs; tokens of the others are still good.
+    let token_keys = PrivateKeyDer::pem_slice_iter(service_account_key.as_bytes())
+        .map(|key| Ok(key.context("service-account.key is damaged")?.secret_der().to_vec()))
+        .collect::<Result<_>>()?;
     let settings = &master.settings;
     let config = apiserver::Config {
         member_id: master.member_id,
@@ -45,7 +47,7 @@ pub(super) fn api_server(
         resolvers: resolvers(),
         node_ports: apiserver::Config::NODE_PORTS,
         issuer: format!("https://kubernetes.default.svc.{}", settings.cluster_domain),
-        token_keys: vec![token_key.secret_der().to_vec()],
+        token_keys,
         master_key,
         cluster_ca: authority.to_owned(),
         unreachable_toleration_seconds: apiserver::Config::UNREACHABLE_TOLERATION_SECONDS,
