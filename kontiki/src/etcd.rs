@@ -3,12 +3,15 @@
 use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
-use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::{client::legacy::connect::HttpConnector, rt::TokioIo};
 use proto::etcdserverpb::{
     Member, MemberListRequest, MemberRemoveRequest, StatusRequest, StatusResponse, cluster_client::ClusterClient,
     kv_client::KvClient, maintenance_client::MaintenanceClient,
 };
+use store::Gathering;
+use tokio::net::TcpStream;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
+use tower::ServiceExt as _;
 
 use crate::pki::Pair;
 
@@ -53,12 +56,12 @@ impl Access {
     /// # Errors
     /// When the URL or a certificate is malformed.
     pub fn channel(&self, url: &str) -> Result<Channel> {
-        Ok(self.endpoint(url)?.timeout(CALL_TIMEOUT).connect_with_connector_lazy(tcp()))
+        Ok(connect(&self.endpoint(url)?.timeout(CALL_TIMEOUT)))
     }
 
     /// A channel whose calls may last: for watches.
     pub(crate) fn stream_channel(&self, url: &str) -> Result<Channel> {
-        Ok(self.endpoint(url)?.connect_with_connector_lazy(tcp()))
+        Ok(connect(&self.endpoint(url)?))
     }
 
     fn endpoint(&self, url: &str) -> Result<Endpoint> {
@@ -81,8 +84,7 @@ impl Access {
 
     /// Removes a member; its data stay where they are.
     pub(crate) async fn remove_member(&self, url: &str, id: u64) -> Result<()> {
-        let mut client =
-            ClusterClient::new(self.endpoint(url)?.timeout(CHANGE_TIMEOUT).connect_with_connector_lazy(tcp()));
+        let mut client = ClusterClient::new(connect(&self.endpoint(url)?.timeout(CHANGE_TIMEOUT)));
         client.member_remove(MemberRemoveRequest { id }).await?;
         Ok(())
     }
@@ -114,11 +116,12 @@ impl Access {
     }
 }
 
-/// Given to a channel as its own connector, so that the time to connect bounds the TLS handshake as well: a paused master's
-/// kernel still accepts connections.
-fn tcp() -> HttpConnector {
+/// With a connector of its own, so that the time to connect bounds the TLS handshake as well: a paused master's kernel still
+/// accepts connections. Calls of one moment share a write, as they do in etcd's own client.
+fn connect(endpoint: &Endpoint) -> Channel {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
-    tcp
+    let gathering = tcp.map_response(|stream: TokioIo<TcpStream>| TokioIo::new(Gathering::new(stream.into_inner())));
+    endpoint.connect_with_connector_lazy(gathering)
 }

@@ -11,6 +11,7 @@ use futures_util::{Stream, StreamExt, stream::FuturesUnordered};
 use openraft::{
     errors::{ClientWriteError, Fatal},
     raft::WriteResult,
+    rt::watch::WatchReceiver as _,
 };
 use proto::raftpb::CommandResponse;
 use tokio::{
@@ -29,6 +30,8 @@ const QUEUE_MAX: usize = 4096;
 const BATCH_MAX: usize = 1024;
 /// Writes under way while others gather.
 const UNDER_WAY_MAX: usize = 1;
+/// The same of the only voter: it has no messages to save, and its log need not rest while a write is applied.
+const UNDER_WAY_ALONE_MAX: usize = 4;
 /// No proposal gathers longer: a write may be stuck, or members far apart.
 const GATHER_MAX: Duration = Duration::from_millis(5);
 
@@ -85,12 +88,15 @@ impl Batches {
         let mut under_way = FuturesUnordered::new();
         let mut gathered = Vec::new();
         let mut gathering_since = Instant::now();
+        let (mut under_way_max, metrics) = (UNDER_WAY_MAX, raft.server_metrics());
         loop {
             let full = gathered.len() >= BATCH_MAX;
-            let may_write = under_way.len() < UNDER_WAY_MAX || full || gathering_since.elapsed() >= GATHER_MAX;
+            let may_write = under_way.len() < under_way_max || full || gathering_since.elapsed() >= GATHER_MAX;
             if !gathered.is_empty() && may_write {
                 let written = write(&raft, std::mem::take(&mut gathered)).await;
                 under_way.push(written);
+                let is_alone = matches!(&metrics.borrow_watched().membership_config.membership().get_joint_config()[..], [voters] if voters.len() == 1);
+                under_way_max = if is_alone { UNDER_WAY_ALONE_MAX } else { UNDER_WAY_MAX };
             }
             let was_empty = gathered.is_empty();
             tokio::select! {

@@ -1,13 +1,12 @@
 //! A stream that gathers what is written at one moment.
 //!
-//! Members speak in many small messages at once: entries, answers, proposals and what becomes of them. Each one wakes the
-//! connection that it leaves by, and each time HTTP/2 would flush what is there: an encrypted record, a call of the kernel, a
-//! packet and a wake-up of the other end for every message. Here a flush first lets whoever is ready run, so that what belongs to
-//! one batch leaves together. Connections of clients do without: their watches would hear of an event only when it has been
-//! written to all others, too.
+//! A batch of the log becomes many small messages at once: entries, answers, proposals and what becomes of them. HTTP/2 would
+//! flush after each that has more than a few bytes: an encrypted record, a call of the kernel, a packet and a wake-up of the other
+//! end for every message. Here a flush first lets whoever is ready run, for as long as that brings more, so that what belongs to
+//! one batch leaves together. Nothing waits for a clock.
 
 use std::{
-    io::{self, IoSlice},
+    io,
     pin::Pin,
     task::{Context, Poll, ready},
 };
@@ -15,35 +14,33 @@ use std::{
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::metrics::carried::{BETWEEN_MEMBERS, Meter, WITH_CLIENTS};
+use crate::metrics::carried::{Carried, Meter};
 
 /// Bytes gathered at most: a few records of TLS.
 const GATHERED_MAX: usize = 64 * 1024;
-/// What is as large as this is not copied.
-const LARGE: usize = 16 * 1024;
+/// How often others may run before the first byte leaves.
+const YIELDS_MAX: usize = 16;
 
-/// Gathers small writes to the stream below.
+/// Gathers the writes of one moment to the stream below.
 #[derive(Debug)]
-pub(crate) struct Gathering<S> {
+pub struct Gathering<S> {
     stream: S,
-    /// Otherwise it hands everything on as it comes.
-    gathers: bool,
     gathered: BytesMut,
-    /// Whoever was ready when the flush was asked for has run.
-    has_yielded: bool,
-    meter: Meter,
+    /// Something was written since others last ran.
+    has_grown: bool,
+    yields: usize,
+    meter: Option<Meter>,
 }
 
 impl<S> Gathering<S> {
-    /// A connection between members.
-    pub(crate) fn new(stream: S) -> Self {
-        let meter = Meter::of(&BETWEEN_MEMBERS);
-        Self { stream, gathers: true, gathered: BytesMut::new(), has_yielded: false, meter }
+    /// Has gathered nothing yet.
+    pub fn new(stream: S) -> Self {
+        Self { stream, gathered: BytesMut::new(), has_grown: false, yields: 0, meter: None }
     }
 
-    /// A client's connection: hands everything on as it comes.
-    pub(crate) fn not_gathering(stream: S) -> Self {
-        Self { gathers: false, meter: Meter::of(&WITH_CLIENTS), ..Self::new(stream) }
+    /// Adds what it carries to a sum.
+    pub(crate) fn counted(self, sum: &'static Carried) -> Self {
+        Self { meter: Some(Meter::of(sum)), ..self }
     }
 }
 
@@ -57,7 +54,8 @@ impl<S: AsyncWrite + Unpin> Gathering<S> {
             }
             self.gathered.advance(written);
         }
-        self.has_yielded = false;
+        // A connection may be quiet for long, and there may be thousands.
+        (self.gathered, self.has_grown, self.yields) = (BytesMut::new(), false, 0);
         Poll::Ready(Ok(()))
     }
 }
@@ -70,44 +68,31 @@ impl<S: AsyncRead + Unpin> AsyncRead for Gathering<S> {
     ) -> Poll<io::Result<()>> {
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(context, buffer);
-        self.meter.received(buffer.filled().len() - before);
+        if let Some(meter) = &mut self.meter {
+            meter.received(buffer.filled().len() - before);
+        }
         read
     }
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let size: usize = slices.iter().map(|slice| slice.len()).sum();
-        if size >= LARGE || self.gathered.len() + size > GATHERED_MAX {
+    // Not vectored: then HTTP/2 puts messages of up to 1 KiB together by itself.
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let bytes = &bytes[..bytes.len().min(GATHERED_MAX)];
+        if self.gathered.len() + bytes.len() > GATHERED_MAX {
             ready!(self.poll_drain(context))?;
         }
-        if size >= LARGE || !self.gathers {
-            let written = ready!(Pin::new(&mut self.stream).poll_write_vectored(context, slices))?;
-            self.meter.sent(written);
-            return Poll::Ready(Ok(written));
+        if let Some(meter) = &mut self.meter {
+            meter.sent(bytes.len());
         }
-        self.meter.sent(size);
-        for slice in slices {
-            self.gathered.extend_from_slice(slice);
-        }
-        Poll::Ready(Ok(size))
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        true
+        self.gathered.extend_from_slice(bytes);
+        self.has_grown = true;
+        Poll::Ready(Ok(bytes.len()))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if !self.gathered.is_empty() && !self.has_yielded {
-            self.has_yielded = true;
+        if std::mem::take(&mut self.has_grown) && self.yields < YIELDS_MAX {
+            self.yields += 1;
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -175,20 +160,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_not_to_be_gathered_leaves_at_once() {
-        let mut stream = Gathering::not_gathering(Counting::default());
-        stream.write_all(b"one").await.unwrap();
-        stream.write_all(b"two").await.unwrap();
-        assert_eq!(stream.stream.writes, [b"one", b"two"]);
+    async fn a_trickle_holds_the_first_byte_back_for_a_few_turns_only() {
+        let mut stream = Gathering::new(Counting::default());
+        for turn in 0..=YIELDS_MAX {
+            stream.write_all(b".").await.unwrap();
+            let flushed = poll_fn(|context| Poll::Ready(Pin::new(&mut stream).poll_flush(context).is_ready())).await;
+            assert_eq!(flushed, turn == YIELDS_MAX);
+        }
+        assert_eq!(stream.stream.writes, [[b'.'; YIELDS_MAX + 1]]);
     }
 
     #[tokio::test]
     async fn large_writes_follow_what_was_gathered() {
         let mut stream = Gathering::new(Counting::default());
         stream.write_all(b"one").await.unwrap();
-        let large = vec![7; LARGE];
-        stream.write_all(&large).await.unwrap();
-        assert_eq!(stream.stream.writes, [b"one".to_vec(), large], "in their order, and not copied");
+        stream.write_all(&vec![7; GATHERED_MAX + 1]).await.unwrap();
+        stream.flush().await.unwrap();
+        assert_eq!(stream.stream.writes, [b"one".to_vec(), vec![7; GATHERED_MAX], vec![7]]);
     }
 
     #[tokio::test]

@@ -65,6 +65,7 @@ pub use config::{Config, Limits, Start, Timing, Tls};
 pub use data_dir::{DirError, has_log};
 pub use departure::Departure;
 pub use error::Error;
+pub use gathering::Gathering;
 pub use leadership::Leadership;
 pub use membership::Member;
 pub use mvcc::{

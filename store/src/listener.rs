@@ -25,6 +25,7 @@ use tonic::transport::server::Connected;
 
 use crate::{
     gathering::Gathering,
+    metrics::carried::{BETWEEN_MEMBERS, WITH_CLIENTS},
     tls::Credentials,
     world::{Audience, Port, Socket, Subject},
 };
@@ -99,18 +100,6 @@ impl AsyncWrite for Connection {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(context)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
     }
 }
 
@@ -219,10 +208,10 @@ impl Listener {
             (Some(subject), _) => subject,
         };
         let closing = Box::pin(self.shutdown.clone().cancelled_owned());
-        let stream = match self.audience {
-            Audience::Peers => Gathering::new(stream),
-            Audience::Clients => Gathering::not_gathering(stream),
-        };
+        let stream = Gathering::new(stream).counted(match self.audience {
+            Audience::Peers => &BETWEEN_MEMBERS,
+            Audience::Clients => &WITH_CLIENTS,
+        });
         Ok(Connection { stream, subject, closing, closed: self.closed.clone() })
     }
 }

@@ -3,11 +3,11 @@
 //! Each member is reached over two connections, so that a heartbeat never waits behind a megabyte of entries. A connection is
 //! made when first used and again when it is lost.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use proto::raftpb::raft_client::RaftClient;
-use tokio::runtime::Handle;
+use tokio::{runtime::Handle, time::Instant};
 
 use crate::{
     metrics::greetings::Greetings,
@@ -17,6 +17,9 @@ use crate::{
 
 /// One message: the largest is a batch of entries.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 20;
+
+/// For so long after a member has asked on behalf of a client, that one may be waiting.
+const CLIENTS_WAIT: Duration = Duration::from_millis(20);
 
 struct Connection {
     url: String,
@@ -30,6 +33,8 @@ struct State {
     /// Where they say that they are: without a leader, the membership cannot follow a member that has moved.
     told: BTreeMap<u64, String>,
     connections: BTreeMap<(u64, Traffic), Connection>,
+    /// When each last passed a write on, or asked for a read index.
+    asked: BTreeMap<u64, Instant>,
 }
 
 /// The connections of one member; clones share them.
@@ -69,6 +74,7 @@ impl Peers {
     pub(crate) fn set_addresses(&self, addresses: BTreeMap<u64, MemberInfo>) {
         let mut state = self.state.lock();
         state.connections.retain(|(id, _), _| addresses.contains_key(id));
+        state.asked.retain(|id, _| addresses.contains_key(id));
         let before = std::mem::replace(&mut state.addresses, addresses);
         let State { addresses, told, .. } = &mut *state;
         // What has changed since is newer, and who is elsewhere says so again soon.
@@ -82,6 +88,16 @@ impl Peers {
         if !url.is_empty() && state.addresses.contains_key(&id) {
             state.told.insert(id, url.to_owned());
         }
+    }
+
+    /// The member asks something on behalf of its clients.
+    pub(crate) fn asks(&self, id: u64) {
+        self.state.lock().asked.insert(id, Instant::now());
+    }
+
+    /// Whether clients of the member may be waiting for it to apply what is committed.
+    pub(crate) fn has_clients(&self, id: u64) -> bool {
+        self.state.lock().asked.get(&id).is_some_and(|at| at.elapsed() < CLIENTS_WAIT)
     }
 
     /// A client of the member, connected when it is first used.

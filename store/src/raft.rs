@@ -3,6 +3,7 @@
 //! Nothing outside this folder and the handle's own modules knows openraft's types.
 
 pub(crate) mod codec;
+mod commit_notice;
 pub(crate) mod log_storage;
 pub(crate) mod network;
 pub(crate) mod runtime;

@@ -33,7 +33,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Streaming};
 
 use super::{
-    codec,
+    codec, commit_notice,
     snapshot::{SnapshotSource, blocks},
     state_machine::SnapshotData,
     type_config::{MemberInfo, SnapshotMeta, Types, Vote},
@@ -331,6 +331,8 @@ impl RaftNetworkV2<Types> for Peer {
             if Pin::new(&mut input).peek().await.is_none() {
                 return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
             }
+            let peers = self.peers.clone();
+            let input = commit_notice::thin_out(input, move || peers.has_clients(id));
             let frames = input.enumerate().scan((), move |(), (at, request)| {
                 // The first request of a stream may be its only one, and then openraft waits for the answer.
                 let kind = if at > 0 && request.entries.is_empty() { CallKind::Commit } else { CallKind::Append };

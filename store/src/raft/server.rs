@@ -173,11 +173,12 @@ impl raft_server::Raft for Server {
         &self,
         request: Request<Streaming<ForwardRequest>>,
     ) -> Result<Response<Out<ForwardResponse>>, Status> {
-        sender(&request)?;
+        let sender = sender(&request)?;
         let store = self.store.clone();
         let answers = request
             .into_inner()
             .map(move |request| {
+                store.peers.asks(sender);
                 let store = store.clone();
                 async move { store.propose_forwarded(request?).await }
             })
@@ -186,7 +187,7 @@ impl raft_server::Raft for Server {
     }
 
     async fn read_index(&self, request: Request<ReadIndexRequest>) -> Result<Response<ReadIndexResponse>, Status> {
-        sender(&request)?;
+        self.store.peers.asks(sender(&request)?);
         Ok(Response::new(self.store.leader_read_index().await?))
     }
 

@@ -21,6 +21,7 @@ use crate::{
     config::{Config, Tls},
     gathering::Gathering,
     listener::Listener,
+    metrics::carried::BETWEEN_MEMBERS,
     tls::Credentials,
 };
 
@@ -137,5 +138,5 @@ async fn connect(
     let stream = sockets.connect(address).await?;
     // The name only fills the handshake's field: the verifier checks who answers, not where.
     let name = ServerName::try_from("member").map_err(std::io::Error::other)?;
-    Ok(Gathering::new(connector.connect(name, stream).await?))
+    Ok(Gathering::new(connector.connect(name, stream).await?).counted(&BETWEEN_MEMBERS))
 }
