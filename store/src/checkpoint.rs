@@ -47,7 +47,7 @@ const META: &[u8] = b"m";
 /// own: after a crash there may be one of that name already, and then nothing can be written any more.
 const ROW_BYTES_MAX: usize = 6 * 1024;
 /// Bytes of new records in one batch, so that a checkpoint of much takes little memory.
-const AHEAD_BATCH_BYTES: u64 = 4 * 1024 * 1024;
+const AHEAD_BATCH_BYTES: u64 = 1024 * 1024;
 
 /// Why a checkpoint cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -133,11 +133,11 @@ impl Mvcc {
         // The newest version is live, unless it is a deletion.
         let live = |versions: &[Arc<Record>]| usize::from(versions.last().is_some_and(|newest| !newest.tombstone));
         mvcc.current = Tree::from_sorted_sharing(
-            by_key().flat_map(|all| &all[all.len() - live(all)..]).map(|record| Current(record.clone())),
+            by_key().flat_map(|all| &all[all.len() - live(all)..]).map(|record| Current::new(record.clone())),
             &known.current,
         );
         mvcc.past = Tree::from_sorted_sharing(
-            by_key().flat_map(|all| &all[..all.len() - live(all)]).map(|record| Past(record.clone())),
+            by_key().flat_map(|all| &all[..all.len() - live(all)]).map(|record| Past::new(record.clone())),
             &known.past,
         );
         let mut recent = records;
@@ -207,8 +207,8 @@ impl Writer<'_> {
         let kv = KeyValue { key, create_revision, mod_revision: revision, version, value, lease };
         let record = Arc::new(Record { kv, sub: self.next_sub(), tombstone: false });
         self.mvcc.add(&record);
-        if let Some(old) = self.mvcc.current.insert(Current(Arc::clone(&record))) {
-            self.mvcc.past.insert(Past(old.0));
+        if let Some(old) = self.mvcc.current.insert(Current::new(Arc::clone(&record))) {
+            self.mvcc.past.insert(Past::new(old.0));
         }
         self.events.push(Event { record: Arc::clone(&record), previous });
         record
@@ -221,8 +221,8 @@ impl Writer<'_> {
         let kv = KeyValue { key: previous.kv.key.clone(), mod_revision: revision, ..KeyValue::default() };
         let record = Arc::new(Record { kv, sub: self.next_sub(), tombstone: true });
         self.mvcc.add(&record);
-        self.mvcc.past.insert(Past(Arc::clone(&previous)));
-        self.mvcc.past.insert(Past(Arc::clone(&record)));
+        self.mvcc.past.insert(Past::new(Arc::clone(&previous)));
+        self.mvcc.past.insert(Past::new(Arc::clone(&record)));
         self.events.push(Event { record, previous: Some(Arc::clone(&previous)) });
         Some(previous)
     }

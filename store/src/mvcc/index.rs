@@ -6,10 +6,12 @@
 
 mod bounds;
 mod heads;
+mod leaf;
 
 use std::{cmp::Ordering, fmt, sync::Arc};
 
 use bounds::Bounds;
+pub(crate) use leaf::fingerprint;
 
 /// The most items of a leaf: copying one costs about as many reference counts, each in a cache line of its own, and that for
 /// nearly every write to a random key.
@@ -37,6 +39,10 @@ pub(crate) trait Item: Clone {
     /// The same of a key that an inner node keeps.
     fn owned_bytes(_owned: &Self::Owned) -> &[u8] {
         &[]
+    }
+    /// The [`fingerprint`] of those bytes. An item that has to go elsewhere in memory for them keeps it.
+    fn fingerprint(&self) -> u64 {
+        fingerprint(Self::bytes(&self.key()))
     }
     /// Whether both are the very same version of the item.
     fn same(&self, other: &Self) -> bool;
@@ -169,7 +175,11 @@ impl<T: Item> Node<T> {
         let node = match self {
             Self::Leaf(items) if items.len() > LEAF_ITEMS_MAX => {
                 // Keys often arrive in order: then the lower leaf stays full.
-                Self::Leaf(items.split_off(items.len() * 3 / 4))
+                let mut upper = Vec::with_capacity(LEAF_ITEMS_MAX + 1);
+                upper.extend(items.drain(items.len() * 3 / 4..));
+                // Mostly nothing is added to it any more.
+                items.shrink_to_fit();
+                Self::Leaf(upper)
             }
             Self::Inner(inner) if inner.children.len() > CHILDREN_MAX => {
                 Self::Inner(inner.split_off(inner.children.len() * 3 / 4))
@@ -229,9 +239,7 @@ impl<T: Item> Tree<T> {
         let mut node = &*self.root;
         loop {
             match node {
-                Node::Leaf(items) => {
-                    return items.binary_search_by(|item| item.compare(key)).ok().map(|at| &items[at]);
-                }
+                Node::Leaf(items) => return leaf::find(items, key).map(|at| &items[at]),
                 Node::Inner(inner) => node = &inner.children[inner.child_of(key)].node,
             }
         }
@@ -243,12 +251,7 @@ impl<T: Item> Tree<T> {
         loop {
             match node {
                 Node::Leaf(items) => {
-                    return before
-                        + items.partition_point(|item| match item.compare(key) {
-                            Ordering::Less => true,
-                            Ordering::Equal => inclusive,
-                            Ordering::Greater => false,
-                        });
+                    return before + leaf::search(items, key).map_or_else(|at| at, |at| at + usize::from(inclusive));
                 }
                 Node::Inner(inner) => {
                     let at = inner.child_of(key);
@@ -282,7 +285,7 @@ impl<T: Item> Tree<T> {
         loop {
             match node {
                 Node::Leaf(items) => {
-                    let at = items.partition_point(|item| item.compare(key).is_lt());
+                    let (Ok(at) | Err(at)) = leaf::search(items, key);
                     return Iter { above, leaf: &items[at..] };
                 }
                 Node::Inner(inner) => {
@@ -469,7 +472,7 @@ fn open<'a, T: Item>(parts: &mut Vec<Part<'a, T>>) {
 
 fn insert<T: Item>(node: &mut Node<T>, item: T) -> (Option<T>, Option<Branch<T>>) {
     let old = match node {
-        Node::Leaf(items) => match items.binary_search_by(|other| other.compare(item.key())) {
+        Node::Leaf(items) => match leaf::search(items, item.key()) {
             Ok(at) => return (Some(std::mem::replace(&mut items[at], item)), None),
             Err(at) => {
                 items.insert(at, item);
@@ -493,7 +496,7 @@ fn insert<T: Item>(node: &mut Node<T>, item: T) -> (Option<T>, Option<Branch<T>>
 
 fn remove<T: Item>(node: &mut Node<T>, key: T::Key<'_>) -> Option<T> {
     match node {
-        Node::Leaf(items) => items.binary_search_by(|item| item.compare(key)).ok().map(|at| items.remove(at)),
+        Node::Leaf(items) => leaf::find(items, key).map(|at| items.remove(at)),
         Node::Inner(inner) => {
             let at = inner.child_of(key);
             let child = &mut inner.children[at];

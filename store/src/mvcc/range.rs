@@ -198,8 +198,9 @@ impl Mvcc {
             || request.min_create_revision | request.max_create_revision != 0;
         let (order, target) = (request.sort_order(), request.sort_target());
         let by_key = target == SortTarget::Key;
-        if !filtered && by_key && order != SortOrder::Descend {
-            return self.iter_at(range, revision).take(limit.saturating_add(1)).collect();
+        if by_key && order != SortOrder::Descend {
+            let admitted = self.iter_at(range, revision).filter(|record| admits(request, &record.kv));
+            return admitted.take(limit.saturating_add(1)).collect();
         }
         if !filtered && by_key && revision >= self.revision {
             let (from, to) = range.ranks(self);

@@ -6,7 +6,10 @@ use bytes::Bytes;
 use proto::mvccpb::{self, KeyValue, event::EventType};
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
 
-use crate::{mvcc::index::Item, rows::RecordAt};
+use crate::{
+    mvcc::index::{Item, fingerprint},
+    rows::RecordAt,
+};
 
 /// One version of one key: a value, or the mark that the key was deleted.
 #[derive(Debug, PartialEq, Eq)]
@@ -154,7 +157,14 @@ impl Item for Batch {
 
 /// The live version of a key, ordered by key.
 #[derive(Debug, Clone)]
-pub(crate) struct Current(pub(crate) Arc<Record>);
+pub(crate) struct Current(pub(crate) Arc<Record>, u64);
+
+impl Current {
+    pub(crate) fn new(record: Arc<Record>) -> Self {
+        let fingerprint = fingerprint(&record.kv.key);
+        Self(record, fingerprint)
+    }
+}
 
 impl Item for Current {
     type Key<'a> = &'a [u8];
@@ -179,6 +189,9 @@ impl Item for Current {
     fn owned_bytes(owned: &Bytes) -> &[u8] {
         owned
     }
+    fn fingerprint(&self) -> u64 {
+        self.1
+    }
     fn same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
@@ -186,7 +199,14 @@ impl Item for Current {
 
 /// A superseded version of a key, or a deletion, ordered by its place.
 #[derive(Debug, Clone)]
-pub(crate) struct Past(pub(crate) Arc<Record>);
+pub(crate) struct Past(pub(crate) Arc<Record>, u64);
+
+impl Past {
+    pub(crate) fn new(record: Arc<Record>) -> Self {
+        let fingerprint = fingerprint(&record.kv.key);
+        Self(record, fingerprint)
+    }
+}
 
 impl Item for Past {
     type Key<'a> = (&'a [u8], i64, u32);
@@ -210,6 +230,9 @@ impl Item for Past {
     }
     fn owned_bytes((key, ..): &(Bytes, i64, u32)) -> &[u8] {
         key
+    }
+    fn fingerprint(&self) -> u64 {
+        self.1
     }
     fn same(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)

@@ -16,7 +16,7 @@ use super::{
 const RUN_BYTES_MAX: usize = 1 << 20;
 
 /// An entry's place.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Location {
     pub(super) segment: u64,
     pub(super) offset: u64,
@@ -28,8 +28,22 @@ pub(super) struct Location {
 struct Slot {
     term: u64,
     cost: u32,
+    // Its location, taken apart: so a slot has 32 bytes instead of 48, and there may be a million.
+    segment: u64,
+    offset: u64,
+    length: u32,
+}
+
+impl Slot {
+    fn new(term: u64, cost: u32, location: Option<Location>) -> Self {
+        let Location { segment, offset, length } = location.unwrap_or_default();
+        Self { term, cost, segment, offset, length }
+    }
+
     /// `None` until the writer has flushed it; such an entry is always in memory.
-    location: Option<Location>,
+    fn location(&self) -> Option<Location> {
+        (self.length > 0).then_some(Location { segment: self.segment, offset: self.offset, length: self.length })
+    }
 }
 
 /// What a read needs.
@@ -114,7 +128,7 @@ impl Index {
             self.first = entry.index;
         }
         let cost = u32::try_from(entry.cost()).unwrap_or(u32::MAX);
-        self.slots.push_back(Slot { term: entry.term, cost, location });
+        self.slots.push_back(Slot::new(entry.term, cost, location));
         self.retained_bytes += u64::from(cost);
         self.recent_bytes += entry.cost();
         self.recent.push_back(entry);
@@ -124,7 +138,7 @@ impl Index {
     fn shrink(&mut self) {
         while self.recent_bytes > self.cache_bytes && self.recent.len() > 1 {
             let slot = self.slots.len() - self.recent.len();
-            if self.slots[slot].location.is_none() {
+            if self.slots[slot].location().is_none() {
                 return;
             }
             self.drop_oldest_recent();
@@ -186,7 +200,7 @@ impl Index {
                 continue;
             };
             if let Some(slot) = self.slots.get_mut(slot).filter(|slot| slot.term == position.term) {
-                slot.location = Some(*location);
+                *slot = Slot::new(slot.term, slot.cost, Some(*location));
             }
         }
         self.shrink();
@@ -238,7 +252,7 @@ impl Index {
         let mut current = None;
         for index in from..to {
             let slot = usize::try_from(index - self.first).ok().and_then(|at| self.slots.get(at));
-            let Some(location) = slot.and_then(|slot| slot.location) else { break };
+            let Some(location) = slot.and_then(Slot::location) else { break };
             let Some(segment) = self.segments.get(&location.segment) else { break };
             let length = location.length as usize;
             bytes += length;
