@@ -108,6 +108,9 @@ impl Persistence {
         let sink = SnapshotSink::new(self.owner.cluster_id).sharing(at_hand).released_on(self.world.threads);
         let (disk, path, heard) = (self.world.disk.clone(), self.received_path(), Instant::now());
         self.with_slot(move |mut slot| {
+            if slot.as_ref().is_some_and(|incoming| incoming.transfer.term > transfer.term) {
+                return Err(io::Error::other("a later leader's snapshot is on its way"));
+            }
             *slot = None;
             *slot = Some(Incoming { transfer, pieces: 0, heard, file: GrowingFile::new(disk.create(&path)?), sink });
             Ok(())

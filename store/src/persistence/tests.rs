@@ -150,6 +150,7 @@ async fn pieces_of_two_leaders_are_not_mixed_and_none_is_left_out() {
     let member = Receiver::new();
     member.gets(7, 0, 2).await;
     member.gets(8, 0, 1).await;
+    assert!(member.gets(7, 0, 3).await.is_none(), "a deposed leader does not begin anew");
     assert!(member.gets(7, 1, 2).await.is_none() && member.gets(8, 2, 1).await.is_none());
     assert_eq!((member.has(7).await, member.has(8).await), (0, 1));
 }

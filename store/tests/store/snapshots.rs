@@ -32,7 +32,7 @@ async fn brittle_link(listener: TcpListener, to: SocketAddr, bytes: u64) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_goes_on_where_its_connection_broke() {
     let mut cluster = Cluster::new();
-    cluster.limits = Limits { log_bytes_max: 256 << 10, log_bytes_keep: 32 << 10, ..Limits::default() };
+    cluster.limits = Limits { log_bytes_max: 256 << 10, log_bytes_keep: 128 << 10, ..Limits::default() };
     cluster.init().await;
     cluster.join(2).await;
     cluster.until_equal().await;
