@@ -26,3 +26,15 @@ pub mod watchers;
 pub const FILL_KEYS: u64 = 100_000;
 /// The size of each of their values.
 pub const FILL_BYTES: usize = 1024;
+
+/// The runtime of a ceiling, or of a generator: threads of a generator that wake each other take from the servers what they give
+/// to nobody.
+///
+/// # Errors
+/// When the system has no threads or descriptors for it.
+pub fn runtime(of_ceiling: bool) -> std::io::Result<tokio::runtime::Runtime> {
+    match of_ceiling {
+        true => tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build(),
+        false => tokio::runtime::Builder::new_current_thread().enable_all().build(),
+    }
+}

@@ -139,7 +139,7 @@ pub async fn run(load: Load, channels: &[Channel]) -> Result<Figures> {
     }
     let mut all = times();
     while let Some(finished) = clients.join_next().await {
-        all.add(finished?)?;
+        finished?.into_iter().for_each(|taken| note(&mut all, taken));
     }
     let errors = errors.load(Ordering::Relaxed);
     anyhow::ensure!(!all.is_empty(), "no request succeeded: {errors} failed");
@@ -183,15 +183,16 @@ impl Client {
         Self { load, client, number, random }
     }
 
-    async fn ask_until(mut self, end: Instant, errors: Arc<AtomicU64>) -> Histogram<u64> {
-        let mut times = times();
+    /// How long each answer took. A histogram for each of a thousand clients would be 140 MB to clear while the clock runs.
+    async fn ask_until(mut self, end: Instant, errors: Arc<AtomicU64>) -> Vec<Duration> {
+        let mut times = Vec::new();
         loop {
             let asked = Instant::now();
             if asked >= end {
                 return times;
             }
             match self.ask().await {
-                Ok(()) => note(&mut times, asked.elapsed()),
+                Ok(()) => times.push(asked.elapsed()),
                 Err(_) => drop(errors.fetch_add(1, Ordering::Relaxed)),
             }
         }

@@ -1,6 +1,9 @@
 //! How soon many watchers have seen many changes.
 
-use std::time::{Duration, Instant};
+use std::{
+    io::BufRead as _,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
@@ -29,8 +32,7 @@ pub async fn run(endpoints: &[Endpoint]) -> Result<Duration> {
             while seen < OBJECTS {
                 let frame = events.frame().await.context("a watch ended early")??;
                 // A JSON watch is one line an event, and no event holds a line's end.
-                let lines = frame.data_ref().map_or(0, |data| data.iter().filter(|byte| **byte == b'\n').count());
-                seen += lines as u64;
+                seen += frame.data_ref().map_or(0, |data| lines(data));
             }
             Ok::<_, anyhow::Error>(())
         });
@@ -53,6 +55,13 @@ pub async fn run(endpoints: &[Endpoint]) -> Result<Duration> {
         finished?;
     }
     Ok(begin.elapsed())
+}
+
+/// How many lines end in the text. Looking at it byte by byte would take longer than serving it does.
+fn lines(mut text: &[u8]) -> u64 {
+    let unfinished = text.last().is_some_and(|last| *last != b'\n');
+    let begun = std::iter::from_fn(|| text.skip_until(b'\n').ok().filter(|length| *length > 0)).count();
+    begun as u64 - u64::from(unfinished)
 }
 
 /// The revision from which a watch sees what comes next.
@@ -87,4 +96,12 @@ pub async fn bystanders(endpoint: &Endpoint) -> Result<JoinSet<()>> {
         watches.spawn(async move { while let Some(Ok(_)) = events.frame().await {} });
     }
     Ok(watches)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_line_counts_where_it_ends() {
+        assert_eq!(["", "a", "\n", "a\nb", "a\nb\n"].map(|text| super::lines(text.as_bytes())), [0, 0, 1, 1, 2]);
+    }
 }

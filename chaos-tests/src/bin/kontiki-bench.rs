@@ -75,9 +75,7 @@ fn main() -> Result<()> {
     if rustls::crypto::ring::default_provider().install_default().is_err() {
         tracing::debug!("a TLS provider was installed before");
     }
-    // Threads of a generator that wake each other take from the servers what they give to nobody.
-    let threads = if arguments.ceiling.is_some() { 2 } else { 1 };
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build()?;
+    let runtime = chaos_tests::bench::runtime(arguments.ceiling.is_some())?;
     match (arguments.ceiling, &arguments.pki) {
         (Some(port), Some(pki)) => runtime.block_on(ceiling::serve(([127, 0, 0, 1], port).into(), pki)),
         _ => runtime.block_on(async {
