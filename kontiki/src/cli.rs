@@ -138,6 +138,10 @@ pub(crate) struct ServerArgs {
     /// Which API versions are served, as for kube-apiserver: api/beta=true, batch/v1/cronjobs=false
     #[arg(long, value_name = "API=BOOL", value_delimiter = ',', env = "KONTIKI_RUNTIME_CONFIG")]
     pub(crate) runtime_config: Vec<String>,
+    /// The most that the store may hold, old versions included; all of it is in memory
+    #[arg(long, value_name = "BYTES", env = "KONTIKI_QUOTA_BACKEND_BYTES", value_parser = clap::value_parser!(u64).range(16 << 20..))]
+    #[arg(default_value_t = ::store::Limits::default().quota_bytes)]
+    pub(crate) quota_backend_bytes: u64,
     /// For tests of failover: a file that says by how many milliseconds this process's clock is ahead
     #[arg(long, value_name = "FILE", env = moved_clock::VARIABLE, hide = true)]
     pub(crate) clock_ahead: Option<PathBuf>,

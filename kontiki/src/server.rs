@@ -216,7 +216,7 @@ async fn start_store(args: &ServerArgs, master: &Master, authorities: &Authoriti
     if let Some(loss) = rejoin::known_loss(dir, master)? {
         return Ok(Err(loss));
     }
-    let store = match Store::start(store_config(dir, master, authorities)?).await {
+    let store = match Store::start(store_config(args, master, authorities)?).await {
         Ok(store) => store,
         Err(error) if error.is_damage() => return Ok(Err(Loss::Damaged(error.into()))),
         Err(error) => return Err(error).context("the store did not start"),
@@ -256,7 +256,8 @@ fn listen_address(advertised: IpAddr) -> IpAddr {
     }
 }
 
-fn store_config(dir: &Path, master: &Master, authorities: &Authorities) -> Result<store::Config> {
+fn store_config(args: &ServerArgs, master: &Master, authorities: &Authorities) -> Result<store::Config> {
+    let dir = &args.dir;
     let data = dir.join("data");
     let start = match (data.exists(), master.first) {
         (true, _) => store::Start::Restart,
@@ -277,7 +278,7 @@ fn store_config(dir: &Path, master: &Master, authorities: &Authorities) -> Resul
         start,
         introduced: master.introduced.clone(),
         timing: store::Timing::default(),
-        limits: store::Limits::default(),
+        limits: store::Limits { quota_bytes: args.quota_backend_bytes, ..store::Limits::default() },
     })
 }
 

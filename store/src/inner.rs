@@ -272,11 +272,14 @@ impl Inner {
         (!answer.not_leader).then_some(answer.index)
     }
 
+    /// Refuses to show a state that differs from the leader's.
+    pub(crate) fn check_sound(&self) -> Result<(), Error> {
+        if self.state.is_corrupt() { Err(Error::Corrupt) } else { Ok(()) }
+    }
+
     /// After it, the local view holds every write acknowledged before the call.
     pub(crate) async fn read_barrier(&self, timeout: Duration) -> Result<(), Error> {
-        if self.state.is_corrupt() {
-            return Err(Error::Corrupt);
-        }
+        self.check_sound()?;
         if self.world.has(Planted::ReadWhatIsThere) {
             return Ok(());
         }

@@ -26,6 +26,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// A report older than this says nothing.
 const REPORT_LIFETIME: Duration = Duration::from_secs(5);
 
+/// From so many percent of the quota on a member warns, and refuses nothing yet.
+const QUOTA_WARNING_PERCENT: u64 = 80;
+
 #[derive(Clone, Copy, Debug)]
 struct Report {
     low: bool,
@@ -62,9 +65,16 @@ impl Space {
 pub(crate) async fn run(store: Weak<Inner>) {
     let mut ticks = tokio::time::interval(LOOK_EVERY);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut has_warned = false;
     loop {
         ticks.tick().await;
         let Some(store) = store.upgrade() else { return };
+        let warning = store.quota_warning();
+        if !std::mem::replace(&mut has_warned, warning.is_some())
+            && let Some(warning) = warning
+        {
+            tracing::warn!("{warning}");
+        }
         let before = store.space.is_low();
         let low = is_low(&store, before).await;
         store.space.low.store(low, Ordering::Relaxed);
@@ -97,6 +107,13 @@ async fn is_low(store: &Inner, before: bool) -> bool {
 }
 
 impl Inner {
+    /// The soft alarm: what to tell people while the state is near its quota.
+    pub(crate) fn quota_warning(&self) -> Option<String> {
+        let percent = self.state.view().bytes().saturating_mul(100) / self.config.limits.quota_bytes.max(1);
+        (percent >= QUOTA_WARNING_PERCENT)
+            .then(|| format!("{percent}% of the quota is used: delete and compact, or raise --quota-backend-bytes"))
+    }
+
     /// Refuses what needs room where there is none.
     pub(crate) fn check_space(&self, body: &command::Body) -> Result<(), Error> {
         let alarm = || self.state.view().alarms().iter().any(|alarm| alarm.alarm() == AlarmType::Nospace);

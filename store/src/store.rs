@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use crate::{
     Config, Departure, Error, Leadership, Member, Owner, StartError, Status, Tls, TlsError, View, WatchRange,
     WatchStream,
-    command::{is_read_only, is_serializable, validate_range, validate_txn},
+    command::{is_brief_txn, is_read_only, is_serializable, validate_range, validate_txn},
     inner::Inner,
     membership::Request,
     raft::type_config::MemberInfo,
@@ -113,6 +113,7 @@ impl Store {
 
     /// Writes what this member has to a file: all of it, durably, or nothing. Blocks.
     pub fn save_snapshot(&self, file: &Path) -> std::io::Result<u64> {
+        self.inner.check_sound().map_err(std::io::Error::other)?;
         let Config { cluster_id, member_id, .. } = self.inner.config;
         crate::snapshot::save(&*self.inner.world.disk, file, self.view(), Owner { cluster_id, member_id })
     }
@@ -125,29 +126,39 @@ impl Store {
     /// Reads keys; linearizable unless the request says serializable.
     pub async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Error> {
         validate_range(&request)?;
+        self.inner.check_sound()?;
         if !request.serializable {
             self.inner.read_barrier(TIMEOUT).await?;
         }
         let view = self.view();
-        let mut response = if view.is_brief_range(&request) {
-            view.range(&request)?
-        } else {
-            let found = self.inner.world.threads.run(move || view.range(&request)).await;
-            found.map_err(|error| Error::Internal(error.to_string()))??
-        };
+        let mut response = self.read(view.is_brief_range(&request), move || view.range(&request)).await?;
         self.inner.state.operations().ranges.fetch_add(1, Ordering::Relaxed);
         self.sign(&mut response.header);
         Ok(response)
+    }
+
+    /// Heartbeats do not wait for a read that may take long.
+    async fn read<T: Send + 'static>(
+        &self,
+        is_brief: bool,
+        read: impl FnOnce() -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        if is_brief {
+            return read();
+        }
+        self.inner.world.threads.run(read).await.map_err(|error| Error::Internal(error.to_string()))?
     }
 
     /// Applies a transaction; one that only reads does not touch the log.
     pub async fn txn(&self, request: TxnRequest, proposal: Proposal) -> Result<TxnResponse, Error> {
         let mut response = if is_read_only(&request) {
             validate_txn(&request)?;
+            self.inner.check_sound()?;
             if !is_serializable(&request) {
                 self.inner.read_barrier(proposal.timeout).await?;
             }
-            let response = self.view().txn(&request)?;
+            let view = self.view();
+            let response = self.read(is_brief_txn(&request), move || view.txn(&request)).await?;
             self.inner.state.operations().count_txn(&response);
             response
         } else {

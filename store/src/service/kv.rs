@@ -32,6 +32,7 @@ impl Kv for Service {
         let request = request.into_inner();
         validate_range(&request)?;
         refuse_other_orders(&request)?;
+        self.store.inner.check_sound()?;
         if !request.serializable {
             self.store.read_index().await?;
         }

@@ -49,6 +49,7 @@ impl Maintenance for Service {
             alarms.push(own);
         }
         let mut errors: Vec<_> = alarms.iter().map(alarm_text).collect();
+        errors.extend(self.store.inner.quota_warning());
         if status.corrupt {
             errors.push(Error::Corrupt.to_string());
         }

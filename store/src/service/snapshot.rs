@@ -18,6 +18,7 @@ pub(super) async fn stream(
     store: &Store,
 ) -> Result<Response<Pin<Box<dyn Stream<Item = Result<SnapshotResponse, Status>> + Send>>>, Error> {
     let waited = store.inner.read_barrier(QUORUM_WAIT).await;
+    store.inner.check_sound()?;
     let (up_to_date, view) = (waited.is_ok(), store.view());
     // After a restart, what is in the log alone counts only once a quorum has confirmed it: nobody should take this for a backup.
     if view.keys() == 0 {

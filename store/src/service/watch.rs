@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{Stream, stream};
+use futures_util::{FutureExt as _, Stream, stream};
 use prost::Message;
 use proto::{
     encoded::{WatchResponse, watch_server::Watch},
@@ -82,8 +82,8 @@ struct Watcher {
     previous: bool,
     fragment: bool,
     progress: bool,
-    /// The revision up to which the client knows everything.
-    told: i64,
+    /// It had events since progress was last told.
+    had_events: bool,
 }
 
 impl Session {
@@ -112,6 +112,12 @@ impl Session {
             if let Some(answer) = self.answers.pop_front() {
                 return Ok(Some(answer));
             }
+            // As unavailable, so that etcd's clients go on with their watches at another member.
+            self.service.store.inner.check_sound().map_err(|error| Status::unavailable(error.to_string()))?;
+            // Watches that always have more do not keep a client from ending them.
+            if let Some(request) = next_request(&mut self.requests).now_or_never() {
+                self.take(request?);
+            }
             let behind = self.look()?;
             if !self.answers.is_empty() {
                 continue;
@@ -129,10 +135,7 @@ impl Session {
             }
             tokio::select! {
                 biased;
-                request = next_request(&mut self.requests) => match request? {
-                    Some(request) => self.take(request),
-                    None => self.requests = None,
-                },
+                request = next_request(&mut self.requests) => self.take(request?),
                 changed = self.wake.changed() => changed?,
                 _ = self.ticks.tick() => self.tell_progress(),
                 status = self.leader.lost() => return Err(status),
@@ -156,7 +159,7 @@ impl Session {
             };
             match watcher.stream.step() {
                 Ok(Step::Events(batch)) => {
-                    watcher.told = batch.revision;
+                    watcher.had_events = true;
                     // What is published from now on has the wake ring.
                     if !watcher.stream.is_behind() {
                         self.ready.remove(&id);
@@ -194,7 +197,11 @@ impl Session {
         }
     }
 
-    fn take(&mut self, request: WatchRequest) {
+    fn take(&mut self, request: Option<WatchRequest>) {
+        let Some(request) = request else {
+            self.requests = None;
+            return;
+        };
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => self.create(request),
             Some(RequestUnion::CancelRequest(request)) => self.end(request.watch_id, 0, String::new()),
@@ -204,8 +211,8 @@ impl Session {
     }
 
     fn create(&mut self, request: WatchCreateRequest) {
-        let created =
-            WatchResponse { header: Some(self.service.store.header()), created: true, ..WatchResponse::default() };
+        let header = self.service.store.header();
+        let created = WatchResponse { header: Some(header), created: true, ..WatchResponse::default() };
         let refused = |watch_id, reason: &str| WatchResponse {
             watch_id,
             canceled: true,
@@ -222,11 +229,14 @@ impl Session {
         if world.has(Planted::ResumeTooLate) && range.start_revision > 1 {
             range.start_revision += 1;
         }
+        // "From now on" is after the revision that the client is told, whatever has been written since.
+        if range.start_revision == 0 {
+            range.start_revision = header.revision + 1;
+        }
         let stream = self.service.store.inner.state.watch_on(range, &self.wake, watch_id);
-        let told = stream.reached();
         let WatchCreateRequest { prev_kv: previous, fragment, progress_notify: progress, .. } = request;
         let start = request.start_revision;
-        self.watches.insert(watch_id, Watcher { stream, start, previous, fragment, progress, told });
+        self.watches.insert(watch_id, Watcher { stream, start, previous, fragment, progress, had_events: false });
         self.answers.push_back(WatchResponse { watch_id, ..created });
     }
 
@@ -270,7 +280,7 @@ impl Session {
     fn tell_progress(&mut self) {
         for (id, watcher) in self.watches.iter_mut().filter(|(_, watcher)| watcher.progress) {
             let reached = watcher.stream.reached();
-            if reached >= watcher.start && std::mem::replace(&mut watcher.told, reached) < reached {
+            if !std::mem::take(&mut watcher.had_events) && reached >= watcher.start {
                 let header = Some(self.service.header_at(reached));
                 self.answers.push_back(WatchResponse { header, watch_id: *id, ..WatchResponse::default() });
             }

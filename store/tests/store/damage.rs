@@ -6,7 +6,7 @@ use std::{
 };
 
 use proto::{
-    etcdserverpb::PutRequest,
+    etcdserverpb::{PutRequest, RangeRequest, watch_client::WatchClient},
     raftpb::{Command, command::Body},
 };
 use store::{
@@ -244,6 +244,14 @@ async fn a_leader_whose_state_differs_leaves_and_not_the_majority() {
     cluster.store(leader).move_leader(odd).await.unwrap();
     until(async || cluster.store(leader).status().corrupt).await;
     assert_eq!(get(cluster.store(leader), "k").await, Err(Error::Corrupt));
+    let local = RangeRequest { key: "k".into(), serializable: true, ..RangeRequest::default() };
+    assert_eq!(cluster.store(leader).range(local).await, Err(Error::Corrupt));
+    cluster
+        .store(leader)
+        .save_snapshot(&cluster.nodes[&leader].config.dir.join("backup"))
+        .expect_err("no backup of it");
+    let watch = WatchClient::new(cluster.channel(leader).await).watch(futures_util::stream::pending()).await;
+    assert_eq!(watch.unwrap().into_inner().message().await.unwrap_err().code(), tonic::Code::Unavailable);
 
     // The third one decides.
     cluster.restart(silent).await;
@@ -253,5 +261,25 @@ async fn a_leader_whose_state_differs_leaves_and_not_the_majority() {
         until(async || get(cluster.store(id), "k").await.is_ok_and(|value| value.as_deref() == Some("right"))).await;
         put(cluster.store(id), &format!("by{id}"), "x").await.unwrap();
         assert_eq!(cluster.store(id).departure(), None);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_alone_does_without_its_checkpoint_and_without_its_snapshot_file() {
+    let mut cluster = Cluster::new();
+    cluster.limits = Limits { log_bytes_max: 256 << 10, log_bytes_keep: 32 << 10, ..Limits::default() };
+    cluster.init().await;
+    for n in 0..40 {
+        put(cluster.store(1), &format!("k{n}"), &"v".repeat(10_000)).await.unwrap();
+    }
+    until(async || cluster.store(1).status().log_bytes < 300_000).await;
+    let (dir, hash) = (cluster.nodes[&1].config.dir.clone(), cluster.store(1).view().hash());
+    for lost in ["state", "state.snapshot"] {
+        cluster.store(1).shutdown().await;
+        cluster.kill(1).await;
+        fs::remove_dir_all(dir.join(lost)).or_else(|_| fs::remove_file(dir.join(lost))).unwrap();
+        cluster.restart(1).await;
+        assert!(get(cluster.store(1), "k0").await.unwrap().is_some());
+        assert_eq!(cluster.store(1).view().hash(), hash, "without {lost}");
     }
 }

@@ -11,7 +11,9 @@ use std::{
 
 use store::{
     Error, Proposal,
-    etcdserverpb::{Compare, PutRequest, RequestOp, TxnRequest, compare, request_op},
+    etcdserverpb::{
+        Compare, LeaseGrantRequest, LeaseTimeToLiveRequest, PutRequest, RequestOp, TxnRequest, compare, request_op,
+    },
 };
 use tokio::task::JoinSet;
 
@@ -130,4 +132,19 @@ async fn every_write_is_applied_once_while_leaders_change() {
     }
     assert_eq!(view.count(b"twice/"), 0);
     println!("{count} transactions acknowledged");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lease_is_kept_alive_at_any_member_and_outlives_the_leader() {
+    let mut cluster = Cluster::three().await;
+    let leader = cluster.leader().await;
+    let id = cluster.store(leader).lease_grant(LeaseGrantRequest { ttl: 60, id: 0 }).await.unwrap().id;
+    let held = PutRequest { key: "held".into(), lease: id, ..PutRequest::default() };
+    cluster.store(leader).put(held, Proposal::default()).await.unwrap();
+    cluster.kill(leader).await;
+    for store in cluster.running() {
+        assert_eq!(store.lease_keep_alive(id).await.unwrap().ttl, 60);
+        let left = store.lease_time_to_live(LeaseTimeToLiveRequest { id, keys: true }).await.unwrap();
+        assert!(left.ttl > 40 && left.keys == ["held"], "{left:?}");
+    }
 }

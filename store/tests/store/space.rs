@@ -123,3 +123,16 @@ async fn a_full_disk_stops_writes_only_where_the_others_are_no_majority() {
     restart_wanting(&mut cluster, second, usual).await;
     until(async || put(cluster.store(full), "more", "x").await.is_ok()).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_warns_of_the_quota_before_it_refuses_anything() {
+    let mut cluster = Cluster::new();
+    cluster.limits.quota_bytes = 100_000;
+    cluster.init().await;
+    let mut client = MaintenanceClient::new(cluster.channel(1).await);
+    for (bytes, warning) in [(70_000, None), (15_000, Some("85% of the quota")), (5_000, Some("90% of the quota"))] {
+        put(cluster.store(1), "k", &"v".repeat(bytes)).await.unwrap();
+        let errors = client.status(StatusRequest {}).await.unwrap().into_inner().errors;
+        assert_eq!(errors.first().map(|said| &said[..16]), warning);
+    }
+}

@@ -285,3 +285,25 @@ async fn watches_go_on_when_the_client_has_nothing_more_to_ask() {
     let answer = tokio::time::timeout(DEADLINE, answers.message()).await.unwrap().unwrap().unwrap();
     assert_eq!(events(&answer), [("a".into(), 3)]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn progress_is_told_while_nothing_is_written_at_all() {
+    let (_cluster, mut watching) = one_member().await;
+    let created = watching.create(WatchCreateRequest { progress_notify: true, ..prefix("a") }).await;
+    assert_eq!(watching.answer().await, WatchResponse { created: false, ..created });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_that_is_far_behind_ends_when_it_is_cancelled() {
+    let (cluster, mut watching) = one_member().await;
+    for _ in 0..40 {
+        put(cluster.store(1), "a", &"x".repeat(1 << 20)).await.unwrap();
+    }
+    watching.send(RequestUnion::CreateRequest(WatchCreateRequest { start_revision: 1, ..prefix("a") })).await;
+    watching.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 0 })).await;
+    let mut answers = 0;
+    while !watching.answer().await.canceled {
+        answers += 1;
+    }
+    assert!(answers < 30, "{answers} answers came before its end");
+}
