@@ -122,12 +122,32 @@ async fn shorten_log(store: &Inner) {
     let applied = store.applied.last().index;
     let keep_after = store.wal.position_before_last_bytes(limits.log_bytes_keep).map(|position| position.index);
     let Some(upto) = keep_after.filter(|upto| *upto < applied) else { return };
-    let ended = match store.persistence.saved() {
-        Some(saved) if saved.index >= upto => store.raft.trigger().purge_log(upto).await,
-        _ if !has_room_for_snapshot(store) => return,
-        _ => store.raft.trigger().snapshot().await,
+    let (saved, purged) = (store.persistence.saved().map(|at| at.index), store.wal.purged().map(|at| at.index));
+    let ended = match purgeable(upto, saved, purged) {
+        Some(upto) => store.raft.trigger().purge_log(upto).await,
+        None if !has_room_for_snapshot(store) => return,
+        None => store.raft.trigger().snapshot().await,
     };
     if let Err(error) = ended {
         tracing::debug!(%error, "the log cannot be shortened");
+    }
+}
+
+/// How far the log can go, of what is `wanted`, without another snapshot file. Where more is written while a file is made than the
+/// log keeps, no file ever holds all that is wanted.
+fn purgeable(wanted: u64, saved: Option<u64>, purged: Option<u64>) -> Option<u64> {
+    saved.filter(|saved| *saved >= wanted || *saved > purged.unwrap_or(0)).map(|saved| saved.min(wanted))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::purgeable;
+
+    #[test]
+    fn a_snapshot_file_that_the_log_has_outrun_is_used_before_the_next_one_is_made() {
+        assert_eq!(purgeable(90, None, None), None);
+        assert_eq!(purgeable(90, Some(100), Some(10)), Some(90));
+        assert_eq!(purgeable(200, Some(100), Some(10)), Some(100));
+        assert_eq!(purgeable(200, Some(100), Some(100)), None);
     }
 }
