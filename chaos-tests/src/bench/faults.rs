@@ -92,7 +92,7 @@ pub async fn restart(members: &mut dyn Members) -> Result<Duration> {
             sleep(Duration::from_millis(5)).await;
         }
     });
-    tokio::task::block_in_place(|| members.start())?;
+    members.start()?;
     let served = timeout(PATIENCE, looking).await.context("a member that was started again does not serve")??;
     let new = members.pid(member)?;
     anyhow::ensure!(new != old, "the member was not started again");
