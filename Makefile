@@ -45,7 +45,7 @@ lint: ## Format, clippy, licences; the tidy tests are among the tests.
 
 HOURS := 1
 chaos: ## The store, and the control plane on it, under faults, seed after seed from a fresh one on: make chaos HOURS=8
-	@tools/bootstrap build
+	@tools/bootstrap lint
 	KONTIKI_HOURS=$(HOURS) cargo test --workspace --locked --test simulation every_seed -- --nocapture
 
 evidence: ## Measure the figures of docs/explanation/evidence.md anew: the seeds of `make test`, every fault, a hundred leader kills.

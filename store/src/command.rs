@@ -78,8 +78,8 @@ pub(crate) fn is_brief(body: &Body) -> bool {
         Body::Put(_) | Body::LeaseGrant(_) | Body::HashCheck(_) => true,
         Body::DeleteRange(request) => request.range_end.is_empty(),
         Body::Txn(request) => is_brief_txn(request),
-        // There is no session 0: whoever waits for the past to be forgotten proposes this.
-        Body::SessionEnd(end) => end.session == 0,
+        // That ends none: whoever waits for the past to be forgotten proposes this.
+        Body::SessionEnd(end) => end.idle_since == 0,
         Body::Compaction(_) | Body::LeaseRevoke(_) | Body::Alarm(_) => false,
     }
 }
@@ -268,8 +268,8 @@ mod tests {
             let request = TxnRequest { compare, failure, ..TxnRequest::default() };
             assert_eq!(is_brief(&Body::Txn(request.clone())), brief, "{request:?}");
         }
-        assert!(is_brief(&Body::SessionEnd(SessionEnd { session: 0 })));
-        assert!(!is_brief(&Body::SessionEnd(SessionEnd { session: 1 })));
+        assert!(is_brief(&Body::SessionEnd(SessionEnd { idle_since: 0 })));
+        assert!(!is_brief(&Body::SessionEnd(SessionEnd { idle_since: 1 })));
     }
 
     #[test]

@@ -49,12 +49,20 @@ pub struct Timing {
     pub election_max: Duration,
     /// A voter that the leader has not heard of for so long is lost: a learner in sync takes its place.
     pub voter_lost: Duration,
+    /// A session that has not written for so long is ended: what it sends again is refused, not answered.
+    pub session_idle: Duration,
 }
 
 impl Default for Timing {
     fn default() -> Self {
         let ms = Duration::from_millis;
-        Self { heartbeat: ms(40), election_min: ms(100), election_max: ms(200), voter_lost: Duration::from_secs(600) }
+        Self {
+            heartbeat: ms(40),
+            election_min: ms(100),
+            election_max: ms(200),
+            voter_lost: Duration::from_secs(600),
+            session_idle: Duration::from_secs(600),
+        }
     }
 }
 

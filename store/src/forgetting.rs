@@ -16,8 +16,8 @@ impl Inner {
         let compacted = self.state.view().compacted();
         let is_left = |view: View| view.forgets() && view.state().mvcc.history_start() <= compacted;
         while is_left(self.state.view()) {
-            // The end of a session that there never was changes nothing itself.
-            let nothing = || self.propose(Body::SessionEnd(SessionEnd { session: 0 }), Proposal::default());
+            // No session is older than the log: this changes nothing itself.
+            let nothing = || self.propose(Body::SessionEnd(SessionEnd { idle_since: 0 }), Proposal::default());
             try_join_all((0..COMMANDS).map(|_| nothing())).await?;
         }
         Ok(())

@@ -16,7 +16,9 @@ use proto::{
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 use crate::{
+    checkpoint::{self, Memory},
     command::validate,
+    engine::Engine as _,
     raft::{
         codec,
         type_config::{Entry, LogId, MemberInfo, Payload, Types, Vote},
@@ -91,7 +93,7 @@ fn commands() -> Vec<Command> {
             Body::Compaction(CompactionRequest { revision: number, physical: true }),
             Body::LeaseGrant(LeaseGrantRequest { id: number, ttl: number }),
             Body::LeaseRevoke(LeaseRevokeRequest { id: number }),
-            Body::SessionEnd(SessionEnd { session: number.cast_unsigned() }),
+            Body::SessionEnd(SessionEnd { idle_since: number.cast_unsigned() }),
             Body::HashCheck(HashCheck { index: number.cast_unsigned(), ..HashCheck::default() }),
             Body::Alarm(AlarmRequest { action: 1, member_id: number.cast_unsigned(), alarm: 2 }),
         ]);
@@ -210,6 +212,53 @@ fn rows_of_any_bytes_make_a_state_or_none() {
         made += usize::from(collector.finish(meta).is_ok());
     }
     assert!(made > 0, "not even what was left as it was made a state");
+}
+
+/// The rows of a checkpoint with packs, a note of what is gone from one, and a record of several rows.
+fn checkpoint_rows() -> (Vec<[Vec<u8>; 2]>, u128) {
+    let (state, memory) = (state(), Memory::default());
+    let (_, mut checkpoint) = checkpoint::open_memory(memory.clone(), OWNER).unwrap();
+    let put = |n: u8| {
+        let value = vec![n; if n == 29 { 7000 } else { 9 }].into();
+        Body::Put(PutRequest { key: vec![n % 25].into(), value, ..PutRequest::default() })
+    };
+    let apply = |index, body| state.apply(2, index, &Command { body: Some(body), ..Command::default() }).unwrap();
+    (0..30).for_each(|n| drop(apply(1000 + u64::from(n), put(n))));
+    checkpoint.write(&state.view()).unwrap();
+    apply(2000, Body::Compaction(CompactionRequest { revision: state.view().revision(), physical: true }));
+    checkpoint.write(&state.view()).unwrap();
+    let mut rows = Vec::new();
+    let mut keep = |key: &[u8], value: &[u8]| {
+        rows.push([key.to_vec(), value.to_vec()]);
+        true
+    };
+    memory.scan(&mut keep).unwrap();
+    assert!(b"dpm".iter().all(|tag| rows.iter().any(|[key, _]| key[0] == *tag)));
+    (rows, state.view().hash())
+}
+
+#[test]
+fn checkpoints_of_any_bytes_hold_the_keys_that_were_written_or_none() {
+    let mut random = SmallRng::seed_from_u64(5);
+    let (rows, hash) = checkpoint_rows();
+    let mut refused = 0;
+    for _ in 0..rounds(5_000) {
+        let mut changed = rows.clone();
+        let row = &mut changed[random.random_range(0..rows.len())];
+        let part = usize::from(random.random_ratio(3, 4));
+        mutate(&mut random, &mut row[part]);
+        // The sum is right: what it protects is not.
+        if let Some((sum, rest)) = row[1].split_first_chunk_mut() {
+            *sum = crc32fast::hash(rest).to_be_bytes();
+        }
+        let mut memory = Memory::default();
+        memory.write(changed.into_iter().map(|[key, value]| (key, Some(value))).collect()).unwrap();
+        match checkpoint::open_memory(memory, OWNER) {
+            Ok((state, _)) => assert!(state.view().hash() == hash || state.view().position().is_none()),
+            Err(_) => refused += 1,
+        }
+    }
+    assert!(refused > 1_000, "{refused}");
 }
 
 /// A part of a snapshot with sums that are right, whatever it holds.

@@ -6,7 +6,7 @@
 //! one batch leaves together. Nothing waits for a clock.
 
 use std::{
-    io,
+    io::{self, IoSlice},
     pin::Pin,
     task::{Context, Poll, ready},
 };
@@ -18,6 +18,8 @@ use crate::metrics::carried::{Carried, Meter};
 
 /// Bytes gathered at most: a few records of TLS.
 const GATHERED_MAX: usize = 64 * 1024;
+/// A write that fills most of a record by itself gains nothing by being copied.
+const LARGE: usize = 12 * 1024;
 /// How often others may run before the first byte leaves.
 const YIELDS_MAX: usize = 16;
 
@@ -45,6 +47,23 @@ impl<S> Gathering<S> {
 }
 
 impl<S: AsyncWrite + Unpin> Gathering<S> {
+    /// Hands bytes to the stream as they are, in one write with what was gathered before them.
+    fn poll_pass(&mut self, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        loop {
+            let both = [IoSlice::new(&self.gathered), IoSlice::new(bytes)];
+            let written = ready!(Pin::new(&mut self.stream).poll_write_vectored(context, &both))?;
+            let passed = written.saturating_sub(self.gathered.len());
+            self.gathered.advance(written - passed);
+            if passed > 0 || written == 0 {
+                if let Some(meter) = &mut self.meter {
+                    meter.sent(passed);
+                }
+                self.has_grown = false;
+                return Poll::Ready(Ok(passed));
+            }
+        }
+    }
+
     /// Hands what was gathered to the stream.
     fn poll_drain(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.gathered.is_empty() {
@@ -54,8 +73,7 @@ impl<S: AsyncWrite + Unpin> Gathering<S> {
             }
             self.gathered.advance(written);
         }
-        // A connection may be quiet for long, and there may be thousands.
-        (self.gathered, self.has_grown, self.yields) = (BytesMut::new(), false, 0);
+        (self.has_grown, self.yields) = (false, 0);
         Poll::Ready(Ok(()))
     }
 }
@@ -78,7 +96,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for Gathering<S> {
 impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
     // Not vectored: then HTTP/2 puts messages of up to 1 KiB together by itself.
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let bytes = &bytes[..bytes.len().min(GATHERED_MAX)];
+        if bytes.len() >= LARGE {
+            return self.poll_pass(context, bytes);
+        }
         if self.gathered.len() + bytes.len() > GATHERED_MAX {
             ready!(self.poll_drain(context))?;
         }
@@ -97,6 +117,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gathering<S> {
             return Poll::Pending;
         }
         ready!(self.poll_drain(context))?;
+        // A connection may be quiet for long, and there may be thousands.
+        self.gathered = BytesMut::new();
         Pin::new(&mut self.stream).poll_flush(context)
     }
 
@@ -176,7 +198,7 @@ mod tests {
         stream.write_all(b"one").await.unwrap();
         stream.write_all(&vec![7; GATHERED_MAX + 1]).await.unwrap();
         stream.flush().await.unwrap();
-        assert_eq!(stream.stream.writes, [b"one".to_vec(), vec![7; GATHERED_MAX], vec![7]]);
+        assert_eq!(stream.stream.writes, [b"one".to_vec(), vec![7; GATHERED_MAX + 1]]);
     }
 
     #[tokio::test]
@@ -187,6 +209,22 @@ mod tests {
         }
         assert_eq!(stream.stream.writes.len(), 1, "what is more than fits has left");
         assert_eq!(stream.stream.writes[0].len(), GATHERED_MAX);
+    }
+
+    #[tokio::test]
+    async fn a_stream_that_takes_little_at_a_time_gets_all_in_order() {
+        let (near, mut far) = tokio::io::duplex(1000);
+        let writes = [vec![1; 2500], vec![2; 2 * LARGE], vec![3; 9], vec![4; LARGE]];
+        let write = async {
+            let mut stream = Gathering::new(near);
+            for bytes in &writes {
+                stream.write_all(bytes).await?;
+            }
+            stream.shutdown().await
+        };
+        let mut read = Vec::new();
+        tokio::try_join!(write, far.read_to_end(&mut read)).unwrap();
+        assert!(read == writes.concat());
     }
 
     #[tokio::test]

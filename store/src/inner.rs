@@ -101,6 +101,9 @@ impl Inner {
 
     /// Has a command applied once, wherever the leader is and however often it changes meanwhile.
     pub(crate) async fn propose(&self, body: command::Body, proposal: Proposal) -> Result<CommandResponse, Error> {
+        if proposal.stamp.is_some_and(|stamp| !self.state.view().state().sessions.admits(stamp.session)) {
+            return Err(Error::TooManyRequests);
+        }
         let deadline = Instant::now() + proposal.timeout;
         let stamp = match tokio::time::timeout_at(deadline, self.proposals.stamp()).await {
             Ok(stamp) => stamp.ok_or(Error::Stopped)?,
@@ -161,7 +164,7 @@ impl Inner {
                     // A leader that is gone without a word keeps the stream open: its successor is asked at once.
                     tokio::select! {
                         biased;
-                        attempt = self.propose_there(leader, bytes.clone(), maybe_logged) => attempt,
+                        attempt = Box::pin(self.propose_there(leader, bytes.clone(), maybe_logged)) => attempt,
                         _ = leadership.wait_for(|now| now.leader.is_some_and(|now| now != leader)) => Attempt::Unknown,
                     }
                 }

@@ -2,6 +2,7 @@
 //!
 //! Above the quota an alarm stops what makes the state grow, on all members at the same point of the log; it is lifted
 //! when enough has been deleted and compacted. Once a minute all members compare their state hashes at one entry.
+//! Sessions that nobody uses are ended.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +12,7 @@ use std::{
 
 use proto::{
     etcdserverpb::{AlarmRequest, AlarmType, alarm_request::AlarmAction},
-    raftpb::command::Body,
+    raftpb::{SessionEnd, command::Body},
 };
 use tokio::{task::JoinSet, time::Instant};
 
@@ -37,6 +38,8 @@ pub(crate) struct Oversight {
     checked_at: Option<Instant>,
     /// When this member began to act as the leader.
     acting_since: Option<Instant>,
+    /// A moment, and the first index that was not applied then: the log has no clock to tell how long a session is idle.
+    milestone: Option<(Instant, u64)>,
     /// At most one proposal is under way.
     proposal: JoinSet<()>,
 }
@@ -55,6 +58,15 @@ impl Oversight {
         let view = store.state.view();
         let members = view.alarms().iter().map(|alarm| alarm.member_id).chain(store.raft.voter_ids());
         members.filter(|id| !nodes.contains_key(id) || heard_enough && !store.is_alive(*id)).collect()
+    }
+
+    /// The end of the sessions that have not written since the last milestone, once that is long ago.
+    fn idle_sessions(&mut self, store: &Inner, now: Instant) -> Option<Body> {
+        if self.milestone.is_some_and(|(at, _)| now < at + store.config.timing.session_idle) {
+            return None;
+        }
+        let (_, idle_since) = self.milestone.replace((now, store.applied.last().index + 1))?;
+        store.state.view().state().sessions.has_idle(idle_since).then_some(Body::SessionEnd(SessionEnd { idle_since }))
     }
 
     /// Proposes what is due.
@@ -76,7 +88,8 @@ impl Oversight {
         let voters = store.raft.voter_ids().collect();
         let disks = Disks { low: store.space.reports(), gone: self.gone(store, now), voters };
         let quota = store.config.limits.quota_bytes;
-        let Some(body) = due(&store.state, store.id(), quota, &disks, self.checked_at, now) else { return };
+        let due = due(&store.state, store.id(), quota, &disks, self.checked_at, now);
+        let Some(body) = due.or_else(|| self.idle_sessions(store, now)) else { return };
         if matches!(body, Body::HashCheck(_)) {
             self.checked_at = Some(now);
         }

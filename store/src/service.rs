@@ -22,8 +22,8 @@ mod watch;
 use proto::{
     encoded::watch_server::WatchServer,
     etcdserverpb::{
-        ResponseHeader, auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer,
-        lease_server::LeaseServer, maintenance_server::MaintenanceServer,
+        auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer, lease_server::LeaseServer,
+        maintenance_server::MaintenanceServer,
     },
     healthpb::health_server::HealthServer,
     v3electionpb::election_server::ElectionServer,
@@ -33,7 +33,7 @@ use tonic::{Response, service::Routes};
 
 pub(crate) use self::calls::Calls;
 use self::{calls::Counted, message_size::InGoWords};
-use crate::{Store, command::REQUEST_BYTES_MAX};
+use crate::{Store, command::REQUEST_BYTES_MAX, watch::group::Groups};
 
 /// What clients that look for features are told.
 pub(crate) const ETCD_VERSION: &str = "3.6.0";
@@ -49,7 +49,7 @@ const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + 512 * 1024;
 
 /// All services, for one port.
 pub(crate) fn routes(store: &Store) -> Routes {
-    let service = Service { store: store.clone() };
+    let service = Service { store: store.clone(), groups: Groups::default() };
     let kv = KvServer::new(service.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let watch = WatchServer::new(service.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let routes = Routes::new(Counted(InGoWords(kv)))
@@ -75,11 +75,5 @@ fn tell<T>(response: &mut Response<T>, name: &'static str, value: &impl std::fmt
 #[derive(Clone)]
 struct Service {
     store: Store,
-}
-
-impl Service {
-    /// A header with this revision.
-    fn header_at(&self, revision: i64) -> ResponseHeader {
-        ResponseHeader { revision, ..self.store.header() }
-    }
+    groups: Groups,
 }

@@ -3,8 +3,14 @@
 //! The member that accepts a request stamps it with its session and a sequence number, and may propose it again until
 //! it knows the outcome. A repeated stamp gets the first answer. Answers are kept until the member says that it has
 //! them; a stamp below that mark is refused and never applied, so a member can also give a request up for good.
+//!
+//! No session makes room for another. The leader ends those that have been idle for long, by a command in the log; of an
+//! ended one the mark stays, so that what comes even later is refused (docs/decisions/0031).
 
-use std::{cmp::Ordering, sync::Arc};
+use std::{
+    cmp::{Ordering, Reverse},
+    sync::Arc,
+};
 
 use proto::raftpb::CommandResponse;
 
@@ -12,8 +18,10 @@ use crate::mvcc::index::{Item, Tree};
 
 /// Answers kept for one session. A member must have fewer commands under way than this.
 pub const ANSWERS_PER_SESSION_MAX: usize = 8192;
-/// A session is one run of one member: the oldest idle one makes room for the next.
-const SESSIONS_MAX: usize = 256;
+/// While there are so many sessions no client begins another.
+const SESSIONS_MAX: usize = 16 * 1024;
+/// Ended sessions whose marks are kept: those that wrote last.
+const ENDED_MAX: usize = SESSIONS_MAX / 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Session {
@@ -107,22 +115,16 @@ impl Sessions {
         index: u64,
         response: &CommandResponse,
     ) {
-        let known = self.sessions.get(id).copied();
-        if known.is_none() {
-            self.make_room();
-        }
-        let mut session = known.unwrap_or(Session { id, floor: 0, used: index });
+        let mut session = self.sessions.get(id).copied().unwrap_or(Session { id, floor: 0, used: index });
         self.answers.insert(Answer { session: id, sequence, response: Arc::new(response.clone()) });
         session.floor = session.floor.max(acknowledged_below.min(sequence));
         session.used = index;
-        let first = |answers: &Tree<Answer>| answers.at_or_after((id, 0)).map(Item::owned_key);
         // So many answers span at least as many numbers: mostly there is nothing to count.
         let may_be_many = |oldest: u64| sequence.saturating_sub(oldest) >= ANSWERS_PER_SESSION_MAX as u64;
-        while let Some(oldest) = first(&self.answers).filter(|(owner, _)| *owner == id)
-            && (oldest.1 < session.floor || may_be_many(oldest.1) && self.kept(id) > ANSWERS_PER_SESSION_MAX)
+        while let Some(oldest) = self.oldest(id)
+            && (oldest < session.floor || may_be_many(oldest) && self.kept(id) > ANSWERS_PER_SESSION_MAX)
         {
-            session.floor = session.floor.max(oldest.1 + 1);
-            self.answers.remove(oldest);
+            self.forget(&mut session, oldest);
         }
         self.sessions.insert(session);
     }
@@ -131,20 +133,76 @@ impl Sessions {
         self.answers.rank((id, u64::MAX), true) - self.answers.rank((id, 0), false)
     }
 
-    pub(crate) fn end(&mut self, id: u64) {
-        self.sessions.remove(id);
-        while let Some(answer) = self.answers.iter_from((id, 0)).next().filter(|answer| answer.session == id) {
-            let key = answer.key();
-            self.answers.remove(key);
+    /// Whether a client may propose with this session. Members always may.
+    pub(crate) fn admits(&self, id: u64) -> bool {
+        self.sessions.len() < SESSIONS_MAX || self.sessions.get(id).is_some()
+    }
+
+    /// Whether [`Self::end`] would end one.
+    pub(crate) fn has_idle(&self, since: u64) -> bool {
+        self.sessions.iter().any(|session| session.used < since && self.oldest(session.id).is_some())
+    }
+
+    /// Ends the sessions whose last command stands before this index of the log. They may go on with higher numbers.
+    pub(crate) fn end(&mut self, idle_since: u64) {
+        if idle_since == 0 {
+            return;
+        }
+        let mut idle: Vec<Session> =
+            self.sessions.iter().filter(|session| session.used < idle_since).copied().collect();
+        idle.sort_by_key(|session| Reverse(session.used));
+        for (newer, mut session) in idle.into_iter().enumerate() {
+            while let Some(oldest) = self.oldest(session.id) {
+                self.forget(&mut session, oldest);
+            }
+            if newer < ENDED_MAX {
+                self.sessions.insert(session);
+            } else {
+                self.sessions.remove(session.id);
+            }
         }
     }
 
-    fn make_room(&mut self) {
-        while self.sessions.len() >= SESSIONS_MAX {
-            let Some(oldest) = self.sessions.iter().min_by_key(|session| session.used).map(|session| session.id) else {
-                return;
-            };
-            self.end(oldest);
-        }
+    /// The lowest number of a session whose answer is kept.
+    fn oldest(&self, id: u64) -> Option<u64> {
+        self.answers.at_or_after((id, 0)).filter(|answer| answer.session == id).map(|answer| answer.sequence)
+    }
+
+    fn forget(&mut self, session: &mut Session, sequence: u64) {
+        session.floor = session.floor.max(sequence.saturating_add(1));
+        self.answers.remove((session.id, sequence));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LAST: u64 = SESSIONS_MAX as u64;
+
+    /// Session n has written once, at index n.
+    fn crowded() -> Sessions {
+        let mut sessions = Sessions::default();
+        (1..=LAST).for_each(|id| sessions.record(id, 1, 0, id, &CommandResponse::default()));
+        sessions
+    }
+
+    #[test]
+    fn a_crowd_keeps_newcomers_out_and_pushes_nobody_out() {
+        let sessions = crowded();
+        assert!(matches!(sessions.look_up(1, 1), Seen::Answered(_)));
+        assert!(sessions.admits(1) && !sessions.admits(LAST + 1));
+    }
+
+    #[test]
+    fn an_ended_session_repeats_nothing_and_may_go_on() {
+        let mut sessions = crowded();
+        assert!(sessions.has_idle(LAST));
+        sessions.end(LAST);
+        assert!(!sessions.has_idle(LAST) && sessions.admits(LAST + 1));
+        assert_eq!((sessions.sessions.len(), sessions.answers.len()), (ENDED_MAX + 1, 1));
+        assert!(matches!(sessions.look_up(LAST, 1), Seen::Answered(_)));
+        assert!(matches!(sessions.look_up(LAST - 1, 1), Seen::Forgotten));
+        assert!(matches!(sessions.look_up(LAST - 1, 2), Seen::Never));
     }
 }

@@ -347,7 +347,7 @@ impl State {
                 Body::LeaseRevoke(LeaseRevokeResponse { header: header(revision) })
             }
             command::Body::SessionEnd(end) => {
-                self.sessions.end(end.session);
+                self.sessions.end(end.idle_since);
                 Body::Empty(Empty {})
             }
             command::Body::Alarm(request) => {

@@ -51,7 +51,7 @@ impl Default for Proposal {
 /// Tells a write from all others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
-    /// Drawn at random by whoever writes. There is room for a few hundred; the longest idle one is forgotten first.
+    /// Drawn at random by whoever writes. Its answers are kept until it has been idle for [`crate::Timing::session_idle`].
     pub session: u64,
     /// Counts the writes of the session from 1.
     pub sequence: u64,
@@ -260,6 +260,11 @@ impl Store {
         Ok(self.view().revision())
     }
 
+    /// [`Error::Corrupt`] while this member's state differs from the leader's: whoever shows a view or events to others asks first.
+    pub fn check_sound(&self) -> Result<(), Error> {
+        self.inner.check_sound()
+    }
+
     /// What this member has applied, without a barrier.
     pub fn view(&self) -> View {
         self.inner.state.view()
@@ -332,10 +337,15 @@ impl Store {
 
     /// The header of an answer given now.
     pub fn header(&self) -> ResponseHeader {
+        self.header_at(self.view().revision())
+    }
+
+    /// A header with this revision.
+    pub(crate) fn header_at(&self, revision: i64) -> ResponseHeader {
         ResponseHeader {
             cluster_id: self.inner.config.cluster_id,
             member_id: self.inner.config.member_id,
-            revision: self.view().revision(),
+            revision,
             raft_term: self.inner.leadership.borrow().term,
         }
     }
@@ -343,6 +353,6 @@ impl Store {
     /// Says who answered; the revision is the answer's own.
     pub(crate) fn sign(&self, header: &mut Option<ResponseHeader>) {
         let revision = header.as_ref().map_or(0, |header| header.revision);
-        *header = Some(ResponseHeader { revision, ..self.header() });
+        *header = Some(self.header_at(revision));
     }
 }

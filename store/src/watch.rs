@@ -24,6 +24,7 @@ use crate::{
     state_machine::{State, View},
 };
 
+pub(crate) mod group;
 mod interest;
 
 pub(crate) use interest::Wake;
@@ -71,9 +72,9 @@ pub enum WatchItem {
 
 /// What one look at the published state brought.
 #[derive(Debug)]
-pub enum Step {
+pub enum Step<Batch = WatchBatch> {
     /// Something happened.
-    Events(WatchBatch),
+    Events(Batch),
     /// Nothing yet, and there is more to look at.
     Behind,
     /// The watch has seen all there is.
@@ -265,7 +266,26 @@ impl WatchStream {
 
     /// Looks once, without waiting.
     pub fn step(&mut self) -> Result<Step, Error> {
+        self.begin_look();
+        self.look()
+    }
+
+    /// The first revision that may be of interest. [`Self::look`] or [`Self::pass`] must follow.
+    fn begin_look(&mut self) -> i64 {
         self.next = self.next.max(self.interest.begin_look());
+        self.next
+    }
+
+    /// Another watch has looked up to a revision for this one, and found so many events.
+    fn pass(&mut self, revision: i64, events: usize) {
+        self.hub.operations.events.fetch_add(events as u64, Ordering::Relaxed);
+        (self.next, self.seen) = (revision + 1, self.hub.published.read().mvcc.revision);
+        if self.is_behind() {
+            self.interest.look_on_from(self.next);
+        }
+    }
+
+    fn look(&mut self) -> Result<Step, Error> {
         let view = self.hub.view();
         self.seen = view.revision();
         if self.next < view.compacted() {

@@ -8,6 +8,11 @@ use chaos_tests::{
     command::{Said, run, succeed},
 };
 use nix::sys::signal::Signal;
+use proto::{
+    etcdserverpb::PutRequest,
+    raftpb::{self, command::Body},
+};
+use store::{Owner, checkpoint, world::RealDisk};
 use testing::eventually_blocking;
 
 use crate::program;
@@ -179,6 +184,51 @@ fn a_master_with_damaged_data_sets_it_aside_and_comes_back_by_itself() {
         .etcdctl_command(&["get", "/key/", "--prefix", "--keys-only", "--consistency=s"])
         .env("ETCDCTL_ENDPOINTS", format!("https://{endpoint}:2379")));
     assert_eq!(keys.out.lines().filter(|line| line.starts_with("/key/")).count(), 20, "{}", keys.all());
+}
+
+/// Gives a stopped master a key that no log holds, with every checksum right: what a bug or bad memory would leave.
+fn slip_a_key_in(dir: &Path) {
+    let stamp: serde_json::Value =
+        serde_json::from_slice(&fs::read(dir.join("data/member.json")).expect("its stamp")).expect("JSON");
+    let id = |name: &str| u64::from_str_radix(stamp[name].as_str().expect("an id"), 16).expect("in hex");
+    let owner = Owner { cluster_id: id("cluster_id"), member_id: id("member_id") };
+    let (state, mut checkpoint) = checkpoint::open(&RealDisk, &dir.join("data/state"), owner).expect("its checkpoint");
+    let at = state.view().position().expect("a place in the log");
+    let body = Some(Body::Put(PutRequest { key: "/odd".into(), ..PutRequest::default() }));
+    state.apply(at.term, at.index + 1, &raftpb::Command { body, ..raftpb::Command::default() }).expect("a put");
+    state.advance(at, None);
+    checkpoint.write(&state.view()).expect("the changed checkpoint");
+}
+
+#[test]
+fn a_master_whose_state_differs_finds_that_out_and_gets_the_majoritys() {
+    let cluster = Cluster::up(program(), &["--workers", "0"]);
+    let stop = |host: &str| {
+        cluster.signal(host, "server", Signal::SIGTERM);
+        eventually_blocking(PATIENCE, || if cluster.runs(host, "server") { Err("it runs on") } else { Ok(()) });
+    };
+    let dir = cluster.host_dir("m3", "server");
+    eventually_blocking(PATIENCE, || if dir.join("peers.json").exists() { Ok(()) } else { Err("no peers.json yet") });
+    stop("m3");
+    slip_a_key_in(&dir);
+    let m3 = cluster.start_server("m3", &[]);
+    // Hashes are compared once a minute, and by each new leader: so it takes less long.
+    until_members(&dir, (3, 3));
+    let mut restarted = Vec::new();
+    for host in ["m1", "m2"] {
+        stop(host);
+        restarted.push(cluster.start_server(host, &[]));
+        until_members(&cluster.host_dir(host, "server"), (3, 3));
+    }
+    eventually_blocking(PATIENCE * 3, || {
+        if m3.log().contains("rejoined as a new member") { Ok(()) } else { Err(m3.log()) }
+    });
+    assert!(m3.log().contains("state differs") && dir.join("data.set-aside").exists(), "{}", m3.log());
+    until_members(&dir, (3, 3));
+    let endpoint = cluster.masters().into_iter().find(|(name, _)| name == "m3").expect("m3").1;
+    let odd =
+        run(cluster.etcdctl_command(&["get", "/odd"]).env("ETCDCTL_ENDPOINTS", format!("https://{endpoint}:2379")));
+    assert!(odd.success && odd.out.is_empty(), "{}", odd.all());
 }
 
 #[test]

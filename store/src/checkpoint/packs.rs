@@ -30,6 +30,9 @@ const CRC_BYTES: usize = 4;
 const LENGTH_BYTES: usize = 4;
 /// A larger record has rows of its own.
 const RECORD_BYTES_MAX: usize = ROW_BYTES_MAX / 2;
+/// However small its cache, sled keeps 256 pages of up to 20 rows in memory. So a pack is no larger than it takes for the largest
+/// record; with what sled adds, it fits one of the allocator's sizes.
+const PACK_BYTES_MAX: usize = 3584 - 16;
 
 /// Which packs there are, and which of their records are gone.
 #[derive(Debug, Default)]
@@ -75,7 +78,7 @@ impl Filling {
 
     /// Whether this pack goes on with the record. One with rows of its own ends it: its revision must not lie within a pack.
     pub(super) fn goes_on_with(&self, record: &Record) -> bool {
-        Self::takes(record) && CRC_BYTES + self.row.len() + LENGTH_BYTES + record_len(record) <= ROW_BYTES_MAX
+        Self::takes(record) && CRC_BYTES + self.row.len() + LENGTH_BYTES + record_len(record) <= PACK_BYTES_MAX
     }
 
     /// Takes a record, which is later than all before it.

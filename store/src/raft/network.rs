@@ -170,7 +170,8 @@ pub(crate) struct Peer {
     /// Asked for every call: a member's address may change.
     peers: Peers,
     threads: Threads,
-    heartbeats: Option<Exchange>,
+    /// Boxed, like the calls: openraft has room for peers in the future of each of its commands, and copies that.
+    heartbeats: Option<Box<Exchange>>,
 }
 
 impl Peer {
@@ -181,7 +182,7 @@ impl Peer {
     async fn call(&self, kind: CallKind, body: Bytes, option: &RPCOption) -> Result<Bytes, RPCError<Types>> {
         let mut request = Request::new(Frame { kind: kind as u32, body });
         request.set_timeout(option.hard_ttl());
-        let answer = self.client()?.call(request).await.map_err(|status| unreachable(&status))?;
+        let answer = Box::pin(self.client()?.call(request)).await.map_err(|status| unreachable(&status))?;
         Ok(answer.into_inner().body)
     }
 
@@ -208,7 +209,7 @@ impl Peer {
         // Taken out: one that is given up on the way, or fails, is not used again, since its next answer would be to this.
         let mut exchange = match self.heartbeats.take() {
             Some(exchange) => exchange,
-            None => Exchange::open(self.client()?).await?,
+            None => Box::new(Box::pin(Exchange::open(self.client()?)).await?),
         };
         let answer = exchange.ask(&request).await?;
         if answer.is_ok() {
@@ -389,7 +390,7 @@ impl RaftNetworkV2<Types> for Peer {
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = self.send_snapshot(header, source) => sent.map_err(|error| match error {
+            sent = Box::pin(self.send_snapshot(header, source)) => sent.map_err(|error| match error {
                 RPCError::Unreachable(error) => StreamingError::Unreachable(error),
                 error => StreamingError::Network(NetworkError::new(&AnyError::error(error))),
             }),

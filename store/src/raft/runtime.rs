@@ -44,6 +44,8 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
+        // Each wrapper would copy it, on the stack of the core, whose every command then pays for the room.
+        let future = Box::pin(future);
         match WORLD.try_with(World::clone) {
             Ok(world) => TokioRuntime::spawn(world.part(WORLD.scope(world.clone(), future))),
             // Started by a call from outside: nothing is left to chance in there.

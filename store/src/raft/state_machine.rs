@@ -2,10 +2,10 @@
 //!
 //! A snapshot is a view, taken in O(1) and free to keep, together with the position and the membership it holds.
 
-use std::{io, sync::Arc};
+use std::{io, iter, sync::Arc};
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt};
+use futures_util::{FutureExt as _, Stream, StreamExt};
 use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder, StoredMembership as Stored,
     alias::SnapshotOf,
@@ -97,7 +97,7 @@ impl Machine {
     }
 
     async fn apply_chunk(&self, chunk: Vec<io::Result<EntryResponder<Types>>>) -> io::Result<()> {
-        let mut batch = Batch::new();
+        let mut batch = Batch::with_capacity(chunk.len());
         for item in chunk {
             let (entry, responder) = item?;
             let position = position(entry.log_id);
@@ -115,13 +115,12 @@ impl Machine {
             };
             self.apply_batch(std::mem::take(&mut batch)).await?;
             self.state.advance(position, membership);
+            self.applied.advance(applied_of(&self.state.view()));
             if let Some(responder) = responder {
                 responder.send(Answer::default());
             }
         }
-        self.apply_batch(batch).await?;
-        self.applied.advance(applied_of(&self.state.view()));
-        Ok(())
+        self.apply_batch(batch).await
     }
 }
 
@@ -185,8 +184,11 @@ impl RaftStateMachine<Types> for Machine {
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
-        let mut chunks = entries.ready_chunks(BATCH_ENTRIES_MAX);
-        while let Some(chunk) = chunks.next().await {
+        let mut entries = entries.fuse();
+        while let Some(first) = entries.next().await {
+            // Not `ready_chunks`, which makes room for a whole batch each time: tens of kilobytes for a single entry.
+            let at_hand = iter::from_fn(|| entries.next().now_or_never().flatten());
+            let chunk = iter::once(first).chain(at_hand).take(BATCH_ENTRIES_MAX).collect();
             self.apply_chunk(chunk).await?;
             // There may be more at hand than heartbeats can wait for.
             tokio::task::yield_now().await;

@@ -153,6 +153,6 @@ impl Observer {
 
 impl Service {
     fn news(&self, kv: KeyValue) -> LeaderResponse {
-        LeaderResponse { header: Some(self.header_at(kv.mod_revision)), kv: Some(kv) }
+        LeaderResponse { header: Some(self.store.header_at(kv.mod_revision)), kv: Some(kv) }
     }
 }

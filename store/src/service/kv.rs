@@ -134,7 +134,7 @@ impl Parts {
         }
         let last = self.count_only || self.limit == 0 || self.remaining == 0;
         if last {
-            part.header = Some(self.service.header_at(self.view.revision()));
+            part.header = Some(self.service.store.header_at(self.view.revision()));
             part.more = !self.count_only && self.remaining > 0;
             part.count = self.count;
         } else if let Some(kv) = part.kvs.last() {

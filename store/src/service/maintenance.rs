@@ -96,7 +96,7 @@ impl Maintenance for Service {
         let hash = self.store.inner.world.threads.run(move || view.hash_at(revision)).await;
         let hash = hash.map_err(|error| Error::Internal(error.to_string()))?;
         Ok(Response::new(HashKvResponse {
-            header: Some(self.header_at(present)),
+            header: Some(self.store.header_at(present)),
             hash: short(hash),
             compact_revision: compacted,
             hash_revision: revision,

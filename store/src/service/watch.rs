@@ -12,19 +12,20 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, Stream, stream};
-use prost::Message;
 use proto::{
     encoded::{WatchResponse, watch_server::Watch},
-    etcdserverpb::{WatchCreateRequest, WatchRequest, watch_create_request::FilterType, watch_request::RequestUnion},
+    etcdserverpb::{
+        ResponseHeader, WatchCreateRequest, WatchRequest, watch_create_request::FilterType, watch_request::RequestUnion,
+    },
 };
 use tokio::time::{Instant, MissedTickBehavior};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{Service, leader::LeaderRequired};
 use crate::{
-    Error, Event, WatchRange, WatchStream,
+    Error, WatchRange, WatchStream,
     command::REQUEST_BYTES_MAX,
-    watch::{Step, Wake},
+    watch::{Step, Wake, group::Group},
     world::Planted,
 };
 
@@ -43,7 +44,8 @@ impl Watch for Service {
 
     async fn watch(&self, request: Request<Streaming<WatchRequest>>) -> Result<Response<Self::WatchStream>, Status> {
         let leader = LeaderRequired::new(&self.store, request.metadata());
-        let session = Session::new(self.clone(), request.into_inner(), leader);
+        // In a box, since it changes hands with each answer.
+        let session = Box::new(Session::new(self.clone(), request.into_inner(), leader));
         let answers = stream::unfold(Some(session), |session| async {
             let mut session = session?;
             match session.next().await {
@@ -79,7 +81,7 @@ struct Watcher {
     stream: WatchStream,
     /// The first revision the client wants.
     start: i64,
-    previous: bool,
+    group: Arc<Group>,
     fragment: bool,
     progress: bool,
     /// It had events since progress was last told.
@@ -147,7 +149,7 @@ impl Session {
     fn look(&mut self) -> Result<bool, Status> {
         self.ready.append(&mut self.wake.ready());
         let order: Vec<i64> = self.ready.range(self.turn..).chain(self.ready.range(..self.turn)).copied().collect();
-        let (mut bytes, mut encoded) = (0, Encoded::default());
+        let (mut bytes, header) = (0, self.service.store.header());
         for id in order {
             if bytes >= ANSWER_BYTES_MAX {
                 break;
@@ -157,25 +159,26 @@ impl Session {
                 self.ready.remove(&id);
                 continue;
             };
-            match watcher.stream.step() {
+            match watcher.group.step(&mut watcher.stream) {
                 Ok(Step::Events(batch)) => {
                     watcher.had_events = true;
                     // What is published from now on has the wake ring.
                     if !watcher.stream.is_behind() {
                         self.ready.remove(&id);
                     }
-                    let header = Some(self.service.header_at(batch.revision));
-                    let events = encoded.events(&batch.events, watcher.previous);
-                    bytes += events.iter().map(Bytes::len).sum::<usize>();
-                    let parts = if watcher.fragment { fragments(events) } else { vec![events.to_vec()] };
-                    let last = parts.len() - 1;
-                    self.answers.extend(parts.into_iter().enumerate().map(|(part, events)| WatchResponse {
-                        header,
-                        watch_id: id,
-                        fragment: part < last,
-                        events,
-                        ..WatchResponse::default()
-                    }));
+                    bytes += batch.events.iter().map(Bytes::len).sum::<usize>();
+                    let header = Some(ResponseHeader { revision: batch.revision, ..header });
+                    let mut rest = &batch.events[..];
+                    while !rest.is_empty() {
+                        let (events, later) = rest.split_at(if watcher.fragment { fitting(rest) } else { rest.len() });
+                        let answer = WatchResponse { header, watch_id: id, ..WatchResponse::default() };
+                        self.answers.push_back(WatchResponse {
+                            events: events.to_vec(),
+                            fragment: !later.is_empty(),
+                            ..answer
+                        });
+                        rest = later;
+                    }
                 }
                 Ok(Step::Behind) => {}
                 Ok(Step::Idle) => drop(self.ready.remove(&id)),
@@ -233,10 +236,11 @@ impl Session {
         if range.start_revision == 0 {
             range.start_revision = header.revision + 1;
         }
+        let group = self.service.groups.join(&range, request.prev_kv);
         let stream = self.service.store.inner.state.watch_on(range, &self.wake, watch_id);
-        let WatchCreateRequest { prev_kv: previous, fragment, progress_notify: progress, .. } = request;
+        let WatchCreateRequest { fragment, progress_notify: progress, .. } = request;
         let start = request.start_revision;
-        self.watches.insert(watch_id, Watcher { stream, start, previous, fragment, progress, had_events: false });
+        self.watches.insert(watch_id, Watcher { stream, start, group, fragment, progress, had_events: false });
         self.answers.push_back(WatchResponse { watch_id, ..created });
     }
 
@@ -272,7 +276,7 @@ impl Session {
             revision += 1;
         }
         if self.watches.values().all(|watcher| watcher.start <= revision) {
-            let header = Some(self.service.header_at(revision));
+            let header = Some(self.service.store.header_at(revision));
             self.answers.push_back(WatchResponse { header, watch_id: ALL_WATCHES, ..WatchResponse::default() });
         }
     }
@@ -281,7 +285,7 @@ impl Session {
         for (id, watcher) in self.watches.iter_mut().filter(|(_, watcher)| watcher.progress) {
             let reached = watcher.stream.reached();
             if !std::mem::take(&mut watcher.had_events) && reached >= watcher.start {
-                let header = Some(self.service.header_at(reached));
+                let header = Some(self.service.store.header_at(reached));
                 self.answers.push_back(WatchResponse { header, watch_id: *id, ..WatchResponse::default() });
             }
         }
@@ -308,37 +312,12 @@ fn range_of(request: &WatchCreateRequest) -> WatchRange {
     }
 }
 
-/// The events that were encoded last. Watches that want the same are told the same, and one of them looks after the other.
-#[derive(Default)]
-struct Encoded {
-    of: Option<(Arc<[Event]>, bool)>,
-    events: Vec<Bytes>,
-}
-
-impl Encoded {
-    /// Each event as an encoded message, with what its key was before or without.
-    fn events(&mut self, events: &Arc<[Event]>, previous: bool) -> &[Bytes] {
-        let known = self.of.as_ref().is_some_and(|(last, with)| Arc::ptr_eq(last, events) && *with == previous);
-        if !known {
-            self.events = events.iter().map(|event| event.to_proto(previous).encode_to_vec().into()).collect();
-            self.of = Some((events.clone(), previous));
-        }
-        &self.events
-    }
-}
-
-/// The events in parts that a client joins: each as large as a request may be, or a single event.
-fn fragments(events: &[Bytes]) -> Vec<Vec<Bytes>> {
-    let (mut parts, mut bytes) = (vec![Vec::new()], 0);
-    for event in events {
-        if bytes > 0 && bytes + event.len() > REQUEST_BYTES_MAX {
-            parts.push(Vec::new());
-            bytes = 0;
-        }
+/// How many events make the next of the parts that a client joins: it is as large as a request may be, or a single event.
+fn fitting(events: &[Bytes]) -> usize {
+    let mut bytes = 0;
+    let fits = |event: &&Bytes| {
         bytes += event.len();
-        if let Some(part) = parts.last_mut() {
-            part.push(event.clone());
-        }
-    }
-    parts
+        bytes <= REQUEST_BYTES_MAX
+    };
+    events.iter().take_while(fits).count().max(1)
 }

@@ -1,15 +1,15 @@
 //! Bugs that etcd had, by the number of the issue. Each is named after what holds instead.
 //!
-//! Not here: the loss of unsynced writes in #14370 and the paused process of #20418, which the simulation has; #14571, which needs
-//! users: there are none, and `refusals` has what is said of them.
+//! Not here: the loss of unsynced writes in #14370 and the paused process of #20418, which the simulation has.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use proto::{
     etcdserverpb::{
-        CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest,
-        WatchProgressRequest, WatchResponse, request_op::Request, watch_request::RequestUnion,
+        AuthEnableRequest, CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+        WatchCreateRequest, WatchProgressRequest, WatchResponse, auth_client::AuthClient, request_op::Request,
+        watch_request::RequestUnion,
     },
     raftpb::{Command, command::Body},
 };
@@ -436,4 +436,27 @@ async fn etcd_20418_a_leader_that_nobody_follows_answers_no_linearizable_read() 
     assert!(matches!(refused, Error::NoLeader | Error::Timeout), "{refused:?}");
     let local = alone.range(RangeRequest { serializable: true, ..read }).await.unwrap();
     assert_eq!(local.kvs.len(), 1, "what it has, it gives to whoever asks for that");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn etcd_17507_progress_that_is_asked_for_before_the_first_event_is_told() {
+    let cluster = one_member().await;
+    let revision = put(cluster.store(1), "elsewhere", "1").await.unwrap();
+    let mut watching = Watching::start(&cluster).await;
+    watching.create(WatchCreateRequest { start_revision: 1, ..prefix("a") }).await;
+    watching.send(RequestUnion::ProgressRequest(WatchProgressRequest {})).await;
+    let answer = watching.answer().await;
+    assert_eq!((answer.watch_id, answer.events.len(), revision_of(&answer)), (-1, 0, revision));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn etcd_14571_a_restarted_member_applies_what_the_others_do_since_none_has_users() {
+    let mut cluster = Cluster::three().await;
+    let enabled = AuthClient::new(cluster.channel(1).await).auth_enable(AuthEnableRequest {}).await;
+    assert_eq!(enabled.unwrap_err().code(), tonic::Code::Unimplemented);
+    cluster.kill(3).await;
+    cluster.restart(3).await;
+    put(cluster.store(1), "k", "everywhere").await.unwrap();
+    cluster.until_equal().await;
+    assert_eq!(get(cluster.store(3), "k").await.unwrap().as_deref(), Some("everywhere"));
 }

@@ -5,6 +5,7 @@
 mod cluster;
 mod damage;
 mod differential;
+mod etcd_crate;
 mod etcd_issues;
 mod etcdctl;
 mod failover;
@@ -13,6 +14,7 @@ mod membership;
 mod recipes;
 mod refusals;
 mod scripts;
+mod sessions;
 mod single;
 mod snapshots;
 mod space;

@@ -25,7 +25,7 @@ pub(crate) struct Target {
     pub(crate) store: Option<Store>,
     _etcd: Option<Child>,
     url: String,
-    tls: Option<Tls>,
+    pub(crate) tls: Option<Tls>,
 }
 
 impl Target {

@@ -307,3 +307,17 @@ async fn a_watch_that_is_far_behind_ends_when_it_is_cancelled() {
     }
     assert!(answers < 30, "{answers} answers came before its end");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_from_now_begins_right_after_the_revision_that_it_was_told() {
+    let (cluster, mut watching) = one_member().await;
+    let store = cluster.store(1).clone();
+    let writer = tokio::spawn(async move { while put(&store, "a", "x").await.is_ok() {} });
+    for _ in 0..100 {
+        let created = watching.create(prefix("a")).await;
+        assert_eq!(events(&watching.answer().await)[0].1, created.header.unwrap().revision + 1);
+        watching.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: created.watch_id })).await;
+        while !watching.answer().await.canceled {}
+    }
+    writer.abort();
+}

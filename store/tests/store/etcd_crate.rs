@@ -1,8 +1,6 @@
-//! Runs the recipes of the etcd-client crate against a server, and ends with an error at the first answer that is wrong.
-//!
-//! `etcd-client-recipes URL [CA CERTIFICATE KEY]`. It uses keys below `recipes/` only, and removes them first and last.
+//! The `etcd-client` crate as a foreign client: its calls and recipes, against our store and against etcd itself.
 
-use std::{env, error::Error, fs, time::Duration};
+use std::error::Error;
 
 use etcd_client::{
     Certificate, Client, Compare, CompareOp, ConnectOptions, DeleteOptions, EventType, GetOptions, Identity,
@@ -10,42 +8,34 @@ use etcd_client::{
     TxnOp, TxnOpResponse, WatchOptions,
 };
 
+use crate::{
+    cluster::until,
+    target::{DEADLINE, Target},
+};
+
 type Outcome = Result<(), Box<dyn Error>>;
 
 const WRITERS: usize = 8;
 const STEPS: usize = 25;
 
-#[tokio::main]
-async fn main() -> Outcome {
-    let arguments: Vec<String> = env::args().skip(1).collect();
-    let options = match &arguments[1..] {
-        [ca, certificate, key] => {
-            let identity = Identity::from_pem(fs::read(certificate)?, fs::read(key)?);
-            let tls = TlsOptions::new().ca_certificate(Certificate::from_pem(fs::read(ca)?)).identity(identity);
-            Some(ConnectOptions::new().with_tls(tls))
-        }
-        _ => None,
-    };
-    let mut client = Client::connect([&arguments[0]], options).await?;
-    clean(&mut client).await?;
-    keys(&mut client).await?;
-    watches(&mut client).await?;
-    leases(&mut client).await?;
-    transactions(&mut client).await?;
-    software_transactions(&client).await?;
-    locks(&mut client).await?;
-    elections(&mut client).await?;
-    maintenance(&mut client).await?;
-    clean(&mut client).await
-}
-
-fn done(what: &str) -> Outcome {
-    println!("{what}: as it should be");
-    Ok(())
-}
-
-async fn clean(client: &mut Client) -> Outcome {
-    client.delete("recipes/", Some(DeleteOptions::new().with_prefix())).await?;
+#[tokio::test(flavor = "multi_thread")]
+async fn every_recipe_works_as_it_does_on_etcd() -> Outcome {
+    for target in Target::both().await {
+        let options = target.tls.as_ref().map(|tls| {
+            let trusted = TlsOptions::new().ca_certificate(Certificate::from_pem(&tls.ca_pem));
+            ConnectOptions::new().with_tls(trusted.identity(Identity::from_pem(&tls.cert_pem, &tls.key_pem)))
+        });
+        let mut client = Client::connect([target.url()], options).await?;
+        keys(&mut client).await?;
+        watches(&mut client).await?;
+        leases(&mut client).await?;
+        transactions(&mut client).await?;
+        software_transactions(&client).await?;
+        locks(&mut client).await?;
+        elections(&mut client).await?;
+        maintenance(&mut client).await?;
+        target.stop().await;
+    }
     Ok(())
 }
 
@@ -61,7 +51,7 @@ async fn keys(client: &mut Client) -> Outcome {
     assert_eq!(put.prev_key().ok_or("no previous value")?.value(), b"1");
     let gone = client.delete("recipes/k1", Some(DeleteOptions::new().with_prev_key())).await?;
     assert_eq!((gone.deleted(), gone.prev_kvs()[0].value()), (1, &b"new"[..]));
-    done("keys")
+    Ok(())
 }
 
 async fn watches(client: &mut Client) -> Outcome {
@@ -85,7 +75,7 @@ async fn watches(client: &mut Client) -> Outcome {
     assert!(stream.message().await?.ok_or("the watch ended")?.events().is_empty());
     stream.cancel(created.watch_id()).await?;
     assert!(stream.message().await?.ok_or("the watch ended")?.canceled());
-    done("watches")
+    Ok(())
 }
 
 async fn leases(client: &mut Client) -> Outcome {
@@ -99,7 +89,7 @@ async fn leases(client: &mut Client) -> Outcome {
     assert!(client.leases().await?.leases().iter().any(|status| status.id() == lease));
     client.lease_revoke(lease).await?;
     assert!(client.get("recipes/leased", None).await?.kvs().is_empty());
-    done("leases")
+    Ok(())
 }
 
 async fn transactions(client: &mut Client) -> Outcome {
@@ -116,7 +106,7 @@ async fn transactions(client: &mut Client) -> Outcome {
     }
     let again = client.txn(txn).await?;
     assert!(!again.succeeded() && matches!(&again.op_responses()[..], [TxnOpResponse::Get(_)]));
-    done("transactions")
+    Ok(())
 }
 
 /// Moves one from an account to another, again and again, by optimistic transactions over both.
@@ -152,19 +142,20 @@ async fn software_transactions(client: &Client) -> Outcome {
     for (account, expected) in accounts.into_iter().zip([0, WRITERS * STEPS]) {
         assert_eq!(kv.get(account, None).await?.kvs()[0].value_str()?, expected.to_string());
     }
-    done("software transactions")
+    Ok(())
 }
 
 async fn locks(client: &mut Client) -> Outcome {
     let first = client.lock("recipes/lock", None).await?;
     let mut other = client.lock_client();
     let second = tokio::spawn(async move { other.lock("recipes/lock", Some(LockOptions::new())).await });
-    tokio::time::sleep(Duration::from_millis(300)).await;
+    let in_line = Some(GetOptions::new().with_prefix());
+    until(async || client.get("recipes/lock/", in_line.clone()).await.unwrap().count() == 2).await;
     assert!(!second.is_finished(), "two hold one lock");
     client.unlock(first.key()).await?;
-    let second = tokio::time::timeout(Duration::from_secs(10), second).await???;
+    let second = tokio::time::timeout(DEADLINE, second).await???;
     client.unlock(second.key()).await?;
-    done("locks")
+    Ok(())
 }
 
 async fn elections(client: &mut Client) -> Outcome {
@@ -178,12 +169,15 @@ async fn elections(client: &mut Client) -> Outcome {
     client.resign(Some(ResignOptions::new().with_leader(leader))).await?;
     assert!(client.leader("recipes/election").await.is_err(), "a leader that has resigned");
     client.lease_revoke(lease).await?;
-    done("elections")
+    Ok(())
 }
 
 async fn maintenance(client: &mut Client) -> Outcome {
     let status = client.status().await?;
     assert!(status.leader() != 0 && status.raft_applied_index() > 0 && !status.version().is_empty());
+    let hash = client.hash().await?.hash();
+    client.put("recipes/hashed", "too", None).await?;
+    assert_ne!(client.hash().await?.hash(), hash);
     let revision = client.get("recipes/", None).await?.header().ok_or("no header")?.revision();
     let (now, then) = (client.hash_kv(0).await?.hash(), client.hash_kv(revision).await?.hash());
     assert_eq!(now, then);
@@ -201,5 +195,5 @@ async fn maintenance(client: &mut Client) -> Outcome {
     client.compact(revision, None).await?;
     let old = client.get("recipes/k0", Some(GetOptions::new().with_revision(revision - 1))).await;
     assert!(old.unwrap_err().to_string().contains("etcdserver: mvcc: required revision has been compacted"));
-    done("maintenance")
+    Ok(())
 }
