@@ -15,6 +15,9 @@ mod path;
 
 pub use map::Map;
 
+/// So many fields are looked through one by one.
+const FEW: usize = 16;
+
 /// A value.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Node {
@@ -108,7 +111,13 @@ impl Struct {
 
     /// The field's value if present. `None` also for a name the type does not have.
     pub fn get(&self, name: &str) -> Option<&Node> {
-        self.by_index(self.ty.field(name)?.0)
+        // Few of a type's fields are set, and their names mostly differ in length: that is sooner than a search among all.
+        let is_named = |(index, _): &&(u16, Node)| self.ty.fields[usize::from(*index)].name == name;
+        if self.fields.len() <= FEW {
+            self.fields.iter().find(is_named).map(|(_, value)| value)
+        } else {
+            self.by_index(self.ty.field(name)?.0)
+        }
     }
 
     /// The field's value, also of one that the type has no field for but a place.

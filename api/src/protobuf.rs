@@ -14,10 +14,12 @@ use crate::schema::{Type, object_type, split_api_version};
 mod backward;
 mod decode;
 mod encode;
+mod items;
 mod outline;
 mod wire;
 
 pub use encode::{encode_message, message};
+pub use items::ItemWriter;
 
 use wire::{Reader, Value, write_bytes, write_length};
 
@@ -130,13 +132,8 @@ fn begin(api_version: &str, kind: &str, length: usize) -> Vec<u8> {
     out
 }
 
-/// Writes an item of a list from its message.
-pub fn write_item(out: &mut Vec<u8>, message: &[u8]) {
-    write_bytes(out, 2, message);
-}
-
 /// What stands before and behind the items of a list with its envelope. The items take `size` bytes, written by
-/// [`write_item`].
+/// an [`ItemWriter`].
 pub fn list_around(api_version: &str, kind: &str, metadata: &Struct, size: usize) -> (Vec<u8>, &'static [u8]) {
     let mut first = vec![];
     write_bytes(&mut first, 1, &encode_message(metadata));

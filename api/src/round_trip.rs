@@ -104,6 +104,25 @@ fn supply() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
+    fn an_item_of_a_list_is_the_same_whatever_its_neighbour(
+        mut bytes in supply(),
+        changes in proptest::collection::vec((1..900_usize, any::<u8>()), 4),
+    ) {
+        // The first byte says the kind, and stays.
+        let ty = object(&bytes).body.ty();
+        let (mut writer, mut together, mut alone) = (protobuf::ItemWriter::new(ty), Vec::new(), Vec::new());
+        for (at, changed) in changes {
+            if let Some(byte) = bytes.get_mut(at) {
+                *byte = changed;
+            }
+            let text = json::encode(&object(&bytes));
+            writer.write(&mut together, &text).unwrap();
+            protobuf::ItemWriter::new(ty).write(&mut alone, &text).unwrap();
+        }
+        prop_assert_eq!(together, alone);
+    }
+
+    #[test]
     fn json_reads_what_it_wrote(bytes in supply()) {
         let object = object(&bytes);
         let text = json::encode(&object);

@@ -7,8 +7,6 @@ use tokio::time::Instant;
 
 use crate::server::Server;
 
-/// What is older than between one and two of these is forgotten.
-const INTERVAL: Duration = Duration::from_secs(300);
 /// In a busy store history is shorter: every revision of it is kept in memory.
 const REVISIONS_MAX: i64 = 500_000;
 /// Old versions go with the writes that follow a compaction, which take several times as long until then. So a busy store forgets
@@ -22,7 +20,8 @@ const LOOK: Duration = Duration::from_secs(1);
 /// Compacts the store now and then until shutdown.
 pub(crate) async fn run(server: &Server) {
     let store = server.storage.store();
-    let mut history = History { recent: VecDeque::new(), forgotten_at: Instant::now() };
+    let mut history =
+        History { retention: server.config.retention, recent: VecDeque::new(), forgotten_at: Instant::now() };
     let mut ticks = tokio::time::interval_at(Instant::now() + LOOK, LOOK);
     loop {
         tokio::select! {
@@ -43,7 +42,9 @@ pub(crate) async fn run(server: &Server) {
 
 /// What the present was at which time.
 struct History {
-    /// At most one of them is older than [`INTERVAL`].
+    /// What is older than between one and two of these is forgotten.
+    retention: Duration,
+    /// At most one of them is older than that.
     recent: VecDeque<(Instant, i64)>,
     forgotten_at: Instant,
 }
@@ -52,13 +53,13 @@ impl History {
     /// Up to where history is to be forgotten now.
     fn due(&mut self, revision: i64, compacted: i64, now: Instant) -> Option<i64> {
         self.recent.push_back((now, revision));
-        let is_old = |(noted, _): &(Instant, i64)| now >= *noted + INTERVAL;
+        let is_old = |(noted, _): &(Instant, i64)| now >= *noted + self.retention;
         while self.recent.get(1).is_some_and(is_old) {
             self.recent.pop_front();
         }
         let old = self.recent.front().filter(|first| is_old(first)).map_or(0, |(_, revision)| *revision);
         let upto = old.max(revision - REVISIONS_MAX).min(compacted + STEP_MAX);
-        let is_due = upto - compacted >= STEP || (upto > compacted && now >= self.forgotten_at + INTERVAL);
+        let is_due = upto - compacted >= STEP || (upto > compacted && now >= self.forgotten_at + self.retention);
         is_due.then(|| {
             self.forgotten_at = now;
             upto
@@ -73,7 +74,7 @@ mod tests {
     #[test]
     fn history_is_short_in_time_and_in_number() {
         let start = Instant::now();
-        let mut history = History { recent: VecDeque::new(), forgotten_at: start };
+        let mut history = History { retention: crate::Config::RETENTION, recent: VecDeque::new(), forgotten_at: start };
         let many = 40 + REVISIONS_MAX;
         let steps = [
             (0, 10, 0, None),

@@ -1,6 +1,6 @@
 //! What the server has to be told. Everything else stands in the store.
 
-use std::{net::IpAddr, ops::RangeInclusive, sync::Arc};
+use std::{net::IpAddr, ops::RangeInclusive, sync::Arc, time::Duration};
 
 use api::surroundings::Surroundings;
 
@@ -33,6 +33,8 @@ pub struct Config {
     pub cluster_ca: String,
     /// How long a pod stays on a node that is not ready or unreachable, unless it says otherwise.
     pub unreachable_toleration_seconds: i64,
+    /// How long old revisions stay, for watches and paged lists that lag; a busy store keeps them less long.
+    pub retention: Duration,
     /// Which of the built-in kinds are served.
     pub runtime_config: RuntimeConfig,
     /// The time of day and chance.
@@ -42,6 +44,8 @@ pub struct Config {
 }
 
 impl Config {
+    /// Kubernetes' own interval of compaction.
+    pub const RETENTION: Duration = Duration::from_secs(300);
     /// Ports Kubernetes gives to Services of type NodePort.
     pub const NODE_PORTS: RangeInclusive<u16> = 30000..=32767;
     /// A dead node's pods are replaced after this time by default.

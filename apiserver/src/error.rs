@@ -46,6 +46,7 @@ impl From<store::Error> for Error {
             store::Error::NoLeader
             | store::Error::LeaderChanged
             | store::Error::Stopped
+            | store::Error::Corrupt
             | store::Error::Unhealthy
             | store::Error::NotLeader => Status::unavailable(error.to_string()).into(),
             // Somebody else leads: what the writer decided from what it knew no longer counts.

@@ -120,7 +120,8 @@ impl Server {
         }
         let pass = |passed: bool, why: &'static str| if passed { Ok(()) } else { Err(why) };
         let leader = self.storage.store().leadership().borrow().leader.is_some();
-        checks.push(("etcd", pass(leader, "the store has no leader")));
+        let sound = pass(self.storage.store().check_sound().is_ok(), "the local replica differs from the leader's");
+        checks.push(("etcd", pass(leader, "the store has no leader").and(sound)));
         if endpoint == "readyz" {
             let status = self.storage.store().status();
             let near = status.committed_index.saturating_sub(status.applied_index) <= MAX_LAG;

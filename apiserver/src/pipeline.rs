@@ -193,6 +193,7 @@ async fn serve(server: &Arc<Server>, info: RequestInfo, mut parts: Parts, body: 
     if !info.is_resource {
         return Ok(verbs::path(server, &info, &parts, &user).await);
     }
+    server.storage.store().check_sound()?;
     let resources = server.storage.resources();
     // The control plane's own writes, which alone are fenced, reach what is switched off for everybody else.
     let own = parts.extensions.get::<Fence>().is_some();

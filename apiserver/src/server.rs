@@ -151,7 +151,8 @@ impl ApiServer {
             let server = server.clone();
             async move { pipeline::handle(server, request).await.into_response() }
         };
-        Router::new().fallback(answer).layer(tower_http::catch_panic::CatchPanicLayer::new())
+        // Until it is given its state, a router puts its layers together anew for each request.
+        Router::new().fallback(answer).layer(tower_http::catch_panic::CatchPanicLayer::new()).with_state(())
     }
 
     /// All objects of a resource and then every change, without a codec; `None` when there is no such resource and

@@ -33,7 +33,7 @@ pub(crate) mod patch;
 pub(crate) mod update;
 mod watch;
 
-/// Serves a request for a resource.
+/// Serves a request for a resource. Verbs are boxed: else every request would be as large as the largest, and is copied by each layer.
 pub(crate) async fn serve(call: &Call, body: Body) -> Result<Response> {
     let kind = call.resource.kind;
     // It is authorized as a get, and only whom a proxy leads to may answer it.
@@ -44,24 +44,24 @@ pub(crate) async fn serve(call: &Call, body: Body) -> Result<Response> {
         if !subresource.verbs.contains(&call.info.verb) {
             return Err(Status::method_not_allowed().into());
         }
-        return subresources::serve(call, subresource, body).await;
+        return Box::pin(subresources::serve(call, subresource, body)).await;
     }
     let on_object = call.info.verb == "create" && !call.info.name.is_empty();
     if on_object || !kind.verbs.contains(&call.info.verb) {
         return Err(Status::method_not_allowed().into());
     }
     match call.info.verb {
-        "create" if !kind.stored => reviews::create(call, body).await,
+        "create" if !kind.stored => Box::pin(reviews::create(call, body)).await,
         "get" if !kind.stored => component_statuses::get(call),
-        "list" if !kind.stored => component_statuses::list(call).await,
-        "create" => create::create(call, body).await,
+        "list" if !kind.stored => Box::pin(component_statuses::list(call)).await,
+        "create" => Box::pin(create::create(call, body)).await,
         "get" => get::get(call).await,
-        "list" => list::list(call).await,
-        "watch" => watch::watch(call).await,
-        "update" => update::update(call, body).await,
-        "patch" => patch::patch(call, body).await,
-        "delete" => delete::delete(call, body).await,
-        "deletecollection" => delete_collection::delete_collection(call, body).await,
+        "list" => Box::pin(list::list(call)).await,
+        "watch" => Box::pin(watch::watch(call)).await,
+        "update" => Box::pin(update::update(call, body)).await,
+        "patch" => Box::pin(patch::patch(call, body)).await,
+        "delete" => Box::pin(delete::delete(call, body)).await,
+        "deletecollection" => Box::pin(delete_collection::delete_collection(call, body)).await,
         _ => Err(Status::method_not_allowed().into()),
     }
 }

@@ -4,6 +4,7 @@ use std::{
     net::{IpAddr, SocketAddr},
     path::PathBuf,
     process::ExitCode,
+    time::Duration,
 };
 
 use anyhow::Result;
@@ -142,6 +143,9 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "BYTES", env = "KONTIKI_QUOTA_BACKEND_BYTES", value_parser = clap::value_parser!(u64).range(16 << 20..))]
     #[arg(default_value_t = ::store::Limits::default().quota_bytes)]
     pub(crate) quota_backend_bytes: u64,
+    /// How long old revisions stay for watches and lists that lag; 500,000 of them at most
+    #[arg(long, value_name = "DURATION", env = "KONTIKI_AUTO_COMPACTION_RETENTION", default_value = "5m", value_parser = chaos::duration)]
+    pub(crate) auto_compaction_retention: Duration,
     /// For tests of failover: a file that says by how many milliseconds this process's clock is ahead
     #[arg(long, value_name = "FILE", env = moved_clock::VARIABLE, hide = true)]
     pub(crate) clock_ahead: Option<PathBuf>,

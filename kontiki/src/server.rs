@@ -67,7 +67,7 @@ enum End {
 /// where it may.
 pub(crate) async fn run(args: ServerArgs) -> Result<()> {
     machine::use_all_descriptors();
-    let runtime_config = RuntimeConfig::parse(&args.runtime_config).context("--runtime-config")?;
+    RuntimeConfig::parse(&args.runtime_config).context("--runtime-config")?;
     let _moved = moved_clock::follow(args.clock_ahead.clone());
     let stop = shutdown::on_signal();
     if !args.dir.exists() && !args.init && args.join.is_none() {
@@ -83,7 +83,7 @@ pub(crate) async fn run(args: ServerArgs) -> Result<()> {
     let mut master = found?;
     let was_to_leave = leave::is_meant(&args.dir);
     loop {
-        match serve(&args, &master, &runtime_config, schedule.clone(), stop.child_token()).await? {
+        match serve(&args, &master, schedule.clone(), stop.child_token()).await? {
             End::Stopped => return Ok(()),
             End::Lost(loss) if leave::is_meant(&args.dir) => return end_for_good(&args.dir, loss, was_to_leave),
             End::Lost(loss) => match stop.run_until_cancelled(rejoin::rejoin(&args, &master, loss)).await {
@@ -135,13 +135,7 @@ async fn own_master(args: &ServerArgs) -> Result<Master> {
 }
 
 /// One run, from the store's start to its end.
-async fn serve(
-    args: &ServerArgs,
-    master: &Master,
-    runtime_config: &RuntimeConfig,
-    schedule: Option<Schedule>,
-    stop: CancellationToken,
-) -> Result<End> {
+async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, stop: CancellationToken) -> Result<End> {
     let dir = &args.dir;
     let pki = dir.join("pki");
     let authorities = Authorities::load(&pki)?;
@@ -166,8 +160,7 @@ async fn serve(
     let authority = join_service.authorities.cluster.cert();
     let dialer = DirectDialer::new(certificates::kubelet_client(authority, &pki)?);
     let key = &service_account_key;
-    let api =
-        components::api_server(&store, master, authority, dialer.clone(), key, master_key, runtime_config.clone())?;
+    let api = components::api_server(&store, master, authority, dialer.clone(), key, master_key, args)?;
     let (serving, api_server) = tls::server_config(authority, &Pair::load(&pki, "apiserver")?)?;
     let router = api.router().merge(join::service::routes(join_service.clone()));
     let mut tasks = JoinSet::new();

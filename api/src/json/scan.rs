@@ -41,6 +41,16 @@ impl<'a> Scanner<'a> {
         self.at += 1;
     }
 
+    /// The text from the cursor on.
+    pub(crate) fn rest(&self) -> &'a str {
+        &self.text[self.at..]
+    }
+
+    /// Passes over so many bytes, which the caller knows to be a whole value.
+    pub(crate) fn advance_by(&mut self, length: usize) {
+        self.at += length;
+    }
+
     /// The error for the character at the cursor.
     pub(crate) fn unexpected(&self, context: &str) -> Error {
         match self.text.get(self.at..).and_then(|rest| rest.chars().next()) {

@@ -3,6 +3,7 @@
 use base64::Engine as _;
 
 use super::backward::Backward;
+use super::items::{Neighbour, Part};
 use super::outline::{Found, NONE, Value, outline};
 use crate::json::{self, parse_duration, parse_time};
 use crate::node::Struct;
@@ -11,10 +12,19 @@ use crate::schema::{FieldKind, Type, Wire};
 /// The message of a struct of type `ty`, without envelope, from its canonical JSON. Fields may stand in any order; those
 /// that the type does not have are left out.
 pub fn message(ty: Type, json: &[u8]) -> Result<Vec<u8>, json::Error> {
-    let text = json::text(json);
-    let (found, last) = outline(ty, &text)?;
+    write_message(ty, &json::text(json), &Neighbour::default(), None)
+}
+
+/// The same with a neighbour to copy from; notes the `parts` that the next one may copy.
+pub(super) fn write_message(
+    ty: Type,
+    text: &str,
+    neighbour: &Neighbour,
+    parts: Option<&mut Vec<Part>>,
+) -> Result<Vec<u8>, json::Error> {
+    let (found, last) = outline(ty, text, neighbour)?;
     let mut out = Backward::with_capacity(text.len().max(256));
-    Encoder { found: &found }.fields(&mut out, ty, &mut { last });
+    Encoder { found: &found, parts }.fields(&mut out, ty, &mut { last });
     Ok(out.into_bytes())
 }
 
@@ -29,15 +39,16 @@ pub fn encode_message(value: &Struct) -> Vec<u8> {
 
 struct Encoder<'a> {
     found: &'a [Found<'a>],
+    parts: Option<&'a mut Vec<Part>>,
 }
 
 impl Encoder<'_> {
-    fn fields(&self, out: &mut Backward, ty: Type, last: &mut usize) {
+    fn fields(&mut self, out: &mut Backward, ty: Type, last: &mut usize) {
         self.entries(out, ty, ty.wire, 0, last);
     }
 
     /// Writes what stands on the wire for these entries; their field 0 is field `first` of `ty`.
-    fn entries(&self, out: &mut Backward, ty: Type, wire: &[Wire], first: u16, last: &mut usize) {
+    fn entries(&mut self, out: &mut Backward, ty: Type, wire: &[Wire], first: u16, last: &mut usize) {
         for entry in wire.iter().rev() {
             match entry {
                 Wire::Inline { tag, first: inner, ty: inlined } => {
@@ -50,7 +61,15 @@ impl Encoder<'_> {
                     let found = &self.found[*last];
                     if found.place == field.place {
                         *last = found.before;
-                        self.value(out, *tag, &field.kind, &found.value);
+                        let end = out.len();
+                        match &found.value {
+                            Value::Same(wire) => out.put(wire),
+                            value => self.value(out, *tag, &field.kind, value),
+                        }
+                        if let Some(parts) = &mut self.parts {
+                            Part { owner: ty, place: field.place, text: found.text.clone(), wire: end..out.len() }
+                                .note(parts);
+                        }
                     } else if !field.pointer && !matches!(field.kind, FieldKind::Bytes) {
                         self.value(out, *tag, &field.kind, &Value::Zero);
                     }
@@ -59,7 +78,7 @@ impl Encoder<'_> {
         }
     }
 
-    fn value(&self, out: &mut Backward, tag: u32, kind: &FieldKind, value: &Value<'_>) {
+    fn value(&mut self, out: &mut Backward, tag: u32, kind: &FieldKind, value: &Value<'_>) {
         let end = out.len();
         match kind {
             FieldKind::Bool | FieldKind::Int32 | FieldKind::Int64 => return out.int(tag, value.int()),
@@ -112,7 +131,7 @@ impl Encoder<'_> {
         out.nest(tag, end);
     }
 
-    fn list(&self, out: &mut Backward, tag: u32, element: &FieldKind, mut last: usize) {
+    fn list(&mut self, out: &mut Backward, tag: u32, element: &FieldKind, mut last: usize) {
         while last != NONE {
             let found = &self.found[last];
             self.value(out, tag, element, &found.value);
@@ -120,7 +139,7 @@ impl Encoder<'_> {
         }
     }
 
-    fn map(&self, out: &mut Backward, tag: u32, kind: &FieldKind, mut last: usize) {
+    fn map(&mut self, out: &mut Backward, tag: u32, kind: &FieldKind, mut last: usize) {
         while last != NONE {
             let (found, end) = (&self.found[last], out.len());
             if let FieldKind::List(_) = kind {

@@ -1,10 +1,11 @@
 //! What a JSON text holds by its schema, found in one pass. Every value is linked to the one before it on the wire, since
 //! messages are written from their end; nothing is copied but text with escapes.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, ops::Range};
 
+use super::items::Neighbour;
 use crate::json::{Error, Scanner, value_name};
-use crate::schema::{FieldKind, Type};
+use crate::schema::{FieldDef, FieldKind, Type};
 
 /// Structs nest at most this deep: deeper than whatever another codec reads.
 const DEPTH_MAX: usize = 250;
@@ -26,6 +27,8 @@ pub(super) enum Value<'a> {
     Struct(usize),
     /// A list by its last element, or a map by its last value. Before each value of a map stands its key.
     Items(usize),
+    /// A whole field as the neighbour has it on the wire.
+    Same(&'a [u8]),
 }
 
 /// A value with its place.
@@ -35,6 +38,8 @@ pub(super) struct Found<'a> {
     /// The value before it.
     pub(super) before: usize,
     pub(super) value: Value<'a>,
+    /// Where the object or list of a field stands in the text; empty for all else.
+    pub(super) text: Range<usize>,
 }
 
 impl Value<'_> {
@@ -57,10 +62,10 @@ impl Value<'_> {
 }
 
 /// Finds the fields of a struct of type `ty`; the second value is the last of them.
-pub(super) fn outline(ty: Type, text: &str) -> Result<(Vec<Found<'_>>, usize), Error> {
-    let mut found = Vec::with_capacity(text.len() / 16 + 16);
-    found.push(Found { place: 0, before: NONE, value: Value::Zero });
-    let mut finder = Finder { scan: Scanner::new(text), found, depth: 0 };
+pub(super) fn outline<'a>(ty: Type, text: &'a str, neighbour: &'a Neighbour) -> Result<(Vec<Found<'a>>, usize), Error> {
+    let mut found = Vec::with_capacity(text.len() / 32 + 16);
+    found.push(Found { place: 0, before: NONE, value: Value::Zero, text: 0..0 });
+    let mut finder = Finder { scan: Scanner::new(text), found, neighbour, depth: 0 };
     let Value::Struct(last) = finder.value(&FieldKind::Struct(ty))? else {
         return Err(Error::Value { found: "null".into(), expected: ty.go_name() });
     };
@@ -71,6 +76,7 @@ pub(super) fn outline(ty: Type, text: &str) -> Result<(Vec<Found<'_>>, usize), E
 struct Finder<'a> {
     scan: Scanner<'a>,
     found: Vec<Found<'a>>,
+    neighbour: &'a Neighbour,
     depth: usize,
 }
 
@@ -87,11 +93,7 @@ impl<'a> Finder<'a> {
             match ty.field_near(&key, hint) {
                 Some((index, field)) if field.place > 0 => {
                     hint = index + 1;
-                    match self.value(&field.kind)? {
-                        Value::Zero => {}
-                        Value::Text(text) if text.is_empty() && !field.pointer => {}
-                        value => self.insert(&mut last, field.place, value),
-                    }
+                    self.field(ty, field, &mut last)?;
                 }
                 _ => self.scan.pass()?,
             }
@@ -101,8 +103,29 @@ impl<'a> Finder<'a> {
         Ok(last)
     }
 
+    fn field(&mut self, owner: Type, field: &FieldDef, last: &mut usize) -> Result<(), Error> {
+        if !matches!(self.scan.peek()?, b'{' | b'[') {
+            match self.value(&field.kind)? {
+                Value::Zero => {}
+                Value::Text(text) if text.is_empty() && !field.pointer => {}
+                value => self.insert(last, field.place, value, 0..0),
+            }
+            return Ok(());
+        }
+        let start = self.scan.position();
+        let value = match self.neighbour.same(owner, field.place, self.scan.rest()) {
+            Some((length, wire)) => {
+                self.scan.advance_by(length);
+                Value::Same(wire)
+            }
+            None => self.value(&field.kind)?,
+        };
+        self.insert(last, field.place, value, start..self.scan.position());
+        Ok(())
+    }
+
     /// Links a field where it belongs among those found already, mostly behind them. Of equal ones the last stays.
-    fn insert(&mut self, last: &mut usize, place: u16, value: Value<'a>) {
+    fn insert(&mut self, last: &mut usize, place: u16, value: Value<'a>, text: Range<usize>) {
         let (mut before, mut behind) = (*last, NONE);
         while self.found[before].place > place {
             behind = before;
@@ -112,11 +135,12 @@ impl<'a> Finder<'a> {
             before = self.found[before].before;
         }
         let new = self.push(before, place, value);
+        self.found[new].text = text;
         if behind == NONE { *last = new } else { self.found[behind].before = new }
     }
 
     fn push(&mut self, before: usize, place: u16, value: Value<'a>) -> usize {
-        self.found.push(Found { place, before, value });
+        self.found.push(Found { place, before, value, text: 0..0 });
         self.found.len() - 1
     }
 

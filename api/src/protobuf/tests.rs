@@ -28,7 +28,8 @@ fn lists_are_written_around_their_items() {
     let mut metadata = Struct::new(&types::META_V1_LIST_META);
     metadata.set("resourceVersion", "7");
     let mut items = vec![];
-    (0..2).for_each(|_| write_item(&mut items, &encode_message(&pod().body)));
+    let mut writer = ItemWriter::new(&types::CORE_V1_POD);
+    (0..2).for_each(|_| writer.write(&mut items, &json::encode(&pod())).unwrap());
     let (mut bytes, end) = list_around("v1", "PodList", &metadata, items.len());
     bytes.extend_from_slice(&items);
     bytes.extend_from_slice(end);

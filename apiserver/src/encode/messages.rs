@@ -133,11 +133,11 @@ impl<T: Element> Items<T> {
     fn piece(&self, number: usize) -> Result<Bytes> {
         let elements = &self.elements[self.pieces[number].clone()];
         let (mut out, mut json) = (Vec::with_capacity(elements.iter().map(Element::len).sum()), Vec::new());
+        let mut writer = protobuf::ItemWriter::new(self.ty);
         for element in elements {
             json.clear();
             element.write(&mut json);
-            let message = protobuf::message(self.ty, &json).map_err(Status::internal)?;
-            protobuf::write_item(&mut out, &message);
+            writer.write(&mut out, &json).map_err(Status::internal)?;
         }
         // It may be kept for long, and only what is written is counted.
         out.shrink_to_fit();

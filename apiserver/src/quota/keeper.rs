@@ -4,8 +4,8 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use store::{WatchItem, WatchRange, WatchStream};
-use tokio::time::{Instant, sleep_until};
+use store::{WatchBatch, WatchItem, WatchRange, WatchStream, watch::Step};
+use tokio::time::sleep;
 
 use super::{all, count};
 use crate::{
@@ -27,8 +27,8 @@ pub(crate) async fn run(server: &Arc<Server>, fence: Fence) {
             Err(error) => return tracing::error!(%error, "cannot look at quotas"),
         };
         loop {
-            let again = keep(server, fence, &mut dirty).await;
-            match gather(&mut rows, &mut dirty, again).await {
+            keep(server, fence, &mut dirty).await;
+            match gather(&mut rows, &mut dirty).await {
                 Ok(()) => {}
                 // The history is gone: look at everything again.
                 Err(store::Error::Compacted { .. }) => break,
@@ -62,32 +62,35 @@ fn namespace_of(key: &[u8], root: &str) -> Option<String> {
     Some(namespace.to_owned())
 }
 
-/// Waits for changes, and then a little for more of them.
-async fn gather(rows: &mut WatchStream, dirty: &mut BTreeSet<String>, again: bool) -> Result<(), store::Error> {
-    let mut until = (again || !dirty.is_empty()).then(|| Instant::now() + GATHER);
+/// Waits for changes, and then a little for more of them: asleep, or it would wake for every write of the cluster.
+async fn gather(rows: &mut WatchStream, dirty: &mut BTreeSet<String>) -> Result<(), store::Error> {
+    if dirty.is_empty()
+        && let WatchItem::Events(batch) = rows.next().await?
+    {
+        note(&batch, dirty);
+    }
+    sleep(GATHER).await;
     loop {
-        let item = tokio::select! {
-            item = rows.next() => item?,
-            () = async {
-                match until {
-                    Some(until) => sleep_until(until).await,
-                    None => std::future::pending().await,
-                }
-            } => return Ok(()),
-        };
-        if let WatchItem::Events(batch) = item {
-            for event in batch.events.iter() {
-                // `/registry/[group/]plural/namespace/name`: the part before the last is the namespace, if there is one.
-                let key = std::str::from_utf8(&event.record.kv.key).unwrap_or_default();
-                dirty.extend(key.rsplit('/').nth(1).map(str::to_owned));
-            }
-            until.get_or_insert_with(|| Instant::now() + GATHER);
+        if let Step::Events(batch) = rows.step()? {
+            note(&batch, dirty);
         }
+        if !rows.is_behind() {
+            return Ok(());
+        }
+        tokio::task::yield_now().await;
     }
 }
 
-/// Counts in every namespace that may have changed; true when a write came between and it has to be done again.
-async fn keep(server: &Arc<Server>, fence: Fence, dirty: &mut BTreeSet<String>) -> bool {
+fn note(batch: &WatchBatch, dirty: &mut BTreeSet<String>) {
+    for event in batch.events.iter() {
+        // `/registry/[group/]plural/namespace/name`: the part before the last is the namespace, if there is one.
+        let namespace = std::str::from_utf8(event.key()).unwrap_or_default().rsplit('/').nth(1);
+        dirty.extend(namespace.filter(|namespace| !dirty.contains(*namespace)).map(str::to_owned));
+    }
+}
+
+/// Counts in every namespace that may have changed; those stay in which a write came between.
+async fn keep(server: &Arc<Server>, fence: Fence, dirty: &mut BTreeSet<String>) {
     let mut again = BTreeSet::new();
     for namespace in std::mem::take(dirty) {
         match books(server, fence, &namespace).await {
@@ -100,7 +103,6 @@ async fn keep(server: &Arc<Server>, fence: Fence, dirty: &mut BTreeSet<String>) 
         }
     }
     *dirty = again;
-    !dirty.is_empty()
 }
 
 /// Brings the quotas of a namespace up to date; false when somebody else changed one meanwhile.

@@ -134,7 +134,7 @@ impl Watcher {
                 }
                 Stage::Live => self.live().await,
             };
-            match bytes {
+            match self.server.storage.store().check_sound().map_err(Into::into).and(bytes) {
                 Ok(bytes) if bytes.is_empty() => {}
                 Ok(bytes) => return Some(bytes),
                 Err(error) => {

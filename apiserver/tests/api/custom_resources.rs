@@ -296,9 +296,11 @@ async fn watches_tell_of_objects_and_end_with_their_definition() {
     assert_eq!(events.next().await.unwrap()["object"]["spec"]["image"], "two");
     assert_eq!(old.next().await.unwrap()["type"], "MODIFIED");
     api.delete(DEFINITION).await.expect(200);
+    let mut last = Value::Null;
     while let Some(event) = events.next().await {
-        assert!(event["type"] == "DELETED" || event["type"] == "MODIFIED", "{event}");
+        last = event;
     }
+    assert_eq!((&last["type"], &last["object"]["metadata"]["name"]), (&json!("DELETED"), &json!("a")));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -138,6 +138,7 @@ impl Fixture {
             master_key: [42; 32],
             cluster_ca: "the authority".into(),
             unreachable_toleration_seconds: Config::UNREACHABLE_TOLERATION_SECONDS,
+            retention: Config::RETENTION,
             runtime_config,
             surroundings: Surroundings::real(),
             dialer: Arc::new(Echo),

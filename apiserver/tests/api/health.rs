@@ -1,9 +1,12 @@
 //! The server tells how it is, in the form that probes and dashboards read.
 
 use http::Method;
+use proto::raftpb::{HashCheck, command::Body};
 use serde_json::Value;
+use store::Proposal;
+use testing::eventually;
 
-use crate::harness::{CONFIG_MAPS, Fixture, config_map};
+use crate::harness::{CONFIG_MAPS, Fixture, SOON, config_map};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn checks_are_told_together_and_one_by_one() {
@@ -97,4 +100,26 @@ async fn keys_paths_and_version_are_told() {
     }
     let version = api.get("/version").await.expect(200);
     assert_eq!((&version["major"], &version["minor"]), (&"1".into(), &"37".into()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_differs_from_the_leaders_is_shown_to_nobody() {
+    let api = Fixture::start().await;
+    let local = format!("{CONFIG_MAPS}?resourceVersion=0");
+    let check = async |index| {
+        let check = HashCheck { index, ..HashCheck::default() };
+        api.store.propose(Body::HashCheck(check), Proposal::default()).await.unwrap();
+    };
+    let answers = async |expected: [u16; 3]| {
+        let codes = [api.get(&local).await.code, api.get("/readyz").await.code, api.get("/livez").await.code];
+        if codes == expected { Ok(()) } else { Err(format!("{codes:?}")) }
+    };
+    // The second check names another hash than was noted at the first. A member alone is a majority, and soon finds itself right.
+    eventually(SOON, async || {
+        check(0).await;
+        check(api.store.status().applied_index).await;
+        answers([503, 500, 200]).await
+    })
+    .await;
+    eventually(SOON, async || answers([200; 3]).await).await;
 }

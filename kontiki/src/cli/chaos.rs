@@ -90,7 +90,7 @@ pub(crate) struct RunArgs {
 }
 
 /// A duration like 500ms, 90s or 2m; not nothing.
-fn duration(given: &str) -> Result<Duration, String> {
+pub(super) fn duration(given: &str) -> Result<Duration, String> {
     let parsed: jiff::SignedDuration = given.parse().map_err(|_| "write it like 500ms, 90s or 2m".to_owned())?;
     match Duration::try_from(parsed) {
         Ok(duration) if !duration.is_zero() => Ok(duration),

@@ -17,7 +17,10 @@ use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt as _;
 
-use crate::identity::{Master, Settings};
+use crate::{
+    cli::ServerArgs,
+    identity::{Master, Settings},
+};
 
 /// The prefix of a node's range of pod addresses: 254 pods.
 const NODE_PREFIX_V4: u8 = 24;
@@ -31,7 +34,7 @@ pub(super) fn api_server(
     dialer: DirectDialer,
     service_account_key: &str,
     master_key: [u8; 32],
-    runtime_config: RuntimeConfig,
+    args: &ServerArgs,
 ) -> Result<ApiServer> {
     // The first one signs; tokens of the others are still good.
     let token_keys = PrivateKeyDer::pem_slice_iter(service_account_key.as_bytes())
@@ -51,7 +54,8 @@ pub(super) fn api_server(
         master_key,
         cluster_ca: authority.to_owned(),
         unreachable_toleration_seconds: apiserver::Config::UNREACHABLE_TOLERATION_SECONDS,
-        runtime_config,
+        retention: args.auto_compaction_retention,
+        runtime_config: RuntimeConfig::parse(&args.runtime_config)?,
         surroundings: Surroundings::real(),
         dialer: Arc::new(dialer),
     };

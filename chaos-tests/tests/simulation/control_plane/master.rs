@@ -161,6 +161,7 @@ pub(crate) fn config(member: Place, surroundings: Surroundings) -> apiserver::Co
         master_key: [42; 32],
         cluster_ca: String::new(),
         unreachable_toleration_seconds: i64::try_from(EVICTION_AFTER.as_secs()).unwrap_or_default(),
+        retention: apiserver::Config::RETENTION,
         runtime_config: apiserver::RuntimeConfig::default(),
         surroundings,
         dialer: Arc::new(NoNodes),
