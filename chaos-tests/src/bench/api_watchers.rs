@@ -37,12 +37,15 @@ pub async fn run(endpoints: &[Endpoint]) -> Result<Duration> {
             Ok::<_, anyhow::Error>(())
         });
     }
+    let mut connections = Vec::new();
+    for endpoint in endpoints.iter().cycle().take(CONNECTIONS) {
+        connections.push(endpoint.connect().await?);
+    }
     let begin = Instant::now();
     let mut writers = JoinSet::new();
     // Data that no object had before, so that each write is a change.
     let turn = u64::try_from(std::time::SystemTime::UNIX_EPOCH.elapsed()?.as_micros())?;
-    for writer in 0..CONNECTIONS {
-        let mut connection = endpoints[writer % endpoints.len()].connect().await?;
+    for (writer, mut connection) in connections.into_iter().enumerate() {
         writers.spawn(async move {
             for number in (writer as u64..OBJECTS).step_by(CONNECTIONS) {
                 let path = format!("{COLLECTION}/{}", name(number));

@@ -1,4 +1,4 @@
-//! A server of etcd's KV service that answers without work: what is left is TLS, HTTP/2 and protobuf.
+//! A server of etcd's KV and Watch services that answers without work: what is left is TLS, HTTP/2 and protobuf.
 
 use std::{net::SocketAddr, path::Path, sync::LazyLock};
 
@@ -8,19 +8,27 @@ use kontiki::pki::Pair;
 use proto::{
     etcdserverpb::{
         CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
-        RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
+        RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse, WatchRequest, WatchResponse,
         kv_server::{Kv, KvServer},
+        watch_server::{Watch, WatchServer},
     },
-    mvccpb::KeyValue,
+    mvccpb::{Event, KeyValue},
 };
+use tokio::sync::{broadcast, mpsc};
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{
-    Request, Response, Status,
+    Request, Response, Status, Streaming,
     transport::{Certificate, Identity, Server, ServerTlsConfig, server::TcpIncoming},
 };
 
 use super::FILL_BYTES;
 
-struct Idle;
+/// Events on their way: more than a stream has watches.
+const QUEUE: usize = 256;
+
+/// Passes each put on to every watch.
+#[derive(Clone)]
+struct Idle(broadcast::Sender<KeyValue>);
 
 fn header() -> Option<ResponseHeader> {
     Some(ResponseHeader { cluster_id: 1, member_id: 1, revision: 1, raft_term: 1 })
@@ -40,7 +48,12 @@ impl Kv for Idle {
         let kvs: Vec<_> = (0..request.into_inner().limit).map(kv).collect();
         Ok(Response::new(RangeResponse { header: header(), kvs, ..RangeResponse::default() }))
     }
-    async fn put(&self, _: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
+    async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
+        if self.0.receiver_count() > 0 {
+            let PutRequest { key, value, .. } = request.into_inner();
+            // The last watch may have ended just now.
+            drop(self.0.send(KeyValue { key, value, ..KeyValue::default() }));
+        }
         Ok(Response::new(PutResponse { header: header(), prev_kv: None }))
     }
     async fn delete_range(&self, _: Request<DeleteRangeRequest>) -> Result<Response<DeleteRangeResponse>, Status> {
@@ -60,6 +73,43 @@ impl Kv for Idle {
     }
 }
 
+#[tonic::async_trait]
+impl Watch for Idle {
+    type WatchStream = ReceiverStream<Result<WatchResponse, Status>>;
+
+    async fn watch(&self, request: Request<Streaming<WatchRequest>>) -> Result<Response<Self::WatchStream>, Status> {
+        let (answers, stream) = mpsc::channel(QUEUE);
+        tokio::spawn(tell(request.into_inner(), self.0.subscribe(), answers));
+        Ok(Response::new(ReceiverStream::new(stream)))
+    }
+}
+
+/// Takes every request for one more watch of everything, until the client goes.
+async fn tell(
+    mut requests: Streaming<WatchRequest>,
+    mut puts: broadcast::Receiver<KeyValue>,
+    answers: mpsc::Sender<Result<WatchResponse, Status>>,
+) -> Result<()> {
+    let answer = |watch_id| WatchResponse { header: header(), watch_id, ..WatchResponse::default() };
+    let mut watches = 0;
+    loop {
+        tokio::select! {
+            biased;
+            put = puts.recv() => {
+                let event = Event { kv: Some(put?), ..Event::default() };
+                for watch in 0..watches {
+                    answers.send(Ok(WatchResponse { events: vec![event.clone()], ..answer(watch) })).await?;
+                }
+            }
+            request = requests.message() => {
+                request?.context("the client has gone")?;
+                answers.send(Ok(WatchResponse { created: true, ..answer(watches) })).await?;
+                watches += 1;
+            }
+        }
+    }
+}
+
 /// Serves until the process is ended. `folder` holds `ca.crt` and `server.{crt,key}`.
 ///
 /// # Errors
@@ -71,5 +121,7 @@ pub async fn serve(address: SocketAddr, folder: &Path) -> Result<()> {
         .identity(Identity::from_pem(server.cert, server.key))
         .client_ca_root(Certificate::from_pem(authority));
     let incoming = TcpIncoming::bind(address)?.with_nodelay(Some(true));
-    Ok(Server::builder().tls_config(tls)?.add_service(KvServer::new(Idle)).serve_with_incoming(incoming).await?)
+    let idle = Idle(broadcast::Sender::new(QUEUE));
+    let server = Server::builder().tls_config(tls)?.add_service(KvServer::new(idle.clone()));
+    Ok(server.add_service(WatchServer::new(idle)).serve_with_incoming(incoming).await?)
 }

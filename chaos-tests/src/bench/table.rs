@@ -50,11 +50,11 @@ pub fn row(load: &str, ours: Option<&Run>, etcd: Option<&Run>, ceiling: Option<&
 }
 
 /// The second table's head: what is not a rate.
-pub const FACTS_HEAD: &str = "| what | Kontiki | etcd |\n|---|---|---|";
+pub const FACTS_HEAD: &str = "| what | Kontiki | etcd | ceiling |\n|---|---|---|---|";
 
 /// One row of it.
-pub fn fact(what: &str, ours: Option<&str>, etcd: Option<&str>) -> String {
-    format!("| {what} | {} | {} |", ours.unwrap_or(NONE), etcd.unwrap_or(NONE))
+pub fn fact(what: &str, cells: &[Option<String>; 3]) -> String {
+    format!("| {what} | {} |", cells.each_ref().map(|cell| cell.as_deref().unwrap_or(NONE)).join(" | "))
 }
 
 /// Where there is no figure.

@@ -30,6 +30,8 @@ use tonic::transport::Channel;
 const RUNS: usize = 3;
 /// Clients on one connection.
 const CLIENTS_A_CONNECTION: usize = 10;
+/// Connections to the one member that has all watches.
+const CROWDED_CONNECTIONS: usize = 6;
 /// Leaders killed, and leaders stopped in order.
 const KILLS: usize = 10;
 const STOPS: usize = 5;
@@ -156,8 +158,8 @@ async fn measure(arguments: &Arguments) -> Result<()> {
     if !facts.0.is_empty() {
         say(&format!("\n{}", table::FACTS_HEAD));
     }
-    for Fact { name, ours, etcd } in &facts.0 {
-        say(&table::fact(name, ours.as_deref(), etcd.as_deref()));
+    for Fact { name, cells } in &facts.0 {
+        say(&table::fact(name, cells));
     }
     Ok(())
 }
@@ -165,8 +167,8 @@ async fn measure(arguments: &Arguments) -> Result<()> {
 /// One line of the second table.
 struct Fact {
     name: String,
-    ours: Option<String>,
-    etcd: Option<String>,
+    /// In the order of [`KINDS`].
+    cells: [Option<String>; 3],
 }
 
 #[derive(Default)]
@@ -175,14 +177,10 @@ struct Facts(Vec<Fact>);
 impl Facts {
     fn add(&mut self, name: &str, kind: Kind, text: String) {
         let at = self.0.iter().position(|fact| fact.name == name).unwrap_or_else(|| {
-            self.0.push(Fact { name: name.into(), ours: None, etcd: None });
+            self.0.push(Fact { name: name.into(), cells: Default::default() });
             self.0.len() - 1
         });
-        match kind {
-            Kind::Kontiki => self.0[at].ours = Some(text),
-            Kind::Etcd => self.0[at].etcd = Some(text),
-            Kind::Ceiling => {}
-        }
+        self.0[at].cells[kind as usize] = Some(text);
     }
 }
 
@@ -213,20 +211,31 @@ async fn measure_small(bench: &mut Bench<'_>, facts: &mut Facts) -> Result<()> {
         }
     }
     for (name, watches, streams, puts_a_second) in watches {
-        for Measured { kind, members } in servers.iter().filter(|server| server.kind != Kind::Ceiling) {
-            if bench.wants(name) {
-                let load = Watchers { watches, streams, puts_a_second, duration: Duration::from_secs(4) };
-                let members_watched = if watches > 1000 { 1 } else { members.urls().len() };
-                let channels = server::channels(&**members, streams.min(members_watched * 17)).await?;
-                let channels: Vec<Channel> =
-                    channels.into_iter().step_by(members.urls().len() / members_watched).collect();
-                let run = costed(&**members, watchers::run(load, &channels)).await?;
-                let cost = format!(", {:.1} µs of processor time an event", run.servers.as_secs_f64() * 1e6);
-                facts.add(name, *kind, table::cell(Some(&run.figures)) + &cost);
+        if bench.wants(name) {
+            let load = Watchers { watches, streams, puts_a_second, duration: Duration::from_secs(4) };
+            for Measured { kind, members } in &servers {
+                facts.add(name, *kind, watched(load, &**members).await?);
             }
         }
     }
     Ok(())
+}
+
+/// The cell of the run whose 99th percentile is the median.
+async fn watched(load: Watchers, members: &dyn Members) -> Result<String> {
+    let channels: Vec<Channel> = if load.watches > 1000 {
+        let count = members.urls().len();
+        server::channels(members, CROWDED_CONNECTIONS * count).await?.into_iter().step_by(count).collect()
+    } else {
+        server::channels(members, load.streams).await?
+    };
+    let mut runs = Vec::new();
+    for _ in 0..RUNS {
+        runs.push(costed(members, watchers::run(load, &channels)).await?);
+    }
+    runs.sort_by_key(|run| run.figures.p99);
+    let Run { figures, servers, .. } = &runs[RUNS / 2];
+    Ok(format!("{}, {:.1} µs of processor time an event", table::cell(Some(figures)), servers.as_secs_f64() * 1e6))
 }
 
 /// Runs a load on each server in turn, and prints its row.
