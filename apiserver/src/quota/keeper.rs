@@ -19,7 +19,7 @@ use crate::{
 /// Changes that come within this time are counted together.
 const GATHER: Duration = Duration::from_millis(500);
 
-/// Keeps the books for as long as this master acts; ends with the store.
+/// Keeps the books for as long as this master acts.
 pub(crate) async fn run(server: &Arc<Server>, fence: Fence) {
     loop {
         let (mut rows, mut dirty) = match start(server) {
@@ -28,7 +28,7 @@ pub(crate) async fn run(server: &Arc<Server>, fence: Fence) {
         };
         loop {
             keep(server, fence, &mut dirty).await;
-            match gather(&mut rows, &mut dirty).await {
+            match gather(server, &mut rows, &mut dirty).await {
                 Ok(()) => {}
                 // The history is gone: look at everything again.
                 Err(store::Error::Compacted { .. }) => break,
@@ -63,18 +63,19 @@ fn namespace_of(key: &[u8], root: &str) -> Option<String> {
 }
 
 /// Waits for changes, and then a little for more of them: asleep, or it would wake for every write of the cluster.
-async fn gather(rows: &mut WatchStream, dirty: &mut BTreeSet<String>) -> Result<(), store::Error> {
+async fn gather(server: &Server, rows: &mut WatchStream, dirty: &mut BTreeSet<String>) -> Result<(), store::Error> {
     if dirty.is_empty()
         && let WatchItem::Events(batch) = rows.next().await?
     {
         note(&batch, dirty);
     }
     sleep(GATHER).await;
+    let present = server.storage.view().revision();
     loop {
         if let Step::Events(batch) = rows.step()? {
             note(&batch, dirty);
         }
-        if !rows.is_behind() {
+        if rows.reached() >= present {
             return Ok(());
         }
         tokio::task::yield_now().await;

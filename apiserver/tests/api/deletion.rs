@@ -211,3 +211,15 @@ async fn nothing_is_made_in_a_namespace_after_its_deletion_began() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_no_quorum_confirms_does_not_say_that_an_object_is_on_its_way_out() {
+    let api = Fixture::start().await;
+    api.post(CONFIG_MAPS, &json!({ "metadata": { "name": "x", "finalizers": ["example.com/stay"] } }))
+        .await
+        .expect(201);
+    api.delete(&config_map_path("x")).await.expect(200);
+    api.store.halt().await;
+    let again = api.delete(&config_map_path("x")).await;
+    assert!(again.code.is_server_error(), "another one may have its name by now: {}", again.text());
+}
