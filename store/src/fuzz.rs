@@ -112,7 +112,9 @@ fn commands() -> Vec<Command> {
 /// A state that holds some of everything.
 fn state() -> StateMachine {
     let state = StateMachine::new();
-    for (index, command) in (1..).zip(commands()) {
+    // Sessions stay, so that there are answers.
+    let kept = commands().into_iter().filter(|command| !matches!(command.body, Some(Body::SessionEnd(_))));
+    for (index, command) in (1..).zip(kept) {
         state.apply(1, index, &command).unwrap();
     }
     state

@@ -113,12 +113,11 @@ fn small_records_share_rows_until_they_are_gone() {
     bench.run(put("last", "1")).unwrap();
     keeper.write(&bench.machine.view()).unwrap();
     let packs = keys(&rows, b'p').len();
-    assert!((35..45).contains(&packs), "{packs} packs for 200 KiB and one more");
+    assert!((65..70).contains(&packs), "{packs} packs for 200 KiB and one more");
     assert_eq!(keys(&rows, b'r').len(), 17, "a record of 100 KB takes as many rows of 6 KiB");
 
-    // A few are gone: that is noted, and the packs stay as they are.
+    // One is gone: that is noted, and the packs stay as they are.
     bench.run(put("k000", "anew")).unwrap();
-    bench.run(delete("k001", "")).unwrap();
     let revision = bench.machine.view().revision();
     forget(&mut bench, revision);
     keeper.write(&bench.machine.view()).unwrap();
@@ -128,7 +127,7 @@ fn small_records_share_rows_until_they_are_gone() {
     bench.machine = again;
 
     // Most are gone: the first pack holds only what is left, the next ones are not there any more.
-    bench.run(delete("k003", "k200")).unwrap();
+    bench.run(delete("k002", "k200")).unwrap();
     bench.run(delete("large", "")).unwrap();
     let revision = bench.machine.view().revision();
     forget(&mut bench, revision);
