@@ -207,12 +207,26 @@ impl Watcher {
                 self.stage = Stage::Ended;
                 Ok(Bytes::new())
             }
-            () = gone.cancelled() => {
-                self.stage = Stage::Ended;
-                // The deletions of a kind's last objects come just before its end.
-                self.cursor.last().map_or(Ok(Bytes::new()), |batch| self.frames(&batch))
-            }
+            () = gone.cancelled() => self.redefined(),
         }
+    }
+
+    /// The definition of the kind has changed, which ends its watches. But one that is being deleted only takes no new objects
+    /// any more: whoever watches is still to hear that the old ones go.
+    fn redefined(&mut self) -> Result<Bytes> {
+        let kind = self.resource.kind;
+        let successor = self.server.storage.resources().served(kind.group, kind.version, kind.plural);
+        if let Some(terminating) = successor
+            && !terminating.kind.verbs.contains(&"create")
+            && terminating.kind.field_paths == kind.field_paths
+        {
+            self.cursor = self.server.hub(&terminating).cursor(self.cursor.reached(), &self.namespace, &self.selection);
+            self.resource = terminating;
+            return Ok(Bytes::new());
+        }
+        self.stage = Stage::Ended;
+        // The deletions of a kind's last objects come just before its end.
+        self.cursor.last().map_or(Ok(Bytes::new()), |batch| self.frames(&batch))
     }
 
     fn bookmark(&mut self) -> Bytes {
