@@ -20,7 +20,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
-use tokio::{net::TcpStream, task::JoinSet};
+use tokio::{io::BufReader, net::TcpStream, task::JoinSet};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use crate::load::{Figures, digits, note, times};
@@ -53,6 +53,8 @@ impl Endpoint {
     pub async fn connect(&self) -> Result<Connection> {
         let tcp = TcpStream::connect(self.address).await?;
         tcp.set_nodelay(true)?;
+        // rustls asks the kernel for 4 KiB at a time: for long answers that is much of what the generator does.
+        let tcp = BufReader::with_capacity(64 * 1024, tcp);
         let stream = self.tls.connect(ServerName::try_from("kubernetes")?, tcp).await?;
         let (sender, wire) = http1::handshake(TokioIo::new(stream)).await?;
         Ok(Connection { sender, wire })
@@ -65,7 +67,7 @@ impl Endpoint {
 /// processor the servers do not have.
 pub struct Connection {
     sender: http1::SendRequest<Full<Bytes>>,
-    wire: http1::Connection<TokioIo<TlsStream<TcpStream>>, Full<Bytes>>,
+    wire: http1::Connection<TokioIo<TlsStream<BufReader<TcpStream>>>, Full<Bytes>>,
 }
 
 impl Connection {

@@ -37,6 +37,15 @@ pub async fn run(endpoints: &[Endpoint]) -> Result<Duration> {
             Ok::<_, anyhow::Error>(())
         });
     }
+    // On a thread of their own: behind a hundred readers the writers would wait for the generator, not for the server.
+    let endpoints = endpoints.to_vec();
+    let begin = tokio::task::spawn_blocking(move || super::runtime(false)?.block_on(change_all(&endpoints))).await??;
+    watchers.join_all().await.into_iter().collect::<Result<()>>()?;
+    Ok(begin.elapsed())
+}
+
+/// Changes every object once; when the first change began.
+async fn change_all(endpoints: &[Endpoint]) -> Result<Instant> {
     let mut connections = Vec::new();
     for endpoint in endpoints.iter().cycle().take(CONNECTIONS) {
         connections.push(endpoint.connect().await?);
@@ -54,10 +63,8 @@ pub async fn run(endpoints: &[Endpoint]) -> Result<Duration> {
             Ok::<_, anyhow::Error>(())
         });
     }
-    for finished in [writers.join_all().await, watchers.join_all().await].into_iter().flatten() {
-        finished?;
-    }
-    Ok(begin.elapsed())
+    writers.join_all().await.into_iter().collect::<Result<()>>()?;
+    Ok(begin)
 }
 
 /// How many lines end in the text. Looking at it byte by byte would take longer than serving it does.
