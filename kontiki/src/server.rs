@@ -67,6 +67,7 @@ enum End {
 /// where it may.
 pub(crate) async fn run(args: ServerArgs) -> Result<()> {
     machine::use_all_descriptors();
+    // A mistake is told before anything is written or joined.
     RuntimeConfig::parse(&args.runtime_config).context("--runtime-config")?;
     let _moved = moved_clock::follow(args.clock_ahead.clone());
     let stop = shutdown::on_signal();
