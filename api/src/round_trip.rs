@@ -194,21 +194,22 @@ proptest! {
     fn ownership_follows_the_writes(bytes in supply(), other in supply()) {
         let writer = |manager| Writer { manager, api_version: "v1", subresource: "", now: "2026-01-01T00:00:00Z", ignored: &[] };
         let mut first = object(&bytes);
+        // What is stored has a name, so its metadata are there without the owners, too.
+        first.body.set("metadata.name", "x");
         update(&writer("a"), None, &mut first);
         // A write that changes nothing leaves every byte as it is.
         let mut same = first.clone();
         update(&writer("b"), Some(&first), &mut same);
         prop_assert_eq!(&same, &first);
         // After a forced apply the applier owns what it lists, and repeating it changes nothing.
-        let mut config = object(&other);
-        if config.body.ty() == first.body.ty() {
-            config.body.remove("metadata.uid");
-            config.body.remove("metadata.resourceVersion");
-            if let Ok(applied) = apply(&writer("c"), true, Some(&first), &config) {
-                let again = apply(&writer("c"), false, Some(&applied.object), &config).unwrap();
-                prop_assert!(!again.changed);
-                prop_assert_eq!(again.object, applied.object);
-            }
+        let kind = bytes.first().copied().unwrap_or_default();
+        let mut config = object(&[&[kind], &other[..]].concat());
+        config.body.remove("metadata.uid");
+        config.body.remove("metadata.resourceVersion");
+        if let Ok(applied) = apply(&writer("c"), true, Some(&first), &config) {
+            let again = apply(&writer("c"), false, Some(&applied.object), &config).unwrap();
+            prop_assert_eq!(again.object, applied.object);
+            prop_assert!(!again.changed);
         }
     }
 

@@ -131,9 +131,8 @@ pub(super) fn merge_elements(
                 at += 1;
                 continue;
             }
-            // Both have it, but the configuration has another one first, or it is placed already.
-            Some(Some(index)) if *index < next => at += 1,
-            Some(Some(_)) if next < wanted.len() && shared.peek().is_some_and(|first| **first != present[at]) => {
+            // Both have it, but it is placed already, or the configuration has another one first.
+            Some(Some(index)) if *index < next || shared.peek().is_some_and(|first| **first != present[at]) => {
                 at += 1;
                 continue;
             }

@@ -189,6 +189,14 @@ fn keyed_lists_are_merged_element_by_element() {
 }
 
 #[test]
+fn an_element_of_somebody_else_keeps_its_place_between_the_applied_ones() {
+    let config = pod(r#"{"initContainers":[{"name":"first"},{"name":"last"}]}"#);
+    let live = applied("a", None, &config).object;
+    let live = updated("injector", &live, pod(r#"{"initContainers":[{"name":"first"},{"name":"s"},{"name":"last"}]}"#));
+    assert_eq!(applied("a", Some(&live), &config), Applied { object: live, changed: false });
+}
+
+#[test]
 fn an_owned_struct_goes_with_its_last_field() {
     let live = applied("a", None, &pod(r#"{"containers":[],"securityContext":{"runAsUser":5}}"#)).object;
     let bare = applied("a", Some(&live), &pod(r#"{"containers":[]}"#)).object;
