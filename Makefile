@@ -29,6 +29,8 @@ build:
 	@tools/bootstrap build
 	@tools/release
 
+# One commit has one verdict: properties are tried on the same cases each time, as the simulation is. `make chaos` draws fresh ones.
+test: export PROPTEST_RNG_SEED ?= 1
 test: lint ## Every test; asks for root where hosts are network namespaces.
 	@tools/bootstrap test
 	cargo test --workspace --locked --no-run
@@ -46,6 +48,7 @@ lint: ## Format, clippy, licences; the tidy tests are among the tests.
 HOURS := 1
 chaos: ## The store, and the control plane on it, under faults, seed after seed from a fresh one on: make chaos HOURS=8
 	@tools/bootstrap lint
+	PROPTEST_CASES=10000 cargo test --locked -p api -p store --lib
 	KONTIKI_HOURS=$(HOURS) cargo test --workspace --locked --test simulation every_seed -- --nocapture
 
 evidence: ## Measure the figures of docs/explanation/evidence.md anew: the seeds of `make test`, every fault, a hundred leader kills.
