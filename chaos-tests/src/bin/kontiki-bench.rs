@@ -28,6 +28,8 @@ use tonic::transport::Channel;
 
 /// Runs of each load; the median is kept.
 const RUNS: usize = 3;
+/// Within this time after its last write Kontiki has made its checkpoint.
+const SETTLING: Duration = Duration::from_millis(6500);
 /// Clients on one connection.
 const CLIENTS_A_CONNECTION: usize = 10;
 /// Connections to the one member that has all watches.
@@ -39,8 +41,8 @@ const STOPS: usize = 5;
 /// Measures Kontiki's store beside etcd and beside the ceilings.
 #[derive(Parser)]
 struct Arguments {
-    /// Seconds of each run
-    #[arg(long, default_value_t = 2)]
+    /// Seconds of each run; a shorter one may lie between two of Kontiki's checkpoints
+    #[arg(long, default_value_t = 5)]
     seconds: u64,
     /// The kontiki program
     #[arg(long, default_value = "target/release/kontiki")]
@@ -215,6 +217,7 @@ async fn measure_small(bench: &mut Bench<'_>, facts: &mut Facts) -> Result<()> {
             let load = Watchers { watches, streams, puts_a_second, duration: Duration::from_secs(4) };
             for Measured { kind, members } in &servers {
                 facts.add(name, *kind, watched(load, &**members).await?);
+                settle(*kind, &servers).await;
             }
         }
     }
@@ -242,18 +245,24 @@ async fn watched(load: Watchers, members: &dyn Members) -> Result<String> {
 async fn compare(name: &str, load: Load, servers: &[Measured]) -> Result<()> {
     let connections = load.clients.div_ceil(CLIENTS_A_CONNECTION);
     let mut runs = KINDS.map(|_| Vec::new());
-    let mut channels = Vec::new();
-    for server in servers {
-        channels.push(server::channels(&*server.members, connections).await?);
-    }
-    for _ in 0..RUNS {
-        for (server, channels) in servers.iter().zip(&channels) {
-            runs[server.kind as usize].push(costed(&*server.members, load::run(load, channels)).await?);
+    for Measured { kind, members } in servers {
+        let channels = server::channels(&**members, connections).await?;
+        // Without a pause, so that what a server puts off falls into its own runs.
+        for _ in 0..RUNS {
+            runs[*kind as usize].push(costed(&**members, load::run(load, &channels)).await?);
         }
+        settle(*kind, servers).await;
     }
     let [ours, etcd, ceiling] = runs.map(table::median);
     say(&table::row(name, ours.as_ref(), etcd.as_ref(), ceiling.as_ref()));
     Ok(())
+}
+
+/// Keeps what is left of one server's load out of the next one's runs.
+async fn settle(kind: Kind, servers: &[Measured]) {
+    if kind == Kind::Kontiki && servers.len() > 1 {
+        tokio::time::sleep(SETTLING).await;
+    }
 }
 
 /// Measures what a load costs the servers and this process.
