@@ -65,6 +65,12 @@ impl Mvcc {
         self.current.get(key).map(|current| &current.0)
     }
 
+    /// Makes writes to these keys wait less for memory.
+    pub(crate) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]> + Clone) {
+        self.current.prefetch(keys.clone());
+        self.past.prefetch(keys.map(|key| (key, i64::MAX, 0)));
+    }
+
     /// The version of the key that was live at the revision.
     pub(crate) fn get_at(&self, key: &[u8], revision: i64) -> Option<&Arc<Record>> {
         match self.get(key) {

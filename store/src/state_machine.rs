@@ -43,6 +43,8 @@ const BRIEF_BYTES_MAX: usize = 256 << 10;
 const SPARE_BYTES_MAX: usize = 4 << 20;
 /// Hash checks that a member can say something about: where compaction waits for them, a dozen may come in a second.
 const NOTES_MAX: usize = 64;
+/// Of fewer commands too little waiting for memory overlaps to be worth a second way down the indexes.
+const PREFETCHED_MIN: usize = 4;
 
 /// Why a member must stop: going on would let it differ from the others.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -150,6 +152,9 @@ impl StateMachine {
             let (now, later) = rest.split_at(together);
             rest = later;
             self.inner.hub.change(are_brief, |state| {
+                if now.len() >= PREFETCHED_MIN {
+                    state.mvcc.prefetch(now.iter().filter_map(|(_, command)| likely_key(command)));
+                }
                 for (position, command) in now {
                     responses.push(self.apply_one(state, *position, command)?);
                 }
@@ -311,6 +316,15 @@ fn portion(entries: &[(Position, &Command)]) -> (usize, bool) {
     match brief.count() {
         0 => (1 + entries[1..].iter().take_while(|(_, command)| !is_brief(command)).count(), false),
         count => (count, true),
+    }
+}
+
+/// The key that a command writes, if it is one: Kubernetes' transactions compare what they write.
+fn likely_key(command: &Command) -> Option<&[u8]> {
+    match command.body.as_ref()? {
+        command::Body::Put(put) => Some(&put.key),
+        command::Body::Txn(txn) => Some(&txn.compare.first()?.key),
+        _ => None,
     }
 }
 

@@ -7,6 +7,7 @@
 mod bounds;
 mod heads;
 mod leaf;
+mod prefetch;
 
 use std::{cmp::Ordering, fmt, sync::Arc};
 
@@ -236,10 +237,15 @@ impl<T: Item> Tree<T> {
 
     /// The item with this key.
     pub(crate) fn get(&self, key: T::Key<'_>) -> Option<&T> {
+        let items = self.leaf_of(key);
+        leaf::find(items, key).map(|at| &items[at])
+    }
+
+    fn leaf_of(&self, key: T::Key<'_>) -> &[T] {
         let mut node = &*self.root;
         loop {
             match node {
-                Node::Leaf(items) => return leaf::find(items, key).map(|at| &items[at]),
+                Node::Leaf(items) => return items,
                 Node::Inner(inner) => node = &inner.children[inner.child_of(key)].node,
             }
         }
@@ -299,7 +305,10 @@ impl<T: Item> Tree<T> {
 
     /// The first item whose key is not below this one.
     pub(crate) fn at_or_after(&self, key: T::Key<'_>) -> Option<&T> {
-        self.iter_from(key).next()
+        let items = self.leaf_of(key);
+        let (Ok(at) | Err(at)) = leaf::search(items, key);
+        // Mostly it is in that leaf, and an iterator allocates.
+        items.get(at).or_else(|| self.iter_from(key).next())
     }
 
     /// The items from this rank on.

@@ -26,7 +26,10 @@ impl<T: Item> Bounds<T> {
             Some(later @ [lowest, ..]) if T::HAS_BYTES => {
                 let highest = later.last().unwrap_or(lowest);
                 let alike = shared(T::owned_bytes(lowest), T::owned_bytes(highest));
-                Heads::new(alike, later.iter().map(|first| head(T::owned_bytes(first), alike)))
+                Heads::new(
+                    &T::owned_bytes(lowest)[..alike],
+                    later.iter().map(|first| head(T::owned_bytes(first), alike)),
+                )
             }
             _ => Heads::default(),
         };
@@ -37,11 +40,17 @@ impl<T: Item> Bounds<T> {
         self.firsts.first()
     }
 
+    pub(super) fn prefetch(&self) {
+        self.heads.prefetch();
+    }
+
     /// The last child that may hold the key.
     pub(super) fn child_of(&self, key: T::Key<'_>) -> usize {
-        let Some(later @ [any, ..]) = self.firsts.get(1..) else { return 0 };
+        let Some(later @ [_, ..]) = self.firsts.get(1..) else { return 0 };
         let candidates = match T::HAS_BYTES {
-            true => self.heads.candidates(T::bytes(&key), T::owned_bytes(any)),
+            true => self.heads.candidates(T::bytes(&key)),
+            // Numbers mostly grow: revisions, and the sequences of a session.
+            false if later.last().is_some_and(|last| T::compare_owned(last, key).is_le()) => return later.len(),
             false => 0..later.len(),
         };
         candidates.start + later[candidates].partition_point(|first| T::compare_owned(first, key).is_le())
@@ -49,8 +58,7 @@ impl<T: Item> Bounds<T> {
 
     /// Lets a child begin here; never the first one.
     pub(super) fn insert(&mut self, at: usize, first: T::Owned) {
-        let any = self.firsts.get(1).filter(|_| T::HAS_BYTES);
-        let fits = any.is_some_and(|any| self.heads.insert(at - 1, T::owned_bytes(&first), T::owned_bytes(any)));
+        let fits = T::HAS_BYTES && self.firsts.len() > 1 && self.heads.insert(at - 1, T::owned_bytes(&first));
         self.firsts.insert(at, first);
         if T::HAS_BYTES && !fits {
             self.renew();

@@ -26,7 +26,8 @@ pub(super) fn search<T: Item>(items: &[T], key: T::Key<'_>) -> Result<usize, usi
     search_from(items, key, last_alike(items, key))
 }
 
-fn last_alike<T: Item>(items: &[T], key: T::Key<'_>) -> Option<usize> {
+/// The last item that seems to have the bytes of this key.
+pub(super) fn last_alike<T: Item>(items: &[T], key: T::Key<'_>) -> Option<usize> {
     let wanted = T::HAS_BYTES.then(|| fingerprint(T::bytes(&key)))?;
     items.iter().rposition(|item| item.fingerprint() == wanted)
 }
@@ -34,8 +35,8 @@ fn last_alike<T: Item>(items: &[T], key: T::Key<'_>) -> Option<usize> {
 fn search_from<T: Item>(items: &[T], key: T::Key<'_>, guess: Option<usize>) -> Result<usize, usize> {
     match guess.map(|at| (at, items[at].compare(key))) {
         Some((at, Ordering::Equal)) => Ok(at),
-        // A newer version of a key comes after the last one.
-        Some((at, Ordering::Less)) if items.get(at + 1).is_none_or(|next| next.compare(key).is_gt()) => Err(at + 1),
+        // A newer version of a key comes after the last one: what follows that has another fingerprint, so another key.
+        Some((at, Ordering::Less)) if T::HAS_BYTES && T::bytes(&items[at].key()) == T::bytes(&key) => Err(at + 1),
         _ => items.binary_search_by(|item| item.compare(key)),
     }
 }
