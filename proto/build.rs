@@ -17,7 +17,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     // The Watch service once more, for a server that encodes an event once for all who wait for it.
     let watch = Method::builder().name("watch").route_name("Watch").client_streaming().server_streaming();
-    let watch = watch.input_type("crate::etcdserverpb::WatchRequest").output_type("crate::encoded::WatchResponse");
+    let watch = watch.input_type("crate::etcdserverpb::WatchRequest").output_type("crate::encoded::WatchAnswer");
     let service = Service::builder().name("Watch").package("etcdserverpb");
     let service = service.method(watch.codec_path("tonic_prost::ProstCodec").build()).build();
     Builder::new().build_client(false).compile(&[service]);

@@ -1,36 +1,54 @@
-//! etcd's Watch service as a server answers it that encodes an event once, however many wait for it.
+//! etcd's Watch service as a server answers it that encodes an answer once, however many wait for it.
 
-use bytes::Bytes;
+use bytes::{Buf, BufMut, Bytes};
+use prost::{
+    DecodeError, Message,
+    encoding::{DecodeContext, WireType, int64, skip_field},
+};
 
-use crate::etcdserverpb::ResponseHeader;
+use crate::etcdserverpb::WatchResponse;
 
-/// [`etcdserverpb::WatchResponse`](crate::etcdserverpb::WatchResponse) on the wire: a message within another is its bytes.
-#[derive(Clone, PartialEq, prost::Message)]
-pub struct WatchResponse {
-    /// Who answers, and how far the events go.
-    #[prost(message, optional, tag = "1")]
-    pub header: Option<ResponseHeader>,
+/// The number of [`WatchResponse::watch_id`].
+const WATCH_ID: u32 = 2;
+
+/// A [`WatchResponse`] on the wire, where fields may come in any order. It is only ever sent.
+#[derive(Clone, Debug)]
+pub struct WatchAnswer {
     /// The watch on this stream, or -1 for all of them.
-    #[prost(int64, tag = "2")]
     pub watch_id: i64,
-    /// The watch has begun, or was refused.
-    #[prost(bool, tag = "3")]
-    pub created: bool,
-    /// The watch has ended.
-    #[prost(bool, tag = "4")]
-    pub canceled: bool,
-    /// The first revision that a watch can begin with, if it wanted an earlier one.
-    #[prost(int64, tag = "5")]
-    pub compact_revision: i64,
-    /// Why the watch has ended.
-    #[prost(string, tag = "6")]
-    pub cancel_reason: String,
-    /// The rest of the revision's events is in the next answer.
-    #[prost(bool, tag = "7")]
-    pub fragment: bool,
-    /// Each an encoded [`mvccpb::Event`](crate::mvccpb::Event).
-    #[prost(bytes = "bytes", repeated, tag = "11")]
-    pub events: Vec<Bytes>,
+    /// All other fields, encoded.
+    pub rest: Bytes,
+}
+
+impl From<WatchResponse> for WatchAnswer {
+    fn from(mut response: WatchResponse) -> Self {
+        Self { watch_id: std::mem::take(&mut response.watch_id), rest: response.encode_to_vec().into() }
+    }
+}
+
+impl Message for WatchAnswer {
+    fn encode_raw(&self, to: &mut impl BufMut) {
+        int64::encode(WATCH_ID, &self.watch_id, to);
+        to.put_slice(&self.rest);
+    }
+
+    fn encoded_len(&self) -> usize {
+        int64::encoded_len(WATCH_ID, &self.watch_id) + self.rest.len()
+    }
+
+    fn merge_field(
+        &mut self,
+        tag: u32,
+        kind: WireType,
+        from: &mut impl Buf,
+        context: DecodeContext,
+    ) -> Result<(), DecodeError> {
+        skip_field(kind, tag, from, context)
+    }
+
+    fn clear(&mut self) {
+        *self = WatchResponse::default().into();
+    }
 }
 
 /// The service.

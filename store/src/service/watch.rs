@@ -4,18 +4,18 @@
 //! client that does not read costs one cursor per watch and nothing more.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     pin::Pin,
     sync::Arc,
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures_util::{FutureExt as _, Stream, stream};
+use futures_util::{FutureExt as _, Stream, TryStreamExt as _, stream};
 use proto::{
-    encoded::{WatchResponse, watch_server::Watch},
+    encoded::{WatchAnswer, watch_server::Watch},
     etcdserverpb::{
-        ResponseHeader, WatchCreateRequest, WatchRequest, watch_create_request::FilterType, watch_request::RequestUnion,
+        WatchCreateRequest, WatchRequest, WatchResponse, watch_create_request::FilterType, watch_request::RequestUnion,
     },
 };
 use tokio::time::{Instant, MissedTickBehavior};
@@ -24,8 +24,10 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{Service, leader::LeaderRequired};
 use crate::{
     Error, WatchRange, WatchStream,
-    command::REQUEST_BYTES_MAX,
-    watch::{Step, Wake, group::Group},
+    watch::{
+        Step, Wake,
+        group::{Form, Group},
+    },
     world::Planted,
 };
 
@@ -40,21 +42,17 @@ const ALL_WATCHES: i64 = -1;
 
 #[tonic::async_trait]
 impl Watch for Service {
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Send>>;
+    type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchAnswer, Status>> + Send>>;
 
     async fn watch(&self, request: Request<Streaming<WatchRequest>>) -> Result<Response<Self::WatchStream>, Status> {
         let leader = LeaderRequired::new(&self.store, request.metadata());
-        // In a box, since it changes hands with each answer.
+        // In a box, since it changes hands with each look.
         let session = Box::new(Session::new(self.clone(), request.into_inner(), leader));
-        let answers = stream::unfold(Some(session), |session| async {
-            let mut session = session?;
-            match session.next().await {
-                Ok(Some(answer)) => Some((Ok(answer), Some(session))),
-                Ok(None) => None,
-                Err(status) => Some((Err(status), None)),
-            }
+        let looks = stream::try_unfold(session, |mut session| async {
+            let answers = session.next().await?;
+            Ok::<_, Status>(answers.map(|answers| (stream::iter(answers.into_iter().map(Ok)), session)))
         });
-        Ok(Response::new(Box::pin(answers)))
+        Ok(Response::new(Box::pin(looks.try_flatten())))
     }
 }
 
@@ -74,7 +72,7 @@ struct Session {
     ticks: tokio::time::Interval,
     /// A client asked how far all of its watches are.
     progress_asked: bool,
-    answers: VecDeque<WatchResponse>,
+    answers: Vec<WatchAnswer>,
 }
 
 struct Watcher {
@@ -82,7 +80,6 @@ struct Watcher {
     /// The first revision the client wants.
     start: i64,
     group: Arc<Group>,
-    fragment: bool,
     progress: bool,
     /// It had events since progress was last told.
     had_events: bool,
@@ -104,15 +101,15 @@ impl Session {
             wake,
             ticks,
             progress_asked: false,
-            answers: VecDeque::new(),
+            answers: Vec::new(),
         }
     }
 
-    /// The next answer, or none when the client has ended the stream.
-    async fn next(&mut self) -> Result<Option<WatchResponse>, Status> {
+    /// The next answers, or none when the client has ended the stream.
+    async fn next(&mut self) -> Result<Option<Vec<WatchAnswer>>, Status> {
         loop {
-            if let Some(answer) = self.answers.pop_front() {
-                return Ok(Some(answer));
+            if !self.answers.is_empty() {
+                return Ok(Some(std::mem::take(&mut self.answers)));
             }
             // As unavailable, so that etcd's clients go on with their watches at another member.
             self.service.store.inner.check_sound().map_err(|error| Status::unavailable(error.to_string()))?;
@@ -148,40 +145,32 @@ impl Session {
     /// Lets every watch look once that may find something, or as many as there is room for. True when there is more to look at.
     fn look(&mut self) -> Result<bool, Status> {
         self.ready.append(&mut self.wake.ready());
-        let order: Vec<i64> = self.ready.range(self.turn..).chain(self.ready.range(..self.turn)).copied().collect();
-        let (mut bytes, header) = (0, self.service.store.header());
-        for id in order {
+        if self.ready.is_empty() {
+            return Ok(false);
+        }
+        let (ready, header, mut bytes) = (std::mem::take(&mut self.ready), self.service.store.header(), 0);
+        self.answers.reserve(ready.len());
+        for &id in ready.range(self.turn..).chain(ready.range(..self.turn)) {
             if bytes >= ANSWER_BYTES_MAX {
-                break;
+                self.ready.insert(id);
+                continue;
             }
             self.turn = id.saturating_add(1);
-            let Some(watcher) = self.watches.get_mut(&id) else {
-                self.ready.remove(&id);
-                continue;
-            };
-            match watcher.group.step(&mut watcher.stream) {
+            let Some(watcher) = self.watches.get_mut(&id) else { continue };
+            match watcher.group.step(&mut watcher.stream, header) {
                 Ok(Step::Events(batch)) => {
                     watcher.had_events = true;
-                    // What is published from now on has the wake ring.
-                    if !watcher.stream.is_behind() {
-                        self.ready.remove(&id);
+                    // Only what is published from now on has the wake ring.
+                    if watcher.stream.is_behind() {
+                        self.ready.insert(id);
                     }
-                    bytes += batch.events.iter().map(Bytes::len).sum::<usize>();
-                    let header = Some(ResponseHeader { revision: batch.revision, ..header });
-                    let mut rest = &batch.events[..];
-                    while !rest.is_empty() {
-                        let (events, later) = rest.split_at(if watcher.fragment { fitting(rest) } else { rest.len() });
-                        let answer = WatchResponse { header, watch_id: id, ..WatchResponse::default() };
-                        self.answers.push_back(WatchResponse {
-                            events: events.to_vec(),
-                            fragment: !later.is_empty(),
-                            ..answer
-                        });
-                        rest = later;
+                    for rest in batch.answers.iter().cloned() {
+                        bytes += rest.len();
+                        self.answers.push(WatchAnswer { watch_id: id, rest });
                     }
                 }
-                Ok(Step::Behind) => {}
-                Ok(Step::Idle) => drop(self.ready.remove(&id)),
+                Ok(Step::Behind) => drop(self.ready.insert(id)),
+                Ok(Step::Idle) => {}
                 Err(error @ Error::Compacted { compact_revision }) => {
                     self.end(id, compact_revision, error.to_string());
                 }
@@ -196,7 +185,7 @@ impl Session {
         if self.watches.remove(&watch_id).is_some() {
             let header = Some(self.service.store.header());
             let ended = WatchResponse { header, watch_id, canceled: true, ..WatchResponse::default() };
-            self.answers.push_back(WatchResponse { compact_revision, cancel_reason, ..ended });
+            self.answers.push(WatchResponse { compact_revision, cancel_reason, ..ended }.into());
         }
     }
 
@@ -223,7 +212,7 @@ impl Session {
             ..created.clone()
         };
         if let Some(reason) = self.refusal(&request) {
-            self.answers.push_back(refused(ALL_WATCHES, &reason));
+            self.answers.push(refused(ALL_WATCHES, &reason).into());
             return;
         }
         let watch_id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
@@ -236,12 +225,11 @@ impl Session {
         if range.start_revision == 0 {
             range.start_revision = header.revision + 1;
         }
-        let group = self.service.groups.join(&range, request.prev_kv);
+        let group = self.service.groups.join(&range, Form { previous: request.prev_kv, fragments: request.fragment });
         let stream = self.service.store.inner.state.watch_on(range, &self.wake, watch_id);
-        let WatchCreateRequest { fragment, progress_notify: progress, .. } = request;
-        let start = request.start_revision;
-        self.watches.insert(watch_id, Watcher { stream, start, group, fragment, progress, had_events: false });
-        self.answers.push_back(WatchResponse { watch_id, ..created });
+        let WatchCreateRequest { start_revision: start, progress_notify: progress, .. } = request;
+        self.watches.insert(watch_id, Watcher { stream, start, group, progress, had_events: false });
+        self.answers.push(WatchResponse { watch_id, ..created }.into());
     }
 
     /// Why there cannot be such a watch, in etcd's words.
@@ -277,7 +265,7 @@ impl Session {
         }
         if self.watches.values().all(|watcher| watcher.start <= revision) {
             let header = Some(self.service.store.header_at(revision));
-            self.answers.push_back(WatchResponse { header, watch_id: ALL_WATCHES, ..WatchResponse::default() });
+            self.answers.push(WatchResponse { header, watch_id: ALL_WATCHES, ..WatchResponse::default() }.into());
         }
     }
 
@@ -286,7 +274,7 @@ impl Session {
             let reached = watcher.stream.reached();
             if !std::mem::take(&mut watcher.had_events) && reached >= watcher.start {
                 let header = Some(self.service.store.header_at(reached));
-                self.answers.push_back(WatchResponse { header, watch_id: *id, ..WatchResponse::default() });
+                self.answers.push(WatchResponse { header, watch_id: *id, ..WatchResponse::default() }.into());
             }
         }
     }
@@ -310,14 +298,4 @@ fn range_of(request: &WatchCreateRequest) -> WatchRange {
         no_delete: filters(FilterType::Nodelete),
         progress: None,
     }
-}
-
-/// How many events make the next of the parts that a client joins: it is as large as a request may be, or a single event.
-fn fitting(events: &[Bytes]) -> usize {
-    let mut bytes = 0;
-    let fits = |event: &&Bytes| {
-        bytes += event.len();
-        bytes <= REQUEST_BYTES_MAX
-    };
-    events.iter().take_while(fits).count().max(1)
 }

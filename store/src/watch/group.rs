@@ -5,22 +5,57 @@
 
 use std::{
     collections::BTreeMap,
+    iter,
     sync::{Arc, Weak},
 };
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message as _;
+use proto::{
+    etcdserverpb::{ResponseHeader, WatchResponse},
+    mvccpb,
+};
 
-use super::{Step, WatchRange, WatchStream};
-use crate::Error;
+use super::{Step, WatchBatch, WatchRange, WatchStream};
+use crate::{Error, command::REQUEST_BYTES_MAX};
 
-/// Events of whole revisions, each as an encoded message.
+/// Events of whole revisions, ready for the wire.
 #[derive(Debug, Clone)]
 pub(crate) struct EncodedBatch {
     /// Every event up to this revision has been delivered with this batch.
-    pub(crate) revision: i64,
-    pub(crate) events: Arc<[Bytes]>,
+    revision: i64,
+    events: usize,
+    /// Each a [`WatchResponse`] but for the number of the watch; more than one only as fragments.
+    pub(crate) answers: Arc<[Bytes]>,
+}
+
+/// How a watch wants its events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Form {
+    /// With what the keys were before.
+    pub(crate) previous: bool,
+    /// In parts that the client joins, each as large as a request may be, or a single event.
+    pub(crate) fragments: bool,
+}
+
+impl Form {
+    fn encode(self, batch: &WatchBatch, header: ResponseHeader) -> EncodedBatch {
+        let header = Some(ResponseHeader { revision: batch.revision, ..header });
+        let mut rest = batch.events.iter().map(|event| event.to_proto(self.previous)).peekable();
+        let answers = iter::from_fn(|| {
+            let first = rest.next()?;
+            let mut bytes = first.encoded_len();
+            let mut fits = |event: &mvccpb::Event| {
+                bytes += event.encoded_len();
+                !self.fragments || bytes <= REQUEST_BYTES_MAX
+            };
+            let events = iter::once(first).chain(iter::from_fn(|| rest.next_if(&mut fits))).collect();
+            let answer = WatchResponse { header, events, fragment: rest.peek().is_some(), ..WatchResponse::default() };
+            Some(answer.encode_to_vec().into())
+        });
+        EncodedBatch { revision: batch.revision, events: batch.events.len(), answers: answers.collect() }
+    }
 }
 
 /// All that decides what a watch is told of a revision.
@@ -30,7 +65,7 @@ struct Topic {
     range_end: Bytes,
     no_put: bool,
     no_delete: bool,
-    previous: bool,
+    form: Form,
 }
 
 /// The groups of a member. Clones are the same ones.
@@ -38,10 +73,10 @@ struct Topic {
 pub(crate) struct Groups(Arc<Mutex<BTreeMap<Topic, Weak<Group>>>>);
 
 impl Groups {
-    /// The group of a watch, which wants to know what keys were before or not. Each of its watches holds it once.
-    pub(crate) fn join(&self, range: &WatchRange, previous: bool) -> Arc<Group> {
+    /// The group of a watch. Each of its watches holds it once.
+    pub(crate) fn join(&self, range: &WatchRange, form: Form) -> Arc<Group> {
         let WatchRange { key, range_end, no_put, no_delete, .. } = range.clone();
-        let topic = Topic { key, range_end, no_put, no_delete, previous };
+        let topic = Topic { key, range_end, no_put, no_delete, form };
         let mut groups = self.0.lock();
         groups.get(&topic).and_then(Weak::upgrade).unwrap_or_else(|| {
             let group = Arc::new(Group { groups: self.clone(), topic: topic.clone(), newest: Mutex::default() });
@@ -71,10 +106,14 @@ struct Left {
 
 impl Group {
     /// [`WatchStream::step`] of one of the group's watches.
-    pub(crate) fn step(self: &Arc<Self>, watch: &mut WatchStream) -> Result<Step<EncodedBatch>, Error> {
+    pub(crate) fn step(
+        self: &Arc<Self>,
+        watch: &mut WatchStream,
+        header: ResponseHeader,
+    ) -> Result<Step<EncodedBatch>, Error> {
         let from = watch.begin_look();
         if let Some(batch) = self.take(from) {
-            watch.pass(batch.revision, batch.events.len());
+            watch.pass(batch.revision, batch.events);
             return Ok(Step::Events(batch));
         }
         let found = match watch.look()? {
@@ -82,8 +121,7 @@ impl Group {
             Step::Behind => return Ok(Step::Behind),
             Step::Idle => return Ok(Step::Idle),
         };
-        let events = found.events.iter().map(|event| event.to_proto(self.topic.previous).encode_to_vec().into());
-        let batch = EncodedBatch { revision: found.revision, events: events.collect() };
+        let batch = self.topic.form.encode(&found, header);
         let (mut newest, others) = (self.newest.lock(), Arc::strong_count(self) - 1);
         if newest.as_ref().is_none_or(|left| left.batch.revision < batch.revision) {
             *newest = (others > 0).then(|| Left { from, batch: batch.clone(), others });
@@ -114,7 +152,6 @@ mod tests {
     use proptest::prelude::*;
     use proto::{
         etcdserverpb::PutRequest,
-        mvccpb,
         raftpb::{Command, command::Body},
     };
 
@@ -125,7 +162,7 @@ mod tests {
 
     fn member(state: &StateMachine, groups: &Groups, previous: bool) -> Member {
         let range = WatchRange { key: "a".into(), ..WatchRange::default() };
-        (groups.join(&range, previous), state.watch(range))
+        (groups.join(&range, Form { previous, fragments: false }), state.watch(range))
     }
 
     fn put(state: &StateMachine, key: &'static str) -> i64 {
@@ -135,11 +172,16 @@ mod tests {
     }
 
     fn step((group, watch): &mut Member) -> Arc<[Bytes]> {
-        if let Step::Events(batch) = group.step(watch).unwrap() { batch.events } else { Arc::default() }
+        if let Step::Events(batch) = group.step(watch, ResponseHeader::default()).unwrap() {
+            batch.answers
+        } else {
+            Arc::default()
+        }
     }
 
-    fn revisions(events: &[Bytes]) -> Vec<i64> {
-        events.iter().map(|event| mvccpb::Event::decode(&**event).unwrap().kv.unwrap().mod_revision).collect()
+    fn revisions(answers: &[Bytes]) -> Vec<i64> {
+        let events = answers.iter().flat_map(|answer| WatchResponse::decode(&**answer).unwrap().events);
+        events.map(|event| event.kv.unwrap().mod_revision).collect()
     }
 
     #[test]
