@@ -96,7 +96,7 @@ impl Default for Limits {
             quota_bytes: 8 << 30,
             disk_free_min_bytes: 64 << 20,
             segment_bytes_first: 4 << 20,
-            segment_bytes_max: 64 << 20,
+            segment_bytes_max: 16 << 20,
             log_cache_bytes: 4 << 20,
         }
     }

@@ -233,16 +233,13 @@ impl Index {
 
     fn in_memory(&self, skip: u64, count: u64, bytes_max: usize) -> Lookup {
         let (skip, count) = (usize::try_from(skip).unwrap_or(usize::MAX), usize::try_from(count).unwrap_or(usize::MAX));
-        let mut entries = Vec::new();
         let mut bytes = 0;
-        for entry in self.recent.iter().skip(skip).take(count) {
+        let wanted = || self.recent.iter().skip(skip).take(count);
+        let fitting = wanted().take_while(|entry| {
             bytes += entry.cost();
-            if bytes > bytes_max && !entries.is_empty() {
-                break;
-            }
-            entries.push(entry.clone());
-        }
-        Lookup::Memory(entries)
+            bytes <= bytes_max
+        });
+        Lookup::Memory(wanted().take(fitting.count().max(1)).cloned().collect())
     }
 
     /// Neighbours on disk become one read.

@@ -5,7 +5,12 @@
 use std::{
     io,
     path::{Path, PathBuf},
-    sync::{Arc, mpsc},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+        mpsc,
+    },
+    time::Duration,
 };
 
 use parking_lot::Mutex;
@@ -14,6 +19,8 @@ use super::reserve::{Reserve, is_full};
 use crate::world::{Disk, DiskFile, GrowingFile, Threads, World};
 
 const ZEROS: usize = 256 << 10;
+/// After each piece of zeros, while there is time: without it the log has a third of its flushes until the segment is made.
+const REST: Duration = Duration::from_millis(8);
 
 /// A file of zeros, or of stale records nothing can read, under a name of its own.
 pub(super) struct Spare {
@@ -36,6 +43,7 @@ struct Thread {
     wanted: mpsc::SyncSender<u64>,
     ready: mpsc::Receiver<io::Result<Spare>>,
     asked: Option<u64>,
+    is_urgent: Arc<AtomicBool>,
 }
 
 impl Preparer {
@@ -49,12 +57,11 @@ impl Preparer {
         Ok(Self { thread, recycled, reserve, disk, dir })
     }
 
-    /// Asks for a segment; a second call before `take` changes nothing.
-    pub(super) fn want(&mut self, length: u64) {
-        if let Some(thread) = &mut self.thread
-            && thread.asked.is_none()
-            && thread.wanted.try_send(length).is_ok()
-        {
+    /// Asks for a segment; a second call before `take` only says how urgent it is by now.
+    pub(super) fn want(&mut self, length: u64, is_urgent: bool) {
+        let Some(thread) = &mut self.thread else { return };
+        thread.is_urgent.store(is_urgent, Ordering::Relaxed);
+        if thread.asked.is_none() && thread.wanted.try_send(length).is_ok() {
             thread.asked = Some(length);
         }
     }
@@ -68,7 +75,7 @@ impl Preparer {
     }
 
     fn make(&mut self, length: u64) -> io::Result<Spare> {
-        self.want(length);
+        self.want(length, true);
         if let Some(thread) = &mut self.thread
             && thread.asked.take().is_some()
         {
@@ -92,28 +99,44 @@ impl Preparer {
     }
 }
 
+impl Drop for Thread {
+    /// Whoever opens the log next finds nobody at work in its folder.
+    fn drop(&mut self) {
+        self.is_urgent.store(true, Ordering::Relaxed);
+        if self.asked.is_some() {
+            drop(self.ready.recv());
+        }
+    }
+}
+
 impl Thread {
     fn start(disk: Arc<dyn Disk>, dir: PathBuf, recycled: Arc<Mutex<Option<Spare>>>) -> io::Result<Self> {
         let (wanted, requests) = mpsc::sync_channel::<u64>(1);
         let (answers, ready) = mpsc::sync_channel(1);
+        let is_urgent = Arc::<AtomicBool>::default();
+        let hurry = is_urgent.clone();
         std::thread::Builder::new().name("wal-prepare".into()).spawn(move || {
             while let Ok(length) = requests.recv() {
                 let kept = recycled.lock().take_if(|spare| spare.length >= length);
                 let spare = match kept {
                     Some(spare) => Ok(spare),
-                    None => zeroed(&*disk, dir.join("prepared.spare"), length),
+                    None => zeroed_at_leisure(&*disk, dir.join("prepared.spare"), length, &hurry),
                 };
                 if answers.send(spare).is_err() {
                     return;
                 }
             }
         })?;
-        Ok(Self { wanted, ready, asked: None })
+        Ok(Self { wanted, ready, asked: None, is_urgent })
     }
 }
 
 /// A new file of zeros; where they do not fit, nothing is left of it.
 pub(super) fn zeroed(disk: &dyn Disk, path: PathBuf, length: u64) -> io::Result<Spare> {
+    zeroed_at_leisure(disk, path, length, &AtomicBool::new(true))
+}
+
+fn zeroed_at_leisure(disk: &dyn Disk, path: PathBuf, length: u64, hurry: &AtomicBool) -> io::Result<Spare> {
     let file = disk.create(&path)?;
     let fill = || {
         let (zeros, mut growing) = (vec![0; ZEROS], GrowingFile::new(file.clone()));
@@ -122,6 +145,10 @@ pub(super) fn zeroed(disk: &dyn Disk, path: PathBuf, length: u64) -> io::Result<
             let part = usize::try_from(left).unwrap_or(usize::MAX).min(zeros.len());
             growing.append(&zeros[..part])?;
             left -= part as u64;
+            if left > 0 && !hurry.load(Ordering::Relaxed) {
+                file.flush()?;
+                std::thread::park_timeout(REST);
+            }
         }
         growing.finish()
     };

@@ -335,8 +335,8 @@ impl Writer {
         for completion in self.completions.drain(..) {
             completion.succeed();
         }
-        if self.active.offset > self.active.length / 2 {
-            self.preparer.want(self.next_length);
+        if self.active.offset > self.active.length / 4 {
+            self.preparer.want(self.next_length, self.active.offset > self.active.length / 2);
         }
         self.remove_purged()
     }
