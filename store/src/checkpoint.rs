@@ -13,6 +13,7 @@
 //! p, d revision u64 sub u32                 many small records, and which of them are gone (see packs.rs)
 //! r revision u64 sub u32 chunk u16          a large record, in chunks of 6 KiB, crc32 before the first
 //! l id u64, s id u64, a session u64 seq u64 a lease, a session, an answer, crc32 before each
+//! a session u64 seq u64 chunk u16           a long answer, in chunks like a record's
 //! ```
 //! Builds before packs gave every record rows of its own, in chunks of 64 KiB. Those are read as they are.
 
@@ -46,6 +47,8 @@ const META: &[u8] = b"m";
 /// The most bytes of a row. A page of sled holds up to 20 rows, and one of more than 128 KiB would leave its log for a file of its
 /// own: after a crash there may be one of that name already, and then nothing can be written any more.
 const ROW_BYTES_MAX: usize = 6 * 1024;
+/// The bytes of an answer's session and sequence.
+const ANSWER_IDS: usize = 16;
 /// Bytes of new records in one batch, so that a checkpoint of much takes little memory.
 const AHEAD_BATCH_BYTES: u64 = 1024 * 1024;
 
@@ -243,17 +246,23 @@ fn diff_rows<T: Item>(
     tag: Tag,
     encode: impl Fn(&mut Vec<u8>, &T),
 ) {
-    let row = |item: &T| {
+    let rows = |item: &T| {
         let mut row = Vec::new();
         encode(&mut row, item);
-        let ids = if tag == Tag::Answer { 16 } else { 8 };
-        let key = [&[tag.byte()], &row[..ids]].concat();
-        (key, row)
+        let ids = if tag == Tag::Answer { ANSWER_IDS } else { 8 };
+        let (key, row) = ([&[tag.byte()], &row[..ids]].concat(), sealed(&row));
+        if row.len() <= ROW_BYTES_MAX {
+            return vec![(key, Some(row))];
+        }
+        // Numbers for 384 MiB: three times what an answer may hold.
+        let chunks = (0..=u16::MAX).zip(row.chunks(ROW_BYTES_MAX));
+        let chunks = chunks.map(|(n, chunk)| ([&key[..], &n.to_be_bytes()].concat(), Some(chunk.to_vec())));
+        // Older builds have kept it in one row, which goes with it.
+        chunks.chain([(key.clone(), None)]).collect()
     };
-    before.diff(after, |old, new| match (old.map(row), new.map(row)) {
-        (_, Some((key, row))) => changes.push((key, Some(sealed(&row)))),
-        (Some((key, _)), None) => changes.push((key, None)),
-        (None, None) => {}
+    before.diff(after, |old, new| {
+        changes.extend(old.into_iter().flat_map(rows).map(|(key, _)| (key, None)));
+        changes.extend(new.into_iter().flat_map(rows));
     });
 }
 
@@ -299,7 +308,7 @@ fn read(engine: &mut dyn Engine, owner: Owner) -> Result<(Option<State>, Packs),
         result.is_ok()
     })?;
     result?;
-    reader.end_record()?;
+    reader.end_chunks()?;
     let Some(meta) = reader.meta else { return Ok((None, Packs::default())) };
     if meta.owner != owner {
         return Err(CheckpointError::Foreign { found: meta.owner });
@@ -317,7 +326,7 @@ struct Reader {
     meta: Option<Meta>,
     collector: Collector,
     packs: Packs,
-    /// The key of the record under way without its chunk number, and its chunks so far.
+    /// The key of the record or answer under way without its chunk number, and its chunks so far.
     key: Vec<u8>,
     record: BytesMut,
     /// Records newer than the checkpoint: a crash came before the batch that makes them count.
@@ -335,6 +344,9 @@ impl Reader {
         if tag == NOTE {
             return self.packs.read_note(key, row()?);
         }
+        if tag == Tag::Answer.byte() && key.len() > 1 + ANSWER_IDS {
+            return self.chunk(key, value);
+        }
         if tag != PACK && tag != Tag::Record.byte() {
             return self.collector.add(tag, row()?);
         }
@@ -347,21 +359,25 @@ impl Reader {
             let mut records = self.packs.read_pack(key, row()?)?.into_iter();
             return records.try_for_each(|record| self.collector.add(Tag::Record.byte(), record));
         }
+        self.chunk(key, value)
+    }
+
+    fn chunk(&mut self, key: &[u8], value: &[u8]) -> Result<(), Damage> {
         let owner = key.split_last_chunk::<2>().map(|(owner, _)| owner).unwrap_or_default();
         if owner != self.key {
-            self.end_record()?;
+            self.end_chunks()?;
             self.key = owner.to_vec();
         }
         self.record.extend_from_slice(value);
         Ok(())
     }
 
-    fn end_record(&mut self) -> Result<(), Damage> {
+    fn end_chunks(&mut self) -> Result<(), Damage> {
         if self.record.is_empty() {
             return Ok(());
         }
         let row = opened(self.record.split().freeze())?;
-        self.collector.add(Tag::Record.byte(), row)
+        self.collector.add(self.key.first().copied().unwrap_or_default(), row)
     }
 }
 

@@ -4,7 +4,10 @@
 //! Every run draws the same bytes. `KONTIKI_FUZZ_ROUNDS` looks further.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use openraft::{Membership, raft::AppendEntriesRequest};
+use openraft::{
+    Membership,
+    raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest, VoteResponse},
+};
 use prost::Message;
 use proto::{
     etcdserverpb::{
@@ -171,6 +174,25 @@ fn messages_between_members_of_any_bytes_are_refused() {
         drop(codec::decode_answer(bytes));
     }
     assert!(refused > 10_000, "{refused}");
+}
+
+#[test]
+fn calls_between_members_of_any_bytes_are_refused_or_read() {
+    fn fuzz<T: serde::Serialize + serde::de::DeserializeOwned>(sample: &T) {
+        let (mut random, sample) = (SmallRng::seed_from_u64(7), serde_json::to_vec(sample).unwrap());
+        let read = (0..rounds(5000)).filter(|_| {
+            let mut bytes = sample.clone();
+            mutate(&mut random, &mut bytes);
+            serde_json::from_slice::<T>(&bytes).is_ok()
+        });
+        assert!((1..rounds(5000) / 2).contains(&read.count()));
+    }
+    let (vote, last) = (Vote::new_committed(3, 1), Some(LogId::new_term_index(3, 9)));
+    fuzz(&VoteRequest::<Types>::new(vote, last));
+    fuzz(&VoteResponse::<Types>::new(vote, last, true));
+    fuzz(&TransferLeaderRequest::<Types>::new(vote, 2, last));
+    fuzz(&crate::raft::state_machine::meta(&StateMachine::new().view()).unwrap());
+    fuzz(&crate::membership::Request::Add { id: 2, info: MemberInfo::default() });
 }
 
 fn rows_of(view: &View) -> Vec<u8> {

@@ -16,6 +16,10 @@ const ACKNOWLEDGED_BELOW: &str = "kontiki-acknowledged-below";
 pub(super) fn proposal(metadata: &MetadataMap) -> Result<Proposal, Status> {
     let stamp = match (number(metadata, SESSION)?, number(metadata, SEQUENCE)?) {
         (None, None) => None,
+        // No mark lies above it, so it could never be refused as answered.
+        (_, Some(u64::MAX)) => {
+            return Err(Status::invalid_argument(format!("{SEQUENCE} has run out: draw a new {SESSION}")));
+        }
         (Some(session), Some(sequence)) if session > 0 && sequence > 0 => {
             let acknowledged_below = number(metadata, ACKNOWLEDGED_BELOW)?.unwrap_or_default();
             Some(Stamp { session, sequence, acknowledged_below })
@@ -47,6 +51,7 @@ mod tests {
             proposal(&metadata).map(|proposal| proposal.stamp)
         };
         assert_eq!(of(&[]).unwrap(), None);
+        assert!(of(&[(SESSION, "7"), (SEQUENCE, &u64::MAX.to_string())]).is_err());
         let stamp = Stamp { session: 7, sequence: 3, acknowledged_below: 2 };
         assert_eq!(of(&[(SESSION, "7"), (SEQUENCE, "3"), (ACKNOWLEDGED_BELOW, "2")]).unwrap(), Some(stamp));
         for bad in [

@@ -37,6 +37,30 @@ fn a_checkpoint_on_disk_survives_and_belongs_to_one_member() {
 }
 
 #[test]
+fn a_long_answer_is_kept_in_short_rows_and_leaves_none_behind() {
+    let rows = Memory::default();
+    let (machine, mut keeper) = checkpoint::open_memory(rows.clone(), OWNER).unwrap();
+    // Each put is answered with the value before it, and acknowledges the answers so far.
+    let answer_rows = [(1, 20_000), (2, 0), (3, 0)].map(|(sequence, bytes)| {
+        let put = PutRequest { key: "a".into(), value: vec![7; bytes].into(), prev_kv: true, ..PutRequest::default() };
+        let body = Some(command::Body::Put(put));
+        let command = Command { session: 1, sequence, acknowledged_below: sequence, body, ..Command::default() };
+        let answer = machine.apply(1, sequence, &command).unwrap();
+        keeper.write(&machine.view()).unwrap();
+        let (again, _) = checkpoint::open_memory(rows.clone(), OWNER).unwrap();
+        assert_eq!(again.apply(1, sequence + 1, &command).unwrap(), answer);
+        let mut count = 0;
+        let mut note = |key: &[u8], _: &[u8]| {
+            count += usize::from(key[0] == b'a');
+            true
+        };
+        rows.scan(&mut note).unwrap();
+        count
+    });
+    assert_eq!(answer_rows, [1, 4, 1]);
+}
+
+#[test]
 fn a_row_that_is_missing_from_a_checkpoint_is_noticed() {
     let rows = Memory::default();
     let (machine, mut keeper) = checkpoint::open_memory(rows.clone(), OWNER).unwrap();
