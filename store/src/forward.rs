@@ -1,7 +1,8 @@
 //! Proposals on their way to the leader.
 //!
-//! One stream to the member that leads, with any number of proposals on it; what is at hand at one moment is one message, and so
-//! are the answers to it.
+//! One stream to the member that leads, with any number of proposals on it; what is at hand at one moment is one message. The
+//! leader only says when it refuses. What a command gave, this member finds when it applies it, which its client has to wait for
+//! anyway (docs/decisions/0032).
 //! Losing the stream loses no proposal: whoever waits learns that the outcome is unknown, and proposes the same stamp again.
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -9,11 +10,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use parking_lot::Mutex;
-use prost::Message;
-use proto::raftpb::{
-    Command, CommandResponse, ForwardRequest, ForwardedAnswer, ForwardedCommand, command_response,
-    raft_client::RaftClient,
-};
+use proto::raftpb::{Command, CommandResponse, ForwardRequest, ForwardedCommand, raft_client::RaftClient};
 use tokio::{
     runtime::Handle,
     sync::{mpsc, oneshot},
@@ -22,189 +19,189 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    Error, View,
-    peers::MESSAGE_BYTES_MAX,
-    session::Seen,
-    world::{PeerChannel, Threads, World},
+    Stamp,
+    batch::Attempt,
+    world::{PeerChannel, World},
 };
 
 /// Proposals handed to the stream and not yet taken by the connection.
 const QUEUE_MAX: usize = 1024;
 /// Proposals in one message. A message with so many of the largest requests would still be taken.
 const COMMANDS_MAX: usize = 32;
-/// The longest answer that is sent: so many of them go into a message with room to spare.
-const ANSWER_BYTES_MAX: usize = MESSAGE_BYTES_MAX / COMMANDS_MAX / 2;
 
-type Waiting = Arc<Mutex<BTreeMap<u64, oneshot::Sender<ForwardedAnswer>>>>;
+/// A session, a sequence, and a number of its own: a client may ask again while its first request still waits.
+type Key = (u64, u64, u64);
+
+/// The forwarded commands that somebody waits to see applied. Clones are the same ones.
+#[derive(Clone, Default)]
+pub(crate) struct Awaited(Arc<Mutex<Waiters>>);
+
+#[derive(Default)]
+struct Waiters {
+    count: u64,
+    waiting: BTreeMap<Key, oneshot::Sender<Attempt>>,
+}
+
+/// Waits for one command, from the moment it is made until it is dropped.
+struct Waiter<'a> {
+    awaited: &'a Awaited,
+    key: Key,
+    attempt: oneshot::Receiver<Attempt>,
+}
+
+impl Awaited {
+    fn wait(&self, stamp: Stamp) -> Waiter<'_> {
+        let (done, attempt) = oneshot::channel();
+        let mut waiters = self.0.lock();
+        waiters.count += 1;
+        let key = (stamp.session, stamp.sequence, waiters.count);
+        waiters.waiting.insert(key, done);
+        Waiter { awaited: self, key, attempt }
+    }
+
+    /// Hands what a command gave to those who wait for it. Readers must see it by now.
+    pub(crate) fn answer(&self, command: &Command, index: u64, response: CommandResponse) {
+        let of_stamp = (command.session, command.sequence, 0)..=(command.session, command.sequence, u64::MAX);
+        let mut waiters = self.0.lock();
+        let mut waiting = waiters.waiting.extract_if(of_stamp, |_, _| true).map(|(_, done)| done);
+        let (Some(first), others) = (waiting.next(), waiting.collect::<Vec<_>>()) else { return drop(waiters) };
+        // An answer may be long: it is neither copied nor freed under the lock.
+        drop(waiters);
+        // Whoever gave up does not want to know.
+        for other in others {
+            drop(other.send(Attempt::Applied { response: response.clone(), index }));
+        }
+        drop(first.send(Attempt::Applied { response, index }));
+    }
+
+    /// A snapshot has taken the place of entries, which may have been theirs: everybody has to ask again.
+    pub(crate) fn passed_over(&self) {
+        self.0.lock().waiting.clear();
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        if !self.attempt.is_terminated() {
+            self.awaited.0.lock().waiting.remove(&self.key);
+        }
+    }
+}
 
 /// The stream to one leader.
-#[derive(Clone)]
 struct Link {
     leader: u64,
     requests: mpsc::Sender<ForwardedCommand>,
-    waiting: Waiting,
     ended: CancellationToken,
 }
 
 /// Sends proposals to whoever leads.
 pub(crate) struct Forwarder {
     world: World,
-    state: Mutex<State>,
+    awaited: Awaited,
+    link: Mutex<Option<Arc<Link>>>,
     tasks: TaskTracker,
     /// Streams run on it, whoever proposes first.
     runtime: Handle,
     shutdown: CancellationToken,
 }
 
-#[derive(Default)]
-struct State {
-    link: Option<Link>,
-    next: u64,
-}
-
-/// Removes a proposal nobody waits for any more.
-struct Entry {
-    id: u64,
-    waiting: Waiting,
-}
-
-impl Drop for Entry {
-    fn drop(&mut self) {
-        self.waiting.lock().remove(&self.id);
-    }
-}
-
 impl Forwarder {
-    pub(crate) fn new(world: World, tasks: TaskTracker, shutdown: CancellationToken) -> Self {
-        Self { world, state: Mutex::default(), tasks, runtime: Handle::current(), shutdown }
+    pub(crate) fn new(world: World, awaited: Awaited, tasks: TaskTracker, shutdown: CancellationToken) -> Self {
+        Self { world, awaited, link: Mutex::default(), tasks, runtime: Handle::current(), shutdown }
     }
 
-    /// The leader's answer; `None` when the stream broke first.
+    /// Returns when this member has applied the command, or the stream has ended. `client` is asked for when there is no stream.
     pub(crate) async fn propose(
         &self,
         leader: u64,
-        client: RaftClient<PeerChannel>,
+        client: impl FnOnce() -> Option<RaftClient<PeerChannel>>,
+        stamp: Stamp,
         command: Bytes,
-    ) -> Option<ForwardedAnswer> {
-        let (link, id) = self.link(leader, client);
-        let (answered, answer) = oneshot::channel();
-        link.waiting.lock().insert(id, answered);
-        let _entry = Entry { id, waiting: link.waiting.clone() };
+    ) -> Attempt {
+        let Some(link) = self.link(leader, client) else { return Attempt::Refused };
+        let mut waiter = self.awaited.wait(stamp);
         tokio::select! {
             biased;
-            () = link.ended.cancelled() => None,
-            answer = async {
-                link.requests.send(ForwardedCommand { id, command }).await.ok()?;
-                answer.await.ok()
-            } => answer,
+            attempt = async {
+                link.requests.send(ForwardedCommand { id: 0, command }).await.ok()?;
+                (&mut waiter.attempt).await.ok()
+            } => attempt.unwrap_or(Attempt::Unknown),
+            () = link.ended.cancelled() => Attempt::Unknown,
         }
     }
 
-    fn link(&self, leader: u64, client: RaftClient<PeerChannel>) -> (Link, u64) {
-        let mut state = self.state.lock();
-        state.next += 1;
-        let id = state.next;
-        let usable = state.link.as_ref().filter(|link| link.leader == leader && !link.ended.is_cancelled());
-        if let Some(link) = usable {
-            return (link.clone(), id);
+    fn link(&self, leader: u64, client: impl FnOnce() -> Option<RaftClient<PeerChannel>>) -> Option<Arc<Link>> {
+        let mut link = self.link.lock();
+        if link.as_ref().is_none_or(|link| link.leader != leader || link.ended.is_cancelled()) {
+            let (client, (requests, queue)) = (client()?, mpsc::channel(QUEUE_MAX));
+            let ended = self.shutdown.child_token();
+            *link = Some(Arc::new(Link { leader, requests, ended: ended.clone() }));
+            let stream = self.world.part(async move {
+                ended.run_until_cancelled(run(client, queue)).await;
+                ended.cancel();
+            });
+            self.tasks.spawn_on(stream, &self.runtime);
         }
-        let (requests, queue) = mpsc::channel(QUEUE_MAX);
-        let link = Link { leader, requests, waiting: Waiting::default(), ended: CancellationToken::new() };
-        state.link = Some(link.clone());
-        let (waiting, ended, shutdown) = (link.waiting.clone(), link.ended.clone(), self.shutdown.clone());
-        let stream = self.world.part(async move {
-            tokio::select! {
-                biased;
-                () = shutdown.cancelled() => {}
-                () = run(client, queue, &waiting) => {}
-            }
-            ended.cancel();
-        });
-        self.tasks.spawn_on(stream, &self.runtime);
-        (link, id)
+        link.clone()
     }
 }
 
-/// An applied command's answer as it is sent: nothing of one that is too long.
-pub(crate) fn sendable(response: CommandResponse, threads: Threads) -> Bytes {
-    if response.encoded_len() <= ANSWER_BYTES_MAX {
-        return response.encode_to_vec().into();
-    }
-    drop(threads.release(response));
-    Bytes::new()
-}
-
-/// The answer to a command that the view holds.
-pub(crate) fn kept_answer(view: &View, command: &Bytes) -> CommandResponse {
-    let Command { session, sequence, .. } = Command::decode(command.clone()).unwrap_or_default();
-    match view.state().sessions.look_up(session, sequence) {
-        Seen::Answered(response) => (*response).clone(),
-        Seen::Never | Seen::Forgotten => {
-            CommandResponse { body: Some(command_response::Body::Error((&Error::AnswerForgotten).into())) }
-        }
-    }
-}
-
-async fn run(mut client: RaftClient<PeerChannel>, queue: mpsc::Receiver<ForwardedCommand>, waiting: &Waiting) {
-    let messages = ReceiverStream::new(queue).ready_chunks(COMMANDS_MAX).map(|commands| ForwardRequest { commands });
-    let mut answers = match client.forward(messages).await {
-        Ok(answers) => answers.into_inner(),
-        Err(status) => {
-            tracing::debug!(%status, "no stream to the leader");
-            return;
-        }
+/// Until the stream breaks, or something on it is refused: who refuses one command does not lead, and is of no use to the others.
+async fn run(mut client: RaftClient<PeerChannel>, queue: mpsc::Receiver<ForwardedCommand>) {
+    let messages = ReceiverStream::new(queue).ready_chunks(COMMANDS_MAX);
+    let messages = messages.map(|commands| ForwardRequest { commands, refusals_only: true });
+    let ended = async {
+        let mut answers = client.forward(messages).await?.into_inner();
+        while answers.message().await?.is_some_and(|message| message.answers.iter().all(|answer| !answer.not_leader)) {}
+        Ok::<(), tonic::Status>(())
     };
-    loop {
-        match answers.message().await {
-            Ok(Some(message)) => {
-                let mut waiting = waiting.lock();
-                for answer in message.answers {
-                    let given_up = waiting.remove(&answer.id).is_some_and(|waiting| waiting.send(answer).is_err());
-                    if given_up {
-                        tracing::debug!("an answer came after its request was given up");
-                    }
-                }
-            }
-            Ok(None) => return,
-            Err(status) => {
-                tracing::debug!(%status, "the stream to the leader broke");
-                return;
-            }
-        }
+    if let Err(status) = ended.await {
+        tracing::debug!(%status, "the stream to the leader broke");
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use proto::{
-        etcdserverpb::{DeleteRangeRequest, PutRequest},
-        raftpb::command::Body,
-    };
+    use openraft::storage::RaftStateMachine as _;
+    use tokio::sync::oneshot::error::TryRecvError;
 
     use super::*;
-    use crate::state_machine::StateMachine;
+    use crate::{
+        persistence::Persistence,
+        raft::state_machine::{Machine, SnapshotData, meta},
+        rows::Owner,
+        state_machine::{Position, StateMachine},
+    };
+
+    fn stamp(sequence: u64) -> Stamp {
+        Stamp { session: 7, sequence, acknowledged_below: 0 }
+    }
 
     #[test]
-    fn an_answer_that_is_too_long_to_be_sent_is_in_the_state_of_who_asked() {
-        let state = StateMachine::new();
-        let value = Bytes::from(vec![0; ANSWER_BYTES_MAX / 2]);
-        let put = |key: &str| PutRequest { key: key.to_owned().into(), value: value.clone(), ..PutRequest::default() };
-        let delete = DeleteRangeRequest { key: "a".into(), range_end: "z".into(), prev_kv: true };
-        let bodies = [Body::Put(put("a")), Body::Put(put("b")), Body::DeleteRange(delete)];
-        let answered = (1..).zip(bodies).map(|(n, body)| {
-            let command = Command { session: 7, sequence: n, body: Some(body), ..Command::default() };
-            let response = state.apply(1, n, &command).unwrap();
-            (Bytes::from(command.encode_to_vec()), response)
-        });
-        let answered: Vec<_> = answered.collect();
-        let is_sent: Vec<_> =
-            answered.iter().map(|(_, response)| !sendable(response.clone(), Threads::None).is_empty()).collect();
-        assert_eq!(is_sent, [true, true, false]);
-        for (command, response) in &answered {
-            assert_eq!(kept_answer(&state.view(), command), *response);
+    fn all_who_wait_for_a_stamp_are_answered_and_nobody_else() {
+        let awaited = Awaited::default();
+        let [mut first, mut again, mut other] = [1, 1, 2].map(|sequence| awaited.wait(stamp(sequence)));
+        awaited.answer(&Command { session: 7, sequence: 1, ..Command::default() }, 40, CommandResponse::default());
+        for waiter in [&mut first, &mut again] {
+            assert!(matches!(waiter.attempt.try_recv(), Ok(Attempt::Applied { index: 40, .. })));
         }
-        let unknown = Command { session: 7, sequence: 9, ..Command::default() }.encode_to_vec().into();
-        let Some(command_response::Body::Error(error)) = kept_answer(&state.view(), &unknown).body else { panic!() };
-        assert_eq!(Error::from(error), Error::AnswerForgotten);
+        assert!(matches!(other.attempt.try_recv(), Err(TryRecvError::Empty)));
+        drop(other);
+        assert!(awaited.0.lock().waiting.is_empty());
+    }
+
+    #[tokio::test]
+    async fn who_waits_when_a_snapshot_comes_has_to_ask_again() {
+        let (dir, owner) = (tempfile::tempdir().unwrap(), Owner { cluster_id: 1, member_id: 1 });
+        let (state, persistence) = Persistence::open(World::unreachable(), dir.path(), owner).unwrap();
+        let ahead = StateMachine::new();
+        ahead.advance(Position { term: 1, index: 9 }, None);
+        let snapshot = SnapshotData::Source(persistence.source(ahead.view()));
+        let mut machine = Machine::new(state, persistence.into());
+        let awaited = machine.awaited();
+        let mut waiter = awaited.wait(stamp(1));
+        machine.install_snapshot(&meta(&ahead.view()).unwrap(), snapshot).await.unwrap();
+        assert!(matches!(waiter.attempt.try_recv(), Err(TryRecvError::Closed)));
     }
 }

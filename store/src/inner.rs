@@ -30,7 +30,7 @@ use crate::{
     config::Config,
     departure::Departure,
     election::Election,
-    forward::{self, Forwarder},
+    forward::Forwarder,
     lease::LeaseClock,
     peers::Peers,
     persistence::Persistence,
@@ -47,6 +47,8 @@ use crate::{
 const RETRY: Duration = Duration::from_millis(5);
 /// How long a question to the leader may take before it is asked again.
 const LEADER_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// A longer answer is freed on another thread.
+const BRIEF_ANSWER_BYTES_MAX: usize = 1 << 20;
 
 /// One running member.
 pub(crate) struct Inner {
@@ -101,17 +103,22 @@ impl Inner {
 
     /// Has a command applied once, wherever the leader is and however often it changes meanwhile.
     pub(crate) async fn propose(&self, body: command::Body, proposal: Proposal) -> Result<CommandResponse, Error> {
+        // Answers come from this member's own state. The group's housekeeping goes on whatever that is like.
+        let tells_of_keys =
+            matches!(body, command::Body::Put(_) | command::Body::DeleteRange(_) | command::Body::Txn(_));
+        if tells_of_keys {
+            self.check_sound()?;
+        }
         if proposal.stamp.is_some_and(|stamp| !self.state.view().state().sessions.admits(stamp.session)) {
             return Err(Error::TooManyRequests);
         }
         let deadline = Instant::now() + proposal.timeout;
-        let stamp = match tokio::time::timeout_at(deadline, self.proposals.stamp()).await {
+        let own = match tokio::time::timeout_at(deadline, self.proposals.stamp()).await {
             Ok(stamp) => stamp.ok_or(Error::Stopped)?,
             Err(_) => return Err(Error::TooManyRequests),
         };
-        let given =
-            Stamp { session: stamp.session, sequence: stamp.sequence, acknowledged_below: stamp.acknowledged_below };
-        let Stamp { session, sequence, acknowledged_below } = proposal.stamp.unwrap_or(given);
+        let given = Stamp { session: own.session, sequence: own.sequence, acknowledged_below: own.acknowledged_below };
+        let stamp @ Stamp { session, sequence, acknowledged_below } = proposal.stamp.unwrap_or(given);
         let command = Command {
             session,
             sequence,
@@ -126,54 +133,50 @@ impl Inner {
         }
         let bytes = Bytes::from(command.encode_to_vec());
         let mut maybe_logged = false;
-        let applied = tokio::time::timeout_at(deadline, self.propose_until_applied(bytes, &mut maybe_logged)).await;
-        let (response, index) = match applied {
+        let applied =
+            tokio::time::timeout_at(deadline, self.propose_until_applied(stamp, bytes, &mut maybe_logged)).await;
+        let response = match applied {
             Ok(applied) => applied?,
             Err(_) if maybe_logged => return Err(self.proposals.failed(Error::Timeout)),
             Err(_) => return Err(self.proposals.failed(Error::NoLeader)),
         };
-        // A client sees its own write on the member it wrote to.
-        if tokio::time::timeout_at(deadline, self.wait_applied(index)).await.is_err() {
-            return Err(self.proposals.failed(Error::Timeout));
-        }
         match response.body {
+            // Found out meanwhile: what the others have made of the command is not known.
+            _ if tells_of_keys && self.state.is_corrupt() => Err(self.proposals.failed(Error::Timeout)),
             Some(command_response::Body::Error(error)) => Err(error.into()),
             _ => Ok(response),
         }
     }
 
+    /// Applied by this member, that is: a client sees its own write on the member it wrote to.
     async fn propose_until_applied(
         &self,
+        mut stamp: Stamp,
         mut bytes: Bytes,
         maybe_logged: &mut bool,
-    ) -> Result<(CommandResponse, u64), Error> {
+    ) -> Result<CommandResponse, Error> {
         let mut leadership = self.leadership.clone();
         loop {
             let seen = *leadership.borrow_and_update();
             let attempt = match seen.leader {
-                Some(leader) if leader == self.id() => {
-                    *maybe_logged = true;
-                    // What is stuck in a log that is no longer led goes to the successor.
-                    tokio::select! {
-                        biased;
-                        attempt = self.propose_here(bytes.clone()) => attempt,
-                        _ = leadership.wait_for(|now| now.leader.is_some_and(|now| now != leader)) => Attempt::Unknown,
-                    }
-                }
                 Some(leader) => {
-                    // A leader that is gone without a word keeps the stream open: its successor is asked at once.
+                    *maybe_logged = true;
+                    // A leader may be gone without a word, and its log stuck: the successor is asked at once.
                     tokio::select! {
                         biased;
-                        attempt = Box::pin(self.propose_there(leader, bytes.clone(), maybe_logged)) => attempt,
+                        attempt = self.propose_to(leader, stamp, bytes.clone()) => attempt,
                         _ = leadership.wait_for(|now| now.leader.is_some_and(|now| now != leader)) => Attempt::Unknown,
                     }
                 }
                 None => Attempt::Refused,
             };
             match attempt {
-                Attempt::Applied { response, index } => return Ok((response, index)),
+                Attempt::Applied { response, .. } => return Ok(response),
                 Attempt::Stopped => return Err(Error::Stopped),
-                Attempt::Unknown if self.world.has(Planted::ProposeAnew) => bytes = without_stamp(&bytes),
+                Attempt::Unknown if self.world.has(Planted::ProposeAnew) => {
+                    stamp.session = self.world.identifier();
+                    bytes = with_session(&bytes, stamp.session);
+                }
                 Attempt::Unknown | Attempt::Refused => {}
             }
             self.wait_for_change(&mut leadership).await?;
@@ -193,27 +196,11 @@ impl Inner {
         }
     }
 
-    async fn propose_here(&self, bytes: Bytes) -> Attempt {
-        self.batcher.propose(bytes).await.await.unwrap_or(Attempt::Stopped)
-    }
-
-    async fn propose_there(&self, leader: u64, bytes: Bytes, maybe_logged: &mut bool) -> Attempt {
-        let Some(client) = self.client(leader, Traffic::Bulk) else { return Attempt::Refused };
-        *maybe_logged = true;
-        match self.forwarder.propose(leader, client, bytes.clone()).await {
-            None => Attempt::Unknown,
-            Some(answer) if answer.not_leader => Attempt::Refused,
-            Some(ForwardedAnswer { response, index, .. }) if response.is_empty() => {
-                self.wait_applied(index).await;
-                Attempt::Applied { response: forward::kept_answer(&self.state.view(), &bytes), index }
-            }
-            Some(answer) => match CommandResponse::decode(answer.response) {
-                Ok(response) => Attempt::Applied { response, index: answer.index },
-                Err(error) => {
-                    tracing::error!(%error, "the leader's answer cannot be decoded");
-                    Attempt::Unknown
-                }
-            },
+    async fn propose_to(&self, leader: u64, stamp: Stamp, bytes: Bytes) -> Attempt {
+        if leader == self.id() {
+            self.batcher.propose(bytes).await.await.unwrap_or(Attempt::Stopped)
+        } else {
+            self.forwarder.propose(leader, || self.client(leader, Traffic::Bulk), stamp, bytes).await
         }
     }
 
@@ -224,12 +211,18 @@ impl Inner {
             // A copy: what is applied lives long, and must not keep the whole message in memory.
             attempts.push((id, self.batcher.propose(Bytes::copy_from_slice(&command)).await));
         }
-        let mut answers = Vec::with_capacity(attempts.len());
+        let mut answers = Vec::new();
         for (id, attempt) in attempts {
             let answer = ForwardedAnswer { id, ..ForwardedAnswer::default() };
             answers.push(match attempt.await.unwrap_or(Attempt::Stopped) {
                 Attempt::Applied { response, index } => {
-                    ForwardedAnswer { response: forward::sendable(response, self.world.threads), index, ..answer }
+                    if response.encoded_len() > BRIEF_ANSWER_BYTES_MAX {
+                        drop(self.world.threads.release(response));
+                    }
+                    if request.refusals_only {
+                        continue;
+                    }
+                    ForwardedAnswer { index, ..answer }
                 }
                 // The member asks again with the same stamp, so not knowing the outcome does no harm.
                 Attempt::Refused | Attempt::Unknown => {
@@ -341,10 +334,8 @@ impl Inner {
 }
 
 /// The command as one that nobody has seen before.
-fn without_stamp(command: &Bytes) -> Bytes {
-    let mut command = Command::decode(command.clone()).unwrap_or_default();
-    (command.session, command.sequence) = (0, 0);
-    command.encode_to_vec().into()
+fn with_session(command: &Bytes, session: u64) -> Bytes {
+    Command { session, ..Command::decode(command.clone()).unwrap_or_default() }.encode_to_vec().into()
 }
 
 /// Asks a quorum whether this member leads.

@@ -96,6 +96,8 @@ pub enum StateError {
     },
 }
 
+const SNAPSHOT_FILE: &str = "state.snapshot";
+
 /// The state of one member on disk.
 pub(crate) struct Persistence {
     world: World,
@@ -126,19 +128,24 @@ enum Rows {
 }
 
 impl Persistence {
+    /// Refuses what a newer version has written. Comes before anything is touched, so that that version can go on with all of it.
+    pub(crate) fn check_version(disk: &dyn Disk, dir: &Path, owner: Owner) -> Result<(), StateError> {
+        let path = dir.join(SNAPSHOT_FILE);
+        match snapshot::peek(disk, &path, owner.cluster_id) {
+            Err(source @ LoadError::Damaged(Damage::Newer(_))) => Err(StateError::Newer { path, source }),
+            _ => Ok(()),
+        }
+    }
+
     /// Reads back what there is. Blocks.
     pub(crate) fn open(world: World, dir: &Path, owner: Owner) -> Result<(StateMachine, Self), StateError> {
-        let (state_dir, snapshot) = (dir.join("state"), dir.join("state.snapshot"));
+        let (state_dir, snapshot) = (dir.join("state"), dir.join(SNAPSHOT_FILE));
         let disk = &*world.disk;
         // A snapshot's name may be there in memory alone, when the process before this one died right after giving it.
         disk.flush_folder(dir).map_err(|source| StateError::Io { path: dir.to_path_buf(), source })?;
-        let header = snapshot::peek(disk, &snapshot, owner.cluster_id);
-        // Before anything is touched: the version that wrote it can go on with all of it.
-        if let Err(source @ LoadError::Damaged(Damage::Newer(_))) = header {
-            return Err(StateError::Newer { path: snapshot, source });
-        }
+        Self::check_version(disk, dir, owner)?;
         let (machine, checkpoint) = open_checkpoint(disk, &state_dir, owner)?;
-        let saved = match header {
+        let saved = match snapshot::peek(disk, &snapshot, owner.cluster_id) {
             Ok(saved) => saved,
             Err(LoadError::Io(error)) if error.kind() == io::ErrorKind::NotFound => None,
             Err(source) if machine.view().position().is_none() => {

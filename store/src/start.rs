@@ -32,6 +32,7 @@ use crate::{
     read_index::{self, Confirmations},
     rows::Owner,
     space::{self, Space},
+    state_machine::StateMachine,
     steward,
     tls::TlsError,
     upkeep,
@@ -141,22 +142,30 @@ pub(crate) async fn start_in(config: Config, world: World) -> Result<Store, Star
     Ok(store)
 }
 
+/// Reads the state and the log back, side by side.
+async fn open_files(
+    config: &Config,
+    world: &World,
+    dir: &DataDir,
+) -> Result<(Wal, StateMachine, Arc<Persistence>), StartError> {
+    let identity = Identity { cluster_id: config.cluster_id, member_id: config.member_id };
+    let owner = Owner { cluster_id: config.cluster_id, member_id: config.member_id };
+    Persistence::check_version(&*world.disk, dir.path(), owner)?;
+    let (files, path) = (world.clone(), dir.path().to_path_buf());
+    let state = world.threads.run(move || Persistence::open(files, &path, owner));
+    let (files, path, options) = (world.clone(), dir.wal(), config.limits.into());
+    let wal = world.threads.run(move || Wal::open(&files, &path, identity, options));
+    let (state, wal) = tokio::join!(biased; state, wal);
+    let ((state, persistence), wal) = (state.map_err(did_not_start)??, wal.map_err(did_not_start)??);
+    persistence.check_log(&state.view(), &wal)?;
+    Ok((wal, state, Arc::new(persistence)))
+}
+
 async fn assemble(config: Config, world: World, dir: &DataDir) -> Result<(Inner, Channels), StartError> {
     let raft_config = Arc::new(raft::config(config.cluster_id, config.timing).map_err(StartError::Timing)?);
-    let identity = Identity { cluster_id: config.cluster_id, member_id: config.member_id };
-    let (wal_dir, state_dir) = (dir.wal(), dir.path().to_path_buf());
-    let owner = Owner { cluster_id: config.cluster_id, member_id: config.member_id };
-    let options = config.limits.into();
-    let files = world.clone();
-    let opened = world.threads.run(move || {
-        let (state, persistence) = Persistence::open(files.clone(), &state_dir, owner)?;
-        let wal = Wal::open(&files, &wal_dir, identity, options)?;
-        persistence.check_log(&state.view(), &wal)?;
-        Ok::<_, StartError>((wal, state, Arc::new(persistence)))
-    });
-    let (wal, state, persistence) = opened.await.map_err(did_not_start)??;
+    let (wal, state, persistence) = open_files(&config, &world, dir).await?;
     let machine = Machine::new(state.clone(), persistence.clone());
-    let applied = machine.applied();
+    let (applied, awaited) = (machine.applied(), machine.awaited());
     let peers = Peers::new(world.network.clone(), config.introduced.clone());
     let (id, log) = (config.member_id, LogStorage::new(wal.clone()));
     let network = Network::new(peers.clone(), world.threads);
@@ -180,7 +189,7 @@ async fn assemble(config: Config, world: World, dir: &DataDir) -> Result<(Inner,
         proposals: Proposals::new(world.identifier()),
         leader_changes: Arc::default(),
         batcher,
-        forwarder: Forwarder::new(world.clone(), tasks.clone(), shutdown.clone()),
+        forwarder: Forwarder::new(world.clone(), awaited, tasks.clone(), shutdown.clone()),
         reads,
         confirmations: Confirmations::default(),
         leases: Mutex::new(None),

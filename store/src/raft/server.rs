@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, io, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, future};
+use futures_util::{Stream, StreamExt, TryStreamExt as _, future};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -182,7 +182,8 @@ impl raft_server::Raft for Server {
                 let store = store.clone();
                 async move { store.propose_forwarded(request?).await }
             })
-            .buffered(FORWARDED_MAX);
+            .buffered(FORWARDED_MAX)
+            .try_filter(|message| future::ready(!message.answers.is_empty()));
         Ok(Response::new(Box::pin(answers)))
     }
 

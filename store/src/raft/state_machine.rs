@@ -2,7 +2,7 @@
 //!
 //! A snapshot is a view, taken in O(1) and free to keep, together with the position and the membership it holds.
 
-use std::{io, iter, sync::Arc};
+use std::{future::poll_fn, io, iter, sync::Arc, task::Poll};
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, Stream, StreamExt};
@@ -12,7 +12,7 @@ use openraft::{
     storage::{ApplyResponder, EntryResponder, RaftStateMachine},
 };
 use prost::Message;
-use proto::raftpb::{Command, CommandResponse};
+use proto::raftpb::Command;
 
 use super::{
     snapshot::{Received, SnapshotSource},
@@ -20,6 +20,7 @@ use super::{
 };
 use crate::{
     applied::Progress,
+    forward::Awaited,
     persistence::{Persistence, incoming::Transfer},
     state_machine::{Position, StateMachine, View},
     world::{Planted, Released},
@@ -27,6 +28,8 @@ use crate::{
 
 /// Entries applied before their answers go out and readers see them; as many as are at hand, never waited for.
 const BATCH_ENTRIES_MAX: usize = 256;
+/// Turns of the runtime that take a message to its socket: replication, the call's body, the connection, gathering.
+const NOTICE_TURNS: usize = 4;
 
 /// The last applied entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,6 +49,7 @@ pub(crate) struct Machine {
     state: StateMachine,
     persistence: Arc<Persistence>,
     applied: Arc<Progress>,
+    awaited: Awaited,
 }
 
 type Batch = Vec<(Position, Command, Option<ApplyResponder<Types>>)>;
@@ -53,12 +57,17 @@ type Batch = Vec<(Position, Command, Option<ApplyResponder<Types>>)>;
 impl Machine {
     pub(crate) fn new(state: StateMachine, persistence: Arc<Persistence>) -> Self {
         let applied = Arc::new(Progress::new(applied_of(&state.view())));
-        Self { state, persistence, applied }
+        Self { state, persistence, applied, awaited: Awaited::default() }
     }
 
     /// Tells the last applied entry, once readers see it.
     pub(crate) fn applied(&self) -> Arc<Progress> {
         self.applied.clone()
+    }
+
+    /// Is told what the commands gave that another member has put into the log.
+    pub(crate) fn awaited(&self) -> Awaited {
+        self.awaited.clone()
     }
 
     async fn apply_batch(&self, mut batch: Batch) -> io::Result<()> {
@@ -72,28 +81,22 @@ impl Machine {
             std::mem::swap(&mut first.2, &mut second.2);
         }
         let is_brief = self.state.is_brief(batch.iter().map(|(_, command, _)| command));
-        let state = self.state.clone();
+        let (state, applied, awaited) = (self.state.clone(), self.applied(), self.awaited());
         let apply = move || {
-            let mut responses = state.apply_all(batch.iter().map(|(position, command, _)| (*position, command)));
-            // What nobody waits for is freed here: an answer may be long.
-            for ((.., responder), response) in batch.iter().zip(responses.iter_mut().flatten()) {
-                if responder.is_none() {
-                    *response = CommandResponse::default();
+            let responses = state.apply_all(batch.iter().map(|(position, command, _)| (*position, command)));
+            let responses = responses.map_err(io::Error::other)?;
+            // Before the answers: whoever gets one need not wait for what it has changed to be seen.
+            applied.advance(applied_of(&state.view()));
+            for ((position, command, responder), response) in batch.into_iter().zip(responses) {
+                match responder {
+                    Some(responder) => responder.send(Answer(response)),
+                    None => awaited.answer(&command, position.index, response),
                 }
             }
-            (responses, batch)
+            Ok(())
         };
-        // Heartbeats do not wait for what takes long.
-        let (responses, batch) = if is_brief { apply() } else { self.persistence.world().threads.run(apply).await? };
-        let responses = responses.map_err(io::Error::other)?;
-        // Before the answers: whoever gets one need not wait for what it has changed to be seen.
-        self.applied.advance(applied_of(&self.state.view()));
-        for ((_, _, responder), response) in batch.into_iter().zip(responses) {
-            if let Some(responder) = responder {
-                responder.send(Answer(response));
-            }
-        }
-        Ok(())
+        // Heartbeats do not wait for what takes long; freeing an answer that nobody waits for may, too.
+        if is_brief { apply() } else { self.persistence.world().threads.run(apply).await? }
     }
 
     async fn apply_chunk(&self, chunk: Vec<io::Result<EntryResponder<Types>>>) -> io::Result<()> {
@@ -122,6 +125,20 @@ impl Machine {
         }
         self.apply_batch(batch).await
     }
+}
+
+/// Lets the messages leave that tell of a commit, before the thread is busy with it: then all members apply at the same time, and
+/// not the followers after the leader. Unlike `yield_now` this asks nothing of the kernel.
+async fn let_notices_pass() {
+    let mut turns = 0..NOTICE_TURNS;
+    poll_fn(|context| match turns.next() {
+        Some(_) => {
+            context.waker().wake_by_ref();
+            Poll::Pending
+        }
+        None => Poll::Ready(()),
+    })
+    .await;
 }
 
 fn applied_of(view: &View) -> Applied {
@@ -184,6 +201,7 @@ impl RaftStateMachine<Types> for Machine {
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
+        let_notices_pass().await;
         let mut entries = entries.fuse();
         while let Some(first) = entries.next().await {
             // Not `ready_chunks`, which makes room for a whole batch each time: tens of kilobytes for a single entry.
@@ -222,6 +240,7 @@ impl RaftStateMachine<Types> for Machine {
             return Err(io::Error::new(io::ErrorKind::InvalidData, what));
         }
         self.applied.advance(applied_of(&self.state.view()));
+        self.awaited.passed_over();
         Ok(())
     }
 

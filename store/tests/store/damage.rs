@@ -244,6 +244,7 @@ async fn a_leader_whose_state_differs_leaves_and_not_the_majority() {
     cluster.store(leader).move_leader(odd).await.unwrap();
     until(async || cluster.store(leader).status().corrupt).await;
     assert_eq!(get(cluster.store(leader), "k").await, Err(Error::Corrupt));
+    assert_eq!(put(cluster.store(leader), "k", "wrong").await.err(), Some(Error::Corrupt));
     let local = RangeRequest { key: "k".into(), serializable: true, ..RangeRequest::default() };
     assert_eq!(cluster.store(leader).range(local).await, Err(Error::Corrupt));
     cluster
@@ -259,7 +260,7 @@ async fn a_leader_whose_state_differs_leaves_and_not_the_majority() {
     for id in others {
         // Who came back differs from the log's checks, too, until the two have compared what they hold.
         until(async || get(cluster.store(id), "k").await.is_ok_and(|value| value.as_deref() == Some("right"))).await;
-        put(cluster.store(id), &format!("by{id}"), "x").await.unwrap();
+        until(async || put(cluster.store(id), &format!("by{id}"), "x").await.is_ok()).await;
         assert_eq!(cluster.store(id).departure(), None);
     }
 }
