@@ -10,6 +10,7 @@ use anyhow::Result;
 use chaos_tests::{
     Cluster,
     bench::{
+        SETTLING,
         api::{self, Endpoint, Operation},
         api_ceiling, api_pods,
         api_servers::Ceiling,
@@ -33,8 +34,8 @@ const REST: Duration = Duration::from_secs(60);
 /// Measures the Kubernetes API beside kube-apiserver and the ceiling.
 #[derive(Parser)]
 struct Arguments {
-    /// Seconds of each run
-    #[arg(long, default_value_t = 2)]
+    /// Seconds of each run; a shorter one may lie between two of Kontiki's checkpoints
+    #[arg(long, default_value_t = 5)]
     seconds: u64,
     /// The kontiki program
     #[arg(long, default_value = "target/release/kontiki")]
@@ -227,9 +228,13 @@ const FACTS_HEAD: &str = "| what | 1 master | 3 masters | kube-apiserver and etc
 /// Runs a load on each side in turn, and prints its row.
 async fn compare(name: &str, operation: Operation, duration: Duration, sides: &[Side; 4]) -> Result<()> {
     let mut runs = [const { Vec::new() }; 4];
-    for _ in 0..RUNS {
-        for (side, runs) in sides.iter().zip(&mut runs) {
+    for (side, runs) in sides.iter().zip(&mut runs) {
+        // Without a pause, so that what a server puts off falls into its own runs.
+        for _ in 0..RUNS {
             runs.push(costed(&side.pids, api::run(operation, duration, &side.endpoints)).await?);
+        }
+        if matches!(operation, Operation::Create | Operation::Update) {
+            tokio::time::sleep(SETTLING).await;
         }
     }
     let [Some(one), Some(three), Some(peer), Some(ceiling)] = runs.map(table::median) else { return Ok(()) };

@@ -9,7 +9,7 @@ use std::{
 use anyhow::Result;
 use chaos_tests::{
     bench::{
-        FILL_BYTES, FILL_KEYS, ceiling, disk, etcd,
+        FILL_BYTES, FILL_KEYS, SETTLING, ceiling, disk, etcd,
         etcd::Etcd,
         faults,
         masters::Masters,
@@ -28,8 +28,6 @@ use tonic::transport::Channel;
 
 /// Runs of each load; the median is kept.
 const RUNS: usize = 3;
-/// Within this time after its last write Kontiki has made its checkpoint.
-const SETTLING: Duration = Duration::from_millis(6500);
 /// Clients on one connection.
 const CLIENTS_A_CONNECTION: usize = 10;
 /// Connections to the one member that has all watches.
