@@ -356,8 +356,16 @@ impl Inner {
         self.raft.change_membership(ChangeMembers::RemoveNodes([former].into()), false).await.is_ok()
     }
 
-    /// Whether a member belongs to the group, if this member leads it and a quorum agrees.
+    /// Whether a member belongs to the group, by the word of a leader with whom a quorum agrees.
     async fn belongs(&self, id: u64) -> Result<i64, Failure> {
+        // Passed on, since who asks may never have heard of the leader. That goes in no circle: terms rise along the way.
+        let leader = self.leadership.borrow().leader;
+        if let Some(leader) = leader.filter(|leader| *leader != self.id()) {
+            return match self.ask_manage(leader, &Request::Belongs { id }).await {
+                Some(Answer::Done { number }) => Ok(number),
+                Some(Answer::NotLeader | Answer::Refused { .. }) | None => Err(Failure::NotLeader),
+            };
+        }
         let confirmed = self.leader_read_index().await?;
         if confirmed.not_leader {
             return Err(Failure::NotLeader);

@@ -288,6 +288,18 @@ async fn a_removed_member_learns_of_it_and_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_removed_member_learns_of_it_under_a_leader_that_it_has_never_heard_of() {
+    let mut cluster = Cluster::three().await;
+    cluster.kill(3).await;
+    cluster.store(1).member_remove(3).await.unwrap();
+    cluster.join(4).await;
+    cluster.until_voters(3).await;
+    until(async || cluster.store(cluster.leader().await).move_leader(4).await.is_ok()).await;
+    cluster.restart(3).await;
+    until(async || cluster.store(3).departure() == Some(Departure::Removed)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn of_two_members_the_one_that_votes_can_leave() {
     let mut cluster = Cluster::new();
     cluster.init().await;
