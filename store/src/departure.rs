@@ -61,12 +61,12 @@ pub(crate) async fn run(store: Weak<Inner>) {
         let Some(store) = store.upgrade() else { return };
         let by = successor.as_ref().and_then(|successor| *successor.borrow());
         if let Some(by) = by {
-            return store.depart(Departure::Succeeded(by)).await;
+            return store.depart(Departure::Succeeded(by));
         }
         if agreement.is_outvoted(&store).await {
             // It must neither answer nor vote any more; if it leads, one of the others does first.
             store.resign().await;
-            return store.depart(Departure::Corrupt).await;
+            return store.depart(Departure::Corrupt);
         }
         let now = Instant::now();
         let nodes = store.nodes();
@@ -80,7 +80,7 @@ pub(crate) async fn run(store: Weak<Inner>) {
         }
         asked_at = Some(now);
         if is_removed(&store).await {
-            return store.depart(Departure::Removed).await;
+            return store.depart(Departure::Removed);
         }
     }
 }
@@ -99,12 +99,16 @@ async fn is_removed(store: &Arc<Inner>) -> bool {
 
 impl Inner {
     /// Ends the member: it neither answers nor votes any more.
-    pub(crate) async fn depart(&self, why: Departure) {
+    fn depart(&self, why: Departure) {
         tracing::error!(member = format!("{:016x}", self.id()), %why, "this member stops");
         self.departure.send_replace(Some(why));
         self.shutdown.cancel();
-        if let Err(error) = self.raft.shutdown().await {
-            tracing::error!(%error, "consensus did not stop cleanly");
-        }
+        // Not in the task that asks, which has just been cancelled: once a wait for openraft's end is given up, each call of it panics.
+        let raft = self.raft.clone();
+        self.tasks.spawn(self.world.part(async move {
+            if let Err(error) = raft.shutdown().await {
+                tracing::error!(%error, "consensus did not stop cleanly");
+            }
+        }));
     }
 }

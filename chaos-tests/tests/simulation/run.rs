@@ -82,6 +82,8 @@ fn core_time() -> Duration {
 /// hold themselves up are a leak of the product's, too.
 pub(crate) fn in_simulated_time<T>(seed: u64, simulation: impl Future<Output = T>) -> T {
     let mut builder = tokio::runtime::Builder::new_current_thread();
+    // A task that panics fails the run, whether or not anybody waits for it.
+    builder.unhandled_panic(tokio::runtime::UnhandledPanic::ShutdownRuntime);
     let seeded = builder.enable_time().start_paused(true).rng_seed(RngSeed::from_bytes(&seed.to_be_bytes()));
     let outcome = seeded.build().expect("a runtime").block_on(simulation);
     assert!(network::is_gone(), "something outlives the run, and with it all of its members");
