@@ -15,8 +15,6 @@ pub mod etcdserverpb {
     tonic::include_proto!("etcdserverpb");
 }
 
-pub mod encoded;
-
 /// What etcd's Auth service speaks of.
 #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated code")]
 pub mod authpb {

@@ -20,7 +20,6 @@ mod stamp;
 mod watch;
 
 use proto::{
-    encoded::watch_server::WatchServer,
     etcdserverpb::{
         auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer, lease_server::LeaseServer,
         maintenance_server::MaintenanceServer,
@@ -32,7 +31,7 @@ use proto::{
 use tonic::{Response, service::Routes};
 
 pub(crate) use self::calls::Calls;
-use self::{calls::Counted, message_size::InGoWords};
+use self::{calls::Counted, message_size::InGoWords, watch::WatchServer};
 use crate::{Store, command::REQUEST_BYTES_MAX, watch::group::Groups};
 
 /// What clients that look for features are told.
@@ -51,9 +50,8 @@ const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + 512 * 1024;
 pub(crate) fn routes(store: &Store) -> Routes {
     let service = Service { store: store.clone(), groups: Groups::default() };
     let kv = KvServer::new(service.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let watch = WatchServer::new(service.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let routes = Routes::new(Counted(InGoWords(kv)))
-        .add_service(Counted(watch))
+        .add_service(Counted(WatchServer(service.clone())))
         .add_service(Counted(LeaseServer::new(service.clone())))
         .add_service(Counted(ClusterServer::new(service.clone())))
         .add_service(Counted(AuthServer::new(service.clone())))

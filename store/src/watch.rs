@@ -278,7 +278,7 @@ impl WatchStream {
 
     /// Another watch has looked up to a revision for this one, and found so many events.
     fn pass(&mut self, revision: i64, events: usize) {
-        self.hub.operations.events.fetch_add(events as u64, Ordering::Relaxed);
+        self.count(events);
         (self.next, self.seen) = (revision + 1, self.hub.published.read().mvcc.revision);
         if self.is_behind() {
             self.interest.look_on_from(self.next);
@@ -321,12 +321,26 @@ impl WatchStream {
 
     fn found(&mut self, found: Found) -> Option<WatchBatch> {
         let events = found.events()?;
-        self.hub.operations.events.fetch_add(events.len() as u64, Ordering::Relaxed);
+        self.count(events.len());
         if let Some(progress) = &mut self.progress {
             progress.due = None;
             progress.told = self.next - 1;
         }
         Some(WatchBatch { revision: self.next - 1, events })
+    }
+
+    fn count(&self, events: usize) {
+        self.hub.operations.events.fetch_add((events * self.interest.watches()) as u64, Ordering::Relaxed);
+    }
+
+    /// It looks for so many watches, which the metrics are to show.
+    pub(crate) fn count_as(&self, watches: usize) {
+        self.interest.count_as(watches);
+    }
+
+    /// What is still to be delivered is just what a new watch from this revision would get.
+    pub(crate) fn goes_on_at(&self) -> i64 {
+        self.next.max(self.interest.first_unseen())
     }
 
     fn wants(&self, event: &Event) -> bool {

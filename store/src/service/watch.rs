@@ -5,21 +5,17 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    pin::Pin,
     sync::Arc,
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures_util::{FutureExt as _, Stream, TryStreamExt as _, stream};
-use proto::{
-    encoded::{WatchAnswer, watch_server::Watch},
-    etcdserverpb::{
-        WatchCreateRequest, WatchRequest, WatchResponse, watch_create_request::FilterType, watch_request::RequestUnion,
-    },
+use futures_util::FutureExt as _;
+use proto::etcdserverpb::{
+    WatchCreateRequest, WatchRequest, WatchResponse, watch_create_request::FilterType, watch_request::RequestUnion,
 };
 use tokio::time::{Instant, MissedTickBehavior};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Status, Streaming};
 
 use super::{Service, leader::LeaderRequired};
 use crate::{
@@ -31,30 +27,23 @@ use crate::{
     world::Planted,
 };
 
+mod wire;
+
+use wire::Answers;
+pub(super) use wire::WatchServer;
+
 /// How often a quiet watch that asked for it is told how far it has come.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// Watches of one stream.
 const WATCHES_MAX: usize = 4096;
+/// Watches that share a cursor. They are answered together, and no request is heard meanwhile.
+const SHARING_MAX: usize = 32;
+/// Requests that are taken in one go.
+const REQUESTS_MAX: usize = 128;
 /// Answers made ahead of what the connection has taken.
 const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// An answer that stands for all watches of the stream.
 const ALL_WATCHES: i64 = -1;
-
-#[tonic::async_trait]
-impl Watch for Service {
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchAnswer, Status>> + Send>>;
-
-    async fn watch(&self, request: Request<Streaming<WatchRequest>>) -> Result<Response<Self::WatchStream>, Status> {
-        let leader = LeaderRequired::new(&self.store, request.metadata());
-        // In a box, since it changes hands with each look.
-        let session = Box::new(Session::new(self.clone(), request.into_inner(), leader));
-        let looks = stream::try_unfold(session, |mut session| async {
-            let answers = session.next().await?;
-            Ok::<_, Status>(answers.map(|answers| (stream::iter(answers.into_iter().map(Ok)), session)))
-        });
-        Ok(Response::new(Box::pin(looks.try_flatten())))
-    }
-}
 
 /// One stream of requests and answers.
 struct Session {
@@ -62,20 +51,26 @@ struct Session {
     /// None once the client has said all it had to say: its watches go on.
     requests: Option<Streaming<WatchRequest>>,
     leader: LeaderRequired,
-    watches: BTreeMap<i64, Watcher>,
+    /// The number of its cursor, by the id of a watch.
+    watches: BTreeMap<i64, i64>,
+    cursors: BTreeMap<i64, Cursor>,
     /// Those that may find something when they look.
     ready: BTreeSet<i64>,
     next_id: i64,
+    next_cursor: i64,
     /// Where the next look begins, so that every watch gets its turn.
     turn: i64,
     wake: Arc<Wake>,
     ticks: tokio::time::Interval,
     /// A client asked how far all of its watches are.
     progress_asked: bool,
-    answers: Vec<WatchAnswer>,
+    answers: Answers,
 }
 
-struct Watcher {
+/// Watches of one stream that want the same and have come equally far stay so: one look does for all of them. etcd's client puts
+/// all watches of a program on one stream.
+struct Cursor {
+    watch_ids: Vec<i64>,
     stream: WatchStream,
     /// The first revision the client wants.
     start: i64,
@@ -95,31 +90,33 @@ impl Session {
             requests: Some(requests),
             leader,
             watches: BTreeMap::new(),
+            cursors: BTreeMap::new(),
             ready: BTreeSet::new(),
             next_id: 0,
+            next_cursor: 0,
             turn: 0,
             wake,
             ticks,
             progress_asked: false,
-            answers: Vec::new(),
+            answers: Answers::default(),
         }
     }
 
-    /// The next answers, or none when the client has ended the stream.
-    async fn next(&mut self) -> Result<Option<Vec<WatchAnswer>>, Status> {
+    /// The next piece of the answers, or none when the client has ended the stream.
+    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
-            if !self.answers.is_empty() {
-                return Ok(Some(std::mem::take(&mut self.answers)));
+            if let Some(piece) = self.answers.pop()? {
+                return Ok(Some(piece));
             }
             // As unavailable, so that etcd's clients go on with their watches at another member.
             self.service.store.inner.check_sound().map_err(|error| Status::unavailable(error.to_string()))?;
             // Watches that always have more do not keep a client from ending them.
             if let Some(request) = next_request(&mut self.requests).now_or_never() {
-                self.take(request?);
+                self.take_all(request?)?;
             }
             let behind = self.look()?;
-            if !self.answers.is_empty() {
-                continue;
+            if let Some(piece) = self.answers.pop()? {
+                return Ok(Some(piece));
             }
             if behind {
                 tokio::task::yield_now().await;
@@ -134,7 +131,7 @@ impl Session {
             }
             tokio::select! {
                 biased;
-                request = next_request(&mut self.requests) => self.take(request?),
+                request = next_request(&mut self.requests) => self.take_all(request?)?,
                 changed = self.wake.changed() => changed?,
                 _ = self.ticks.tick() => self.tell_progress(),
                 status = self.leader.lost() => return Err(status),
@@ -149,30 +146,29 @@ impl Session {
             return Ok(false);
         }
         let (ready, header, mut bytes) = (std::mem::take(&mut self.ready), self.service.store.header(), 0);
-        self.answers.reserve(ready.len());
-        for &id in ready.range(self.turn..).chain(ready.range(..self.turn)) {
+        for &number in ready.range(self.turn..).chain(ready.range(..self.turn)) {
             if bytes >= ANSWER_BYTES_MAX {
-                self.ready.insert(id);
+                self.ready.insert(number);
                 continue;
             }
-            self.turn = id.saturating_add(1);
-            let Some(watcher) = self.watches.get_mut(&id) else { continue };
-            match watcher.group.step(&mut watcher.stream, header) {
+            self.turn = number + 1;
+            let Some(cursor) = self.cursors.get_mut(&number) else { continue };
+            match cursor.group.step(&mut cursor.stream, header) {
                 Ok(Step::Events(batch)) => {
-                    watcher.had_events = true;
+                    cursor.had_events = true;
                     // Only what is published from now on has the wake ring.
-                    if watcher.stream.is_behind() {
-                        self.ready.insert(id);
+                    if cursor.stream.is_behind() {
+                        self.ready.insert(number);
                     }
-                    for rest in batch.answers.iter().cloned() {
-                        bytes += rest.len();
-                        self.answers.push(WatchAnswer { watch_id: id, rest });
-                    }
+                    bytes += cursor.watch_ids.len() * batch.answers.iter().map(Bytes::len).sum::<usize>();
+                    self.answers.push_encoded(&cursor.watch_ids, &batch.answers);
                 }
-                Ok(Step::Behind) => drop(self.ready.insert(id)),
+                Ok(Step::Behind) => drop(self.ready.insert(number)),
                 Ok(Step::Idle) => {}
                 Err(error @ Error::Compacted { compact_revision }) => {
-                    self.end(id, compact_revision, error.to_string());
+                    for watch_id in cursor.watch_ids.clone() {
+                        self.end(watch_id, compact_revision, error.to_string());
+                    }
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -181,12 +177,27 @@ impl Session {
     }
 
     fn end(&mut self, watch_id: i64, compact_revision: i64, cancel_reason: String) {
-        self.ready.remove(&watch_id);
-        if self.watches.remove(&watch_id).is_some() {
-            let header = Some(self.service.store.header());
-            let ended = WatchResponse { header, watch_id, canceled: true, ..WatchResponse::default() };
-            self.answers.push(WatchResponse { compact_revision, cancel_reason, ..ended }.into());
+        let Some(number) = self.watches.remove(&watch_id) else { return };
+        if let Some(cursor) = self.cursors.get_mut(&number) {
+            cursor.watch_ids.retain(|id| *id != watch_id);
+            match cursor.watch_ids.len() {
+                0 => drop(self.cursors.remove(&number)),
+                left => cursor.stream.count_as(left),
+            }
         }
+        let header = Some(self.service.store.header());
+        let ended = WatchResponse { header, watch_id, canceled: true, ..WatchResponse::default() };
+        self.answers.push(WatchResponse { compact_revision, cancel_reason, ..ended });
+    }
+
+    /// With those at hand, so that their answers leave as one piece: clients take many tiny frames for an attack.
+    fn take_all(&mut self, first: Option<WatchRequest>) -> Result<(), Status> {
+        self.take(first);
+        for _ in 1..REQUESTS_MAX {
+            let Some(request) = next_request(&mut self.requests).now_or_never() else { break };
+            self.take(request?);
+        }
+        Ok(())
     }
 
     fn take(&mut self, request: Option<WatchRequest>) {
@@ -212,7 +223,7 @@ impl Session {
             ..created.clone()
         };
         if let Some(reason) = self.refusal(&request) {
-            self.answers.push(refused(ALL_WATCHES, &reason).into());
+            self.answers.push(refused(ALL_WATCHES, &reason));
             return;
         }
         let watch_id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
@@ -225,11 +236,33 @@ impl Session {
         if range.start_revision == 0 {
             range.start_revision = header.revision + 1;
         }
+        let number = self.join_cursor(watch_id, range, &request);
+        self.watches.insert(watch_id, number);
+        self.answers.push(WatchResponse { watch_id, ..created });
+    }
+
+    /// Gives a new watch a cursor that stands at its start, and returns the number of that.
+    fn join_cursor(&mut self, watch_id: i64, range: WatchRange, request: &WatchCreateRequest) -> i64 {
+        let WatchCreateRequest { start_revision: start, progress_notify: progress, .. } = *request;
         let group = self.service.groups.join(&range, Form { previous: request.prev_kv, fragments: request.fragment });
-        let stream = self.service.store.inner.state.watch_on(range, &self.wake, watch_id);
-        let WatchCreateRequest { start_revision: start, progress_notify: progress, .. } = request;
-        self.watches.insert(watch_id, Watcher { stream, start, group, progress, had_events: false });
-        self.answers.push(WatchResponse { watch_id, ..created }.into());
+        let fits = |cursor: &Cursor| {
+            Arc::ptr_eq(&cursor.group, &group)
+                && (cursor.start, cursor.progress) == (start, progress)
+                && cursor.watch_ids.len() < SHARING_MAX
+                && cursor.stream.goes_on_at() == range.start_revision
+        };
+        if let Some((number, cursor)) = self.cursors.iter_mut().rfind(|(_, cursor)| fits(cursor)) {
+            cursor.watch_ids.push(watch_id);
+            cursor.had_events = false;
+            cursor.stream.count_as(cursor.watch_ids.len());
+            return *number;
+        }
+        let number = self.next_cursor;
+        self.next_cursor += 1;
+        let stream = self.service.store.inner.state.watch_on(range, &self.wake, number);
+        self.cursors
+            .insert(number, Cursor { watch_ids: vec![watch_id], stream, start, group, progress, had_events: false });
+        number
     }
 
     /// Why there cannot be such a watch, in etcd's words.
@@ -259,22 +292,24 @@ impl Session {
     /// No watch has anything left to look at, so all have come as far as the slowest. As long as one of them waits for its
     /// first revision nothing is said: the client would take it for a place to go on from, and be sent what it did not want.
     fn tell_all_progress(&mut self) {
-        let Some(mut revision) = self.watches.values().map(|watcher| watcher.stream.reached()).min() else { return };
+        let Some(mut revision) = self.cursors.values().map(|cursor| cursor.stream.reached()).min() else { return };
         if self.service.store.inner.world.has(Planted::ProgressAheadOfEvents) {
             revision += 1;
         }
-        if self.watches.values().all(|watcher| watcher.start <= revision) {
+        if self.cursors.values().all(|cursor| cursor.start <= revision) {
             let header = Some(self.service.store.header_at(revision));
-            self.answers.push(WatchResponse { header, watch_id: ALL_WATCHES, ..WatchResponse::default() }.into());
+            self.answers.push(WatchResponse { header, watch_id: ALL_WATCHES, ..WatchResponse::default() });
         }
     }
 
     fn tell_progress(&mut self) {
-        for (id, watcher) in self.watches.iter_mut().filter(|(_, watcher)| watcher.progress) {
-            let reached = watcher.stream.reached();
-            if !std::mem::take(&mut watcher.had_events) && reached >= watcher.start {
+        for cursor in self.cursors.values_mut().filter(|cursor| cursor.progress) {
+            let reached = cursor.stream.reached();
+            if !std::mem::take(&mut cursor.had_events) && reached >= cursor.start {
                 let header = Some(self.service.store.header_at(reached));
-                self.answers.push(WatchResponse { header, watch_id: *id, ..WatchResponse::default() }.into());
+                for &watch_id in &cursor.watch_ids {
+                    self.answers.push(WatchResponse { header, watch_id, ..WatchResponse::default() });
+                }
             }
         }
     }

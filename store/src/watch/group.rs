@@ -73,7 +73,7 @@ struct Topic {
 pub(crate) struct Groups(Arc<Mutex<BTreeMap<Topic, Weak<Group>>>>);
 
 impl Groups {
-    /// The group of a watch. Each of its watches holds it once.
+    /// The group of a watch. Each cursor holds it once.
     pub(crate) fn join(&self, range: &WatchRange, form: Form) -> Arc<Group> {
         let WatchRange { key, range_end, no_put, no_delete, .. } = range.clone();
         let topic = Topic { key, range_end, no_put, no_delete, form };

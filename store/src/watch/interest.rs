@@ -7,7 +7,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
-        atomic::{AtomicI64, Ordering},
+        atomic::{AtomicI64, AtomicUsize, Ordering},
     },
 };
 
@@ -67,6 +67,8 @@ struct Mark {
     first: AtomicI64,
     bell: Arc<Bell>,
     watch: i64,
+    /// How many it counts as.
+    watches: AtomicUsize,
 }
 
 impl Mark {
@@ -109,9 +111,7 @@ impl Interests {
 
     /// How many watches there are.
     pub(crate) fn count(&self) -> usize {
-        let waiting = self.waiting.lock();
-        let prefixes = waiting.prefixes.values().flat_map(BTreeMap::values);
-        waiting.keys.values().chain(prefixes).map(BTreeMap::len).sum::<usize>() + waiting.others.len()
+        self.waiting.lock().marks().map(|mark| mark.watches.load(Ordering::Relaxed)).sum()
     }
 
     /// Tells all waits that the store has stopped.
@@ -122,7 +122,7 @@ impl Interests {
     /// Has the wake ring, under this number, for changes of the range: from a revision on, or the next one.
     pub(crate) fn register(self: &Arc<Self>, range: KeyRange, from: Option<i64>, wake: &Wake, watch: i64) -> Interest {
         let first = AtomicI64::new(from.unwrap_or(NOTHING));
-        let mark = Arc::new(Mark { first, bell: wake.bell.clone(), watch });
+        let mark = Arc::new(Mark { first, bell: wake.bell.clone(), watch, watches: AtomicUsize::new(1) });
         if from.is_some() {
             wake.bell.ready.lock().insert(watch);
         }
@@ -155,14 +155,18 @@ impl Interests {
     /// Tells everybody to look at everything from `from` on: what the changes up to `revision` were is not known.
     pub(crate) fn tell_all(&self, from: i64, revision: i64) {
         let waiting = self.waiting.lock();
-        let prefixes = waiting.prefixes.values().flat_map(BTreeMap::values);
-        let groups = waiting.keys.values().chain(prefixes).flat_map(BTreeMap::values);
-        groups.chain(waiting.others.values().map(|(_, mark)| mark)).for_each(|mark| mark.set(from));
+        waiting.marks().for_each(|mark| mark.set(from));
         self.told.store(revision, Ordering::Release);
     }
 }
 
 impl Waiting {
+    fn marks(&self) -> impl Iterator<Item = &Arc<Mark>> {
+        let prefixes = self.prefixes.values().flat_map(BTreeMap::values);
+        let groups = self.keys.values().chain(prefixes).flat_map(BTreeMap::values);
+        groups.chain(self.others.values().map(|(_, mark)| mark))
+    }
+
     fn tell(&self, revision: i64, key: &[u8]) {
         let prefixes = self.prefixes.range(..=key.len());
         let prefixes = prefixes.filter_map(|(length, prefixes)| prefixes.get(&key[..*length]));
@@ -211,6 +215,15 @@ pub(crate) struct Interest {
 }
 
 impl Interest {
+    /// How many watches it counts as.
+    pub(crate) fn watches(&self) -> usize {
+        self.mark.watches.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn count_as(&self, watches: usize) {
+        self.mark.watches.store(watches, Ordering::Relaxed);
+    }
+
     /// The first revision to look at: nothing between the last look and this is of interest. The look must come after.
     pub(crate) fn begin_look(&self) -> i64 {
         // In this order: whoever is not marked now was not concerned by anything up to here.

@@ -89,6 +89,44 @@ async fn many_watches_share_one_stream() {
     assert_eq!(events(&watching.answer().await), [("a2".into(), 6)]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn equal_watches_of_one_stream_begin_and_end_each_by_itself() {
+    let (cluster, mut watching) = one_member().await;
+    let (store, from_three) = (cluster.store(1), WatchCreateRequest { start_revision: 3, ..prefix("a") });
+    let hear = async |watching: &mut Watching, ids: &[i64], key: &str, revision| {
+        let mut heard = Vec::new();
+        for _ in ids {
+            let answer = watching.answer().await;
+            assert_eq!(events(&answer), [(key.into(), revision)]);
+            heard.push(answer.watch_id);
+        }
+        heard.sort_unstable();
+        assert_eq!(heard, ids);
+    };
+    watching.create(from_three.clone()).await;
+    watching.create(from_three.clone()).await;
+    put(store, "a1", "x").await.unwrap();
+    hear(&mut watching, &[0, 1], "a1", 3).await;
+
+    // One that comes late hears what the others have heard, and they do not hear it again.
+    watching.create(from_three).await;
+    hear(&mut watching, &[2], "a1", 3).await;
+
+    watching.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 0 })).await;
+    assert!(watching.answer().await.canceled);
+    watching.create(prefix("a")).await;
+    watching.create(prefix("a")).await;
+    put(store, "a2", "x").await.unwrap();
+    hear(&mut watching, &[1, 2, 3, 4], "a2", 4).await;
+
+    let (mut registry, mut metrics) = (prometheus_client::registry::Registry::default(), String::new());
+    store.register_metrics(&mut registry);
+    prometheus_client::encoding::text::encode(&mut metrics, &registry).unwrap();
+    for line in ["mvcc_watcher_total 4\n", "mvcc_events_total 7\n"] {
+        assert!(metrics.contains(line), "no {line} in {metrics}");
+    }
+}
+
 /// An event as large as an answer may be ends the look at what there is, and it was the last one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_goes_on_after_a_large_event() {
