@@ -11,25 +11,31 @@ use crate::server::Server;
 const REVISIONS_MAX: i64 = 500_000;
 /// Old versions go with the writes that follow a compaction, which take several times as long until then. So a busy store forgets
 /// a little at a time, as soon as there are this many revisions to forget.
-const STEP: i64 = REVISIONS_MAX / 64;
+const STEP: i64 = 512;
 /// The most that are forgotten at once, which is more than are made between two looks.
-const STEP_MAX: i64 = 8 * STEP;
+const STEP_MAX: i64 = REVISIONS_MAX / 8;
 /// How often the number of revisions is looked at.
 const LOOK: Duration = Duration::from_secs(1);
+/// The same while the store is busy: forgetting what a second brings would hold writes up for a tenth of one.
+const LOOK_BUSY: Duration = Duration::from_millis(40);
+/// Revisions between two looks that make it so.
+const BUSY: i64 = 64;
 
 /// Compacts the store now and then until shutdown.
 pub(crate) async fn run(server: &Server) {
     let store = server.storage.store();
     let mut history =
         History { retention: server.config.retention, recent: VecDeque::new(), forgotten_at: Instant::now() };
-    let mut ticks = tokio::time::interval_at(Instant::now() + LOOK, LOOK);
+    let (mut pause, mut seen) = (LOOK, store.view().revision());
     loop {
         tokio::select! {
             () = server.shutdown.cancelled() => return,
-            _ = ticks.tick() => {}
+            () = tokio::time::sleep(pause) => {}
         }
-        let view = store.view();
-        let due = history.due(view.revision(), view.compacted(), Instant::now());
+        let (revision, compacted) = (store.view().revision(), store.view().compacted());
+        let due = history.due(revision, compacted, Instant::now());
+        pause = if revision - seen >= BUSY { LOOK_BUSY } else { LOOK };
+        seen = revision;
         let acting = store.leadership().borrow().acting;
         if let Some(revision) = due.filter(|_| acting) {
             let request = CompactionRequest { revision, physical: false };

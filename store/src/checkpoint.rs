@@ -12,12 +12,14 @@
 //! m                                         meta (see rows.rs), crc32 before it
 //! p, d revision u64 sub u32                 many small records, and which of them are gone (see packs.rs)
 //! r revision u64 sub u32 chunk u16          a large record, in chunks of 6 KiB, crc32 before the first
+//! c key                                     rows of those kinds that are about to be deleted (see sweep.rs)
 //! l id u64, s id u64, a session u64 seq u64 a lease, a session, an answer, crc32 before each
 //! a session u64 seq u64 chunk u16           a long answer, in chunks like a record's
 //! ```
 //! Builds before packs gave every record rows of its own, in chunks of 64 KiB. Those are read as they are.
 
 use std::{
+    collections::BTreeSet,
     io,
     path::{Path, PathBuf},
 };
@@ -30,8 +32,10 @@ use crate::{
         index::{Item, Tree},
         revision::Record,
     },
+    pace::Pace,
     rows::{
-        Collector, Damage, Meta, Owner, RECORD_FIXED, Tag, encode_answer, encode_lease, encode_record, encode_session,
+        Collector, Damage, Meta, Owner, RECORD_FIXED, RecordAt, Tag, encode_answer, encode_lease, encode_record,
+        encode_session,
     },
     state_machine::{Position, State, StateMachine, View},
     world::Disk,
@@ -40,8 +44,10 @@ use crate::{
 pub use crate::engine::memory::Memory;
 
 mod packs;
+mod sweep;
 
 use packs::{Filling, NOTE, PACK, Packs};
+use sweep::{LIST, Sweep};
 
 const META: &[u8] = b"m";
 /// The most bytes of a row. A page of sled holds up to 20 rows, and one of more than 128 KiB would leave its log for a file of its
@@ -49,8 +55,8 @@ const META: &[u8] = b"m";
 const ROW_BYTES_MAX: usize = 6 * 1024;
 /// The bytes of an answer's session and sequence.
 const ANSWER_IDS: usize = 16;
-/// Bytes of new records in one batch, so that a checkpoint of much takes little memory.
-const AHEAD_BATCH_BYTES: u64 = 1024 * 1024;
+/// Bytes of new records in one batch, so that a checkpoint of much takes little memory and can rest often.
+const AHEAD_BATCH_BYTES: u64 = 512 * 1024;
 
 /// Why a checkpoint cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -137,9 +143,16 @@ impl Checkpoint {
     /// After a snapshot has replaced the state, everything is written anew, and a crash on the way leaves no
     /// checkpoint: the snapshot's file must be there until this returns.
     pub fn write(&mut self, view: &View) -> Result<(), CheckpointError> {
+        self.write_at(&mut Pace::full(), view)
+    }
+
+    /// [`Self::write`], at a pace.
+    pub(crate) fn write_at(&mut self, pace: &mut Pace<'_>, view: &View) -> Result<(), CheckpointError> {
         let state = view.state();
         let empty = State::default();
         let before = match &self.written {
+            // Overtaken while it waited for its turn.
+            Some(written) if written.lineage == state.lineage && written.position > state.position => return Ok(()),
             Some(written) if written.lineage == state.lineage => written,
             _ => {
                 self.engine.write(vec![(META.to_vec(), None)])?;
@@ -150,25 +163,31 @@ impl Checkpoint {
             }
         };
         // New records first: without the meta that follows they do not count.
-        let Differences { mut new, gone } = Differences::between(before, state);
-        new.sort_unstable_by_key(|record| record.at());
+        let Differences { mut new, gone } = Differences::between(before, state, pace);
+        new.sort_unstable_by_key(|(at, _)| *at);
         let ahead = Ahead { engine: &mut *self.engine, packs: &mut self.packs, changes: Changes::new(), bytes: 0 };
-        ahead.put_all(&new)?;
+        ahead.put_all(new.into_iter().map(|(_, record)| record), pace)?;
         let mut changes = Changes::new();
-        for record in gone.into_iter().filter(|record| !self.packs.remove(record)) {
-            delete_record(&mut changes, record);
+        for record in gone {
+            if !self.packs.remove(record) {
+                delete_record(&mut changes, record);
+            }
+            pace.small_step();
         }
         self.packs.note(&mut changes);
+        let sweep = Sweep::put_off(&mut changes);
         other_changes(before, state, &mut changes);
         changes.push((META.to_vec(), Some(sealed(&Meta::of(state, self.owner).encode()))));
         self.engine.write(changes)?;
         self.engine.sync()?;
+        pace.step();
         self.written = Some(state.clone());
-        self.packs.tidy(&mut *self.engine)
+        sweep.run(&mut *self.engine, pace)?;
+        self.packs.tidy(&mut *self.engine, pace)
     }
 }
 
-/// Records that are written before the batch that makes them count, a few megabytes at a time.
+/// Records that are written before the batch that makes them count, some at a time.
 struct Ahead<'a> {
     engine: &'a mut dyn Engine,
     packs: &'a mut Packs,
@@ -178,7 +197,11 @@ struct Ahead<'a> {
 
 impl Ahead<'_> {
     /// Writes records, which are in the order of their revisions.
-    fn put_all(mut self, records: &[&Record]) -> Result<(), EngineError> {
+    fn put_all<'r>(
+        mut self,
+        records: impl Iterator<Item = &'r Record>,
+        pace: &mut Pace<'_>,
+    ) -> Result<(), EngineError> {
         let mut filling = Filling::default();
         for record in records {
             if !filling.goes_on_with(record) {
@@ -192,6 +215,7 @@ impl Ahead<'_> {
             self.bytes += record.size();
             if self.bytes >= AHEAD_BATCH_BYTES {
                 self.flush()?;
+                pace.step();
             }
         }
         self.packs.close(&mut filling, &mut self.changes);
@@ -207,25 +231,30 @@ impl Ahead<'_> {
 /// The records of two states that differ.
 #[derive(Default)]
 struct Differences<'a> {
-    new: Vec<&'a Record>,
+    /// With their places, so that sorting need not fetch them from memory again.
+    new: Vec<(RecordAt, &'a Record)>,
     gone: Vec<&'a Record>,
 }
 
 impl<'a> Differences<'a> {
-    fn between(before: &'a State, after: &'a State) -> Self {
+    fn between(before: &'a State, after: &'a State, pace: &mut Pace<'_>) -> Self {
         let mut found = Self::default();
         let is_new = |record: &Record| record.kv.mod_revision > before.mvcc.revision;
         let is_kept =
             |record: &Record| after.mvcc.past.get((&record.kv.key, record.kv.mod_revision, record.sub)).is_some();
         before.mvcc.current.diff(&after.mvcc.current, |old, new| {
             found.gone.extend(old.map(|old| &*old.0).filter(|old| !is_kept(old)));
-            found.new.extend(new.map(|new| &*new.0));
+            found.new.extend(new.map(|new| (new.0.at(), &*new.0)));
+            pace.small_step();
         });
-        before.mvcc.past.diff(&after.mvcc.past, |old, new| match (old, new) {
-            (Some(old), None) => found.gone.push(&old.0),
-            // An older record has only moved here from among the live ones: it is in the rows already.
-            (_, Some(new)) if is_new(&new.0) => found.new.push(&new.0),
-            (_, _) => {}
+        before.mvcc.past.diff(&after.mvcc.past, |old, new| {
+            match (old, new) {
+                (Some(old), None) => found.gone.push(&old.0),
+                // An older record has only moved here from among the live ones: it is in the rows already.
+                (_, Some(new)) if is_new(&new.0) => found.new.push((new.0.at(), &new.0)),
+                (_, _) => {}
+            }
+            pace.small_step();
         });
         found
     }
@@ -315,8 +344,8 @@ fn read(engine: &mut dyn Engine, owner: Owner) -> Result<(Option<State>, Packs),
     }
     reader.packs.check()?;
     let state = reader.collector.finish(meta)?;
-    // They would count with the next checkpoint, which may not hold them any more.
-    engine.write(reader.ahead)?;
+    // Newer records would count with the next checkpoint, which may not hold them any more.
+    engine.write(reader.left)?;
     Ok((Some(state), reader.packs))
 }
 
@@ -329,8 +358,10 @@ struct Reader {
     /// The key of the record or answer under way without its chunk number, and its chunks so far.
     key: Vec<u8>,
     record: BytesMut,
-    /// Records newer than the checkpoint: a crash came before the batch that makes them count.
-    ahead: Changes,
+    /// The keys of rows that were about to be deleted.
+    listed: BTreeSet<Bytes>,
+    /// What a crash has left: those rows and their lists, and records that are newer than the checkpoint.
+    left: Changes,
 }
 
 impl Reader {
@@ -341,6 +372,13 @@ impl Reader {
         }
         let Some(&tag) = key.first() else { return Err(Damage::new("a row without a key")) };
         let row = || opened(Bytes::copy_from_slice(value));
+        if tag == LIST {
+            self.listed.extend(sweep::keys(row()?)?);
+        }
+        if tag == LIST || self.listed.contains(key) {
+            self.left.push((key.to_vec(), None));
+            return Ok(());
+        }
         if tag == NOTE {
             return self.packs.read_note(key, row()?);
         }
@@ -352,7 +390,7 @@ impl Reader {
         }
         let revision = (&key[1..]).try_get_i64()?;
         if self.meta.as_ref().is_none_or(|meta| revision > meta.revision) {
-            self.ahead.push((key.to_vec(), None));
+            self.left.push((key.to_vec(), None));
             return Ok(());
         }
         if tag == PACK {

@@ -238,26 +238,28 @@ fn rows_of_any_bytes_make_a_state_or_none() {
     assert!(made > 0, "not even what was left as it was made a state");
 }
 
-/// The rows of a checkpoint with packs, a note of what is gone from one, and a record of several rows.
+/// The rows of a checkpoint with packs, a note of what is gone from one, a record of several rows, and one that is yet to be
+/// swept.
 fn checkpoint_rows() -> (Vec<[Vec<u8>; 2]>, u128) {
     let (state, memory) = (state(), Memory::default());
     let (_, mut checkpoint) = checkpoint::open_memory(memory.clone(), OWNER).unwrap();
     let put = |n: u8| {
-        let value = vec![n; if n == 29 { 7000 } else { 9 }].into();
+        let value = vec![n; if n.is_multiple_of(29) { 7000 } else { 9 }].into();
         Body::Put(PutRequest { key: vec![n % 25].into(), value, ..PutRequest::default() })
     };
     let apply = |index, body| state.apply(2, index, &Command { body: Some(body), ..Command::default() }).unwrap();
     (0..30).for_each(|n| drop(apply(1000 + u64::from(n), put(n))));
     checkpoint.write(&state.view()).unwrap();
     apply(2000, Body::Compaction(CompactionRequest { revision: state.view().revision(), physical: true }));
-    checkpoint.write(&state.view()).unwrap();
+    memory.fail_after(3);
+    checkpoint.write(&state.view()).unwrap_err();
     let mut rows = Vec::new();
     let mut keep = |key: &[u8], value: &[u8]| {
         rows.push([key.to_vec(), value.to_vec()]);
         true
     };
     memory.scan(&mut keep).unwrap();
-    assert!(b"dpm".iter().all(|tag| rows.iter().any(|[key, _]| key[0] == *tag)));
+    assert!(b"cdpm".iter().all(|tag| rows.iter().any(|[key, _]| key[0] == *tag)));
     (rows, state.view().hash())
 }
 

@@ -80,8 +80,8 @@ impl Item for Attachment {
     fn compare_owned((lease, key): &(i64, Bytes), other: (i64, &[u8])) -> Ordering {
         (*lease, &**key).cmp(&other)
     }
-    fn same(&self, _: &Self) -> bool {
-        true
+    fn same(&self, other: &Self) -> bool {
+        self.key() == other.key()
     }
 }
 

@@ -37,6 +37,7 @@ mod membership;
 mod metrics;
 mod mvcc;
 mod oversight;
+mod pace;
 mod peers;
 mod persistence;
 mod proposals;

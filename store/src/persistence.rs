@@ -1,7 +1,7 @@
 //! What of the state is on disk, and how a member gets it back.
 //!
 //! ```text
-//! <dir>/state/           the checkpoint in sled: seconds behind, so that a restart replays little
+//! <dir>/state/           the checkpoint in sled: a little behind, so that a restart replays little
 //! <dir>/state.fresh/     the next one, while it is written anew
 //! <dir>/state.snapshot   the snapshot file: complete in itself, behind by as much log as is kept
 //! ```
@@ -27,11 +27,12 @@ use parking_lot::Mutex;
 use crate::{
     checkpoint::{self, Checkpoint, CheckpointError},
     engine::EngineError,
+    pace::{Pace, PacedLock},
     rows::{Damage, Owner},
     snapshot::{self, Check, LoadError},
     state_machine::{Position, StateMachine, View},
     wal::Wal,
-    world::{Disk, World},
+    world::{Disk, Threads, World},
 };
 
 pub(crate) mod incoming;
@@ -40,6 +41,8 @@ use incoming::Received;
 
 /// What sled may need to open its files.
 const ROOM_TO_OPEN: u64 = 16 << 20;
+/// More than the log grows by while a checkpoint or a snapshot file rests.
+const ROOM_TO_REST: u64 = 2 << 30;
 /// sled needs about 1.2 times what its rows hold; with so many times more than the state, and a good deal besides, it is
 /// written anew.
 const SPARSE_FACTOR: u64 = 3;
@@ -105,13 +108,13 @@ pub(crate) struct Persistence {
     owner: Owner,
     /// The folder of the checkpoint.
     rows: PathBuf,
-    checkpoint: Mutex<Rows>,
+    checkpoint: PacedLock<Rows>,
     /// Bytes that the checkpoint takes.
     size_on_disk: AtomicU64,
     /// What the snapshot file holds.
     saved: Mutex<Option<Position>>,
     /// Held by whoever puts another snapshot file in place.
-    naming: Mutex<()>,
+    naming: PacedLock<()>,
     incoming: incoming::Slot,
 }
 
@@ -163,7 +166,7 @@ impl Persistence {
             machine.install(restored);
         }
         let size_on_disk = AtomicU64::new(if let Rows::Open(rows) = &checkpoint { rows.size_on_disk() } else { 0 });
-        let (checkpoint, saved) = (Mutex::new(checkpoint), Mutex::new(saved));
+        let (checkpoint, saved) = (PacedLock::new(checkpoint), Mutex::new(saved));
         let (naming, incoming) = Default::default();
         Ok((
             machine,
@@ -201,19 +204,44 @@ impl Persistence {
     /// Brings the checkpoint up to the view, durably.
     pub(crate) async fn checkpoint(self: &Arc<Self>, view: View) -> Result<(), CheckpointError> {
         let this = self.clone();
-        self.run(move || this.write_rows(&view)).await
+        self.run(move || this.write_rows(&view, &mut Pace::full())).await
     }
 
     /// Writes the checkpoint anew, without the holes that deleted rows left. Whoever reads or writes the state notices nothing.
     pub(crate) async fn rewrite(self: &Arc<Self>, view: View) -> Result<(), CheckpointError> {
         let this = self.clone();
-        self.run(move || this.rewrite_rows(&view)).await
+        self.run(move || this.rewrite_rows(&view, &mut Pace::full())).await
     }
 
-    async fn run(
+    /// Either of the two, with rests for as long as nobody waits. Returns how long those were.
+    pub(crate) async fn checkpoint_at_leisure(
+        self: &Arc<Self>,
+        view: View,
+        anew: bool,
+    ) -> Result<Duration, CheckpointError> {
+        let this = self.clone();
+        let write = if anew { Self::rewrite_rows } else { Self::write_rows };
+        self.run(move || {
+            let mut pace = this.pace(&this.checkpoint, &view);
+            write(&this, &view, &mut pace).map(|()| pace.rested())
+        })
+        .await
+    }
+
+    /// For writing a state that nobody waits for. Without threads a rest would stop everything.
+    fn pace<'a, T>(&self, lock: &'a PacedLock<T>, view: &View) -> Pace<'a> {
+        let may_rest = self.world.threads == Threads::System && self.has_room(view.bytes() + ROOM_TO_REST);
+        if may_rest { lock.leisure() } else { Pace::full() }
+    }
+
+    fn has_room(&self, bytes: u64) -> bool {
+        self.rows.parent().and_then(|dir| self.world.disk.free_bytes(dir)).is_none_or(|free| free > bytes)
+    }
+
+    async fn run<T: Send + 'static>(
         &self,
-        work: impl FnOnce() -> Result<(), CheckpointError> + Send + 'static,
-    ) -> Result<(), CheckpointError> {
+        work: impl FnOnce() -> Result<T, CheckpointError> + Send + 'static,
+    ) -> Result<T, CheckpointError> {
         let done = self.world.threads.run(work).await;
         done.unwrap_or_else(|error| Err(CheckpointError::Engine(error.into())))
     }
@@ -225,13 +253,12 @@ impl Persistence {
 
     /// Whether the checkpoint takes far more than its state, and there is room to write it anew.
     pub(crate) fn is_sparse(&self, view: &View, slack: u64) -> bool {
-        let enough = |free: u64| free > view.bytes().saturating_mul(SPARSE_FACTOR);
-        self.size_on_disk() > view.bytes().saturating_mul(SPARSE_FACTOR).saturating_add(slack)
-            && self.rows.parent().and_then(|dir| self.world.disk.free_bytes(dir)).is_none_or(enough)
+        let most = view.bytes().saturating_mul(SPARSE_FACTOR);
+        self.size_on_disk() > most.saturating_add(slack) && self.has_room(most)
     }
 
     /// One that fails is given up: what became of its files is unknown then.
-    fn write_rows(&self, view: &View) -> Result<(), CheckpointError> {
+    fn write_rows(&self, view: &View, pace: &mut Pace<'_>) -> Result<(), CheckpointError> {
         let mut rows = self.checkpoint.lock();
         if let Rows::Lost { closing } = &*rows {
             if closing.as_ref().is_some_and(|thread| !thread.is_finished()) {
@@ -241,7 +268,7 @@ impl Persistence {
             *rows = Rows::Open(Box::new(checkpoint::open(&*self.world.disk, &self.rows, self.owner)?.1));
         }
         let Rows::Open(checkpoint) = &mut *rows else { return Ok(()) };
-        let written = checkpoint.write(view);
+        let written = checkpoint.write_at(pace, view);
         self.size_on_disk.store(checkpoint.size_on_disk(), Ordering::Relaxed);
         if written.is_err()
             && let Rows::Open(failed) = std::mem::replace(&mut *rows, Rows::Lost { closing: None })
@@ -251,7 +278,7 @@ impl Persistence {
         written
     }
 
-    fn rewrite_rows(&self, view: &View) -> Result<(), CheckpointError> {
+    fn rewrite_rows(&self, view: &View, pace: &mut Pace<'_>) -> Result<(), CheckpointError> {
         let (disk, fresh) = (&*self.world.disk, fresh(&self.rows));
         let mut rows = self.checkpoint.lock();
         if !matches!(*rows, Rows::Open(_)) {
@@ -259,7 +286,7 @@ impl Persistence {
         }
         disk.remove_folder(&fresh).map_err(EngineError::from)?;
         let (_, mut written) = checkpoint::open(disk, &fresh, self.owner)?;
-        written.write(view)?;
+        written.write_at(pace, view)?;
         // A crash from here on costs the next start a longer replay, and nothing else.
         *rows = Rows::Lost { closing: None };
         let resumed = written.moved(|| {
@@ -280,13 +307,12 @@ impl Persistence {
     /// Closes the checkpoint's files, so that another process may open them.
     pub(crate) async fn close(self: &Arc<Self>) {
         let this = self.clone();
-        if self
-            .world
-            .threads
-            .run(move || drop(std::mem::replace(&mut *this.checkpoint.lock(), Rows::Closed)))
-            .await
-            .is_err()
-        {
+        let closed = self.world.threads.run(move || {
+            // A snapshot file that is under way must not be given its name among the files of whoever comes next.
+            let _naming = this.naming.lock();
+            *this.checkpoint.lock() = Rows::Closed;
+        });
+        if closed.await.is_err() {
             tracing::error!("closing the checkpoint panicked");
         }
     }
@@ -301,7 +327,8 @@ impl Persistence {
             if *this.saved.lock() > position {
                 return Ok(());
             }
-            let bytes = snapshot::save(&*this.world.disk, &this.snapshot, view, this.owner)?;
+            let pace = this.pace(&this.naming, &view);
+            let bytes = snapshot::save_at(pace, &*this.world.disk, &this.snapshot, view, this.owner)?;
             *this.saved.lock() = position;
             tracing::info!(bytes, ?position, "wrote a snapshot file");
             Ok(())

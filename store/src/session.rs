@@ -77,7 +77,7 @@ impl Item for Answer {
         owned.cmp(&key)
     }
     fn same(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.response, &other.response)
+        self.key() == other.key() && Arc::ptr_eq(&self.response, &other.response)
     }
 }
 

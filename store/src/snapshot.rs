@@ -22,6 +22,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use self::seal::Seal;
 use crate::{
+    pace::Pace,
     rows::{Collector, Damage, Meta, Owner, RowCursor},
     state_machine::{Position, State, StateMachine, View},
     world::{Disk, DiskReader, GrowingFile, Released, Threads},
@@ -381,8 +382,13 @@ pub enum LoadError {
 
 /// Writes a snapshot file: all of it, durably, or nothing. Returns its length.
 pub fn save(disk: &dyn Disk, path: &Path, view: View, owner: Owner) -> io::Result<u64> {
+    save_at(Pace::full(), disk, path, view, owner)
+}
+
+/// [`save`], at a pace.
+pub(crate) fn save_at(pace: Pace<'_>, disk: &dyn Disk, path: &Path, view: View, owner: Owner) -> io::Result<u64> {
     let unfinished = path.with_extension("unfinished");
-    match write_blocks(disk, &unfinished, view, owner) {
+    match write_blocks(pace, disk, &unfinished, view, owner) {
         Ok(len) => {
             disk.rename(&unfinished, path)?;
             if let Some(dir) = path.parent() {
@@ -398,10 +404,11 @@ pub fn save(disk: &dyn Disk, path: &Path, view: View, owner: Owner) -> io::Resul
     }
 }
 
-fn write_blocks(disk: &dyn Disk, path: &Path, view: View, owner: Owner) -> io::Result<u64> {
+fn write_blocks(mut pace: Pace<'_>, disk: &dyn Disk, path: &Path, view: View, owner: Owner) -> io::Result<u64> {
     let mut file = GrowingFile::new(disk.create(path)?);
     for block in SnapshotSource::new(view, owner) {
         file.append(&block?)?;
+        pace.step();
     }
     file.finish()
 }

@@ -232,6 +232,7 @@ fn spawn_tasks(
     inner.spawn(space::run(weak.clone()));
     inner.spawn(acquaintance::run(weak.clone()));
     inner.spawn(upkeep::check_snapshot_file(weak.clone()));
+    inner.spawn(upkeep::tend_log(weak.clone()));
     inner.spawn(upkeep::run(weak));
     inner.spawn(watch_health(inner.raft.clone(), inner.shutdown.clone()));
 }

@@ -8,14 +8,18 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::{inner::Inner, snapshot::LoadError, state_machine::Position};
+use crate::{inner::Inner, pace::REST_FACTOR, snapshot::LoadError, state_machine::Position};
 
 /// How often the member looks.
 const TICK: Duration = Duration::from_millis(500);
-/// Between two checkpoints, unless much is written.
+/// The end of a quiet log is sealed after twice this time at most.
+const SEAL_TICK: Duration = Duration::from_millis(250);
+/// Between two checkpoints, unless much is written, or little.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(5);
-/// A checkpoint takes a fifth of one core at most: after each, four times its duration of rest.
-const REST_FACTOR: u32 = 4;
+/// So little is replayed in about the time that a checkpoint takes for its flushes.
+const LITTLE_BYTES: u64 = 256 * 1024;
+/// Between two checkpoints of little.
+const LITTLE_EVERY: Duration = Duration::from_secs(60);
 
 /// After a start the disk has other things to do than to be checked.
 const CHECK_AFTER: Duration = Duration::from_secs(60);
@@ -25,60 +29,79 @@ struct Upkeep {
     checkpointed: Option<Position>,
     checkpointed_at: Instant,
     log_bytes: u64,
+    state_bytes: u64,
     rest_until: Instant,
 }
 
-/// Checkpoints, snapshot files and the purging of the log.
+/// Writes checkpoints.
 pub(crate) async fn run(store: Weak<Inner>) {
     let now = Instant::now();
-    let mut upkeep = Upkeep { checkpointed: None, checkpointed_at: now, log_bytes: 0, rest_until: now };
+    let mut upkeep = Upkeep { checkpointed: None, checkpointed_at: now, log_bytes: 0, state_bytes: 0, rest_until: now };
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         let Some(store) = store.upgrade() else { return };
-        if let Err(error) = store.wal.seal().await {
-            tracing::debug!(%error, "the log is closed");
-        }
         if let Err(error) = store.persistence.forget_abandoned().await {
             tracing::warn!(%error, "the file of a snapshot that never arrived whole cannot be removed");
         }
         upkeep.checkpoint(&store).await;
+    }
+}
+
+/// Seals and shortens the log, however long a checkpoint takes.
+pub(crate) async fn tend_log(store: Weak<Inner>) {
+    loop {
+        tokio::time::sleep(SEAL_TICK).await;
+        let Some(store) = store.upgrade() else { return };
+        if let Err(error) = store.wal.seal().await {
+            tracing::debug!(%error, "the log is closed");
+        }
         shorten_log(&store).await;
     }
 }
 
 impl Upkeep {
+    /// From the last checkpoint to the next, with log and state of these sizes by now.
+    fn interval(&self, log_bytes: u64, state_bytes: u64, much: u64) -> Duration {
+        // A short entry may delete a lot, and the last checkpoint keeps all of that in memory.
+        let changed = log_bytes.abs_diff(self.log_bytes).max(state_bytes.abs_diff(self.state_bytes));
+        if log_bytes.saturating_sub(self.log_bytes) > much {
+            Duration::ZERO
+        } else if self.checkpointed.is_some() && changed < LITTLE_BYTES.min(much / 16) {
+            LITTLE_EVERY
+        } else {
+            CHECKPOINT_EVERY
+        }
+    }
+
     async fn checkpoint(&mut self, store: &Arc<Inner>) {
         // Nothing depends on it, and whatever room there is belongs to the log.
         if store.space.is_low() {
             return;
         }
         let view = store.state.view();
-        let log_bytes = store.wal.retained_bytes();
-        let much = log_bytes.saturating_sub(self.log_bytes) > store.config.limits.checkpoint_bytes;
-        let now = Instant::now();
-        let due = much || now > self.checkpointed_at + CHECKPOINT_EVERY;
-        if !due || now < self.rest_until || view.position() == self.checkpointed {
+        let (position, log_bytes, state_bytes) = (view.position(), store.wal.retained_bytes(), view.bytes());
+        let (now, much) = (Instant::now(), store.config.limits.checkpoint_bytes);
+        if now < self.rest_until || position == self.checkpointed {
             return;
         }
-        let position = view.position();
-        let sparse = store.persistence.is_sparse(&view, store.config.limits.checkpoint_bytes);
-        let written = match sparse {
-            true => store.persistence.rewrite(view).await,
-            false => store.persistence.checkpoint(view).await,
-        };
-        if let Err(error) = written {
-            tracing::error!(%error, "a checkpoint failed; a restart will replay more of the log");
-            self.rest_until = now + CHECKPOINT_EVERY;
+        let (waited, sparse) = (now - self.checkpointed_at, store.persistence.is_sparse(&view, much));
+        let due = waited > self.interval(log_bytes, state_bytes, much) || sparse && waited > CHECKPOINT_EVERY;
+        if !due {
             return;
         }
-        *self = Self {
-            checkpointed: position,
-            checkpointed_at: now,
-            log_bytes,
-            rest_until: now + now.elapsed() * REST_FACTOR,
-        };
+        match store.persistence.checkpoint_at_leisure(view, sparse).await {
+            Ok(rested) => {
+                // What a long one could not rest on its way it does now: checkpoints take a quarter of one core at most.
+                let rest_until = now + now.elapsed().saturating_sub(rested) * REST_FACTOR;
+                *self = Self { checkpointed: position, checkpointed_at: now, log_bytes, state_bytes, rest_until };
+            }
+            Err(error) => {
+                tracing::error!(%error, "a checkpoint failed; a restart will replay more of the log");
+                self.rest_until = now + CHECKPOINT_EVERY;
+            }
+        }
     }
 }
 
@@ -141,7 +164,20 @@ fn purgeable(wanted: u64, saved: Option<u64>, purged: Option<u64>) -> Option<u64
 
 #[cfg(test)]
 mod tests {
-    use super::purgeable;
+    use super::*;
+
+    #[test]
+    fn the_more_has_changed_the_sooner_a_checkpoint_follows() {
+        const MUCH: u64 = 64 << 20;
+        let (now, checkpointed) = (Instant::now(), Some(Position::default()));
+        let last = Upkeep { checkpointed, checkpointed_at: now, log_bytes: MUCH, state_bytes: MUCH, rest_until: now };
+        assert_eq!(last.interval(MUCH + 100, MUCH + 100, MUCH), LITTLE_EVERY);
+        assert_eq!(last.interval(MUCH + LITTLE_BYTES, MUCH, MUCH), CHECKPOINT_EVERY);
+        assert_eq!(last.interval(MUCH + 100, 0, MUCH), CHECKPOINT_EVERY, "a compaction");
+        assert_eq!(last.interval(0, MUCH, MUCH), CHECKPOINT_EVERY, "a purge hides what was written");
+        assert_eq!(last.interval(3 * MUCH, MUCH, MUCH), Duration::ZERO);
+        assert_eq!(Upkeep { checkpointed: None, ..last }.interval(MUCH, MUCH, MUCH), CHECKPOINT_EVERY);
+    }
 
     #[test]
     fn a_snapshot_file_that_the_log_has_outrun_is_used_before_the_next_one_is_made() {

@@ -146,7 +146,8 @@ impl Wal {
     }
 
     /// Lets a record follow what was acknowledged last, unless one does: only then can damage there be told from a write that was
-    /// never finished.
+    /// never finished. What came since the call before is left to the next one: in a busy log each batch seals the last, and a flush
+    /// for nothing else would be in its way.
     pub(crate) async fn seal(&self) -> io::Result<()> {
         self.submit(Job::Seal).await
     }

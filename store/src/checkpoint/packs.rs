@@ -20,6 +20,7 @@ use super::{CheckpointError, ROW_BYTES_MAX, opened, sealed};
 use crate::{
     engine::{Changes, Engine, EngineError},
     mvcc::revision::Record,
+    pace::Pace,
     rows::{Damage, RECORD_FIXED, RecordAt, encode_record, record_at},
 };
 
@@ -33,6 +34,8 @@ const RECORD_BYTES_MAX: usize = ROW_BYTES_MAX / 2;
 /// However small its cache, sled keeps 256 pages of up to 20 rows in memory. So a pack is no larger than it takes for the largest
 /// record; with what sled adds, it fits one of the allocator's sizes.
 const PACK_BYTES_MAX: usize = 3584 - 16;
+/// Changes of one batch while packs are written anew: sled goes to the disk for each batch.
+const TIDY_CHANGES: usize = 128;
 
 /// Which packs there are, and which of their records are gone.
 #[derive(Debug, Default)]
@@ -143,7 +146,8 @@ impl Packs {
     }
 
     /// Writes the packs anew of whose records most are gone. What the rows say stays the same, at every step.
-    pub(super) fn tidy(&mut self, engine: &mut dyn Engine) -> Result<(), CheckpointError> {
+    pub(super) fn tidy(&mut self, engine: &mut dyn Engine, pace: &mut Pace<'_>) -> Result<(), CheckpointError> {
+        let mut changes = Changes::new();
         for first in mem::take(&mut self.sparse) {
             let Some(pack) = self.packs.get_mut(&first) else { continue };
             let row = engine.get(&key(PACK, first))?.ok_or_else(|| EngineError::new("a pack of records is missing"))?;
@@ -159,7 +163,14 @@ impl Packs {
                 }
             }
             pack.noted = false;
-            engine.write(vec![(key(PACK, first), Some(sealed(&kept))), (key(NOTE, first), None)])?;
+            changes.extend([(key(PACK, first), Some(sealed(&kept))), (key(NOTE, first), None)]);
+            if changes.len() >= TIDY_CHANGES {
+                engine.write(mem::take(&mut changes))?;
+                pace.step();
+            }
+        }
+        if !changes.is_empty() {
+            engine.write(changes)?;
         }
         Ok(())
     }

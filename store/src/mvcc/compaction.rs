@@ -4,7 +4,7 @@
 //! at a time, with the commands that follow, so no command pays for a long history. What goes with which command
 //! depends on the log alone, so all members hold the same records after the same entry.
 
-use std::sync::Arc;
+use std::{hint::black_box, sync::Arc};
 
 use crate::{
     error::Error,
@@ -39,6 +39,9 @@ impl Mvcc {
 
     /// Drops some of what no read can reach any more.
     pub(crate) fn scrub(&mut self) {
+        if self.scrubbed.0 <= self.compacted {
+            self.prefetch_scrubbed();
+        }
         let mut done = 0;
         while done < EVENTS_PER_COMMAND && self.scrubbed.0 <= self.compacted {
             let next = self.log.at_or_after(self.scrubbed).filter(|batch| batch.revision <= self.compacted).cloned();
@@ -49,6 +52,17 @@ impl Mvcc {
             self.scrubbed = (batch.revision, batch.part + 1);
             done += self.scrub_batch(&batch);
         }
+    }
+
+    /// What is dropped is old and in no cache: fetched side by side, it is waited for once.
+    fn prefetch_scrubbed(&self) {
+        let batches = self.log.iter_from(self.scrubbed).take_while(|batch| batch.revision <= self.compacted);
+        let events = batches.flat_map(|batch| batch.events.iter()).take(EVENTS_PER_COMMAND);
+        let records: Vec<&Record> = events.filter_map(|event| event.previous.as_deref()).collect();
+        for Record { kv, .. } in &records {
+            black_box([kv.key.first(), kv.value.first(), kv.value.last()].map(Option::<&u8>::copied));
+        }
+        self.past.prefetch(records.iter().map(|record| record.place()));
     }
 
     /// Returns how much that counts. It must be the same on a member that was restored from a snapshot in between.

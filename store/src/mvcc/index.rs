@@ -45,7 +45,7 @@ pub(crate) trait Item: Clone {
     fn fingerprint(&self) -> u64 {
         fingerprint(Self::bytes(&self.key()))
     }
-    /// Whether both are the very same version of the item.
+    /// Whether both are the very same version of one item. It is asked of items with different keys, too.
     fn same(&self, other: &Self) -> bool;
 }
 
@@ -426,6 +426,11 @@ impl<T: Item> Tree<T> {
                 (Some(Part::Node(a)), Some(Part::Node(b))) if a.count() < b.count() => open(&mut new),
                 (Some(Part::Node(_)), _) => open(&mut old),
                 (_, Some(Part::Node(_))) => open(&mut new),
+                // Most of a leaf that differs is the same, and its keys need not be fetched from memory.
+                (Some(Part::Item(a)), Some(Part::Item(b))) if a.same(b) => {
+                    old.pop();
+                    new.pop();
+                }
                 (Some(Part::Item(a)), Some(Part::Item(b))) => match a.compare(b.key()) {
                     Ordering::Less => {
                         changed(Some(a), None);
@@ -436,9 +441,7 @@ impl<T: Item> Tree<T> {
                         new.pop();
                     }
                     Ordering::Equal => {
-                        if !a.same(b) {
-                            changed(Some(a), Some(b));
-                        }
+                        changed(Some(a), Some(b));
                         old.pop();
                         new.pop();
                     }

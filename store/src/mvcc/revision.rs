@@ -151,7 +151,7 @@ impl Item for Batch {
         owned.cmp(&key)
     }
     fn same(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.events, &other.events)
+        self.key() == other.key() && Arc::ptr_eq(&self.events, &other.events)
     }
 }
 

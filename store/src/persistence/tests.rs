@@ -14,7 +14,6 @@ use super::{
 use crate::{
     StartError,
     wal::failing_disk::{Failing, FailingDisk},
-    world::Threads,
 };
 
 const OWNER: Owner = Owner { cluster_id: 1, member_id: 2 };
@@ -104,6 +103,20 @@ async fn a_snapshot_file_never_takes_the_place_of_a_newer_one() {
     persistence.install(&machine, received).await.unwrap();
     persistence.save(older).await.unwrap();
     assert_eq!(persistence.saved(), newer.position());
+    persistence.close().await;
+    let (machine, _) = Persistence::open(World::unreachable(), dir.path(), OWNER).unwrap();
+    assert_eq!(machine.view().position(), newer.position());
+}
+
+/// Upkeep and a stop each take a view, and then wait for the checkpoint.
+#[tokio::test]
+async fn a_checkpoint_never_goes_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let (machine, persistence) = Persistence::open(World::unreachable(), dir.path(), OWNER).unwrap();
+    let persistence = Arc::new(persistence);
+    let (older, newer) = (put(&machine, 1), put(&machine, 2));
+    persistence.checkpoint(newer.clone()).await.unwrap();
+    persistence.checkpoint_at_leisure(older, false).await.unwrap();
     persistence.close().await;
     let (machine, _) = Persistence::open(World::unreachable(), dir.path(), OWNER).unwrap();
     assert_eq!(machine.view().position(), newer.position());

@@ -192,6 +192,26 @@ async fn damage_in_what_was_acknowledged_last_is_no_torn_write() {
 }
 
 #[tokio::test]
+async fn a_busy_log_is_not_flushed_for_a_seal_and_a_quiet_one_is_sealed() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let world = World { random: Arc::new(|| 7), ..world() };
+    let [asked, unasked] = dirs.each_ref().map(|dir| Wal::open(&world, dir.path(), IDENTITY, SMALL).unwrap());
+    let differ = || fs::read(&segments(&dirs[0])[0]).unwrap() != fs::read(&segments(&dirs[1])[0]).unwrap();
+    for wal in [&asked, &unasked] {
+        wal.save_vote(Vote { term: 1, node_id: 1, committed: true }).await.unwrap();
+    }
+    for index in 0..3 {
+        asked.seal().await.unwrap();
+        append(&asked, vec![entry(1, index)]).await;
+        append(&unasked, vec![entry(1, index)]).await;
+    }
+    assert!(!differ());
+    asked.seal().await.unwrap();
+    asked.seal().await.unwrap();
+    testing::eventually(Duration::from_secs(20), async || differ().then_some(()).ok_or("not sealed")).await;
+}
+
+#[tokio::test]
 async fn damage_in_a_whole_segment_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let wal = open(&dir).unwrap();

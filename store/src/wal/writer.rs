@@ -101,6 +101,8 @@ pub(super) struct Writer {
     must_flush: bool,
     /// Nothing that was acknowledged stands at the very end of the log.
     is_sealed: bool,
+    /// Something was acknowledged since a seal was last asked for.
+    is_busy: bool,
     /// The last entry of the log, this batch included.
     last: Option<Position>,
     stop: bool,
@@ -162,6 +164,7 @@ impl Writer {
             completions: Vec::new(),
             must_flush: false,
             is_sealed: false,
+            is_busy: false,
             last,
             stop: false,
             waiting: false,
@@ -273,6 +276,7 @@ impl Writer {
                 (self.purged, self.last) = (self.purged.max(Some(upto)), self.last.max(Some(upto)));
                 self.records.push(Record::Purge(upto));
             }
+            Job::Seal if self.is_busy => self.is_busy = false,
             Job::Seal => self.seal(),
             Job::Stop => {
                 self.seal();
@@ -332,6 +336,7 @@ impl Writer {
         self.begun = (self.vote, self.committed, self.purged);
         self.shared.index.lock().written(&self.places);
         self.is_sealed = self.completions.is_empty();
+        self.is_busy |= !self.is_sealed;
         for completion in self.completions.drain(..) {
             completion.succeed();
         }

@@ -37,6 +37,13 @@ fn search_from<T: Item>(items: &[T], key: T::Key<'_>, guess: Option<usize>) -> R
         Some((at, Ordering::Equal)) => Ok(at),
         // A newer version of a key comes after the last one: what follows that has another fingerprint, so another key.
         Some((at, Ordering::Less)) if T::HAS_BYTES && T::bytes(&items[at].key()) == T::bytes(&key) => Err(at + 1),
+        // Compaction looks for the oldest version of a key.
+        Some((at, Ordering::Greater))
+            if let Some(first) = items.iter().position(|item| item.fingerprint() == items[at].fingerprint())
+                && items[first].compare(key).is_eq() =>
+        {
+            Ok(first)
+        }
         _ => items.binary_search_by(|item| item.compare(key)),
     }
 }

@@ -170,13 +170,15 @@ fn small_records_share_rows_until_they_are_gone() {
 
 #[test]
 fn a_crash_at_any_write_of_a_checkpoint_that_forgets_leaves_one_that_is_whole() {
+    let mut lists_left = Vec::new();
     for writes in 0..12 {
         let rows = Memory::default();
         let (machine, mut keeper) = checkpoint::open_memory(rows.clone(), OWNER).unwrap();
         let mut bench = Bench { machine, index: 0 };
         for round in 0..3 {
             for n in 0..60 {
-                bench.run(put(&format!("k{n}"), &format!("{round} {}", "v".repeat(1000)))).unwrap();
+                let bytes = if n % 10 == 9 { 100_000 } else { 1000 };
+                bench.run(put(&format!("k{n}"), &format!("{round} {}", "v".repeat(bytes)))).unwrap();
             }
             keeper.write(&bench.machine.view()).unwrap();
         }
@@ -186,7 +188,9 @@ fn a_crash_at_any_write_of_a_checkpoint_that_forgets_leaves_one_that_is_whole() 
         rows.fail_after(writes);
         let done = keeper.write(&bench.machine.view());
         rows.fail_after(usize::MAX);
+        lists_left.push(keys(&rows, b'c').len());
         let (again, mut keeper) = checkpoint::open_memory(rows.clone(), OWNER).unwrap();
+        assert!(keys(&rows, b'c').is_empty());
         let hash = again.view().hash();
         assert!(hash == before || hash == bench.machine.view().hash(), "after {writes} writes");
         assert!(done.is_err() || hash == bench.machine.view().hash(), "after {writes} writes");
@@ -197,6 +201,8 @@ fn a_crash_at_any_write_of_a_checkpoint_that_forgets_leaves_one_that_is_whole() 
         let (again, _) = checkpoint::open_memory(rows, OWNER).unwrap();
         assert_same(&again, &bench.machine);
     }
+    lists_left.dedup();
+    assert_eq!(lists_left, [0, 2, 1, 0], "before, within and after the sweep");
 }
 
 #[test]
