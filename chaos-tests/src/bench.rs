@@ -26,8 +26,8 @@ pub mod watchers;
 pub const FILL_KEYS: u64 = 100_000;
 /// The size of each of their values.
 pub const FILL_BYTES: usize = 1024;
-/// Within this time after its last write Kontiki has made its checkpoint, which must not fall into another server's run.
-pub const SETTLING: std::time::Duration = std::time::Duration::from_millis(6500);
+/// Within this time after a heavy load Kontiki has mostly made its checkpoint, which is not to fall into another server's run.
+pub const SETTLING: std::time::Duration = std::time::Duration::from_secs(9);
 
 /// The runtime of a ceiling, or of a generator: threads of a generator that wake each other take from the servers what they give
 /// to nobody.

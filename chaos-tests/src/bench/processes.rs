@@ -34,6 +34,15 @@ pub fn processor_time(pids: &[i32]) -> Duration {
     pids.iter().flat_map(|pid| [ticks(*pid, 11), ticks(*pid, 12)]).flatten().map(|ticks| TICK * ticks).sum()
 }
 
+/// For how long a hypervisor has kept this machine's cores waiting so far (proc_stat(5): steal). No server can help that.
+///
+/// # Errors
+/// When the kernel does not say.
+pub fn stolen_time() -> Result<Duration> {
+    let stat = std::fs::read_to_string("/proc/stat")?;
+    Ok(TICK * stat.split_ascii_whitespace().nth(8).context("a short /proc/stat")?.parse::<u32>()?)
+}
+
 /// Tells processes to end, and waits until they have: an instrumented one writes its profile then.
 #[expect(clippy::disallowed_methods, reason = "it looks again and again, and has no runtime in a destructor")]
 pub fn end(pids: &[i32]) {

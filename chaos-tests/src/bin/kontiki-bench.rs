@@ -212,7 +212,8 @@ async fn measure_small(bench: &mut Bench<'_>, facts: &mut Facts) -> Result<()> {
     }
     for (name, watches, streams, puts_a_second) in watches {
         if bench.wants(name) {
-            let load = Watchers { watches, streams, puts_a_second, duration: Duration::from_secs(4) };
+            let duration = Duration::from_secs(bench.arguments.seconds);
+            let load = Watchers { watches, streams, puts_a_second, duration };
             for Measured { kind, members } in &servers {
                 facts.add(name, *kind, watched(load, &**members).await?);
                 settle(*kind, &servers).await;
@@ -230,13 +231,16 @@ async fn watched(load: Watchers, members: &dyn Members) -> Result<String> {
     } else {
         server::channels(members, load.streams).await?
     };
-    let mut runs = Vec::new();
+    let (mut runs, stolen_before) = (Vec::new(), processes::stolen_time()?);
     for _ in 0..RUNS {
         runs.push(costed(members, watchers::run(load, &channels)).await?);
     }
     runs.sort_by_key(|run| run.figures.p99);
     let Run { figures, servers, .. } = &runs[RUNS / 2];
-    Ok(format!("{}, {:.1} µs of processor time an event", table::cell(Some(figures)), servers.as_secs_f64() * 1e6))
+    let (cell, micros) = (table::cell(Some(figures)), servers.as_secs_f64() * 1e6);
+    // The slowest two puts make the 99th percentile, and a few stolen milliseconds make a slow put.
+    let stolen = processes::stolen_time()?.saturating_sub(stolen_before).as_millis();
+    Ok(format!("{cell}, {micros:.1} µs of processor time an event, {stolen} ms stolen"))
 }
 
 /// Runs a load on each server in turn, and prints its row.
