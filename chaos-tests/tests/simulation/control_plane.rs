@@ -112,7 +112,7 @@ pub(crate) fn schedule_of(seed: u64) -> Schedule {
 
 /// Runs one seed with the trouble given. An error names what was violated.
 pub(crate) fn run(seed: u64, schedule: Schedule, planted: Option<Planted>) -> Result<Report, String> {
-    in_simulated_time(seed, simulate(seed, schedule, planted))
+    in_simulated_time(seed, planted.is_some(), simulate(seed, schedule, planted))
 }
 
 async fn simulate(seed: u64, schedule: Schedule, planted: Option<Planted>) -> Result<Report, String> {

@@ -2,14 +2,16 @@
 //! looked at.
 
 use std::{
+    cell::Cell,
     collections::BTreeMap,
     hash::{DefaultHasher, Hash, Hasher},
+    panic,
+    sync::{Arc, Once},
     time::Duration,
 };
 
 use parking_lot::Mutex;
 use proto::etcdserverpb::{HashKvRequest, maintenance_client::MaintenanceClient};
-use std::sync::Arc;
 use store::{Store, world::Planted};
 use tokio::{runtime::RngSeed, task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
@@ -68,7 +70,7 @@ pub(crate) fn schedule_of(seed: u64) -> Schedule {
 /// Runs one seed with the faults given. An error names what was violated.
 pub(crate) fn run(seed: u64, schedule: Schedule, planted: Option<Planted>) -> Result<Report, String> {
     let before = core_time();
-    let report = in_simulated_time(seed, simulate(seed, schedule, planted))?;
+    let report = in_simulated_time(seed, planted.is_some(), simulate(seed, schedule, planted))?;
     Ok(Report { core: core_time().saturating_sub(before), ..report })
 }
 
@@ -79,15 +81,39 @@ fn core_time() -> Duration {
 }
 
 /// Runs on one thread, where time passes only when there is nothing else to do. Nothing may be left of it then: members that
-/// hold themselves up are a leak of the product's, too.
-pub(crate) fn in_simulated_time<T>(seed: u64, simulation: impl Future<Output = T>) -> T {
+/// hold themselves up are a leak of the product's, too. A task that panics fails the run, unless a bug is planted: that is for the
+/// invariants to find.
+pub(crate) fn in_simulated_time<T>(
+    seed: u64,
+    has_bug: bool,
+    simulation: impl Future<Output = Result<T, String>>,
+) -> Result<T, String> {
+    take_panic();
     let mut builder = tokio::runtime::Builder::new_current_thread();
-    // A task that panics fails the run, whether or not anybody waits for it.
-    builder.unhandled_panic(tokio::runtime::UnhandledPanic::ShutdownRuntime);
     let seeded = builder.enable_time().start_paused(true).rng_seed(RngSeed::from_bytes(&seed.to_be_bytes()));
     let outcome = seeded.build().expect("a runtime").block_on(simulation);
     assert!(network::is_gone(), "something outlives the run, and with it all of its members");
-    outcome
+    take_panic().filter(|_| !has_bug).map_or(outcome, |panic| Err(format!("no task panics: {panic}")))
+}
+
+/// The first panic of this thread since the last call. The runtime swallows those of tasks that nobody waits for.
+fn take_panic() -> Option<String> {
+    thread_local!(static FIRST: Cell<Option<String>> = const { Cell::new(None) });
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let before = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            FIRST.set(FIRST.take().or_else(|| Some(info.to_string())));
+            before(info);
+        }));
+    });
+    FIRST.take()
+}
+
+#[test]
+fn a_panic_that_nobody_minds_fails_the_run() {
+    let outcome = in_simulated_time(1, false, async { Ok(tokio::spawn(async { panic!("planted") }).await.is_err()) });
+    assert!(outcome.unwrap_err().contains("planted"));
 }
 
 /// Looks again after each pause, in simulated time, until `check` is content. The last complaint is the error when it is not
