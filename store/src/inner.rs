@@ -12,7 +12,7 @@ use openraft::{
     errors::{ForwardToLeader, LinearizableReadError, RaftError},
     rt::watch::WatchReceiver as _,
 };
-use parking_lot::Mutex;
+use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 use prost::Message;
 use proto::raftpb::{
     Command, CommandResponse, ForwardRequest, ForwardResponse, ForwardedAnswer, ForwardedCommand, KeepAliveRequest,
@@ -297,13 +297,18 @@ impl Inner {
         }
         self.wait_applied(confirmed.index).await;
         let now = Instant::now();
-        match self.leases.lock().as_mut() {
-            Some(clock) => {
-                clock.observe(&self.state.view(), now);
-                Ok(KeepAliveResponse { ttl: clock.renew(id, now).unwrap_or(0), ..KeepAliveResponse::default() })
-            }
-            None => Ok(not_leader(None)),
-        }
+        let Some(mut clock) = self.lease_clock(now) else { return Ok(not_leader(None)) };
+        Ok(KeepAliveResponse { ttl: clock.renew(id, now).unwrap_or(0), ..KeepAliveResponse::default() })
+    }
+
+    /// The clock of the present term, with all that is applied by now; `None` unless this member leads.
+    pub(crate) fn lease_clock(&self, now: Instant) -> Option<MappedMutexGuard<'_, LeaseClock>> {
+        let term = self.wal.vote()?.term;
+        let clock =
+            MutexGuard::try_map(self.leases.lock(), |clock| clock.as_mut().filter(|clock| clock.term() == term));
+        let mut clock = clock.ok()?;
+        clock.observe(&self.state.view(), now);
+        Some(clock)
     }
 
     /// Renews a lease through the leader. Its time to live, or `None` when there is no such lease.

@@ -2,11 +2,13 @@
 //!
 //! The state machine knows which leases exist and which keys hang on them; a lease ends there by a command only. Time
 //! is the leader's alone: its `LeaseClock` says which leases ran out, and starts over with full times on a new leader,
-//! so that a lease may live longer than its time to live, but never shorter.
+//! so that a lease may live longer than its time to live, but never shorter. A clock counts for one term: what it says
+//! afterwards knows nothing of the renewals that another leader has granted.
 
 use std::{
     cmp::Ordering,
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
@@ -36,7 +38,8 @@ pub struct Lease {
     pub ttl: i64,
 }
 
-impl Item for Lease {
+/// Each grant is an item of its own, also that of an id which was revoked a moment before.
+impl Item for Arc<Lease> {
     type Key<'a> = i64;
     type Owned = i64;
 
@@ -53,7 +56,7 @@ impl Item for Lease {
         owned.cmp(&key)
     }
     fn same(&self, other: &Self) -> bool {
-        self == other
+        Self::ptr_eq(self, other)
     }
 }
 
@@ -88,7 +91,7 @@ impl Item for Attachment {
 /// All leases and what hangs on them.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Leases {
-    granted: Tree<Lease>,
+    granted: Tree<Arc<Lease>>,
     attached: Tree<Attachment>,
 }
 
@@ -97,7 +100,7 @@ impl Leases {
     pub(crate) fn rebuild(granted: impl IntoIterator<Item = Lease>, mvcc: &Mvcc) -> Self {
         let mut leases = Self::default();
         for lease in granted {
-            leases.granted.insert(lease);
+            leases.granted.insert(lease.into());
         }
         for kv in mvcc.current.iter().map(|current| &current.0.kv) {
             leases.attach(kv.lease, kv.key.clone());
@@ -106,11 +109,11 @@ impl Leases {
     }
 
     pub(crate) fn get(&self, id: i64) -> Option<Lease> {
-        self.granted.get(id).copied()
+        self.granted.get(id).map(|lease| **lease)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = Lease> + '_ {
-        self.granted.iter().copied()
+        self.granted.iter().map(|lease| **lease)
     }
 
     /// The keys that hang on the lease, in order.
@@ -130,7 +133,7 @@ impl Leases {
             return Err(Error::LeaseExists);
         }
         let lease = Lease { id: request.id, ttl: request.ttl.max(TTL_SECONDS_MIN) };
-        self.granted.insert(lease);
+        self.granted.insert(lease.into());
         Ok(lease)
     }
 
@@ -156,7 +159,7 @@ impl Leases {
         }
     }
 
-    pub(crate) fn granted(&self) -> &Tree<Lease> {
+    pub(crate) fn granted(&self) -> &Tree<Arc<Lease>> {
         &self.granted
     }
 }
@@ -164,6 +167,7 @@ impl Leases {
 /// When each lease runs out, on the leader. Pure: the time is always given.
 #[derive(Debug, Default)]
 pub struct LeaseClock {
+    term: u64,
     seen: Leases,
     deadlines: BTreeMap<i64, Instant>,
     /// Leases that ran out and whose revocation is under way: they cannot be renewed any more.
@@ -173,20 +177,25 @@ pub struct LeaseClock {
 
 impl LeaseClock {
     /// Starts with every lease at its full time: what a new leader does.
-    pub fn new(view: &crate::state_machine::View, now: Instant) -> Self {
-        let mut clock = Self::default();
+    pub fn new(term: u64, view: &crate::state_machine::View, now: Instant) -> Self {
+        let mut clock = Self { term, ..Self::default() };
         clock.observe(view, now);
         clock
+    }
+
+    /// The term whose leader it is for.
+    pub fn term(&self) -> u64 {
+        self.term
     }
 
     /// Takes in what was granted and revoked since the last call. Costs what has changed.
     pub fn observe(&mut self, view: &crate::state_machine::View, now: Instant) {
         let seen = std::mem::replace(&mut self.seen, view.leases_state().clone());
         let mut changes = Vec::new();
-        seen.granted.diff(&self.seen.granted, |before, after| changes.push((before.copied(), after.copied())));
+        seen.granted.diff(&self.seen.granted, |before, after| changes.push((before.cloned(), after.cloned())));
         for (before, after) in changes {
             match (before, after) {
-                (_, Some(lease)) => self.arm(lease, now),
+                (_, Some(lease)) => self.arm(*lease, now),
                 (Some(lease), None) => self.disarm(lease.id),
                 (None, None) => {}
             }
@@ -267,10 +276,26 @@ mod tests {
         machine.apply(1, index, &Command { body, ..Command::default() }).unwrap();
     }
 
+    fn revoke(machine: &StateMachine, index: u64, id: i64) {
+        let body = Some(Body::LeaseRevoke(proto::etcdserverpb::LeaseRevokeRequest { id }));
+        machine.apply(1, index, &Command { body, ..Command::default() }).unwrap();
+    }
+
+    #[test]
+    fn a_lease_that_is_granted_again_between_two_looks_has_its_full_time() {
+        let (machine, start) = (StateMachine::new(), Instant::now());
+        grant(&machine, 1, 7, 60);
+        let mut clock = LeaseClock::new(1, &machine.view(), start);
+        revoke(&machine, 2, 7);
+        grant(&machine, 3, 7, 60);
+        clock.observe(&machine.view(), after(start, 59));
+        assert_eq!(clock.next_deadline(), Some(after(start, 119)));
+    }
+
     #[test]
     fn a_lease_ends_when_it_is_not_renewed_and_cannot_be_renewed_after() {
         let (machine, start) = (StateMachine::new(), Instant::now());
-        let mut clock = LeaseClock::new(&machine.view(), start);
+        let mut clock = LeaseClock::new(1, &machine.view(), start);
         grant(&machine, 1, 7, 10);
         grant(&machine, 2, 8, 10);
         clock.observe(&machine.view(), start);
@@ -292,10 +317,9 @@ mod tests {
         grant(&machine, 1, 7, 10);
         grant(&machine, 2, 8, i64::MAX / 4);
         assert!(machine.view().lease(8).is_none(), "a time to live beyond etcd's limit");
-        let mut clock = LeaseClock::new(&machine.view(), after(start, 60));
+        let mut clock = LeaseClock::new(1, &machine.view(), after(start, 60));
         assert_eq!(clock.remaining(7, after(start, 60)), Some(10));
-        let body = Some(Body::LeaseRevoke(proto::etcdserverpb::LeaseRevokeRequest { id: 7 }));
-        machine.apply(1, 3, &Command { body, ..Command::default() }).unwrap();
+        revoke(&machine, 3, 7);
         clock.observe(&machine.view(), after(start, 61));
         assert_eq!((clock.remaining(7, start), clock.next_deadline()), (None, None));
     }

@@ -475,10 +475,7 @@ impl Inner {
 
     fn lease_remaining(&self, id: i64) -> Result<i64, Failure> {
         let now = tokio::time::Instant::now();
-        let mut leases = self.leases.lock();
-        let clock = leases.as_mut().ok_or(Failure::NotLeader)?;
-        clock.observe(&self.state.view(), now);
-        Ok(clock.remaining(id, now).unwrap_or(-1))
+        Ok(self.lease_clock(now).ok_or(Failure::NotLeader)?.remaining(id, now).unwrap_or(-1))
     }
 
     /// Learners that have nearly all of the log.

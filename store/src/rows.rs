@@ -176,7 +176,7 @@ pub(crate) fn decode_record(mut from: Bytes) -> Result<Record, Damage> {
     Ok(Record { kv: KeyValue { key, create_revision, mod_revision, version, value, lease }, sub, tombstone })
 }
 
-pub(crate) fn encode_lease(to: &mut Vec<u8>, lease: &Lease) {
+pub(crate) fn encode_lease(to: &mut Vec<u8>, lease: &Arc<Lease>) {
     to.put_i64(lease.id);
     to.put_i64(lease.ttl);
 }

@@ -10,7 +10,7 @@ use openraft::{Instant as _, rt::watch::WatchReceiver as _};
 use proto::{etcdserverpb::LeaseRevokeRequest, raftpb::command};
 use tokio::{task::JoinSet, time::Instant};
 
-use crate::{Error, Proposal, inner::Inner, lease::LeaseClock, oversight::Oversight};
+use crate::{Error, Proposal, inner::Inner, lease::LeaseClock, oversight::Oversight, world::Planted};
 
 /// How often the leader looks. A lease lives this much longer at most.
 const TICK: Duration = Duration::from_millis(100);
@@ -53,7 +53,7 @@ pub(crate) async fn run(store: Weak<Inner>) {
             oversight.rest();
             continue;
         }
-        expire_leases(&store, &mut revocations);
+        expire_leases(&store, leadership.term, &mut revocations);
         oversight.look(&store);
         finish_change(&store, &mut changing_since).await;
         promote_learners(&store, &mut in_sync_since).await;
@@ -63,27 +63,29 @@ pub(crate) async fn run(store: Weak<Inner>) {
     }
 }
 
-fn expire_leases(store: &Arc<Inner>, revocations: &mut JoinSet<()>) {
+fn expire_leases(store: &Arc<Inner>, term: u64, revocations: &mut JoinSet<()>) {
     let now = Instant::now();
-    let view = store.state.view();
-    let has_begun = store.leases.lock().is_some();
-    // Not under the lock, for which whoever renews a lease waits: there may be very many of them.
-    let begun = if has_begun { LeaseClock::default() } else { LeaseClock::new(&view, now) };
-    let mut leases = store.leases.lock();
-    let clock = leases.get_or_insert(begun);
-    clock.observe(&view, now);
+    if store.leases.lock().as_ref().is_none_or(|clock| clock.term() != term) {
+        // Neither is made or freed under the lock, for which whoever renews a lease waits: there may be very many of them.
+        let begun = LeaseClock::new(term, &store.state.view(), now);
+        let ended = store.leases.lock().replace(begun);
+        drop(ended);
+    }
+    let Some(mut clock) = store.lease_clock(now) else { return };
     let room = REVOCATIONS_MAX.saturating_sub(revocations.len());
     // A leader cut off from the others has no say over leases, and may have missed their renewal.
     if room == 0 || quorum_is_silent(store) {
         return;
     }
+    // It may be deposed without knowing. Then its successor has renewed what seems to have run out, and must not take this on.
+    let fence = (!store.world.has(Planted::ExpireUnfenced)).then(|| clock.term());
     for id in clock.expired(now, room) {
         clock.retry_at(id, now + REVOKE_AGAIN);
         let store = store.clone();
         revocations.spawn(async move {
             let body = command::Body::LeaseRevoke(LeaseRevokeRequest { id });
-            match store.propose(body, Proposal::default()).await {
-                Ok(_) | Err(Error::LeaseNotFound) => {}
+            match store.propose(body, Proposal { fence, ..Proposal::default() }).await {
+                Ok(_) | Err(Error::LeaseNotFound | Error::Fenced { .. }) => {}
                 Err(error) => tracing::debug!(lease = id, %error, "an expired lease could not be revoked yet"),
             }
         });

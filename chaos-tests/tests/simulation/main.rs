@@ -8,6 +8,7 @@ mod disk;
 mod evidence;
 mod faults;
 mod history;
+mod holder;
 mod invariants;
 mod network;
 mod record;

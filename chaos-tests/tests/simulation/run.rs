@@ -22,6 +22,7 @@ use crate::{
     disk::Wear,
     faults::{self, Injected, Schedule},
     history::{History, Told},
+    holder,
     invariants::{self, Evidence},
     network::{self, Traversed},
     truth::Truth,
@@ -155,11 +156,13 @@ async fn simulate(seed: u64, schedule: Schedule, planted: Option<Planted>) -> Re
         let client = Client::new(&cluster, chance.fork(), history.clone(), id, started);
         clients.spawn(client.run(stop_clients.clone()));
     }
+    let holder = tokio::spawn(holder::hold(cluster.clone(), chance.fork(), stop_clients.clone()));
     let injected = faults::torment(cluster.clone(), schedule, TORMENT).await;
     let healed = started.elapsed();
     tokio::time::sleep(RECOVERY).await;
     stop_clients.cancel();
     while clients.join_next().await.is_some() {}
+    let held = holder.await.map_err(|error| error.to_string())?;
     let settled = settle(&cluster, &truth, &logs).await;
     stop.cancel();
     while observers.join_next().await.is_some() {}
@@ -177,6 +180,7 @@ async fn simulate(seed: u64, schedule: Schedule, planted: Option<Planted>) -> Re
     };
     works_again(&evidence, healed)?;
     judge(&evidence)?;
+    held?;
     let report = report(&cluster, &evidence, injected, started.elapsed());
     Ok(Report { members, ..report })
 }

@@ -21,6 +21,8 @@ pub enum Planted {
     ApplyOutOfOrder,
     /// Progress is told before the events it covers (etcd #15220).
     ProgressAheadOfEvents,
+    /// What a deposed leader takes for an expired lease is revoked by its successor (etcd #15247).
+    ExpireUnfenced,
 }
 
 impl Planted {
@@ -34,5 +36,6 @@ impl Planted {
         Self::ResumeTooLate,
         Self::ApplyOutOfOrder,
         Self::ProgressAheadOfEvents,
+        Self::ExpireUnfenced,
     ];
 }
