@@ -33,11 +33,7 @@ impl Election for Service {
     async fn campaign(&self, request: Request<CampaignRequest>) -> Result<Response<CampaignResponse>, Status> {
         let CampaignRequest { name, lease, value } = request.into_inner();
         let queue = Queue::new(&self.store, &name);
-        let mut place = queue.enter(lease, value.clone()).await?;
-        if place.found.as_ref().is_some_and(|kv| kv.value != value) {
-            let changed = queue::change(&self.store, place.key.clone(), place.revision, place.lease, value).await?;
-            place.header = succeeded(changed)?;
-        }
+        let mut place = queue.enter(lease, value).await?;
         if !queue.wait(&mut place).await? {
             return Err(not_leader());
         }

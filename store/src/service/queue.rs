@@ -2,19 +2,20 @@
 //!
 //! Everybody who wants something puts a key of its own below the name; the key that was created first has it, and each
 //! of the others waits for the one before it to go. A key hangs on its holder's lease, so it goes with its holder.
+//!
+//! Calls with one lease share a key, as when a client asks again after its deadline. The key belongs to the call that wrote it last:
+//! one that is given up, however late that arrives, does not take away what another one has been granted.
 
 use bytes::Bytes;
-use proto::{
-    etcdserverpb::{
-        Compare, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader,
-        TxnRequest, TxnResponse,
-        compare::{CompareTarget, TargetUnion},
-        range_request::{SortOrder, SortTarget},
-        request_op::Request,
-        response_op::Response,
-    },
-    mvccpb::KeyValue,
+use proto::etcdserverpb::{
+    Compare, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader, TxnRequest,
+    TxnResponse,
+    compare::{CompareTarget, TargetUnion},
+    range_request::{SortOrder, SortTarget},
+    request_op::Request,
+    response_op::Response,
 };
+use tokio::sync::oneshot;
 
 use crate::{Error, KeyRange, Proposal, Store, WatchItem, WatchRange};
 
@@ -35,8 +36,8 @@ pub(super) struct Place {
     pub(super) lease: i64,
     /// The revision that created the key.
     pub(super) revision: i64,
-    /// What the key held already, when the place was taken before.
-    pub(super) found: Option<KeyValue>,
+    /// The revision at which this call wrote it.
+    written: i64,
     pub(super) header: Option<ResponseHeader>,
     first: bool,
     kept: bool,
@@ -57,30 +58,32 @@ impl Queue {
         RangeRequest { sort_order: SortOrder::Ascend.into(), sort_target: SortTarget::Create.into(), ..self.range() }
     }
 
-    /// Takes a place, or finds the one that the lease has.
+    /// Takes a place, or takes over the one that the lease has.
     pub(super) async fn enter(&self, lease: i64, value: Bytes) -> Result<Place, Error> {
+        // A client that goes away does not stop the write: its place is dropped here then.
+        let (queue, (entered, place)) = (self.clone(), oneshot::channel());
+        self.store.inner.spawn(async move { drop(entered.send(queue.write_place(lease, value).await)) });
+        place.await.map_err(|_| Error::Stopped)?
+    }
+
+    async fn write_place(&self, lease: i64, value: Bytes) -> Result<Place, Error> {
         let lease = if lease == 0 { self.new_lease().await? } else { lease };
         let key = Bytes::from([&*self.prefix, hexadecimal(lease).as_bytes()].concat());
         let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
         let get = RangeRequest { key: key.clone(), ..RangeRequest::default() };
-        let request = TxnRequest {
-            compare: vec![created_at(&key, 0)],
-            success: ops([Request::RequestPut(put), Request::RequestRange(self.first())]),
-            failure: ops([Request::RequestRange(get), Request::RequestRange(self.first())]),
-        };
-        let TxnResponse { header, succeeded, responses } = self.store.txn(request, Proposal::default()).await?;
-        let mut found = responses.into_iter().map(|op| match op.response {
+        let success = ops([Request::RequestPut(put), Request::RequestRange(get), Request::RequestRange(self.first())]);
+        let request = TxnRequest { success, ..TxnRequest::default() };
+        let TxnResponse { header, responses, .. } = self.store.txn(request, Proposal::default()).await?;
+        let mut found = responses.into_iter().filter_map(|op| match op.response {
             Some(Response::ResponseRange(mut range)) => range.kvs.pop(),
             _ => None,
         });
-        let (mine, first) = (found.next().flatten(), found.next().flatten());
-        let revision = match (&mine, &header) {
-            (Some(kv), _) => kv.create_revision,
-            (None, header) => header.as_ref().map_or(0, |header| header.revision),
-        };
-        let first = first.is_none_or(|first| first.create_revision == revision);
-        // A place found belongs to an earlier call of the same session too: it is not this one's to give up.
-        Ok(Place { store: self.store.clone(), key, lease, revision, found: mine, header, first, kept: !succeeded })
+        let own = found.next().ok_or_else(|| Error::Internal("a place that was just written is missing".to_owned()))?;
+        let (revision, written) = (own.create_revision, own.mod_revision);
+        let first = found.next().is_none_or(|first| first.create_revision == revision);
+        // An earlier call may have been told that it is its turn.
+        let kept = first && written != revision;
+        Ok(Place { store: self.store.clone(), key, lease, revision, written, header, first, kept })
     }
 
     async fn new_lease(&self) -> Result<i64, Error> {
@@ -107,7 +110,18 @@ impl Queue {
         let own = RangeRequest { key: place.key.clone(), ..RangeRequest::default() };
         let response = self.store.range(own).await?;
         place.header = response.header;
-        Ok(response.kvs.first().is_some_and(|kv| kv.create_revision == place.revision))
+        let Some(own) = response.kvs.first().filter(|kv| kv.create_revision == place.revision) else {
+            return Ok(false);
+        };
+        if own.mod_revision == place.written {
+            return Ok(true);
+        }
+        // Another call has taken it over, and could still give it up.
+        let put =
+            PutRequest { key: place.key.clone(), ignore_value: true, ignore_lease: true, ..PutRequest::default() };
+        let taken = provided(&self.store, created_at(&place.key, place.revision), Request::RequestPut(put)).await?;
+        place.header = taken.header;
+        Ok(taken.succeeded)
     }
 
     /// Returns too when the history was compacted meanwhile: the caller looks anyhow.
@@ -133,9 +147,12 @@ impl Drop for Place {
         if self.kept {
             return;
         }
-        let (store, key, revision) = (self.store.clone(), std::mem::take(&mut self.key), self.revision);
+        let (store, key) = (self.store.clone(), std::mem::take(&mut self.key));
+        let target_union = Some(TargetUnion::ModRevision(self.written));
+        let is_ours =
+            Compare { key: key.clone(), target: CompareTarget::Mod.into(), target_union, ..Compare::default() };
         self.store.inner.spawn(async move {
-            if let Err(error) = leave(&store, key, revision).await {
+            if let Err(error) = provided(&store, is_ours, deletion(key)).await {
                 tracing::debug!(%error, "a place in a queue is left to its lease");
             }
         });
@@ -144,10 +161,7 @@ impl Drop for Place {
 
 /// Deletes a place, unless it is somebody else's by now.
 pub(super) async fn leave(store: &Store, key: Bytes, revision: i64) -> Result<TxnResponse, Error> {
-    let compare = vec![created_at(&key, revision)];
-    let delete = DeleteRangeRequest { key, ..DeleteRangeRequest::default() };
-    let request = TxnRequest { compare, success: ops([Request::RequestDeleteRange(delete)]), failure: Vec::new() };
-    store.txn(request, Proposal::default()).await
+    provided(store, created_at(&key, revision), deletion(key)).await
 }
 
 /// Changes what a place holds, unless it is somebody else's by now.
@@ -158,10 +172,17 @@ pub(super) async fn change(
     lease: i64,
     value: Bytes,
 ) -> Result<TxnResponse, Error> {
-    let compare = vec![created_at(&key, revision)];
     let put = PutRequest { key, value, lease, ..PutRequest::default() };
-    let request = TxnRequest { compare, success: ops([Request::RequestPut(put)]), failure: Vec::new() };
+    provided(store, created_at(&put.key, revision), Request::RequestPut(put)).await
+}
+
+async fn provided(store: &Store, condition: Compare, request: Request) -> Result<TxnResponse, Error> {
+    let request = TxnRequest { compare: vec![condition], success: ops([request]), failure: Vec::new() };
     store.txn(request, Proposal::default()).await
+}
+
+fn deletion(key: Bytes) -> Request {
+    Request::RequestDeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() })
 }
 
 fn created_at(key: &Bytes, revision: i64) -> Compare {

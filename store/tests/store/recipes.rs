@@ -22,7 +22,7 @@ use tokio::task::JoinHandle;
 use tonic::{Status, Streaming, transport::Channel};
 
 use crate::{
-    cluster::{Cluster, put},
+    cluster::{Cluster, put, until},
     target::{DEADLINE, Target},
 };
 
@@ -78,7 +78,7 @@ async fn a_lock_goes_from_one_lease_to_the_next() {
         let first = soon(lock(&channel, 0x1a)).await.unwrap();
         assert_eq!((&*first.key, first.header.unwrap().revision), (&b"m/1a"[..], 2));
         let again = soon(lock(&channel, 0x1a)).await.unwrap();
-        assert_eq!((again.key, again.header.unwrap().revision), (first.key.clone(), 2), "its holder has it already");
+        assert_eq!(again.key, first.key, "its holder has it already");
 
         let second = lock(&channel, 0x3c);
         until_line(&channel, "m/", &["m/1a", "m/3c"]).await;
@@ -116,6 +116,61 @@ async fn who_goes_away_while_waiting_gives_its_place_up() {
         assert_eq!(&*soon(patient).await.unwrap().key, b"m/3");
         target.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_call_that_is_given_up_does_not_take_the_place_of_the_one_that_followed_it() {
+    let ours = Target::ours().await;
+    let channel = ours.channel().await;
+    for id in 1..=3 {
+        grant(&channel, id).await;
+    }
+    let first = soon(lock(&channel, 1)).await.unwrap();
+    let until_version = async |version| {
+        eventually(DEADLINE, async || {
+            let get = RangeRequest { key: "m/2".into(), ..RangeRequest::default() };
+            let found = KvClient::new(channel.clone()).range(get).await.unwrap().into_inner().kvs;
+            found.first().is_some_and(|kv| kv.version == version).then_some(()).ok_or(format!("{found:?}"))
+        })
+        .await;
+    };
+    let given_up = lock(&channel, 2);
+    until_version(1).await;
+    let again = lock(&channel, 2);
+    until_version(2).await;
+    given_up.abort();
+    // Who goes later is gone later.
+    let last = lock(&channel, 3);
+    until_line(&channel, "m/", &["m/1", "m/2", "m/3"]).await;
+    last.abort();
+    until_line(&channel, "m/", &["m/1", "m/2"]).await;
+    unlock(&channel, first.key).await;
+    assert_eq!(&*soon(again).await.unwrap().key, b"m/2");
+    ours.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn who_goes_away_before_its_place_is_written_leaves_none_behind() {
+    let mut cluster = Cluster::three().await;
+    let leader = cluster.leader().await;
+    let (channel, store) = (cluster.channel(leader).await, cluster.store(leader).clone());
+    grant(&channel, 1).await;
+    let others = [1 + leader % 3, 1 + (leader + 1) % 3];
+    for other in others {
+        cluster.kill(other).await;
+    }
+    let (before, revision) = (store.status().last_index, store.view().revision());
+    let impatient = lock(&channel, 1);
+    // In the log of the only member that can be elected with it, unless that has noticed by now that nobody follows.
+    let logged = tokio::time::timeout(Duration::from_secs(1), until(async || store.status().last_index > before)).await;
+    impatient.abort();
+    impatient.await.unwrap_err();
+    // The member has heard of that when it answers what follows on the connection.
+    let local = RangeRequest { key: "m".into(), serializable: true, ..RangeRequest::default() };
+    KvClient::new(channel.clone()).range(local).await.unwrap();
+    cluster.restart(others[0]).await;
+    until(async || logged.is_err() || store.view().revision() > revision).await;
+    until_line(&channel, "m/", &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
