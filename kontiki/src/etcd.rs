@@ -8,7 +8,7 @@ use proto::etcdserverpb::{
     Member, MemberListRequest, MemberRemoveRequest, StatusRequest, StatusResponse, cluster_client::ClusterClient,
     kv_client::KvClient, maintenance_client::MaintenanceClient,
 };
-use store::Gathering;
+use store::{Gathering, state_machine::Position};
 use tokio::net::TcpStream;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 use tower::ServiceExt as _;
@@ -101,6 +101,16 @@ impl Access {
         let (version, flush) = (said(store::VERSION), said(store::FSYNC_P99_MICROS));
         let flush = flush.and_then(|micros| micros.parse().ok());
         Ok((response.into_inner(), version.unwrap_or_else(|| "-".to_owned()), flush))
+    }
+
+    /// The last entry of a master's log, committed or not. A build that does not tell it has what it knows to be committed at least.
+    pub(crate) async fn log_end(&self, url: &str) -> Result<Position> {
+        let response = MaintenanceClient::new(self.channel(url)?).status(StatusRequest {}).await?;
+        let said = response.metadata().get(store::LOG_END).and_then(|value| value.to_str().ok()?.split_once('/'));
+        let said =
+            said.and_then(|(term, index)| Some(Position { term: term.parse().ok()?, index: index.parse().ok()? }));
+        let StatusResponse { raft_term, raft_index, .. } = *response.get_ref();
+        Ok(said.unwrap_or(Position { term: raft_term, index: raft_index }))
     }
 
     /// How many members vote, and how many only learn.

@@ -14,10 +14,10 @@
 use std::{fs, path::Path};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use proto::etcdserverpb::StatusResponse;
 use store::{
     Member, Owner, View,
     restore::{self, Contents, LeftOut, Stopped},
+    state_machine::Position,
 };
 
 use crate::{
@@ -73,7 +73,8 @@ struct Survey<'a> {
 /// Another member, and what it answers.
 struct Other<'a> {
     member: &'a Member,
-    status: Option<StatusResponse>,
+    /// `None` when it does not answer.
+    log_end: Option<Position>,
     /// It gave an answer that only a quorum can give.
     has_quorum: bool,
 }
@@ -85,10 +86,10 @@ impl<'a> Survey<'a> {
         let others = contents.members.iter().filter(|member| member.id != master.member_id);
         let asked = others.map(|member| async move {
             let Some(url) = member.client_urls.first() else {
-                return Other { member, status: None, has_quorum: false };
+                return Other { member, log_end: None, has_quorum: false };
             };
-            let (status, members) = tokio::join!(access.status(url), access.members(url, true));
-            Other { member, status: status.ok(), has_quorum: members.is_ok() }
+            let (log_end, members) = tokio::join!(access.log_end(url), access.members(url, true));
+            Other { member, log_end: log_end.ok(), has_quorum: members.is_ok() }
         });
         let others = futures_util::future::join_all(asked).await;
         Ok(Self { master, contents, damage: stopped.damage.as_deref(), left_out: stopped.left_out, others })
@@ -106,12 +107,14 @@ impl<'a> Survey<'a> {
         if let Some(left) = self.left_out {
             text.push_str(&left_out(self.contents, left));
         }
-        for Other { member, status, has_quorum } in &self.others {
+        for Other { member, log_end, has_quorum } in &self.others {
             let role = if member.learner { "learner" } else { "voter" };
-            let state = match status {
+            let state = match log_end {
                 None => "does not answer".to_owned(),
-                Some(status) if *has_quorum => format!("answers with a quorum, at index {}", status.raft_index),
-                Some(status) => format!("answers without a quorum, at index {}", status.raft_index),
+                Some(Position { term, index }) => {
+                    let with = if *has_quorum { "with" } else { "without" };
+                    format!("answers {with} a quorum, at term {term}, index {index}")
+                }
             };
             text.push_str(&format!("{} ({role}, {}) {state}.\n", member.name, member.client_urls.join(", ")));
         }
@@ -132,15 +135,14 @@ impl<'a> Survey<'a> {
         let voters = contents.members.iter().filter(|member| !member.learner).count();
         let votes = |member: &Member| member.id == self.master.member_id && !member.learner;
         let own = self.damage.is_none() && contents.members.iter().any(votes);
-        let answering = self.others.iter().filter(|other| !other.member.learner && other.status.is_some()).count();
+        let answering = self.others.iter().filter(|other| !other.member.learner && other.log_end.is_some()).count();
         let reachable = answering + usize::from(own);
         ensure!(
             reachable < voters / 2 + 1,
             "{reachable} of {voters} voters are there, which is a quorum: start this master instead"
         );
-        let has_more = |other: &&Other<'_>| {
-            other.status.as_ref().is_some_and(|status| status.raft_index > contents.position.index)
-        };
+        // As in an election: a longer log of an earlier term ends with entries that were never committed.
+        let has_more = |other: &&Other<'_>| other.log_end > Some(contents.position);
         if let Some(Other { member, .. }) = self.others.iter().find(has_more) {
             bail!("{} has more of the log than this master: stop it, and recover there", member.name);
         }
@@ -167,7 +169,8 @@ async fn prepare(dir: &Path, master: &Master, view: View) -> Result<()> {
     if data.exists() {
         fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;
     }
-    tokio::task::spawn_blocking(move || restore::plant(&data, &view, &heir, restore::REVISIONS_SKIPPED)).await??;
+    let skip = restore::revisions_to_skip(view.revision(), api::clock::system_time());
+    tokio::task::spawn_blocking(move || restore::plant(&data, &view, &heir, skip)).await??;
     new.save_as(&dir.join(IDENTITY))
 }
 
@@ -203,13 +206,10 @@ pub(crate) fn finish(dir: &Path) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use store::state_machine::Position;
-
     use super::*;
 
-    #[test]
-    fn what_is_left_out_of_a_damaged_log_is_said_in_numbers() {
-        let contents = Contents {
+    fn contents() -> Contents {
+        Contents {
             owner: Owner { cluster_id: 1, member_id: 2 },
             position: Position { term: 3, index: 40 },
             revision: 25,
@@ -220,8 +220,26 @@ mod tests {
             bytes: 0,
             hash: 0,
             members: Vec::new(),
-        };
-        let text = left_out(&contents, LeftOut { entries: 12, first: 42, last: 53 });
+        }
+    }
+
+    #[test]
+    fn the_survivor_with_the_later_term_has_more_however_long_the_logs_are() {
+        let master = Master::sample();
+        let member = |id| Member { id, name: format!("m{id}"), peer_urls: vec![], client_urls: vec![], learner: false };
+        let contents = Contents { members: (1..=5).map(member).collect(), ..contents() };
+        for (term, index, has_more) in [(3, 40, false), (3, 41, true), (4, 30, true), (2, 50, false)] {
+            let other =
+                Other { member: &contents.members[4], log_end: Some(Position { term, index }), has_quorum: false };
+            let survey =
+                Survey { master: &master, contents: &contents, damage: None, left_out: None, others: vec![other] };
+            assert_eq!(survey.check().is_err(), has_more, "term {term}, index {index}");
+        }
+    }
+
+    #[test]
+    fn what_is_left_out_of_a_damaged_log_is_said_in_numbers() {
+        let text = left_out(&contents(), LeftOut { entries: 12, first: 42, last: 53 });
         assert!(text.starts_with("Left out: 12 entries that can be read, from index 42 to 53."), "{text}");
         assert!(text.contains("the revision would be 38 at most"), "{text}");
     }

@@ -23,6 +23,9 @@ use crate::{
 
 pub(crate) mod schedule;
 
+/// Where a cluster says which authority its pods are to trust. Only administrators write in that namespace.
+const ROOT_CA_KEY: &[u8] = b"/registry/configmaps/kube-system/kube-root-ca.crt";
+
 /// Runs one of the commands.
 pub(crate) async fn run(command: SnapshotCommand, say: &mut dyn FnMut(&str)) -> Result<()> {
     match command {
@@ -179,7 +182,7 @@ impl Keys {
     fn check(&self, view: &View, contents: &Contents) -> Result<()> {
         let (ours, theirs) = (&self.master.settings, contents.owner.cluster_id);
         ensure!(
-            ours.cluster_id == theirs || ours.predecessors.contains(&theirs),
+            ours.cluster_id == theirs || ours.predecessors.contains(&theirs) || self.are_trusted_in(view),
             "the backup is of cluster {theirs:016x}, the keys are of cluster {:016x}: name the folder of one of its masters",
             ours.cluster_id
         );
@@ -192,6 +195,15 @@ impl Keys {
         }
         Ok(())
     }
+
+    /// A restore or a recovery since the keys were saved has given the cluster an id that they do not know, and left its authority.
+    fn are_trusted_in(&self, view: &View) -> bool {
+        let published = view.get(ROOT_CA_KEY).and_then(|row| {
+            let json = row.value.strip_prefix(&[api::stored::FORMAT_JSON])?;
+            serde_json::from_slice::<serde_json::Value>(json).ok()
+        });
+        published.is_some_and(|map| map["data"]["ca.crt"] == self.authorities.cluster.cert())
+    }
 }
 
 /// Makes the folder of a new master that begins with a backup.
@@ -200,9 +212,14 @@ pub(crate) async fn restore(args: &RestoreArgs, say: &mut dyn FnMut(&str)) -> Re
     let keys = Keys::load(&args.keys_from)?;
     let (view, contents) = inspect(&args.file).await?;
     keys.check(&view, &contents)?;
-    let settings = keys.master.settings.succeeded(identity::random_id()?);
+    let mut settings = keys.master.settings.succeeded(identity::random_id()?);
+    if !settings.predecessors.contains(&contents.owner.cluster_id) {
+        settings.predecessors.push(contents.owner.cluster_id);
+    }
     let master = server::describe(&args.master, settings, identity::random_id()?, true)?;
-    let (data, heir, skip) = (args.dir.join("data"), heir(&master), args.skip_revisions);
+    let (data, heir) = (args.dir.join("data"), heir(&master));
+    let skip =
+        args.skip_revisions.unwrap_or_else(|| restore::revisions_to_skip(contents.revision, api::clock::system_time()));
     crate::files::private_folder(&args.dir)?;
     let target = data.clone();
     let made = async {

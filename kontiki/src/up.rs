@@ -254,7 +254,7 @@ impl Restore {
             file: self.file,
             dir,
             keys_from: self.keys_from,
-            skip_revisions: store::restore::REVISIONS_SKIPPED,
+            skip_revisions: None,
             master: MasterArgs {
                 name: Some(host.name.clone()),
                 advertise_address: Some(host.address.into()),

@@ -76,7 +76,7 @@ pub use mvcc::{
 pub use persistence::StateError;
 pub use proto::{etcdserverpb, mvccpb};
 pub use rows::{Damage, Owner};
-pub use service::{FSYNC_P99_MICROS, SNAPSHOT_UP_TO_DATE, VERSION};
+pub use service::{FSYNC_P99_MICROS, LOG_END, SNAPSHOT_UP_TO_DATE, VERSION};
 pub use session::ANSWERS_PER_SESSION_MAX;
 pub use start::StartError;
 pub use state_machine::{Page, View};

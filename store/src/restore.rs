@@ -9,6 +9,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
     path::{Path, PathBuf},
+    time::{SystemTime, UNIX_EPOCH},
 };
 
 use openraft::{EntryPayload, Membership};
@@ -37,8 +38,19 @@ mod salvage;
 pub use salvage::LeftOut;
 use salvage::Salvage;
 
-/// Added to the revision unless something else is asked for: more than any group writes between a backup and its loss.
-pub const REVISIONS_SKIPPED: i64 = 1_000_000_000;
+/// More than any group writes between a backup and its loss.
+const REVISIONS_SKIPPED: i64 = 1_000_000_000;
+/// A clock that says fewer microseconds since 1970 has not been set: these were in 2001.
+const CLOCK_SET: i64 = 1_000_000_000_000_000;
+
+/// How many revisions to skip after that of a backup, so that the new group begins above all that anybody has seen.
+///
+/// No fixed number does that: the group that is lost may itself have begun with this backup, or a later one. So a group begins at
+/// the microseconds since 1970, which pass faster than it writes. They fit a JSON number until the year 2255.
+pub fn revisions_to_skip(revision: i64, now: SystemTime) -> i64 {
+    let micros = now.duration_since(UNIX_EPOCH).ok().and_then(|since| i64::try_from(since.as_micros()).ok());
+    micros.filter(|micros| *micros > revision.max(CLOCK_SET)).map_or(REVISIONS_SKIPPED, |micros| micros - revision)
+}
 
 /// What a state holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -289,7 +301,7 @@ fn inherited(state: &State, heir: &Heir, skip: i64) -> Result<State, RestoreErro
     Ok(State {
         position: Some(position),
         membership: serde_json::to_vec(&stored).map_err(RestoreError::Membership)?.into(),
-        leases: Leases::rebuild(state.leases.granted().iter().copied(), &mvcc),
+        leases: Leases::rebuild(state.leases.iter(), &mvcc),
         mvcc,
         // Alarms name members that are gone, and sessions are runs of them.
         ..State::default()
@@ -375,6 +387,19 @@ mod tests {
         let mut old_watch =
             machine.watch(crate::WatchRange { key: "a".into(), start_revision: 4, ..Default::default() });
         assert!(matches!(old_watch.step(), Err(Error::Compacted { .. })));
+    }
+
+    #[test]
+    fn a_later_restore_begins_above_what_an_earlier_one_has_come_to() {
+        let begins =
+            |backup, seconds| backup + revisions_to_skip(backup, UNIX_EPOCH + std::time::Duration::from_secs(seconds));
+        let today = 1_800_000_000;
+        let reached = begins(54, today) + 60 * 100_000;
+        for backup in [7, 54, reached - 1] {
+            assert!(begins(backup, today + 60) > reached, "{backup}");
+        }
+        assert_eq!(begins(54, 10), 54 + REVISIONS_SKIPPED, "a clock that was never set");
+        assert_eq!(begins(reached, today - 1), reached + REVISIONS_SKIPPED, "a clock that is behind");
     }
 
     /// What a member leaves behind whose snapshot file holds the first entries of its log.

@@ -81,6 +81,30 @@ fn a_backup_brings_everything_back_when_the_whole_cluster_is_gone() {
 }
 
 #[test]
+fn keys_that_were_saved_once_restore_again_and_again_and_no_revision_comes_twice() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let alone = ["--workers", "0", "--masters", "1"];
+    let mut cluster = Cluster::up(program(), &alone);
+    let keys = copy_keys(&cluster, folder.path());
+    let (first, second) = (folder.path().join("first"), folder.path().join("second"));
+    // The last time it is the older backup again.
+    for (saved, restored) in [(&first, &first), (&second, &second), (&folder.path().join("third"), &first)] {
+        let mut published =
+            cluster.kubectl("kubectl").command("get configmap kube-root-ca.crt --namespace kube-system");
+        eventually_blocking(PATIENCE, || run(&mut published).success.then_some(()).ok_or("no authority is published"));
+        let said = kontiki(&["snapshot", "save", text(saved), "--dir", text(&cluster.dir())]);
+        assert!(said.success, "{}", said.all());
+        cluster.etcdctl(&["put", "/mine/key", "after the backup"]);
+        let seen = revision(&cluster);
+        drop(cluster);
+        cluster =
+            Cluster::up(program(), &[&alone[..], &["--restore", text(restored), "--keys-from", text(&keys)]].concat());
+        let watch = run(&mut cluster.etcdctl_command(&["watch", "/mine/key", "--rev", &(seen + 1).to_string()]));
+        assert!(watch.all().contains("required revision has been compacted"), "{}", watch.all());
+    }
+}
+
+#[test]
 fn what_cannot_be_restored_is_refused_with_the_reason() {
     let folder = tempfile::tempdir().expect("a folder");
     let (file, dir) = (folder.path().join("backup"), folder.path().join("new"));

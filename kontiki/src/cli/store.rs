@@ -77,9 +77,9 @@ pub(crate) struct RestoreArgs {
     /// A folder of a master of the cluster that was saved, or a copy of its master.json, master.key and pki/
     #[arg(long)]
     pub(crate) keys_from: PathBuf,
-    /// Revisions to skip, so that whoever watched the old cluster reads anew; 0 skips none
-    #[arg(long, default_value_t = store::restore::REVISIONS_SKIPPED, value_parser = clap::value_parser!(i64).range(0..))]
-    pub(crate) skip_revisions: i64,
+    /// Revisions to skip, so that whoever watched the old cluster reads anew; 0 skips none [default: up to the microseconds since 1970]
+    #[arg(long, value_parser = clap::value_parser!(i64).range(0..))]
+    pub(crate) skip_revisions: Option<i64>,
     #[command(flatten)]
     pub(crate) master: MasterArgs,
 }

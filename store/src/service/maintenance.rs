@@ -14,7 +14,7 @@ use proto::{
 };
 use tonic::{Request, Response, Status};
 
-use super::{ETCD_VERSION, FSYNC_P99_MICROS, Service, VERSION};
+use super::{ETCD_VERSION, FSYNC_P99_MICROS, LOG_END, Service, VERSION};
 use crate::{Error, Proposal};
 
 #[tonic::async_trait]
@@ -73,6 +73,8 @@ impl Maintenance for Service {
         });
         super::tell(&mut response, VERSION, &status.version);
         super::tell(&mut response, FSYNC_P99_MICROS, &status.fsync_p99.as_micros());
+        let (term, index) = self.store.inner.wal.last().map_or((0, 0), |last| (last.term, last.index));
+        super::tell(&mut response, LOG_END, &format!("{term}/{index}"));
         Ok(response)
     }
 
