@@ -88,6 +88,9 @@ pub enum Error {
         "kontiki: the answer would be too long: ask for keys only, for fewer of them at once, or for no previous values"
     )]
     AnswerTooLong,
+    /// A second voter, or a fourth, only adds a way to lose the quorum.
+    #[error("kontiki: the number of voters stays odd: add one more member, and both get their votes by themselves")]
+    EvenVoters,
     #[error("kontiki: {0}")]
     Invalid(String),
     #[error("kontiki: {0}")]
@@ -136,6 +139,7 @@ impl Error {
             Self::Invalid(_) => (36, Code::InvalidArgument),
             Self::Internal(_) => (37, Code::Internal),
             Self::AnswerTooLong => (38, Code::ResourceExhausted),
+            Self::EvenVoters => (39, Code::FailedPrecondition),
         }
     }
 
@@ -181,6 +185,7 @@ const PLAIN: &[Error] = &[
     Error::NotSupportedForLearner,
     Error::AnswerForgotten,
     Error::AnswerTooLong,
+    Error::EvenVoters,
 ];
 
 impl From<Error> for Status {
@@ -236,7 +241,7 @@ mod tests {
         for error in PLAIN.iter().chain(&carrying) {
             assert_eq!(&Error::from(CommandError::from(error)), error);
         }
-        assert_eq!(PLAIN.len() + carrying.len(), 38);
+        assert_eq!(PLAIN.len() + carrying.len(), 39);
     }
 
     #[test]

@@ -384,10 +384,18 @@ impl Inner {
             let is_settled = voters.is_none_or(|voters| voters.contains(&id));
             return Err(if is_settled { Error::MemberNotLearner.into() } else { Failure::Busy });
         }
-        if !self.in_sync().contains(&id) {
+        let mut ready = self.in_sync();
+        if !ready.remove(&id) {
             return Err(Error::LearnerNotReady.into());
         }
-        self.add_voters([id].into()).await
+        if self.voters_changing() {
+            return Err(Failure::Busy);
+        }
+        let mut promoted = BTreeSet::from([id]);
+        if !self.raft.voter_ids().count().is_multiple_of(2) {
+            promoted.insert(ready.into_iter().find(|other| self.is_alive(*other)).ok_or(Error::EvenVoters)?);
+        }
+        self.add_voters(promoted).await
     }
 
     async fn add_voters(&self, ids: BTreeSet<u64>) -> Result<i64, Failure> {

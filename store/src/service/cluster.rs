@@ -21,6 +21,14 @@ impl Service {
         };
         self.store.members().into_iter().map(member).collect()
     }
+
+    /// The leader may have committed a change without this member. It is made whether or not that hears of it.
+    async fn members_after_change(&self) -> Vec<Member> {
+        if let Err(error) = self.store.read_index().await {
+            tracing::debug!(%error, "the members are told as they were known before a change");
+        }
+        self.members()
+    }
 }
 
 #[tonic::async_trait]
@@ -30,18 +38,22 @@ impl Cluster for Service {
         let peer_urls = request.into_inner().peer_urls;
         check_urls(&peer_urls)?;
         let id = self.store.inner.world.identifier();
+        let member = Member { id, peer_urls: peer_urls.clone(), is_learner: true, ..Member::default() };
         self.store.member_add(id, String::new(), peer_urls, Vec::new()).await?;
-        let members = self.members();
-        let member = members.iter().find(|member| member.id == id).cloned();
-        Ok(Response::new(MemberAddResponse { header: Some(self.store.header()), member, members }))
+        let members = self.members_after_change().await;
+        Ok(Response::new(MemberAddResponse { header: Some(self.store.header()), member: Some(member), members }))
     }
 
     async fn member_remove(
         &self,
         request: Request<MemberRemoveRequest>,
     ) -> Result<Response<MemberRemoveResponse>, Status> {
-        self.store.member_remove(request.into_inner().id).await?;
-        Ok(Response::new(MemberRemoveResponse { header: Some(self.store.header()), members: self.members() }))
+        let id = request.into_inner().id;
+        self.store.member_remove(id).await?;
+        // Who is removed is told nothing more.
+        let mut members = if id == self.store.inner.id() { self.members() } else { self.members_after_change().await };
+        members.retain(|member| member.id != id);
+        Ok(Response::new(MemberRemoveResponse { header: Some(self.store.header()), members }))
     }
 
     async fn member_update(
@@ -55,7 +67,8 @@ impl Cluster for Service {
             return Err(Error::PeerUrlExists.into());
         }
         self.store.member_update(id, peer_urls, Vec::new()).await?;
-        Ok(Response::new(MemberUpdateResponse { header: Some(self.store.header()), members: self.members() }))
+        let members = self.members_after_change().await;
+        Ok(Response::new(MemberUpdateResponse { header: Some(self.store.header()), members }))
     }
 
     async fn member_list(&self, request: Request<MemberListRequest>) -> Result<Response<MemberListResponse>, Status> {
@@ -70,7 +83,8 @@ impl Cluster for Service {
         request: Request<MemberPromoteRequest>,
     ) -> Result<Response<MemberPromoteResponse>, Status> {
         self.store.member_promote(request.into_inner().id).await?;
-        Ok(Response::new(MemberPromoteResponse { header: Some(self.store.header()), members: self.members() }))
+        let members = self.members_after_change().await;
+        Ok(Response::new(MemberPromoteResponse { header: Some(self.store.header()), members }))
     }
 }
 

@@ -5,7 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use proto::etcdserverpb::{SnapshotRequest, maintenance_client::MaintenanceClient};
+use proto::etcdserverpb::{
+    MemberAddRequest, MemberRemoveRequest, SnapshotRequest, cluster_client::ClusterClient,
+    maintenance_client::MaintenanceClient,
+};
 use store::{Config, Departure, Error, Limits, Start, Store};
 use testing::free_address;
 
@@ -21,6 +24,7 @@ async fn a_second_member_waits_for_a_third_before_it_votes() {
     cluster.until_voters(1).await;
     assert_eq!(get(cluster.store(2), "init").await.unwrap().as_deref(), Some("1"), "a learner reads");
     put(cluster.store(2), "from", "learner").await.unwrap();
+    assert_eq!(cluster.store(2).member_promote(2).await, Err(Error::EvenVoters));
     cluster.join(3).await;
     cluster.until_voters(3).await;
     for id in 1..=3 {
@@ -30,6 +34,34 @@ async fn a_second_member_waits_for_a_third_before_it_votes() {
         }
     }
     cluster.until_equal().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_learner_that_is_promoted_by_hand_takes_another_one_with_it() {
+    let mut cluster = Cluster::new();
+    cluster.init().await;
+    cluster.join(2).await;
+    cluster.join(3).await;
+    // On a busy machine the leader may have come first.
+    until(async || matches!(cluster.store(1).member_promote(3).await, Ok(()) | Err(Error::MemberNotLearner))).await;
+    assert!(cluster.store(1).members().iter().all(|member| !member.learner));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_learner_answers_a_change_of_the_members_with_what_it_has_made_of_them() {
+    let mut cluster = Cluster::new();
+    cluster.init().await;
+    cluster.join(2).await;
+    let mut client = ClusterClient::new(cluster.channel(2).await);
+    // The only voter commits without it, so each answer races with the news.
+    for port in 1..20 {
+        let peer_urls = vec![format!("https://127.0.0.1:{port}")];
+        let added = client.member_add(MemberAddRequest { peer_urls, is_learner: true }).await.unwrap().into_inner();
+        let member = added.member.unwrap();
+        assert!(added.members.contains(&member), "{:?}", added.members);
+        let removed = client.member_remove(MemberRemoveRequest { id: member.id }).await.unwrap().into_inner();
+        assert_eq!(removed.members.len(), 2);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
