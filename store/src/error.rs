@@ -3,7 +3,7 @@
 //! Go clients recognise an etcd error by its text alone, so every text that starts with `etcdserver:` is part of the
 //! protocol. The numbers travel between masters in `CommandError` and must stay what they are.
 
-use proto::raftpb::CommandError;
+use proto::raftpb::{CommandError, CommandResponse, command_response};
 use tonic::{Code, Status};
 
 /// Why a request was refused. `Display` is the text that goes over the wire.
@@ -223,6 +223,12 @@ impl From<CommandError> for Error {
                 .cloned()
                 .unwrap_or_else(|| Self::Internal(format!("a newer member's error {kind}: {}", error.message))),
         }
+    }
+}
+
+impl From<Error> for CommandResponse {
+    fn from(error: Error) -> Self {
+        Self { body: Some(command_response::Body::Error((&error).into())) }
     }
 }
 

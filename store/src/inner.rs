@@ -109,7 +109,8 @@ impl Inner {
         if tells_of_keys {
             self.check_sound()?;
         }
-        if proposal.stamp.is_some_and(|stamp| !self.state.view().state().sessions.admits(stamp.session)) {
+        let is_repeated = proposal.stamp.is_some_and(|stamp| self.state.view().state().sessions.knows(stamp));
+        if proposal.stamp.is_some_and(|stamp| !self.state.view().state().sessions.admits(stamp)) {
             return Err(Error::TooManyRequests);
         }
         let deadline = Instant::now() + proposal.timeout;
@@ -128,7 +129,7 @@ impl Inner {
             body: Some(body),
         };
         validate(&command)?;
-        if let Some(body) = &command.body {
+        if let Some(body) = command.body.as_ref().filter(|_| !is_repeated) {
             self.check_space(body)?;
         }
         let bytes = Bytes::from(command.encode_to_vec());
@@ -143,7 +144,11 @@ impl Inner {
         match response.body {
             // Found out meanwhile: what the others have made of the command is not known.
             _ if tells_of_keys && self.state.is_corrupt() => Err(self.proposals.failed(Error::Timeout)),
-            Some(command_response::Body::Error(error)) => Err(error.into()),
+            Some(command_response::Body::Error(error)) => Err(match error.into() {
+                // Its client knows of no stamps, but knows what to do about an outcome that is unknown.
+                Error::AnswerForgotten if proposal.stamp.is_none() => self.proposals.failed(Error::Timeout),
+                error => error,
+            }),
             _ => Ok(response),
         }
     }

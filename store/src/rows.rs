@@ -257,7 +257,7 @@ impl Collector {
                 let (session, sequence) = (row.try_get_u64()?, row.try_get_u64()?);
                 // Decoded from its own copy, so that no answer keeps its block alive.
                 let response = Arc::new(CommandResponse::decode(Bytes::copy_from_slice(&row))?);
-                self.sessions.answers.insert(Answer { session, sequence, response });
+                self.sessions.keep(Answer { session, sequence, response });
             }
             None => return Err(Damage::new(format!("a row of unknown kind {tag}"))),
         }

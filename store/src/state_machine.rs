@@ -197,7 +197,7 @@ impl StateMachine {
         if stamped {
             match state.sessions.look_up(command.session, command.sequence) {
                 Seen::Answered(response) => return Ok((*response).clone()),
-                Seen::Forgotten => return Ok(refusal(&Error::AnswerForgotten)),
+                Seen::Forgotten => return Ok(Error::AnswerForgotten.into()),
                 Seen::Never => {}
             }
         }
@@ -213,7 +213,7 @@ impl StateMachine {
                 self.operations().count(&body);
                 CommandResponse { body: Some(body) }
             }
-            Err(error) => refusal(&error),
+            Err(error) => error.into(),
         };
         if stamped {
             let Command { session, sequence, acknowledged_below, .. } = *command;
@@ -326,10 +326,6 @@ fn likely_key(command: &Command) -> Option<&[u8]> {
         command::Body::Txn(txn) => Some(&txn.compare.first()?.key),
         _ => None,
     }
-}
-
-fn refusal(error: &Error) -> CommandResponse {
-    CommandResponse { body: Some(Body::Error(error.into())) }
 }
 
 impl State {
