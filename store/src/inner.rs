@@ -264,11 +264,9 @@ impl Inner {
             self.leader_read_index().await.ok()?
         } else {
             let mut client = self.client(leader, Traffic::Control)?;
-            tokio::time::timeout(LEADER_ANSWER_TIMEOUT, client.read_index(ReadIndexRequest {}))
-                .await
-                .ok()?
-                .ok()?
-                .into_inner()
+            // The log knows of a term before this member has told anybody anything in it; `leadership` may not.
+            let question = ReadIndexRequest { term: self.wal.vote().map_or(0, |vote| vote.term) };
+            tokio::time::timeout(LEADER_ANSWER_TIMEOUT, client.read_index(question)).await.ok()?.ok()?.into_inner()
         };
         (!answer.not_leader).then_some(answer.index)
     }

@@ -39,7 +39,8 @@ pub(crate) fn config(cluster_id: u64, timing: Timing) -> Result<Config, ConfigEr
         // A member that came back with less than it had acknowledged gets the entries again; openraft warns of it. Refusing would
         // leave it without them for as long as this leader leads, and the group one loss from standing still.
         allow_log_reversion: Some(true),
-        // A restarted leader stands for election like everybody else: its state may be behind.
+        // A restarted leader stands for election like everybody else: its state may be behind, and so may the commit index that it
+        // would give to reads.
         enable_leader_restore: Some(false),
         max_payload_entries: ENTRIES_PER_REQUEST_MAX,
         // When to checkpoint and what to purge is decided by bytes, which openraft does not count.

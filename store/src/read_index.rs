@@ -2,7 +2,7 @@
 //!
 //! A read may use an index only if the leader was confirmed after the read began. So reads that come while a question is out
 //! wait for the next one, which serves them all. The leader does the same with the questions of the members: one round of
-//! heartbeats confirms whatever was asked before it began.
+//! heartbeats confirms whatever was asked before it began. Of three voters the one that asks needs none: see [`Witness`].
 
 use std::sync::{Arc, Weak};
 
@@ -15,6 +15,10 @@ use proto::raftpb::ReadIndexResponse;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{Error, inner::Inner};
+
+mod witness;
+
+pub(crate) use witness::Witness;
 
 /// Reads waiting for the next question.
 const QUEUE_MAX: usize = 4096;

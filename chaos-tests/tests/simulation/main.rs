@@ -10,6 +10,7 @@ mod faults;
 mod history;
 mod holder;
 mod invariants;
+mod minority;
 mod network;
 mod record;
 mod run;

@@ -20,7 +20,7 @@ use super::{
     state_machine::SnapshotData,
     type_config::{Types, Vote},
 };
-use crate::{inner::Inner, world::Subject};
+use crate::{inner::Inner, read_index::Witness, world::Subject};
 
 /// Messages with one member's proposals under way at once; more wait in the stream.
 const FORWARDED_MAX: usize = 256;
@@ -188,7 +188,11 @@ impl raft_server::Raft for Server {
     }
 
     async fn read_index(&self, request: Request<ReadIndexRequest>) -> Result<Response<ReadIndexResponse>, Status> {
-        self.store.peers.asks(sender(&request)?);
+        let witness = Witness { id: sender(&request)?, term: request.into_inner().term };
+        self.store.peers.asks(witness.id);
+        if let Some(index) = witness.read_index(&self.store).await {
+            return Ok(Response::new(ReadIndexResponse { index, ..ReadIndexResponse::default() }));
+        }
         Ok(Response::new(self.store.leader_read_index().await?))
     }
 

@@ -11,6 +11,8 @@ pub enum Planted {
     ForgetVote,
     /// A leader answers reads without asking whether it still leads (etcd #20418).
     ReadWithoutQuorum,
+    /// A leader and the follower that asks it take themselves for a quorum, however many vote.
+    TwoAreAQuorum,
     /// A linearizable read is answered from what this member happens to have.
     ReadWhatIsThere,
     /// A proposal whose outcome is unknown is proposed again as a new one (etcd #14890).
@@ -26,7 +28,7 @@ pub enum Planted {
 }
 
 impl Planted {
-    /// All of them.
+    /// Those that random faults have to find. The others have stories of their own.
     pub const ALL: &[Self] = &[
         Self::AcknowledgeBeforeFlush,
         Self::ForgetVote,
