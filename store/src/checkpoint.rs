@@ -34,8 +34,7 @@ use crate::{
     },
     pace::Pace,
     rows::{
-        Collector, Damage, Meta, Owner, RECORD_FIXED, RecordAt, Tag, encode_answer, encode_lease, encode_record,
-        encode_session,
+        Collector, Damage, Meta, Owner, RECORD_FIXED, Tag, encode_answer, encode_lease, encode_record, encode_session,
     },
     state_machine::{Position, State, StateMachine, View},
     world::Disk,
@@ -43,9 +42,12 @@ use crate::{
 
 pub use crate::engine::memory::Memory;
 
+mod differences;
 mod packs;
 mod sweep;
 
+use differences::Differences;
+pub(crate) use differences::Outline;
 use packs::{Filling, NOTE, PACK, Packs};
 use sweep::{LIST, Sweep};
 
@@ -81,7 +83,7 @@ pub struct Checkpoint {
     engine: Box<dyn Engine>,
     owner: Owner,
     /// What the rows hold.
-    written: Option<State>,
+    written: Option<Outline>,
     packs: Packs,
 }
 
@@ -100,7 +102,9 @@ pub fn open_memory(rows: Memory, owner: Owner) -> Result<(StateMachine, Checkpoi
 
 fn open_engine(mut engine: Box<dyn Engine>, owner: Owner) -> Result<(StateMachine, Checkpoint), CheckpointError> {
     let (written, packs) = read(&mut *engine, owner)?;
-    let machine = StateMachine::with_state(written.clone().unwrap_or_default());
+    let is_written = written.is_some();
+    let machine = StateMachine::with_state(written.unwrap_or_default());
+    let written = is_written.then(|| Outline::of(&machine.view()));
     Ok((machine, Checkpoint { engine, owner, written, packs }))
 }
 
@@ -115,7 +119,7 @@ pub fn set_aside(disk: &dyn Disk, dir: &Path) -> io::Result<PathBuf> {
 impl Checkpoint {
     /// The position that is safely on disk: the log before it is not needed for a restart.
     pub fn position(&self) -> Option<Position> {
-        self.written.as_ref().and_then(|state| state.position)
+        self.written.as_ref().and_then(|written| written.state.position)
     }
 
     /// The same checkpoint in a folder that has another name now. `reopen` is called with its files closed.
@@ -143,18 +147,17 @@ impl Checkpoint {
     /// After a snapshot has replaced the state, everything is written anew, and a crash on the way leaves no
     /// checkpoint: the snapshot's file must be there until this returns.
     pub fn write(&mut self, view: &View) -> Result<(), CheckpointError> {
-        self.write_at(&mut Pace::full(), view)
+        self.write_at(&mut Pace::full(), &Outline::of(view))
     }
 
     /// [`Self::write`], at a pace.
-    pub(crate) fn write_at(&mut self, pace: &mut Pace<'_>, view: &View) -> Result<(), CheckpointError> {
-        let state = view.state();
-        let empty = State::default();
-        let before = match &self.written {
+    pub(crate) fn write_at(&mut self, pace: &mut Pace<'_>, outline: &Outline) -> Result<(), CheckpointError> {
+        let (state, empty) = (&outline.state, Outline::default());
+        let before = match self.written.as_ref().filter(|written| written.state.lineage == state.lineage) {
             // Overtaken while it waited for its turn.
-            Some(written) if written.lineage == state.lineage && written.position > state.position => return Ok(()),
-            Some(written) if written.lineage == state.lineage => written,
-            _ => {
+            Some(written) if written.state.position > state.position => return Ok(()),
+            Some(written) => written,
+            None => {
                 self.engine.write(vec![(META.to_vec(), None)])?;
                 self.engine.clear()?;
                 self.engine.sync()?;
@@ -163,8 +166,7 @@ impl Checkpoint {
             }
         };
         // New records first: without the meta that follows they do not count.
-        let Differences { mut new, gone } = Differences::between(before, state, pace);
-        new.sort_unstable_by_key(|(at, _)| *at);
+        let Differences { new, gone } = Differences::between(before, outline, pace);
         let ahead = Ahead { engine: &mut *self.engine, packs: &mut self.packs, changes: Changes::new(), bytes: 0 };
         ahead.put_all(new.into_iter().map(|(_, record)| record), pace)?;
         let mut changes = Changes::new();
@@ -176,12 +178,12 @@ impl Checkpoint {
         }
         self.packs.note(&mut changes);
         let sweep = Sweep::put_off(&mut changes);
-        other_changes(before, state, &mut changes);
+        other_changes(&before.state, state, &mut changes);
         changes.push((META.to_vec(), Some(sealed(&Meta::of(state, self.owner).encode()))));
         self.engine.write(changes)?;
         self.engine.sync()?;
         pace.step();
-        self.written = Some(state.clone());
+        self.written = Some(outline.clone());
         sweep.run(&mut *self.engine, pace)?;
         self.packs.tidy(&mut *self.engine, pace)
     }
@@ -225,38 +227,6 @@ impl Ahead<'_> {
     fn flush(&mut self) -> Result<(), EngineError> {
         self.bytes = 0;
         self.engine.write_loosely(std::mem::take(&mut self.changes))
-    }
-}
-
-/// The records of two states that differ.
-#[derive(Default)]
-struct Differences<'a> {
-    /// With their places, so that sorting need not fetch them from memory again.
-    new: Vec<(RecordAt, &'a Record)>,
-    gone: Vec<&'a Record>,
-}
-
-impl<'a> Differences<'a> {
-    fn between(before: &'a State, after: &'a State, pace: &mut Pace<'_>) -> Self {
-        let mut found = Self::default();
-        let is_new = |record: &Record| record.kv.mod_revision > before.mvcc.revision;
-        let is_kept =
-            |record: &Record| after.mvcc.past.get((&record.kv.key, record.kv.mod_revision, record.sub)).is_some();
-        before.mvcc.current.diff(&after.mvcc.current, |old, new| {
-            found.gone.extend(old.map(|old| &*old.0).filter(|old| !is_kept(old)));
-            found.new.extend(new.map(|new| (new.0.at(), &*new.0)));
-            pace.small_step();
-        });
-        before.mvcc.past.diff(&after.mvcc.past, |old, new| {
-            match (old, new) {
-                (Some(old), None) => found.gone.push(&old.0),
-                // An older record has only moved here from among the live ones: it is in the rows already.
-                (_, Some(new)) if is_new(&new.0) => found.new.push((new.0.at(), &new.0)),
-                (_, _) => {}
-            }
-            pace.small_step();
-        });
-        found
     }
 }
 

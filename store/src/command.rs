@@ -75,12 +75,13 @@ const BRIEF_OPS_MAX: usize = 8;
 /// Whether a command looks at few keys and no range, so that applying it takes microseconds whatever the state holds.
 pub(crate) fn is_brief(body: &Body) -> bool {
     match body {
-        Body::Put(_) | Body::LeaseGrant(_) | Body::HashCheck(_) => true,
+        // What is compacted goes with the commands that follow.
+        Body::Put(_) | Body::LeaseGrant(_) | Body::HashCheck(_) | Body::Compaction(_) => true,
         Body::DeleteRange(request) => request.range_end.is_empty(),
         Body::Txn(request) => is_brief_txn(request),
         // That ends none: whoever waits for the past to be forgotten proposes this.
         Body::SessionEnd(end) => end.idle_since == 0,
-        Body::Compaction(_) | Body::LeaseRevoke(_) | Body::Alarm(_) => false,
+        Body::LeaseRevoke(_) | Body::Alarm(_) => false,
     }
 }
 

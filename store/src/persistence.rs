@@ -25,7 +25,7 @@ use std::{
 use parking_lot::Mutex;
 
 use crate::{
-    checkpoint::{self, Checkpoint, CheckpointError},
+    checkpoint::{self, Checkpoint, CheckpointError, Outline},
     engine::EngineError,
     pace::{Pace, PacedLock},
     rows::{Damage, Owner},
@@ -204,33 +204,33 @@ impl Persistence {
     /// Brings the checkpoint up to the view, durably.
     pub(crate) async fn checkpoint(self: &Arc<Self>, view: View) -> Result<(), CheckpointError> {
         let this = self.clone();
-        self.run(move || this.write_rows(&view, &mut Pace::full())).await
+        self.run(move || this.write_rows(&Outline::of(&view), &mut Pace::full())).await
     }
 
     /// Writes the checkpoint anew, without the holes that deleted rows left. Whoever reads or writes the state notices nothing.
     pub(crate) async fn rewrite(self: &Arc<Self>, view: View) -> Result<(), CheckpointError> {
         let this = self.clone();
-        self.run(move || this.rewrite_rows(&view, &mut Pace::full())).await
+        self.run(move || this.rewrite_rows(&Outline::of(&view), &mut Pace::full())).await
     }
 
     /// Either of the two, with rests for as long as nobody waits. Returns how long those were.
     pub(crate) async fn checkpoint_at_leisure(
         self: &Arc<Self>,
-        view: View,
+        outline: Outline,
         anew: bool,
     ) -> Result<Duration, CheckpointError> {
         let this = self.clone();
         let write = if anew { Self::rewrite_rows } else { Self::write_rows };
         self.run(move || {
-            let mut pace = this.pace(&this.checkpoint, &view);
-            write(&this, &view, &mut pace).map(|()| pace.rested())
+            let mut pace = this.pace(&this.checkpoint, outline.bytes());
+            write(&this, &outline, &mut pace).map(|()| pace.rested())
         })
         .await
     }
 
     /// For writing a state that nobody waits for. Without threads a rest would stop everything.
-    fn pace<'a, T>(&self, lock: &'a PacedLock<T>, view: &View) -> Pace<'a> {
-        let may_rest = self.world.threads == Threads::System && self.has_room(view.bytes() + ROOM_TO_REST);
+    fn pace<'a, T>(&self, lock: &'a PacedLock<T>, state_bytes: u64) -> Pace<'a> {
+        let may_rest = self.world.threads == Threads::System && self.has_room(state_bytes + ROOM_TO_REST);
         if may_rest { lock.leisure() } else { Pace::full() }
     }
 
@@ -258,7 +258,7 @@ impl Persistence {
     }
 
     /// One that fails is given up: what became of its files is unknown then.
-    fn write_rows(&self, view: &View, pace: &mut Pace<'_>) -> Result<(), CheckpointError> {
+    fn write_rows(&self, outline: &Outline, pace: &mut Pace<'_>) -> Result<(), CheckpointError> {
         let mut rows = self.checkpoint.lock();
         if let Rows::Lost { closing } = &*rows {
             if closing.as_ref().is_some_and(|thread| !thread.is_finished()) {
@@ -268,7 +268,7 @@ impl Persistence {
             *rows = Rows::Open(Box::new(checkpoint::open(&*self.world.disk, &self.rows, self.owner)?.1));
         }
         let Rows::Open(checkpoint) = &mut *rows else { return Ok(()) };
-        let written = checkpoint.write_at(pace, view);
+        let written = checkpoint.write_at(pace, outline);
         self.size_on_disk.store(checkpoint.size_on_disk(), Ordering::Relaxed);
         if written.is_err()
             && let Rows::Open(failed) = std::mem::replace(&mut *rows, Rows::Lost { closing: None })
@@ -278,7 +278,7 @@ impl Persistence {
         written
     }
 
-    fn rewrite_rows(&self, view: &View, pace: &mut Pace<'_>) -> Result<(), CheckpointError> {
+    fn rewrite_rows(&self, outline: &Outline, pace: &mut Pace<'_>) -> Result<(), CheckpointError> {
         let (disk, fresh) = (&*self.world.disk, fresh(&self.rows));
         let mut rows = self.checkpoint.lock();
         if !matches!(*rows, Rows::Open(_)) {
@@ -286,7 +286,7 @@ impl Persistence {
         }
         disk.remove_folder(&fresh).map_err(EngineError::from)?;
         let (_, mut written) = checkpoint::open(disk, &fresh, self.owner)?;
-        written.write_at(pace, view)?;
+        written.write_at(pace, outline)?;
         // A crash from here on costs the next start a longer replay, and nothing else.
         *rows = Rows::Lost { closing: None };
         let resumed = written.moved(|| {
@@ -327,7 +327,7 @@ impl Persistence {
             if *this.saved.lock() > position {
                 return Ok(());
             }
-            let pace = this.pace(&this.naming, &view);
+            let pace = this.pace(&this.naming, view.bytes());
             let bytes = snapshot::save_at(pace, &*this.world.disk, &this.snapshot, view, this.owner)?;
             *this.saved.lock() = position;
             tracing::info!(bytes, ?position, "wrote a snapshot file");

@@ -166,14 +166,15 @@ impl StateMachine {
 
     /// Whether applying these commands together takes no longer than a thread with other duties can spare.
     pub fn is_brief<'a>(&self, commands: impl IntoIterator<Item = &'a Command>) -> bool {
-        let (mut count, mut bytes) = (0, 0);
+        let (mut count, mut bytes, mut compacts) = (0, 0, false);
         let are_brief = commands.into_iter().all(|command| {
             count += 1;
+            compacts |= matches!(command.body, Some(command::Body::Compaction(_)));
             bytes += command.encoded_len();
             bytes <= SPARE_BYTES_MAX && command.body.as_ref().is_some_and(is_brief)
         });
         // Each command also forgets a little of the past, if there is any left to forget.
-        are_brief && (count <= BRIEF_ENTRIES_MAX || !self.view().forgets())
+        are_brief && (count <= BRIEF_ENTRIES_MAX || !(compacts || self.view().forgets()))
     }
 
     /// Passes over an entry without a command, and takes over the membership if it holds one.

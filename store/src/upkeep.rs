@@ -8,7 +8,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::{inner::Inner, pace::REST_FACTOR, snapshot::LoadError, state_machine::Position};
+use crate::{checkpoint::Outline, inner::Inner, pace::REST_FACTOR, snapshot::LoadError, state_machine::Position};
 
 /// How often the member looks.
 const TICK: Duration = Duration::from_millis(500);
@@ -91,7 +91,10 @@ impl Upkeep {
         if !due {
             return;
         }
-        match store.persistence.checkpoint_at_leisure(view, sparse).await {
+        let outline = Outline::of(&view);
+        // Not held for the seconds that this may take.
+        drop(view);
+        match store.persistence.checkpoint_at_leisure(outline, sparse).await {
             Ok(rested) => {
                 // What a long one could not rest on its way it does now: checkpoints take a quarter of one core at most.
                 let rest_until = now + now.elapsed().saturating_sub(rested) * REST_FACTOR;

@@ -116,7 +116,7 @@ async fn a_checkpoint_never_goes_back() {
     let persistence = Arc::new(persistence);
     let (older, newer) = (put(&machine, 1), put(&machine, 2));
     persistence.checkpoint(newer.clone()).await.unwrap();
-    persistence.checkpoint_at_leisure(older, false).await.unwrap();
+    persistence.checkpoint_at_leisure(Outline::of(&older), false).await.unwrap();
     persistence.close().await;
     let (machine, _) = Persistence::open(World::unreachable(), dir.path(), OWNER).unwrap();
     assert_eq!(machine.view().position(), newer.position());

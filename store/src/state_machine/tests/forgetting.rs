@@ -75,6 +75,41 @@ fn a_member_restored_in_the_middle_of_it_forgets_the_same() {
 }
 
 #[test]
+fn checkpoints_follow_it_however_far_apart_they_are() {
+    for (every, restarts) in [1, 2, 7, 30].into_iter().flat_map(|every| [(every, false), (every, true)]) {
+        let rows = Memory::default();
+        let (_, mut keeper) = checkpoint::open_memory(rows.clone(), OWNER).unwrap();
+        let mut bench = changed_at_once();
+        let revision = bench.machine.view().revision();
+        for step in 0..90 {
+            let body = match step {
+                // Versions that live no longer than their revision.
+                3 => {
+                    let puts = (0..70).map(|n| op(put(&format!("k{n:03}"), "briefly")));
+                    let success = puts.chain([op(delete("k020", "\0"))]).collect();
+                    command::Body::Txn(TxnRequest { success, ..TxnRequest::default() })
+                }
+                5 => compact(revision),
+                15 => compact(revision + 1),
+                50 => compact(bench.machine.view().revision()),
+                _ => put(&format!("k{:03}", step % 30), "later"),
+            };
+            bench.run(body).unwrap();
+            if step % every == 0 {
+                keeper.write(&bench.machine.view()).unwrap();
+                let (read, reopened) = checkpoint::open_memory(rows.clone(), OWNER).unwrap();
+                // Not the events: of a revision that is gone in part, what is still live makes some again.
+                let (ours, theirs) = (bench.machine.view(), read.view());
+                assert_eq!((theirs.position(), theirs.hash()), (ours.position(), ours.hash()), "{every}, {step}");
+                if restarts {
+                    (bench.machine, keeper) = (read, reopened);
+                }
+            }
+        }
+    }
+}
+
+#[test]
 fn a_watch_sees_a_revision_of_many_events_as_a_whole() {
     let bench = changed_at_once();
     let revision = bench.machine.view().revision();
