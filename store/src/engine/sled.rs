@@ -6,6 +6,8 @@ use std::{
     fs::{self, File},
     io,
     path::{Path, PathBuf},
+    sync::mpsc,
+    thread,
     time::{Duration, Instant},
 };
 
@@ -13,6 +15,9 @@ use crate::engine::{Changes, Engine, EngineError};
 
 /// Pages sled keeps in memory: checkpoints only write, and one scan reads everything.
 const CACHE_BYTES: u64 = 8 * 1024 * 1024;
+/// Rows that a scan hands over at once, and how many such it reads ahead: less than 2 MiB.
+const PORTION_ROWS: usize = 64;
+const PORTIONS_AHEAD: usize = 2;
 /// sled's threads may hold the lock of a folder that was just closed for a moment longer.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 const LOCK_RETRY: Duration = Duration::from_millis(5);
@@ -34,7 +39,7 @@ impl Sled {
         loop {
             match config.open() {
                 Ok(db) => return Ok(Self { db, dir: dir.to_owned() }),
-                Err(error) if is_locked(&error) && start.elapsed() < LOCK_TIMEOUT => std::thread::sleep(LOCK_RETRY),
+                Err(error) if is_locked(&error) && start.elapsed() < LOCK_TIMEOUT => thread::sleep(LOCK_RETRY),
                 Err(error) => return Err(error.into()),
             }
         }
@@ -97,13 +102,26 @@ impl Engine for Sled {
     }
 
     fn scan(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), EngineError> {
-        for row in &*self.db {
-            let (key, value) = row?;
-            if !visit(&key, &value) {
-                break;
+        // A start waits for this, and reading rows takes as long as making something of them: so a second thread reads ahead.
+        thread::scope(|threads| {
+            let (read, ahead) = mpsc::sync_channel(PORTIONS_AHEAD);
+            thread::Builder::new().name("read-ahead".into()).spawn_scoped(threads, move || {
+                let mut rows = self.db.iter().fuse();
+                loop {
+                    let portion: Vec<_> = rows.by_ref().take(PORTION_ROWS).collect();
+                    if portion.is_empty() || read.send(portion).is_err() {
+                        return;
+                    }
+                }
+            })?;
+            for row in ahead.into_iter().flatten() {
+                let (key, value) = row?;
+                if !visit(&key, &value) {
+                    break;
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     fn size_on_disk(&self) -> u64 {
@@ -147,6 +165,23 @@ mod tests {
         let size = engine.size_on_disk();
         assert!(size < 9_000_000 * 3 / 2, "{size} bytes on the disk for 9 MB");
         assert_eq!(engine.get(&7_u32.to_be_bytes()).unwrap(), Some(vec![7; 3000]));
+    }
+
+    #[test]
+    fn a_scan_comes_in_order_and_may_end_early() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut engine = Sled::open(dir.path()).unwrap();
+        let keys: Vec<_> = (0..1000_u32).map(|n| n.to_be_bytes().to_vec()).collect();
+        engine.write(keys.iter().map(|key| (key.clone(), Some(Vec::new()))).collect()).unwrap();
+        for wanted in [1, PORTION_ROWS, 2000] {
+            let mut seen = Vec::new();
+            let mut visit = |key: &[u8], _: &[u8]| {
+                seen.push(key.to_vec());
+                seen.len() < wanted
+            };
+            engine.scan(&mut visit).unwrap();
+            assert_eq!(seen, keys[..wanted.min(keys.len())]);
+        }
     }
 
     #[test]

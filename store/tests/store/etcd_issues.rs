@@ -373,7 +373,7 @@ fn etcd_17247_a_transaction_makes_one_event_of_each_write() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn etcd_14685_a_member_that_defragments_goes_on_serving() {
+async fn etcd_14685_a_member_that_defragments_goes_on_serving_and_may_crash_meanwhile() {
     use proto::etcdserverpb::{DefragmentRequest, maintenance_client::MaintenanceClient};
     let mut cluster = one_member().await;
     for n in 0..200 {
@@ -387,10 +387,32 @@ async fn etcd_14685_a_member_that_defragments_goes_on_serving() {
     };
     let (defragmented, ()) = tokio::join!(maintenance.defragment(DefragmentRequest {}), writes);
     defragmented.unwrap();
-    tokio::time::timeout(Duration::from_secs(20), cluster.kill(1)).await.unwrap();
-    cluster.restart(1).await;
-    assert_eq!(get(cluster.store(1), "during").await.unwrap().as_deref(), Some("49"));
-    assert_eq!(cluster.store(1).view().count(b"k"), 200);
+    let dir = cluster.nodes[&1].config.dir.clone();
+    let (old, fresh) = (dir.join("state"), dir.join("state.fresh"));
+    let before = cluster.store(1).view();
+    for crash in ["after it", "while the new one is written", "while the old one is removed", "before the renaming"] {
+        tokio::time::timeout(Duration::from_secs(20), cluster.kill(1)).await.unwrap();
+        if crash != "after it" {
+            std::fs::create_dir(&fresh).unwrap();
+            let rows = std::fs::read(old.join("db")).unwrap();
+            let written = if crash == "while the new one is written" { rows.len() / 2 } else { rows.len() };
+            std::fs::write(fresh.join("db"), &rows[..written]).unwrap();
+            std::fs::copy(old.join("conf"), fresh.join("conf")).unwrap();
+        }
+        match crash {
+            "while the old one is removed" => std::fs::remove_file(old.join("db")).unwrap(),
+            "before the renaming" => std::fs::remove_dir_all(&old).unwrap(),
+            _ => {}
+        }
+        cluster.restart(1).await;
+        assert_eq!(get(cluster.store(1), "during").await.unwrap().as_deref(), Some("49"), "{crash}");
+        let view = cluster.store(1).view();
+        assert_eq!(
+            (view.revision(), view.hash(), fresh.exists()),
+            (before.revision(), before.hash(), false),
+            "{crash}"
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
