@@ -122,7 +122,9 @@ async fn write(raft: &Raft, mut proposals: Vec<Proposal>) -> impl Future<Output 
     hand_out(submitted.map(|results| results as Results).ok(), waiting)
 }
 
-async fn hand_out(mut results: Option<Results>, waiting: Vec<oneshot::Sender<Attempt>>) {
+async fn hand_out(results: Option<Results>, waiting: Vec<oneshot::Sender<Attempt>>) {
+    // They end early when consensus does.
+    let mut results = results.map(StreamExt::fuse);
     for done in waiting {
         let result = match &mut results {
             Some(results) => results.next().await,
@@ -136,5 +138,20 @@ async fn hand_out(mut results: Option<Results>, waiting: Vec<oneshot::Sender<Att
         };
         // Whoever gave up does not want to know.
         drop(done.send(attempt));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn everybody_is_answered_when_consensus_ends_in_the_middle_of_a_batch() {
+        let results = futures_util::stream::unfold(true, async |first| first.then_some((Err(Fatal::Stopped), false)));
+        let (waiting, attempts): (Vec<_>, Vec<_>) = (0..3).map(|_| oneshot::channel()).unzip();
+        hand_out(Some(Box::pin(results)), waiting).await;
+        for attempt in attempts {
+            assert!(matches!(attempt.await, Ok(Attempt::Stopped)));
+        }
     }
 }
