@@ -397,7 +397,8 @@ async fn a_member_that_lost_its_data_takes_its_own_place() {
     cluster.store(leader).member_join(member(9, true), Some(former)).await.unwrap();
     cluster.until_voters(3).await;
     until(async || cluster.store(leader).members().iter().all(|member| member.id != former)).await;
-    assert!(cluster.store(9).members().iter().any(|member| member.id == 9 && !member.learner));
+    // The others commit without it.
+    until(async || cluster.store(9).members().iter().any(|member| member.id == 9 && !member.learner)).await;
     put(cluster.store(9), "by", "nine").await.unwrap();
 }
 
