@@ -59,7 +59,9 @@ impl SegmentHeader {
         if bytes[0..8] != MAGIC {
             return Err(WalError::corrupt(path, 0, "not a log segment"));
         }
-        if half(8) > FORMAT {
+        // A newer version may have its checksum elsewhere. One that fits our own number shows that the number is what is damaged.
+        let as_ours = || crc32fast::hash(&[&bytes[..8], &FORMAT.to_le_bytes(), &bytes[12..60]].concat());
+        if half(8) > FORMAT && as_ours() != half(60) {
             return Err(WalError::Newer { path: path.to_path_buf(), found: half(8), known: FORMAT });
         }
         if crc32fast::hash(&bytes[..60]) != half(60) {

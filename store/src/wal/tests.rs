@@ -242,6 +242,8 @@ async fn foreign_and_newer_files_are_refused() {
     assert!(matches!(Wal::open(&world(), dir.path(), other, SMALL), Err(WalError::Foreign { found_member: 1, .. })));
     let file = fs::OpenOptions::new().write(true).open(&segments(&dir)[0]).unwrap();
     file.write_all_at(&2u32.to_le_bytes(), 8).unwrap();
+    assert!(matches!(open(&dir), Err(WalError::Corrupt { .. })), "nothing but the number has changed");
+    file.write_all_at(&[0; 4], 60).unwrap();
     assert!(matches!(open(&dir), Err(WalError::Newer { found: 2, known: 1, .. })));
 }
 
