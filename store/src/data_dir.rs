@@ -197,13 +197,15 @@ fn check(disk: &dyn Disk, dir: &Path, stamp_path: &Path, expected: &Stamp) -> Re
     };
     let unreadable = || DirError::Unreadable { path: stamp_path.to_path_buf() };
     let Format { magic, format } = serde_json::from_slice(&bytes).map_err(|_| unreadable())?;
-    if magic == MAGIC && format > FORMAT {
-        return Err(DirError::Newer { path: stamp_path.to_path_buf(), found: format });
-    }
-    let stamp: Stamp = serde_json::from_slice(&bytes).map_err(|_| unreadable())?;
-    if stamp.magic != MAGIC || stamp.crc32 != stamp.checksum() {
-        return Err(unreadable());
-    }
+    // A checksum that fits our own number shows that the number is what is damaged.
+    let as_ours = serde_json::from_slice(&bytes).ok().map(|stamp| Stamp { format: FORMAT, ..stamp });
+    let stamp = match as_ours.filter(|stamp| stamp.magic == MAGIC && stamp.crc32 == stamp.checksum()) {
+        Some(stamp) if format == FORMAT => stamp,
+        None if magic == MAGIC && format > FORMAT => {
+            return Err(DirError::Newer { path: stamp_path.to_path_buf(), found: format });
+        }
+        _ => return Err(unreadable()),
+    };
     if (&stamp.cluster_id, &stamp.member_id) != (&expected.cluster_id, &expected.member_id) {
         let Stamp { cluster_id, member_id, .. } = stamp;
         return Err(DirError::Foreign { path: dir.to_path_buf(), member_id, cluster_id });

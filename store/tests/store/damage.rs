@@ -173,11 +173,12 @@ async fn a_stamp_that_cannot_be_read_is_written_anew_where_a_log_says_the_same()
     let mut cluster = group().await;
     let stamp = cluster.nodes[&2].config.dir.join("member.json");
     let whole = fs::read(&stamp).unwrap();
-    for damaged in [Some(&whole[..whole.len() / 2]), None] {
+    let as_if_newer = String::from_utf8_lossy(&whole).replace("\"format\": 1", "\"format\": 3");
+    for damaged in [Some(&whole[..whole.len() / 2]), Some(as_if_newer.as_bytes()), None] {
         cluster.store(2).shutdown().await;
         cluster.kill(2).await;
         match damaged {
-            Some(half) => fs::write(&stamp, half).unwrap(),
+            Some(bytes) => fs::write(&stamp, bytes).unwrap(),
             None => fs::remove_file(&stamp).unwrap(),
         }
         cluster.restart(2).await;
@@ -201,10 +202,21 @@ async fn a_stamp_that_cannot_be_read_is_refused_without_a_log() {
         let text = String::from_utf8_lossy(&bytes).into_owned();
         match cluster.try_restart(2).await {
             Ok(()) => panic!("byte {at} of the stamp was not noticed: {text}"),
-            Err(StartError::Dir(DirError::Newer { .. })) => assert!(!text.contains("\"format\": 1"), "{text}"),
             Err(error) => assert!(error.is_damage(), "{text}: {error}"),
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_directory_of_a_newer_version_is_refused_and_left_as_it_is() {
+    let mut cluster = group().await;
+    cluster.kill(2).await;
+    let stamp = cluster.nodes[&2].config.dir.join("member.json");
+    let newer = br#"{"magic": "kontiki store", "format": 2, "owner": "told otherwise by now"}"#;
+    fs::write(&stamp, newer).unwrap();
+    let refused = cluster.try_restart(2).await.unwrap_err();
+    assert!(matches!(refused, StartError::Dir(DirError::Newer { found: 2, .. })), "{refused}");
+    assert_eq!(fs::read(&stamp).unwrap(), newer);
 }
 
 /// Gives a stopped member another state than its log has made.
