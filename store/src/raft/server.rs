@@ -135,6 +135,8 @@ impl raft_server::Raft for Server {
             }
             Some(CallKind::Hello) => {
                 self.store.peers.hear(sender, std::str::from_utf8(&body).map_err(invalid)?);
+                // Who greets is there, and need not wait for the next attempt to reach it.
+                raft.trigger().reset_backoff([sender]).await.map_err(unavailable)?;
                 Bytes::new()
             }
             Some(CallKind::HashCheck) => {

@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use super::{
     Identity, Options, WalError,
@@ -49,14 +49,17 @@ pub(super) fn recover(
     let sequences = sequences(disk, dir)?;
     let mut index = Index::new(options.cache_bytes);
     let mut tail: Option<Tail> = None;
+    // One for all segments: memory that is new to the process takes longer to get than to fill.
+    let mut buffer = BytesMut::new();
     for (at, sequence) in sequences.iter().enumerate() {
-        let read = Content::open(disk, dir, *sequence, identity)?;
+        let read = Content::open(disk, dir, *sequence, identity, buffer)?;
         if let Some(tail) = &tail {
             follows(tail, *sequence, &read)?;
         }
         let before = tail.take();
         let is_last = at + 1 == sequences.len();
         tail = Some(read.replay(*sequence, is_last, before, &mut index)?);
+        buffer = read.bytes.try_into_mut().unwrap_or_default();
     }
     let begins_late = sequences.first().is_some_and(|first| *first != 1) && index.purged.is_none();
     if let (Some(tail), Some(first)) = (&tail, index.first())
@@ -107,21 +110,27 @@ struct Content {
 }
 
 impl Content {
-    fn open(disk: &dyn Disk, dir: &Path, sequence: u64, identity: Identity) -> Result<Self, WalError> {
+    fn open(
+        disk: &dyn Disk,
+        dir: &Path,
+        sequence: u64,
+        identity: Identity,
+        mut bytes: BytesMut,
+    ) -> Result<Self, WalError> {
         let path = path_of(dir, sequence);
         let io = |source| WalError::io(&path, source);
         let file = disk.open(&path).map_err(io)?;
-        let mut bytes = vec![0; usize::try_from(file.length().map_err(io)?).unwrap_or(usize::MAX)];
+        bytes.resize(usize::try_from(file.length().map_err(io)?).unwrap_or(usize::MAX), 0);
         file.read_at(&mut bytes, 0).map_err(io)?;
         let header = SegmentHeader::decode(&bytes, &path, identity)?;
         if header.sequence != sequence {
             return Err(WalError::corrupt(&path, 32, "its name and its header disagree"));
         }
         let segment = Arc::new(Segment { path, file, salt: header.salt });
-        Ok(Self { segment, header, bytes: Bytes::from(bytes) })
+        Ok(Self { segment, header, bytes: bytes.freeze() })
     }
 
-    fn replay(self, sequence: u64, is_last: bool, before: Option<Tail>, index: &mut Index) -> Result<Tail, WalError> {
+    fn replay(&self, sequence: u64, is_last: bool, before: Option<Tail>, index: &mut Index) -> Result<Tail, WalError> {
         let path = &self.segment.path;
         let mut at = SEGMENT_HEADER;
         let (mut batch, mut crc, mut complete) = (self.header.batch.wrapping_sub(1), self.header.previous, true);
@@ -154,7 +163,7 @@ impl Content {
         let mut all = before.map(|before| before.highest).unwrap_or_default();
         all.insert(sequence, highest);
         let length = self.bytes.len() as u64;
-        Ok(Tail { sequence, segment: self.segment, offset: at as u64, length, batch, crc, highest: all })
+        Ok(Tail { sequence, segment: self.segment.clone(), offset: at as u64, length, batch, crc, highest: all })
     }
 
     /// The whole record at `at`.

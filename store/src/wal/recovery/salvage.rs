@@ -4,6 +4,8 @@
 
 use std::path::Path;
 
+use bytes::BytesMut;
+
 use super::{Content, HEADER, Identity, Record, SEGMENT_HEADER, WalError, aligned, sequences};
 use crate::{
     wal::{Entry, Position},
@@ -30,7 +32,7 @@ pub(crate) fn salvage(
 ) -> Result<(), WalError> {
     let mut last_crc = None;
     for sequence in sequences(disk, dir)? {
-        let content = match Content::open(disk, dir, sequence, identity) {
+        let content = match Content::open(disk, dir, sequence, identity, BytesMut::new()) {
             Err(WalError::Corrupt { .. }) => continue,
             opened => opened?,
         };
