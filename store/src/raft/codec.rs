@@ -12,7 +12,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 
 use super::{
-    log_storage::{decode_payload, encode_payload},
+    log_storage::{convert_all, decode_payload, encode_payload},
     type_config::{Entry, LogId, Types, Vote},
 };
 use crate::wal::EntryKind;
@@ -20,8 +20,7 @@ use crate::wal::EntryKind;
 const ENTRY_HEADER: usize = 8 + 8 + 1 + 4;
 
 pub(crate) fn encode_append(request: &AppendEntriesRequest<Types>) -> io::Result<Bytes> {
-    let payloads =
-        request.entries.iter().map(|entry| encode_payload(&entry.payload)).collect::<io::Result<Vec<_>>>()?;
+    let payloads = convert_all(&request.entries, |entry| encode_payload(&entry.payload))?;
     let size: usize = payloads.iter().map(|(_, data)| ENTRY_HEADER + data.len()).sum();
     let mut out = BytesMut::with_capacity(size + 64);
     put_vote(&request.vote, &mut out);
@@ -47,16 +46,17 @@ pub(crate) fn decode_append(mut bytes: Bytes) -> io::Result<AppendEntriesRequest
     if count > from.len() / ENTRY_HEADER {
         return Err(malformed("more entries than bytes"));
     }
+    // One copy for all: entries stay in the log's cache, and must not keep the buffer of their stream in memory.
+    let from = &mut Bytes::copy_from_slice(from);
     let mut entries = Vec::with_capacity(count);
     for _ in 0..count {
         let log_id = get_log_id(from)?;
         let kind = EntryKind::from_byte(from.try_get_u8()?).ok_or_else(|| malformed("an unknown kind of entry"))?;
         let length = from.try_get_u32_le()? as usize;
-        let data = from.get(..length).ok_or_else(|| malformed("an entry longer than its message"))?;
-        // A copy: what is applied lives long, and must not keep the whole message in memory.
-        let data = Bytes::copy_from_slice(data);
-        from.advance(length);
-        entries.push(Entry { log_id, payload: decode_payload(kind, data)? });
+        if length > from.len() {
+            return Err(malformed("an entry longer than its message"));
+        }
+        entries.push(Entry { log_id, payload: decode_payload(kind, from.split_to(length))? });
     }
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }

@@ -33,8 +33,21 @@ impl LogStorage {
     }
 
     async fn read(&self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
-        self.wal.read(from, to, READ_BYTES_MAX).await?.into_iter().map(from_wal).collect()
+        convert_all(self.wal.read(from, to, READ_BYTES_MAX).await?, from_wal)
     }
+}
+
+/// In one allocation: collecting results knows no length beforehand, and moves what it has each time that doubles.
+pub(super) fn convert_all<I: IntoIterator, T>(
+    entries: I,
+    convert: impl Fn(I::Item) -> io::Result<T>,
+) -> io::Result<Vec<T>> {
+    let entries = entries.into_iter();
+    let mut all = Vec::with_capacity(entries.size_hint().0);
+    for entry in entries {
+        all.push(convert(entry)?);
+    }
+    Ok(all)
 }
 
 pub(crate) fn position(id: LogId) -> wal::Position {
@@ -227,7 +240,7 @@ impl RaftLogStorage<Types> for LogStorage {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries = entries.into_iter().map(to_wal).collect::<io::Result<Vec<_>>>()?;
+        let entries = convert_all(entries, to_wal)?;
         self.wal.append(entries, Box::new(move |result| done.io_completed(result))).await
     }
 

@@ -11,7 +11,9 @@ use super::{Item, Node, Tree, leaf};
 impl<T: Item> Tree<T> {
     /// Brings what looking for these keys will read into the processor's caches.
     pub(crate) fn prefetch<'k>(&self, keys: impl IntoIterator<Item = T::Key<'k>>) {
-        let mut ways: Vec<_> = keys.into_iter().map(|key| (key, &self.root)).collect();
+        let keys = keys.into_iter();
+        let mut ways = Vec::with_capacity(keys.size_hint().1.unwrap_or_default());
+        ways.extend(keys.map(|key| (key, &self.root)));
         // The loops that load do nothing else, so that the processor is in many of their rounds at once.
         while ways.first().is_some_and(|(_, node)| matches!(***node, Node::Inner(_))) {
             for (key, node) in &mut ways {
@@ -33,7 +35,9 @@ impl<T: Item> Tree<T> {
             Node::Leaf(items) => items.get(leaf::last_alike(items, *key)?),
             Node::Inner(_) => None,
         });
-        for item in likely.collect::<Vec<_>>() {
+        let mut items = Vec::with_capacity(ways.len());
+        items.extend(likely);
+        for item in items {
             black_box(T::bytes(&black_box(item.key())).first().copied());
         }
     }
