@@ -64,6 +64,15 @@ async fn until_line(channel: &Channel, prefix: &str, expected: &[&str]) {
     .await;
 }
 
+async fn until_written(channel: &Channel, key: &'static str, times: i64) {
+    eventually(DEADLINE, async || {
+        let get = RangeRequest { key: key.into(), ..RangeRequest::default() };
+        let found = KvClient::new(channel.clone()).range(get).await.unwrap().into_inner().kvs;
+        found.first().is_some_and(|kv| kv.version >= times).then_some(()).ok_or(format!("{found:?}"))
+    })
+    .await;
+}
+
 async fn soon<T>(task: JoinHandle<Result<T, Status>>) -> Result<T, Status> {
     tokio::time::timeout(DEADLINE, task).await.unwrap().unwrap()
 }
@@ -126,18 +135,10 @@ async fn a_call_that_is_given_up_does_not_take_the_place_of_the_one_that_followe
         grant(&channel, id).await;
     }
     let first = soon(lock(&channel, 1)).await.unwrap();
-    let until_version = async |version| {
-        eventually(DEADLINE, async || {
-            let get = RangeRequest { key: "m/2".into(), ..RangeRequest::default() };
-            let found = KvClient::new(channel.clone()).range(get).await.unwrap().into_inner().kvs;
-            found.first().is_some_and(|kv| kv.version == version).then_some(()).ok_or(format!("{found:?}"))
-        })
-        .await;
-    };
     let given_up = lock(&channel, 2);
-    until_version(1).await;
+    until_written(&channel, "m/2", 1).await;
     let again = lock(&channel, 2);
-    until_version(2).await;
+    until_written(&channel, "m/2", 2).await;
     given_up.abort();
     // Who goes later is gone later.
     let last = lock(&channel, 3);
@@ -146,6 +147,26 @@ async fn a_call_that_is_given_up_does_not_take_the_place_of_the_one_that_followe
     until_line(&channel, "m/", &["m/1", "m/2"]).await;
     unlock(&channel, first.key).await;
     assert_eq!(&*soon(again).await.unwrap().key, b"m/2");
+    ours.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_call_whose_turn_comes_takes_its_key_back_from_a_later_one_that_could_still_give_it_up() {
+    let ours = Target::ours().await;
+    let channel = ours.channel().await;
+    for id in 1..=2 {
+        grant(&channel, id).await;
+    }
+    let first = soon(lock(&channel, 1)).await.unwrap();
+    let earlier = lock(&channel, 2);
+    until_written(&channel, "m/2", 1).await;
+    let later = lock(&channel, 2);
+    until_written(&channel, "m/2", 2).await;
+    unlock(&channel, first.key).await;
+    for call in [earlier, later] {
+        assert_eq!(&*soon(call).await.unwrap().key, b"m/2");
+    }
+    until_written(&channel, "m/2", 3).await;
     ours.stop().await;
 }
 
