@@ -20,6 +20,7 @@ pub mod processes;
 pub mod running;
 pub mod server;
 pub mod table;
+pub mod turns;
 pub mod watchers;
 
 /// How many keys a store is filled with, for its memory, its lists and its restart.

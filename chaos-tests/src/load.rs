@@ -130,11 +130,19 @@ pub fn kv(channel: &Channel) -> KvClient<Channel> {
 /// # Errors
 /// When no request succeeds.
 pub async fn run(load: Load, channels: &[Channel]) -> Result<Figures> {
+    run_round(load, channels, 0).await
+}
+
+/// One of many short runs, each of which draws other keys.
+///
+/// # Errors
+/// When no request succeeds.
+pub async fn run_round(load: Load, channels: &[Channel], round: u64) -> Result<Figures> {
     let errors = Arc::new(AtomicU64::new(0));
     let mut clients = JoinSet::new();
     let start = Instant::now();
     for number in 0..load.clients {
-        let client = Client::new(load, kv(&channels[number % channels.len()]), number as u64);
+        let client = Client::new(load, kv(&channels[number % channels.len()]), number as u64, round);
         clients.spawn(client.ask_until(start + load.duration, errors.clone()));
     }
     let mut all = times();
@@ -177,9 +185,9 @@ struct Client {
 }
 
 impl Client {
-    fn new(load: Load, client: KvClient<Channel>, number: u64) -> Self {
+    fn new(load: Load, client: KvClient<Channel>, number: u64, round: u64) -> Self {
         // Clients draw different keys, and the same ones in every run.
-        let random = number.wrapping_mul(0x9E37_79B9_7F4A_7C15) + 1;
+        let random = (round << 32 | number).wrapping_mul(0x9E37_79B9_7F4A_7C15) + 1;
         Self { load, client, number, random }
     }
 

@@ -17,6 +17,7 @@ use chaos_tests::{
         running::Running,
         server::{self, Members},
         table::{self, Run},
+        turns::{self, Build},
         watchers::{self, Watchers},
     },
     load::{self, Figures, Load, Operation},
@@ -36,6 +37,16 @@ const CROWDED_CONNECTIONS: usize = 6;
 const KILLS: usize = 10;
 const STOPS: usize = 5;
 
+const PUT: Operation = Operation::Put { bytes: 256 };
+/// Loads on stores that are empty at first, and their clients.
+const LOADS: [(&str, Operation, usize); 5] = [
+    ("put 256 B, 1 client", PUT, 1),
+    ("put 256 B, 64 clients", PUT, 64),
+    ("put 256 B, 1000 clients", PUT, 1000),
+    ("get, linearizable, 64 clients", Operation::Get, 64),
+    ("compare-and-swap (get, then txn) 256 B, 64 clients", Operation::CompareAndSwap { bytes: 256 }, 64),
+];
+
 /// Measures Kontiki's store beside etcd and beside the ceilings.
 #[derive(Parser)]
 struct Arguments {
@@ -54,6 +65,9 @@ struct Arguments {
     /// Instead of starting Kontiki, measure the members that a folder describes: ca.crt, client.crt, client.key, urls, pids
     #[arg(long)]
     running: Option<PathBuf>,
+    /// Instead of all that, compare puts, gets and transactions with those of another kontiki program, in short turns
+    #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["servers", "running"])]
+    against: Option<PathBuf>,
     /// Serve as the ceiling on this port instead (used by the bench itself)
     #[arg(long, hide = true, requires = "pki")]
     ceiling: Option<u16>,
@@ -146,6 +160,9 @@ async fn measure(arguments: &Arguments) -> Result<()> {
     std::fs::create_dir(&pki)?;
     etcd::certificates(&pki)?;
     let mut bench = Bench { arguments, folder, pki, starts: 0 };
+    if let Some(other) = &arguments.against {
+        return compare_builds(&bench, other).await;
+    }
     say(&format!(
         "raw append of 512 B + fdatasync: {:.0}/s\n",
         disk::appends(bench.folder.path(), Duration::from_secs(2))?
@@ -160,6 +177,21 @@ async fn measure(arguments: &Arguments) -> Result<()> {
     }
     for Fact { name, cells } in &facts.0 {
         say(&table::fact(name, cells));
+    }
+    Ok(())
+}
+
+async fn compare_builds(bench: &Bench<'_>, other: &Path) -> Result<()> {
+    let (this, other) = (Masters::start(&bench.arguments.kontiki, 3).await?, Masters::start(other, 3).await?);
+    say(turns::HEAD);
+    for (name, operation, clients) in LOADS.into_iter().filter(|(name, ..)| bench.wants(name)) {
+        let build = async |masters: &Masters| {
+            server::all_serve(masters).await?;
+            let channels = server::channels(masters, clients.div_ceil(CLIENTS_A_CONNECTION)).await?;
+            anyhow::Ok(Build { channels, pids: masters.pids() })
+        };
+        let load = Load { operation, clients, duration: Duration::from_secs(bench.arguments.seconds) };
+        say(&turns::compare(name, load, [build(&this).await?, build(&other).await?]).await?);
     }
     Ok(())
 }
@@ -186,25 +218,17 @@ impl Facts {
 
 /// Loads on stores that are empty at first.
 async fn measure_small(bench: &mut Bench<'_>, facts: &mut Facts) -> Result<()> {
-    let put = Operation::Put { bytes: 256 };
-    let loads = [
-        ("put 256 B, 1 client", put, 1),
-        ("put 256 B, 64 clients", put, 64),
-        ("put 256 B, 1000 clients", put, 1000),
-        ("get, linearizable, 64 clients", Operation::Get, 64),
-        ("compare-and-swap (get, then txn) 256 B, 64 clients", Operation::CompareAndSwap { bytes: 256 }, 64),
-    ];
     let watches = [
         ("watch, 1000 watches on 50 streams, 30 puts/s", 1000, 50, 30),
         ("watch, 10,000 watches on 100 streams of one member, 3 puts/s", 10_000, 100, 3),
     ];
-    let names = loads.iter().map(|(name, ..)| *name).chain(watches.iter().map(|(name, ..)| *name));
+    let names = LOADS.iter().map(|(name, ..)| *name).chain(watches.iter().map(|(name, ..)| *name));
     if !names.into_iter().any(|name| bench.wants(name)) {
         return Ok(());
     }
     let kinds: Vec<Kind> = bench.kinds().collect();
     let servers = bench.start_all(&kinds).await?;
-    for (name, operation, clients) in loads {
+    for (name, operation, clients) in LOADS {
         if bench.wants(name) {
             let duration = Duration::from_secs(bench.arguments.seconds);
             compare(name, Load { operation, clients, duration }, &servers).await?;

@@ -1,0 +1,68 @@
+//! Two builds in short turns, to tell a change of a few per cent.
+//!
+//! On a shared machine runs of seconds differ by a fifth. What slows it down lasts for seconds, so it meets two builds alike that take
+//! turns several times a second. What a build puts off (checkpoints) runs in the turns of both: it shows in its processor time, and
+//! not in the rates.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use tonic::transport::Channel;
+
+use super::{processes, table};
+use crate::load::{self, Load};
+
+/// Long enough for a thousand clients to be answered several times.
+const TURN: Duration = Duration::from_millis(200);
+
+/// The table's head.
+pub const HEAD: &str = "| load | this build | the other | this / the other |\n|---|---|---|---|";
+
+/// The running masters of one build.
+pub struct Build {
+    /// Connections to them.
+    pub channels: Vec<Channel>,
+    /// Their processes.
+    pub pids: Vec<i32>,
+}
+
+/// All turns of one build.
+#[derive(Clone, Copy, Default)]
+struct Sum {
+    answers: u64,
+    elapsed: Duration,
+    processor_time: Duration,
+}
+
+impl Sum {
+    fn rate(self) -> f64 {
+        self.answers as f64 / self.elapsed.as_secs_f64()
+    }
+
+    fn cell(self) -> String {
+        format!("{:.0}/s, {}", self.rate(), table::micros(self.processor_time.div_f64(self.answers as f64)))
+    }
+}
+
+/// Puts each build under the load for its duration in all, and returns the table's row.
+///
+/// # Errors
+/// When no request of a turn succeeds.
+pub async fn compare(name: &str, load: Load, builds: [Build; 2]) -> Result<String> {
+    let used = || builds.each_ref().map(|build| processes::processor_time(&build.pids));
+    let (mut sums, before) = ([Sum::default(); 2], used());
+    let mut round = 0;
+    while round == 0 || sums[0].elapsed < load.duration {
+        for (build, sum) in builds.iter().zip(&mut sums) {
+            let start = Instant::now();
+            sum.answers += load::run_round(Load { duration: TURN, ..load }, &build.channels, round).await?.count;
+            sum.elapsed += start.elapsed();
+        }
+        round += 1;
+    }
+    for ((sum, after), before) in sums.iter_mut().zip(used()).zip(before) {
+        sum.processor_time = after.saturating_sub(before);
+    }
+    let [this, other] = sums;
+    Ok(format!("| {name} | {} | {} | {:.2} |", this.cell(), other.cell(), this.rate() / other.rate()))
+}
