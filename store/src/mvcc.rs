@@ -14,7 +14,7 @@ pub(crate) mod range;
 pub(crate) mod revision;
 pub(crate) mod txn;
 
-use std::sync::Arc;
+use std::{hint::black_box, sync::Arc};
 
 use bytes::Bytes;
 use proto::mvccpb::KeyValue;
@@ -66,9 +66,13 @@ impl Mvcc {
     }
 
     /// Makes writes to these keys wait less for memory.
-    pub(crate) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]> + Clone) {
-        self.current.prefetch(keys.clone());
-        self.past.prefetch(keys.map(|key| (key, i64::MAX, 0)));
+    pub(crate) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
+        let replaced = self.current.prefetch(keys);
+        // A new version counts one more reference to the key, and that count lies elsewhere again.
+        for record in replaced.iter().map(|current| &current.0) {
+            black_box((record.kv.key.is_unique(), record.kv.version, record.kv.lease));
+        }
+        self.past.prefetch(replaced.iter().map(|current| current.0.place()));
     }
 
     /// The version of the key that was live at the revision.

@@ -136,12 +136,19 @@ impl Sessions {
         response: &CommandResponse,
     ) {
         let mut session = self.sessions.get(id).copied().unwrap_or(Session { id, floor: 0, used: index });
-        session.floor = session.floor.max(acknowledged_below.min(sequence));
         session.used = index;
+        // Mostly the mark is that of the command before, and nothing below the floor is kept.
+        let mark = acknowledged_below.min(sequence);
+        if mark > session.floor {
+            self.forget(&mut session, mark - 1);
+            session.floor = mark;
+        }
         // So many answers span at least as many numbers: mostly there is nothing to count.
         let may_be_many = |oldest: u64| sequence.saturating_sub(oldest) >= ANSWERS_PER_SESSION_MAX as u64;
-        while let Some(oldest) = self.oldest(id)
-            && (oldest < session.floor || may_be_many(oldest) && self.kept(id) >= ANSWERS_PER_SESSION_MAX)
+        while self.answers.len() >= ANSWERS_PER_SESSION_MAX
+            && let Some(oldest) = self.oldest(id)
+            && may_be_many(oldest)
+            && self.kept(id) >= ANSWERS_PER_SESSION_MAX
         {
             self.forget(&mut session, oldest);
         }
@@ -188,9 +195,7 @@ impl Sessions {
             self.sessions.iter().filter(|session| session.used < idle_since).copied().collect();
         idle.sort_by_key(|session| Reverse(session.used));
         for (newer, mut session) in idle.into_iter().enumerate() {
-            while let Some(oldest) = self.oldest(session.id) {
-                self.forget(&mut session, oldest);
-            }
+            self.forget(&mut session, u64::MAX);
             if newer < ENDED_MAX {
                 self.sessions.insert(session);
             } else {
@@ -204,10 +209,15 @@ impl Sessions {
         self.answers.at_or_after((id, 0)).filter(|answer| answer.session == id).map(|answer| answer.sequence)
     }
 
-    fn forget(&mut self, session: &mut Session, sequence: u64) {
-        session.floor = session.floor.max(sequence.saturating_add(1));
-        let forgotten = self.answers.remove((session.id, sequence));
-        self.long_bytes -= forgotten.map_or(0, |answer| long_bytes(&answer.response));
+    /// Forgets the answers up to a number, and raises the floor over the last of them.
+    fn forget(&mut self, session: &mut Session, last: u64) {
+        let id = session.id;
+        while let Some(oldest) = self.oldest(id).filter(|oldest| *oldest <= last) {
+            self.answers.remove_some((id, oldest), (id, last), |answer| {
+                session.floor = session.floor.max(answer.sequence.saturating_add(1));
+                self.long_bytes -= long_bytes(&answer.response);
+            });
+        }
     }
 }
 

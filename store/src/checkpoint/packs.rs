@@ -106,9 +106,12 @@ impl Packs {
 
     /// Closes a pack, if there is anything in it.
     pub(super) fn close(&mut self, filling: &mut Filling, changes: &mut Changes) {
-        let Filling { row, first, last, records } = mem::take(filling);
+        let Filling { row, first, last, records } = filling;
+        let (first, last, records) = (*first, *last, mem::take(records));
         if records > 0 {
-            changes.push((key(PACK, first), Some(sealed(&row))));
+            changes.push((key(PACK, first), Some(sealed(row))));
+            // The next one is filled in the same place.
+            row.clear();
             self.packs.insert(first, Pack { last, records, gone: Vec::new(), noted: false });
         }
     }

@@ -118,7 +118,7 @@ impl<T: Item> Inner<T> {
         let node = Arc::make_mut(&mut child.node);
         node.absorb(Arc::unwrap_or_clone(right.node));
         child.count += right.count;
-        if let Some(upper) = node.split() {
+        if let Some(upper) = node.split(None) {
             child.count -= upper.child.count;
             self.insert(left + 1, upper);
         }
@@ -171,15 +171,18 @@ impl<T: Item> Node<T> {
         }
     }
 
-    /// The upper part, when there are too many.
-    fn split(&mut self) -> Option<Branch<T>> {
+    /// The upper part, when there are too many. `newest` is where an item was just put into a leaf.
+    fn split(&mut self, newest: Option<usize>) -> Option<Branch<T>> {
         let node = match self {
             Self::Leaf(items) if items.len() > LEAF_ITEMS_MAX => {
                 // Keys often arrive in order: then the lower leaf stays full.
+                let lower = items.len() * 3 / 4;
                 let mut upper = Vec::with_capacity(LEAF_ITEMS_MAX + 1);
-                upper.extend(items.drain(items.len() * 3 / 4..));
-                // Mostly nothing is added to it any more.
-                items.shrink_to_fit();
+                upper.extend(items.drain(lower..));
+                // Mostly nothing is added to it any more then.
+                if newest.is_none_or(|newest| newest >= lower) {
+                    items.shrink_to_fit();
+                }
                 Self::Leaf(upper)
             }
             Self::Inner(inner) if inner.children.len() > CHILDREN_MAX => {
@@ -352,15 +355,27 @@ impl<T: Item> Tree<T> {
     pub(crate) fn remove(&mut self, key: T::Key<'_>) -> Option<T> {
         // Looking first keeps a miss from copying the path.
         self.get(key)?;
-        let root = Arc::make_mut(&mut self.root);
-        let old = remove(root, key);
-        self.len -= usize::from(old.is_some());
+        let mut old = None;
+        self.take_from_leaf(key, |items| old = leaf::find(items, key).map(|at| items.remove(at)));
+        old
+    }
+
+    /// Takes out the items from `first` to `last`, as far as they are in the leaf of `first`: one way down for all.
+    pub(crate) fn remove_some(&mut self, first: T::Key<'_>, last: T::Key<'_>, gone: impl FnMut(T)) {
+        self.take_from_leaf(first, |items| {
+            let (Ok(start) | Err(start)) = leaf::search(items, first);
+            let count = items[start..].partition_point(|item| item.compare(last).is_le());
+            items.drain(start..start + count).for_each(gone);
+        });
+    }
+
+    fn take_from_leaf(&mut self, key: T::Key<'_>, take: impl FnOnce(&mut Vec<T>)) {
+        self.len -= remove(Arc::make_mut(&mut self.root), key, take);
         while let Node::Inner(inner) = &*self.root
             && let [only] = &inner.children[..]
         {
             self.root = Arc::clone(&only.node);
         }
-        old
     }
 
     /// Builds the tree of items that come in ascending order of distinct keys, with full nodes. What is in `known` already takes
@@ -483,12 +498,16 @@ fn open<'a, T: Item>(parts: &mut Vec<Part<'a, T>>) {
 }
 
 fn insert<T: Item>(node: &mut Node<T>, item: T) -> (Option<T>, Option<Branch<T>>) {
-    let old = match node {
+    let (old, newest) = match node {
         Node::Leaf(items) => match leaf::search(items, item.key()) {
             Ok(at) => return (Some(std::mem::replace(&mut items[at], item)), None),
             Err(at) => {
+                // A leaf grows once, to all that it may come to hold.
+                if items.len() == items.capacity() {
+                    items.reserve_exact((LEAF_ITEMS_MAX + 1).saturating_sub(items.len()));
+                }
                 items.insert(at, item);
-                None
+                (None, Some(at))
             }
         },
         Node::Inner(inner) => {
@@ -500,24 +519,29 @@ fn insert<T: Item>(node: &mut Node<T>, item: T) -> (Option<T>, Option<Branch<T>>
                 child.count -= upper.child.count;
                 inner.insert(at + 1, upper);
             }
-            old
+            (old, None)
         }
     };
-    (old, node.split())
+    (old, node.split(newest))
 }
 
-fn remove<T: Item>(node: &mut Node<T>, key: T::Key<'_>) -> Option<T> {
+/// Returns how many items `take` has taken from the leaf of the key.
+fn remove<T: Item>(node: &mut Node<T>, key: T::Key<'_>, take: impl FnOnce(&mut Vec<T>)) -> usize {
     match node {
-        Node::Leaf(items) => leaf::find(items, key).map(|at| items.remove(at)),
+        Node::Leaf(items) => {
+            let before = items.len();
+            take(items);
+            before - items.len()
+        }
         Node::Inner(inner) => {
             let at = inner.child_of(key);
             let child = &mut inner.children[at];
-            let old = remove(Arc::make_mut(&mut child.node), key)?;
-            child.count -= 1;
+            let taken = remove(Arc::make_mut(&mut child.node), key, take);
+            child.count -= taken;
             if child.node.is_small() && inner.children.len() > 1 {
                 inner.merge(at.min(inner.children.len() - 2));
             }
-            Some(old)
+            taken
         }
     }
 }
@@ -708,7 +732,15 @@ mod tests {
         };
         for round in 1..300 {
             let from = below(20_000);
-            for key in from..from.saturating_add(below(6000)).min(20_000) {
+            let end = from.saturating_add(below(6000)).min(20_000);
+            // Every other time, whole leaves at once.
+            while let Some(first) = tree.at_or_after(from).map(Pair::key).filter(|first| round % 2 == 0 && *first < end)
+            {
+                tree.remove_some(first, end - 1, |Pair(key, value)| {
+                    assert!((first..end).contains(&key) && model.remove(&key) == Some(value), "key {key}");
+                });
+            }
+            for key in from..end {
                 assert_eq!(tree.remove(key).map(|pair| pair.1), model.remove(&key), "key {key} in round {round}");
             }
             for _ in 0..3000 {

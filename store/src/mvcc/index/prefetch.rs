@@ -2,15 +2,15 @@
 //!
 //! A way down a large tree is a dozen loads, each of which needs the one before and is in no cache: that waiting is half of what
 //! applying a put takes. The ways to different keys do not need each other. Taken side by side, a step at a time, their loads are
-//! under way together (group prefetching: Chen et al., ICDE 2004). Nothing is found out here: what follows only waits less.
+//! under way together (group prefetching: Chen et al., ICDE 2004). Nothing is decided here: what follows only waits less.
 
 use std::hint::black_box;
 
 use super::{Item, Node, Tree, leaf};
 
 impl<T: Item> Tree<T> {
-    /// Brings what looking for these keys will read into the processor's caches.
-    pub(crate) fn prefetch<'k>(&self, keys: impl IntoIterator<Item = T::Key<'k>>) {
+    /// Brings what looking for these keys will read into the processor's caches. Returns the items that seem to have them.
+    pub(crate) fn prefetch<'k>(&self, keys: impl IntoIterator<Item = T::Key<'k>>) -> Vec<&T> {
         let keys = keys.into_iter();
         let mut ways = Vec::with_capacity(keys.size_hint().1.unwrap_or_default());
         ways.extend(keys.map(|key| (key, &self.root)));
@@ -37,9 +37,10 @@ impl<T: Item> Tree<T> {
         });
         let mut items = Vec::with_capacity(ways.len());
         items.extend(likely);
-        for item in items {
+        for item in &items {
             black_box(T::bytes(&black_box(item.key())).first().copied());
         }
+        items
     }
 }
 
