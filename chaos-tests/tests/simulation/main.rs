@@ -1,6 +1,7 @@
 //! The store under faults, and the whole control plane on top of it, by seed: one process, simulated network and disk, time that
 //! jumps to the next event.
 
+mod blackout;
 mod chance;
 mod cluster;
 mod control_plane;

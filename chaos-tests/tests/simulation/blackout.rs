@@ -1,0 +1,48 @@
+//! A story that random faults tell too seldom: all machines lose their power at the moment a write is acknowledged.
+
+use std::time::Duration;
+
+use proto::etcdserverpb::{PutRequest, RangeRequest};
+use store::{Proposal, world::Planted};
+
+use crate::{
+    chance::Chance,
+    cluster::{Cluster, Crash, LIMITS, Settings},
+    run::{in_simulated_time, within},
+};
+
+/// Longer than the messages of a write take.
+const FLUSH: Duration = Duration::from_millis(30);
+/// Chance decides what is left of the bytes that were not flushed.
+const SEEDS: u64 = 10;
+
+/// Whether the write is there when the power is back.
+fn survives(seed: u64, planted: Option<Planted>) -> bool {
+    let story = async {
+        let settings = Settings { members: 3, limits: LIMITS, planted, tenant: None };
+        let cluster = Cluster::create(&Chance::new(seed), settings).await;
+        let _closing = cluster.net.closing();
+        let (member, places) = (|| cluster.member(1).expect("it runs"), cluster.places());
+        places.iter().for_each(|place| cluster.disk(*place).slow_down(FLUSH));
+        let put = PutRequest { key: "k".into(), ..PutRequest::default() };
+        member().put(put, Proposal::default()).await.map_err(|error| error.to_string())?;
+        places.iter().for_each(|place| cluster.crash(*place, Crash::Power));
+        for place in places {
+            cluster.bring_back(place).await;
+        }
+        let mut found = 0;
+        within(Duration::from_secs(30), Duration::from_millis(100), async || {
+            let read = member().range(RangeRequest { key: "k".into(), ..RangeRequest::default() }).await;
+            read.map(|read| found = read.count).map_err(|error| error.to_string())
+        })
+        .await?;
+        Ok(found == 1)
+    };
+    in_simulated_time(seed, planted.is_some(), story).expect("the story goes as it is told")
+}
+
+#[test]
+fn what_is_acknowledged_survives_a_blackout_at_that_moment() {
+    assert!((1..=SEEDS).all(|seed| survives(seed, None)));
+    assert!(!(1..=SEEDS).all(|seed| survives(seed, Some(Planted::AcknowledgeBeforeFlush))), "the story shows the bug");
+}
