@@ -119,20 +119,8 @@ impl Inner {
             Err(_) => return Err(Error::TooManyRequests),
         };
         let given = Stamp { session: own.session, sequence: own.sequence, acknowledged_below: own.acknowledged_below };
-        let stamp @ Stamp { session, sequence, acknowledged_below } = proposal.stamp.unwrap_or(given);
-        let command = Command {
-            session,
-            sequence,
-            feature_level: FEATURE_LEVEL,
-            fence_term: proposal.fence,
-            acknowledged_below,
-            body: Some(body),
-        };
-        validate(&command)?;
-        if let Some(body) = command.body.as_ref().filter(|_| !is_repeated) {
-            self.check_space(body)?;
-        }
-        let bytes = Bytes::from(command.encode_to_vec());
+        let stamp = proposal.stamp.unwrap_or(given);
+        let bytes = self.encode(body, stamp, proposal.fence, is_repeated)?;
         let mut maybe_logged = false;
         let applied =
             tokio::time::timeout_at(deadline, self.propose_until_applied(stamp, bytes, &mut maybe_logged)).await;
@@ -151,6 +139,24 @@ impl Inner {
             }),
             _ => Ok(response),
         }
+    }
+
+    /// The command for the log, if it may go there. The request is let go, and with it the buffer of its connection.
+    fn encode(&self, body: command::Body, stamp: Stamp, fence: Option<u64>, is_repeated: bool) -> Result<Bytes, Error> {
+        let Stamp { session, sequence, acknowledged_below } = stamp;
+        let command = Command {
+            session,
+            sequence,
+            feature_level: FEATURE_LEVEL,
+            fence_term: fence,
+            acknowledged_below,
+            body: Some(body),
+        };
+        validate(&command)?;
+        if let Some(body) = command.body.as_ref().filter(|_| !is_repeated) {
+            self.check_space(body)?;
+        }
+        Ok(command.encode_to_vec().into())
     }
 
     /// Applied by this member, that is: a client sees its own write on the member it wrote to.

@@ -1,6 +1,4 @@
 //! Accepts TLS connections and tells the services whom each comes from.
-//!
-//! tonic's own listener can neither set TCP_NODELAY on a stream it did not accept nor read our identities; this one does both.
 
 use std::{
     collections::VecDeque,
@@ -21,7 +19,6 @@ use tokio::{
 use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
-use tonic::transport::server::Connected;
 
 use crate::{
     gathering::Gathering,
@@ -40,7 +37,7 @@ const SLOW_MAX: usize = 1024;
 /// connections that say nothing would keep everybody else out.
 const SILENT_MAX: usize = 256;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Accepted connections waiting for tonic, which takes them at once.
+/// Accepted connections waiting to be served, which they are at once.
 const ACCEPTED_MAX: usize = 16;
 
 /// A connection whose other end is known.
@@ -52,6 +49,10 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
+    pub(crate) fn subject(&self) -> &Subject {
+        &self.subject
+    }
+
     fn check(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         match self.closing.as_mut().poll(context) {
             Poll::Ready(()) => Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the store is stopping")),
@@ -67,14 +68,6 @@ impl Drop for Connection {
         {
             tracing::debug!(subject = ?self.subject, "a lost connection was not reported: enough are being looked at");
         }
-    }
-}
-
-impl Connected for Connection {
-    type ConnectInfo = Subject;
-
-    fn connect_info(&self) -> Subject {
-        self.subject.clone()
     }
 }
 
@@ -118,8 +111,8 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    /// The accepted connections, as long as the returned stream is polled; runs in `tasks`.
-    pub(crate) fn incoming(self, tasks: &mut JoinSet<()>) -> impl Stream<Item = io::Result<Connection>> + use<> {
+    /// The accepted connections, until the last call; runs in `tasks`.
+    pub(crate) fn incoming(self, tasks: &mut JoinSet<()>) -> impl Stream<Item = Connection> + use<> {
         let (accepted, connections) = mpsc::channel(ACCEPTED_MAX);
         tasks.spawn(async move {
             let last_call = self.last_call.clone();
@@ -132,7 +125,7 @@ impl Listener {
         ReceiverStream::new(connections)
     }
 
-    async fn accept(self, accepted: mpsc::Sender<io::Result<Connection>>) {
+    async fn accept(self, accepted: mpsc::Sender<Connection>) {
         let listener = Arc::new(self);
         let slots = Arc::new(Semaphore::new(HANDSHAKES_MAX));
         let slow = Arc::new(Semaphore::new(SLOW_MAX));
@@ -162,7 +155,7 @@ impl Listener {
                 let handshake = listener.handshake(stream, &slots, &slow, crowded_out);
                 match tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await {
                     Ok(Ok(connection)) => {
-                        if accepted.send(Ok(connection)).await.is_err() {
+                        if accepted.send(connection).await.is_err() {
                             tracing::debug!("a connection came after the port was closed");
                         }
                     }

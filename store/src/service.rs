@@ -7,32 +7,33 @@ mod auth;
 mod calls;
 mod cluster;
 mod election;
+mod grpc;
 mod kv;
 mod leader;
 mod lease;
 mod lock;
 mod maintenance;
-mod message_size;
 mod monitoring;
 mod queue;
 mod snapshot;
 mod stamp;
 mod watch;
 
+use futures_util::FutureExt as _;
 use proto::{
     etcdserverpb::{
-        auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer, lease_server::LeaseServer,
+        auth_server::AuthServer, cluster_server::ClusterServer, lease_server::LeaseServer,
         maintenance_server::MaintenanceServer,
     },
     healthpb::health_server::HealthServer,
     v3electionpb::election_server::ElectionServer,
     v3lockpb::lock_server::LockServer,
 };
-use tonic::{Response, service::Routes};
+use tonic::Response;
 
 pub(crate) use self::calls::Calls;
-use self::{calls::Counted, message_size::InGoWords, watch::WatchServer};
-use crate::{Store, command::REQUEST_BYTES_MAX, watch::group::Groups};
+use self::{calls::Call, watch::WatchServer};
+use crate::{Store, command::REQUEST_BYTES_MAX, watch::group::Groups, world::Routes};
 
 /// What clients that look for features are told.
 pub(crate) const ETCD_VERSION: &str = "3.6.0";
@@ -51,17 +52,27 @@ const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + 512 * 1024;
 /// All services, for one port.
 pub(crate) fn routes(store: &Store) -> Routes {
     let service = Service { store: store.clone(), groups: Groups::default() };
-    let kv = KvServer::new(service.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let routes = Routes::new(Counted(InGoWords(kv)))
-        .add_service(Counted(WatchServer(service.clone())))
-        .add_service(Counted(LeaseServer::new(service.clone())))
-        .add_service(Counted(ClusterServer::new(service.clone())))
-        .add_service(Counted(AuthServer::new(service.clone())))
-        .add_service(Counted(LockServer::new(service.clone())))
-        .add_service(Counted(ElectionServer::new(service.clone())))
-        .add_service(Counted(HealthServer::new(service.clone())))
-        .add_service(Counted(MaintenanceServer::new(service)));
-    monitoring::routes(routes, store)
+    let others = tonic::service::Routes::new(WatchServer(service.clone()))
+        .add_service(LeaseServer::new(service.clone()))
+        .add_service(ClusterServer::new(service.clone()))
+        .add_service(AuthServer::new(service.clone()))
+        .add_service(LockServer::new(service.clone()))
+        .add_service(ElectionServer::new(service.clone()))
+        .add_service(HealthServer::new(service.clone()))
+        .add_service(MaintenanceServer::new(service));
+    let (others, store) = (Routes::from(monitoring::routes(others, store)), store.clone());
+    Routes::new(move |request| {
+        let Some(call) = Call::begin(request.uri().path(), request.headers()) else { return others.call(request) };
+        match call.path().strip_prefix("/etcdserverpb.KV/") {
+            Some("Range") => call.answered_by(kv::range(store.clone(), request)),
+            Some("RangeStream") => call.answered_by(kv::range_stream(store.clone(), request)),
+            Some("Put") => call.answered_by(kv::put(store.clone(), request)),
+            Some("DeleteRange") => call.answered_by(kv::delete_range(store.clone(), request)),
+            Some("Txn") => call.answered_by(kv::txn(store.clone(), request)),
+            Some("Compact") => call.answered_by(kv::compact(store.clone(), request)),
+            _ => call.answered_by(others.call(request).map(Ok)),
+        }
+    })
 }
 
 /// Says something in an answer's metadata.

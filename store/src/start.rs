@@ -11,7 +11,6 @@ use tokio::{
     task::JoinSet,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
-use tonic::service::Routes;
 
 use crate::{
     Leadership, Store, acquaintance, batch,
@@ -37,7 +36,7 @@ use crate::{
     tls::TlsError,
     upkeep,
     wal::{Identity, Wal, WalError},
-    world::{Audience, RealSockets, Serving, Subject, Tcp, World},
+    world::{Audience, RealSockets, Routes, Serving, Subject, Tcp, World},
 };
 
 /// Lost connections to look at; more at once mean nothing else.
@@ -137,7 +136,7 @@ pub(crate) async fn start_in(config: Config, world: World) -> Result<Store, Star
     let raft = RaftServer::new(Server { store: inner.clone() })
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    serve(&inner, Audience::Peers, Some(channels.report_closed), Routes::new(raft))?;
+    serve(&inner, Audience::Peers, Some(channels.report_closed), tonic::service::Routes::new(raft).into())?;
     serve(&inner, Audience::Clients, None, crate::service::routes(&store))?;
     Ok(store)
 }

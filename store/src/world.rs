@@ -5,6 +5,7 @@
 
 mod disk;
 mod hold;
+mod http2;
 mod network;
 mod planted;
 mod real_disk;
@@ -20,7 +21,8 @@ pub use crate::engine::{Changes, Engine, EngineError};
 pub use disk::{Disk, DiskFile};
 pub(crate) use disk::{DiskReader, GrowingFile, write_durably};
 pub use hold::Hold;
-pub use network::{Audience, BoxError, Network, PeerChannel, Serving, Subject, Traffic};
+pub(crate) use network::Answer;
+pub use network::{Audience, BoxError, Network, PeerChannel, Routes, Serving, Subject, Traffic};
 pub use planted::Planted;
 pub use real_disk::RealDisk;
 pub(crate) use release::Released;

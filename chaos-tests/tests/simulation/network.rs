@@ -17,14 +17,14 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use store::{
     StartError, Tls, TlsError,
-    world::{Audience, BoxError, Hold, Network, PeerChannel, Serving, Subject, Traffic},
+    world::{Audience, BoxError, Hold, Network, PeerChannel, Routes, Serving, Subject, Traffic},
 };
 use tokio::{
     sync::{mpsc, watch},
     time::Instant,
 };
 use tokio_util::sync::CancellationToken;
-use tonic::{Status, service::Routes};
+use tonic::Status;
 use tower::util::BoxCloneSyncService;
 
 use crate::chance::Chance;

@@ -5,23 +5,23 @@
 
 use std::{
     fmt,
-    pin::Pin,
     sync::atomic::{AtomicU64, Ordering::Relaxed},
-    task::{Context, Poll, ready},
+    time::Duration,
 };
 
-use http::{Request, Response};
+use futures_util::FutureExt as _;
+use http::{HeaderMap, HeaderValue, Response};
 use http_body_util::BodyExt as _;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric as _, NoLabelSet},
     metrics::{MetricType, counter::ConstCounter},
 };
-use tokio::time::Instant;
-use tonic::{Code, Status, body::Body, server::NamedService};
-use tower::Service;
+use tokio::time::{Instant, timeout_at};
+use tonic::{Code, Status, body::Body};
 
 use self::methods::METHODS;
+use crate::world::Answer;
 
 mod methods;
 
@@ -88,17 +88,42 @@ impl Method {
 }
 
 /// A call under way. One that is dropped before it has a status was given up by its client.
-struct Call {
+pub(super) struct Call {
     method: &'static Method,
     began: Instant,
+    deadline: Option<Instant>,
     code: Code,
 }
 
 impl Call {
-    fn begin(path: &str) -> Option<Self> {
+    /// `None` if the path is of no method.
+    pub(super) fn begin(path: &str, headers: &HeaderMap) -> Option<Self> {
         let method = METHODS.iter().find(|method| method.path == path)?;
         method.started.fetch_add(1, Relaxed);
-        Some(Self { method, began: Instant::now(), code: Code::Cancelled })
+        let began = Instant::now();
+        let deadline = headers.get("grpc-timeout").and_then(timeout).and_then(|timeout| began.checked_add(timeout));
+        Some(Self { method, began, deadline, code: Code::Cancelled })
+    }
+
+    pub(super) fn path(&self) -> &'static str {
+        self.method.path
+    }
+
+    /// The call goes on until its answer has ended, or until its deadline if no answer has begun by then: whoever asked may be cut
+    /// off, and unable to take it back.
+    pub(super) fn answered_by(
+        self,
+        answer: impl Future<Output = Result<Response<Body>, Status>> + Send + 'static,
+    ) -> Answer {
+        let deadline = self.deadline;
+        let end = |answer: Result<_, Status>| self.answered(answer.unwrap_or_else(Status::into_http));
+        let too_late = |_| Err(Status::deadline_exceeded("context deadline exceeded"));
+        match deadline {
+            Some(deadline) => {
+                Box::pin(timeout_at(deadline, answer).map(move |answer| end(answer.unwrap_or_else(too_late))))
+            }
+            None => Box::pin(answer.map(end)),
+        }
     }
 
     /// What is refused has its status among the headers, a stream at its end, and any other answer is one.
@@ -126,7 +151,7 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        let Self { method, began, code } = self;
+        let Self { method, began, code, .. } = self;
         let taken = began.elapsed();
         let class = SECONDS.iter().position(|end| taken.as_secs_f64() <= *end).unwrap_or_default();
         if *code != Code::Ok {
@@ -137,53 +162,19 @@ impl Drop for Call {
     }
 }
 
-/// A service whose calls are counted.
-#[derive(Clone)]
-pub(super) struct Counted<S>(pub(super) S);
-
-impl<S: NamedService> NamedService for Counted<S> {
-    const NAME: &'static str = S::NAME;
-}
-
-impl<S, B> Service<Request<B>> for Counted<S>
-where
-    S: Service<Request<B>, Response = Response<Body>>,
-    S::Future: Unpin,
-{
-    type Response = Response<Body>;
-    type Error = S::Error;
-    type Future = Counting<S::Future>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.0.poll_ready(context)
-    }
-
-    fn call(&mut self, request: Request<B>) -> Self::Future {
-        let call = Call::begin(request.uri().path());
-        Counting { answer: self.0.call(request), call }
-    }
-}
-
-/// The answer to a call that is counted.
-pub(super) struct Counting<F> {
-    answer: F,
-    call: Option<Call>,
-}
-
-impl<F, E> Future for Counting<F>
-where
-    F: Future<Output = Result<Response<Body>, E>> + Unpin,
-{
-    type Output = F::Output;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
-        let answer = ready!(Pin::new(&mut self.answer).poll(context));
-        let call = self.call.take();
-        Poll::Ready(answer.map(|response| match call {
-            Some(call) => call.answered(response),
-            None => response,
-        }))
-    }
+/// Up to eight digits and a unit ("gRPC over HTTP2": Timeout).
+fn timeout(header: &HeaderValue) -> Option<Duration> {
+    let (unit, digits) = header.as_bytes().split_last().filter(|(_, digits)| digits.len() <= 8)?;
+    let unit = match unit {
+        b'H' => Duration::from_secs(3600),
+        b'M' => Duration::from_secs(60),
+        b'S' => Duration::from_secs(1),
+        b'm' => Duration::from_millis(1),
+        b'u' => Duration::from_micros(1),
+        b'n' => Duration::from_nanos(1),
+        _ => return None,
+    };
+    unit.checked_mul(str::from_utf8(digits).ok()?.parse().ok()?)
 }
 
 /// The counters, for whoever looks. A code shows from its first time on, a time from its method's first call.
@@ -242,7 +233,7 @@ mod tests {
         let ends = |path: &str, end: fn(Call)| {
             let method = METHODS.iter().find(|method| method.path == path).unwrap();
             let before = method.by_code();
-            end(Call::begin(path).unwrap());
+            end(Call::begin(path, &HeaderMap::new()).unwrap());
             let after = method.by_code();
             (0..CODES.len()).filter(|code| after[*code] > before[*code]).map(|code| CODES[code]).collect::<Vec<_>>()
         };
@@ -252,6 +243,14 @@ mod tests {
         assert_eq!(ends(unary, drop), ["Canceled"]);
         let cut = |call: Call| drop(call.answered(Response::new(Body::new("begun".to_owned()))));
         assert_eq!(ends(stream, cut), ["Canceled"]);
-        assert!(Call::begin("/metrics").is_none());
+        assert!(Call::begin("/metrics", &HeaderMap::new()).is_none());
+    }
+
+    #[test]
+    fn a_timeout_is_digits_and_a_unit() {
+        let nanos = |text| timeout(&HeaderValue::from_static(text)).map(|timeout| timeout.as_nanos());
+        let good = [7, 7_000, 7_000_000, 7_000_000_000, 60_000_000_000, 99_999_999 * 3_600_000_000_000];
+        assert_eq!(["7n", "7u", "7m", "7S", "1M", "99999999H"].map(nanos), good.map(Some));
+        assert_eq!(["", "S", "7", "7s", "-7S", "123456789n"].map(nanos), [None; 6]);
     }
 }

@@ -1,71 +1,87 @@
 //! etcd's KV service.
 
-use std::pin::Pin;
+use std::iter;
 
 use bytes::Bytes;
-use futures_util::{Stream, stream};
+use http::{Request, Response};
 use prost::Message;
 use proto::etcdserverpb::{
-    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
-    RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
-    kv_server::Kv,
+    RangeRequest, RangeResponse, RangeStreamResponse,
     range_request::{SortOrder, SortTarget},
 };
-use tonic::{Request, Response, Status};
+use tonic::{Status, body::Body};
 
-use super::{Service, stamp::proposal};
-use crate::{KeyRange, View, command::validate_range};
+use super::{grpc, stamp::proposal};
+use crate::{KeyRange, Proposal, Store, View, command::validate_range};
 
 /// Bytes of keys and values in one part of a streamed range.
 const PART_BYTES: usize = 1024 * 1024;
 
-#[tonic::async_trait]
-impl Kv for Service {
-    async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
-        Ok(Response::new(self.store.range(request.into_inner()).await?))
-    }
+type Answer = Result<Response<Body>, Status>;
 
-    type RangeStreamStream = Pin<Box<dyn Stream<Item = Result<RangeStreamResponse, Status>> + Send>>;
+/// The body of a call. Its head is looked at before anything waits, so that no future has to carry it.
+fn body(request: Request<Body>) -> Result<Body, Status> {
+    grpc::check_encoding(request.headers())?;
+    Ok(request.into_body())
+}
 
-    /// One moment's keys in parts: what is written meanwhile is not in them.
-    async fn range_stream(&self, request: Request<RangeRequest>) -> Result<Response<Self::RangeStreamStream>, Status> {
-        let request = request.into_inner();
-        validate_range(&request)?;
-        refuse_other_orders(&request)?;
-        self.store.inner.check_sound()?;
-        if !request.serializable {
-            self.store.read_index().await?;
-        }
-        let parts = Parts::new(self.clone(), self.store.view(), &request)?;
-        let parts = stream::unfold(Some(parts), |parts| async {
-            let mut parts = parts?;
-            let (part, last) = parts.next();
-            Some((Ok(RangeStreamResponse { range_response: Some(part) }), (!last).then_some(parts)))
-        });
-        Ok(Response::new(Box::pin(parts)))
-    }
+/// The same of a write, and how that is proposed.
+fn write(request: Request<Body>) -> Result<(Proposal, Body), Status> {
+    Ok((proposal(request.headers())?, body(request)?))
+}
 
-    async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
-        let proposal = proposal(request.metadata())?;
-        Ok(Response::new(self.store.put(request.into_inner(), proposal).await?))
-    }
+fn unary(answer: &impl Message) -> Answer {
+    Ok(grpc::answer(iter::once(grpc::framed(answer)?).map(Ok)))
+}
 
-    async fn delete_range(
-        &self,
-        request: Request<DeleteRangeRequest>,
-    ) -> Result<Response<DeleteRangeResponse>, Status> {
-        let proposal = proposal(request.metadata())?;
-        Ok(Response::new(self.store.delete_range(request.into_inner(), proposal).await?))
-    }
+pub(super) fn range(store: Store, request: Request<Body>) -> impl Future<Output = Answer> {
+    let body = body(request);
+    async move { unary(&store.range(grpc::request(body?).await?).await?) }
+}
 
-    async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        let proposal = proposal(request.metadata())?;
-        Ok(Response::new(self.store.txn(request.into_inner(), proposal).await?))
+/// One moment's keys in parts: what is written meanwhile is not in them.
+pub(super) async fn range_stream(store: Store, request: Request<Body>) -> Answer {
+    let request = grpc::request(body(request)?).await?;
+    validate_range(&request)?;
+    refuse_other_orders(&request)?;
+    store.inner.check_sound()?;
+    if !request.serializable {
+        store.read_index().await?;
     }
+    let mut parts = Some(Parts::new(store.view(), store, &request)?);
+    Ok(grpc::answer(iter::from_fn(move || {
+        let (part, last) = parts.as_mut()?.next();
+        parts.take_if(|_| last);
+        Some(grpc::framed(&RangeStreamResponse { range_response: Some(part) }))
+    })))
+}
 
-    async fn compact(&self, request: Request<CompactionRequest>) -> Result<Response<CompactionResponse>, Status> {
-        Ok(Response::new(self.store.compact(request.into_inner()).await?))
+pub(super) fn put(store: Store, request: Request<Body>) -> impl Future<Output = Answer> {
+    let write = write(request);
+    async move {
+        let (proposal, body) = write?;
+        unary(&store.put(grpc::request(body).await?, proposal).await?)
     }
+}
+
+pub(super) fn delete_range(store: Store, request: Request<Body>) -> impl Future<Output = Answer> {
+    let write = write(request);
+    async move {
+        let (proposal, body) = write?;
+        unary(&store.delete_range(grpc::request(body).await?, proposal).await?)
+    }
+}
+
+pub(super) fn txn(store: Store, request: Request<Body>) -> impl Future<Output = Answer> {
+    let write = write(request);
+    async move {
+        let (proposal, body) = write?;
+        unary(&store.txn(grpc::request(body).await?, proposal).await?)
+    }
+}
+
+pub(super) async fn compact(store: Store, request: Request<Body>) -> Answer {
+    unary(&store.compact(grpc::request(body(request)?).await?).await?)
 }
 
 /// As in etcd: a stream comes in the order of the keys, and takes no revision filters.
@@ -83,7 +99,7 @@ fn refuse_other_orders(request: &RangeRequest) -> Result<(), Status> {
 
 /// A range on its way out.
 struct Parts {
-    service: Service,
+    store: Store,
     view: View,
     revision: i64,
     range: KeyRange,
@@ -96,12 +112,12 @@ struct Parts {
 }
 
 impl Parts {
-    fn new(service: Service, view: View, request: &RangeRequest) -> Result<Self, Status> {
+    fn new(view: View, store: Store, request: &RangeRequest) -> Result<Self, Status> {
         let revision = view.state().mvcc.readable(request.revision)?;
         let range = KeyRange::new(request.key.clone(), request.range_end.clone());
         let count = view.state().mvcc.count(&range, revision);
         Ok(Self {
-            service,
+            store,
             view,
             revision,
             range,
@@ -134,7 +150,7 @@ impl Parts {
         }
         let last = self.count_only || self.limit == 0 || self.remaining == 0;
         if last {
-            part.header = Some(self.service.store.header_at(self.view.revision()));
+            part.header = Some(self.store.header_at(self.view.revision()));
             part.more = !self.count_only && self.remaining > 0;
             part.count = self.count;
         } else if let Some(kv) = part.kvs.last() {

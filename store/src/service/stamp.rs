@@ -4,7 +4,8 @@
 //! any member, and gets the first answer: `kontiki-session` is a number drawn at random once, `kontiki-sequence` counts its writes
 //! from 1, and `kontiki-acknowledged-below` says of which of them it has the answers, so that those are forgotten.
 
-use tonic::{Status, metadata::MetadataMap};
+use http::HeaderMap;
+use tonic::Status;
 
 use crate::{Proposal, Stamp};
 
@@ -13,7 +14,7 @@ const SEQUENCE: &str = "kontiki-sequence";
 const ACKNOWLEDGED_BELOW: &str = "kontiki-acknowledged-below";
 
 /// How a write with these metadata is proposed.
-pub(super) fn proposal(metadata: &MetadataMap) -> Result<Proposal, Status> {
+pub(super) fn proposal(metadata: &HeaderMap) -> Result<Proposal, Status> {
     let stamp = match (number(metadata, SESSION)?, number(metadata, SEQUENCE)?) {
         (None, None) => None,
         // No mark lies above it, so it could never be refused as answered.
@@ -33,7 +34,7 @@ pub(super) fn proposal(metadata: &MetadataMap) -> Result<Proposal, Status> {
     Ok(Proposal { stamp, ..Proposal::default() })
 }
 
-fn number(metadata: &MetadataMap, name: &str) -> Result<Option<u64>, Status> {
+fn number(metadata: &HeaderMap, name: &str) -> Result<Option<u64>, Status> {
     let Some(value) = metadata.get(name) else { return Ok(None) };
     let number = value.to_str().ok().and_then(|text| text.parse().ok());
     number.map(Some).ok_or_else(|| Status::invalid_argument(format!("{name} is not a number")))
@@ -46,7 +47,7 @@ mod tests {
     #[test]
     fn a_stamp_is_whole_or_absent() {
         let of = |pairs: &[(&'static str, &str)]| {
-            let mut metadata = MetadataMap::new();
+            let mut metadata = HeaderMap::new();
             pairs.iter().for_each(|(name, value)| drop(metadata.insert(*name, value.parse().unwrap())));
             proposal(&metadata).map(|proposal| proposal.stamp)
         };

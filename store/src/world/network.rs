@@ -3,10 +3,14 @@
 //! Everything between members is gRPC, and a channel is anything that answers HTTP requests: over TCP it is tonic's, in a
 //! simulation a function call with delays and losses.
 
+use std::sync::Arc;
+
+use futures_util::{FutureExt as _, future::BoxFuture};
+use http::{Request, Response};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
-use tonic::service::Routes;
-use tower::util::BoxCloneSyncService;
+use tonic::body::Body;
+use tower::{Service as _, util::BoxCloneSyncService};
 
 use crate::{StartError, TlsError, config::Tls};
 
@@ -14,8 +18,33 @@ use crate::{StartError, TlsError, config::Tls};
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Calls to one member, connected when first used, again after a loss.
-pub type PeerChannel =
-    BoxCloneSyncService<http::Request<tonic::body::Body>, http::Response<tonic::body::Body>, tonic::Status>;
+pub type PeerChannel = BoxCloneSyncService<Request<Body>, Response<Body>, tonic::Status>;
+
+/// The answer to a call, as far as its head.
+pub(crate) type Answer = BoxFuture<'static, Response<Body>>;
+
+/// What a port answers. Clones are the same.
+#[derive(Clone)]
+pub struct Routes(Arc<dyn Fn(Request<Body>) -> Answer + Send + Sync>);
+
+impl Routes {
+    pub(crate) fn new(answer: impl Fn(Request<Body>) -> Answer + Send + Sync + 'static) -> Self {
+        Self(Arc::new(answer))
+    }
+
+    /// Begins a call; to drop the future is to give it up.
+    pub fn call(&self, request: Request<Body>) -> Answer {
+        self.0(request)
+    }
+}
+
+impl From<tonic::service::Routes> for Routes {
+    fn from(routes: tonic::service::Routes) -> Self {
+        let routes = routes.prepare();
+        // A router is always ready.
+        Self::new(move |request| Box::pin(routes.clone().call(request).map(|Ok(response)| response)))
+    }
+}
 
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,7 +64,7 @@ pub enum Audience {
     Clients,
 }
 
-/// Who a request comes from, as its certificate says. Stands among the request's extensions.
+/// Who a request comes from, as its certificate says. A member stands among the request's extensions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subject {
     /// The member with this id.
@@ -64,7 +93,7 @@ pub trait Network: Send + Sync {
     fn channel(&self, member: u64, url: &str, traffic: Traffic) -> Result<PeerChannel, BoxError>;
 
     /// Begins to serve a port; the future ends after the shutdown, once nothing is served any more.
-    fn serve(&self, serving: Serving) -> Result<futures_util::future::BoxFuture<'static, ()>, StartError>;
+    fn serve(&self, serving: Serving) -> Result<BoxFuture<'static, ()>, StartError>;
 
     /// Shows another certificate from the next connection on.
     fn replace_certificate(&self, tls: &Tls) -> Result<(), TlsError>;
@@ -83,7 +112,7 @@ impl Network for Nobody {
         Err(format!("nobody is at {url}").into())
     }
 
-    fn serve(&self, serving: Serving) -> Result<futures_util::future::BoxFuture<'static, ()>, StartError> {
+    fn serve(&self, serving: Serving) -> Result<BoxFuture<'static, ()>, StartError> {
         Ok(Box::pin(serving.shutdown.cancelled_owned()))
     }
 

@@ -11,11 +11,14 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{
     Status,
-    transport::{Endpoint, Server as TonicServer, Uri},
+    transport::{Endpoint, Uri},
 };
 use tower::{ServiceExt, util::BoxCloneSyncService};
 
-use super::{Audience, BoxError, Network, PeerChannel, Port, Serving, Socket, Sockets, Traffic};
+use super::{
+    Audience, BoxError, Network, PeerChannel, Port, Serving, Socket, Sockets, Traffic,
+    http2::{self, WINDOW_BYTES},
+};
 use crate::{
     StartError, TlsError,
     config::{Config, Tls},
@@ -29,8 +32,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A peer that answers no ping this long is taken for gone, so that its streams end.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// Bytes in flight: a round trip of 10 ms at 10 Gbit/s.
-const WINDOW_BYTES: u32 = 12 << 20;
 
 /// The ports of one member, and its certificates.
 pub struct Tcp {
@@ -107,15 +108,7 @@ impl Network for Tcp {
         let mut accepting = JoinSet::new();
         let incoming = listener.incoming(&mut accepting);
         let served = runtime.spawn(async move {
-            let served = TonicServer::builder()
-                .initial_stream_window_size(WINDOW_BYTES)
-                .initial_connection_window_size(WINDOW_BYTES)
-                .add_routes(routes)
-                .serve_with_incoming_shutdown(incoming, last_call.cancelled_owned())
-                .await;
-            if let Err(error) = served {
-                tracing::error!(%error, "a port is no longer served");
-            }
+            http2::serve(incoming, routes, last_call).await;
             while accepting.join_next().await.is_some() {}
         });
         Ok(Box::pin(AbortOnDropHandle::new(served).map(drop)))

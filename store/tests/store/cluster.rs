@@ -87,7 +87,7 @@ impl Authority {
         hello
     }
 
-    async fn connect(&self, tls: &Tls, address: SocketAddr) -> std::io::Result<TlsStream<TcpStream>> {
+    pub(crate) async fn connect(&self, tls: &Tls, address: SocketAddr) -> std::io::Result<TlsStream<TcpStream>> {
         let stream = TcpStream::connect(address).await?;
         TlsConnector::from(self.client_config(tls)).connect(ServerName::from(address.ip()), stream).await
     }

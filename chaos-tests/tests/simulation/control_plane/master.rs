@@ -103,7 +103,7 @@ impl Masters {
         let surroundings = self.surroundings(member).with(self.planted);
         let api =
             apiserver::router(process.store.clone(), config(member, surroundings.clone())).expect("an API server");
-        net.open_api(member, Routes::from(api.router()), process.end.clone());
+        net.open_api(member, Routes::from(api.router()).into(), process.end.clone());
         self.act(api, process, surroundings);
     }
 

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use futures_util::{StreamExt, future::BoxFuture};
 use http::{Request, Response};
 use http_body_util::{BodyExt, StreamBody};
-use store::world::{Hold, Subject, Traffic};
+use store::world::{Hold, Routes, Subject, Traffic};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::{Status, body::Body, service::Routes};
+use tonic::{Status, body::Body};
 use tower::Service;
 
 use super::{Door, Net, Place, pump::pump};
@@ -54,14 +54,13 @@ impl Caller {
         let with = |body: Bytes| Request::from_parts(parts.clone(), Body::new(http_body_util::Full::new(body)));
         let (first, mut second) = (with(body.clone()), with(body));
         second.extensions_mut().insert(self.subject.clone());
-        let (net, (from, to), mut routes) = (self.net.clone(), (self.from, self.to), routes.clone());
+        let (net, (from, to), routes) = (self.net.clone(), (self.from, self.to), routes.clone());
         let later = net.chance.millis(0..LATER_MS);
         net.state.lock().traversed.calls_repeated += 1;
         tokio::spawn(net.hold(to).keep(async move {
             tokio::time::sleep(later).await;
             net.passable(from, to).await;
-            let Ok(answer) = routes.call(second).await;
-            drop(answer);
+            drop(routes.call(second).await);
         }));
         first
     }
@@ -80,7 +79,7 @@ impl Caller {
         let mut request = Request::from_parts(parts, stream_body(messages));
         request.extensions_mut().insert(self.subject.clone());
         let (answered, answer) = oneshot::channel();
-        let (net, route, mut routes, stopped) = (self.net.clone(), (self.to, self.from), port.routes, port.open);
+        let (net, route, routes, stopped) = (self.net.clone(), (self.to, self.from), port.routes, port.open);
         let (at_callee, broken) = (over.clone(), connection.clone());
         let hold = net.hold(self.to);
         tokio::spawn(hold.clone().keep(async move {
@@ -89,8 +88,7 @@ impl Caller {
                 () = at_callee.cancelled() => {}
                 () = stopped.cancelled() => broken.cancel(),
                 () = async {
-                    let Ok(response) = routes.call(request).await;
-                    let response = response.map(|body| (body, hold));
+                    let response = routes.call(request).await.map(|body| (body, hold));
                     answer_with(net, route, response, answered, broken.clone(), at_callee.clone()).await;
                 } => {}
             }

@@ -13,28 +13,22 @@ use std::{
 
 use bytes::{BufMut as _, Bytes};
 use futures_util::stream;
-use http::{HeaderMap, Request, Response, header::CONTENT_TYPE};
+use http::{Request, Response};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use prost::{Message as _, encoding::int64};
 use proto::etcdserverpb::{WatchRequest, WatchResponse, watch_server::SERVICE_NAME};
-use tonic::{
-    Status, Streaming,
-    body::Body,
-    codec::Codec as _,
-    metadata::{GRPC_CONTENT_TYPE, MetadataMap, MetadataValue},
-    server::NamedService,
-};
+use tonic::{Status, Streaming, body::Body, codec::Codec as _, metadata::MetadataMap, server::NamedService};
 use tonic_prost::ProstCodec;
 
 use super::Session;
-use crate::service::{MESSAGE_BYTES_MAX, Service, leader::LeaderRequired};
+use crate::service::{MESSAGE_BYTES_MAX, Service, grpc, leader::LeaderRequired};
 
 const METHOD: &str = "/etcdserverpb.Watch/Watch";
 /// The number of [`WatchResponse::watch_id`].
 const WATCH_ID: u32 = 2;
-/// Before the rest of an answer: whether it is compressed, its length, and the field with the watch.
-const HEAD_BYTES_MAX: usize = 1 + 4 + 11;
+/// Before the rest of an answer: its prefix, and the field with the watch.
+const HEAD_BYTES_MAX: usize = grpc::PREFIX_BYTES + 11;
 /// An answer that fills a frame of HTTP/2 by itself is not copied.
 const SHARED_BYTES_MIN: usize = 16 * 1024;
 
@@ -66,11 +60,7 @@ impl WatchServer {
         if head.uri.path() != METHOD {
             return Err(Status::unimplemented(format!("the only method of this service is {METHOD}")));
         }
-        if head.headers.get("grpc-encoding").is_some_and(|encoding| encoding != "identity") {
-            let mut status = Status::unimplemented("compressed requests are not supported: turn compression off");
-            status.metadata_mut().insert("grpc-accept-encoding", MetadataValue::from_static("identity"));
-            return Err(status);
-        }
+        grpc::check_encoding(&head.headers)?;
         let decoder = ProstCodec::<WatchResponse, WatchRequest>::default().decoder();
         let requests = Streaming::new_request(decoder, body, None, Some(MESSAGE_BYTES_MAX));
         let leader = LeaderRequired::new(&self.0.store, &MetadataMap::from_headers(head.headers));
@@ -82,18 +72,14 @@ fn response(session: Session) -> Response<Body> {
     // In a box, since it changes hands with each piece.
     let frames = stream::try_unfold(Some(Box::new(session)), |session| async {
         let Some(mut session) = session else { return Ok::<_, Status>(None) };
-        let status = match session.next().await {
+        let end = match session.next().await {
             Ok(Some(piece)) => return Ok(Some((Frame::data(piece), Some(session)))),
-            Ok(None) => Status::ok(""),
-            Err(status) => status,
+            Ok(None) => Ok(()),
+            Err(status) => Err(status),
         };
-        let mut trailers = HeaderMap::new();
-        status.add_header(&mut trailers)?;
-        Ok(Some((Frame::trailers(trailers), None)))
+        Ok(Some((grpc::trailers(end)?, None)))
     });
-    let mut response = Response::new(Body::new(StreamBody::new(frames)));
-    response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
-    response
+    grpc::response(Body::new(StreamBody::new(frames)))
 }
 
 /// What the connection has not taken yet. A message may end in a later piece than it begins in.
