@@ -97,7 +97,7 @@ impl Default for Limits {
             disk_free_min_bytes: 64 << 20,
             segment_bytes_first: 4 << 20,
             segment_bytes_max: 16 << 20,
-            log_cache_bytes: 4 << 20,
+            log_cache_bytes: 2 << 20,
         }
     }
 }
