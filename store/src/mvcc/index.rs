@@ -7,12 +7,14 @@
 mod bounds;
 mod heads;
 mod leaf;
+mod leaves;
 mod prefetch;
 
 use std::{cmp::Ordering, fmt, sync::Arc};
 
 use bounds::Bounds;
 pub(crate) use leaf::fingerprint;
+use leaves::Leaves;
 
 /// The most items of a leaf: copying one costs about as many reference counts, each in a cache line of its own, and that for
 /// nearly every write to a random key.
@@ -572,33 +574,6 @@ impl<'a, T: Item> Iterator for Iter<'a, T> {
             }
             if let Node::Leaf(items) = node {
                 self.leaf = items;
-            }
-        }
-    }
-}
-
-/// The leaves of a tree in order, with their items; none is empty.
-struct Leaves<'a, T: Item> {
-    /// Still to be visited, the next one last.
-    nodes: Vec<&'a Arc<Node<T>>>,
-}
-
-impl<'a, T: Item> Leaves<'a, T> {
-    fn new(root: &'a Arc<Node<T>>) -> Self {
-        Self { nodes: vec![root] }
-    }
-}
-
-impl<'a, T: Item> Iterator for Leaves<'a, T> {
-    type Item = (&'a [T], &'a Arc<Node<T>>);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            let node = self.nodes.pop()?;
-            match &**node {
-                Node::Leaf(items) if items.is_empty() => {}
-                Node::Leaf(items) => return Some((items, node)),
-                Node::Inner(inner) => self.nodes.extend(inner.children.iter().rev().map(|child| &child.node)),
             }
         }
     }
