@@ -1,7 +1,7 @@
 //! gRPC's framing ("gRPC over HTTP2": Length-Prefixed-Message, Trailers), for the two services that are called all the time.
 //!
-//! tonic gives each call a buffer of 8 KiB in either direction, and passes it through a router and half a dozen boxes: more work
-//! than a put is for the member that applies it. Here a request that came in one piece is decoded where it is, and an answer is
+//! tonic gives each call a buffer of 8 KiB in either direction, and passes it through a router and half a dozen boxes: about the work
+//! that a put is for the member that applies it. Here a request that came in one piece is decoded where it is, and an answer is
 //! as large as it has to be (docs/decisions/0036).
 
 use std::{
