@@ -73,10 +73,15 @@ pub fn age(pid: i32) -> Result<Duration> {
 /// # Errors
 /// When it is gone.
 pub fn resident_mebibytes(pid: i32) -> Result<f64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
-    let kibibytes: u32 = line.trim().trim_end_matches(" kB").parse()?;
-    Ok(f64::from(kibibytes) / 1024.0)
+    mebibytes(pid, "status", "VmRSS:")
+}
+
+/// The most that this has been since the process began.
+///
+/// # Errors
+/// When it is gone.
+pub fn peak_mebibytes(pid: i32) -> Result<f64> {
+    mebibytes(pid, "status", "VmHWM:")
 }
 
 /// Memory of a process that is in use, in MiB; what it shares with others counts in part.
@@ -84,8 +89,13 @@ pub fn resident_mebibytes(pid: i32) -> Result<f64> {
 /// # Errors
 /// When it is gone.
 pub fn proportional_mebibytes(pid: i32) -> Result<f64> {
-    let rollup = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup"))?;
-    let line = rollup.lines().find_map(|line| line.strip_prefix("Pss:")).context("no Pss")?;
+    mebibytes(pid, "smaps_rollup", "Pss:")
+}
+
+/// An amount in one of a process's files; see proc(5).
+fn mebibytes(pid: i32, file: &str, name: &str) -> Result<f64> {
+    let text = std::fs::read_to_string(format!("/proc/{pid}/{file}"))?;
+    let line = text.lines().find_map(|line| line.strip_prefix(name)).with_context(|| format!("no {name} in {file}"))?;
     let kibibytes: u32 = line.trim().trim_end_matches(" kB").parse()?;
     Ok(f64::from(kibibytes) / 1024.0)
 }
@@ -104,6 +114,7 @@ mod tests {
         }
         let resident = resident_mebibytes(own).unwrap();
         assert!(resident > 1.0 && proportional_mebibytes(own).unwrap() <= resident + 1.0);
+        assert!(peak_mebibytes(own).unwrap() > 1.0);
         assert!(age(own).unwrap() < Duration::from_secs(3600));
         assert!(age(i32::MAX).is_err() && processor_time(&[i32::MAX]) == Duration::ZERO);
     }

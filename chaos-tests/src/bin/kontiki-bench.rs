@@ -314,9 +314,11 @@ async fn measure_filled(bench: &mut Bench<'_>, facts: &mut Facts) -> Result<()> 
     let mut servers = bench.start_all(&kinds).await?;
     for Measured { kind, members } in servers.iter().filter(|server| server.kind != Kind::Ceiling) {
         load::fill(FILL_KEYS, FILL_BYTES, &server::channels(&**members, 6).await?).await?;
-        let sizes: Vec<f64> = server::pids(&**members).into_iter().flat_map(processes::resident_mebibytes).collect();
+        let pids = server::pids(&**members);
+        let sizes: Vec<f64> = pids.iter().copied().flat_map(processes::resident_mebibytes).collect();
         let (least, most) = sizes.iter().fold((f64::MAX, 0.0_f64), |(a, b), size| (a.min(*size), b.max(*size)));
-        facts.add(memory, *kind, format!("{least:.0} to {most:.0} MiB"));
+        let peak = pids.into_iter().flat_map(processes::peak_mebibytes).fold(most, f64::max);
+        facts.add(memory, *kind, format!("{least:.0} to {most:.0} MiB, {peak:.0} at the peak"));
     }
     if bench.wants(list) {
         let operation = Operation::List { limit: 500 };
