@@ -9,7 +9,10 @@
 use std::io;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::{
+    LogIdOptionExt as _,
+    raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult},
+};
 
 use super::{
     log_storage::{convert_all, decode_payload, encode_payload},
@@ -49,8 +52,13 @@ pub(crate) fn decode_append(mut bytes: Bytes) -> io::Result<AppendEntriesRequest
     // One copy for all: entries stay in the log's cache, and must not keep the buffer of their stream in memory.
     let from = &mut Bytes::copy_from_slice(from);
     let mut entries = Vec::with_capacity(count);
+    let mut last = prev_log_id;
     for _ in 0..count {
         let log_id = get_log_id(from)?;
+        // A leader whose log was purged under its reader sends what is left. openraft takes that on trust, and a gap would end us.
+        if log_id.index.checked_sub(1) != last.replace(log_id).index() {
+            return Err(malformed("an entry that does not follow the one before it"));
+        }
         let kind = EntryKind::from_byte(from.try_get_u8()?).ok_or_else(|| malformed("an unknown kind of entry"))?;
         let length = from.try_get_u32_le()? as usize;
         if length > from.len() {
@@ -165,6 +173,17 @@ mod tests {
         assert_eq!(back.entries, request.entries);
         for length in 0..bytes.len() {
             assert!(decode_append(bytes.slice(..length)).is_err(), "{length} bytes");
+        }
+    }
+
+    #[test]
+    fn entries_with_a_gap_before_or_between_them_are_refused() {
+        let mut gaps = [request(), request(), request()];
+        gaps[0].prev_log_id = None;
+        gaps[1].entries.remove(0);
+        gaps[2].entries.remove(1);
+        for request in gaps {
+            assert!(decode_append(encode_append(&request).unwrap()).is_err(), "{request}");
         }
     }
 
