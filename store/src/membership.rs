@@ -9,19 +9,20 @@ use std::{
 use openraft::{
     ChangeMembers, Instant as _,
     errors::{ChangeMembershipError, ClientWriteError, RaftError},
+    raft::Precondition,
     rt::watch::WatchReceiver as _,
 };
 use proto::raftpb::{CommandError, Frame};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Error,
+    Error, Leadership,
     inner::Inner,
     raft::{
         network::CallKind,
-        type_config::{MemberInfo, StoredMembership, Types},
+        type_config::{LogId, MemberInfo, StoredMembership, Types},
     },
-    world::Traffic,
+    world::{Planted, Traffic},
 };
 
 /// A learner this many entries behind is in sync: what it lacks is sent in a moment.
@@ -95,7 +96,7 @@ pub(crate) enum Answer {
 /// Why the leader did not do it.
 enum Failure {
     NotLeader,
-    /// Another change is under way.
+    /// Another change is under way, or the leader has only just been elected.
     Busy,
     Refused(Error),
 }
@@ -204,6 +205,22 @@ impl Inner {
         }
     }
 
+    /// Every change of the membership goes through here. Voters that lose their vote stay as learners if they are retained.
+    ///
+    /// A leader may begin one only when it has committed an entry of its term: an earlier leader may have another change in its
+    /// log, with a quorum that shares nobody with this one's, and could still be elected by that. openraft 0.10.0-alpha.37 does not
+    /// see to this.
+    async fn change(&self, change: ChangeMembers<u64, MemberInfo>, retain: bool) -> Result<(), Failure> {
+        let Leadership { term, acting, .. } = *self.leadership.borrow();
+        if !acting && !self.world.has(Planted::ChangeBeforeFirstCommit) {
+            return Err(Failure::Busy);
+        }
+        let same_term =
+            Precondition::CommittedLeaderId { committed_leader_id: LogId::new_term_index(term, 0).leader_id };
+        self.raft.change_membership_if(change, retain, [same_term]).await?;
+        Ok(())
+    }
+
     async fn add(&self, id: u64, info: MemberInfo) -> Result<i64, Failure> {
         let nodes = self.nodes();
         match nodes.get(&id) {
@@ -221,7 +238,7 @@ impl Inner {
                 return Err(Error::PeerUrlExists.into());
             }
         }
-        self.raft.add_learner(id, info, false).await?;
+        self.change(ChangeMembers::AddNodes(BTreeMap::from([(id, info)])), true).await?;
         Ok(0)
     }
 
@@ -265,13 +282,13 @@ impl Inner {
             return Err(Failure::NotLeader);
         }
         if member.learner {
-            self.raft.change_membership(ChangeMembers::RemoveNodes([id].into()), false).await?;
+            self.change(ChangeMembers::RemoveNodes([id].into()), false).await?;
             return Ok(0);
         }
         let voters = self.voters_without(id, others);
         // One change: the one that goes loses its vote as another one gets or gives up its own.
-        self.raft.change_membership(ChangeMembers::ReplaceAllVoters(voters), true).await?;
-        self.raft.change_membership(ChangeMembers::RemoveNodes([id].into()), false).await?;
+        self.change(ChangeMembers::ReplaceAllVoters(voters), true).await?;
+        self.change(ChangeMembers::RemoveNodes([id].into()), false).await?;
         Ok(0)
     }
 
@@ -286,7 +303,7 @@ impl Inner {
                 None => tokio::time::sleep(LOOK_AGAIN).await,
             }
         };
-        self.raft.change_membership(ChangeMembers::ReplaceAllVoters([heir].into()), true).await?;
+        self.change(ChangeMembers::ReplaceAllVoters([heir].into()), true).await?;
         Ok(())
     }
 
@@ -344,8 +361,8 @@ impl Inner {
     pub(crate) async fn replace_voter(&self, lost: u64, heir: u64) -> bool {
         let mut others: BTreeSet<u64> = self.raft.voter_ids().filter(|voter| *voter != lost).collect();
         let voters = if others.insert(heir) { others } else { self.voters_without(lost, others) };
-        let replaced = self.raft.change_membership(ChangeMembers::ReplaceAllVoters(voters), true).await.is_ok();
-        replaced && self.raft.change_membership(ChangeMembers::RemoveNodes([lost].into()), false).await.is_ok()
+        let replaced = self.change(ChangeMembers::ReplaceAllVoters(voters), true).await.is_ok();
+        replaced && self.change(ChangeMembers::RemoveNodes([lost].into()), false).await.is_ok()
     }
 
     /// Takes a member that is gone out of the group; one with a vote first loses that to a learner that comes in its place.
@@ -353,7 +370,7 @@ impl Inner {
         if self.raft.voter_ids().any(|voter| voter == former) {
             return self.replace_voter(former, heir).await;
         }
-        self.raft.change_membership(ChangeMembers::RemoveNodes([former].into()), false).await.is_ok()
+        self.change(ChangeMembers::RemoveNodes([former].into()), false).await.is_ok()
     }
 
     /// Whether a member belongs to the group, by the word of a leader with whom a quorum agrees.
@@ -399,7 +416,7 @@ impl Inner {
     }
 
     async fn add_voters(&self, ids: BTreeSet<u64>) -> Result<i64, Failure> {
-        self.raft.change_membership(ChangeMembers::AddVoterIds(ids), true).await?;
+        self.change(ChangeMembers::AddVoterIds(ids), true).await?;
         Ok(0)
     }
 
@@ -435,7 +452,7 @@ impl Inner {
         if info == known {
             return self.settled(id, &info);
         }
-        self.raft.change_membership(ChangeMembers::SetNodes(BTreeMap::from([(id, info)])), true).await?;
+        self.change(ChangeMembers::SetNodes(BTreeMap::from([(id, info)])), true).await?;
         Ok(0)
     }
 
