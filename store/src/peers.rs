@@ -7,11 +7,12 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use proto::raftpb::raft_client::RaftClient;
-use tokio::{runtime::Handle, time::Instant};
+use tokio::{runtime::Handle, sync::Notify, time::Instant};
 
 use crate::{
     metrics::greetings::Greetings,
     raft::type_config::MemberInfo,
+    read_index::Acknowledgements,
     world::{BoxError, Network, PeerChannel, Traffic},
 };
 
@@ -44,9 +45,12 @@ pub(crate) struct Peers {
     /// Who was named to this member when it joined.
     introduced: Arc<BTreeMap<u64, String>>,
     state: Arc<Mutex<State>>,
+    /// A member has asked that had no clients.
+    newly_asked: Arc<Notify>,
     /// Connections run on it, whoever uses them first.
     runtime: Handle,
     pub(crate) greetings: Greetings,
+    pub(crate) acknowledgements: Acknowledgements,
 }
 
 impl Peers {
@@ -55,8 +59,10 @@ impl Peers {
             network,
             introduced: Arc::new(introduced),
             state: Arc::default(),
+            newly_asked: Arc::default(),
             runtime: Handle::current(),
             greetings: Greetings::default(),
+            acknowledgements: Acknowledgements::default(),
         }
     }
 
@@ -72,6 +78,7 @@ impl Peers {
 
     /// Where the members are, as the membership has it. Connections to others are forgotten.
     pub(crate) fn set_addresses(&self, addresses: BTreeMap<u64, MemberInfo>) {
+        self.acknowledgements.retain(|id| addresses.contains_key(id));
         let mut state = self.state.lock();
         state.connections.retain(|(id, _), _| addresses.contains_key(id));
         state.asked.retain(|id, _| addresses.contains_key(id));
@@ -92,12 +99,27 @@ impl Peers {
 
     /// The member asks something on behalf of its clients.
     pub(crate) fn asks(&self, id: u64) {
-        self.state.lock().asked.insert(id, Instant::now());
+        let now = Instant::now();
+        let before = self.state.lock().asked.insert(id, now);
+        if before.is_none_or(|before| now.saturating_duration_since(before) >= CLIENTS_WAIT) {
+            self.newly_asked.notify_waiters();
+        }
     }
 
     /// Whether clients of the member may be waiting for it to apply what is committed.
     pub(crate) fn has_clients(&self, id: u64) -> bool {
         self.state.lock().asked.get(&id).is_some_and(|at| at.elapsed() < CLIENTS_WAIT)
+    }
+
+    /// Returns when the member [has clients](Self::has_clients).
+    pub(crate) async fn clients_come(&self, id: u64) {
+        loop {
+            let asked = self.newly_asked.notified();
+            if self.has_clients(id) {
+                return;
+            }
+            asked.await;
+        }
     }
 
     /// A client of the member, connected when it is first used.

@@ -3,13 +3,13 @@
 //! Nothing outside this folder and the handle's own modules knows openraft's types.
 
 pub(crate) mod codec;
-mod commit_notice;
 pub(crate) mod log_storage;
 pub(crate) mod network;
 pub(crate) mod runtime;
 pub(crate) mod server;
 pub(crate) mod snapshot;
 pub(crate) mod state_machine;
+mod thrift;
 pub(crate) mod type_config;
 
 use std::time::Duration;

@@ -4,7 +4,10 @@
 //! wait for the next one, which serves them all. The leader does the same with the questions of the members: one round of
 //! heartbeats confirms whatever was asked before it began. Of three voters the one that asks needs none: see [`Witness`].
 
-use std::sync::{Arc, Weak};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Weak},
+};
 
 use futures_util::{
     FutureExt,
@@ -16,8 +19,10 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::{Error, inner::Inner};
 
+mod acknowledgements;
 mod witness;
 
+pub(crate) use acknowledgements::{Acknowledgements, Sent};
 pub(crate) use witness::Witness;
 
 /// Reads waiting for the next question.
@@ -74,6 +79,11 @@ fn answer(waiters: Vec<Waiter>, result: &Result<(), Error>) {
         // A read that gave up in the meantime does not want to know.
         drop(waiter.send(result.clone()));
     }
+}
+
+/// Whether those who agree are a majority of the voters; while those change, of the old ones and of the new ones.
+fn are_quorum(agrees: impl Fn(u64) -> bool, configurations: &[BTreeSet<u64>]) -> bool {
+    configurations.iter().all(|voters| voters.iter().filter(|voter| agrees(**voter)).count() > voters.len() / 2)
 }
 
 /// What a leader's question to its followers gives.
@@ -151,6 +161,25 @@ mod tests {
     use tokio::sync::Semaphore;
 
     use super::*;
+
+    #[test]
+    fn two_are_a_quorum_of_three_voters_at_most() {
+        let cases: [(&[&[u64]], bool); 7] = [
+            (&[&[1]], true),
+            (&[&[1, 2, 3]], true),
+            (&[&[1, 2, 3], &[1, 2, 4]], true),
+            // One of the two is a learner, or is about to be.
+            (&[&[1, 3, 4]], false),
+            (&[&[1, 2, 3], &[1, 3, 4]], false),
+            (&[&[1, 2, 3, 4]], false),
+            (&[&[1, 2, 3], &[1, 2, 3, 4, 5]], false),
+        ];
+        for (voters, expected) in cases {
+            let voters: Vec<BTreeSet<u64>> = voters.iter().map(|ids| ids.iter().copied().collect()).collect();
+            assert_eq!(are_quorum(|voter| voter <= 2, &voters), expected, "{voters:?}");
+        }
+        assert!(!are_quorum(|voter| voter == 1, &[[1, 2, 3].into()]));
+    }
 
     #[tokio::test]
     async fn who_asks_while_a_round_is_under_way_shares_the_next_one() {

@@ -1,40 +1,61 @@
-//! A story that random faults tell too seldom: a leader of five is cut off together with a follower that goes on asking it.
+//! Stories that random faults tell too seldom: a leader has less of a majority behind it than it seems.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use proto::etcdserverpb::{PutRequest, RangeRequest};
-use store::{Proposal, world::Planted};
+use store::{Proposal, Store, world::Planted};
 
 use crate::{
     chance::Chance,
-    cluster::{Cluster, LIMITS, Settings},
+    cluster::{Cluster, Crash, LIMITS, Settings},
+    network::Place,
     run::{in_simulated_time, within},
 };
 
-/// How many keys the follower finds after the majority has written the only one; `None` when it does not answer.
+/// Longer than a message and a flush take together, and shorter than anybody's patience.
+const MOMENT: Duration = Duration::from_millis(30);
+
+/// A cluster in which everybody votes and knows what is committed, its leader, and the others.
+async fn settled(members: u64, planted: Option<Planted>) -> Result<(Cluster, Place, Vec<Place>), String> {
+    let cluster = Cluster::create(&Chance::new(1), Settings { members, limits: LIMITS, planted, tenant: None }).await;
+    let (places, pause) = (cluster.places(), Duration::from_millis(100));
+    within(Duration::from_secs(30), pause, async || {
+        let mut statuses = places.iter().map(|place| cluster.member(*place).expect("it runs").status());
+        let all_vote = statuses.all(|status| !status.learner && !status.voters_changing);
+        if all_vote { Ok(()) } else { Err("not all of them vote".to_owned()) }
+    })
+    .await?;
+    let leader = cluster.leader().ok_or("nobody leads")?;
+    put(cluster.member(leader).expect("it runs"), "first").await?;
+    tokio::time::sleep(MOMENT).await;
+    let others = places.into_iter().filter(|place| *place != leader).collect();
+    Ok((cluster, leader, others))
+}
+
+async fn put(member: Store, key: &'static str) -> Result<(), String> {
+    let put = PutRequest { key: key.into(), ..PutRequest::default() };
+    member.put(put, Proposal::default()).await.map(drop).map_err(|error| error.to_string())
+}
+
+/// How many keys of that name the member finds; `None` when it does not answer.
+async fn count(member: Store, key: &'static str) -> Option<i64> {
+    let read = member.range(RangeRequest { key: key.into(), ..RangeRequest::default() }).await;
+    read.ok().map(|read| read.count)
+}
+
+/// What a follower finds of the majority's key, when it is cut off together with a leader of five.
 fn read_by_the_follower(planted: Option<Planted>) -> Option<i64> {
     let story = async {
-        let cluster =
-            Cluster::create(&Chance::new(1), Settings { members: 5, limits: LIMITS, planted, tenant: None }).await;
+        let (cluster, leader, others) = settled(5, planted).await?;
         let _closing = cluster.net.closing();
         let member = |place| cluster.member(place).expect("it runs");
-        let (places, pause) = (cluster.places(), Duration::from_millis(100));
-        within(Duration::from_secs(30), pause, async || {
-            let votes = |place: &u64| !member(*place).status().learner && !member(*place).status().voters_changing;
-            if places.iter().all(votes) { Ok(()) } else { Err("not all of them vote".to_owned()) }
-        })
-        .await?;
-        let leader = cluster.leader().ok_or("nobody leads")?;
-        let others: Vec<_> = places.iter().copied().filter(|place| *place != leader).collect();
         let (follower, majority) = (others[0], &others[1..]);
         for (inside, outside) in majority.iter().flat_map(|outside| [(leader, *outside), (follower, *outside)]) {
             cluster.net.cut(inside, outside);
             cluster.net.cut(outside, inside);
         }
-        let put = PutRequest { key: "k".into(), ..PutRequest::default() };
-        member(majority[0]).put(put, Proposal::default()).await.map_err(|error| error.to_string())?;
-        let read = member(follower).range(RangeRequest { key: "k".into(), ..RangeRequest::default() }).await;
-        Ok(read.ok().map(|read| read.count))
+        put(member(majority[0]), "k").await?;
+        Ok(count(member(follower), "k").await)
     };
     in_simulated_time(1, false, story).expect("the story goes as it is told")
 }
@@ -43,4 +64,62 @@ fn read_by_the_follower(planted: Option<Planted>) -> Option<i64> {
 fn two_of_five_serve_no_read() {
     assert_eq!(read_by_the_follower(None), None);
     assert_eq!(read_by_the_follower(Some(Planted::TwoAreAQuorum)), Some(0), "the story shows the bug");
+}
+
+/// What a deposed leader finds of its successor's key, when the answers to its last entries arrive during the read.
+fn read_while_late_answers_come(planted: Option<Planted>) -> Option<i64> {
+    let story = async {
+        let (cluster, leader, followers) = settled(3, planted).await?;
+        let _closing = cluster.net.closing();
+        let member = |place| cluster.member(place).expect("it runs");
+        followers.iter().for_each(|follower| cluster.net.cut(*follower, leader));
+        let last_write = tokio::spawn(put(member(leader), "last"));
+        tokio::time::sleep(MOMENT).await;
+        followers.iter().for_each(|follower| cluster.net.cut(leader, *follower));
+        put(member(followers[0]), "k").await?;
+
+        // The first answer commits the last write, and the second comes when the notice of that has been made.
+        let read = tokio::spawn(count(member(leader), "k"));
+        for follower in followers {
+            tokio::time::sleep(MOMENT).await;
+            cluster.net.let_answers_pass(follower, leader);
+        }
+        last_write.await.expect("it does not panic")?;
+        Ok(read.await.expect("it does not panic"))
+    };
+    in_simulated_time(1, false, story).expect("the story goes as it is told")
+}
+
+#[test]
+fn late_answers_confirm_no_read() {
+    assert_eq!(read_while_late_answers_come(None), None);
+    assert_eq!(read_while_late_answers_come(Some(Planted::LateAnswerConfirms)), Some(0), "the story shows the bug");
+}
+
+/// Whether a new leader begins to remove its predecessor while it can send heartbeats, but no entries.
+fn changes_before_its_first_commit(planted: Option<Planted>) -> bool {
+    let story = async {
+        let (cluster, former, _) = settled(3, planted).await?;
+        let _closing = cluster.net.closing();
+        cluster.net.refuse_entries();
+        cluster.crash(former, Crash::Process);
+        let elected = async || cluster.leader().map(drop).ok_or_else(|| "nobody leads".to_owned());
+        within(Duration::from_secs(5), MOMENT, elected).await?;
+        let leader = cluster.leader().and_then(|place| cluster.member(place)).ok_or("nobody leads")?;
+
+        let mut removal = pin!(leader.member_remove(former));
+        assert!(tokio::time::timeout(Duration::from_secs(1), &mut removal).await.is_err(), "nothing can be committed");
+        let has_begun = leader.status().voters_changing;
+
+        cluster.net.heal();
+        removal.await.map_err(|error| error.to_string())?;
+        Ok(has_begun)
+    };
+    in_simulated_time(1, false, story).expect("the story goes as it is told")
+}
+
+#[test]
+fn a_new_leader_commits_an_entry_before_it_changes_the_voters() {
+    assert!(!changes_before_its_first_commit(None));
+    assert!(changes_before_its_first_commit(Some(Planted::ChangeBeforeFirstCommit)), "the story shows the bug");
 }

@@ -85,6 +85,8 @@ struct State {
     /// Places that reach nobody, whatever else heals.
     severed: BTreeSet<Place>,
     slow: BTreeMap<(Place, Place), Duration>,
+    /// No stream of entries begins; votes and heartbeats pass.
+    refuses_entries: bool,
     connections: BTreeMap<(Place, Place, Traffic), CancellationToken>,
     /// What holds up the process at a place.
     holds: BTreeMap<Place, Hold>,
@@ -179,6 +181,13 @@ impl Net {
         });
     }
 
+    /// What has waited at a cut gets through, unless it is on a connection that `from` has made: those break.
+    pub(crate) fn let_answers_pass(&self, from: Place, to: Place) {
+        self.break_where(|caller, callee| (caller, callee) == (from, to));
+        self.state.lock().cut.remove(&(from, to));
+        self.changed.send_replace(());
+    }
+
     /// A place reaches nobody, and nobody reaches it, until it is let back.
     pub(crate) fn sever(&self, place: Place) {
         self.state.lock().severed.insert(place);
@@ -201,12 +210,18 @@ impl Net {
         self.state.lock().slow.insert((from, to), by);
     }
 
+    /// Until it is healed, the network lets no stream of entries begin.
+    pub(crate) fn refuse_entries(&self) {
+        self.state.lock().refuses_entries = true;
+    }
+
     /// Everything gets through again.
     pub(crate) fn heal(&self) {
         {
             let mut state = self.state.lock();
             state.cut.clear();
             state.slow.clear();
+            state.refuses_entries = false;
         }
         self.changed.send_replace(());
     }

@@ -2,16 +2,7 @@
 //!
 //! A follower gets one bidirectional stream: many append requests are on their way at once, answers come back in their order.
 
-use std::{
-    future::Future,
-    io,
-    pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::{collections::VecDeque, future::Future, io, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
@@ -22,10 +13,11 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{Backoff, RPCOption},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-        TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
+        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
+use parking_lot::Mutex;
 use proto::raftpb::{Frame, SnapshotChunk, raft_client::RaftClient};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::sync::mpsc;
@@ -33,14 +25,16 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Streaming};
 
 use super::{
-    codec, commit_notice,
+    codec,
     snapshot::{SnapshotSource, blocks},
     state_machine::SnapshotData,
+    thrift::Follower,
     type_config::{MemberInfo, SnapshotMeta, Types, Vote},
 };
 use crate::{
     peers::Peers,
     persistence::incoming::{KEPT_FOR, Transfer},
+    read_index::{Acknowledgements, Sent},
     world::{PeerChannel, Threads, Traffic},
 };
 
@@ -211,7 +205,11 @@ impl Peer {
             Some(exchange) => exchange,
             None => Box::new(Box::pin(Exchange::open(self.client()?)).await?),
         };
+        let sent = self.peers.acknowledgements.send(request.vote.leader_id.term);
         let answer = exchange.ask(&request).await?;
+        if matches!(answer, Ok(_) | Err(StreamAppendError::Conflict(_))) {
+            self.peers.acknowledgements.answered(self.id, sent);
+        }
         if answer.is_ok() {
             self.heartbeats = Some(exchange);
         }
@@ -274,28 +272,51 @@ impl Peer {
     }
 }
 
-/// The answers of one stream, until the first that ends it. `sent` counts the requests that get one.
+/// The requests of one stream that get an answer and have not had it, oldest first. Clones are the same ones.
+#[derive(Clone)]
+struct Outstanding {
+    member: u64,
+    requests: Arc<Mutex<VecDeque<Sent>>>,
+    acknowledgements: Acknowledgements,
+}
+
+impl Outstanding {
+    fn push(&self, request: &AppendEntriesRequest<Types>) {
+        let sent = self.acknowledgements.send(request.vote.leader_id.term);
+        self.requests.lock().push_back(sent);
+    }
+
+    /// Not for a refusal, which may be that of a notice before the oldest.
+    fn accept_oldest(&self) {
+        let oldest = self.requests.lock().pop_front();
+        if let Some(sent) = oldest {
+            self.acknowledgements.answered(self.member, sent);
+        }
+    }
+}
+
+/// The answers of one stream, until the first that ends it.
 fn answers(
     stream: Streaming<Frame>,
-    sent: Arc<AtomicU64>,
+    outstanding: Outstanding,
+    follower: Follower,
 ) -> impl Stream<Item = Result<StreamAppendResult<Types>, RPCError<Types>>> {
-    stream::unfold(Some((stream, 0)), move |state| {
-        let sent = sent.clone();
-        async move {
-            let (mut stream, answered) = state?;
-            let answer = loop {
-                match tokio::time::timeout(IDLE_TIMEOUT, stream.message()).await {
-                    Ok(Ok(None)) => return None,
-                    Ok(Ok(Some(frame))) => break codec::decode_answer(frame.body).map_err(|error| broken(&error)),
-                    Ok(Err(status)) => break Err(unreachable(&status)),
-                    Err(elapsed) if sent.load(Ordering::Relaxed) > answered => break Err(broken(&elapsed)),
-                    // Nothing was asked, so nothing is missing.
-                    Err(_) => {}
-                }
-            };
-            let goes_on = matches!(answer, Ok(Ok(_)));
-            Some((answer, goes_on.then_some((stream, answered + 1))))
-        }
+    stream::unfold(Some((stream, outstanding, follower)), async |state| {
+        let (mut stream, outstanding, follower) = state?;
+        let answer = loop {
+            match tokio::time::timeout(IDLE_TIMEOUT, stream.message()).await {
+                Ok(Ok(None)) => return None,
+                Ok(Ok(Some(frame))) => break codec::decode_answer(frame.body).map_err(|error| broken(&error)),
+                Ok(Err(status)) => break Err(unreachable(&status)),
+                Err(elapsed) if !outstanding.requests.lock().is_empty() => break Err(broken(&elapsed)),
+                // Nothing was asked, so nothing is missing.
+                Err(_) => {}
+            }
+        };
+        let Ok(Ok(matched)) = answer else { return Some((answer, None)) };
+        outstanding.accept_oldest();
+        follower.acknowledges(matched);
+        Some((answer, Some((stream, outstanding, follower))))
     })
 }
 
@@ -325,20 +346,21 @@ impl RaftNetworkV2<Types> for Peer {
         }
         Box::pin(async move {
             let id = self.id;
-            let sent = Arc::new(AtomicU64::new(0));
-            let count = sent.clone();
+            let acknowledgements = self.peers.acknowledgements.clone();
+            let outstanding = Outstanding { member: id, requests: Arc::default(), acknowledgements };
+            let asked = outstanding.clone();
             // The pause after a failure is in the input: it must be asked before the call, or a dead peer is dialled all the time.
             let mut input = input.peekable();
             if Pin::new(&mut input).peek().await.is_none() {
                 return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
             }
-            let peers = self.peers.clone();
-            let input = commit_notice::thin_out(input, move || peers.has_clients(id));
+            let follower = Follower::new(id, self.peers.clone());
+            let input = follower.clone().thin_out(input);
             let frames = input.enumerate().scan((), move |(), (at, request)| {
                 // The first request of a stream may be its only one, and then openraft waits for the answer.
                 let kind = if at > 0 && request.entries.is_empty() { CallKind::Commit } else { CallKind::Append };
                 if kind == CallKind::Append {
-                    count.fetch_add(1, Ordering::Relaxed);
+                    asked.push(&request);
                 }
                 let frame = codec::encode_append(&request).map(|body| Frame { kind: kind as u32, body });
                 let frame = frame.inspect_err(|error| tracing::error!(member = id, %error, "cannot encode entries"));
@@ -347,7 +369,7 @@ impl RaftNetworkV2<Types> for Peer {
             let mut client = self.client()?;
             let opened = tokio::time::timeout(IDLE_TIMEOUT, client.append(frames)).await;
             let stream = opened.map_err(|elapsed| unreachable(&elapsed))?.map_err(|status| unreachable(&status))?;
-            Ok(Box::pin(answers(stream.into_inner(), sent)) as BoxStream<'s, _>)
+            Ok(Box::pin(answers(stream.into_inner(), outstanding, follower)) as BoxStream<'s, _>)
         })
     }
 

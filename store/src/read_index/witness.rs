@@ -4,10 +4,9 @@
 //! section 6.4): then no later leader had been elected when it began. Heartbeats find that out. But a follower that says its term with
 //! its question has told as much, and with the leader it is a majority of three. No clock is involved (docs/decisions/0034).
 
-use std::collections::BTreeSet;
-
 use openraft::ServerState;
 
+use super::are_quorum;
 use crate::{inner::Inner, world::Planted};
 
 /// A member, and the term that it was in after its reads had begun.
@@ -28,37 +27,9 @@ impl Witness {
             // Before an entry of its own term is committed, a leader does not know how far the log is.
             let committed = state.local_committed().max(state.cluster_committed());
             let committed = committed.filter(|last| last.leader_id.term == self.term)?;
-            (leads && (any_two || are_quorum([leader, self.id], voters))).then_some(committed.index)
+            (leads && (any_two || are_quorum(|voter| voter == leader || voter == self.id, voters)))
+                .then_some(committed.index)
         });
         index.await.ok()?
-    }
-}
-
-/// Whether they are a majority of the voters; while those change, of the old ones and of the new ones.
-fn are_quorum(members: [u64; 2], configurations: &[BTreeSet<u64>]) -> bool {
-    configurations.iter().all(|voters| voters.iter().filter(|voter| members.contains(voter)).count() > voters.len() / 2)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn two_are_a_quorum_of_three_voters_at_most() {
-        let cases: [(&[&[u64]], bool); 7] = [
-            (&[&[1]], true),
-            (&[&[1, 2, 3]], true),
-            (&[&[1, 2, 3], &[1, 2, 4]], true),
-            // One of the two is a learner, or is about to be.
-            (&[&[1, 3, 4]], false),
-            (&[&[1, 2, 3], &[1, 3, 4]], false),
-            (&[&[1, 2, 3, 4]], false),
-            (&[&[1, 2, 3], &[1, 2, 3, 4, 5]], false),
-        ];
-        for (voters, expected) in cases {
-            let voters: Vec<BTreeSet<u64>> = voters.iter().map(|ids| ids.iter().copied().collect()).collect();
-            assert_eq!(are_quorum([1, 2], &voters), expected, "{voters:?}");
-        }
-        assert!(!are_quorum([1, 1], &[[1, 2, 3].into()]));
     }
 }

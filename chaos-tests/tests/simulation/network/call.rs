@@ -66,6 +66,10 @@ impl Caller {
     }
 
     async fn carry(self, request: Request<Body>) -> Result<Response<Body>, Status> {
+        let is_of_entries = self.traffic == Traffic::Bulk && request.uri().path().ends_with("/Append");
+        if is_of_entries && self.net.state.lock().refuses_entries {
+            return Err(lost());
+        }
         let connection = self.net.connection(self.from, self.to, self.traffic, self.door).await?;
         let port = self.net.port(self.to, self.door).ok_or_else(lost)?;
         // The call is over when either side lets go of it.
