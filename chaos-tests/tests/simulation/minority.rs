@@ -3,7 +3,8 @@
 use std::{pin::pin, time::Duration};
 
 use proto::etcdserverpb::{PutRequest, RangeRequest};
-use store::{Proposal, Store, world::Planted};
+use store::{Proposal, Status, Store, world::Planted};
+use tokio::time::timeout;
 
 use crate::{
     chance::Chance,
@@ -27,9 +28,19 @@ async fn settled(members: u64, planted: Option<Planted>) -> Result<(Cluster, Pla
     .await?;
     let leader = cluster.leader().ok_or("nobody leads")?;
     put(cluster.member(leader).expect("it runs"), "first").await?;
-    tokio::time::sleep(MOMENT).await;
+    until_all_keep_up(&cluster, leader, |status| status.applied_index).await?;
     let others = places.into_iter().filter(|place| *place != leader).collect();
     Ok((cluster, leader, others))
+}
+
+/// Returns when every member has come as far as the leader.
+async fn until_all_keep_up(cluster: &Cluster, leader: Place, progress: fn(Status) -> u64) -> Result<(), String> {
+    let of = |place| progress(cluster.member(place).expect("it runs").status());
+    within(Duration::from_secs(5), Duration::from_millis(1), async || {
+        let behind = cluster.places().into_iter().find(|place| of(*place) < of(leader));
+        behind.map_or(Ok(()), |place| Err(format!("{place} is behind")))
+    })
+    .await
 }
 
 async fn put(member: Store, key: &'static str) -> Result<(), String> {
@@ -73,18 +84,18 @@ fn read_while_late_answers_come(planted: Option<Planted>) -> Option<i64> {
         let _closing = cluster.net.closing();
         let member = |place| cluster.member(place).expect("it runs");
         followers.iter().for_each(|follower| cluster.net.cut(*follower, leader));
-        let last_write = tokio::spawn(put(member(leader), "last"));
-        tokio::time::sleep(MOMENT).await;
+        let mut last_write = tokio::spawn(put(member(leader), "last"));
+        assert!(timeout(MOMENT, &mut last_write).await.is_err(), "no answer reaches the leader");
+        until_all_keep_up(&cluster, leader, |status| status.last_index).await?;
         followers.iter().for_each(|follower| cluster.net.cut(leader, *follower));
         put(member(followers[0]), "k").await?;
 
         // The first answer commits the last write, and the second comes when the notice of that has been made.
-        let read = tokio::spawn(count(member(leader), "k"));
-        for follower in followers {
-            tokio::time::sleep(MOMENT).await;
-            cluster.net.let_answers_pass(follower, leader);
-        }
+        let mut read = tokio::spawn(count(member(leader), "k"));
+        assert!(timeout(MOMENT, &mut read).await.is_err(), "nobody has confirmed the leader");
+        cluster.net.let_answers_pass(followers[0], leader);
         last_write.await.expect("it does not panic")?;
+        cluster.net.let_answers_pass(followers[1], leader);
         Ok(read.await.expect("it does not panic"))
     };
     in_simulated_time(1, false, story).expect("the story goes as it is told")
@@ -108,7 +119,7 @@ fn changes_before_its_first_commit(planted: Option<Planted>) -> bool {
         let leader = cluster.leader().and_then(|place| cluster.member(place)).ok_or("nobody leads")?;
 
         let mut removal = pin!(leader.member_remove(former));
-        assert!(tokio::time::timeout(Duration::from_secs(1), &mut removal).await.is_err(), "nothing can be committed");
+        assert!(timeout(Duration::from_secs(1), &mut removal).await.is_err(), "nothing can be committed");
         let has_begun = leader.status().voters_changing;
 
         cluster.net.heal();
