@@ -7,10 +7,10 @@ use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::json;
 
-use crate::caches::resources::CLUSTER_ROLES;
-use crate::meta;
-use crate::plan::{Action, Plan};
+use crate::runtime::caches::resources::CLUSTER_ROLES;
+use crate::runtime::plan::{Action, Plan};
 use crate::runtime::{Context, Controller, Item, Occurrence, Watch};
+use crate::shared::meta;
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {

@@ -12,13 +12,13 @@ use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use serde_json::json;
 
-use crate::caches::decode;
-use crate::caches::resources::{CRON_JOBS, JOBS};
-use crate::meta;
-use crate::plan::merge_diff::json as to_json;
-use crate::plan::{Act, Action, Pace, Plan, normal, warning};
-use crate::pod_control::Owner;
+use crate::runtime::caches::decode;
+use crate::runtime::caches::resources::{CRON_JOBS, JOBS};
+use crate::runtime::plan::merge_diff::json as to_json;
+use crate::runtime::plan::{Act, Action, Pace, Plan, normal, warning};
 use crate::runtime::{Context, Controller, Item, Watch, controller_of, itself};
+use crate::shared::meta;
+use crate::shared::pod_control::Owner;
 
 mod children;
 mod due;

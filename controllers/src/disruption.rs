@@ -14,14 +14,14 @@ use jiff::Timestamp;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use crate::caches::resources::{
+use crate::replica_set::{PodView, views};
+use crate::runtime::caches::resources::{
     DEPLOYMENTS, POD_DISRUPTION_BUDGETS, PODS, REPLICA_SETS, REPLICATION_CONTROLLERS, STATEFUL_SETS,
 };
-use crate::caches::{Cached, Digest, decode};
-use crate::meta;
-use crate::plan::Plan;
-use crate::replica_set::{PodView, views};
+use crate::runtime::caches::{Cached, Digest, decode};
+use crate::runtime::plan::Plan;
 use crate::runtime::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::shared::meta;
 
 mod scale;
 mod status;

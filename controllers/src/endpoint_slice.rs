@@ -13,12 +13,12 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
-use crate::caches::resources::{ENDPOINT_SLICES, NODES, PODS, SERVICES};
-use crate::caches::{Cached, Caches, decode};
-use crate::meta::{self, Names, Strings};
-use crate::plan::merge_diff::{json as to_json, merge_diff};
-use crate::plan::{Act, Action, Pace, Plan};
+use crate::runtime::caches::resources::{ENDPOINT_SLICES, NODES, PODS, SERVICES};
+use crate::runtime::caches::{Cached, Caches, decode};
+use crate::runtime::plan::merge_diff::{json as to_json, merge_diff};
+use crate::runtime::plan::{Act, Action, Pace, Plan};
 use crate::runtime::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::shared::meta::{self, Names, Strings};
 
 mod packing;
 mod planted;

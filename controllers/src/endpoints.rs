@@ -9,12 +9,12 @@ use k8s_openapi::api::discovery::v1 as discovery;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
-use crate::caches::resources::{ENDPOINTS, PODS, SERVICES};
 use crate::endpoint_slice::{HEADLESS, pods};
-use crate::meta::{self, Strings};
-use crate::plan::merge_diff::{json as to_json, merge_diff};
-use crate::plan::{Action, Plan};
+use crate::runtime::caches::resources::{ENDPOINTS, PODS, SERVICES};
+use crate::runtime::plan::merge_diff::{json as to_json, merge_diff};
+use crate::runtime::plan::{Action, Plan};
 use crate::runtime::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::shared::meta::{self, Strings};
 
 const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const MANAGER: &str = "endpoint-controller";

@@ -11,10 +11,10 @@ use client::{Key, Resource};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::caches::{Cached, Caches};
-use crate::meta;
-use crate::plan::{Act, Action, Confirm, Pace, Plan};
+use crate::runtime::caches::{Cached, Caches};
+use crate::runtime::plan::{Act, Action, Confirm, Pace, Plan};
 use crate::runtime::{Context, Controller, Item, Occurrence, Watch};
+use crate::shared::meta;
 
 const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";

@@ -14,12 +14,12 @@ use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use serde_json::json;
 
-use crate::caches::resources::{JOBS, PODS};
-use crate::caches::{Cached, decode};
-use crate::meta;
-use crate::plan::{Act, Pace, Plan};
-use crate::pod_control::{Claim, Owner, patch_metadata};
+use crate::runtime::caches::resources::{JOBS, PODS};
+use crate::runtime::caches::{Cached, decode};
+use crate::runtime::plan::{Act, Pace, Plan};
 use crate::runtime::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
+use crate::shared::meta;
+use crate::shared::pod_control::{Claim, Owner, patch_metadata};
 
 mod backoff;
 mod facts;

@@ -31,10 +31,8 @@
 //! They act only on the master that leads, and every write carries the term it acts under; a deposed leader's writes are
 //! refused by the store. There is no lock, no lease and no clock in that.
 
-pub mod caches;
 pub mod cidr;
 pub mod cluster_role_aggregation;
-mod controller_revision;
 pub mod cron_job;
 pub mod daemon_set;
 pub mod deployment;
@@ -43,15 +41,10 @@ pub mod endpoint_slice;
 pub mod endpoints;
 pub mod garbage_collector;
 pub mod job;
-mod meta;
 pub mod namespace;
 pub mod node_ipam;
 pub mod node_lifecycle;
-pub mod plan;
-mod pod_control;
-pub mod pod_digest;
 pub mod pod_gc;
-mod protection;
 pub mod pv_protection;
 pub mod pvc_protection;
 pub mod replica_set;
@@ -59,6 +52,7 @@ pub mod root_ca_publisher;
 pub mod runtime;
 pub mod service_account;
 pub mod service_account_token;
+mod shared;
 pub mod stateful_set;
 #[cfg(test)]
 mod testing;
@@ -66,7 +60,8 @@ pub mod ttl_after_finished;
 pub mod vac_protection;
 
 use client::Identity;
-pub use runtime::{ClientFactory, Config, Controller, Options, Settings, run, run_with};
+pub use runtime::{ClientFactory, Config, Controller, Options, Settings, caches, plan, run, run_with};
+pub use shared::pod_digest;
 
 /// Who all controllers are.
 pub const IDENTITY: Identity =

@@ -9,9 +9,9 @@ use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
 
-use crate::caches::resources::{EVENTS, NAMESPACES};
-use crate::plan::merge_diff::{json as to_json, merge_diff};
-use crate::plan::{Act, Action, Confirm, Pace, Plan};
+use crate::runtime::caches::resources::{EVENTS, NAMESPACES};
+use crate::runtime::plan::merge_diff::{json as to_json, merge_diff};
+use crate::runtime::plan::{Act, Action, Confirm, Pace, Plan};
 use crate::runtime::{Context, Controller, Item, Occurrence, Watch, itself};
 
 const FINALIZER: &str = "kubernetes";

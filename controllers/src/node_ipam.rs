@@ -7,12 +7,12 @@ use client::Key;
 use k8s_openapi::api::core::v1::Node;
 use serde_json::json;
 
-use crate::caches::decode;
-use crate::caches::resources::NODES;
 use crate::cidr::Cidr;
-use crate::meta;
-use crate::plan::{Act, Action, Confirm, Pace, Plan, warning};
+use crate::runtime::caches::decode;
+use crate::runtime::caches::resources::NODES;
+use crate::runtime::plan::{Act, Action, Confirm, Pace, Plan, warning};
 use crate::runtime::{Context, Controller, Item, Watch, itself};
+use crate::shared::meta;
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {

@@ -18,12 +18,12 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
 
-use crate::caches::resources::{LEASES, NODES, PODS};
-use crate::caches::{Cached, Digest, decode};
-use crate::meta;
-use crate::plan::merge_diff::json as to_json;
-use crate::plan::{Action, Plan, normal};
+use crate::runtime::caches::resources::{LEASES, NODES, PODS};
+use crate::runtime::caches::{Cached, Digest, decode};
+use crate::runtime::plan::merge_diff::json as to_json;
+use crate::runtime::plan::{Action, Plan, normal};
 use crate::runtime::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::shared::meta;
 
 mod disruption;
 mod eviction;

@@ -5,10 +5,10 @@
 
 use client::Key;
 
-use crate::caches::resources::{NODES, PODS};
-use crate::caches::{Cached, Digest};
-use crate::plan::{Act, Action, Confirm, Pace, Plan};
 use crate::replica_set::{PodView, views};
+use crate::runtime::caches::resources::{NODES, PODS};
+use crate::runtime::caches::{Cached, Digest};
+use crate::runtime::plan::{Act, Action, Confirm, Pace, Plan};
 use crate::runtime::{Context, Controller, Item, Occurrence, Watch};
 
 /// See the module's documentation.

@@ -1,8 +1,8 @@
 //! A volume that is bound to a claim stays.
 
-use crate::caches::resources::PERSISTENT_VOLUMES;
-use crate::protection::{Protection, protect};
+use crate::runtime::caches::resources::PERSISTENT_VOLUMES;
 use crate::runtime::{Controller, Watch, itself};
+use crate::shared::protection::{Protection, protect};
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {

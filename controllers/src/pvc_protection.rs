@@ -3,9 +3,9 @@
 use client::Key;
 use serde_json::Value;
 
-use crate::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PODS};
-use crate::protection::{Protection, User, protect, used_names, wake_waiting};
+use crate::runtime::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PODS};
 use crate::runtime::{Controller, Item, Occurrence, Watch, itself};
+use crate::shared::protection::{Protection, User, protect, used_names, wake_waiting};
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {

@@ -15,13 +15,13 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
-use crate::caches::resources::{PODS, REPLICA_SETS};
-use crate::caches::{Cached, Caches, Digest, decode};
-use crate::meta::{self, Names};
-use crate::plan::merge_diff::json as to_json;
-use crate::plan::{Act, Action, Pace, Plan, normal, warning};
-use crate::pod_digest::PodDigest;
+use crate::runtime::caches::resources::{PODS, REPLICA_SETS};
+use crate::runtime::caches::{Cached, Caches, Digest, decode};
+use crate::runtime::plan::merge_diff::json as to_json;
+use crate::runtime::plan::{Act, Action, Pace, Plan, normal, warning};
 use crate::runtime::{Context, Controller, Failure, Item, Occurrence, Watch, controller_of, itself};
+use crate::shared::meta::{self, Names};
+use crate::shared::pod_digest::PodDigest;
 
 pub(crate) mod ranking;
 mod status;

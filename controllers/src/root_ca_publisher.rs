@@ -7,10 +7,10 @@ use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
-use crate::caches::resources::{CONFIG_MAPS, NAMESPACES};
 use crate::namespace::is_active;
-use crate::plan::merge_diff::json as to_json;
-use crate::plan::{Action, Plan};
+use crate::runtime::caches::resources::{CONFIG_MAPS, NAMESPACES};
+use crate::runtime::plan::merge_diff::json as to_json;
+use crate::runtime::plan::{Action, Plan};
 use crate::runtime::{Context, Controller, Item, Occurrence, Watch, itself};
 
 const NAME: &str = "kube-root-ca.crt";

@@ -21,12 +21,14 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::ALL;
-use crate::caches::{Cached, Caches};
 use crate::cidr::Cidr;
-use crate::plan::Plan;
+use crate::runtime::caches::{Cached, Caches};
+use crate::runtime::plan::Plan;
 
 mod apply_plan;
+pub mod caches;
 mod expectations;
+pub mod plan;
 mod worker;
 
 pub use apply_plan::Failure;

@@ -20,13 +20,13 @@ use k8s_openapi::api::apps::v1::{
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::caches::decode;
-use crate::caches::resources::{CONTROLLER_REVISIONS, PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS};
-use crate::meta;
-use crate::plan::{Pace, Plan};
-use crate::pod_digest::Phase;
 use crate::replica_set::{PodView, available_in, views};
+use crate::runtime::caches::decode;
+use crate::runtime::caches::resources::{CONTROLLER_REVISIONS, PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS};
+use crate::runtime::plan::{Pace, Plan};
 use crate::runtime::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
+use crate::shared::meta;
+use crate::shared::pod_digest::Phase;
 
 mod claims;
 mod identity;

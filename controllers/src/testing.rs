@@ -11,9 +11,9 @@ use jiff::Timestamp;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::caches::resources as known;
-use crate::caches::{Caches, Served};
-use crate::plan::Plan;
+use crate::runtime::caches::resources as known;
+use crate::runtime::caches::{Caches, Served};
+use crate::runtime::plan::Plan;
 use crate::runtime::{Context, Controller, Failure, Item, Settings};
 
 /// The time at which every test happens.

@@ -5,9 +5,9 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
 
-use crate::caches::resources::JOBS;
 use crate::job::finished;
-use crate::plan::{Action, Plan};
+use crate::runtime::caches::resources::JOBS;
+use crate::runtime::plan::{Action, Plan};
 use crate::runtime::{Context, Controller, Item, Watch, itself};
 
 /// See the module's documentation.

@@ -14,6 +14,7 @@ pub(crate) mod iptables;
 pub(crate) mod netfilter;
 pub(crate) mod netlink;
 pub(crate) mod netns;
+pub(crate) mod node_routes;
 pub(crate) mod routes;
 mod veth;
 

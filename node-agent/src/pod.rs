@@ -20,7 +20,7 @@ pub(crate) mod fixture;
 pub(crate) mod host_files;
 pub(crate) mod lifecycle;
 pub(crate) mod manager;
-pub(crate) mod memory;
+mod monotonic_clock;
 pub(crate) mod plan;
 mod probes;
 pub(crate) mod resize;
@@ -30,9 +30,9 @@ pub(crate) mod runs;
 pub(crate) mod security;
 pub(crate) mod service_environment;
 pub(crate) mod status;
-mod steady;
 pub(crate) mod table;
 mod worker;
+pub(crate) mod worker_state;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
 use crate::image;
-use crate::network::{self, NetworkError, PodNetwork};
+use crate::network::{self, NetworkError, PodNetwork, node_routes};
 use crate::node_status::{self, Readiness};
 use crate::options::Options;
 use crate::pod::admission::Admission;
@@ -22,11 +22,11 @@ use crate::pod::manager::Manager;
 use crate::pod::table::PodTable;
 use crate::protection::{self, Protection};
 use crate::reflector::{self, Change};
-use crate::runtime::{self, Runtime};
+use crate::runtime::{self, Runtime, self_test};
 use crate::server::{self, ServeError, Server};
 use crate::streaming::Streaming;
 use crate::volumes::{self, Volumes};
-use crate::{dns, image_gc, lease, nodes, probe_container, service_proxy};
+use crate::{dns, image_gc, lease, service_proxy};
 
 /// Changes between a watch and its consumer.
 const CHANGES_MAX: usize = 256;
@@ -150,7 +150,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     spawn("image gc", Box::pin(image_gc::run(context.clone(), stop.clone())));
     let (sender, changes) = mpsc::channel(CHANGES_MAX);
     spawn("watch nodes", Box::pin(until(stop.clone(), watch_all::<Node>(&config, sender))));
-    spawn("nodes", Box::pin(nodes::run(context.clone(), changes, readiness.clone(), own_sender, stop.clone())));
+    spawn("nodes", Box::pin(node_routes::run(context.clone(), changes, readiness.clone(), own_sender, stop.clone())));
     let (sender, changes) = mpsc::channel(CHANGES_MAX);
     spawn("watch services", Box::pin(until(stop.clone(), watch_all::<Service>(&config, sender))));
     let (sender, slices) = mpsc::channel(CHANGES_MAX);
@@ -231,7 +231,7 @@ async fn report_status(
 
 /// The probe ends when it has worked; a task of the agent must not.
 async fn probe_and_stay(context: Arc<Context>, readiness: Arc<watch::Sender<Readiness>>, stop: CancellationToken) {
-    probe_container::run(context, readiness, stop.clone()).await;
+    self_test::run(context, readiness, stop.clone()).await;
     stop.cancelled().await;
 }
 

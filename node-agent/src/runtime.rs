@@ -21,6 +21,7 @@ mod record;
 mod resize;
 mod sandbox;
 mod seccomp;
+pub(crate) mod self_test;
 mod setup;
 mod shim;
 pub(crate) mod signals;

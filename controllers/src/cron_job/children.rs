@@ -8,9 +8,9 @@ use serde_json::Value;
 
 use super::{SCHEDULED, View, job_name, owner};
 use crate::job::finished;
-use crate::meta;
-use crate::plan::merge_diff::between;
-use crate::plan::{Plan, normal, warning};
+use crate::runtime::plan::merge_diff::between;
+use crate::runtime::plan::{Plan, normal, warning};
+use crate::shared::meta;
 
 pub(super) struct Children<'a> {
     /// Those that run, as far as the schedule began them.

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 use super::annotations::{self, REVISION, REVISION_HISTORY};
 use super::rolling::new_size;
 use super::{Sets, View, key, name, patch_replica_set};
-use crate::caches::resources::{DEPLOYMENTS, REPLICA_SETS};
-use crate::meta;
-use crate::plan::merge_diff::json as to_json;
-use crate::plan::{Act, Action, Plan, normal, warning};
+use crate::runtime::caches::resources::{DEPLOYMENTS, REPLICA_SETS};
+use crate::runtime::plan::merge_diff::json as to_json;
+use crate::runtime::plan::{Act, Action, Plan, normal, warning};
+use crate::shared::meta;
 
 const HASH: &str = "pod-template-hash";
 

@@ -9,9 +9,9 @@ use serde_json::json;
 
 use super::budget::budget;
 use super::{Sets, View, actual, available, key, name, wanted};
-use crate::caches::resources::DEPLOYMENTS;
-use crate::plan::merge_diff::between;
-use crate::plan::{Action, Plan};
+use crate::runtime::caches::resources::DEPLOYMENTS;
+use crate::runtime::plan::merge_diff::between;
+use crate::runtime::plan::{Action, Plan};
 
 const AVAILABLE: &str = "Available";
 const PROGRESSING: &str = "Progressing";

@@ -6,11 +6,11 @@ use api::stored::OwnerReference;
 use client::{Key, Resource};
 use serde_json::Value;
 
-use crate::caches::resources::{
+use crate::replica_set::PodView;
+use crate::runtime::caches::resources::{
     CUSTOM_RESOURCE_DEFINITIONS, DEPLOYMENTS, REPLICA_SETS, REPLICATION_CONTROLLERS, STATEFUL_SETS,
 };
-use crate::caches::{Cached, Caches};
-use crate::replica_set::PodView;
+use crate::runtime::caches::{Cached, Caches};
 
 /// Where built-in kinds say it, as a JSON pointer.
 pub(super) const REPLICAS: &str = "/spec/replicas";

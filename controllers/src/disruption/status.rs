@@ -12,11 +12,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use serde_json::json;
 
 use super::{Required, View, count};
-use crate::caches::resources::POD_DISRUPTION_BUDGETS;
-use crate::meta;
-use crate::plan::merge_diff::{json as to_json, merge_diff};
-use crate::plan::{Action, Plan, normal, warning};
 use crate::replica_set::PodView;
+use crate::runtime::caches::resources::POD_DISRUPTION_BUDGETS;
+use crate::runtime::plan::merge_diff::{json as to_json, merge_diff};
+use crate::runtime::plan::{Action, Plan, normal, warning};
+use crate::shared::meta;
 
 const CONDITION: &str = "DisruptionAllowed";
 /// An evicted pod is on its way out at once. One that is not after this time stays.

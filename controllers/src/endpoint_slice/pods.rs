@@ -10,11 +10,11 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde::Deserialize;
 
 use super::packing::Group;
-use crate::caches::resources::{PODS, SERVICES};
-use crate::caches::{Cached, Caches, Digest, decode};
-use crate::meta::Strings;
-use crate::pod_digest::condition;
+use crate::runtime::caches::resources::{PODS, SERVICES};
+use crate::runtime::caches::{Cached, Caches, Digest, decode};
 use crate::runtime::{Item, Occurrence};
+use crate::shared::meta::Strings;
+use crate::shared::pod_digest::condition;
 
 /// The selector of a Service whose pods are looked after here; `None` for all others.
 pub(crate) fn selector(service: &Service) -> Option<&Strings> {

@@ -16,7 +16,7 @@ use k8s_openapi::api::core::v1::{Node, Taint};
 use serde_json::json;
 
 use super::{patch, readiness, ready_condition, taints};
-use crate::plan::{Act, Pace, Plan};
+use crate::runtime::plan::{Act, Pace, Plan};
 
 /// `--node-eviction-rate` of kube-controller-manager, as an interval.
 const INTERVAL: Duration = Duration::from_secs(10);

@@ -11,11 +11,11 @@ use serde_json::json;
 
 use super::taints::{NOT_READY, UNREACHABLE, no_execute};
 use super::{View, readiness};
-use crate::caches::resources::PODS;
-use crate::meta;
-use crate::plan::merge_diff::json as to_json;
-use crate::plan::{Act, Action, Pace, Plan, normal, warning};
-use crate::pod_digest::PodDigest;
+use crate::runtime::caches::resources::PODS;
+use crate::runtime::plan::merge_diff::json as to_json;
+use crate::runtime::plan::{Act, Action, Pace, Plan, normal, warning};
+use crate::shared::meta;
+use crate::shared::pod_digest::PodDigest;
 use crate::stateful_set::POD_NAME;
 
 /// After the end of its grace, a pod of an unreachable node is given up this much later.

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::expectations::{Expected, What};
 use super::object_path;
-use crate::plan::{Act, Action, Confirm, Pace, Plan, Step, key_of};
+use crate::runtime::plan::{Act, Action, Confirm, Pace, Plan, Step, key_of};
 
 /// Enough to fill a group commit, few enough not to crowd out others.
 const CONCURRENT_ACTS: usize = 16;

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::Item;
-use crate::caches::Caches;
+use crate::runtime::caches::Caches;
 
 /// A watch that lags by more than this is broken, and acting late is better than never.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -83,7 +83,7 @@ mod tests {
     use client::source::wire::stored_object;
 
     use super::*;
-    use crate::caches::resources::CONFIG_MAPS;
+    use crate::runtime::caches::resources::CONFIG_MAPS;
 
     fn see(caches: &Caches, name: &str, revision: i64) {
         let text =

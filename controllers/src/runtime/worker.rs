@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::apply_plan::{Failure, apply_plan};
 use super::expectations::Expectations;
 use super::{Acting, Context, Controller, Item};
-use crate::plan::Plan;
+use crate::runtime::plan::Plan;
 
 /// A local cache shows a write within a few milliseconds.
 const RECHECK: Duration = Duration::from_millis(10);

@@ -7,11 +7,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use serde_json::json;
 
 use super::{Set, identity, key, name};
-use crate::caches::resources::PERSISTENT_VOLUME_CLAIMS;
-use crate::meta;
-use crate::plan::merge_diff::json as to_json;
-use crate::plan::{Act, Action, normal, warning};
 use crate::replica_set::PodView;
+use crate::runtime::caches::resources::PERSISTENT_VOLUME_CLAIMS;
+use crate::runtime::plan::merge_diff::json as to_json;
+use crate::runtime::plan::{Act, Action, normal, warning};
+use crate::shared::meta;
 
 /// What becomes of a pod that is scaled away, or stays.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -4,8 +4,8 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use serde_json::{Value, json};
 
-use super::memory::Memory;
 use super::plan::View;
+use super::worker_state::Memory;
 use crate::runtime::{ContainerState, ContainerStatus, Exit, SandboxSpec, SandboxState, SandboxStatus};
 
 pub(crate) fn at(seconds: i64) -> Timestamp {

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
 
-use super::memory::{Failure, Memory};
 use super::restart_backoff::ran_long;
 use super::runs::{self, Run};
+use super::worker_state::{Failure, Memory};
 use super::{containers, ephemeral_containers, init_containers, is_sidecar};
 use crate::runtime::{ContainerStatus, SandboxState, SandboxStatus};
 
@@ -29,7 +29,7 @@ pub(crate) struct View<'a> {
     pub(crate) previous: &'a PodStatus,
     /// What the worker remembers.
     pub(crate) memory: &'a Memory,
-    /// The time that waits are measured by ([`super::steady`]).
+    /// The time that waits are measured by ([`super::monotonic_clock`]).
     pub(crate) now: Timestamp,
     /// The time of day, for what is shown.
     pub(crate) time_of_day: Timestamp,

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::memory::ProbeState;
+use super::worker_state::ProbeState;
 use check::Outcome;
 pub(crate) use check::{Programs, http_get};
 

@@ -27,12 +27,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::context::Context;
 use super::events::PodEvents;
-use super::memory::{Failure, Memory, ProbeState, Stop};
+use super::monotonic_clock::MonotonicClock;
 use super::plan::{self, Action, View};
 use super::probes::{self, Kind, News, Probes, Programs};
 use super::status::{self, Surroundings};
-use super::steady::Steady;
 use super::table::Eviction;
+use super::worker_state::{Failure, Memory, ProbeState, Stop};
 use super::{is_host_network, runs};
 use crate::runtime::{ContainerState, ContainerStatus, SandboxState, SandboxStatus};
 pub(super) use admission::was_admitted;
@@ -120,7 +120,7 @@ struct Worker {
     context: Arc<Context>,
     desired: watch::Receiver<Desired>,
     /// What waits are measured by.
-    steady: Steady,
+    clock: MonotonicClock,
     /// The sandbox was looked at before.
     has_looked: bool,
     uid: String,
@@ -154,7 +154,7 @@ impl Worker {
             )
         });
         Self {
-            steady: Steady::new(api::clock::now()),
+            clock: MonotonicClock::new(api::clock::now()),
             has_looked: false,
             uid: super::uid(&pod).to_owned(),
             events: PodEvents::new(context.recorder.clone(), &pod),
@@ -184,7 +184,7 @@ impl Worker {
         self.take_in(&desired);
         let pod = self.resize(desired.pod).await;
         let sandbox = self.observe(&pod).await;
-        let now = self.steady.now();
+        let now = self.clock.now();
         let view = View {
             pod: &pod,
             gone,
@@ -234,7 +234,7 @@ impl Worker {
         if acted == Acted::Changed || finished_now {
             return Next::Again;
         }
-        let mut pause = plan.wake.map_or(REFRESH, |wake| until(wake, self.steady.now()));
+        let mut pause = plan.wake.map_or(REFRESH, |wake| until(wake, self.clock.now()));
         let resize_waits = self.memory.resize.pending.is_some() || self.memory.resize.error.is_some();
         let resize_waits = resize_waits && self.memory.stopping_since.is_none();
         if reported == Reported::Refused || acted == Acted::Failed || !last.is_empty() || resize_waits {
@@ -289,7 +289,7 @@ impl Worker {
         if began {
             self.adopt_network(pod).await;
         }
-        self.memory.note_ends(&sandbox.containers, self.steady.now(), began);
+        self.memory.note_ends(&sandbox.containers, self.clock.now(), began);
         let running: Vec<&ContainerStatus> =
             sandbox.containers.iter().filter(|c| matches!(c.state, ContainerState::Running { .. })).collect();
         let ids: Vec<&str> = running.iter().map(|record| record.id.as_str()).collect();
@@ -365,7 +365,7 @@ impl Worker {
                     true
                 }
                 Action::Kill { id } => {
-                    let now = self.steady.now();
+                    let now = self.clock.now();
                     let stop =
                         self.memory.stops.entry(id.clone()).or_insert(Stop { signalled_at: now, killed_at: None });
                     stop.killed_at = Some(now);

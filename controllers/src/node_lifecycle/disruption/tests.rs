@@ -1,7 +1,7 @@
 //! Clusters as strings, with one letter for each node and a space between zones.
 
 use super::*;
-use crate::plan::Action;
+use crate::runtime::plan::Action;
 use crate::testing::NOW;
 
 const GRACE: Duration = Duration::from_secs(10);

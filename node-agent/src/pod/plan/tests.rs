@@ -2,7 +2,7 @@ use serde_json::json;
 
 use super::*;
 use crate::pod::fixture::{World, at, deleted, exited, lost, pod, record, running, sandbox, single};
-use crate::pod::memory::{ProbeState, Stop};
+use crate::pod::worker_state::{ProbeState, Stop};
 use crate::runtime::ContainerState;
 
 fn actions(world: &World) -> Vec<Action> {

@@ -2,8 +2,8 @@ use serde_json::json;
 
 use super::*;
 use crate::pod::fixture::{World, at, deleted, exited, lost, pod, running, sandbox, single};
-use crate::pod::memory::{Failure, ProbeState};
 use crate::pod::plan;
+use crate::pod::worker_state::{Failure, ProbeState};
 
 fn around() -> Surroundings {
     Surroundings { host_ip: "192.168.0.1".parse().unwrap(), pod_ips: vec!["10.244.0.5".parse().unwrap()] }

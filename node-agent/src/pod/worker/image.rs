@@ -13,7 +13,7 @@ use super::sandbox::chain;
 use crate::image::{Ensured, Error, Image, PullPolicy, volumes};
 use crate::pod::any_container;
 use crate::pod::environment::expand;
-use crate::pod::memory::Failure;
+use crate::pod::worker_state::Failure;
 use crate::runtime::{ContainerSpec, Mount};
 
 /// Between two tries that ask no registry.

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::Worker;
 use crate::pod::admission::{self, fields};
-use crate::pod::memory::Failure;
+use crate::pod::worker_state::Failure;
 
 /// Between two tries to make a sandbox or mount a volume.
 const RETRY: SignedDuration = SignedDuration::from_secs(2);
@@ -31,7 +31,7 @@ impl Worker {
             Some(refusal) => Err((refusal.message.clone(), RETRY_REFUSED)),
             None => self.try_create_sandbox(pod).await.map_err(|message| (message, RETRY)),
         };
-        let now = self.steady.now();
+        let now = self.clock.now();
         self.memory.sandbox_failure = result.err().map(|(message, pause)| {
             let reason = "FailedCreatePodSandBox".to_owned();
             self.events.warn(&reason, format!("Failed to create pod sandbox: {message}"));

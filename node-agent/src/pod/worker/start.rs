@@ -14,8 +14,8 @@ use crate::image::Image;
 use crate::pod::admission::fields;
 use crate::pod::environment::{self, Sources};
 use crate::pod::lifecycle;
-use crate::pod::memory::Failure;
 use crate::pod::runs::{self, Run};
+use crate::pod::worker_state::Failure;
 use crate::pod::{ConfigError, is_host_network, namespace, plan, security, service_environment};
 use crate::runtime::{ContainerSpec, ContainerState, ContainerStatus, Error, Exit, Mount, SandboxStatus, StartReason};
 
@@ -109,7 +109,7 @@ impl Worker {
     }
 
     pub(super) fn retry(&self, reason: &str, message: String, delay: SignedDuration) -> Failure {
-        let now = self.steady.now();
+        let now = self.clock.now();
         Failure { reason: reason.to_owned(), message, waiting: None, at: now, retry_at: now + delay }
     }
 

@@ -8,12 +8,12 @@ use tokio::time::Instant;
 
 use super::Worker;
 use crate::pod::lifecycle;
-use crate::pod::memory::Stop;
+use crate::pod::worker_state::Stop;
 
 impl Worker {
     /// Asks a container to stop.
     pub(super) fn terminate(&mut self, pod: &Pod, name: &str, id: String, grace: Duration) {
-        self.memory.stops.insert(id.clone(), Stop { signalled_at: self.steady.now(), killed_at: None });
+        self.memory.stops.insert(id.clone(), Stop { signalled_at: self.clock.now(), killed_at: None });
         // Where the hook was begun already, the rest only waits for this.
         if self.turns.remove(&id).is_some_and(|turn| turn.send(()).is_ok()) {
             return;

@@ -7,11 +7,11 @@ use k8s_openapi::api::core::v1::{ObjectReference, Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
-use crate::caches::resources::PODS;
-use crate::meta;
-use crate::plan::merge_diff::json as to_json;
-use crate::plan::{Act, Action, normal, warning};
 use crate::replica_set::{PodView, owner_references};
+use crate::runtime::caches::resources::PODS;
+use crate::runtime::plan::merge_diff::json as to_json;
+use crate::runtime::plan::{Act, Action, normal, warning};
+use crate::shared::meta;
 
 /// The object whose pods they are.
 #[derive(Clone, Copy)]

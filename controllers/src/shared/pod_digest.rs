@@ -4,7 +4,7 @@ use api::stored::StoredObject;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodCondition, PodStatus};
 
-use crate::caches::Digest;
+use crate::runtime::caches::Digest;
 
 /// `status.phase`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

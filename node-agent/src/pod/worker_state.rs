@@ -12,7 +12,7 @@ use super::restart_backoff::Backoff;
 use super::table::Eviction;
 use crate::runtime::{ContainerState, ContainerStatus};
 
-/// The memory of one worker. All its times are of the worker's own clock ([`super::steady`]).
+/// The memory of one worker. All its times are of the worker's own clock ([`super::monotonic_clock`]).
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Memory {
     /// When the pod as a whole began to stop.

@@ -8,12 +8,12 @@ use tokio::time::Instant;
 
 /// See the module's documentation.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Steady {
+pub(crate) struct MonotonicClock {
     began: Timestamp,
     since: Instant,
 }
 
-impl Steady {
+impl MonotonicClock {
     /// A clock that begins with this time of day.
     pub(crate) fn new(began: Timestamp) -> Self {
         Self { began, since: Instant::now() }
@@ -34,8 +34,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn it_goes_on_with_what_passes_whatever_the_time_of_day_is() {
-        let steady = Steady::new(Timestamp::UNIX_EPOCH);
+        let clock = MonotonicClock::new(Timestamp::UNIX_EPOCH);
         tokio::time::sleep(Duration::from_secs(90)).await;
-        assert_eq!(steady.now().to_string(), "1970-01-01T00:01:30Z");
+        assert_eq!(clock.now().to_string(), "1970-01-01T00:01:30Z");
     }
 }

@@ -17,8 +17,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::disruption;
 use crate::endpoint_slice::pods::selector_of;
-use crate::meta::Strings;
-use crate::pod_digest::PodDigest;
+use crate::shared::meta::Strings;
+use crate::shared::pod_digest::PodDigest;
 
 /// Definitions of kinds are watched; this is for whatever else may change what is served.
 const DISCOVERY_PERIOD: Duration = Duration::from_secs(30);
