@@ -7,6 +7,20 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+/// The version of `member.json`, which identifies a data directory.
+pub(crate) const DATA_DIR_FORMAT: u32 = 1;
+/// The version of the row layouts in checkpoints and snapshots (`storage/rows.rs`).
+pub(crate) const ROW_FORMAT: u32 = 1;
+
+/// Whose data it is. Every file names both, and no member takes another's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Owner {
+    /// The cluster.
+    pub cluster_id: u64,
+    /// The member that wrote it.
+    pub member_id: u64,
+}
+
 /// How a member begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {

@@ -3,6 +3,10 @@
 //! Go clients recognise an etcd error by its text alone, so every text that starts with `etcdserver:` is part of the
 //! protocol. The numbers travel between masters in `CommandError` and must stay what they are.
 
+pub(crate) mod start;
+pub(crate) mod storage;
+pub(crate) mod wal;
+
 use proto::raftpb::{CommandError, CommandResponse, command_response};
 use tonic::{Code, Status};
 

@@ -19,17 +19,19 @@ use proto::{
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
 use crate::{
-    checkpoint::{self, Memory},
     command::validate,
-    engine::Engine as _,
+    config::Owner,
+    env::engine::Engine as _,
     raft::{
         codec,
         type_config::{Entry, LogId, MemberInfo, Payload, Types, Vote},
     },
-    rows::{Collector, Meta, Owner, RowCursor, decode_record},
-    snapshot::{SnapshotSink, SnapshotSource},
-    state_machine::StateMachine,
-    view::View,
+    state_machine::{StateMachine, view::View},
+    storage::{
+        checkpoint::{self, Memory},
+        rows::{Collector, Meta, RowCursor, decode_record},
+        snapshot::{SnapshotSink, SnapshotSource},
+    },
 };
 
 const OWNER: Owner = Owner { cluster_id: 1, member_id: 2 };

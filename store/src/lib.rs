@@ -5,84 +5,72 @@
 //!
 //! Deliberately absent: any Kubernetes word. The store knows bytes and revisions.
 //!
+//! The modules form layers; each imports only from those below it.
+//!
 //! ```text
-//! Store (lib) -> inner: propose / read_barrier -> raft: openraft -> wal (log), state_machine (apply) -> mvcc, watch, lease
-//!                 forward, read_index: to the leader              raft/network, peers, tls: to the others
-//!                 steward: what only the leader does              membership: who belongs
+//! start           assembles a member and starts its tasks and listeners
+//! metrics         Prometheus metrics under etcd's names
+//! service         etcd's gRPC API
+//! member          the `Store` handle, the service for peers, status, shutdown
+//! maintenance     background work: lease expiry, alarms, hash checks, compaction
+//! restore         offline restore and recovery
+//! membership      adding, promoting and removing members
+//! consensus       a running replica: proposals, linearizable reads, elections
+//! raft            the openraft adapter: log storage, state machine, network
+//! storage         write-ahead log, checkpoints, snapshots, data directory
+//! state_machine   apply: transactions, leases, deduplication, watches
+//! command         validation of commands before they reach the log
+//! mvcc            the multi-version key space, in memory
+//! transport       mutual TLS over TCP
+//! env             disk, network, randomness and threads, real or simulated
+//! error, config   shared types
 //! ```
 
-mod acquaintance;
-mod agreement;
-mod applied;
-mod batch;
-pub mod checkpoint;
 pub mod command;
 mod config;
-mod consensus_thread;
-mod data_dir;
-mod departure;
-mod election;
-mod engine;
+mod consensus;
+mod env;
 mod error;
-mod forgetting;
-mod forward;
 #[cfg(test)]
 mod fuzz;
-mod gathering;
-mod inner;
-mod leadership;
-pub mod lease;
-mod listener;
+mod maintenance;
+mod member;
 mod membership;
 mod metrics;
 mod mvcc;
-mod oversight;
-mod pace;
-mod peers;
-mod persistence;
-mod proposals;
-mod quorum;
 mod raft;
-mod read_index;
 pub mod restore;
-mod rows;
 mod service;
-mod session;
-pub mod snapshot;
-mod space;
 mod start;
 pub mod state_machine;
-mod status;
-mod steward;
-mod stop;
-mod store;
-mod tls;
-mod upkeep;
-mod view;
-mod wal;
-pub mod watch;
-pub mod world;
+mod storage;
+mod transport;
 
-pub use config::{Config, Limits, Start, Timing, Tls};
-pub use data_dir::{DirError, has_log};
-pub use departure::Departure;
-pub use error::Error;
-pub use gathering::Gathering;
-pub use leadership::Leadership;
+pub use config::{Config, Limits, Owner, Start, Timing, Tls};
+pub use consensus::{leadership::Leadership, proposals::Proposal};
+pub use error::{
+    Error,
+    start::{StartError, TlsError},
+    storage::{Damage, DirError, StateError},
+    wal::WalError,
+};
+pub use member::{removal::Departure, status::Status, store::Store};
 pub use membership::Member;
 pub use mvcc::{
     range::KeyRange,
     revision::{Event, Record},
 };
-pub use persistence::StateError;
 pub use proto::{etcdserverpb, mvccpb};
-pub use rows::{Damage, Owner};
 pub use service::{FSYNC_P99_MICROS, LOG_END, SNAPSHOT_UP_TO_DATE, VERSION};
-pub use session::ANSWERS_PER_SESSION_MAX;
-pub use start::StartError;
-pub use state_machine::{Page, View};
-pub use status::Status;
-pub use store::{Proposal, Stamp, Store};
-pub use tls::TlsError;
-pub use wal::WalError;
-pub use watch::{WatchBatch, WatchItem, WatchRange, WatchStream};
+pub use state_machine::{
+    Page, View, lease,
+    session::{ANSWERS_PER_SESSION_MAX, Stamp},
+    watch::{self, WatchBatch, WatchItem, WatchRange, WatchStream},
+};
+pub use storage::{checkpoint, data_dir::has_log, snapshot};
+pub use transport::coalescing::Gathering;
+
+/// The disk, network, randomness and threads of a member, which a simulation replaces.
+pub mod world {
+    pub use crate::{env::*, transport::tcp::Tcp};
+}

@@ -1,5 +1,7 @@
 //! Who belongs to the group, and how that changes. Any member takes a request; the leader carries it out.
 
+pub(crate) mod disk_reports;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -7,7 +9,7 @@ use std::{
 };
 
 use openraft::{
-    ChangeMembers, Instant as _,
+    ChangeMembers,
     errors::{ChangeMembershipError, ClientWriteError, RaftError},
     raft::Precondition,
     rt::watch::WatchReceiver as _,
@@ -16,19 +18,16 @@ use proto::raftpb::{CommandError, Frame};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Error, Leadership,
-    inner::Inner,
+    consensus::{leadership::Leadership, lessor::Lessor, progress::ALIVE, replica::Replica},
+    env::{Planted, Traffic},
+    error::Error,
+    membership::disk_reports::Space,
     raft::{
         network::CallKind,
         type_config::{LogId, MemberInfo, StoredMembership, Types},
     },
-    world::{Planted, Traffic},
 };
 
-/// A learner this many entries behind is in sync: what it lacks is sent in a moment.
-pub(crate) const LAG_ENTRIES_MAX: u64 = 500;
-/// A member heard of within this time is alive.
-pub(crate) const ALIVE: Duration = Duration::from_secs(2);
 /// Between two looks at who is alive.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// Between two attempts to tell the others a new address.
@@ -136,10 +135,21 @@ pub(crate) fn listed(membership: &openraft::Membership<u64, MemberInfo>) -> Vec<
     membership.nodes().map(member).collect()
 }
 
-impl Inner {
+/// Membership changes, and the other requests that members forward to the leader.
+pub(crate) struct Cluster {
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) lessor: Lessor,
+    pub(crate) space: Space,
+}
+
+impl Cluster {
+    pub(crate) fn new(replica: Arc<Replica>) -> Self {
+        Self { lessor: Lessor::new(replica.clone()), space: Space::default(), replica }
+    }
+
     /// All members, in the order of their ids.
     pub(crate) fn members(&self) -> Vec<Member> {
-        let metrics = self.raft.server_metrics();
+        let metrics = self.replica.raft.server_metrics();
         let server = metrics.borrow_watched();
         listed(server.membership_config.membership())
     }
@@ -147,11 +157,11 @@ impl Inner {
     /// Has the leader do it, whoever that is, until the deadline.
     pub(crate) async fn manage(&self, request: Request, timeout: Duration) -> Result<i64, Error> {
         let attempts = async {
-            let mut leadership = self.leadership.clone();
+            let mut leadership = self.replica.leadership.clone();
             loop {
                 let leader = leadership.borrow_and_update().leader;
                 let answer = match leader {
-                    Some(leader) if leader == self.id() => Some(self.leader_manage(request.clone()).await),
+                    Some(leader) if leader == self.replica.id() => Some(self.leader_manage(request.clone()).await),
                     Some(leader) => self.ask_manage(leader, &request).await,
                     None => None,
                 };
@@ -160,7 +170,7 @@ impl Inner {
                     Some(Answer::Refused { kind, message, detail }) => {
                         return Err(CommandError { kind, message, detail }.into());
                     }
-                    Some(Answer::NotLeader) | None => self.wait_for_change(&mut leadership).await?,
+                    Some(Answer::NotLeader) | None => self.replica.wait_for_change(&mut leadership).await?,
                 }
             }
         };
@@ -168,7 +178,7 @@ impl Inner {
     }
 
     pub(crate) async fn ask_manage(&self, leader: u64, request: &Request) -> Option<Answer> {
-        let mut client = self.client(leader, Traffic::Control)?;
+        let mut client = self.replica.client(leader, Traffic::Control)?;
         let body = serde_json::to_vec(request).ok()?.into();
         let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.manage(Frame { kind: 0, body })).await.ok()?;
         match answer {
@@ -211,18 +221,18 @@ impl Inner {
     /// log, with a quorum that shares nobody with this one's, and could still be elected by that. openraft 0.10.0-alpha.37 does not
     /// see to this.
     async fn change(&self, change: ChangeMembers<u64, MemberInfo>, retain: bool) -> Result<(), Failure> {
-        let Leadership { term, acting, .. } = *self.leadership.borrow();
-        if !acting && !self.world.has(Planted::ChangeBeforeFirstCommit) {
+        let Leadership { term, acting, .. } = *self.replica.leadership.borrow();
+        if !acting && !self.replica.world.has(Planted::ChangeBeforeFirstCommit) {
             return Err(Failure::Busy);
         }
         let same_term =
             Precondition::CommittedLeaderId { committed_leader_id: LogId::new_term_index(term, 0).leader_id };
-        self.raft.change_membership_if(change, retain, [same_term]).await?;
+        self.replica.raft.change_membership_if(change, retain, [same_term]).await?;
         Ok(())
     }
 
     async fn add(&self, id: u64, info: MemberInfo) -> Result<i64, Failure> {
-        let nodes = self.nodes();
+        let nodes = self.replica.nodes();
         match nodes.get(&id) {
             Some(known) if *known == info => return self.settled(id, &info),
             Some(_) => return Err(Error::MemberExists.into()),
@@ -259,13 +269,13 @@ impl Inner {
 
     /// The membership that is committed and applied here.
     fn applied_membership(&self) -> Option<StoredMembership> {
-        serde_json::from_slice(self.state.view().membership()).ok()
+        serde_json::from_slice(self.replica.state.view().membership()).ok()
     }
 
     async fn remove(&self, id: u64) -> Result<i64, Failure> {
         let members = self.members();
         let member = members.iter().find(|member| member.id == id).ok_or_else(|| self.unless_under_way(id))?;
-        let others: BTreeSet<u64> = self.raft.voter_ids().filter(|voter| *voter != id).collect();
+        let others: BTreeSet<u64> = self.replica.raft.voter_ids().filter(|voter| *voter != id).collect();
         if !member.learner {
             if others.is_empty() {
                 self.pass_the_only_vote_on().await?;
@@ -274,8 +284,8 @@ impl Inner {
             }
             self.wait_for_majority(&others).await?;
         }
-        if id == self.id()
-            && let Some(successor) = self.best_successor()
+        if id == self.replica.id()
+            && let Some(successor) = self.replica.best_successor()
         {
             // Somebody else carries it out, so that the group is never without a leader.
             self.hand_over(successor).await?;
@@ -293,11 +303,11 @@ impl Inner {
     }
 
     /// The only voter becomes a learner as a learner in sync becomes the only voter. There are never two that must both be
-    /// there, but for the moment of the change; the steward finishes one that was cut short.
+    /// there, but for the moment of the change; the leader finishes one that was cut short.
     async fn pass_the_only_vote_on(&self) -> Result<(), Failure> {
         let deadline = tokio::time::Instant::now() + ALIVE;
         let heir = loop {
-            match self.in_sync().into_iter().find(|id| self.is_alive(*id)) {
+            match self.replica.in_sync().into_iter().find(|id| self.replica.is_alive(*id)) {
                 Some(heir) => break heir,
                 None if tokio::time::Instant::now() > deadline => return Err(Error::NotEnoughStartedMembers.into()),
                 None => tokio::time::sleep(LOOK_AGAIN).await,
@@ -310,7 +320,7 @@ impl Inner {
     /// Whether a member is silent, or is so soon: it may have stopped a moment ago.
     async fn falls_silent(&self, id: u64) -> bool {
         let deadline = tokio::time::Instant::now() + ALIVE + LOOK_AGAIN;
-        while self.is_alive(id) {
+        while self.replica.is_alive(id) {
             if tokio::time::Instant::now() > deadline {
                 return false;
             }
@@ -322,7 +332,7 @@ impl Inner {
     /// Whoever has just begun to lead has not heard of everybody yet.
     async fn wait_for_majority(&self, voters: &BTreeSet<u64>) -> Result<(), Failure> {
         let deadline = tokio::time::Instant::now() + ALIVE;
-        while voters.iter().filter(|voter| self.is_alive(**voter)).count() < voters.len() / 2 + 1 {
+        while voters.iter().filter(|voter| self.replica.is_alive(**voter)).count() < voters.len() / 2 + 1 {
             if tokio::time::Instant::now() > deadline {
                 return Err(Error::NotEnoughStartedMembers.into());
             }
@@ -337,18 +347,18 @@ impl Inner {
         if !others.len().is_multiple_of(2) || others.is_empty() {
             return others;
         }
-        let heir = self.in_sync().into_iter().find(|id| *id != gone && self.is_alive(*id));
+        let heir = self.replica.in_sync().into_iter().find(|id| *id != gone && self.replica.is_alive(*id));
         match heir {
             Some(heir) => drop(others.insert(heir)),
             None => {
-                let metrics = self.raft.data_metrics();
+                let metrics = self.replica.raft.data_metrics();
                 let data = metrics.borrow_watched();
                 let matched = |id: &u64| data.replication.as_ref().and_then(|all| all.get(id).copied().flatten());
                 let last = others
                     .iter()
                     .copied()
-                    .filter(|id| *id != self.id())
-                    .min_by_key(|id| (self.is_alive(*id), matched(id)));
+                    .filter(|id| *id != self.replica.id())
+                    .min_by_key(|id| (self.replica.is_alive(*id), matched(id)));
                 if let Some(last) = last {
                     others.remove(&last);
                 }
@@ -359,7 +369,7 @@ impl Inner {
 
     /// Gives the place of a lost voter to a learner, in one change; `false` when it has to be tried again.
     pub(crate) async fn replace_voter(&self, lost: u64, heir: u64) -> bool {
-        let mut others: BTreeSet<u64> = self.raft.voter_ids().filter(|voter| *voter != lost).collect();
+        let mut others: BTreeSet<u64> = self.replica.raft.voter_ids().filter(|voter| *voter != lost).collect();
         let voters = if others.insert(heir) { others } else { self.voters_without(lost, others) };
         let replaced = self.change(ChangeMembers::ReplaceAllVoters(voters), true).await.is_ok();
         replaced && self.change(ChangeMembers::RemoveNodes([lost].into()), false).await.is_ok()
@@ -367,7 +377,7 @@ impl Inner {
 
     /// Takes a member that is gone out of the group; one with a vote first loses that to a learner that comes in its place.
     pub(crate) async fn retire_former(&self, former: u64, heir: u64) -> bool {
-        if self.raft.voter_ids().any(|voter| voter == former) {
+        if self.replica.raft.voter_ids().any(|voter| voter == former) {
             return self.replace_voter(former, heir).await;
         }
         self.change(ChangeMembers::RemoveNodes([former].into()), false).await.is_ok()
@@ -376,21 +386,21 @@ impl Inner {
     /// Whether a member belongs to the group, by the word of a leader with whom a quorum agrees.
     async fn belongs(&self, id: u64) -> Result<i64, Failure> {
         // Passed on, since who asks may never have heard of the leader. That goes in no circle: terms rise along the way.
-        let leader = self.leadership.borrow().leader;
-        if let Some(leader) = leader.filter(|leader| *leader != self.id()) {
+        let leader = self.replica.leadership.borrow().leader;
+        if let Some(leader) = leader.filter(|leader| *leader != self.replica.id()) {
             return match self.ask_manage(leader, &Request::Belongs { id }).await {
                 Some(Answer::Done { number }) => Ok(number),
                 Some(Answer::NotLeader | Answer::Refused { .. }) | None => Err(Failure::NotLeader),
             };
         }
-        let confirmed = self.leader_read_index().await?;
+        let confirmed = self.replica.leader_read_index().await?;
         if confirmed.not_leader {
             return Err(Failure::NotLeader);
         }
-        self.wait_applied(confirmed.index).await;
+        self.replica.wait_applied(confirmed.index).await;
         // What is under way counts as well as what is done.
         let was = self.applied_membership().is_some_and(|stored| stored.membership().get_node(&id).is_some());
-        Ok(i64::from(was || self.nodes().contains_key(&id)))
+        Ok(i64::from(was || self.replica.nodes().contains_key(&id)))
     }
 
     async fn promote(&self, id: u64) -> Result<i64, Failure> {
@@ -401,16 +411,16 @@ impl Inner {
             let is_settled = voters.is_none_or(|voters| voters.contains(&id));
             return Err(if is_settled { Error::MemberNotLearner.into() } else { Failure::Busy });
         }
-        let mut ready = self.in_sync();
+        let mut ready = self.replica.in_sync();
         if !ready.remove(&id) {
             return Err(Error::LearnerNotReady.into());
         }
-        if self.voters_changing() {
+        if self.replica.voters_changing() {
             return Err(Failure::Busy);
         }
         let mut promoted = BTreeSet::from([id]);
-        if !self.raft.voter_ids().count().is_multiple_of(2) {
-            promoted.insert(ready.into_iter().find(|other| self.is_alive(*other)).ok_or(Error::EvenVoters)?);
+        if !self.replica.raft.voter_ids().count().is_multiple_of(2) {
+            promoted.insert(ready.into_iter().find(|other| self.replica.is_alive(*other)).ok_or(Error::EvenVoters)?);
         }
         self.add_voters(promoted).await
     }
@@ -425,20 +435,13 @@ impl Inner {
         self.add_voters(ids).await.is_ok()
     }
 
-    /// Whether the membership is a joint one: the first half of a change of the voters.
-    pub(crate) fn voters_changing(&self) -> bool {
-        let metrics = self.raft.server_metrics();
-        let server = metrics.borrow_watched();
-        server.membership_config.get_joint_config().len() > 1
-    }
-
     /// Carries out the second half of a change whose leader went away after the first.
     pub(crate) async fn finish_change(&self) -> bool {
         self.add_voters(BTreeSet::new()).await.is_ok()
     }
 
     async fn update(&self, id: u64, mut info: MemberInfo) -> Result<i64, Failure> {
-        let known = self.nodes().remove(&id).ok_or(Error::MemberNotFound)?;
+        let known = self.replica.nodes().remove(&id).ok_or(Error::MemberNotFound)?;
         if info.peer_urls.is_empty() {
             info.peer_urls.clone_from(&known.peer_urls);
         }
@@ -458,8 +461,11 @@ impl Inner {
 
     /// Hands leadership over to this member and no other.
     async fn move_leader(&self, to: u64) -> Result<i64, Failure> {
-        let leader = || self.leadership.borrow().leader;
-        if leader() == Some(self.id()) && to != self.id() && self.raft.voter_ids().any(|voter| voter == to) {
+        let leader = || self.replica.leadership.borrow().leader;
+        if leader() == Some(self.replica.id())
+            && to != self.replica.id()
+            && self.replica.raft.voter_ids().any(|voter| voter == to)
+        {
             // Leadership that is offered to nobody goes to whoever is first.
             let answers = async {
                 while !self.answers(to).await {
@@ -474,24 +480,24 @@ impl Inner {
 
     /// Whether a member answers now.
     async fn answers(&self, id: u64) -> bool {
-        let Some(mut client) = self.client(id, Traffic::Control) else { return false };
+        let Some(mut client) = self.replica.client(id, Traffic::Control) else { return false };
         client.call(Frame { kind: CallKind::Hello as u32, body: bytes::Bytes::new() }).await.is_ok()
     }
 
     async fn hand_over(&self, to: u64) -> Result<i64, Failure> {
-        if self.leadership.borrow().leader == Some(to) {
+        if self.replica.leadership.borrow().leader == Some(to) {
             return Ok(0);
         }
-        if self.leadership.borrow().leader != Some(self.id()) {
+        if self.replica.leadership.borrow().leader != Some(self.replica.id()) {
             return Err(Failure::NotLeader);
         }
-        if !self.raft.voter_ids().any(|voter| voter == to) {
+        if !self.replica.raft.voter_ids().any(|voter| voter == to) {
             return Err(Error::BadLeaderTransferee.into());
         }
-        self.raft.trigger().transfer_leader(to).await.map_err(|_| Error::Stopped)?;
-        let mut leadership = self.leadership.clone();
-        let moved = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != self.id()));
-        let wait = self.config.timing.election_max * 2;
+        self.replica.raft.trigger().transfer_leader(to).await.map_err(|_| Error::Stopped)?;
+        let mut leadership = self.replica.leadership.clone();
+        let moved = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != self.replica.id()));
+        let wait = self.replica.config.timing.election_max * 2;
         match tokio::time::timeout(wait, moved).await {
             Ok(_) => Ok(0),
             Err(_) => Err(Failure::Busy),
@@ -500,70 +506,29 @@ impl Inner {
 
     fn lease_remaining(&self, id: i64) -> Result<i64, Failure> {
         let now = tokio::time::Instant::now();
-        Ok(self.lease_clock(now).ok_or(Failure::NotLeader)?.remaining(id, now).unwrap_or(-1))
-    }
-
-    /// Learners that have nearly all of the log.
-    pub(crate) fn in_sync(&self) -> BTreeSet<u64> {
-        let learners: BTreeSet<u64> = self.raft.learner_ids().collect();
-        let metrics = self.raft.data_metrics();
-        let data = metrics.borrow_watched();
-        let last = data.last_log.map_or(0, |last| last.index);
-        let matched = data.replication.iter().flatten();
-        matched
-            .filter(|(id, at)| learners.contains(id) && at.is_some_and(|at| at.index + LAG_ENTRIES_MAX >= last))
-            .map(|(id, _)| *id)
-            .collect()
-    }
-
-    /// The voter, other than this member, that has most of the log.
-    pub(crate) fn best_successor(&self) -> Option<u64> {
-        self.best_successor_but(&BTreeSet::new())
-    }
-
-    /// The same without some.
-    pub(crate) fn best_successor_but(&self, others: &BTreeSet<u64>) -> Option<u64> {
-        let may = |voter: &u64| *voter != self.id() && !others.contains(voter);
-        let voters: BTreeSet<u64> = self.raft.voter_ids().filter(may).collect();
-        let metrics = self.raft.data_metrics();
-        let data = metrics.borrow_watched();
-        let candidates = data.replication.iter().flatten().filter(|(id, _)| voters.contains(id));
-        candidates.max_by_key(|(_, at)| at.map(|at| at.index)).map(|(id, _)| *id)
-    }
-
-    /// Whether the leader has heard of the member lately.
-    pub(crate) fn is_alive(&self, id: u64) -> bool {
-        id == self.id() || self.silence(id).is_some_and(|silence| silence < ALIVE)
-    }
-
-    /// How long the leader has not heard of the member; `None` when it never has since it leads.
-    pub(crate) fn silence(&self, id: u64) -> Option<Duration> {
-        let metrics = self.raft.data_metrics();
-        let data = metrics.borrow_watched();
-        let heard = data.heartbeat.as_ref().and_then(|heartbeat| heartbeat.get(&id).cloned()).flatten();
-        heard.map(|at| at.elapsed())
+        Ok(self.lessor.lease_clock(now).ok_or(Failure::NotLeader)?.remaining(id, now).unwrap_or(-1))
     }
 }
 
 /// Keeps what the members say of themselves true: an address may change with a restart.
-pub(crate) async fn announce(store: Arc<Inner>) {
-    let request = Request::Update { id: store.id(), info: store.own_info() };
+pub(crate) async fn announce(cluster: Arc<Cluster>) {
+    let request = Request::Update { id: cluster.replica.id(), info: cluster.replica.own_info() };
     let mut attempts = tokio::time::interval(ANNOUNCE_EVERY);
     loop {
         attempts.tick().await;
-        let nodes = store.nodes();
-        match nodes.get(&store.id()) {
-            Some(known) if *known != MemberInfo { replaces: known.replaces, ..store.own_info() } => {}
+        let nodes = cluster.replica.nodes();
+        match nodes.get(&cluster.replica.id()) {
+            Some(known) if *known != MemberInfo { replaces: known.replaces, ..cluster.replica.own_info() } => {}
             // Not a member yet: whoever adds it knows its addresses.
             None if nodes.is_empty() => continue,
             _ => return,
         }
         // A leader that cannot reach this member is not known here either, so everybody is asked.
         for id in nodes.into_keys() {
-            let answer = if id == store.id() {
-                store.leader_manage(request.clone()).await
+            let answer = if id == cluster.replica.id() {
+                cluster.leader_manage(request.clone()).await
             } else {
-                store.ask_manage(id, &request).await.unwrap_or(Answer::NotLeader)
+                cluster.ask_manage(id, &request).await.unwrap_or(Answer::NotLeader)
             };
             if matches!(answer, Answer::Done { .. }) {
                 return;

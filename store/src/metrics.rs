@@ -17,21 +17,31 @@ use prometheus_client::{
     registry::Registry,
 };
 
-use crate::{inner::Inner, service::Calls, tls::authority_end};
+use crate::{
+    member::{Inner, store::Store},
+    service::Calls,
+    state_machine::operations::Operations,
+    transport::{
+        tls::authority_end,
+        traffic::{BETWEEN_MEMBERS, WITH_CLIENTS},
+    },
+};
 
-pub(crate) mod carried;
-pub(crate) mod greetings;
-pub(crate) mod operations;
 mod process;
 
-use carried::{BETWEEN_MEMBERS, WITH_CLIENTS};
-use operations::Operations;
 use process::Process;
 
-pub(crate) fn register(store: &Arc<Inner>, registry: &mut Registry) {
+impl Store {
+    /// Adds this member's metrics, under etcd's names.
+    pub fn register_metrics(&self, registry: &mut Registry) {
+        register(&self.inner, registry);
+    }
+}
+
+fn register(store: &Arc<Inner>, registry: &mut Registry) {
     let help = "How long a flush of the log takes";
-    registry.register("etcd_disk_wal_fsync_duration_seconds", help, store.wal.fsync_histogram());
-    store.peers.greetings.register(registry);
+    registry.register("etcd_disk_wal_fsync_duration_seconds", help, store.replica.wal.fsync_histogram());
+    store.replica.peers.greetings.register(registry);
     registry.register_collector(Box::new(Member(Arc::downgrade(store))));
     registry.register_collector(Box::new(Calls));
     registry.register_collector(Box::new(Process));
@@ -63,18 +73,22 @@ impl Collector for Member {
 type Value<T> = (&'static str, &'static str, T);
 
 fn gauges(store: &Inner) -> [Value<i64>; 16] {
-    let (status, view) = (store.status(), store.state.view());
+    let (status, view) = (store.status(), store.replica.state.view());
     let yes = |yes: bool| i64::from(yes);
     let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     // etcd holds the size of its database against the quota. Here that is what counts, and not what the checkpoint takes.
     let size = number(status.state_bytes);
-    let authority_end = authority_end(&store.config.tls).unwrap_or_default();
+    let authority_end = authority_end(&store.replica.config.tls).unwrap_or_default();
     [
         ("etcd_server_has_leader", "Whether a leader is known", yes(status.leader.is_some())),
         ("etcd_server_is_leader", "Whether this member leads", yes(status.leader == Some(status.member_id))),
         ("etcd_server_is_learner", "Whether this member has no vote", yes(status.learner)),
-        ("etcd_server_proposals_pending", "Requests under way here", number(store.proposals.under_way())),
-        ("etcd_server_quota_backend_bytes", "State beyond this is refused", number(store.config.limits.quota_bytes)),
+        ("etcd_server_proposals_pending", "Requests under way here", number(store.replica.proposals.under_way())),
+        (
+            "etcd_server_quota_backend_bytes",
+            "State beyond this is refused",
+            number(store.replica.config.limits.quota_bytes),
+        ),
         ("etcd_mvcc_db_total_size_in_bytes", "Keys and values, old versions included", size),
         ("etcd_mvcc_db_total_size_in_use_in_bytes", "The same: nothing of it lies idle", size),
         ("etcd_debugging_mvcc_db_total_size_in_bytes", "The same, by its former name", size),
@@ -82,7 +96,7 @@ fn gauges(store: &Inner) -> [Value<i64>; 16] {
         (
             "etcd_debugging_mvcc_watcher_total",
             "Watches, those of the API server included",
-            number(store.state.watches() as u64),
+            number(store.replica.state.watches() as u64),
         ),
         ("etcd_debugging_mvcc_current_revision", "The revision readers see", status.revision),
         ("etcd_debugging_mvcc_compact_revision", "Reads below this revision are refused", view.compacted()),
@@ -96,12 +110,12 @@ fn gauges(store: &Inner) -> [Value<i64>; 16] {
 fn counters(store: &Inner) -> [Value<u64>; 17] {
     let status = store.status();
     let count = |counter: &AtomicU64| counter.load(Relaxed);
-    let Operations { ranges, puts, deletes, txns, events } = store.state.operations();
+    let Operations { ranges, puts, deletes, txns, events } = store.replica.state.operations();
     [
         ("etcd_server_proposals_committed", "Entries known to be committed", status.committed_index),
         ("etcd_server_proposals_applied", "Entries applied", status.applied_index),
-        ("etcd_server_proposals_failed", "Requests whose time ran out here", store.proposals.failures()),
-        ("etcd_server_leader_changes_seen", "Elections seen from here", count(&store.leader_changes)),
+        ("etcd_server_proposals_failed", "Requests whose time ran out here", store.replica.proposals.failures()),
+        ("etcd_server_leader_changes_seen", "Elections seen from here", count(&store.replica.leader_changes)),
         ("etcd_mvcc_range", "Ranges read here", count(ranges)),
         ("etcd_mvcc_put", "Puts applied", count(puts)),
         ("etcd_mvcc_delete", "Deletions applied", count(deletes)),

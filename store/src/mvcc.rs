@@ -12,7 +12,6 @@ mod hash;
 pub(crate) mod index;
 pub(crate) mod range;
 pub(crate) mod revision;
-pub(crate) mod txn;
 
 use std::{hint::black_box, sync::Arc};
 

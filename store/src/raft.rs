@@ -2,14 +2,20 @@
 //!
 //! Nothing outside this folder and the handle's own modules knows openraft's types.
 
+pub(crate) mod acknowledgements;
+pub(crate) mod applied;
+pub(crate) mod batch;
 pub(crate) mod codec;
+pub(crate) mod commit_delay;
+pub(crate) mod forward;
 pub(crate) mod log_storage;
 pub(crate) mod network;
+pub(crate) mod peer_rtt;
+pub(crate) mod peers;
+pub(crate) mod quorum;
 pub(crate) mod runtime;
-pub(crate) mod server;
 pub(crate) mod snapshot;
 pub(crate) mod state_machine;
-mod thrift;
 pub(crate) mod type_config;
 
 use std::time::Duration;

@@ -17,20 +17,22 @@ use prost::Message;
 use proto::raftpb::Command;
 
 use crate::{
-    Limits, Member, StartError, data_dir,
-    lease::Leases,
-    membership::listed,
+    config::{Limits, Owner},
+    env::{RealDisk, World},
+    error::{start::StartError, storage::LoadError},
+    membership::{Member, listed},
     mvcc::Mvcc,
-    persistence::Persistence,
     raft::{
         log_storage::decode_payload,
         type_config::{LogId, MemberInfo, StoredMembership},
     },
-    rows::Owner,
-    snapshot::{self, LoadError},
-    state_machine::{Fatal, Position, State, StateMachine, View},
-    wal::{Entry, Identity, Wal, WalError},
-    world::{RealDisk, World},
+    state_machine::{Fatal, Position, State, StateMachine, View, lease::Leases},
+    storage::{
+        data_dir,
+        persistence::Persistence,
+        snapshot,
+        wal::{Entry, Identity, Wal, WalError},
+    },
 };
 
 mod salvage;
@@ -339,7 +341,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::{Error, wal::EntryKind};
+    use crate::{error::Error, storage::wal::EntryKind};
 
     const OLD: Owner = Owner { cluster_id: 1, member_id: 2 };
 
@@ -384,8 +386,11 @@ mod tests {
         let row = view.state().mvcc.get(b"a").unwrap();
         assert_eq!((&row.kv.value[..], row.kv.mod_revision, row.kv.version), (&b"2"[..], 3, 2));
         assert_eq!(view.lease_keys(7), [Bytes::from("b")]);
-        let mut old_watch =
-            machine.watch(crate::WatchRange { key: "a".into(), start_revision: 4, ..Default::default() });
+        let mut old_watch = machine.watch(crate::state_machine::watch::WatchRange {
+            key: "a".into(),
+            start_revision: 4,
+            ..Default::default()
+        });
         assert!(matches!(old_watch.step(), Err(Error::Compacted { .. })));
     }
 

@@ -33,7 +33,7 @@ use tonic::Response;
 
 pub(crate) use self::calls::Calls;
 use self::{calls::Call, watch::WatchServer};
-use crate::{Store, command::REQUEST_BYTES_MAX, watch::group::Groups, world::Routes};
+use crate::{command::REQUEST_BYTES_MAX, env::Routes, member::store::Store, state_machine::watch::group::Groups};
 
 /// What clients that look for features are told.
 pub(crate) const ETCD_VERSION: &str = "3.6.0";

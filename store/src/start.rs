@@ -1,42 +1,50 @@
 //! Putting a member together; `stop` takes it apart.
 
-use std::{collections::BTreeMap, net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
+pub(crate) mod consensus_thread;
+
+use std::{collections::BTreeMap, pin::Pin, sync::Arc, time::Duration};
 
 use openraft::rt::watch::WatchReceiver as _;
-use parking_lot::Mutex;
 use proto::raftpb::raft_server::RaftServer;
 use tokio::{
     runtime::Handle,
     sync::{mpsc, watch},
-    task::JoinSet,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    Leadership, Store, acquaintance, batch,
-    config::Config,
-    consensus_thread::ConsensusThread,
-    data_dir::{DataDir, DirError},
-    departure, election,
-    forward::Forwarder,
-    inner::Inner,
-    leadership, membership,
-    peers::{MESSAGE_BYTES_MAX, Peers},
-    persistence::{Persistence, StateError},
-    proposals::Proposals,
-    raft::{
-        self, Raft, log_storage::LogStorage, network::Network, runtime::Runtime, server::Server,
-        state_machine::Machine, type_config::MemberInfo,
+    config::{Config, Owner},
+    consensus::{
+        election,
+        leadership::{self, Leadership},
+        peer_probe,
+        proposals::Proposals,
+        read_index::{self, Confirmations},
+        replica::Replica,
     },
-    read_index::{self, Confirmations},
-    rows::Owner,
-    space::{self, Space},
+    env::{Audience, RealSockets, Routes, Serving, Subject, World},
+    error::start::StartError,
+    maintenance::{disk_space, leader_tasks, log_compaction},
+    member::{Inner, peer_service::Server, removal, store::Store},
+    membership,
+    raft::{
+        self, Raft, batch,
+        forward::Forwarder,
+        log_storage::LogStorage,
+        network::Network,
+        peers::{MESSAGE_BYTES_MAX, Peers},
+        runtime::Runtime,
+        state_machine::Machine,
+        type_config::MemberInfo,
+    },
+    start::consensus_thread::ConsensusThread,
     state_machine::StateMachine,
-    steward,
-    tls::TlsError,
-    upkeep,
-    wal::{Identity, Wal, WalError},
-    world::{Audience, RealSockets, Routes, Serving, Subject, Tcp, World},
+    storage::{
+        data_dir::DataDir,
+        persistence::Persistence,
+        wal::{Identity, Wal},
+    },
+    transport::tcp::Tcp,
 };
 
 /// Lost connections to look at; more at once mean nothing else.
@@ -44,54 +52,20 @@ const CLOSED_MAX: usize = 64;
 /// Between two looks at whether consensus goes on.
 const HEALTH_LOOK: Duration = Duration::from_millis(200);
 
-/// Why a member did not start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// Its directory.
-    #[error(transparent)]
-    Dir(#[from] DirError),
-    /// Its log.
-    #[error(transparent)]
-    Wal(#[from] WalError),
-    /// Its state.
-    #[error(transparent)]
-    State(#[from] StateError),
-    /// Its certificates.
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-    /// A port.
-    #[error("cannot listen on {address}; is another process using it?")]
-    Listen {
-        /// Where.
-        address: SocketAddr,
-        /// What the system said.
-        source: std::io::Error,
-    },
-    /// The timing.
-    #[error("the timing is unusable; heartbeat < election_min < election_max is needed")]
-    Timing(#[source] openraft::ConfigError),
-    /// Consensus.
-    #[error("consensus did not start: {0}")]
-    Raft(String),
-}
-
-impl StartError {
-    /// Whether something that the member once promised cannot be read back. It must not go on then, but it may come back as
-    /// a new member.
-    pub fn is_damage(&self) -> bool {
-        match self {
-            Self::Dir(error) => matches!(error, DirError::Unreadable { .. }),
-            Self::Wal(error) => matches!(error, WalError::Corrupt { .. }),
-            Self::State(error) => {
-                matches!(error, StateError::Snapshot { .. } | StateError::Gap { .. } | StateError::NoLog { .. })
-            }
-            Self::Tls(_) | Self::Listen { .. } | Self::Timing(_) | Self::Raft(_) => false,
-        }
-    }
-}
-
 fn did_not_start(error: impl std::fmt::Display) -> StartError {
     StartError::Raft(error.to_string())
+}
+
+impl Store {
+    /// Starts a member: its peer port and its client port are served when this returns.
+    pub async fn start(config: Config) -> Result<Self, StartError> {
+        boxed(config, None).await
+    }
+
+    /// The same in a world of the caller's: what simulations do.
+    pub async fn start_in(config: Config, world: World) -> Result<Self, StartError> {
+        boxed(config, Some(world)).await
+    }
 }
 
 /// The parts that the running member follows.
@@ -107,10 +81,7 @@ struct Channels {
 ///
 /// An `async fn` is compiled in every crate that awaits it; behind this function, consensus is compiled once, here.
 #[inline(never)]
-pub(crate) fn boxed(
-    config: Config,
-    world: Option<World>,
-) -> Pin<Box<dyn Future<Output = Result<Store, StartError>> + Send>> {
+fn boxed(config: Config, world: Option<World>) -> Pin<Box<dyn Future<Output = Result<Store, StartError>> + Send>> {
     match world {
         Some(world) => Box::pin(start_in(config, world)),
         None => Box::pin(start(config)),
@@ -145,7 +116,7 @@ async fn start_in(config: Config, world: World) -> Result<Store, StartError> {
         create_cluster(&inner).await?;
     }
     let store = Store { inner: inner.clone() };
-    inner.spawn(channels.batches.run(inner.raft.clone()));
+    inner.replica.spawn(channels.batches.run(inner.replica.raft.clone()));
     spawn_tasks(&inner, channels.leadership, channels.rounds, channels.closed);
     let raft = RaftServer::new(Server { store: inner.clone() })
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -189,13 +160,12 @@ async fn assemble(config: Config, world: World, dir: &DataDir) -> Result<(Inner,
     let (leadership, led) = watch::channel(Leadership::default());
     let (report_closed, closed) = mpsc::channel(CLOSED_MAX);
     let (tasks, shutdown) = (TaskTracker::new(), CancellationToken::new());
-    let inner = Inner {
+    let replica = Replica {
         config,
         peers,
         wal,
         raft,
         state,
-        persistence,
         applied,
         leadership: led,
         election: Arc::default(),
@@ -205,26 +175,20 @@ async fn assemble(config: Config, world: World, dir: &DataDir) -> Result<(Inner,
         forwarder: Forwarder::new(world.clone(), awaited, tasks.clone(), shutdown.clone()),
         reads,
         confirmations: Confirmations::default(),
-        leases: Mutex::new(None),
-        space: Space::default(),
         tasks,
-        servers: Mutex::new(JoinSet::new()),
-        last_call: shutdown.child_token(),
         shutdown,
-        over: CancellationToken::new(),
         runtime: Handle::current(),
         world,
-        departure: watch::Sender::new(None),
     };
-    Ok((inner, Channels { rounds, batches, leadership, closed, report_closed }))
+    Ok((Inner::new(Arc::new(replica), persistence), Channels { rounds, batches, leadership, closed, report_closed }))
 }
 
 async fn create_cluster(inner: &Inner) -> Result<(), StartError> {
-    if inner.raft.is_initialized().await.map_err(did_not_start)? {
+    if inner.replica.raft.is_initialized().await.map_err(did_not_start)? {
         return Ok(());
     }
-    let members: BTreeMap<u64, MemberInfo> = [(inner.id(), inner.own_info())].into();
-    inner.raft.initialize(members).await.map_err(did_not_start)
+    let members: BTreeMap<u64, MemberInfo> = [(inner.replica.id(), inner.replica.own_info())].into();
+    inner.replica.raft.initialize(members).await.map_err(did_not_start)
 }
 
 fn spawn_tasks(
@@ -233,21 +197,21 @@ fn spawn_tasks(
     rounds: read_index::ReadIndexRounds,
     closed: mpsc::Receiver<Subject>,
 ) {
-    let weak = Arc::downgrade(inner);
-    let (raft, peers, changes) = (inner.raft.clone(), inner.peers.clone(), inner.leader_changes.clone());
-    inner.spawn(leadership::follow(raft, peers, inner.applied.follow(), leadership, changes));
-    inner.spawn(rounds.run(weak.clone()));
-    inner.spawn(election::watch_connections(inner.election.clone(), closed));
-    inner.spawn(election::run(weak.clone()));
-    inner.spawn(steward::run(weak.clone()));
-    inner.spawn(membership::announce(inner.clone()));
-    inner.spawn(departure::run(weak.clone()));
-    inner.spawn(space::run(weak.clone()));
-    inner.spawn(acquaintance::run(weak.clone()));
-    inner.spawn(upkeep::check_snapshot_file(weak.clone()));
-    inner.spawn(upkeep::tend_log(weak.clone()));
-    inner.spawn(upkeep::run(weak));
-    inner.spawn(watch_health(inner.raft.clone(), inner.shutdown.clone()));
+    let Inner { replica, cluster, compactor, .. } = &**inner;
+    let (raft, peers, changes) = (replica.raft.clone(), replica.peers.clone(), replica.leader_changes.clone());
+    replica.spawn(leadership::follow(raft, peers, replica.applied.follow(), leadership, changes));
+    replica.spawn(rounds.run(Arc::downgrade(replica)));
+    replica.spawn(election::watch_connections(replica.election.clone(), closed));
+    replica.spawn(election::run(Arc::downgrade(replica)));
+    replica.spawn(leader_tasks::run(Arc::downgrade(cluster)));
+    replica.spawn(membership::announce(cluster.clone()));
+    replica.spawn(removal::run(Arc::downgrade(inner)));
+    replica.spawn(disk_space::run(Arc::downgrade(cluster)));
+    replica.spawn(peer_probe::run(Arc::downgrade(replica)));
+    replica.spawn(log_compaction::check_snapshot_file(Arc::downgrade(compactor)));
+    replica.spawn(log_compaction::tend_log(Arc::downgrade(compactor)));
+    replica.spawn(log_compaction::run(Arc::downgrade(compactor)));
+    replica.spawn(watch_health(replica.raft.clone(), replica.shutdown.clone()));
 }
 
 /// A member whose consensus has ended for another reason than a stop is of no use to anybody.
@@ -284,31 +248,10 @@ fn serve(
     let last_call = match audience {
         Audience::Clients => inner.last_call.clone(),
         // Members speak to each other until the end.
-        Audience::Peers => inner.shutdown.clone(),
+        Audience::Peers => inner.replica.shutdown.clone(),
     };
-    let serving = Serving { audience, routes, last_call, shutdown: inner.shutdown.clone(), closed };
-    let served = inner.world.network.serve(serving)?;
+    let serving = Serving { audience, routes, last_call, shutdown: inner.replica.shutdown.clone(), closed };
+    let served = inner.replica.world.network.serve(serving)?;
     inner.servers.lock().spawn(served);
     Ok(())
-}
-
-impl Inner {
-    pub(crate) fn own_info(&self) -> MemberInfo {
-        let Config { name, peer_url, client_url, .. } = &self.config;
-        let (peer_urls, client_urls) = (vec![peer_url.clone()], vec![client_url.clone()]);
-        MemberInfo { name: name.clone(), peer_urls, client_urls, replaces: None }
-    }
-
-    /// Runs a task that ends with the store.
-    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let shutdown = self.shutdown.clone();
-        let task = self.world.part(async move {
-            tokio::select! {
-                biased;
-                () = shutdown.cancelled() => {}
-                () = task => {}
-            }
-        });
-        self.tasks.spawn_on(task, &self.runtime);
-    }
 }

@@ -5,6 +5,13 @@
 //! What `apply` has changed is published as a view, which nothing changes while anybody holds it: the writer never waits for
 //! readers and watchers, nor they for it, but for the microseconds of a brief change made in place.
 
+pub mod lease;
+pub(crate) mod operations;
+pub(crate) mod session;
+pub(crate) mod txn;
+pub(crate) mod view;
+pub mod watch;
+
 use std::{
     collections::VecDeque,
     sync::{
@@ -24,15 +31,17 @@ use proto::{
     raftpb::{Command, CommandResponse, Empty, HashCheck, command, command_response::Body},
 };
 
-pub use crate::view::{Page, View};
+pub use crate::state_machine::view::{Page, View};
 use crate::{
     command::{FEATURE_LEVEL, grows, is_brief},
     error::Error,
-    lease::{Lease, Leases},
-    metrics::operations::Operations,
-    mvcc::{Mvcc, txn},
-    session::{Seen, Sessions},
-    watch::{Hub, Wake, WatchRange, WatchStream},
+    mvcc::Mvcc,
+    state_machine::{
+        lease::{Lease, Leases},
+        operations::Operations,
+        session::{Seen, Sessions},
+        watch::{Hub, Wake, WatchRange, WatchStream},
+    },
 };
 
 /// Entries that are applied while readers wait.

@@ -38,7 +38,7 @@ mod tests {
         raftpb::{Command, command::Body},
     };
 
-    use crate::{state_machine::StateMachine, view::View};
+    use crate::state_machine::{StateMachine, view::View};
 
     fn apply(state: &StateMachine, body: Body) -> View {
         let index = state.view().position().map_or(1, |position| position.index + 1);

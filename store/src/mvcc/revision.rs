@@ -6,10 +6,10 @@ use bytes::Bytes;
 use proto::mvccpb::{self, KeyValue, event::EventType};
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
 
-use crate::{
-    mvcc::index::{Item, fingerprint},
-    rows::RecordAt,
-};
+use crate::mvcc::index::{Item, fingerprint};
+
+/// The revision of a record and its position within it. No other record has the same.
+pub(crate) type RecordAt = (i64, u32);
 
 /// One version of one key: a value, or the mark that the key was deleted.
 #[derive(Debug, PartialEq, Eq)]

@@ -18,7 +18,7 @@ use super::{
     log_storage::{convert_all, decode_payload, encode_payload},
     type_config::{Entry, LogId, Types, Vote},
 };
-use crate::wal::EntryKind;
+use crate::storage::wal::EntryKind;
 
 const ENTRY_HEADER: usize = 8 + 8 + 1 + 4;
 

@@ -16,7 +16,7 @@ use openraft::{
 };
 
 use super::type_config::{Entry, LogId, Payload, Types, Vote};
-use crate::wal::{self, EntryKind, Wal};
+use crate::storage::wal::{self, EntryKind, Wal};
 
 /// Entries handed over at once hold about this many bytes at most.
 const READ_BYTES_MAX: usize = 1 << 20;

@@ -26,17 +26,19 @@ use tonic::{Code, Request, Streaming};
 
 use super::{
     codec,
+    commit_delay::Follower,
     snapshot::{SnapshotSource, blocks},
     state_machine::SnapshotData,
-    thrift::Follower,
     type_config::{MemberInfo, SnapshotMeta, Types, Vote},
 };
 use crate::{
-    peers::Peers,
-    persistence::incoming::{KEPT_FOR, Transfer},
-    quorum::Quorum,
-    read_index::{Acknowledgements, Sent},
-    world::{PeerChannel, Threads, Traffic},
+    env::{PeerChannel, Threads, Traffic},
+    raft::{
+        acknowledgements::{Acknowledgements, Sent},
+        peers::Peers,
+        quorum::Quorum,
+    },
+    storage::persistence::incoming::{KEPT_FOR, Transfer},
 };
 
 /// A stream on which no answer comes for this long while requests are outstanding is given up.
@@ -65,7 +67,7 @@ pub(crate) enum CallKind {
 }
 
 impl CallKind {
-    pub(super) fn from_number(number: u32) -> Option<Self> {
+    pub(crate) fn from_number(number: u32) -> Option<Self> {
         [
             Self::Vote,
             Self::PreVote,
@@ -89,16 +91,16 @@ impl CallKind {
 
 /// The first chunk of a snapshot.
 #[derive(Serialize, Deserialize)]
-pub(super) struct SnapshotHeader {
-    pub(super) vote: Vote,
-    pub(super) meta: SnapshotMeta,
+pub(crate) struct SnapshotHeader {
+    pub(crate) vote: Vote,
+    pub(crate) meta: SnapshotMeta,
     /// The number of the piece that follows. It is 0 unless the member has said that it has those before.
     #[serde(default)]
-    pub(super) first: u64,
+    pub(crate) first: u64,
 }
 
 impl SnapshotHeader {
-    pub(super) fn transfer(&self) -> Transfer {
+    pub(crate) fn transfer(&self) -> Transfer {
         Transfer { term: self.vote.leader_id.term, index: self.meta.last_log_id.map_or(0, |id| id.index) }
     }
 }

@@ -9,7 +9,7 @@ use openraft::{
 use openraft_rt_tokio::TokioRuntime;
 use rand::{SeedableRng, rngs::SmallRng};
 
-use crate::world::World;
+use crate::env::World;
 
 tokio::task_local! {
     static WORLD: World;

@@ -10,8 +10,8 @@ use tokio_stream::wrappers::ReceiverStream;
 /// Blocks between their producer and the connection; one is 256 KiB before compression.
 const BLOCKS_AHEAD: usize = 4;
 
-use crate::world::Threads;
-pub(crate) use crate::{persistence::incoming::Received, snapshot::SnapshotSource};
+use crate::env::Threads;
+pub(crate) use crate::storage::{persistence::incoming::Received, snapshot::SnapshotSource};
 
 /// The blocks of the state, compressed on a thread of their own, if there is one, and only as fast as they are sent.
 pub(crate) fn blocks(

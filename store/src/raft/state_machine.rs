@@ -19,11 +19,10 @@ use super::{
     type_config::{Answer, LogId, SnapshotMeta, StoredMembership, Types},
 };
 use crate::{
-    applied::Progress,
-    forward::Awaited,
-    persistence::{Persistence, incoming::Transfer},
+    env::{Planted, Released},
+    raft::{applied::Progress, forward::Awaited},
     state_machine::{Position, StateMachine, View},
-    world::{Planted, Released},
+    storage::persistence::{Persistence, incoming::Transfer},
 };
 
 /// Entries applied before their answers go out and readers see them; as many as are at hand, never waited for.

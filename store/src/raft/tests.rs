@@ -5,11 +5,12 @@ use tempfile::TempDir;
 
 use super::{log_storage::LogStorage, state_machine::Machine, type_config::Types};
 use crate::{
-    Limits,
-    persistence::Persistence,
-    rows::Owner,
-    wal::{Identity, Wal},
-    world::World,
+    config::{Limits, Owner},
+    env::World,
+    storage::{
+        persistence::Persistence,
+        wal::{Identity, Wal},
+    },
 };
 
 struct Builder;

@@ -9,9 +9,9 @@ use std::{collections::BTreeMap, path::Path};
 use bytes::Bytes;
 
 use crate::{
+    env::Disk,
     state_machine::Position,
-    wal::{Entry, Identity, Part, WalError, salvage},
-    world::Disk,
+    storage::wal::{Entry, Identity, Part, WalError, salvage},
 };
 
 /// Entries that can be read and were left out, since one before them cannot.
@@ -109,7 +109,7 @@ impl Salvage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wal::{self, EntryKind};
+    use crate::storage::wal::{self, EntryKind};
 
     fn entry(term: u64, index: u64) -> Part {
         Part::Entry(Entry { term, index, kind: EntryKind::Blank, data: Bytes::new() })

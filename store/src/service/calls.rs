@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status, body::Body};
 
 use self::methods::METHODS;
-use crate::world::Answer;
+use crate::env::Answer;
 
 mod methods;
 

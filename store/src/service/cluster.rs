@@ -8,11 +8,11 @@ use proto::etcdserverpb::{
 use tonic::{Request, Response, Status};
 
 use super::Service;
-use crate::Error;
+use crate::error::Error;
 
 impl Service {
     fn members(&self) -> Vec<Member> {
-        let member = |member: crate::Member| Member {
+        let member = |member: crate::membership::Member| Member {
             id: member.id,
             name: member.name,
             peer_urls: member.peer_urls,
@@ -37,7 +37,7 @@ impl Cluster for Service {
     async fn member_add(&self, request: Request<MemberAddRequest>) -> Result<Response<MemberAddResponse>, Status> {
         let peer_urls = request.into_inner().peer_urls;
         check_urls(&peer_urls)?;
-        let id = self.store.inner.world.identifier();
+        let id = self.store.inner.replica.world.identifier();
         let member = Member { id, peer_urls: peer_urls.clone(), is_learner: true, ..Member::default() };
         self.store.member_add(id, String::new(), peer_urls, Vec::new()).await?;
         let members = self.members_after_change().await;
@@ -51,7 +51,8 @@ impl Cluster for Service {
         let id = request.into_inner().id;
         self.store.member_remove(id).await?;
         // Who is removed is told nothing more.
-        let mut members = if id == self.store.inner.id() { self.members() } else { self.members_after_change().await };
+        let mut members =
+            if id == self.store.inner.replica.id() { self.members() } else { self.members_after_change().await };
         members.retain(|member| member.id != id);
         Ok(Response::new(MemberRemoveResponse { header: Some(self.store.header()), members }))
     }

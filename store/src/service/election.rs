@@ -17,7 +17,11 @@ use super::{
     Service,
     queue::{self, Queue},
 };
-use crate::{Error, Event, WatchItem, WatchRange, WatchStream};
+use crate::{
+    error::Error,
+    mvcc::revision::Event,
+    state_machine::watch::{WatchItem, WatchRange, WatchStream},
+};
 
 fn not_leader() -> Status {
     Status::unknown("election: not leader")

@@ -12,7 +12,10 @@ use proto::etcdserverpb::{
 use tonic::{Status, body::Body};
 
 use super::{grpc, stamp::proposal};
-use crate::{KeyRange, Proposal, Store, View, command::validate_range};
+use crate::{
+    command::validate_range, consensus::proposals::Proposal, member::store::Store, mvcc::range::KeyRange,
+    state_machine::View,
+};
 
 /// Bytes of keys and values in one part of a streamed range.
 const PART_BYTES: usize = 1024 * 1024;
@@ -44,7 +47,7 @@ pub(super) async fn range_stream(store: Store, request: Request<Body>) -> Answer
     let request = grpc::request(body(request)?).await?;
     validate_range(&request)?;
     refuse_other_orders(&request)?;
-    store.inner.check_sound()?;
+    store.inner.replica.check_sound()?;
     if !request.serializable {
         store.read_index().await?;
     }

@@ -5,33 +5,12 @@
 
 use std::time::Duration;
 
-use openraft::{Instant as _, rt::watch::WatchReceiver as _};
 use tokio::time::{Interval, MissedTickBehavior};
 use tonic::{Status, metadata::MetadataMap};
 
-use crate::{Error, Store, inner::Inner};
+use crate::{error::Error, member::store::Store};
 
-/// Three of etcd's election timeouts.
-const PATIENCE: Duration = Duration::from_secs(3);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-
-impl Inner {
-    /// Whether this member has been without a leader for long: it heard of none, or leads and nobody follows. The leader
-    /// that it last knew may be gone.
-    pub(super) fn lacks_leader(&self) -> bool {
-        let unknown = self.election.silence();
-        let silence = if self.leadership.borrow().leader != Some(self.id()) {
-            unknown
-        } else if self.raft.voter_ids().count() == 1 {
-            Duration::ZERO
-        } else {
-            let metrics = self.raft.data_metrics();
-            let acknowledged = metrics.borrow_watched().last_quorum_acked;
-            acknowledged.map_or(unknown, |at| at.elapsed())
-        };
-        silence > PATIENCE
-    }
-}
 
 /// Ends one stream when there is no leader, if its client has asked for that.
 pub(super) struct LeaderRequired {
@@ -53,7 +32,7 @@ impl LeaderRequired {
         let Some(store) = &self.store else { return std::future::pending().await };
         loop {
             self.looks.tick().await;
-            if store.inner.lacks_leader() {
+            if store.inner.replica.lacks_leader() {
                 return Error::NoLeader.into();
             }
         }

@@ -11,7 +11,7 @@ use proto::etcdserverpb::{
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{Service, leader::LeaderRequired};
-use crate::Store;
+use crate::member::store::Store;
 
 #[tonic::async_trait]
 impl Lease for Service {

@@ -8,7 +8,7 @@ use proto::{
 use tonic::{Request, Response, Status};
 
 use super::{Service, queue::Queue};
-use crate::Proposal;
+use crate::consensus::proposals::Proposal;
 
 #[tonic::async_trait]
 impl Lock for Service {

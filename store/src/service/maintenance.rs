@@ -15,7 +15,7 @@ use proto::{
 use tonic::{Request, Response, Status};
 
 use super::{ETCD_VERSION, FSYNC_P99_MICROS, LOG_END, Service, VERSION};
-use crate::{Error, Proposal};
+use crate::{consensus::proposals::Proposal, error::Error, maintenance::disk_space::quota_warning};
 
 #[tonic::async_trait]
 impl Maintenance for Service {
@@ -38,18 +38,18 @@ impl Maintenance for Service {
 
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         let mut status = self.store.status();
-        if self.store.inner.lacks_leader() {
+        if self.store.inner.replica.lacks_leader() {
             status.leader = None;
         }
         let bytes = i64::try_from(status.state_bytes).unwrap_or(i64::MAX);
         let mut alarms = self.store.view().alarms().to_vec();
         let own = AlarmMember { member_id: status.member_id, alarm: AlarmType::Nospace.into() };
         // As long as others have room no alarm is raised, and only the member itself tells.
-        if self.store.inner.space.is_low() && !alarms.contains(&own) {
+        if self.store.inner.cluster.space.is_low() && !alarms.contains(&own) {
             alarms.push(own);
         }
         let mut errors: Vec<_> = alarms.iter().map(alarm_text).collect();
-        errors.extend(self.store.inner.quota_warning());
+        errors.extend(quota_warning(&self.store.inner.replica));
         if status.corrupt {
             errors.push(Error::Corrupt.to_string());
         }
@@ -68,12 +68,12 @@ impl Maintenance for Service {
             errors,
             is_learner: status.learner,
             storage_version: ETCD_VERSION.to_owned(),
-            db_size_quota: i64::try_from(self.store.inner.config.limits.quota_bytes).unwrap_or(i64::MAX),
+            db_size_quota: i64::try_from(self.store.inner.replica.config.limits.quota_bytes).unwrap_or(i64::MAX),
             downgrade_info: Some(DowngradeInfo::default()),
         });
         super::tell(&mut response, VERSION, &status.version);
         super::tell(&mut response, FSYNC_P99_MICROS, &status.fsync_p99.as_micros());
-        let (term, index) = self.store.inner.wal.last().map_or((0, 0), |last| (last.term, last.index));
+        let (term, index) = self.store.inner.replica.wal.last().map_or((0, 0), |last| (last.term, last.index));
         super::tell(&mut response, LOG_END, &format!("{term}/{index}"));
         Ok(response)
     }
@@ -95,7 +95,7 @@ impl Maintenance for Service {
         let revision = view.state().mvcc.readable(request.into_inner().revision)?;
         let (present, compacted) = (view.revision(), view.compacted());
         // Every record is looked at, which would hold this thread's other requests up.
-        let hash = self.store.inner.world.threads.run(move || view.hash_at(revision)).await;
+        let hash = self.store.inner.replica.world.threads.run(move || view.hash_at(revision)).await;
         let hash = hash.map_err(|error| Error::Internal(error.to_string()))?;
         Ok(Response::new(HashKvResponse {
             header: Some(self.store.header_at(present)),

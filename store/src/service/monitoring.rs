@@ -13,7 +13,7 @@ use tonic::{Status, service::Routes};
 use tower::service_fn;
 
 use super::Service;
-use crate::Store;
+use crate::member::store::Store;
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 

@@ -17,7 +17,13 @@ use proto::etcdserverpb::{
 };
 use tokio::sync::oneshot;
 
-use crate::{Error, KeyRange, Proposal, Store, WatchItem, WatchRange};
+use crate::{
+    consensus::proposals::Proposal,
+    error::Error,
+    member::store::Store,
+    mvcc::range::KeyRange,
+    state_machine::watch::{WatchItem, WatchRange},
+};
 
 /// Of a lease that is granted for somebody who brings none, as etcd's sessions have it.
 const SESSION_TTL_SECONDS: i64 = 60;
@@ -62,7 +68,7 @@ impl Queue {
     pub(super) async fn enter(&self, lease: i64, value: Bytes) -> Result<Place, Error> {
         // A client that goes away does not stop the write: its place is dropped here then.
         let (queue, (entered, place)) = (self.clone(), oneshot::channel());
-        self.store.inner.spawn(async move { drop(entered.send(queue.write_place(lease, value).await)) });
+        self.store.inner.replica.spawn(async move { drop(entered.send(queue.write_place(lease, value).await)) });
         place.await.map_err(|_| Error::Stopped)?
     }
 
@@ -151,7 +157,7 @@ impl Drop for Place {
         let target_union = Some(TargetUnion::ModRevision(self.written));
         let is_ours =
             Compare { key: key.clone(), target: CompareTarget::Mod.into(), target_union, ..Compare::default() };
-        self.store.inner.spawn(async move {
+        self.store.inner.replica.spawn(async move {
             if let Err(error) = provided(&store, is_ours, deletion(key)).await {
                 tracing::debug!(%error, "a place in a queue is left to its lease");
             }

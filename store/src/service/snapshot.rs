@@ -8,7 +8,7 @@ use proto::etcdserverpb::SnapshotResponse;
 use tonic::{Response, Status};
 
 use super::{ETCD_VERSION, SNAPSHOT_UP_TO_DATE};
-use crate::{Error, Store, raft::snapshot::blocks, snapshot::seal::Sealer};
+use crate::{error::Error, member::store::Store, raft::snapshot::blocks, storage::snapshot::seal::Sealer};
 
 /// How long a quorum is waited for. Without one, a snapshot of what this member has is worth more than none.
 const QUORUM_WAIT: Duration = Duration::from_secs(2);
@@ -17,8 +17,8 @@ const QUORUM_WAIT: Duration = Duration::from_secs(2);
 pub(super) async fn stream(
     store: &Store,
 ) -> Result<Response<Pin<Box<dyn Stream<Item = Result<SnapshotResponse, Status>> + Send>>>, Error> {
-    let waited = store.inner.read_barrier(QUORUM_WAIT).await;
-    store.inner.check_sound()?;
+    let waited = store.inner.replica.read_barrier(QUORUM_WAIT).await;
+    store.inner.replica.check_sound()?;
     let (up_to_date, view) = (waited.is_ok(), store.view());
     // After a restart, what is in the log alone counts only once a quorum has confirmed it: nobody should take this for a backup.
     if view.keys() == 0 {
@@ -27,7 +27,7 @@ pub(super) async fn stream(
     let expected = view.bytes();
     let source = store.inner.persistence.source(view);
     let header = store.header();
-    let blocks = blocks(source, store.inner.world.threads);
+    let blocks = blocks(source, store.inner.replica.world.threads);
     let pieces = sealed(blocks).scan(0, move |sent, piece| {
         let piece = piece.map(|(blob, last)| {
             *sent += blob.len() as u64;

@@ -7,7 +7,7 @@
 use http::HeaderMap;
 use tonic::Status;
 
-use crate::{Proposal, Stamp};
+use crate::{consensus::proposals::Proposal, state_machine::session::Stamp};
 
 const SESSION: &str = "kontiki-session";
 const SEQUENCE: &str = "kontiki-sequence";

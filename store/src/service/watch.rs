@@ -19,12 +19,12 @@ use tonic::{Status, Streaming};
 
 use super::{Service, leader::LeaderRequired};
 use crate::{
-    Error, WatchRange, WatchStream,
-    watch::{
-        Step, Wake,
+    env::Planted,
+    error::Error,
+    state_machine::watch::{
+        Step, Wake, WatchRange, WatchStream,
         group::{Form, Group},
     },
-    world::Planted,
 };
 
 mod wire;
@@ -84,7 +84,7 @@ impl Session {
     fn new(service: Service, requests: Streaming<WatchRequest>, leader: LeaderRequired) -> Self {
         let mut ticks = tokio::time::interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let wake = Arc::new(service.store.inner.state.wake());
+        let wake = Arc::new(service.store.inner.replica.state.wake());
         Self {
             service,
             requests: Some(requests),
@@ -109,7 +109,7 @@ impl Session {
                 return Ok(Some(piece));
             }
             // As unavailable, so that etcd's clients go on with their watches at another member.
-            self.service.store.inner.check_sound().map_err(|error| Status::unavailable(error.to_string()))?;
+            self.service.store.inner.replica.check_sound().map_err(|error| Status::unavailable(error.to_string()))?;
             // Watches that always have more do not keep a client from ending them.
             if let Some(request) = next_request(&mut self.requests).now_or_never() {
                 self.take_all(request?)?;
@@ -228,7 +228,7 @@ impl Session {
         }
         let watch_id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
         let mut range = range_of(&request);
-        let world = &self.service.store.inner.world;
+        let world = &self.service.store.inner.replica.world;
         if world.has(Planted::ResumeTooLate) && range.start_revision > 1 {
             range.start_revision += 1;
         }
@@ -259,7 +259,7 @@ impl Session {
         }
         let number = self.next_cursor;
         self.next_cursor += 1;
-        let stream = self.service.store.inner.state.watch_on(range, &self.wake, number);
+        let stream = self.service.store.inner.replica.state.watch_on(range, &self.wake, number);
         self.cursors
             .insert(number, Cursor { watch_ids: vec![watch_id], stream, start, group, progress, had_events: false });
         number
@@ -293,7 +293,7 @@ impl Session {
     /// first revision nothing is said: the client would take it for a place to go on from, and be sent what it did not want.
     fn tell_all_progress(&mut self) {
         let Some(mut revision) = self.cursors.values().map(|cursor| cursor.stream.reached()).min() else { return };
-        if self.service.store.inner.world.has(Planted::ProgressAheadOfEvents) {
+        if self.service.store.inner.replica.world.has(Planted::ProgressAheadOfEvents) {
             revision += 1;
         }
         if self.cursors.values().all(|cursor| cursor.start <= revision) {

@@ -14,17 +14,19 @@ use proto::{
 
 use super::*;
 use crate::{
-    Event,
-    checkpoint::{self, Memory},
-    rows::Owner,
-    snapshot::{SnapshotSink, SnapshotSource},
-    watch::{Step, WatchItem},
+    config::Owner,
+    mvcc::revision::Event,
+    state_machine::watch::{Step, WatchItem},
+    storage::{
+        checkpoint::{self, Memory},
+        snapshot::{SnapshotSink, SnapshotSource},
+    },
 };
 
-mod amounts;
 mod checkpoints;
-mod forgetting;
+mod compaction;
 mod model;
+mod sizes;
 mod watching;
 
 const OWNER: Owner = Owner { cluster_id: 7, member_id: 9 };
@@ -249,13 +251,13 @@ fn a_repeated_stamp_gets_the_first_answer() {
 fn a_session_keeps_a_bounded_number_of_answers() {
     let mut bench = Bench::default();
     let stamped = |sequence| Command { session: 3, sequence, body: Some(put("a", "1")), ..Command::default() };
-    let max = u64::try_from(crate::ANSWERS_PER_SESSION_MAX).unwrap();
+    let max = u64::try_from(crate::state_machine::session::ANSWERS_PER_SESSION_MAX).unwrap();
     for sequence in 1..=max + 1 {
         bench.run_command(stamped(sequence)).unwrap();
     }
     assert_eq!(bench.run_command(stamped(1)).unwrap_err(), Error::AnswerForgotten);
     bench.run_command(stamped(2)).unwrap();
-    assert_eq!(bench.machine.view().revision(), crate::ANSWERS_PER_SESSION_MAX as i64 + 2);
+    assert_eq!(bench.machine.view().revision(), crate::state_machine::session::ANSWERS_PER_SESSION_MAX as i64 + 2);
 }
 
 #[test]

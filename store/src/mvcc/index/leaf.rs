@@ -51,7 +51,7 @@ fn search_from<T: Item>(items: &[T], key: T::Key<'_>, guess: Option<usize>) -> R
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::session::Session;
+    use crate::state_machine::session::Session;
 
     #[test]
     fn a_wrong_guess_changes_nothing() {

@@ -6,10 +6,12 @@ use bytes::{Buf, BufMut};
 
 use super::*;
 use crate::{
-    checkpoint::{Checkpoint, CheckpointError},
-    engine::{Changes, Engine},
-    rows::record_at,
-    world::RealDisk,
+    env::{
+        RealDisk,
+        engine::{Changes, Engine},
+    },
+    error::storage::CheckpointError,
+    storage::{checkpoint::Checkpoint, rows::record_at},
 };
 
 #[test]

@@ -1,0 +1,11 @@
+//! A running Raft replica: proposals, linearizable reads, elections and leadership.
+
+pub(crate) mod election;
+pub(crate) mod leadership;
+pub(crate) mod lessor;
+pub(crate) mod peer_probe;
+pub(crate) mod progress;
+pub(crate) mod proposals;
+pub(crate) mod read_index;
+pub(crate) mod replica;
+mod transfer;

@@ -1,0 +1,73 @@
+//! Connections that are there before they are needed.
+//!
+//! Two followers have nothing to say to each other until their leader is gone; then votes, entries and proposals must not wait
+//! for handshakes. So every member greets every other one now and then. It says where it is, too: members that have moved are
+//! found even when nobody leads, and a new one that was added at a wrong address is found at all.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use openraft::rt::watch::WatchReceiver as _;
+use proto::raftpb::Frame;
+use tokio::time::{Instant, MissedTickBehavior, timeout};
+
+use crate::{consensus::replica::Replica, env::Traffic, raft::network::CallKind};
+
+/// How often members greet each other: a connection that was lost is back after this long.
+const GREET_EVERY: Duration = Duration::from_secs(1);
+
+/// Greets all members until the store ends.
+pub(crate) async fn run(replica: Weak<Replica>) {
+    let mut ticks = tokio::time::interval(GREET_EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let Some(replica) = replica.upgrade() else { return };
+        let mut others: BTreeSet<u64> = replica.nodes().into_keys().collect();
+        if others.is_empty() {
+            others.extend(replica.peers.introduced());
+        }
+        others.remove(&replica.id());
+        let here = bytes::Bytes::from(replica.config.peer_url.clone());
+        let connections = others.into_iter().flat_map(|id| [(id, Traffic::Control), (id, Traffic::Bulk)]);
+        let greetings = connections.map(|(id, traffic)| {
+            let client = replica.client(id, traffic);
+            let hello = Frame { kind: CallKind::Hello as u32, body: here.clone() };
+            let greetings = &replica.peers.greetings;
+            async move {
+                let Some(mut client) = client else { return };
+                let begun = Instant::now();
+                // Who does not answer now is greeted again; who needs an answer asks by itself.
+                let answered = matches!(timeout(GREET_EVERY, client.call(hello)).await, Ok(Ok(_)));
+                // The other connection may be busy with a megabyte.
+                if traffic == Traffic::Control {
+                    greetings.note(id, answered.then(|| begun.elapsed()));
+                }
+            }
+        });
+        futures_util::future::join_all(greetings).await;
+    }
+}
+
+/// See [`crate::Store::look_for`].
+pub(crate) async fn look_for(replica: Arc<Replica>, moved: BTreeMap<String, String>) {
+    let mut metrics = replica.raft.server_metrics();
+    while replica.nodes().is_empty() {
+        if metrics.changed().await.is_err() {
+            return;
+        }
+    }
+    let nodes = replica.nodes();
+    for (name, url) in moved {
+        match nodes.iter().find(|(_, info)| info.name == name) {
+            Some((id, info)) => {
+                replica.peers.learn(*id, info);
+                replica.peers.hear(*id, &url);
+            }
+            None => tracing::warn!(name, "no member of this name is known here"),
+        }
+    }
+}

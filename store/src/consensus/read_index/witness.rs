@@ -1,0 +1,34 @@
+//! A follower's question is its own confirmation.
+//!
+//! A read index needs a quorum whose members were in no later term than the leader at some moment after the read began (Raft thesis,
+//! section 6.4): then no later leader had been elected when it began. Heartbeats find that out. But a follower that says its term with
+//! its question has told as much, and with the leader it is a majority of three. No clock is involved (docs/decisions/0034).
+
+use openraft::ServerState;
+
+use crate::{consensus::replica::Replica, env::Planted, raft::acknowledgements::are_quorum};
+
+/// A member, and the term that it was in after its reads had begun.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Witness {
+    pub(crate) id: u64,
+    pub(crate) term: u64,
+}
+
+impl Witness {
+    /// The index for its reads, if this member leads that term and the two need nobody else.
+    pub(crate) async fn read_index(self, replica: &Replica) -> Option<u64> {
+        let (leader, any_two) = (replica.id(), replica.world.has(Planted::TwoAreAQuorum));
+        // In one look, and not at the metrics, which may be behind.
+        let index = replica.raft.with_raft_state(move |state| {
+            let leads = state.server_state == ServerState::Leader && state.vote_ref().leader_id.term == self.term;
+            let voters = state.membership_state.effective().get_joint_config();
+            // Before an entry of its own term is committed, a leader does not know how far the log is.
+            let committed = state.local_committed().max(state.cluster_committed());
+            let committed = committed.filter(|last| last.leader_id.term == self.term)?;
+            (leads && (any_two || are_quorum(|voter| voter == leader || voter == self.id, voters)))
+                .then_some(committed.index)
+        });
+        index.await.ok()?
+    }
+}

@@ -1,0 +1,343 @@
+//! This member as a Raft replica: the write path and the barrier for linearizable reads.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::AtomicU64},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use openraft::{
+    ReadPolicy,
+    errors::{ForwardToLeader, LinearizableReadError, RaftError},
+    rt::watch::WatchReceiver as _,
+};
+use prost::Message;
+use proto::etcdserverpb::AlarmType;
+use proto::raftpb::{
+    Command, CommandResponse, ForwardRequest, ForwardResponse, ForwardedAnswer, ForwardedCommand, ReadIndexRequest,
+    ReadIndexResponse, command, command_response, raft_client::RaftClient,
+};
+use tokio::{runtime::Handle, sync::watch, time::Instant};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tonic::Status;
+
+use crate::{
+    command::{FEATURE_LEVEL, grows, validate},
+    config::Config,
+    consensus::{
+        election::Election,
+        leadership::Leadership,
+        proposals::{Proposal, Proposals},
+        read_index::{Confirmations, ReadIndexQueue},
+    },
+    env::{PeerChannel, Planted, Traffic, World},
+    error::Error,
+    raft::{
+        Raft,
+        acknowledgements::Acknowledgements,
+        applied::Progress,
+        batch::{Attempt, Batcher},
+        forward::Forwarder,
+        peers::Peers,
+        type_config::MemberInfo,
+    },
+    state_machine::{StateMachine, session::Stamp},
+    storage::wal::Wal,
+};
+
+/// Between two attempts when nothing tells that the next one may succeed.
+const RETRY: Duration = Duration::from_millis(5);
+/// How long a question to the leader may take before it is asked again.
+pub(super) const LEADER_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// A longer answer is freed on another thread.
+const BRIEF_ANSWER_BYTES_MAX: usize = 1 << 20;
+
+/// The Raft instance of one member, with its log, its state machine and its connections.
+pub(crate) struct Replica {
+    pub(crate) config: Config,
+    pub(crate) world: World,
+    pub(crate) peers: Peers,
+    pub(crate) wal: Wal,
+    pub(crate) raft: Raft,
+    pub(crate) state: StateMachine,
+    pub(crate) applied: Arc<Progress>,
+    pub(crate) leadership: watch::Receiver<Leadership>,
+    pub(crate) election: Arc<Election>,
+    pub(crate) proposals: Proposals,
+    /// How often another member, or the same one anew, was seen to lead.
+    pub(crate) leader_changes: Arc<AtomicU64>,
+    pub(crate) batcher: Batcher,
+    pub(crate) forwarder: Forwarder,
+    pub(crate) reads: ReadIndexQueue,
+    pub(crate) confirmations: Confirmations,
+    pub(crate) tasks: TaskTracker,
+    pub(crate) shutdown: CancellationToken,
+    /// What the member's own tasks run on, whoever starts them.
+    pub(crate) runtime: Handle,
+}
+
+impl Replica {
+    pub(crate) fn id(&self) -> u64 {
+        self.config.member_id
+    }
+
+    /// How the members are called and reached, voters and learners alike.
+    pub(crate) fn nodes(&self) -> BTreeMap<u64, MemberInfo> {
+        let metrics = self.raft.server_metrics();
+        let server = metrics.borrow_watched();
+        server.membership_config.membership().nodes().map(|(id, info)| (*id, info.clone())).collect()
+    }
+
+    pub(crate) fn client(&self, id: u64, traffic: Traffic) -> Option<RaftClient<PeerChannel>> {
+        self.peers.client(id, traffic).inspect_err(|error| tracing::warn!(%error, "cannot reach a member")).ok()
+    }
+
+    pub(crate) fn own_info(&self) -> MemberInfo {
+        let Config { name, peer_url, client_url, .. } = &self.config;
+        let (peer_urls, client_urls) = (vec![peer_url.clone()], vec![client_url.clone()]);
+        MemberInfo { name: name.clone(), peer_urls, client_urls, replaces: None }
+    }
+
+    /// Runs a task that ends with the store.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let shutdown = self.shutdown.clone();
+        let task = self.world.part(async move {
+            tokio::select! {
+                biased;
+                () = shutdown.cancelled() => {}
+                () = task => {}
+            }
+        });
+        self.tasks.spawn_on(task, &self.runtime);
+    }
+
+    /// Refuses what needs room where there is none.
+    fn check_space(&self, body: &command::Body) -> Result<(), Error> {
+        let alarm = || self.state.view().alarms().iter().any(|alarm| alarm.alarm() == AlarmType::Nospace);
+        if grows(body) && alarm() { Err(Error::NoSpace) } else { Ok(()) }
+    }
+
+    /// Has a command applied once, wherever the leader is and however often it changes meanwhile.
+    pub(crate) async fn propose(&self, body: command::Body, proposal: Proposal) -> Result<CommandResponse, Error> {
+        // Answers come from this member's own state. The group's housekeeping goes on whatever that is like.
+        let tells_of_keys =
+            matches!(body, command::Body::Put(_) | command::Body::DeleteRange(_) | command::Body::Txn(_));
+        if tells_of_keys {
+            self.check_sound()?;
+        }
+        let is_repeated = proposal.stamp.is_some_and(|stamp| self.state.view().state().sessions.knows(stamp));
+        if proposal.stamp.is_some_and(|stamp| !self.state.view().state().sessions.admits(stamp)) {
+            return Err(Error::TooManyRequests);
+        }
+        let deadline = Instant::now() + proposal.timeout;
+        let own = match tokio::time::timeout_at(deadline, self.proposals.stamp()).await {
+            Ok(stamp) => stamp.ok_or(Error::Stopped)?,
+            Err(_) => return Err(Error::TooManyRequests),
+        };
+        let given = Stamp { session: own.session, sequence: own.sequence, acknowledged_below: own.acknowledged_below };
+        let stamp = proposal.stamp.unwrap_or(given);
+        let bytes = self.encode(body, stamp, proposal.fence, is_repeated)?;
+        let mut maybe_logged = false;
+        let applied =
+            tokio::time::timeout_at(deadline, self.propose_until_applied(stamp, bytes, &mut maybe_logged)).await;
+        let response = match applied {
+            Ok(applied) => applied?,
+            Err(_) if maybe_logged => return Err(self.proposals.failed(Error::Timeout)),
+            Err(_) => return Err(self.proposals.failed(Error::NoLeader)),
+        };
+        match response.body {
+            // Found out meanwhile: what the others have made of the command is not known.
+            _ if tells_of_keys && self.state.is_corrupt() => Err(self.proposals.failed(Error::Timeout)),
+            Some(command_response::Body::Error(error)) => Err(match error.into() {
+                // Its client knows of no stamps, but knows what to do about an outcome that is unknown.
+                Error::AnswerForgotten if proposal.stamp.is_none() => self.proposals.failed(Error::Timeout),
+                error => error,
+            }),
+            _ => Ok(response),
+        }
+    }
+
+    /// The command for the log, if it may go there. The request is let go, and with it the buffer of its connection.
+    fn encode(&self, body: command::Body, stamp: Stamp, fence: Option<u64>, is_repeated: bool) -> Result<Bytes, Error> {
+        let Stamp { session, sequence, acknowledged_below } = stamp;
+        let command = Command {
+            session,
+            sequence,
+            feature_level: FEATURE_LEVEL,
+            fence_term: fence,
+            acknowledged_below,
+            body: Some(body),
+        };
+        validate(&command)?;
+        if let Some(body) = command.body.as_ref().filter(|_| !is_repeated) {
+            self.check_space(body)?;
+        }
+        Ok(command.encode_to_vec().into())
+    }
+
+    /// Applied by this member, that is: a client sees its own write on the member it wrote to.
+    async fn propose_until_applied(
+        &self,
+        mut stamp: Stamp,
+        mut bytes: Bytes,
+        maybe_logged: &mut bool,
+    ) -> Result<CommandResponse, Error> {
+        let mut leadership = self.leadership.clone();
+        loop {
+            let seen = *leadership.borrow_and_update();
+            let attempt = match seen.leader {
+                Some(leader) => {
+                    *maybe_logged = true;
+                    // A leader may be gone without a word, and its log stuck: the successor is asked at once.
+                    tokio::select! {
+                        biased;
+                        attempt = self.propose_to(leader, stamp, bytes.clone()) => attempt,
+                        _ = leadership.wait_for(|now| now.leader.is_some_and(|now| now != leader)) => Attempt::Unknown,
+                    }
+                }
+                None => Attempt::Refused,
+            };
+            match attempt {
+                Attempt::Applied { response, .. } => return Ok(response),
+                Attempt::Stopped => return Err(Error::Stopped),
+                Attempt::Unknown if self.world.has(Planted::ProposeAnew) => {
+                    stamp.session = self.world.identifier();
+                    bytes = with_session(&bytes, stamp.session);
+                }
+                Attempt::Unknown | Attempt::Refused => {}
+            }
+            self.wait_for_change(&mut leadership).await?;
+        }
+    }
+
+    /// Until another leader is known, or a moment has passed.
+    pub(crate) async fn wait_for_change(&self, leadership: &mut watch::Receiver<Leadership>) -> Result<(), Error> {
+        tokio::select! {
+            biased;
+            () = self.shutdown.cancelled() => Err(Error::Stopped),
+            waited = tokio::time::timeout(RETRY, leadership.changed()) => match waited {
+                // Consensus has ended, and with it whoever would tell: trying again at once would never stop.
+                Ok(Err(_)) => Err(Error::Stopped),
+                Ok(Ok(())) | Err(_) => Ok(()),
+            },
+        }
+    }
+
+    async fn propose_to(&self, leader: u64, stamp: Stamp, bytes: Bytes) -> Attempt {
+        if leader == self.id() {
+            self.batcher.propose(bytes).await.await.unwrap_or(Attempt::Stopped)
+        } else {
+            self.forwarder.propose(leader, || self.client(leader, Traffic::Bulk), stamp, bytes).await
+        }
+    }
+
+    /// Another member's proposals, for this one as the leader.
+    pub(crate) async fn propose_forwarded(&self, request: ForwardRequest) -> Result<ForwardResponse, Status> {
+        let mut attempts = Vec::with_capacity(request.commands.len());
+        for ForwardedCommand { id, command } in request.commands {
+            // A copy: what is applied lives long, and must not keep the whole message in memory.
+            attempts.push((id, self.batcher.propose(Bytes::copy_from_slice(&command)).await));
+        }
+        let mut answers = Vec::new();
+        for (id, attempt) in attempts {
+            let answer = ForwardedAnswer { id, ..ForwardedAnswer::default() };
+            answers.push(match attempt.await.unwrap_or(Attempt::Stopped) {
+                Attempt::Applied { response, index } => {
+                    if response.encoded_len() > BRIEF_ANSWER_BYTES_MAX {
+                        drop(self.world.threads.release(response));
+                    }
+                    if request.refusals_only {
+                        continue;
+                    }
+                    ForwardedAnswer { index, ..answer }
+                }
+                // The member asks again with the same stamp, so not knowing the outcome does no harm.
+                Attempt::Refused | Attempt::Unknown => {
+                    let leader = self.leadership.borrow().leader.unwrap_or_default();
+                    ForwardedAnswer { not_leader: true, leader, ..answer }
+                }
+                Attempt::Stopped => return Err(Error::Stopped.into()),
+            });
+        }
+        Ok(ForwardResponse { answers })
+    }
+
+    pub(crate) async fn wait_applied(&self, index: u64) {
+        self.applied.wait(index).await;
+    }
+
+    /// A commit index that a quorum confirmed after this call began, if this member leads.
+    pub(crate) async fn leader_read_index(&self) -> Result<ReadIndexResponse, Error> {
+        if self.world.has(Planted::ReadWithoutQuorum) {
+            let not_leader = self.leadership.borrow().leader != Some(self.id());
+            return Ok(ReadIndexResponse {
+                index: self.state.view().position().map_or(0, |at| at.index),
+                not_leader,
+                ..Default::default()
+            });
+        }
+        let (raft, acknowledgements) = (self.raft.clone(), self.peers.acknowledgements.clone());
+        let takes_any = self.world.has(Planted::LateAnswerConfirms);
+        self.confirmations.ask(move || Box::pin(confirm(raft, acknowledgements, takes_any))).await
+    }
+
+    /// One attempt, here or at the leader.
+    pub(crate) async fn try_read_index(&self, leader: u64) -> Option<u64> {
+        let answer = if leader == self.id() {
+            self.leader_read_index().await.ok()?
+        } else {
+            let mut client = self.client(leader, Traffic::Control)?;
+            // The log knows of a term before this member has told anybody anything in it; `leadership` may not.
+            let question = ReadIndexRequest { term: self.wal.vote().map_or(0, |vote| vote.term) };
+            tokio::time::timeout(LEADER_ANSWER_TIMEOUT, client.read_index(question)).await.ok()?.ok()?.into_inner()
+        };
+        (!answer.not_leader).then_some(answer.index)
+    }
+
+    /// Refuses to show a state that differs from the leader's.
+    pub(crate) fn check_sound(&self) -> Result<(), Error> {
+        if self.state.is_corrupt() { Err(Error::Corrupt) } else { Ok(()) }
+    }
+
+    /// After it, the local view holds every write acknowledged before the call.
+    pub(crate) async fn read_barrier(&self, timeout: Duration) -> Result<(), Error> {
+        self.check_sound()?;
+        if self.world.has(Planted::ReadWhatIsThere) {
+            return Ok(());
+        }
+        let wait = async { self.reads.wait().await };
+        match tokio::time::timeout(timeout, wait).await {
+            Ok(result) => result,
+            Err(_) if self.leadership.borrow().leader.is_none() => Err(Error::NoLeader),
+            Err(_) => Err(Error::Timeout),
+        }
+    }
+}
+
+/// The command as one that nobody has seen before.
+fn with_session(command: &Bytes, session: u64) -> Bytes {
+    Command { session, ..Command::decode(command.clone()).unwrap_or_default() }.encode_to_vec().into()
+}
+
+/// Asks a quorum whether this member leads.
+async fn confirm(raft: Raft, acknowledgements: Acknowledgements, takes_any: bool) -> Result<ReadIndexResponse, Error> {
+    let (begun, metrics) = (acknowledgements.now(), raft.server_metrics());
+    loop {
+        let read = match raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
+            Ok(linearizer) => *linearizer.read_log_id().log_id(),
+            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(ForwardToLeader { leader_id, .. }))) => {
+                return Ok(ReadIndexResponse { not_leader: true, leader: leader_id.unwrap_or_default(), index: 0 });
+            }
+            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => return Err(Error::NoLeader),
+            Err(RaftError::Fatal(_)) => return Err(Error::Stopped),
+        };
+        // The metrics are one step of a change behind at most, and any quorum of that step meets any of the next.
+        let server = metrics.borrow_watched();
+        let voters = server.membership_config.membership().get_joint_config();
+        // What a read waits for is an entry of the leader's own term.
+        if takes_any || acknowledgements.confirm(*raft.node_id(), read.leader_id.term, begun, voters) {
+            return Ok(ReadIndexResponse { index: read.index, ..ReadIndexResponse::default() });
+        }
+    }
+}

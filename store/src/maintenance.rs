@@ -1,0 +1,8 @@
+//! Background work: lease expiry, alarms, hash checks, disk space and compaction.
+
+pub(crate) mod alarms;
+pub(crate) mod disk_space;
+pub(crate) mod hash_check;
+pub(crate) mod leader_tasks;
+pub(crate) mod log_compaction;
+pub(crate) mod physical_compaction;
