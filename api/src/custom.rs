@@ -13,13 +13,13 @@ use jiff::Timestamp;
 use crate::json_path::JsonPath;
 use crate::kind::{ALL_VERBS, Generation, Kind, READ_AND_CHANGE, ScaleFields, Scope, SelectableField, Subresource};
 use crate::meta;
-use crate::node::{Node, Struct};
 use crate::object::Object;
 use crate::schema::{FieldDef, FieldKind, PatchStrategy, Topology, Type, TypeDef, types};
 use crate::structural::{Property, Slot, Structural, default, drop_nulls, validate, validate_root};
 use crate::table::{Cell, Column, Row, age_column, name_column};
 use crate::time;
 use crate::validation::{Errors, Path};
+use crate::value::{Node, Struct};
 
 mod definition;
 

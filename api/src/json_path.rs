@@ -4,8 +4,8 @@
 
 use std::{borrow::Cow, cmp::Ordering};
 
-use crate::node::Node;
 use crate::object::Object;
+use crate::value::Node;
 
 /// A path.
 #[derive(Clone, Debug, PartialEq)]

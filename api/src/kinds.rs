@@ -113,12 +113,6 @@ pub static KINDS: &[&Kind] = &[
 ];
 
 #[cfg(test)]
-mod advice;
-#[cfg(test)]
-mod rules;
-#[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod workloads;

@@ -1,64 +1,32 @@
-//! Kubernetes objects as data: schema tables, object node, codecs, patches, field ownership and kinds.
+//! The Kubernetes kinds as data: defaults, validation, patches, field ownership and table columns.
 //!
-//! Reading order: [`schema`] (what types exist), [`node`] (a value of such a type), [`object`] (a node with its
-//! envelope), [`json`] / [`protobuf`] / [`yaml`] (how it travels), [`stored`] (how it rests), [`patch`] (how it changes),
-//! [`kind`] (what is special about a kind), [`custom`] (kinds that users define). Everything is synchronous and does no I/O.
+//! Reading order: [`kind`] (what is special about a kind), [`groups`] (the built-in kinds), [`custom`] (kinds that users
+//! define), [`patch`] and [`managed_fields`] (how an object changes). What all kinds share is in `apimachinery` and is
+//! re-exported here. Everything is synchronous and does no I/O.
 
-pub mod admissionregistration;
-pub mod apiextensions;
-pub mod apiregistration;
-pub mod apps;
-pub mod authentication;
-pub mod authorization;
-pub mod autoscaling;
-pub mod batch;
-pub mod certificates;
-pub mod clock;
-pub mod coordination;
-pub mod core;
-pub mod cron;
 pub mod custom;
-pub mod discovery;
-pub mod events;
-pub mod extensions;
-pub mod flowcontrol;
-pub mod int_or_string;
-pub mod json;
+pub mod groups;
 pub mod json_path;
 pub mod kind;
 pub mod managed_fields;
-pub mod names;
-pub mod networking;
-pub mod node;
-pub mod node_group;
-pub mod object;
 pub mod patch;
-pub mod pod_resources;
-pub mod policy;
-pub mod protobuf;
-pub mod quantity;
-pub mod rbac;
-pub mod resource;
-pub mod scheduling;
-pub mod schema;
-pub mod selector;
 pub mod status;
-pub mod storage;
-pub mod storagemigration;
-pub mod stored;
-pub mod structural;
-pub mod surroundings;
 pub mod table;
-pub mod time;
-pub mod validation;
 pub mod warnings;
-pub mod yaml;
 
 mod kinds;
 mod meta;
-
-pub use node::{Map, Node, Struct};
-pub use object::Object;
-
 #[cfg(test)]
 mod round_trip;
+
+pub use apimachinery::{
+    Map, Node, Object, Struct, clock,
+    codec::{json, protobuf, yaml},
+    cron, env, env as surroundings, int_or_string, names, object, pod_resources, quantity, schema, selector, stored,
+    structural, time, validation, value, value as node,
+};
+pub use groups::{
+    admissionregistration, apiextensions, apiregistration, apps, authentication, authorization, autoscaling, batch,
+    certificates, coordination, core, discovery, events, extensions, flowcontrol, networking, node as node_group,
+    policy, rbac, resource, scheduling, storage, storagemigration,
+};

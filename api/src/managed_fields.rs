@@ -7,9 +7,9 @@
 //! every resource's fields under the same names in all its versions.
 
 use crate::json;
-use crate::node::{Node, Struct};
 use crate::object::Object;
 use crate::schema::types;
+use crate::value::{Node, Struct};
 
 mod apply;
 mod compare;

@@ -1,16 +1,17 @@
 //! The rules of `metadata`, alike for all kinds.
 
+use apimachinery::meta::json;
+pub(crate) use apimachinery::meta::{annotations_fit, check_annotations, check_labels, shown};
+
 use crate::apiextensions::v1::custom_resource_definition::CLEANUP_FINALIZER;
 use crate::kind::Kind;
 use crate::names;
-use crate::node::{Map, Node, Struct};
 use crate::object::Object;
 use crate::schema::{FieldDef, FieldKind};
 use crate::validation::{Errors, Path, Value, quoted};
+use crate::value::{Node, Struct};
 use crate::warnings::Warnings;
 
-/// The bytes all annotations of an object may have together.
-const ANNOTATIONS_MAX: usize = 256 * 1024;
 const IMMUTABLE: &str = "field is immutable";
 
 /// Makes a field of the metadata what it is in `old`.
@@ -84,31 +85,6 @@ pub(crate) fn finalizer_warnings(new: &Object, old: Option<&Object>, warnings: &
 /// Only Kubernetes' own finalizers have no domain.
 fn is_distinct(finalizer: &str) -> bool {
     finalizer.contains('/') || matches!(finalizer, "kubernetes" | "orphan" | "foregroundDeletion" | CLEANUP_FINALIZER)
-}
-
-/// Keys and values of labels.
-pub(crate) fn check_labels(labels: Option<&Map>, path: &Path<'_>, errors: &mut Errors) {
-    for (key, value) in labels.into_iter().flat_map(Map::iter) {
-        errors.invalid_each(path, key, names::qualified_name(key));
-        let value = value.as_str().unwrap_or("");
-        errors.invalid_each(path, value, names::label_value(value));
-    }
-}
-
-/// Keys and the total size of annotations.
-pub(crate) fn check_annotations(annotations: Option<&Map>, path: &Path<'_>, errors: &mut Errors) {
-    for (key, _) in annotations.into_iter().flat_map(Map::iter) {
-        errors.invalid_each(path, key, names::qualified_name(&key.to_ascii_lowercase()));
-    }
-    if !annotations_fit(annotations) {
-        errors.too_long(path, ANNOTATIONS_MAX);
-    }
-}
-
-/// Whether an object may have so much in its annotations.
-pub(crate) fn annotations_fit(annotations: Option<&Map>) -> bool {
-    let sizes = annotations.into_iter().flat_map(Map::iter);
-    sizes.map(|(key, value)| key.len() + value.as_str().unwrap_or("").len()).sum::<usize>() <= ANNOTATIONS_MAX
 }
 
 /// Checks the owners; which of them is at fault stands in the value, not in the path.
@@ -188,15 +164,6 @@ pub(crate) fn check_immutable(new: Option<&Node>, old: Option<&Node>, path: &Pat
     }
 }
 
-/// A node as it is shown in a field error: text in quotes, anything else as JSON.
-pub(crate) fn shown(node: Option<&Node>) -> Value {
-    match node {
-        Some(Node::Str(text)) => Value::Str(text.to_string()),
-        Some(node) => Value::text(json(node)),
-        None => Value::text("null"),
-    }
-}
-
 /// A node as it is shown where Kubernetes has no JSON names for its fields: all of them, also those that are not given.
 pub(crate) fn shown_in_full(node: Option<&Node>) -> Value {
     node.map_or_else(|| shown(None), |node| Value::text(in_full(node)))
@@ -221,21 +188,4 @@ fn in_full(node: &Node) -> String {
         format!("\"{}{rest}\":{text}", first.to_uppercase())
     };
     format!("{{{}}}", value.ty().fields.iter().map(one).collect::<Vec<_>>().join(","))
-}
-
-fn json(node: &Node) -> String {
-    let list = |items: Vec<String>| items.join(",");
-    match node {
-        Node::Null => "null".to_owned(),
-        Node::Bool(value) => value.to_string(),
-        Node::Int(value) => value.to_string(),
-        Node::Float(value) => value.to_string(),
-        Node::Str(text) => quoted(text),
-        Node::Raw(text) => text.to_string(),
-        Node::Struct(value) => String::from_utf8_lossy(&crate::json::encode_struct(value)).into_owned(),
-        Node::List(items) => format!("[{}]", list(items.iter().map(json).collect())),
-        Node::Map(map) => {
-            format!("{{{}}}", list(map.iter().map(|(key, value)| format!("{}:{}", quoted(key), json(value))).collect()))
-        }
-    }
 }

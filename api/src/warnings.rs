@@ -9,9 +9,9 @@ use std::net::IpAddr;
 
 use crate::names;
 use crate::networking::v1::Cidr;
-use crate::node::{Map, Node, Struct};
 use crate::quantity::Quantity;
 use crate::validation::{Path, quoted};
+use crate::value::{Map, Node, Struct};
 
 /// Labels of nodes that have a newer name, or none.
 const OLD_NODE_LABELS: [(&str, &str); 8] = [

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::sync::{Arc, Weak};
 
-use api::stored::{Header, StoredObject};
+use apimachinery::stored::{Header, StoredObject};
 use futures_util::StreamExt;
 use parking_lot::{Mutex, RwLock};
 use serde::de::DeserializeOwned;

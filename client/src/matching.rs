@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use api::selector::{Operator, Requirement};
+use apimachinery::selector::{LabelSelector, Operator, Requirement};
 use k8s_openapi::api::core::v1::{NodeSelectorRequirement, NodeSelectorTerm, PodSpec, Taint, Toleration};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1 as meta;
 
 /// Whether the node matches the pod's `nodeSelector` and its required node affinity.
 pub fn selects_node(spec: &PodSpec, name: &str, labels: &BTreeMap<String, String>) -> bool {
@@ -28,6 +29,19 @@ pub fn term_matches(term: &NodeSelectorTerm, name: &str, labels: &BTreeMap<Strin
 fn holds(requirement: &NodeSelectorRequirement, value: Option<&str>) -> bool {
     let operator = operator(&requirement.operator, requirement.values.clone().unwrap_or_default());
     operator.is_some_and(|operator| Requirement { key: requirement.key.clone(), operator }.matches(value))
+}
+
+/// The selector of a `metav1.LabelSelector`; `None` if it is not valid.
+pub fn label_selector(selector: &meta::LabelSelector) -> Option<LabelSelector> {
+    let mut requirements = Vec::new();
+    for (key, value) in selector.match_labels.iter().flatten() {
+        requirements.push(Requirement::new(key, Operator::In(vec![value.clone()])).ok()?);
+    }
+    for expression in selector.match_expressions.iter().flatten() {
+        let operator = operator(&expression.operator, expression.values.clone().unwrap_or_default())?;
+        requirements.push(Requirement::new(&expression.key, operator).ok()?);
+    }
+    Some(requirements.into_iter().collect())
 }
 
 /// The operator of a selector's expression; `None` if it is not valid.

@@ -19,7 +19,7 @@ pub(crate) use responses::Repairing;
 /// The typed form of an object that has `apiVersion` and `kind`.
 pub fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, serde_json::Error> {
     serde_json::from_slice(json).or_else(|error| {
-        let meta = api::json::peek_type_meta(json).unwrap_or_default();
+        let meta = apimachinery::codec::json::peek_type_meta(json).unwrap_or_default();
         decode_repaired(&meta.api_version, &meta.kind, json, error)
     })
 }
@@ -41,7 +41,7 @@ fn decode_repaired<T: DeserializeOwned>(
 
 /// Reports an object that was decoded, but that a component could not process.
 pub fn report_skipped(json: &[u8], why: &str) {
-    let meta = api::json::peek_type_meta(json).unwrap_or_default();
+    let meta = apimachinery::codec::json::peek_type_meta(json).unwrap_or_default();
     report::report(reference(&meta.api_version, &meta.kind, json), why);
 }
 

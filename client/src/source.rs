@@ -9,8 +9,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::stored::StoredObject;
-use api::surroundings::Surroundings;
+use apimachinery::env::Surroundings;
+use apimachinery::stored::StoredObject;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http_body_util::BodyExt;

@@ -30,13 +30,13 @@ pub enum Error {
     Tls(#[from] rustls::Error),
 }
 
-/// Certificates are good by the clock of the process, as everything else is ([`api::clock`]).
+/// Certificates are good by the clock of the process, as everything else is ([`apimachinery::clock`]).
 #[derive(Debug)]
 pub struct ProcessClock;
 
 impl TimeProvider for ProcessClock {
     fn current_time(&self) -> Option<UnixTime> {
-        Some(UnixTime::since_unix_epoch(api::clock::since_epoch()))
+        Some(UnixTime::since_unix_epoch(apimachinery::clock::since_epoch()))
     }
 }
 

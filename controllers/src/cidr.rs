@@ -1,8 +1,10 @@
-//! Address ranges, IPv4 and IPv6 alike.
+//! The cluster CIDR as this crate takes it: [`apimachinery::cidr::Cidr`] with public fields.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::str::FromStr;
+
+use apimachinery::cidr;
 
 /// A network address and the length of its prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,43 +21,22 @@ pub struct Cidr {
 pub struct ParseError(String);
 
 impl Cidr {
-    fn bits(self) -> u8 {
-        if self.address.is_ipv4() { 32 } else { 128 }
+    fn shared(self) -> Option<cidr::Cidr> {
+        cidr::Cidr::new(self.address, self.prefix)
     }
 
-    fn number(self) -> u128 {
-        match self.address {
-            IpAddr::V4(address) => u128::from(u32::from(address)),
-            IpAddr::V6(address) => u128::from(address),
-        }
-    }
-
-    fn of(number: u128, like: Self, prefix: u8) -> Self {
-        let address = if like.address.is_ipv4() {
-            IpAddr::V4(Ipv4Addr::from(u32::try_from(number).unwrap_or(u32::MAX)))
-        } else {
-            IpAddr::V6(Ipv6Addr::from(number))
-        };
-        Self { address, prefix }
+    fn of(range: cidr::Cidr) -> Self {
+        Self { address: range.address(), prefix: range.prefix() }
     }
 
     /// Whether two ranges share an address.
     pub fn overlaps(self, other: Self) -> bool {
-        if self.bits() != other.bits() {
-            return false;
-        }
-        let shift = u32::from(self.bits() - self.prefix.min(other.prefix));
-        self.number().checked_shr(shift) == other.number().checked_shr(shift) || shift >= 128
+        self.shared().zip(other.shared()).is_some_and(|(one, other)| one.overlaps(other))
     }
 
     /// The lowest part of the given prefix that overlaps with none of `taken`. `taken` is sorted.
     pub fn first_free(self, prefix: u8, taken: &[Self]) -> Option<Self> {
-        if prefix < self.prefix || prefix > self.bits() {
-            return None;
-        }
-        let step = 1u128.checked_shl(u32::from(self.bits() - prefix))?;
-        let count = 1u128.checked_shl(u32::from(prefix - self.prefix)).unwrap_or(u128::MAX);
-        let mut candidates = (0..count).map(|index| Self::of(self.number() + index * step, self, prefix));
+        let mut candidates = self.shared()?.subnets(prefix).map(Self::of);
         candidates.find(|candidate| !taken.iter().any(|other| other.overlaps(*candidate)))
     }
 }
@@ -64,14 +45,7 @@ impl FromStr for Cidr {
     type Err = ParseError;
 
     fn from_str(text: &str) -> Result<Self, ParseError> {
-        let parsed = || {
-            let (address, prefix) = text.split_once('/')?;
-            let cidr = Self { address: address.parse().ok()?, prefix: prefix.parse().ok()? };
-            let host_bits = u32::from(cidr.bits().checked_sub(cidr.prefix)?);
-            let number = cidr.number().checked_shr(host_bits).unwrap_or(0).checked_shl(host_bits).unwrap_or(0);
-            Some(Self::of(number, cidr, cidr.prefix))
-        };
-        parsed().ok_or_else(|| ParseError(text.to_owned()))
+        text.parse().map(Self::of).map_err(|_| ParseError(text.to_owned()))
     }
 }
 

@@ -121,7 +121,7 @@ fn owner(daemon_set: &DaemonSet) -> Owner<'_> {
 type Claimed<'a> = (Vec<&'a DaemonPod<'a>>, Vec<&'a Revision<'a>>, Vec<Act>);
 
 /// The pods and revisions that are its own, and the patches that make or unmake others so.
-fn claim<'a>(view: &View<'a>, selector: &api::selector::LabelSelector) -> Claimed<'a> {
+fn claim<'a>(view: &View<'a>, selector: &apimachinery::selector::LabelSelector) -> Claimed<'a> {
     let owner = owner(view.daemon_set);
     let (mut pods, mut revisions, mut claims) = (Vec::new(), Vec::new(), Vec::<Act>::new());
     for pod in view.pods {

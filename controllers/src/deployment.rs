@@ -4,7 +4,7 @@
 //! the cache shows the last one. The order of moves and all numbers, reasons and sentences are upstream's, because
 //! `kubectl rollout` reads them. Rollback is kubectl's: it patches the template, and an equal old ReplicaSet becomes new.
 
-use api::surroundings::Planted;
+use apimachinery::env::Planted;
 use client::{Key, Resource};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet};
@@ -101,7 +101,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
 }
 
 /// The replica sets that are its own, and the patches that make or unmake them so.
-fn claim<'a>(view: &View<'a>, selector: &api::selector::LabelSelector) -> (Vec<&'a ReplicaSet>, Vec<Act>) {
+fn claim<'a>(view: &View<'a>, selector: &apimachinery::selector::LabelSelector) -> (Vec<&'a ReplicaSet>, Vec<Act>) {
     let metadata = &view.deployment.metadata;
     let leaving = metadata.deletion_timestamp.is_some();
     let (mut owned, mut claims) = (Vec::new(), Vec::new());

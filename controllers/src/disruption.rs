@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
-use api::int_or_string::Rounding;
-use api::stored::StoredObject;
+use apimachinery::int_or_string::Rounding;
+use apimachinery::stored::StoredObject;
 use client::Key;
 use jiff::Timestamp;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use api::stored::OwnerReference;
+use apimachinery::stored::OwnerReference;
 use client::{Key, Resource};
 use serde::Deserialize;
 use serde_json::{Value, json};

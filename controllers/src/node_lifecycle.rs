@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use api::surroundings::Planted;
+use apimachinery::env::Planted;
 use client::Key;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use api::selector::LabelSelector;
-use api::stored::{Header, StoredObject};
+use apimachinery::selector::LabelSelector;
+use apimachinery::stored::{Header, StoredObject};
 use client::{Key, Resource};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::ReplicaSet;

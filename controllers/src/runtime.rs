@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::surroundings::{Planted, Surroundings};
+use apimachinery::env::{Planted, Surroundings};
 use client::work_queue::BackOff;
 use client::{EventRecorder, Key, Resource, Source, WorkQueue};
 use jiff::Timestamp;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::surroundings::Surroundings;
+use apimachinery::env::Surroundings;
 use client::source::wire::stored_object;
 use client::{Key, Resource, SourceEvent};
 use expect_test::Expect;

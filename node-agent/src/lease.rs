@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use api::clock;
+use apimachinery::clock;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;

@@ -61,7 +61,8 @@ async fn try_register(context: &Context) -> Result<String, kube::Error> {
         None => {
             let object = json!({ "metadata": { "name": config.node_name, "labels": labels } });
             let mut node: Node = serde_json::from_value(object).map_err(kube::Error::SerdeError)?;
-            node.status = Some(status(context, &NodeStatus::default(), &Readiness::starting(), api::clock::now()));
+            node.status =
+                Some(status(context, &NodeStatus::default(), &Readiness::starting(), apimachinery::clock::now()));
             nodes.create(&PostParams::default(), &node).await?
         }
         Some(node) => {
@@ -166,7 +167,7 @@ async fn report(
             return Ok(());
         }
     };
-    let new = status(context, &old, readiness, api::clock::now());
+    let new = status(context, &old, readiness, apimachinery::clock::now());
     if let Some(patch) = patch(&old, &new) {
         nodes.patch_status(&config.node_name, &PatchParams::default(), &Patch::Strategic(patch)).await?;
     }
@@ -200,10 +201,10 @@ fn status(context: &Context, old: &NodeStatus, readiness: &Readiness, now: Times
     let amounts = amounts(&config.dir);
     let allocatable = context.protection.allocatable(&amounts);
     // In canonical form, as the API returns them: otherwise they would always seem to have changed.
-    let kibibytes = |bytes: i64| api::quantity::Quantity::from_bytes(bytes / 1024 * 1024).to_string();
+    let kibibytes = |bytes: i64| apimachinery::quantity::Quantity::from_bytes(bytes / 1024 * 1024).to_string();
     let resources = |milli_cpu: i64, memory: i64, storage: i64| {
         json!({
-            "cpu": api::quantity::Quantity::from_milli(milli_cpu).to_string(), "memory": kibibytes(memory),
+            "cpu": apimachinery::quantity::Quantity::from_milli(milli_cpu).to_string(), "memory": kibibytes(memory),
             "pods": config.max_pods.to_string(), "ephemeral-storage": kibibytes(storage),
             "hugepages-1Gi": "0", "hugepages-2Mi": "0",
         })

@@ -1,6 +1,6 @@
 //! Projections of the caches: what the snapshot keeps of each pod and node.
 
-use api::stored::StoredObject;
+use apimachinery::stored::StoredObject;
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
 
 use crate::resources::{Resources, assumed_use, requests};
@@ -66,7 +66,7 @@ pub(crate) fn node_facts(node: &Node) -> NodeFacts {
     let spec = node.spec.as_ref();
     let allocatable = node.status.as_ref().and_then(|status| status.allocatable.as_ref());
     let pods = allocatable.and_then(|amounts| amounts.get("pods"));
-    let pods = pods.and_then(|pods| pods.0.parse::<api::quantity::Quantity>().ok());
+    let pods = pods.and_then(|pods| pods.0.parse::<apimachinery::quantity::Quantity>().ok());
     NodeFacts {
         name: node.metadata.name.clone().unwrap_or_default().into(),
         labels: node.metadata.labels.clone().unwrap_or_default(),

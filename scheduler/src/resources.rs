@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::pod_resources::at_most;
+use apimachinery::pod_resources::at_most;
 use k8s_openapi::api::core::v1::{Container, PodSpec};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
@@ -31,7 +31,7 @@ impl Resources {
         let mut resources = Self::default();
         let mut others = Vec::new();
         for (name, quantity) in quantities {
-            let Ok(quantity) = quantity.0.parse::<api::quantity::Quantity>() else { continue };
+            let Ok(quantity) = quantity.0.parse::<apimachinery::quantity::Quantity>() else { continue };
             match name.as_str() {
                 "cpu" => resources.milli_cpu = quantity.milli_value(),
                 "memory" => resources.memory = quantity.value(),

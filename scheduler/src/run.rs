@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::surroundings::{Planted, Surroundings};
+use apimachinery::env::{Planted, Surroundings};
 use client::cache::{Change as CacheChange, Entry};
 use client::event_recorder::{Note, Severity};
 use client::{Cache, EventRecorder, Key, Resource, Selection, Source};

@@ -1,6 +1,6 @@
 //! Label selectors, made ready to match.
 
-use api::selector::{LabelSelector, Operator, Requirement};
+use apimachinery::selector::{LabelSelector, Operator, Requirement};
 use client::matching::operator;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1 as meta;
 

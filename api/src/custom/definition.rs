@@ -3,8 +3,8 @@
 use serde_json::Value;
 
 use crate::json;
-use crate::node::{Node, Struct};
 use crate::object::Object;
+use crate::value::{Node, Struct};
 
 /// A definition.
 #[derive(Clone, Copy, Debug)]

@@ -3,6 +3,10 @@ use crate::kind::{self, Scope};
 use crate::object::Object;
 use crate::schema;
 
+mod advice;
+mod rules;
+mod workloads;
+
 #[test]
 fn the_table_is_sorted_and_complete() {
     let keys: Vec<_> = KINDS.iter().map(|kind| (kind.group, kind.version, kind.plural)).collect();
@@ -12,7 +16,7 @@ fn the_table_is_sorted_and_complete() {
         assert!(std::ptr::eq(kind::lookup_kind(kind.group, kind.version, kind.kind).unwrap(), *kind));
     }
     // One static a file: a kind that is missing here would be found by nobody.
-    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src")).unwrap();
+    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/groups")).unwrap();
     let folders = |path: std::path::PathBuf| std::fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
     let groups = files.map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()).flat_map(folders);
     let is_version =

@@ -3,8 +3,8 @@
 use super::compare::compare;
 use super::field_set::FieldSet;
 use super::{Entry, Operation, UNOWNED_METADATA, Writer, last_applied, merge, read, strip, update, write};
-use crate::node::Struct;
 use crate::object::Object;
+use crate::value::Struct;
 
 /// Owner of everything an object had before the first apply to it, where nobody was recorded.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";

@@ -8,8 +8,8 @@ use super::field_set::FieldSet;
 use super::open;
 use super::path_element::PathElement;
 use crate::json::{absent_is_omitted, omitted};
-use crate::node::{Map, Node, Struct};
 use crate::schema::{FieldDef, FieldKind, Topology};
+use crate::value::{Map, Node, Struct};
 
 /// The changed paths.
 #[derive(Debug, Default)]

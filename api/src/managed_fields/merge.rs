@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::field_set::FieldSet;
 use super::open;
 use super::path_element::PathElement;
-use crate::node::{Map, Node, Struct};
 use crate::schema::{FieldKind, Topology, Type};
+use crate::value::{Map, Node, Struct};
 
 /// The paths that a configuration sets. `Err` names a list element that it has twice.
 pub(super) fn paths(value: &Struct) -> Result<FieldSet, String> {

@@ -8,8 +8,8 @@ use super::compare::{Changes, Own, leaf, list_changes};
 use super::field_set::FieldSet;
 use super::merge::merge_elements;
 use super::path_element::{PathElement, Scalar};
-use crate::node::{Map, Node};
 use crate::structural::{ListType, Structural};
+use crate::value::{Map, Node};
 
 type Schema<'s> = Option<&'s Structural>;
 

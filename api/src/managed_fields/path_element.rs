@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use crate::json;
-use crate::node::{Node, Struct};
 use crate::schema::{FieldKind, Topology};
+use crate::value::{Node, Struct};
 
 /// A scalar that tells list elements apart.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

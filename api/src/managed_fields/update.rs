@@ -2,8 +2,8 @@
 
 use super::compare::compare;
 use super::{Entry, Operation, Writer, is_reset, read, strip, write};
-use crate::node::Struct;
 use crate::object::Object;
+use crate::value::Struct;
 
 /// More managers by update than this are merged into one, oldest first, so that ownership stays bounded.
 const UPDATE_MANAGERS_MAX: usize = 10;

@@ -9,7 +9,7 @@
 //! | half of a surrogate pair | U+FFFD, as in Go |
 //! | the key that serde_json reserves | that key without its `$` |
 
-use api::schema::{FieldKind, object_type, split_api_version};
+use apimachinery::schema::{FieldKind, object_type, split_api_version};
 
 /// serde_json stops at 128 levels.
 const DEPTH_MAX: usize = 120;
@@ -128,7 +128,7 @@ impl<'a> Pass<'a> {
             }
             b'"' => {
                 let text = self.string()?;
-                if slot.is_time() && std::str::from_utf8(text).ok().and_then(api::time::parse).is_none() {
+                if slot.is_time() && std::str::from_utf8(text).ok().and_then(apimachinery::time::parse).is_none() {
                     self.replace(start, ZERO_TIME);
                 }
             }

@@ -59,7 +59,7 @@ async fn repaired(response: Repaired) -> Result<Repaired, BoxError> {
     }
     let (mut parts, body) = response.into_parts();
     let mut json = body.collect().await?.to_bytes();
-    let meta = api::json::peek_type_meta(&json).unwrap_or_default();
+    let meta = apimachinery::codec::json::peek_type_meta(&json).unwrap_or_default();
     if let Some(repaired) = repair(&meta.api_version, &meta.kind, &json) {
         json = repaired.into();
         parts.headers.remove(header::CONTENT_LENGTH);

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use api::stored::StoredObject;
+use apimachinery::stored::StoredObject;
 use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::{MapAccess, Visitor};
@@ -19,7 +19,7 @@ pub enum Error {
     Revision(String),
     /// The header could not be read.
     #[error("its header could not be read")]
-    Header(#[from] api::stored::Error),
+    Header(#[from] apimachinery::stored::Error),
 }
 
 #[derive(Deserialize)]

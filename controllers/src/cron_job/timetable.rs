@@ -2,7 +2,7 @@
 //!
 //! As upstream's library has it: a time that the clock skips is not made up for, and one that it shows twice is due twice.
 
-use api::cron::{Fields, Schedule};
+use apimachinery::cron::{Fields, Schedule};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, Zoned};
 

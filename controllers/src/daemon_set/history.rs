@@ -1,6 +1,6 @@
 //! The templates that a DaemonSet has had, as ControllerRevisions.
 
-use api::stored::StoredObject;
+use apimachinery::stored::StoredObject;
 use client::Key;
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use serde_json::json;

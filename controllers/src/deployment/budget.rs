@@ -1,6 +1,6 @@
 //! How many pods may be too many or too few during a rollout.
 
-use api::int_or_string::{IntOrString, Rounding};
+use apimachinery::int_or_string::{IntOrString, Rounding};
 use k8s_openapi::api::apps::v1::DeploymentSpec;
 use k8s_openapi::apimachinery::pkg::util::intstr;
 

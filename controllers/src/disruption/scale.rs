@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::stored::OwnerReference;
+use apimachinery::stored::OwnerReference;
 use client::{Key, Resource};
 use serde_json::Value;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::stored::StoredObject;
+use apimachinery::stored::StoredObject;
 use client::Key;
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::ObjectReference;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use api::surroundings::{Planted, Surroundings};
+use apimachinery::env::{Planted, Surroundings};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 

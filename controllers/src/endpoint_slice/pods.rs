@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::stored::StoredObject;
+use apimachinery::stored::StoredObject;
 use client::Key;
 use k8s_openapi::api::core::v1::{Container, ObjectReference, Pod, Service, ServicePort};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort};

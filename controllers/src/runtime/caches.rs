@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::selector::LabelSelector;
-use api::stored::StoredObject;
+use apimachinery::selector::LabelSelector;
+use apimachinery::stored::StoredObject;
 use client::cache::Entry;
 use client::{Cache, Key, Resource, Selection, Source};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResourceList;

@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::surroundings::Planted;
+use apimachinery::env::Planted;
 use client::{EventRecorder, WorkQueue};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use api::int_or_string::IntOrString;
-use api::selector::{LabelSelector, Operator, Requirement};
-use api::stored::{Header, StoredObject};
+use apimachinery::int_or_string::IntOrString;
+use apimachinery::selector::{LabelSelector, Operator, Requirement};
+use apimachinery::stored::{Header, StoredObject};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1 as meta;
 use k8s_openapi::apimachinery::pkg::util::intstr;
@@ -119,6 +119,6 @@ impl Names {
         let mut mixed = self.0;
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        api::names::generate(base, mixed ^ (mixed >> 31))
+        apimachinery::names::generate(base, mixed ^ (mixed >> 31))
     }
 }

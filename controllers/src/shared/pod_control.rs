@@ -1,7 +1,7 @@
 //! What controllers of workloads do to pods: take in, let go, create, delete; with upstream's words for it.
 
-use api::selector::LabelSelector;
-use api::stored::StoredObject;
+use apimachinery::selector::LabelSelector;
+use apimachinery::stored::StoredObject;
 use client::{Key, Resource};
 use k8s_openapi::api::core::v1::{ObjectReference, Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;

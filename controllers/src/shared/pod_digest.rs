@@ -1,6 +1,6 @@
 //! What controllers look at in a pod, without decoding it again: some 150 bytes instead of 47 KB.
 
-use api::stored::StoredObject;
+use apimachinery::stored::StoredObject;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodCondition, PodStatus};
 

@@ -1,6 +1,6 @@
 //! What a pod of a set is called, how it is made, and how it is taken away.
 
-use api::stored::StoredObject;
+use apimachinery::stored::StoredObject;
 use client::Key;
 use client::event_recorder::Note;
 use k8s_openapi::api::apps::v1::StatefulSet;

@@ -1,6 +1,6 @@
 //! Which pods and revisions are a set's own.
 
-use api::selector::LabelSelector;
+use apimachinery::selector::LabelSelector;
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;

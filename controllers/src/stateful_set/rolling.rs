@@ -1,6 +1,6 @@
 //! Pods of old templates are deleted, from the highest ordinal down to the partition; [`super::scaling`] makes them anew.
 
-use api::int_or_string::{IntOrString, Rounding};
+use apimachinery::int_or_string::{IntOrString, Rounding};
 
 use super::{Set, identity};
 use crate::replica_set::PodView;

@@ -1,6 +1,6 @@
 //! The downward API: what a container may learn of its own pod through variables and files.
 
-use api::quantity::Quantity;
+use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceFieldSelector};
 
 use super::ConfigError;

@@ -154,7 +154,7 @@ impl Worker {
             )
         });
         Self {
-            clock: MonotonicClock::new(api::clock::now()),
+            clock: MonotonicClock::new(apimachinery::clock::now()),
             has_looked: false,
             uid: super::uid(&pod).to_owned(),
             events: PodEvents::new(context.recorder.clone(), &pod),
@@ -192,7 +192,7 @@ impl Worker {
             previous: &self.status,
             memory: &self.memory,
             now,
-            time_of_day: api::clock::now(),
+            time_of_day: apimachinery::clock::now(),
         };
         if plan::is_ending(&view) && self.memory.stopping_since.is_none() {
             self.memory.stopping_since = Some(now);
@@ -304,7 +304,7 @@ impl Worker {
             let Some(container) = super::container(pod, &record.name) else { continue };
             let ContainerState::Running { started_at, .. } = record.state else { continue };
             // The time of day is trusted only for what an earlier agent has started.
-            let age = Duration::try_from(api::clock::now().duration_since(started_at)).ok().filter(|_| began);
+            let age = Duration::try_from(apimachinery::clock::now().duration_since(started_at)).ok().filter(|_| began);
             let id = Some(format!("kontiki://{}", record.id));
             let known = runs::reported(&self.status, &record.name).filter(|known| known.container_id == id);
             let known = ProbeState {

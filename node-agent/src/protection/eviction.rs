@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::quantity::Quantity;
+use apimachinery::quantity::Quantity;
 use client::event_recorder::{Note, Severity};
 use k8s_openapi::api::core::v1::{ObjectReference, Pod};
 use tokio::time::Instant;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::quantity::Quantity;
+use apimachinery::quantity::Quantity;
 use jiff::SignedDuration;
 
 use super::pressure::{Amount, Signal, Threshold};

@@ -1,6 +1,6 @@
 //! Evicts pods that exceed an `ephemeral-storage` limit or the `sizeLimit` of an `emptyDir`.
 
-use api::quantity::Quantity;
+use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
 use tokio::time::Instant;
 

@@ -21,7 +21,7 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(context: Arc<Context>) ->
 }
 
 async fn summary(State(context): State<Arc<Context>>) -> Json<Value> {
-    let now = seconds(api::clock::now());
+    let now = seconds(apimachinery::clock::now());
     let amounts = node_status::amounts(&context.config.dir);
     let mut node = figures(&context.runtime.node_stats().await.unwrap_or_default(), now);
     node["nodeName"] = json!(context.config.node_name);

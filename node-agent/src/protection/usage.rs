@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use api::quantity::Quantity;
+use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 
 use super::disk_usage::{self, DiskUsage};
@@ -63,7 +63,7 @@ pub(super) fn of_pod(
     let spec = pod.spec.as_ref()?;
     let own = |container: &Container| pick(container.resources.as_ref(), name);
     let of_containers = || {
-        api::pod_resources::at_most(
+        apimachinery::pod_resources::at_most(
             pod::init_containers(pod).iter().map(|container| (pod::is_sidecar(container), own(container))),
             spec.containers.iter().map(own),
             |sum, one| *sum = sum.iter().chain(one).copied().reduce(|a, b| a + b),

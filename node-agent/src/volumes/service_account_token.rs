@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use api::clock;
+use apimachinery::clock;
 use jiff::SignedDuration;
 use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::core::v1::{Pod, ServiceAccount, ServiceAccountTokenProjection};

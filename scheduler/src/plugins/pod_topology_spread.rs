@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::selector::{LabelSelector, Operator, Requirement};
+use apimachinery::selector::{LabelSelector, Operator, Requirement};
 use client::matching::is_tolerated;
 use k8s_openapi::api::core::v1::TopologySpreadConstraint;
 

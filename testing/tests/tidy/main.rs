@@ -12,18 +12,21 @@ const FILE_LINES_MAX: usize = 600;
 
 /// The only edges between crates of ours, test dependencies aside: `crate -> what it may use`.
 const EDGES: &[(&str, &[&str])] = &[
-    ("api", &[]),
-    ("apiserver", &["api", "store"]),
+    ("api", &["apimachinery"]),
+    ("apimachinery", &[]),
+    ("apiserver", &["api", "apimachinery", "store"]),
     ("base2histogram", &[]),
-    ("chaos-tests", &["kontiki", "proto", "testing"]),
-    ("client", &["api"]),
-    ("controllers", &["api", "client"]),
+    ("bench", &["kontiki", "proto", "test-cluster", "testing"]),
+    ("chaos-tests", &["bench", "kontiki", "test-cluster"]),
+    ("client", &["apimachinery"]),
+    ("controllers", &["apimachinery", "client"]),
     ("kontiki", &["api", "apiserver", "client", "controllers", "node-agent", "proto", "scheduler", "store"]),
-    ("node-agent", &["api", "client", "proto"]),
+    ("node-agent", &["apimachinery", "client", "proto"]),
     ("proto", &[]),
-    ("scheduler", &["api", "client"]),
+    ("scheduler", &["apimachinery", "client"]),
     ("simulation", &[]),
     ("store", &["proto"]),
+    ("test-cluster", &["testing"]),
     ("testing", &[]),
 ];
 

@@ -2,8 +2,8 @@
 //!
 //! Objects pass through the API's own codec but not through its validation, so they are a superset of what can be stored.
 
-use api::json::{self, Options};
-use api::schema::{FieldKind, Type, object_type};
+use apimachinery::codec::json::{self, Options};
+use apimachinery::schema::{FieldKind, Type, object_type};
 use k8s_openapi::api::{apps, batch, coordination, core, discovery, policy, rbac, storage};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions;
 use proptest::prelude::*;
@@ -98,7 +98,7 @@ fn stored<K: k8s_openapi::Resource>(text: &str) -> Result<StoredObject, json::Er
     let mut object = json::decode(ty, text.as_bytes(), Options::LENIENT)?.object;
     (object.api_version, object.kind) = (K::API_VERSION.into(), K::KIND.into());
     object.body.set("metadata.name", "odd");
-    Ok(StoredObject::parse(&api::stored::value(&mut object), 7, &[]).unwrap())
+    Ok(StoredObject::parse(&apimachinery::stored::value(&mut object), 7, &[]).unwrap())
 }
 
 /// Checks generated objects of a kind, and returns its resource.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use api::pod_resources::at_most;
-use api::quantity::Quantity;
+use apimachinery::pod_resources::at_most;
+use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Container, Node, Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 

@@ -7,8 +7,8 @@ mod table;
 
 use std::collections::BTreeSet;
 
-use api::schema::types::CORE_V1_POD_SPEC;
-use api::schema::{FieldKind, Type};
+use apimachinery::schema::types::CORE_V1_POD_SPEC;
+use apimachinery::schema::{FieldKind, Type};
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::Value;
 

@@ -140,7 +140,7 @@ impl Worker {
             return;
         }
         self.memory.must_restart.remove(name);
-        let now = api::clock::now();
+        let now = apimachinery::clock::now();
         let exit = Exit {
             code: START_ERROR,
             signal: None,

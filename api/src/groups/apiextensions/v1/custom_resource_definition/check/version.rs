@@ -1,0 +1,147 @@
+//! What is wrong with one version of a definition, or with what all of them have in common.
+
+use serde_json::Value;
+
+use crate::custom::Version;
+use crate::structural::{self, Structural};
+use crate::validation::{Errors, Path};
+use crate::value::Node;
+
+const COLUMN_TYPES: [&str; 5] = ["boolean", "date", "integer", "number", "string"];
+const COLUMN_FORMATS: [&str; 8] = ["byte", "date", "date-time", "double", "float", "int32", "int64", "password"];
+const SELECTABLE_MAX: usize = 8;
+const WARNING_MAX: usize = 256;
+
+/// Checks what is said to users of a deprecated version.
+pub(super) fn check_warning(version: &Node, path: &Path<'_>, errors: &mut Errors) {
+    let Some(warning) = version.get("deprecationWarning").and_then(Node::as_str) else { return };
+    if version.bool_at("deprecated") != Some(true) {
+        errors.invalid(path, warning, "can only be set for deprecated versions");
+        return;
+    }
+    if warning.len() > WARNING_MAX {
+        errors.invalid(path, warning, format!("must be <= {WARNING_MAX} characters long"));
+    }
+    if warning.is_empty() {
+        errors.invalid(path, warning, "must not be an empty string");
+    }
+    if let Some((index, _)) = warning.char_indices().find(|(_, c)| c.is_control()) {
+        let detail =
+            format!("must only contain printable UTF-8 characters; non-printable character found at index {index}");
+        errors.invalid(path, warning, detail);
+    }
+}
+
+/// Checks those parts of a version that are `wanted`. They stand at `path`, the schema there in `schema_field`.
+pub(super) fn check_parts(
+    version: &Node,
+    wanted: &dyn Fn(&str) -> bool,
+    path: &Path<'_>,
+    schema_field: &str,
+    errors: &mut Errors,
+) {
+    let schema = version.as_struct().map(|version| Version::new(version).schema()).unwrap_or_default();
+    if wanted("schema") && schema.is_object() {
+        let at = path.field(schema_field);
+        let has_status = version.at("subresources.status").is_some();
+        structural::check(&schema, has_status, &at.field("openAPIV3Schema"), errors);
+    }
+    if wanted("subresources") {
+        check_scale(version, &path.field("subresources").field("scale"), errors);
+    }
+    if wanted("additionalPrinterColumns") {
+        check_columns(version, &path.field("additionalPrinterColumns"), errors);
+    }
+    if wanted("selectableFields") {
+        check_selectable(version, &schema, &path.field("selectableFields"), errors);
+    }
+}
+
+/// A path of fields; what is no field in it only never leads anywhere.
+fn check_path(text: &str, path: &Path<'_>, errors: &mut Errors) -> bool {
+    if text.is_empty() {
+        errors.required(path, "");
+    } else if !text.starts_with('.') {
+        errors.invalid(path, text, "must be a simple json path starting with .");
+    }
+    text.starts_with('.')
+}
+
+fn check_scale(version: &Node, path: &Path<'_>, errors: &mut Errors) {
+    let Some(scale) = version.at("subresources.scale") else { return };
+    for (field, start) in [("specReplicasPath", ".spec"), ("statusReplicasPath", ".status")] {
+        let (text, at) = (scale.str_at(field), path.field(field));
+        if check_path(text, &at, errors) && !text.starts_with(&format!("{start}.")) {
+            errors.invalid(&at, text, format!("should be a json path under {start}"));
+        }
+    }
+    let (selector, at) = (scale.str_at("labelSelectorPath"), path.field("labelSelectorPath"));
+    let below = |start: &str| selector.starts_with(start);
+    if !selector.is_empty() && check_path(selector, &at, errors) && !below(".spec.") && !below(".status.") {
+        errors.invalid(&at, selector, "should be a json path under either .spec or .status");
+    }
+}
+
+fn check_columns(version: &Node, path: &Path<'_>, errors: &mut Errors) {
+    for (index, column) in version.items_at("additionalPrinterColumns").iter().enumerate() {
+        let path = path.index(index);
+        if column.str_at("name").is_empty() {
+            errors.required(&path.field("name"), "");
+        }
+        match column.str_at("type") {
+            "" => errors.required(&path.field("type"), format!("must be one of {}", COLUMN_TYPES.join(","))),
+            ty if COLUMN_TYPES.contains(&ty) => {}
+            ty => errors.invalid(&path.field("type"), ty, format!("must be one of {}", COLUMN_TYPES.join(","))),
+        }
+        let format = column.str_at("format");
+        if !format.is_empty() && !COLUMN_FORMATS.contains(&format) {
+            let detail = format!("must be one of {}", COLUMN_FORMATS.join(","));
+            errors.invalid(&path.field("format"), format, detail);
+        }
+        // Spelled as upstream spells it.
+        check_path(column.str_at("jsonPath"), &path.field("JSONPath"), errors);
+    }
+}
+
+fn check_selectable(version: &Node, schema: &Value, path: &Path<'_>, errors: &mut Errors) {
+    let fields = version.items_at("selectableFields");
+    if fields.is_empty() {
+        return;
+    }
+    if !schema.is_object() {
+        errors.invalid(path, "", "may only be set when validations.schema is included");
+        return;
+    }
+    let schema = Structural::parse(schema);
+    let mut known: Vec<&str> = vec![];
+    for (index, text) in fields.iter().map(|field| field.str_at("jsonPath")).enumerate() {
+        let path = path.index(index);
+        let at = path.field("jsonPath");
+        let selected = match schema.select(text) {
+            _ if text.is_empty() => {
+                errors.required(&at, "");
+                continue;
+            }
+            Err(why) => {
+                errors.invalid(&at, text, format!("is an invalid path: {why}"));
+                continue;
+            }
+            Ok(selected) => selected,
+        };
+        if text.starts_with(".metadata.") {
+            errors.invalid(&at, text, "must not point to fields in metadata");
+        }
+        if !selected.is_selectable() {
+            let detail = "must point to a field of type string, boolean or integer. Enum string fields and strings with formats are allowed.";
+            errors.invalid(&at, text, detail);
+        }
+        if known.contains(&text) {
+            errors.duplicate(&at, text);
+        } else {
+            known.push(text);
+        }
+    }
+    if known.len() > SELECTABLE_MAX {
+        errors.too_many(path, known.len(), SELECTABLE_MAX);
+    }
+}

@@ -1,0 +1,172 @@
+//! `PodSpec`: defaults and rules, for pods and for templates of pods.
+
+use crate::meta;
+use crate::names;
+use crate::validation::{Errors, Path};
+use crate::value::{Node, Struct};
+
+mod container;
+mod defaults;
+mod environment;
+mod files;
+mod mount;
+mod probe;
+mod resources;
+mod restart;
+mod scheduling;
+mod security;
+mod volume;
+mod warnings;
+
+pub(crate) use container::check_images;
+pub(crate) use defaults::defaults;
+pub(crate) use defaults::volume_source as volume_source_defaults;
+pub(crate) use resources::asked_together;
+pub(crate) use resources::check_name as check_container_resource_name;
+pub(crate) use resources::check_quantities;
+pub(crate) use scheduling::check_node_selector;
+pub(crate) use scheduling::check_tolerations;
+pub(crate) use volume::check_named_source as check_volume_source;
+pub(crate) use warnings::warnings;
+
+use container::Pod;
+
+/// The largest number of seconds a pod may be active.
+const DEADLINE_MAX: i64 = i32::MAX as i64;
+
+/// Checks an integer that may not be negative.
+pub(crate) fn check_not_negative(value: Option<i64>, path: &Path<'_>, errors: &mut Errors) {
+    if let Some(value) = value.filter(|value| *value < 0) {
+        errors.invalid(path, value, "must be greater than or equal to 0");
+    }
+}
+
+/// Checks a text that must be one of a few; empty is missing.
+pub(crate) fn check_choice(value: &str, choices: &[&str], path: &Path<'_>, errors: &mut Errors) {
+    if value.is_empty() {
+        errors.required(path, "");
+    } else if !choices.contains(&value) {
+        errors.not_supported(path, value, choices);
+    }
+}
+
+/// Checks texts that must be among the values that the schema has for their fields; a missing one is fine.
+pub(crate) fn check_listed(holder: &Struct, fields: &[&str], path: &Path<'_>, errors: &mut Errors) {
+    for name in fields {
+        let values = holder.ty().field(name).map_or(&[][..], |(_, field)| field.values);
+        if let Some(value) = holder.get(name).and_then(Node::as_str).filter(|value| !values.contains(value)) {
+            errors.not_supported(&path.field(name), value, values);
+        }
+    }
+}
+
+/// Everything wrong with a pod's specification; `name` is the pod's, and empty in a template.
+pub(crate) fn check(spec: &Struct, name: &str, path: &Path<'_>, errors: &mut Errors) {
+    let volumes = volume::check_all(spec.items_at("volumes"), name, &path.field("volumes"), errors);
+    let claims = resources::check_pod_claims(spec.items_at("resourceClaims"), &path.field("resourceClaims"), errors);
+    container::check_all(&Pod { spec, volumes: &volumes, claims: &claims }, path, errors);
+    resources::check_pod(spec, &path.field("resources"), errors);
+    check_choice(spec.str_at("restartPolicy"), &["Always", "OnFailure", "Never"], &path.field("restartPolicy"), errors);
+    let policies = ["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"];
+    check_choice(spec.str_at("dnsPolicy"), &policies, &path.field("dnsPolicy"), errors);
+    meta::check_labels(spec.get("nodeSelector").and_then(Node::as_map), &path.field("nodeSelector"), errors);
+    security::check(spec, path, errors);
+    scheduling::check_affinity(spec.get("affinity"), &path.field("affinity"), errors);
+    check_dns(spec, &path.field("dnsConfig"), errors);
+    for (index, gate) in spec.items_at("readinessGates").iter().enumerate() {
+        let condition = gate.str_at("conditionType");
+        let path = path.field("readinessGates");
+        errors.invalid_each(&path.index(index).field("conditionType"), condition, names::qualified_name(condition));
+    }
+    scheduling::check_gates(spec.items_at("schedulingGates"), &path.field("schedulingGates"), errors);
+    let spreading = spec.items_at("topologySpreadConstraints");
+    scheduling::check_spreading(spreading, &path.field("topologySpreadConstraints"), errors);
+    security::check_host_users(spec, path, errors);
+    check_names(spec, path, errors);
+    if let Some(seconds) = spec.i64_at("activeDeadlineSeconds")
+        && !(1..=DEADLINE_MAX).contains(&seconds)
+    {
+        let detail = format!("must be between 1 and {DEADLINE_MAX}, inclusive");
+        errors.invalid(&path.field("activeDeadlineSeconds"), seconds, detail);
+    }
+    check_tolerations(spec.items_at("tolerations"), &path.field("tolerations"), errors);
+    check_host_aliases(spec.items_at("hostAliases"), &path.field("hostAliases"), errors);
+    if let Some(policy) = spec.get("preemptionPolicy").and_then(Node::as_str) {
+        check_choice(policy, &["PreemptLowerPriority", "Never"], &path.field("preemptionPolicy"), errors);
+    }
+    check_quantities(spec.get("overhead").and_then(Node::as_map), &path.field("overhead").field("limits"), errors);
+    security::check_os(spec, path, errors);
+}
+
+fn check_names(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
+    type Rule = fn(&str) -> Vec<String>;
+    let rules: [(&str, Rule); 6] = [
+        ("serviceAccountName", names::dns1123_subdomain),
+        ("nodeName", names::dns1123_subdomain),
+        ("hostname", names::dns1123_label),
+        ("subdomain", names::dns1123_label),
+        ("priorityClassName", names::dns1123_subdomain),
+        ("runtimeClassName", names::dns1123_subdomain),
+    ];
+    for (field, rule) in rules {
+        let value = spec.str_at(field);
+        if !value.is_empty() {
+            errors.invalid_each(&path.field(field), value, rule(value));
+        }
+    }
+}
+
+fn check_host_aliases(aliases: &[Node], path: &Path<'_>, errors: &mut Errors) {
+    for (index, alias) in aliases.iter().enumerate() {
+        let path = path.index(index);
+        errors.invalid_each(&path.field("ip"), alias.str_at("ip"), names::ip(alias.str_at("ip")));
+        for (index, name) in alias.items_at("hostnames").iter().filter_map(Node::as_str).enumerate() {
+            errors.invalid_each(&path.field("hostnames").index(index), name, names::dns1123_subdomain(name));
+        }
+    }
+}
+
+/// Checks how a pod resolves names. What a resolver cannot take is what libc sets as limits.
+fn check_dns(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
+    let config = spec.get("dnsConfig");
+    let servers = spec.items_at("dnsConfig.nameservers");
+    if spec.str_at("dnsPolicy") == "None" && servers.is_empty() {
+        match config {
+            None => errors.required(path, "must provide `dnsConfig` when `dnsPolicy` is None"),
+            Some(_) => {
+                let detail = "must provide at least one DNS nameserver when `dnsPolicy` is None";
+                errors.required(&path.field("nameservers"), detail);
+            }
+        }
+        return;
+    }
+    if servers.len() > 3 {
+        let shown = meta::shown(spec.at("dnsConfig.nameservers"));
+        errors.invalid(&path.field("nameservers"), shown, "must not have more than 3 nameservers");
+    }
+    for (index, server) in servers.iter().filter_map(Node::as_str).enumerate() {
+        errors.invalid_each(&path.field("nameservers").index(index), server, names::ip(server));
+    }
+    let searches: Vec<&str> = spec.items_at("dnsConfig.searches").iter().filter_map(Node::as_str).collect();
+    let searches_path = path.field("searches");
+    let shown = || meta::shown(spec.at("dnsConfig.searches"));
+    if searches.len() > 32 {
+        errors.invalid(&searches_path, shown(), "must not have more than 32 search paths");
+    }
+    if searches.join(" ").len() > 2048 {
+        let detail = "must not have more than 2048 characters (including spaces) in the search list";
+        errors.invalid(&searches_path, shown(), detail);
+    }
+    for (index, search) in searches.into_iter().enumerate().filter(|(_, search)| *search != ".") {
+        let domain = search.strip_suffix('.').unwrap_or(search);
+        errors.invalid_each(&searches_path.index(index), domain, names::search_domain(domain));
+    }
+    for (index, option) in spec.items_at("dnsConfig.options").iter().enumerate() {
+        if option.str_at("name").is_empty() {
+            errors.required(&path.field("options").index(index), "must not be empty");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

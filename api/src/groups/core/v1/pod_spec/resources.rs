@@ -1,0 +1,227 @@
+//! Rules for resource requests and limits, and for the devices that a pod claims.
+
+use crate::core::v1::resource_name::is_overcommit_allowed;
+use crate::meta::shown_in_full;
+use crate::names;
+use crate::pod_resources::at_most;
+use crate::quantity::Quantity;
+use crate::validation::{ErrorType, Errors, Path};
+use crate::value::{Map, Node, Struct};
+
+/// Checks the `resources` of a container; `claims` are the names of the pod's.
+pub(super) fn check(resources: Option<&Node>, claims: &[&str], path: &Path<'_>, errors: &mut Errors) {
+    let Some(resources) = resources else { return };
+    let empty = Map::default();
+    let list = |name: &str| resources.get(name).and_then(Node::as_map).unwrap_or(&empty);
+    let (limits, requests) = (list("limits"), list("requests"));
+    check_quantities(Some(limits), &path.field("limits"), errors);
+    check_quantities(Some(requests), &path.field("requests"), errors);
+    let requests_path = path.field("requests");
+    for (resource, request) in requests.iter() {
+        let exact = !is_overcommit_allowed(resource);
+        if exact && limits.get(resource).is_none() {
+            errors.required(&path.field("limits"), "Limit must be set for non overcommitable resources");
+        }
+        let (Some(request), Some(limit)) = (read(request), limits.get(resource).and_then(read)) else { continue };
+        if exact && request != limit {
+            let detail = format!("must be equal to {resource} limit of {limit}");
+            errors.invalid(&requests_path, request.to_string(), detail);
+        } else if request > limit {
+            let detail = format!("must be less than or equal to {resource} limit of {limit}");
+            errors.invalid(&requests_path, request.to_string(), detail);
+        }
+    }
+    let asks = |wanted: fn(&str) -> bool| limits.iter().chain(requests.iter()).any(|(resource, _)| wanted(resource));
+    if asks(|resource| resource.starts_with("hugepages-")) && !asks(|resource| matches!(resource, "cpu" | "memory")) {
+        errors.forbidden(path, "HugePages require cpu or memory");
+    }
+    check_claims(resources.items_at("claims"), claims, &path.field("claims"), errors);
+}
+
+/// What a container uses of the pod's claims: each once, and only what is there.
+fn check_claims(used: &[Node], claims: &[&str], path: &Path<'_>, errors: &mut Errors) {
+    for (index, claim) in used.iter().enumerate() {
+        let path = path.index(index);
+        let (name, request) = (claim.str_at("name"), claim.str_at("request"));
+        if name.is_empty() {
+            errors.required(&path, "");
+            continue;
+        }
+        if !request.is_empty() {
+            errors.invalid_each(&path.field("request"), request, names::dns1123_label(request));
+        }
+        // Who uses all of a claim uses each request in it.
+        let overlaps = |other: &Node| {
+            let theirs = other.str_at("request");
+            other.str_at("name") == name && (theirs.is_empty() || request.is_empty() || theirs == request)
+        };
+        if let Some(other) = used[..index].iter().find(|other| overlaps(other)) {
+            let same = !request.is_empty() && other.str_at("request") == request;
+            errors.duplicate(&path, if same { format!("{name}/{request}") } else { name.to_owned() });
+        }
+        if !claims.contains(&name) {
+            let known = match claims {
+                [] => " which is empty".to_owned(),
+                _ => format!(": {}", claims.join(", ")),
+            };
+            let detail = format!("must be one of the names in pod.spec.resourceClaims{known}");
+            errors.push(ErrorType::NotFound, &path, Some(name.into()), detail);
+        }
+    }
+}
+
+/// Checks the claims of a pod for devices, and returns their names, by which its containers use them.
+pub(super) fn check_pod_claims<'a>(claims: &'a [Node], path: &Path<'_>, errors: &mut Errors) -> Vec<&'a str> {
+    let mut known: Vec<&str> = Vec::new();
+    for (index, claim) in claims.iter().enumerate() {
+        let path = path.index(index);
+        let name = claim.str_at("name");
+        if name.is_empty() {
+            errors.required(&path.field("name"), "");
+        } else if known.contains(&name) {
+            errors.duplicate(&path.field("name"), name);
+        } else {
+            errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
+            known.push(name);
+        }
+        let sources = ["resourceClaimName", "resourceClaimTemplateName"];
+        let given: Vec<&str> = sources.into_iter().filter(|source| claim.get(source).is_some()).collect();
+        let detail = match given.len() {
+            0 => "must specify one of: `resourceClaimName`, `resourceClaimTemplateName`",
+            1 => "",
+            _ => "at most one of `resourceClaimName` or `resourceClaimTemplateName` may be specified",
+        };
+        if !detail.is_empty() {
+            errors.invalid(&path, shown_in_full(Some(claim)), detail);
+        }
+        for source in given {
+            let name = claim.str_at(source);
+            errors.invalid_each(&path.field(source), name, names::dns1123_subdomain(name));
+        }
+    }
+    known
+}
+
+/// Checks what a pod may use as a whole: it asks for no less than its containers together, and none of them may have more.
+pub(super) fn check_pod(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
+    let Some(resources) = spec.get("resources") else { return };
+    if !resources.items_at("claims").is_empty() {
+        errors.forbidden(&path.field("claims"), "claims may not be set for Resources at pod-level");
+    }
+    for list in ["limits", "requests"] {
+        for (name, _) in resources.get(list).and_then(Node::as_map).into_iter().flat_map(Map::iter) {
+            if !matches!(name, "cpu" | "memory") && !name.starts_with("hugepages-") {
+                errors.not_supported(&path.field(list).key(name), name, &["cpu", "hugepages-", "memory"]);
+            }
+        }
+    }
+    check(Some(resources), &[], path, errors);
+    for (name, amount) in resources.get("requests").and_then(Node::as_map).into_iter().flat_map(Map::iter) {
+        let (Some(own), Some(together)) = (read(amount), asked_together(spec, name)) else { continue };
+        if together > own {
+            let detail = format!("must be greater than or equal to aggregate container requests of {together}");
+            errors.invalid(&path.field("requests").key(name), own.to_string(), detail);
+        }
+    }
+    for (index, container) in spec.items_at("containers").iter().enumerate() {
+        let limits = container.at("resources.limits").and_then(Node::as_map);
+        for (name, limit) in limits.into_iter().flat_map(Map::iter) {
+            let most = resources.get("limits").and_then(|limits| read(limits.get(name)?));
+            let (Some(most), Some(limit)) = (most, read(limit)) else { continue };
+            if limit > most {
+                let path = path.field("containers");
+                let detail = format!("must be less than or equal to pod limits of {most}");
+                errors.invalid(&path.index(index).key(name).field("limits"), limit.to_string(), detail);
+            }
+        }
+    }
+}
+
+/// What the containers of a pod ask for of a resource when that is most; nothing if none does.
+pub(crate) fn asked_together(spec: &Struct, name: &str) -> Option<Quantity> {
+    let asked = |container: &Node| read(container.at("resources.requests")?.get(name)?);
+    let init = spec.items_at("initContainers").iter();
+    let init = init.map(|container| (container.str_at("restartPolicy") == "Always", asked(container)));
+    let add = |all: &mut Option<Quantity>, more: &Option<Quantity>| {
+        if let Some(more) = *more {
+            *all = Some(all.map_or(more, |all| all + more));
+        }
+    };
+    at_most(init, spec.items_at("containers").iter().map(asked), add, |all, other| *all = (*all).max(*other))
+}
+
+/// Checks amounts of resources.
+pub(crate) fn check_quantities(quantities: Option<&Map>, path: &Path<'_>, errors: &mut Errors) {
+    for (resource, quantity) in quantities.into_iter().flat_map(Map::iter) {
+        check_name(resource, &path.key(resource), errors);
+        check_quantity(resource, quantity, &path.key(resource), errors);
+    }
+}
+
+fn read(node: &Node) -> Option<Quantity> {
+    node.as_str()?.parse().ok()
+}
+
+/// Checks the name of a resource of a container.
+pub(crate) fn check_name(name: &str, path: &Path<'_>, errors: &mut Errors) {
+    errors.invalid_each(path, name, names::qualified_name(name));
+    if !name.contains('/') && !matches!(name, "cpu" | "memory" | "ephemeral-storage") && !name.starts_with("hugepages-")
+    {
+        errors.invalid(path, name, "must be a standard resource for containers");
+    }
+}
+
+fn check_quantity(name: &str, node: &Node, path: &Path<'_>, errors: &mut Errors) {
+    let text = node.as_str().unwrap_or("");
+    let quantity = match text.parse::<Quantity>() {
+        Ok(quantity) => quantity,
+        Err(error) => return errors.invalid(path, text, error.to_string()),
+    };
+    if quantity.sign() < 0 {
+        errors.invalid(path, text, "must be greater than or equal to 0");
+    }
+    if !quantity.is_integer() && (name.contains('/') || name.starts_with("hugepages-")) {
+        errors.invalid(path, text, "must be an integer");
+    }
+    if let Some(size) = name.strip_prefix("hugepages-") {
+        let size = size.parse().unwrap_or(Quantity::ZERO).value();
+        if size <= 0 || quantity.value() % size != 0 {
+            errors.invalid(path, text, format!("{quantity} is not positive integer multiple of {name}"));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::core::v1::pod::KIND;
+    use crate::kinds::testing::{created, errors};
+
+    #[test]
+    fn a_pod_has_resources_as_a_whole() {
+        let pod = |whole: &str| {
+            format!(
+                "spec: {{resources: {whole}, containers: [{{name: c, image: x, resources: {{requests: {{cpu: 1}}, limits: {{cpu: 2}}}}}}, {{name: d, image: x, resources: {{requests: {{cpu: 500m}}}}}}]}}"
+            )
+        };
+        let whole = created(&KIND, &pod("{limits: {cpu: 4, memory: 1Gi}}"));
+        let requests = ["cpu", "memory"].map(|name| whole.str_at(&format!("spec.resources.requests.{name}")));
+        assert_eq!(requests, ["1500m", "1Gi"], "what the containers ask for, or else the limit");
+        assert_eq!(created(&KIND, &pod("{}")).str_at("status.qosClass"), "BestEffort", "containers do not count");
+        for (whole, want) in [
+            (
+                "{requests: {cpu: 1}}",
+                "requests[cpu]: Invalid value: \"1\": must be greater than or equal to aggregate container requests of 1500m",
+            ),
+            (
+                "{limits: {cpu: 1500m}}",
+                "containers[0][cpu].limits: Invalid value: \"2\": must be less than or equal to pod limits of 1500m",
+            ),
+            (
+                "{requests: {ephemeral-storage: 1}}",
+                "requests[ephemeral-storage]: Unsupported value: \"ephemeral-storage\": supported values: \"cpu\", \"hugepages-\", \"memory\"",
+            ),
+        ] {
+            assert_eq!(errors(&KIND, &pod(whole)), [format!("spec.resources.{want}")], "{whole}");
+        }
+    }
+}

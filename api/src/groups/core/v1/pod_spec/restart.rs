@@ -1,0 +1,69 @@
+//! Rules for when a container begins anew: when it has ended, after certain exits, for other resources.
+
+use super::check_choice;
+use crate::validation::{Errors, Path};
+use crate::value::{Node, Struct};
+
+const RULES_MAX: usize = 20;
+const EXIT_CODES_MAX: usize = 255;
+const POLICIES: [&str; 3] = ["Always", "Never", "OnFailure"];
+const ACTIONS: [&str; 2] = ["Restart", "RestartAllContainers"];
+
+/// Checks the policies of a container.
+pub(super) fn check(container: &Struct, pod: &Struct, path: &Path<'_>, errors: &mut Errors) {
+    let rules = container.items_at("restartPolicyRules");
+    let policy_path = path.field("restartPolicy");
+    match container.get("restartPolicy").and_then(Node::as_str) {
+        Some(policy) if !POLICIES.contains(&policy) => errors.not_supported(&policy_path, policy, &POLICIES),
+        None if !rules.is_empty() => {
+            errors.required(&policy_path, "must specify restartPolicy when restart rules are used");
+        }
+        _ => {}
+    }
+    check_rules(rules, &path.field("restartPolicyRules"), errors);
+    let never = pod.str_at("restartPolicy") == "Never";
+    check_resize(container.items_at("resizePolicy"), never, &path.field("resizePolicy"), errors);
+}
+
+fn check_rules(rules: &[Node], path: &Path<'_>, errors: &mut Errors) {
+    if rules.len() > RULES_MAX {
+        errors.too_many(path, rules.len(), RULES_MAX);
+    }
+    for (index, rule) in rules.iter().enumerate() {
+        let path = path.index(index);
+        let action = rule.str_at("action");
+        if !ACTIONS.contains(&action) {
+            errors.not_supported(&path.field("action"), action, &ACTIONS);
+        }
+        let codes_path = path.field("exitCodes");
+        let Some(codes) = rule.get("exitCodes") else {
+            errors.required(&codes_path, "must be specified");
+            continue;
+        };
+        let operator = codes.str_at("operator");
+        if !matches!(operator, "In" | "NotIn") {
+            errors.not_supported(&codes_path.field("operator"), operator, &["In", "NotIn"]);
+        }
+        let count = codes.items_at("values").len();
+        if count > EXIT_CODES_MAX {
+            errors.too_many(&codes_path.field("values"), count, EXIT_CODES_MAX);
+        }
+    }
+}
+
+/// Kubernetes tells most of these without the number of the policy.
+fn check_resize(policies: &[Node], never: bool, path: &Path<'_>, errors: &mut Errors) {
+    let mut seen: Vec<&str> = Vec::new();
+    for (index, policy) in policies.iter().enumerate() {
+        let (resource, restart) = (policy.str_at("resourceName"), policy.str_at("restartPolicy"));
+        if seen.contains(&resource) {
+            errors.duplicate(&path.index(index), resource);
+        }
+        seen.push(resource);
+        check_choice(resource, &["cpu", "memory"], path, errors);
+        check_choice(restart, &["NotRequired", "RestartContainer"], path, errors);
+        if never && restart != "NotRequired" {
+            errors.invalid(path, restart, "must be 'NotRequired' when pod `restartPolicy` is 'Never'");
+        }
+    }
+}

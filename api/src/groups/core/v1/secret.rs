@@ -1,0 +1,136 @@
+//! `Secret`: named bytes that are encrypted at rest and shown to few.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use jiff::Timestamp;
+
+use super::config_map::{check_frozen, decoded_len};
+use crate::certificates::v1::pem;
+use crate::json;
+use crate::kind::{Kind, SelectableField, field_paths};
+use crate::meta::check_immutable;
+use crate::names;
+use crate::object::Object;
+use crate::schema::types;
+use crate::table::{Row, age_column, column, name_column};
+use crate::validation::{Errors, Path};
+use crate::value::{Map, Node, Struct};
+use crate::warnings::Warnings;
+
+const SIZE_MAX: usize = 1024 * 1024;
+const SSH_KEY: &str = "ssh-privatekey";
+const DOCKER_CFG: &str = ".dockercfg";
+const DOCKER_CONFIG_JSON: &str = ".dockerconfigjson";
+/// One of these is enough.
+const BASIC_AUTH_KEYS: [&str; 2] = ["username", "password"];
+
+/// Types of secrets and the keys they must have.
+const REQUIRED_KEYS: &[(&str, &[&str])] = &[
+    ("kubernetes.io/dockercfg", &[DOCKER_CFG]),
+    ("kubernetes.io/dockerconfigjson", &[DOCKER_CONFIG_JSON]),
+    ("kubernetes.io/ssh-auth", &[SSH_KEY]),
+    ("kubernetes.io/tls", &["tls.crt", "tls.key"]),
+];
+
+const FIELDS: [SelectableField; 1] = [SelectableField::text("type")];
+
+/// The kind.
+pub static KIND: Kind = Kind {
+    plural: "secrets",
+    singular: "secret",
+    kind: "Secret",
+    ty: &types::CORE_V1_SECRET,
+    selectable: &FIELDS,
+    field_paths: &field_paths(&FIELDS),
+    columns: &[
+        name_column(),
+        column("Type", "What the secret is for."),
+        column("Data", "How many keys there are."),
+        age_column(),
+    ],
+    row,
+    defaults,
+    check,
+    check_update,
+    warnings,
+    ..Kind::BASE
+};
+
+/// `stringData` is data that the client did not want to encode; it wins and is never stored.
+fn defaults(secret: &mut Struct) {
+    secret.set_default("type", "Opaque");
+    let Some(Node::Map(plain)) = secret.remove("stringData") else { return };
+    let Node::Map(data) = secret.entry("data") else { return };
+    for (key, value) in plain.iter() {
+        data.insert(key, STANDARD.encode(value.as_str().unwrap_or("")));
+    }
+    if data.is_empty() {
+        secret.remove("data");
+    }
+}
+
+fn data(secret: &Object) -> Option<&Map> {
+    secret.at("data").and_then(Node::as_map)
+}
+
+fn row(secret: &Object, now: Timestamp) -> Row {
+    let keys = i64::try_from(data(secret).map_or(0, Map::len)).unwrap_or(i64::MAX);
+    Row::of([secret.name().into(), secret.str_at("type").into(), keys.into(), Row::age(secret, now)])
+}
+
+fn check(secret: &Object, errors: &mut Errors) {
+    let root = Path::Root;
+    let path = root.field("data");
+    let mut size = 0;
+    for (key, value) in data(secret).into_iter().flat_map(Map::iter) {
+        errors.invalid_each(&path.key(key), key, names::config_map_key(key));
+        size += decoded_len(value.as_str().unwrap_or(""));
+    }
+    if size > SIZE_MAX {
+        errors.too_long(&path, SIZE_MAX);
+    }
+    let kind = secret.str_at("type");
+    let value = |key: &str| data(secret).and_then(|data| data.get(key)).and_then(Node::as_str);
+    for key in REQUIRED_KEYS.iter().filter(|(name, _)| *name == kind).flat_map(|(_, keys)| *keys) {
+        match value(key) {
+            None => errors.required(&path.key(key), ""),
+            Some("") if *key == SSH_KEY => errors.required(&path.key(key), ""),
+            Some(text) if matches!(*key, DOCKER_CFG | DOCKER_CONFIG_JSON) => {
+                let text = STANDARD.decode(text).unwrap_or_default();
+                if let Err(error) = json::check_object(&String::from_utf8_lossy(&text)) {
+                    errors.invalid(&path.key(key), "<secret contents redacted>", error.to_string());
+                }
+            }
+            Some(_) => {}
+        }
+    }
+    if kind == "kubernetes.io/basic-auth" && BASIC_AUTH_KEYS.iter().all(|key| value(key).is_none()) {
+        for key in BASIC_AUTH_KEYS {
+            errors.required(&path.key(key), "");
+        }
+    }
+    if kind == "kubernetes.io/service-account-token"
+        && secret.annotation("kubernetes.io/service-account.name").unwrap_or("").is_empty()
+    {
+        let path = root.field("metadata");
+        errors.required(&path.field("annotations").key("kubernetes.io/service-account.name"), "");
+    }
+}
+
+/// No server could use a certificate or key that is none; Go's words.
+fn warnings(secret: &Object, warnings: &mut Warnings) {
+    let is_pem = |key: &str| {
+        let text = data(secret).and_then(|data| data.get(key)?.as_str()).unwrap_or_default();
+        !pem::blocks(&String::from_utf8_lossy(&STANDARD.decode(text).unwrap_or_default())).is_empty()
+    };
+    let parts = [("tls.crt", "certificate"), ("tls.key", "key")];
+    let bad = parts.into_iter().find(|(key, _)| secret.str_at("type") == "kubernetes.io/tls" && !is_pem(key));
+    if let Some((_, part)) = bad {
+        warnings.say(format!("tls: failed to find any PEM data in {part} input"));
+    }
+}
+
+fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
+    check_immutable(new.at("type"), old.at("type"), &Path::Root.field("type"), errors);
+    check_frozen(new, old, &["data"], errors);
+}

@@ -1,0 +1,134 @@
+//! `EndpointSlice`: some of the addresses behind a Service.
+
+use jiff::Timestamp;
+
+use crate::core::v1::endpoints::shorten;
+use crate::core::v1::pod_spec::check_choice;
+use crate::kind::{Generation, Kind};
+use crate::meta::check_immutable;
+use crate::names;
+use crate::object::Object;
+use crate::schema::types;
+use crate::table::{Row, age_column, column, name_column};
+use crate::validation::{Errors, Path};
+use crate::value::{Node, Struct};
+use crate::warnings::Warnings;
+
+mod endpoints;
+
+use endpoints::Reach;
+
+const PORTS_MAX: usize = 100;
+const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
+
+/// The kind.
+pub static KIND: Kind = Kind {
+    group: "discovery.k8s.io",
+    plural: "endpointslices",
+    singular: "endpointslice",
+    kind: "EndpointSlice",
+    ty: &types::DISCOVERY_V1_ENDPOINT_SLICE,
+    columns: &[
+        name_column(),
+        column("AddressType", "What the addresses are."),
+        column("Ports", "The first ports at every address."),
+        column("Endpoints", "The first addresses."),
+        age_column(),
+    ],
+    row,
+    generation: Generation::Content,
+    defaults,
+    check,
+    check_update: |new, old, errors| {
+        check_immutable(new.at("addressType"), old.at("addressType"), &Path::Root.field("addressType"), errors);
+    },
+    warnings,
+    ..Kind::BASE
+};
+
+fn warnings(slice: &Object, warnings: &mut Warnings) {
+    const CONTROLLERS: [&str; 2] = ["endpointslice-controller.k8s.io", "endpointslicemirroring-controller.k8s.io"];
+    // They write the usual form, and often.
+    if slice.label("endpointslice.kubernetes.io/managed-by").is_some_and(|manager| CONTROLLERS.contains(&manager)) {
+        return;
+    }
+    if slice.str_at("addressType") == "FQDN" {
+        warnings.at(&Path::Root.field("addressType"), "FQDN endpoints are deprecated");
+    }
+    let path = Path::Root.field("endpoints");
+    for (index, endpoint) in slice.body.items_at("endpoints").iter().enumerate() {
+        let path = path.index(index);
+        for (index, address) in endpoint.items_at("addresses").iter().filter_map(Node::as_str).enumerate() {
+            warnings.ip(address, &path.field("addresses").index(index));
+        }
+    }
+}
+
+fn defaults(slice: &mut Struct) {
+    for port in slice.get_mut("ports").and_then(Node::as_list_mut).into_iter().flatten().filter_map(Node::as_struct_mut)
+    {
+        port.set_default("name", "");
+        port.set_default("protocol", "TCP");
+    }
+}
+
+fn row(slice: &Object, now: Timestamp) -> Row {
+    let port = |port: &Node| match (port.str_at("name"), port.i64_at("port")) {
+        (_, Some(number)) => number.to_string(),
+        ("", None) => "*".to_owned(),
+        (name, None) => name.to_owned(),
+    };
+    let ports: Vec<String> = slice.body.items_at("ports").iter().map(port).collect();
+    let ports = if ports.is_empty() { "<unset>".to_owned() } else { shorten(&ports) };
+    let endpoints = slice.body.items_at("endpoints");
+    let addresses: Vec<String> = endpoints
+        .iter()
+        .flat_map(|endpoint| endpoint.items_at("addresses"))
+        .filter_map(|address| address.as_str().map(str::to_owned))
+        .collect();
+    let addresses = if addresses.is_empty() { "<unset>".to_owned() } else { shorten(&addresses) };
+    Row::of([
+        slice.name().into(),
+        slice.str_at("addressType").into(),
+        ports.into(),
+        addresses.into(),
+        Row::age(slice, now),
+    ])
+}
+
+fn check(slice: &Object, errors: &mut Errors) {
+    let root = Path::Root;
+    let family = slice.str_at("addressType");
+    check_choice(family, &["FQDN", "IPv4", "IPv6"], &root.field("addressType"), errors);
+    check_ports(slice.body.items_at("ports"), &root.field("ports"), errors);
+    // A master that is alone on its host may have no other address, and is learned from here.
+    let of_masters = slice.namespace() == "default" && slice.label("kubernetes.io/service-name") == Some("kubernetes");
+    let reach = if of_masters { Reach::Any } else { Reach::Others };
+    endpoints::check(slice.body.items_at("endpoints"), family, reach, &root.field("endpoints"), errors);
+}
+
+fn check_ports(ports: &[Node], path: &Path<'_>, errors: &mut Errors) {
+    if ports.len() > PORTS_MAX {
+        errors.too_many(path, ports.len(), PORTS_MAX);
+        return;
+    }
+    let mut seen: Vec<&str> = Vec::new();
+    for (index, port) in ports.iter().enumerate() {
+        let path = path.index(index);
+        let name = port.str_at("name");
+        if !name.is_empty() {
+            errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
+        }
+        if seen.contains(&name) {
+            errors.duplicate(&path.field("name"), name);
+        }
+        seen.push(name);
+        let protocol = port.str_at("protocol");
+        if !PROTOCOLS.contains(&protocol) {
+            errors.not_supported(&path.field("protocol"), protocol, &PROTOCOLS);
+        }
+        if let Some(application) = port.get("appProtocol").and_then(Node::as_str) {
+            errors.invalid_each(&path.field("appProtocol"), application, names::qualified_name(application));
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! Rules for endpoints: where they are, and for whom they are meant.
+
+use std::net::IpAddr;
+
+use crate::names;
+use crate::networking::v1::ip_address::canonical_address;
+use crate::validation::{Errors, Path};
+use crate::value::Node;
+
+const ENDPOINTS_MAX: usize = 1000;
+const ADDRESSES_MAX: usize = 100;
+const HINTS_MAX: usize = 8;
+
+type NameRule = fn(&str) -> Vec<String>;
+
+/// Each list of hints with what the names in it must look like.
+const HINTS: [(&str, NameRule); 2] = [("forZones", names::label_value), ("forNodes", names::dns1123_subdomain)];
+
+/// Where endpoints may be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reach {
+    /// Anywhere.
+    Any,
+    /// Not where every host finds itself or its neighbours: whoever writes a slice could lead others to what is open there only.
+    Others,
+}
+
+pub(super) fn check(endpoints: &[Node], family: &str, reach: Reach, path: &Path<'_>, errors: &mut Errors) {
+    if endpoints.len() > ENDPOINTS_MAX {
+        errors.too_many(path, endpoints.len(), ENDPOINTS_MAX);
+        return;
+    }
+    for (index, endpoint) in endpoints.iter().enumerate() {
+        let path = path.index(index);
+        let addresses = endpoint.items_at("addresses");
+        let list = path.field("addresses");
+        if addresses.is_empty() {
+            errors.required(&list, "must contain at least 1 address");
+        } else if addresses.len() > ADDRESSES_MAX {
+            errors.too_many(&list, addresses.len(), ADDRESSES_MAX);
+        }
+        for (index, address) in addresses.iter().filter_map(Node::as_str).enumerate() {
+            match family {
+                "IPv4" | "IPv6" => {
+                    check_address(address, family, &list, index, errors);
+                    if reach == Reach::Others && address.parse::<IpAddr>().is_ok() {
+                        errors.invalid_each(&list.index(index), address, names::endpoint_ip(address));
+                    }
+                }
+                "FQDN" => check_domain(address, &list.index(index), errors),
+                _ => {}
+            }
+        }
+        let names: [(&str, NameRule); 2] = [("nodeName", names::dns1123_subdomain), ("hostname", names::dns1123_label)];
+        for (field, rule) in names {
+            if let Some(name) = endpoint.get(field).and_then(Node::as_str) {
+                errors.invalid_each(&path.field(field), name, rule(name));
+            }
+        }
+        if let Some(hints) = endpoint.get("hints") {
+            check_hints(hints, &path.field("hints"), errors);
+        }
+    }
+}
+
+fn check_address(address: &str, family: &str, list: &Path<'_>, index: usize, errors: &mut Errors) {
+    match address.parse::<IpAddr>() {
+        Ok(parsed) if parsed.is_ipv4() != (family == "IPv4") => {
+            errors.invalid(list, address, format!("must be an {family} address"));
+        }
+        _ => errors.invalid_each(&list.index(index), address, canonical_address(address)),
+    }
+}
+
+fn check_domain(name: &str, path: &Path<'_>, errors: &mut Errors) {
+    if name.is_empty() {
+        return errors.required(path, "");
+    }
+    let name = name.strip_suffix('.').unwrap_or(name);
+    let problems = names::dns1123_subdomain(name);
+    if !problems.is_empty() {
+        return errors.invalid(path, name, problems.join(","));
+    }
+    if !name.contains('.') {
+        return errors.invalid(path, name, "should be a domain with at least two segments separated by dots");
+    }
+    for label in name.split('.') {
+        errors.invalid_each(path, label, names::dns1123_label(label));
+    }
+}
+
+fn check_hints(hints: &Node, path: &Path<'_>, errors: &mut Errors) {
+    for (field, rule) in HINTS {
+        let (path, hints) = (path.field(field), hints.items_at(field));
+        if hints.len() > HINTS_MAX {
+            errors.too_many(&path, hints.len(), HINTS_MAX);
+            return;
+        }
+        for (index, hint) in hints.iter().enumerate() {
+            let name = hint.str_at("name");
+            let path = path.index(index);
+            if hints[..index].iter().any(|before| before.str_at("name") == name) {
+                errors.duplicate(&path.field("name"), name);
+            }
+            errors.invalid_each(&path.field("name"), name, rule(name));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::discovery::v1::endpoint_slice::KIND;
+    use crate::kinds::testing::{check_all, errors};
+
+    #[test]
+    fn addresses_are_of_the_family_and_can_be_reached() {
+        let loopback = "may not be in the loopback range (127.0.0.0/8, ::1/128)";
+        check_all(&[
+            (
+                &KIND,
+                "addressType: IPv4\nendpoints: [{addresses: [10.0.0.1, 127.0.0.1, 'fd00::1', 010.0.0.1]}]",
+                &[
+                    &format!("endpoints[0].addresses[1]: Invalid value: \"127.0.0.1\": {loopback}"),
+                    "endpoints[0].addresses: Invalid value: \"fd00::1\": must be an IPv4 address",
+                    "endpoints[0].addresses[3]: Invalid value: \"010.0.0.1\": must not have leading 0s",
+                ],
+            ),
+            (
+                &KIND,
+                "addressType: IPv6\nendpoints: [{addresses: ['fd00::1', 'FD00::1', '::ffff:10.0.0.1']}]",
+                &[
+                    "endpoints[0].addresses[1]: Invalid value: \"FD00::1\": must be in canonical form (\"fd00::1\")",
+                    "endpoints[0].addresses[2]: Invalid value: \"::ffff:10.0.0.1\": must not be an IPv4-mapped IPv6 address",
+                ],
+            ),
+            (
+                &KIND,
+                "addressType: FQDN\nendpoints: [{addresses: [a.b., a, '']}]",
+                &[
+                    "endpoints[0].addresses[1]: Invalid value: \"a\": should be a domain with at least two segments separated by dots",
+                    "endpoints[0].addresses[2]: Required value",
+                ],
+            ),
+        ]);
+    }
+
+    #[test]
+    fn a_master_may_be_alone_on_its_host() {
+        let slice = |labels: &str| {
+            format!("metadata: {{labels: {labels}}}\naddressType: IPv4\nendpoints: [{{addresses: [127.0.0.1]}}]")
+        };
+        assert!(errors(&KIND, &slice("{kubernetes.io/service-name: kubernetes}")).is_empty());
+        assert_eq!(errors(&KIND, &slice("{kubernetes.io/service-name: web}")).len(), 1);
+    }
+
+    #[test]
+    fn names_are_checked_where_they_are_given() {
+        let told =
+            |part: &str| errors(&KIND, &format!("addressType: IPv4\nendpoints: [{{addresses: [10.0.0.1], {part}}}]"));
+        for (part, field) in [
+            ("nodeName: ''", "nodeName"),
+            ("hostname: a.b", "hostname"),
+            ("hints: {forZones: [{name: a b}]}", "hints.forZones[0].name"),
+            ("hints: {forNodes: [{name: a}, {name: a}]}", "hints.forNodes[1].name"),
+            ("hints: {forZones: [{}, {}, {}, {}, {}, {}, {}, {}, {}]}", "hints.forZones"),
+        ] {
+            let told = told(part);
+            assert!(told.len() == 1 && told[0].starts_with(&format!("endpoints[0].{field}: ")), "{part}: {told:?}");
+        }
+        assert!(told("hints: {forZones: [{name: a}], forNodes: [{name: a}]}").is_empty());
+    }
+}

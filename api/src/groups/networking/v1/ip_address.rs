@@ -1,0 +1,127 @@
+//! `IPAddress`: that an address is taken, and by what. The address is the object's name.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use jiff::Timestamp;
+
+use crate::kind::{Kind, Scope};
+use crate::meta::shown_in_full;
+use crate::names;
+use crate::object::Object;
+use crate::schema::types;
+use crate::table::{Row, column, name_column};
+use crate::validation::{Errors, Path, quoted};
+use crate::value::Node;
+
+/// The kind.
+pub static KIND: Kind = Kind {
+    group: "networking.k8s.io",
+    plural: "ipaddresses",
+    singular: "ipaddress",
+    kind: "IPAddress",
+    short_names: &["ip"],
+    scope: Scope::Cluster,
+    ty: &types::NETWORKING_V1_IP_ADDRESS,
+    columns: &[name_column(), column("ParentRef", "The object that has the address.")],
+    row,
+    name_rule: canonical_address,
+    check,
+    check_update: |new, old, errors| {
+        let (path, parent) = (Path::Root.field("spec"), new.at("spec.parentRef"));
+        if parent != old.at("spec.parentRef") {
+            errors.invalid(&path.field("parentRef"), shown_in_full(parent), "field is immutable");
+        }
+    },
+    ..Kind::BASE
+};
+
+/// What is wrong with an address that may be written in one way only.
+pub(crate) fn canonical_address(text: &str) -> Vec<String> {
+    match text.parse::<IpAddr>() {
+        Ok(IpAddr::V6(address)) if address.to_ipv4_mapped().is_some() => {
+            vec!["must not be an IPv4-mapped IPv6 address".to_owned()]
+        }
+        Ok(address) if address.to_string() != text => {
+            vec![format!("must be in canonical form ({})", quoted(&address.to_string()))]
+        }
+        Ok(_) => Vec::new(),
+        Err(_) if without_zeros(text).is_some() => vec!["must not have leading 0s".to_owned()],
+        Err(_) => names::ip(text),
+    }
+}
+
+/// The IPv4 address that a text means whose numbers have zeros in front.
+fn without_zeros(text: &str) -> Option<Ipv4Addr> {
+    let numbers = text.split('.').map(|number| number.parse::<u8>().ok().map(|number| number.to_string()));
+    numbers.collect::<Option<Vec<String>>>()?.join(".").parse().ok()
+}
+
+fn row(address: &Object, _: Timestamp) -> Row {
+    let parent = address.at("spec.parentRef").map_or_else(
+        || "<none>".to_owned(),
+        |parent| {
+            let group = parent.str_at("group");
+            let resource = parent.str_at("resource");
+            let resource = if group.is_empty() { resource.to_owned() } else { format!("{resource}.{group}") };
+            let parts = [&resource, parent.str_at("namespace"), parent.str_at("name")];
+            parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/")
+        },
+    );
+    Row::of([address.name().into(), parent.into()])
+}
+
+fn check(address: &Object, errors: &mut Errors) {
+    let path = Path::Root.field("spec");
+    let path = path.field("parentRef");
+    let Some(parent) = address.at("spec.parentRef") else { return errors.required(&path, "") };
+    let optional = |field: &str| parent.get(field).and_then(Node::as_str).unwrap_or("");
+    let (group, namespace) = (optional("group"), optional("namespace"));
+    if !group.is_empty() {
+        errors.invalid_each(&path.field("group"), group, names::dns1123_subdomain(group));
+    }
+    for field in ["resource", "name"] {
+        names::check_required_segment(parent.str_at(field), &path.field(field), errors);
+    }
+    errors.invalid_each(&path.field("namespace"), namespace, names::path_segment(namespace));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kinds::testing::{check_all, row, update_errors};
+
+    const PARENT: &str = "spec: {parentRef: {resource: services, namespace: default, name: kubernetes}}";
+
+    #[test]
+    fn an_address_has_one_name_and_one_owner() {
+        let with = |name: &str| format!("metadata: {{name: '{name}'}}\n{PARENT}");
+        check_all(&[
+            (&KIND, &with("10.96.0.1"), &[]),
+            (
+                &KIND,
+                &with("2001:0db8::1"),
+                &["metadata.name: Invalid value: \"2001:0db8::1\": must be in canonical form (\"2001:db8::1\")"],
+            ),
+            (&KIND, &with("10.96.00.1"), &["metadata.name: Invalid value: \"10.96.00.1\": must not have leading 0s"]),
+            (
+                &KIND,
+                &with("ten"),
+                &[
+                    "metadata.name: Invalid value: \"ten\": must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)",
+                ],
+            ),
+            (&KIND, "metadata: {name: 10.96.0.1}", &["spec.parentRef: Required value"]),
+            (
+                &KIND,
+                "metadata: {name: 10.96.0.1}\nspec: {parentRef: {name: a/b}}",
+                &[
+                    "spec.parentRef.resource: Required value",
+                    "spec.parentRef.name: Invalid value: \"a/b\": may not contain '/'",
+                ],
+            ),
+        ]);
+        let other = "spec: {parentRef: {resource: services, name: b}}";
+        assert!(update_errors(&KIND, PARENT, other)[0].ends_with(": field is immutable"));
+        assert_eq!(row(&KIND, PARENT), "web | services/default/kubernetes");
+    }
+}
