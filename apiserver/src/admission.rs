@@ -8,8 +8,8 @@ use std::sync::Arc;
 use api::{Object, kind::Kind};
 
 use crate::{
-    authentication::service_account::TokenKeys, config::Config, error::Result, storage::Storage, user::UserInfo,
-    warnings::Warnings,
+    authentication::service_account::TokenKeys, config::Config, error::Result, registry::storage::Storage,
+    request::user::UserInfo, response::warnings::Warnings,
 };
 
 pub(crate) mod certificates;

@@ -5,7 +5,7 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use api::{status::Status, surroundings::Surroundings};
+use api::{env::Surroundings, status::Status};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use http::{HeaderMap, header, request::Parts};
 use jiff::{SignedDuration, Timestamp};
@@ -15,9 +15,11 @@ use tokio::time::Instant;
 
 use crate::{
     error::Result,
-    request_info::RequestInfo,
-    storage::Storage,
-    user::{SERVICE_ACCOUNT_PREFIX, UserInfo},
+    registry::storage::Storage,
+    request::{
+        info::RequestInfo,
+        user::{SERVICE_ACCOUNT_PREFIX, UserInfo},
+    },
 };
 
 pub(crate) mod impersonation;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 
-use crate::{
-    request_info::RequestInfo,
+use crate::request::{
+    info::RequestInfo,
     user::{MASTERS, UserInfo},
 };
 

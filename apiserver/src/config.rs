@@ -2,9 +2,17 @@
 
 use std::{net::IpAddr, ops::RangeInclusive, sync::Arc, time::Duration};
 
-use api::surroundings::Surroundings;
+use api::env::Surroundings;
 
-use crate::{cidr::Cidr, dialer::NodeDialer, runtime_config::RuntimeConfig, storage::encryption::KEY};
+use apimachinery::cidr::Cidr;
+
+use crate::config::{dialer::NodeDialer, runtime_config::RuntimeConfig};
+
+pub(crate) mod dialer;
+pub(crate) mod runtime_config;
+
+/// The largest request body.
+pub const MAX_BODY: usize = 3 * 1024 * 1024;
 
 /// The configuration of one master's API server.
 #[derive(Clone)]
@@ -28,7 +36,7 @@ pub struct Config {
     /// ECDSA P-256 keys (PKCS#8 DER) of service account tokens: the first signs, all verify.
     pub token_keys: Vec<Vec<u8>>,
     /// The key that wraps the data keys of encryption at rest. It is never in the store.
-    pub master_key: [u8; KEY],
+    pub master_key: [u8; 32],
     /// The authority (PEM) of the client certificates this server trusts, told to API servers beside it; may be empty.
     pub cluster_ca: String,
     /// How long a pod stays on a node that is not ready or unreachable, unless it says otherwise.

@@ -3,6 +3,11 @@
 //! Everything is made from a [`Catalog`] once and kept with it. Clients that ask for the aggregated form get it with an entity tag;
 //! anyone else gets the plain form in JSON, whatever else they accept: clients fall back to JSON here.
 
+pub(crate) mod catalog;
+pub(crate) mod custom_resources;
+pub(crate) mod openapi;
+pub(crate) mod priority;
+
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -15,17 +20,35 @@ use http::{HeaderMap, HeaderValue, StatusCode, header};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha512};
 
-use crate::bootstrap::defaults;
-use crate::catalog::{Catalog, Group};
-use crate::health;
-use crate::request_info::RequestInfo;
+use crate::discovery::catalog::{Catalog, Group};
+use crate::request::info::RequestInfo;
 
 /// Versions of the aggregated form; kubectl up to 1.29 asks for the second.
 const AGGREGATED_VERSIONS: [(&str, &str); 2] = [
     ("v2", "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"),
     ("v2beta1", "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList"),
 ];
-/// Besides those of [`crate::health`].
+/// Besides those of [`crate::handlers::health`].
+/// The health, metrics and token key paths.
+const HEALTH_PATHS: [&str; 17] = [
+    "/.well-known/openid-configuration",
+    "/healthz",
+    "/healthz/etcd",
+    "/healthz/ping",
+    "/livez",
+    "/livez/ping",
+    "/metrics",
+    "/metrics/slis",
+    "/openid/v1/jwks",
+    "/readyz",
+    "/readyz/etcd",
+    "/readyz/etcd-readiness",
+    "/readyz/ping",
+    "/readyz/poststarthook/crd-informer-synced",
+    "/readyz/poststarthook/rbac/bootstrap-roles",
+    "/readyz/poststarthook/start-system-namespaces-controller",
+    "/readyz/shutdown",
+];
 const OTHER_PATHS: [&str; 6] = ["/api", "/apis", "/openapi/v2", "/openapi/v3", "/openapi/v3/", "/version"];
 
 /// A document that never changes.
@@ -103,7 +126,7 @@ impl Documents {
                 plain.insert(version_path(group, version), resource_list(group, version, &kinds));
             }
         }
-        let mut paths: Vec<&str> = plain.keys().map(String::as_str).chain(OTHER_PATHS).chain(health::PATHS).collect();
+        let mut paths: Vec<&str> = plain.keys().map(String::as_str).chain(OTHER_PATHS).chain(HEALTH_PATHS).collect();
         paths.sort_unstable();
         paths.dedup();
         let root = json!({ "paths": paths });
@@ -122,7 +145,7 @@ impl Documents {
 /// The groups as clients shall prefer them, those of one priority by name.
 fn in_order(catalog: &Catalog) -> Vec<&Group> {
     let mut groups = Vec::from_iter(catalog.groups());
-    groups.sort_by_key(|(group, _)| (Reverse(defaults::group_priority(group)), *group));
+    groups.sort_by_key(|(group, _)| (Reverse(priority::group_priority(group)), *group));
     groups
 }
 
@@ -276,7 +299,7 @@ fn aggregate_version(group: &str, version: &str, kinds: &[&Kind]) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::BY_DEFAULT;
+    use crate::discovery::catalog::BY_DEFAULT;
     use http::{Method, Request};
 
     fn get(path_and_query: &str, headers: &[(&str, &str)]) -> Option<Response> {

@@ -7,7 +7,7 @@ use axum::{
 };
 use http::{HeaderValue, StatusCode, header};
 
-use crate::storage::encryption::EncryptionError;
+use crate::config::MAX_BODY;
 
 /// A failed request: what the client is told.
 #[derive(Debug, Clone)]
@@ -30,12 +30,6 @@ impl From<Status> for Error {
     }
 }
 
-impl From<EncryptionError> for Error {
-    fn from(error: EncryptionError) -> Self {
-        Status::internal(error).into()
-    }
-}
-
 impl From<store::Error> for Error {
     fn from(error: store::Error) -> Self {
         match error {
@@ -52,7 +46,7 @@ impl From<store::Error> for Error {
             // Somebody else leads: what the writer decided from what it knew no longer counts.
             store::Error::Fenced { .. } => Status::failure(Reason::Conflict, error.to_string()).into(),
             store::Error::TooManyRequests => Status::too_many_requests(error.to_string(), 1).into(),
-            store::Error::RequestTooLarge => Status::too_large(crate::MAX_BODY).into(),
+            store::Error::RequestTooLarge => Status::too_large(MAX_BODY).into(),
             other => Status::internal(other).into(),
         }
     }

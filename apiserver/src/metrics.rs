@@ -13,7 +13,11 @@ use prometheus_client::{
     registry::Registry,
 };
 
-use crate::{limits::InFlight, request_info::RequestInfo, storage::Storage, version};
+use crate::{
+    registry::storage::Storage,
+    request::{info::RequestInfo, max_in_flight::InFlight},
+    version,
+};
 
 mod external;
 mod text;

@@ -16,14 +16,13 @@ use store::View;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::{
-    amounts::{self, Amounts},
-    encode,
     error::Result,
-    resource::Resource,
-    storage::Storage,
+    quota::resource_list::Amounts,
+    registry::{resource::Resource, storage::Storage},
+    response::encode,
 };
 
-pub(crate) mod keeper;
+pub(crate) mod resource_list;
 pub(crate) mod scope;
 pub(crate) mod usage;
 
@@ -42,26 +41,26 @@ pub(crate) struct Quota {
 impl Quota {
     /// What may be used of what.
     pub(crate) fn hard(&self) -> Amounts {
-        amounts::from_json(&self.spec["hard"])
+        resource_list::from_json(&self.spec["hard"])
     }
 
     /// What the books say is used of what is limited; `None` where they do not say.
     pub(crate) fn booked(&self) -> Option<Amounts> {
-        let used = amounts::amounts(self.object.at("status.used"));
+        let used = resource_list::amounts(self.object.at("status.used"));
         self.hard().into_keys().map(|name| used.get(&name).map(|amount| (name, *amount))).collect()
     }
 
     /// The value to store once this much is used now; `None` when the books say so already.
     pub(crate) fn with(&self, used: &Amounts, now: Timestamp) -> Option<Bytes> {
         let hard = self.hard();
-        let same = amounts::amounts(self.object.at("status.used")) == *used
-            && amounts::amounts(self.object.at("status.hard")) == hard;
+        let same = resource_list::amounts(self.object.at("status.used")) == *used
+            && resource_list::amounts(self.object.at("status.hard")) == hard;
         if same {
             return None;
         }
         let mut object = self.object.clone();
-        object.set("status.hard", amounts::node(&hard));
-        object.set("status.used", amounts::node(used));
+        object.set("status.hard", resource_list::node(&hard));
+        object.set("status.used", resource_list::node(used));
         let now = api::time::format(now);
         let writer = managed_fields::Writer {
             manager: MANAGER,
@@ -96,7 +95,7 @@ pub(crate) fn all(storage: &Storage, view: &View, namespace: &str) -> Result<Vec
 
 /// Counts anew what is used of what a quota limits, in a view.
 pub(crate) fn count(storage: &Storage, view: &View, namespace: &str, quota: &Quota) -> Result<Amounts> {
-    let mut used: Amounts = quota.hard().into_keys().map(|name| (name, amounts::nothing())).collect();
+    let mut used: Amounts = quota.hard().into_keys().map(|name| (name, resource_list::nothing())).collect();
     for resource in storage.resources().iter() {
         if counts(resource.kind) && used.keys().any(|name| usage::concerns(resource.kind, name)) {
             count_one(storage, view, namespace, &resource, quota, &mut used)?;
@@ -123,7 +122,7 @@ fn count_one(
     let by_number = used.keys().all(|name| !usage::concerns(resource.kind, name) || *name == counted);
     let unscoped = quota.spec["scopes"].is_null() && quota.spec["scopeSelector"].is_null();
     if by_number && unscoped {
-        used.insert(counted, amounts::count(view.count(prefix.as_bytes())));
+        used.insert(counted, resource_list::count(view.count(prefix.as_bytes())));
         return Ok(());
     }
     let is_pod = resource.kind.group.is_empty() && resource.kind.plural == "pods";
@@ -131,7 +130,7 @@ fn count_one(
         let object = encode::decode(resource, &storage.decode(resource, &row)?)?;
         if scope::matches(&quota.spec, &object, is_pod) {
             let own = usage::of(resource.kind, &object).into_iter().filter(|(name, _)| used.contains_key(name));
-            amounts::add(used, &own.collect());
+            resource_list::add(used, &own.collect());
         }
     }
     Ok(())

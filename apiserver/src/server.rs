@@ -1,61 +1,26 @@
-//! The server: everything a request needs, made once.
+//! The state that all requests and background tasks of one server share.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
 };
 
-use axum::{Router, body::Body, response::IntoResponse};
-use futures_util::{Stream, StreamExt};
-use http::Request;
+use futures_util::StreamExt;
 use parking_lot::RwLock;
 use prometheus_client::registry::Registry;
-use store::Store;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    authentication::{
-        Authenticator,
-        service_account::{KeyError, TokenKeys},
-    },
-    authorization::{
-        Authorizer,
-        node::NodeAuthorizer,
-        rbac::{RoleIndex, RoleKind},
-    },
-    bootstrap,
+    authentication::{Authenticator, service_account::TokenKeys},
+    authorization::Authorizer,
     config::Config,
-    custom_resources::{self, CustomResources},
-    limits::InFlight,
-    metrics::{ExternalCounter, Metrics},
-    pipeline,
+    discovery::custom_resources::CustomResources,
+    metrics::Metrics,
     quota::Turns,
-    resource::{Resource, Resources},
-    storage::{Storage, encryption::Keyring},
-    watch::{
-        hub::Hub,
-        quorum::{self, Lifetime},
-        source::{self, SourceEvent, Target},
-    },
+    registry::storage::Storage,
+    request::max_in_flight::InFlight,
+    watch::{hubs::Hubs, quorum::Lifetime},
 };
-
-/// Why a server cannot start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The service account keys cannot be used.
-    #[error(transparent)]
-    Keys(#[from] KeyError),
-    /// Services would have no addresses.
-    #[error("no service address range given: at least one is needed, such as 10.96.0.0/16")]
-    NoServiceRange,
-}
-
-/// One master's API server. Clones share everything.
-#[derive(Clone)]
-pub struct ApiServer(pub(crate) Arc<Server>);
 
 pub(crate) struct Server {
     pub(crate) config: Config,
@@ -72,6 +37,7 @@ pub(crate) struct Server {
     pub(crate) indicators: Registry,
     pub(crate) readiness: Readiness,
     pub(crate) tasks: TaskTracker,
+    pub(crate) hubs: Arc<Hubs>,
     pub(crate) watches: Lifetime,
     /// Cancelled when the server begins to shut down: watches end.
     pub(crate) shutdown: CancellationToken,
@@ -89,175 +55,5 @@ pub(crate) struct Readiness {
 impl Readiness {
     pub(crate) fn roles_loaded(&self) -> bool {
         self.roles.iter().all(|loaded| loaded.load(Ordering::Acquire))
-    }
-}
-
-const ROLE_KINDS: [(RoleKind, &str); 4] = [
-    (RoleKind::ClusterRole, "clusterroles"),
-    (RoleKind::Role, "roles"),
-    (RoleKind::ClusterRoleBinding, "clusterrolebindings"),
-    (RoleKind::RoleBinding, "rolebindings"),
-];
-const RBAC: &str = "rbac.authorization.k8s.io";
-
-/// The Kubernetes API over `store`. Starts the server's own tasks; the listener is [`crate::serve`].
-pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
-    if config.service_cidrs.is_empty() {
-        return Err(StartError::NoServiceRange);
-    }
-    let keys = Arc::new(TokenKeys::new(&config.issuer, &config.token_keys)?);
-    let resources = Arc::new(Resources::new(&config.runtime_config));
-    let (mut registry, mut indicators) = (Registry::default(), Registry::default());
-    store.register_metrics(&mut registry);
-    let storage = Storage::new(store, Keyring::new(&config.master_key), resources);
-    let metrics = Metrics::register(&mut registry, &mut indicators);
-    let roles = Arc::new(RwLock::new(RoleIndex::default()));
-    let custom = CustomResources::new(config.runtime_config.kinds());
-    let shutdown = CancellationToken::new();
-    let server = ApiServer(Arc::new(Server {
-        authenticator: Authenticator::new(
-            keys.clone(),
-            vec![config.issuer.clone()],
-            storage.clone(),
-            config.surroundings.clone(),
-        ),
-        authorizer: Authorizer { roles, node: NodeAuthorizer::new(storage.clone()) },
-        config,
-        storage,
-        keys,
-        custom,
-        limits: InFlight::default(),
-        turns: Turns::default(),
-        metrics,
-        registry: RwLock::new(registry),
-        indicators,
-        readiness: Readiness::default(),
-        tasks: TaskTracker::new(),
-        watches: Lifetime::new(&shutdown),
-        shutdown,
-    }));
-    for (at, (kind, plural)) in ROLE_KINDS.into_iter().enumerate() {
-        if let Some(events) = server.local_source(RBAC, "v1", plural) {
-            server.0.tasks.spawn(feed_roles(server.clone(), at, kind, events));
-        }
-    }
-    server.0.tasks.spawn(quorum::run(server.0.clone()));
-    server.0.tasks.spawn(bootstrap::run(server.clone()));
-    server.0.tasks.spawn(custom_resources::follow(server.clone()));
-    server.0.tasks.spawn(custom_resources::keeper::run(server.clone()));
-    Ok(server)
-}
-
-impl ApiServer {
-    /// The whole API as a tower service: for the listener, and for callers in this process.
-    pub fn router(&self) -> Router {
-        let server = self.0.clone();
-        let answer = move |request: Request<Body>| {
-            let server = server.clone();
-            async move { pipeline::handle(server, request).await.into_response() }
-        };
-        // Until it is given its state, a router puts its layers together anew for each request.
-        Router::new().fallback(answer).layer(tower_http::catch_panic::CatchPanicLayer::new()).with_state(())
-    }
-
-    /// All objects of a resource and then every change, without a codec; `None` when there is no such resource and
-    /// there cannot be one. One that users define may come later, and go again. What is switched off is there all the same:
-    /// whoever asks here is part of the control plane.
-    pub fn local_source(
-        &self,
-        group: &str,
-        version: &str,
-        plural: &str,
-    ) -> Option<impl Stream<Item = SourceEvent> + Send + use<>> {
-        let resources = self.0.storage.resources();
-        let target = match resources.known(group, version, plural) {
-            Some(resource) if resource.kind.custom.is_none() => Target::BuiltIn(resource),
-            None if !resources.may_be_custom(group) => return None,
-            _ => Target::Custom(group.to_owned(), version.to_owned(), plural.to_owned()),
-        };
-        Some(source::stream(self.0.clone(), target))
-    }
-
-    /// Makes the key that encrypts Secrets, where there is none yet: from then on the cluster has this master's master key.
-    pub async fn make_data_key(&self) -> Result<(), impl std::error::Error + Send + Sync + 'static> {
-        self.0.storage.ensure_key().await
-    }
-
-    /// Adds a counter of another part of this process to `/metrics`. `name` is without `_total`; `read` returns the count for each
-    /// value of `label`.
-    pub fn add_counter(
-        &self,
-        name: &'static str,
-        help: &'static str,
-        label: &'static str,
-        read: fn() -> Vec<(String, u64)>,
-    ) {
-        self.0.registry.write().register_collector(Box::new(ExternalCounter { name, help, label, read }));
-    }
-
-    /// True when requests are answered as they should be; false from the beginning of a shutdown on.
-    pub fn is_ready(&self) -> bool {
-        self.0.failing_checks().is_empty()
-    }
-
-    /// Fails readiness, and nothing else: whoever sends others here has time to hear of it.
-    pub fn announce_shutdown(&self) {
-        self.0.readiness.ending.store(true, Ordering::Release);
-    }
-
-    /// Fails readiness and ends watches. Requests are still answered.
-    pub fn begin_shutdown(&self) {
-        self.announce_shutdown();
-        self.0.shutdown.cancel();
-    }
-
-    /// Ends the server's own tasks and waits for them for a bounded time.
-    pub async fn shutdown(&self) {
-        self.begin_shutdown();
-        self.0.tasks.close();
-        if tokio::time::timeout(Duration::from_secs(10), self.0.tasks.wait()).await.is_err() {
-            tracing::warn!(tasks = self.0.tasks.len(), "tasks did not end in time");
-        }
-    }
-}
-
-impl Server {
-    /// The hub of a resource, started by the first who asks.
-    pub(crate) fn hub(&self, resource: &Arc<Resource>) -> Arc<Hub> {
-        let mut known = resource.hub.lock();
-        known.upgrade().unwrap_or_else(|| {
-            let (hub, feed) = Hub::new(self.storage.clone(), resource.clone(), self.shutdown.clone());
-            self.tasks.spawn(feed);
-            *known = Arc::downgrade(&hub);
-            hub
-        })
-    }
-}
-
-/// Keeps the index of roles as the local replica is.
-async fn feed_roles(server: ApiServer, at: usize, kind: RoleKind, events: impl Stream<Item = SourceEvent> + Send) {
-    let server = server.0;
-    let mut events = std::pin::pin!(events);
-    loop {
-        let event = tokio::select! {
-            () = server.shutdown.cancelled() => return,
-            event = events.next() => event,
-        };
-        let Some(event) = event else { return };
-        let mut roles = server.authorizer.roles.write();
-        let mut update = |object: &api::stored::StoredObject, json: Option<&[u8]>| {
-            roles.update(kind, &object.header().namespace, &object.header().name, json);
-        };
-        match event {
-            SourceEvent::Applied(object) => update(&object, Some(object.json())),
-            SourceEvent::Deleted(object, _) => update(&object, None),
-            SourceEvent::Reset(objects, _) => {
-                roles.clear(kind);
-                for object in objects {
-                    roles.update(kind, &object.header().namespace, &object.header().name, Some(object.json()));
-                }
-                server.readiness.roles[at].store(true, Ordering::Release);
-            }
-        }
     }
 }

@@ -5,7 +5,7 @@ use axum::response::Response;
 use http::{HeaderValue, header};
 use serde_json::json;
 
-use crate::request_info::RequestInfo;
+use crate::request::info::RequestInfo;
 
 /// The minor version of Kubernetes whose API is served.
 const MINOR: &str = "37";

@@ -6,5 +6,6 @@
 pub(crate) mod audience;
 pub(crate) mod frame;
 pub(crate) mod hub;
+pub(crate) mod hubs;
 pub(crate) mod quorum;
 pub(crate) mod source;

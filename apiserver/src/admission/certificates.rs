@@ -15,7 +15,7 @@ use x509_parser::{
 };
 
 use super::{Change, Operation};
-use crate::{authorization::Attributes, error::Result, user::MASTERS};
+use crate::{authorization::Attributes, error::Result, request::user::MASTERS};
 
 const GROUP: &str = "certificates.k8s.io";
 const REQUESTS: &str = "certificatesigningrequests";

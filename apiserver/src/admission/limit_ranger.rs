@@ -10,8 +10,8 @@ use serde_json::Value;
 
 use super::{Change, Operation};
 use crate::{
-    amounts::{self, Amounts},
     error::Result,
+    quota::resource_list::{self, Amounts},
 };
 
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
@@ -43,10 +43,10 @@ pub(super) fn mutate(change: &Change<'_>, pod: &mut Object) {
     }
     let (mut requests, mut given) = (Amounts::new(), Amounts::new());
     for limit in limits(change).iter().filter(|limit| limit["type"] == "Container") {
-        for (name, amount) in amounts::from_json(&limit["defaultRequest"]) {
+        for (name, amount) in resource_list::from_json(&limit["defaultRequest"]) {
             requests.entry(name).or_insert(amount);
         }
-        for (name, amount) in amounts::from_json(&limit["default"]) {
+        for (name, amount) in resource_list::from_json(&limit["default"]) {
             given.entry(name).or_insert(amount);
         }
     }
@@ -113,12 +113,12 @@ fn pod(limits: &[Value], pod: &Object) -> Vec<String> {
         match limit["type"].as_str() {
             Some("Container") => {
                 for container in LISTS.iter().flat_map(|(list, _)| pod.body.items_at(list)) {
-                    let of = |field: &str| amounts::amounts(container.at(&format!("resources.{field}")));
+                    let of = |field: &str| resource_list::amounts(container.at(&format!("resources.{field}")));
                     check(limit, &of("requests"), &of("limits"), &mut complaints);
                 }
             }
             Some("Pod") => {
-                let of = |list: &str| amounts::of_pod(pod, list);
+                let of = |list: &str| resource_list::of_pod(pod, list);
                 check(limit, &of("requests"), &of("limits"), &mut complaints);
             }
             _ => {}
@@ -128,13 +128,13 @@ fn pod(limits: &[Value], pod: &Object) -> Vec<String> {
 }
 
 fn claim(limits: &[Value], claim: &Object) -> Vec<String> {
-    let requests = amounts::amounts(claim.at("spec.resources.requests"));
+    let requests = resource_list::amounts(claim.at("spec.resources.requests"));
     let mut complaints = Vec::new();
     for limit in limits.iter().filter(|limit| limit["type"] == "PersistentVolumeClaim") {
-        for (name, least) in amounts::from_json(&limit["min"]) {
+        for (name, least) in resource_list::from_json(&limit["min"]) {
             at_least(&name, "PersistentVolumeClaim", least, requests.get(&name), None, &mut complaints);
         }
-        for (name, most) in amounts::from_json(&limit["max"]) {
+        for (name, most) in resource_list::from_json(&limit["max"]) {
             let asked = requests.get(&name);
             if asked.is_some_and(|asked| *asked > most) {
                 complaints.push(format!(
@@ -149,10 +149,10 @@ fn claim(limits: &[Value], claim: &Object) -> Vec<String> {
 
 fn check(limit: &Value, requests: &Amounts, limits: &Amounts, complaints: &mut Vec<String>) {
     let kind = limit["type"].as_str().unwrap_or_default();
-    for (name, least) in amounts::from_json(&limit["min"]) {
+    for (name, least) in resource_list::from_json(&limit["min"]) {
         at_least(&name, kind, least, requests.get(&name), limits.get(&name), complaints);
     }
-    for (name, most) in amounts::from_json(&limit["max"]) {
+    for (name, most) in resource_list::from_json(&limit["max"]) {
         let (asked, limited) = (requests.get(&name), limits.get(&name));
         let maximum = format!("maximum {name} usage per {kind} is {most}");
         match (limited, asked) {
@@ -162,7 +162,7 @@ fn check(limit: &Value, requests: &Amounts, limits: &Amounts, complaints: &mut V
             _ => {}
         }
     }
-    for (name, most) in amounts::from_json(&limit["maxLimitRequestRatio"]) {
+    for (name, most) in resource_list::from_json(&limit["maxLimitRequestRatio"]) {
         ratio(&name, kind, most, requests.get(&name), limits.get(&name), complaints);
     }
 }
@@ -222,7 +222,7 @@ mod tests {
         let mut pod = object(
             "spec: {containers: [{name: a, resources: {requests: {cpu: 2}}}, {name: b}], initContainers: [{name: i, resources: {requests: {cpu: 1}, limits: {cpu: 1}}}]}",
         );
-        let of = |text: &str| amounts::from_json(&serde_json::from_str(text).unwrap());
+        let of = |text: &str| resource_list::from_json(&serde_json::from_str(text).unwrap());
         give(&mut pod, &of(r#"{"cpu":"100m"}"#), &of(r#"{"cpu":"3"}"#));
         assert_eq!(pod.str_at("spec.containers.0.resources.requests.cpu"), "2");
         assert_eq!(pod.str_at("spec.containers.0.resources.limits.cpu"), "3");

@@ -6,14 +6,14 @@ use api::{
 };
 
 use super::{Change, Operation};
-use crate::{amounts, error::Result};
+use crate::{error::Result, quota::resource_list};
 
 pub(super) async fn admit(change: &Change<'_>, claim: &Object) -> Result<()> {
     let (true, Operation::Update, Some(old)) = (change.is("", "persistentvolumeclaims"), change.operation, change.old)
     else {
         return Ok(());
     };
-    let size = |claim: &Object| amounts::amounts(claim.at("spec.resources.requests")).get("storage").copied();
+    let size = |claim: &Object| resource_list::amounts(claim.at("spec.resources.requests")).get("storage").copied();
     if size(claim) <= size(old) {
         return Ok(());
     }

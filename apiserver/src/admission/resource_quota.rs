@@ -7,10 +7,13 @@ use api::{
 
 use super::{Change, Operation};
 use crate::{
-    amounts::{self, Amounts},
     error::{Error, Result},
-    quota::{self, Quota, Turn, Turns, scope, usage},
-    storage::Also,
+    quota::{
+        self, Quota, Turn, Turns,
+        resource_list::{self, Amounts},
+        scope, usage,
+    },
+    registry::storage::Also,
 };
 
 /// What has to be written together with the object; the turn lasts until it is.
@@ -44,11 +47,11 @@ pub(crate) async fn charge(change: &Change<'_>, turns: &Turns, object: &Object) 
             None => quota::count(change.storage, &view, change.namespace, &quota)?,
         };
         let mut used = booked.clone();
-        amounts::add(&mut used, &more);
+        resource_list::add(&mut used, &more);
         let exceeded = |name: &String| more.contains_key(name) && used.get(name) > hard.get(name);
         if used.keys().any(exceeded) {
             let of = |all: &Amounts| {
-                amounts::text(
+                resource_list::text(
                     &all.iter()
                         .filter(|(name, _)| exceeded(name))
                         .map(|(name, amount)| (name.clone(), *amount))
@@ -81,7 +84,7 @@ fn increase(change: &Change<'_>, object: &Object, quota: &Quota, hard: &Amounts)
     let before = used(change.old);
     let mut more = used(Some(object));
     for (name, amount) in &mut more {
-        *amount = *amount - before.get(name).copied().unwrap_or_else(amounts::nothing);
+        *amount = *amount - before.get(name).copied().unwrap_or_else(resource_list::nothing);
     }
     more.retain(|_, amount| amount.sign() > 0);
     more

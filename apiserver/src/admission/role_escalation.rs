@@ -15,7 +15,7 @@ use crate::{
         rbac::{Missing, PolicyRule},
     },
     error::{Error, Result},
-    user::MASTERS,
+    request::user::MASTERS,
 };
 
 const GROUP: &str = "rbac.authorization.k8s.io";

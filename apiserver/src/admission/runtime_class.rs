@@ -8,8 +8,8 @@ use serde_json::Value;
 
 use super::{Change, Operation};
 use crate::{
-    amounts,
     error::{Error, Result},
+    quota::resource_list,
 };
 
 const GROUP: &str = "node.k8s.io";
@@ -30,8 +30,8 @@ pub(super) async fn admit(change: &Change<'_>, pod: &mut Object) -> Result<()> {
 
 /// What the class costs is the class's word alone.
 fn set_overhead(pod: &mut Object, fixed: &Value) -> Result<(), String> {
-    let own = amounts::amounts(pod.at("spec.overhead"));
-    let overhead = amounts::from_json(fixed);
+    let own = resource_list::amounts(pod.at("spec.overhead"));
+    let overhead = resource_list::from_json(fixed);
     if overhead.is_empty() {
         if own.is_empty() {
             return Ok(());
@@ -41,7 +41,7 @@ fn set_overhead(pod: &mut Object, fixed: &Value) -> Result<(), String> {
     if !own.is_empty() && own != overhead {
         return Err("Pod's Overhead doesn't match RuntimeClass's defined Overhead".into());
     }
-    pod.set("spec.overhead", amounts::node(&overhead));
+    pod.set("spec.overhead", resource_list::node(&overhead));
     Ok(())
 }
 

@@ -8,7 +8,9 @@ use api::{
 };
 
 use super::{Change, Operation};
-use crate::{cidr::Cidr, claims, error::Result};
+use apimachinery::cidr::Cidr;
+
+use crate::{error::Result, registry::allocator};
 
 mod families;
 
@@ -65,7 +67,7 @@ fn free_address(change: &Change<'_>, range: &Cidr) -> Result<String> {
     let view = change.storage.view();
     let free = |place: u128| {
         let address = range.nth(place)?.to_string();
-        view.get(claims::address(&address).as_bytes()).is_none().then_some(address)
+        view.get(allocator::address(&address).as_bytes()).is_none().then_some(address)
     };
     // The first address names the range, the second is the API server's; in IPv4 the last one is broadcast.
     let last = range.size() - u128::from(range.is_ipv4());
@@ -113,7 +115,7 @@ fn ports(change: &Change<'_>, service: &mut Object, internal: bool) -> Result<()
             number = 0;
         }
         if wanted && number == 0 {
-            let taken = |port: &i64| used.contains(port) || view.get(claims::node_port(*port).as_bytes()).is_some();
+            let taken = |port: &i64| used.contains(port) || view.get(allocator::node_port(*port).as_bytes()).is_some();
             number = free_port(change, taken).unwrap_or_default();
         }
         if keeps {
@@ -143,7 +145,7 @@ fn health_check_port(change: &Change<'_>, service: &mut Object) -> Result<()> {
         let own = service.body.items_at("spec.ports");
         let taken = |port: &i64| {
             own.iter().any(|own| own.i64_at("nodePort") == Some(*port))
-                || view.get(claims::node_port(*port).as_bytes()).is_some()
+                || view.get(allocator::node_port(*port).as_bytes()).is_some()
         };
         number = free_port(change, taken).unwrap_or_default();
     }

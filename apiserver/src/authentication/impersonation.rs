@@ -9,8 +9,10 @@ use super::{ANONYMOUS, UNAUTHENTICATED};
 use crate::{
     authorization::{Attributes, Authorizer},
     error::{Error, Result},
-    request_info::decode,
-    user::{AUTHENTICATED, SERVICE_ACCOUNT_PREFIX, UserInfo},
+    request::{
+        info::decode,
+        user::{AUTHENTICATED, SERVICE_ACCOUNT_PREFIX, UserInfo},
+    },
 };
 
 const USER: &str = "impersonate-user";

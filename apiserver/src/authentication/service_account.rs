@@ -10,7 +10,7 @@ use ring::{
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::user::SERVICE_ACCOUNT_PREFIX;
+use crate::request::user::SERVICE_ACCOUNT_PREFIX;
 
 /// A token of a master whose clock is ahead is taken where the clock is behind: when it begins to be valid protects nobody. When
 /// it ends does, and is not stretched.

@@ -6,7 +6,7 @@ use http::{HeaderMap, HeaderValue, header};
 
 use crate::{
     error::{Error, Result},
-    websocket,
+    request::upgrade,
 };
 
 /// What stands before the token, which is in base64.
@@ -14,10 +14,10 @@ const PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
 
 /// Takes the token out, so that nobody further on gets to see it.
 pub(super) fn take_token(headers: &mut HeaderMap) -> Result<Option<String>> {
-    if !websocket::is_asked_for(headers) {
+    if !upgrade::is_websocket(headers) {
         return Ok(None);
     }
-    let offered = websocket::protocols(headers).map(str::to_owned);
+    let offered = upgrade::protocols(headers).map(str::to_owned);
     let (tokens, others): (Vec<String>, Vec<String>) = offered.partition(|name| name.starts_with(PREFIX));
     if tokens.is_empty() {
         return Ok(None);
@@ -55,7 +55,7 @@ mod tests {
             headers.insert(header::CONNECTION, HeaderValue::from_static("keep-alive, Upgrade"));
             let taken = take_token(&mut headers).map_err(|error| error.0.http_code());
             assert_eq!(taken.as_ref().map(Option::as_deref), expected.as_ref().copied(), "{offered}");
-            assert_eq!(websocket::protocols(&headers).collect::<Vec<_>>().join(", "), left, "{offered}");
+            assert_eq!(upgrade::protocols(&headers).collect::<Vec<_>>().join(", "), left, "{offered}");
         }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::user::UserInfo;
+use crate::request::user::UserInfo;
 
 /// The caller a verified certificate names; `None` when it has no common name.
 pub(crate) fn identity(der: &[u8]) -> Option<Arc<UserInfo>> {

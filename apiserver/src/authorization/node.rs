@@ -4,7 +4,7 @@
 //! or ConfigMap is asked for, which agents do once a pod.
 
 use super::Attributes;
-use crate::{storage::Storage, user::UserInfo};
+use crate::{registry::storage::Storage, request::user::UserInfo};
 
 /// Where agents' leases live.
 pub(crate) const LEASE_NAMESPACE: &str = "kube-node-lease";

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap};
 use serde::{Deserialize, Serialize};
 
 use super::Attributes;
-use crate::user::{SERVICE_ACCOUNT_PREFIX, UserInfo};
+use crate::request::user::{SERVICE_ACCOUNT_PREFIX, UserInfo};
 
 pub(crate) use coverage::Missing;
 

@@ -3,7 +3,7 @@
 use api::{Node, Object, kind::Kind};
 use jiff::{SignedDuration, Timestamp};
 
-use crate::amounts::{self, Amounts, amounts, count};
+use crate::quota::resource_list::{self, Amounts, amounts, count};
 
 /// Kinds that are also counted under their bare name.
 const BARE: [&str; 7] =
@@ -54,7 +54,7 @@ fn pod(pod: &Object, used: &mut Amounts) {
         return;
     }
     used.insert("pods".into(), count(1));
-    compute(&amounts::of_pod(pod, "requests"), &amounts::of_pod(pod, "limits"), used);
+    compute(&resource_list::of_pod(pod, "requests"), &resource_list::of_pod(pod, "limits"), used);
 }
 
 fn is_overdue(pod: &Object) -> bool {
@@ -170,7 +170,7 @@ mod tests {
             ),
         ] {
             let (kind, object) = object(plural, text);
-            assert_eq!(amounts::text(&of(kind, &object)), expected, "{text}");
+            assert_eq!(resource_list::text(&of(kind, &object)), expected, "{text}");
             for name in of(kind, &object).keys() {
                 assert!(concerns(kind, name), "{name}");
             }

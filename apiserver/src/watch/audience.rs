@@ -9,7 +9,7 @@ use super::{
     frame::{self, Meaning},
     hub::Event,
 };
-use crate::storage::read::Selection;
+use crate::registry::storage::read::Selection;
 
 /// Some times what a write to one watcher costs, so that writing to all of them leaves most of a core to others.
 const PACE_A_WATCHER: Duration = Duration::from_micros(150);
@@ -107,7 +107,10 @@ mod tests {
     use api::stored::StoredObject;
 
     use super::*;
-    use crate::{options::ListOptions, resource::Resources, runtime_config::RuntimeConfig, watch::frame::Cached};
+    use crate::{
+        config::runtime_config::RuntimeConfig, registry::resource::Resources, request::options::ListOptions,
+        watch::frame::Cached,
+    };
 
     fn object(revision: i64, app: &str) -> Option<Arc<StoredObject>> {
         let json = format!(

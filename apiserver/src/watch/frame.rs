@@ -8,11 +8,10 @@ use parking_lot::Mutex;
 
 use super::hub::Event;
 use crate::{
-    encode::{self, Show},
     error::Result,
-    negotiation::{Encoding, MediaType, Target},
-    resource::Resource,
-    storage::read::Selection,
+    registry::{resource::Resource, storage::read::Selection},
+    request::negotiation::{Encoding, MediaType, Target},
+    response::encode::{self, Show},
 };
 
 /// What an event means to one watcher.

@@ -24,7 +24,7 @@ use super::{
     audience::{Audience, Told, Topic},
     frame::Cached,
 };
-use crate::{
+use crate::registry::{
     resource::Resource,
     storage::{Storage, read::Selection},
 };

@@ -1,12 +1,13 @@
 //! Watches end on a master without a quorum: they would stay silent while the cluster changes elsewhere.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use api::status::Status;
+use store::Store;
 use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::{error::Result, server::Server};
+use crate::error::Result;
 
 /// Watches outlast readiness by this long, because starting them again costs more than a failed probe.
 const END_AFTER: Duration = Duration::from_secs(1);
@@ -14,41 +15,46 @@ const END_AFTER: Duration = Duration::from_secs(1);
 const WAIT: Duration = Duration::from_secs(3);
 
 /// Hands out the token that ends the watches started now.
-pub(crate) struct Lifetime(watch::Sender<CancellationToken>);
+#[derive(Clone)]
+pub(crate) struct Lifetime {
+    tokens: watch::Sender<CancellationToken>,
+    shutdown: CancellationToken,
+}
 
 impl Lifetime {
     pub(crate) fn new(shutdown: &CancellationToken) -> Self {
-        Self(watch::Sender::new(shutdown.child_token()))
+        Self { tokens: watch::Sender::new(shutdown.child_token()), shutdown: shutdown.clone() }
     }
-}
 
-/// The token that ends a new watch, at shutdown or when the quorum is lost. Fails if the quorum does not return in time.
-pub(crate) async fn admit(server: &Server) -> Result<CancellationToken> {
-    let mut tokens = server.watches.0.subscribe();
-    let usable = tokens.wait_for(|token| !token.is_cancelled() || server.shutdown.is_cancelled());
-    match timeout(WAIT, usable).await {
-        Ok(Ok(token)) => Ok(token.clone()),
-        Ok(Err(_)) | Err(_) => {
-            let message = "this master cannot reach a majority of the masters: use another one, or start the others";
-            Err(Status::unavailable(message).into())
+    /// The token that ends a new watch, at shutdown or when the quorum is lost. Fails if the quorum does not return in time.
+    pub(crate) async fn admit(&self) -> Result<CancellationToken> {
+        let mut tokens = self.tokens.subscribe();
+        let usable = tokens.wait_for(|token| !token.is_cancelled() || self.shutdown.is_cancelled());
+        match timeout(WAIT, usable).await {
+            Ok(Ok(token)) => Ok(token.clone()),
+            Ok(Err(_)) | Err(_) => {
+                let message =
+                    "this master cannot reach a majority of the masters: use another one, or start the others";
+                Err(Status::unavailable(message).into())
+            }
         }
     }
-}
 
-/// Ends all watches whenever the quorum stays away, until shutdown.
-pub(crate) async fn run(server: Arc<Server>) {
-    server.shutdown.run_until_cancelled(follow(&server)).await;
-}
+    /// Ends all watches whenever the quorum stays away, until shutdown.
+    pub(crate) async fn run(self, store: Store) {
+        self.shutdown.run_until_cancelled(self.follow(&store)).await;
+    }
 
-async fn follow(server: &Server) -> Option<()> {
-    let mut quorum = server.storage.store().quorum();
-    loop {
-        quorum.wait_for(|present| !present).await.ok()?;
-        if timeout(END_AFTER, quorum.wait_for(|present| *present)).await.is_ok() {
-            continue;
+    async fn follow(&self, store: &Store) -> Option<()> {
+        let mut quorum = store.quorum();
+        loop {
+            quorum.wait_for(|present| !present).await.ok()?;
+            if timeout(END_AFTER, quorum.wait_for(|present| *present)).await.is_ok() {
+                continue;
+            }
+            self.tokens.borrow().cancel();
+            quorum.wait_for(|present| *present).await.ok()?;
+            self.tokens.send_replace(self.shutdown.child_token());
         }
-        server.watches.0.borrow().cancel();
-        quorum.wait_for(|present| *present).await.ok()?;
-        server.watches.0.send_replace(server.shutdown.child_token());
     }
 }

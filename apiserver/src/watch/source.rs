@@ -7,8 +7,12 @@ use futures_util::Stream;
 
 use tokio::sync::watch;
 
-use super::hub::Cursor;
-use crate::{error::Result, options::ListOptions, resource::Resource, server::Server, storage::read::Selection};
+use super::{hub::Cursor, hubs::Hubs};
+use crate::{
+    error::Result,
+    registry::{resource::Resource, storage::read::Selection},
+    request::options::ListOptions,
+};
 
 /// What a cache has to do.
 #[derive(Debug, Clone)]
@@ -31,9 +35,9 @@ pub(crate) enum Target {
 
 /// All objects of a resource, and then every change. After a gap it begins anew, and so it does when a resource that
 /// users define comes, changes or goes; it ends when the store stops.
-pub(crate) fn stream(server: Arc<Server>, target: Target) -> impl Stream<Item = SourceEvent> + Send {
-    let changes = server.storage.resources().changes();
-    let state = State { server, target, changes, following: None, told_of_nothing: false, ready: VecDeque::new() };
+pub(crate) fn stream(hubs: Arc<Hubs>, target: Target) -> impl Stream<Item = SourceEvent> + Send {
+    let changes = hubs.storage.resources().changes();
+    let state = State { hubs, target, changes, following: None, told_of_nothing: false, ready: VecDeque::new() };
     futures_util::stream::unfold(state, |mut state| async move {
         let event = state.next().await?;
         Some((event, state))
@@ -41,7 +45,7 @@ pub(crate) fn stream(server: Arc<Server>, target: Target) -> impl Stream<Item = 
 }
 
 struct State {
-    server: Arc<Server>,
+    hubs: Arc<Hubs>,
     target: Target,
     changes: watch::Receiver<u64>,
     following: Option<(Arc<Resource>, Cursor)>,
@@ -88,7 +92,7 @@ impl State {
     /// Begins anew; `None` when it is known already that there is nothing.
     async fn begin(&mut self) -> Result<Option<SourceEvent>> {
         self.changes.borrow_and_update();
-        let storage = &self.server.storage;
+        let storage = &self.hubs.storage;
         let resource = match &self.target {
             Target::BuiltIn(resource) => Some(resource.clone()),
             Target::Custom(group, version, plural) => storage.resources().served(group, version, plural),
@@ -98,7 +102,7 @@ impl State {
             return Ok((!told).then(|| SourceEvent::Reset(Vec::new(), storage.view().revision())));
         };
         self.told_of_nothing = false;
-        let hub = self.server.hub(&resource);
+        let hub = self.hubs.get(&resource);
         let options = ListOptions { resource_version: "0".to_owned(), ..ListOptions::default() };
         let everything = Arc::new(Selection::default());
         let page = storage.list(&resource, "", &options, &everything).await?;

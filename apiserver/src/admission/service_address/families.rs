@@ -5,7 +5,7 @@ use api::{
     validation::{Errors, Path},
 };
 
-use crate::cidr::Cidr;
+use apimachinery::cidr::Cidr;
 
 /// The name of a range's family.
 pub(super) fn name(range: &Cidr) -> &'static str {

@@ -1,0 +1,7 @@
+//! The API server's own background tasks. They write through the pipeline, like any client.
+
+pub(crate) mod bootstrap;
+pub(crate) mod compaction;
+pub(crate) mod crd;
+pub(crate) mod crd_registry;
+pub(crate) mod quota;

@@ -1,0 +1,8 @@
+//! One handler for each verb, subresource and non-resource path.
+
+pub(crate) mod component_statuses;
+pub(crate) mod health;
+pub(crate) mod reviews;
+pub(crate) mod subresources;
+pub(crate) mod verbs;
+pub(crate) mod websocket;

@@ -1,0 +1,114 @@
+//! `log`: what a container has written, straight from the agent of its node.
+
+use api::{
+    status::{Grouped, Reason, Status},
+    validation::{Errors, Path},
+};
+use axum::{body::Body, response::Response};
+use base64::{Engine, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use http::{HeaderValue, Request, StatusCode, header};
+use hyper::body::Incoming;
+
+use super::{
+    agent::{self, Agent},
+    relay,
+};
+use crate::{
+    error::{Error, Result},
+    handlers::websocket::{self, Kind},
+    request::{info::query_pairs, upgrade},
+    rest::call::Call,
+};
+
+/// The WebSocket protocols of a log: its bytes in binary messages, or in text messages that are each in base64.
+const BINARY: &str = "binary.k8s.io";
+const BASE64: &str = "base64.binary.k8s.io";
+
+pub(super) async fn get(call: &Call) -> Result<Response> {
+    check(call)?;
+    let pod = call.load(&call.info.name, true).await?.ok_or_else(|| call.not_found())?.object;
+    let container = agent::container(call, &pod)?;
+    let node = pod.str_at("spec.nodeName").to_owned();
+    if node.is_empty() {
+        return respond(call, Body::empty());
+    }
+    let query: Vec<&str> =
+        call.query().split('&').filter(|pair| !pair.starts_with("container=") && !pair.is_empty()).collect();
+    let (namespace, name) = (call.namespace(), pod.name());
+    let uri = format!("/containerLogs/{namespace}/{name}/{container}?{}", query.join("&"));
+    let agent = Agent::of(call, &node)?;
+    let request = Request::get(&uri).header(header::HOST, &node).body(Body::empty());
+    let answer = agent.ask(request.map_err(|error| Status::bad_request(error.to_string()))?).await?;
+    if answer.status() == StatusCode::OK {
+        return respond(call, Body::new(answer.into_body()));
+    }
+    Err(refusal(answer).await)
+}
+
+/// Refuses options that leave nothing to show, or contradict each other. What is no number is the agent's to refuse.
+fn check(call: &Call) -> Result<()> {
+    let mut errors = Errors::default();
+    let said = |wanted: &str| {
+        let mut pairs = query_pairs(call.query()).filter(|(_, value)| !value.is_empty());
+        pairs.find(|(key, _)| key == wanted).map(|(_, value)| value)
+    };
+    for (field, least, why) in [
+        ("tailLines", 0, "must be greater than or equal to 0"),
+        ("limitBytes", 1, "must be greater than 0"),
+        ("sinceSeconds", 1, "must be greater than 0"),
+    ] {
+        if let Some(value) = said(field).and_then(|value| value.parse::<i64>().ok()).filter(|value| *value < least) {
+            errors.invalid(&Path::Root.field(field), value, why);
+        }
+    }
+    if said("sinceSeconds").is_some() && said("sinceTime").is_some() {
+        errors.forbidden(&Path::Root.field("[]"), "at most one of `sinceTime` or `sinceSeconds` may be specified");
+    }
+    if errors.is_empty() {
+        return Ok(());
+    }
+    Err(Status::invalid(Grouped::new("", "PodLogOptions"), &call.info.name, &errors).into())
+}
+
+/// An agent's refusal, in the agent's words.
+async fn refusal(answer: http::Response<Incoming>) -> Error {
+    let reason = match answer.status() {
+        StatusCode::BAD_REQUEST => Reason::BadRequest,
+        StatusCode::NOT_FOUND => Reason::NotFound,
+        StatusCode::FORBIDDEN => Reason::Forbidden,
+        StatusCode::UNAUTHORIZED => Reason::Unauthorized,
+        _ => Reason::InternalError,
+    };
+    Status::failure(reason, relay::text(answer).await).into()
+}
+
+/// The log as a response body, or over a WebSocket if the client asks for one.
+fn respond(call: &Call, log: Body) -> Result<Response> {
+    let headers = &call.parts.headers;
+    if !upgrade::is_websocket(headers) {
+        return Ok(plain(log));
+    }
+    let protocol = upgrade::protocols(headers).find_map(|name| [BINARY, BASE64].into_iter().find(|own| *own == name));
+    if protocol.is_none() && upgrade::protocols(headers).next().is_some() {
+        return Err(Status::bad_request(format!("unsupported WebSocket protocol: use {BINARY} or {BASE64}")).into());
+    }
+    let pieces = stream::unfold(log.into_data_stream(), |mut log| async { Some((log.next().await?.ok()?, log)) });
+    // As in Kubernetes, an empty message comes first and tells the client that the stream is open.
+    let pieces = stream::iter([Bytes::new()]).chain(pieces);
+    let mut response = match protocol {
+        Some(BASE64) => websocket::answer(call, Kind::Text, pieces.map(|piece| STANDARD.encode(piece).into()))?,
+        _ => websocket::answer(call, Kind::Binary, pieces)?,
+    };
+    if let Some(protocol) = protocol {
+        response.headers_mut().insert(header::SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(protocol));
+    }
+    Ok(response)
+}
+
+fn plain(body: Body) -> Response {
+    let mut response = Response::new(body);
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
+    response
+}

@@ -1,0 +1,141 @@
+//! What each verb wants, told to the [`crate::pipeline`]. One file a verb; none of them names a kind.
+
+use std::sync::Arc;
+
+use api::status::Status;
+use axum::{
+    body::Body,
+    response::{IntoResponse, Response},
+};
+use http::{HeaderValue, Method, StatusCode, header, request::Parts};
+
+use crate::{
+    discovery::{self, openapi},
+    error::Result,
+    handlers::{component_statuses, health, reviews, subresources},
+    request::{
+        body::{self, Expected},
+        info::RequestInfo,
+        options::{FieldValidation, WriteOptions},
+        user::UserInfo,
+    },
+    rest::call::Call,
+    server::Server,
+    version,
+};
+
+mod create;
+pub(crate) mod delete;
+mod delete_collection;
+mod get;
+mod list;
+pub(crate) mod patch;
+pub(crate) mod update;
+mod watch;
+
+/// Serves a request for a resource. Verbs are boxed: else every request would be as large as the largest, and is copied by each layer.
+pub(crate) async fn serve(call: &Call, body: Body) -> Result<Response> {
+    let kind = call.resource.kind;
+    // It is authorized as a get, and only whom a proxy leads to may answer it.
+    if call.parts.method == Method::HEAD && call.info.subresource != "proxy" {
+        return Err(Status::method_not_allowed().into());
+    }
+    if let Some(subresource) = call.subresource {
+        if !subresource.verbs.contains(&call.info.verb) {
+            return Err(Status::method_not_allowed().into());
+        }
+        return Box::pin(subresources::serve(call, subresource, body)).await;
+    }
+    let on_object = call.info.verb == "create" && !call.info.name.is_empty();
+    if on_object || !kind.verbs.contains(&call.info.verb) {
+        return Err(Status::method_not_allowed().into());
+    }
+    match call.info.verb {
+        "create" if !kind.stored => Box::pin(reviews::create(call, body)).await,
+        "get" if !kind.stored => component_statuses::get(call),
+        "list" if !kind.stored => Box::pin(component_statuses::list(call)).await,
+        "create" => Box::pin(create::create(call, body)).await,
+        "get" => get::get(call).await,
+        "list" => Box::pin(list::list(call)).await,
+        "watch" => Box::pin(watch::watch(call)).await,
+        "update" => Box::pin(update::update(call, body)).await,
+        "patch" => Box::pin(patch::patch(call, body)).await,
+        "delete" => Box::pin(delete::delete(call, body)).await,
+        "deletecollection" => Box::pin(delete_collection::delete_collection(call, body)).await,
+        _ => Err(Status::method_not_allowed().into()),
+    }
+}
+
+/// Serves a path that is no resource.
+pub(crate) async fn path(server: &Arc<Server>, info: &RequestInfo, parts: &Parts, _user: &UserInfo) -> Response {
+    if !matches!(info.verb, "get" | "head") {
+        return crate::error::Error::from(Status::method_not_allowed()).into_response();
+    }
+    let catalog = server.custom.catalog();
+    let answer = health::path(server, info, parts)
+        .or_else(|| version::path(info))
+        .or_else(|| discovery::path(&catalog, info, parts))
+        .or_else(|| openapi::path(&catalog, info, parts));
+    match answer {
+        Some(answer) => answer,
+        None => page_not_found(),
+    }
+}
+
+/// What a path gets that nobody serves.
+pub(crate) fn page_not_found() -> Response {
+    let mut response = Response::new(Body::from("404 page not found\n"));
+    *response.status_mut() = StatusCode::NOT_FOUND;
+    let text = HeaderValue::from_static("text/plain; charset=utf-8");
+    response.headers_mut().insert(header::CONTENT_TYPE, text);
+    response
+}
+
+/// Reads and decodes a body of the resource's own kind, and passes on what was tolerated.
+pub(crate) async fn decode(call: &Call, body: Body, options: &WriteOptions) -> Result<api::Object> {
+    let kind = call.resource.kind;
+    let expected = Expected::of(kind);
+    decode_as(call, body, &expected, options.field_validation).await
+}
+
+/// Reads and decodes a body of another kind.
+pub(crate) async fn decode_as(
+    call: &Call,
+    body: Body,
+    expected: &Expected<'_>,
+    validation: FieldValidation,
+) -> Result<api::Object> {
+    let bytes = body::read(body).await?;
+    let (object, problems) = body::decode(&bytes, &call.parts.headers, expected, validation)?;
+    problems.into_iter().for_each(|problem| call.warn(problem));
+    Ok(object)
+}
+
+/// A body names the object that the URL names: one without a name was hardly meant to take an object's place.
+pub(crate) fn check_name(call: &Call, object: &api::Object) -> Result<()> {
+    let (own, url) = (object.name(), call.info.name.as_str());
+    if own == url {
+        return Ok(());
+    }
+    let message = match own {
+        "" => format!("the name of the object ({url} based on URL) was undeterminable: name must be provided"),
+        own => format!("the name of the object ({own}) does not match the name on the URL ({url})"),
+    };
+    Err(Status::bad_request(message).into())
+}
+
+/// A body's namespace must be the URL's, and is if it has none. Where there are no namespaces it means nothing.
+pub(crate) fn check_namespace(call: &Call, object: &mut api::Object) -> Result<()> {
+    if !call.resource.kind.is_namespaced() {
+        object.metadata_mut().remove("namespace");
+        return Ok(());
+    }
+    if object.namespace().is_empty() {
+        object.set("metadata.namespace", call.namespace());
+    }
+    if object.namespace() == call.namespace() {
+        return Ok(());
+    }
+    let message = "the namespace of the provided object does not match the namespace sent on the request";
+    Err(Status::bad_request(message).into())
+}

@@ -1,0 +1,33 @@
+//! GET of one object.
+
+use axum::response::Response;
+use http::StatusCode;
+
+use crate::{
+    error::Result,
+    request::{info::query_pairs, options::parse_revision},
+    response::{
+        encode::{self, Raw, Show},
+        headers,
+    },
+    rest::call::Call,
+};
+
+pub(super) async fn get(call: &Call) -> Result<Response> {
+    let asked = |option: &str| query_pairs(call.query()).find(|(key, _)| key == option).map(|(_, value)| value);
+    let show = Show::parse(&asked("includeObject").unwrap_or_default(), call.encoding)?;
+    let storage = &call.server.storage;
+    let view = storage.view_at_least(parse_revision(&asked("resourceVersion").unwrap_or_default())?).await?;
+    let resource = &call.resource;
+    let row = view.get(resource.key(call.namespace(), &call.info.name).as_bytes());
+    let row = row.ok_or_else(|| call.not_found())?;
+    let raw = Raw::of(&row.value, row.mod_revision).filter(|_| !resource.encrypted);
+    let body = match raw.and_then(|raw| encode::copy(resource, &raw, call.encoding)) {
+        Some(body) => body,
+        None => {
+            let stored = storage.decode(resource, &row)?;
+            encode::one(resource, &stored, stored.revision(), call.encoding, show)?
+        }
+    };
+    Ok(headers::whole(StatusCode::OK, call.encoding, body, &call.parts.headers))
+}

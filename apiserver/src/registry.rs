@@ -1,0 +1,6 @@
+//! The served resources, and their objects in the store.
+
+pub(crate) mod allocator;
+pub(crate) mod random;
+pub(crate) mod resource;
+pub(crate) mod storage;

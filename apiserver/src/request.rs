@@ -1,0 +1,11 @@
+//! What a request says: its user, route, options, body and accepted media types.
+
+pub(crate) mod body;
+pub(crate) mod info;
+pub(crate) mod max_in_flight;
+pub(crate) mod negotiation;
+pub(crate) mod options;
+pub(crate) mod route;
+pub(crate) mod timeout;
+pub(crate) mod upgrade;
+pub(crate) mod user;

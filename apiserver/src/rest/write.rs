@@ -1,0 +1,205 @@
+//! The steps of every create and update, in this order: field ownership, mutating admission, validation, validating
+//! admission, quota, compare-and-swap. Verbs say what is wanted; only this file says in which order it happens.
+
+use api::{Object, env::Planted, status::Status};
+
+use crate::{
+    admission::{self, Operation, resource_quota},
+    error::{Error, Result},
+    registry::{
+        allocator,
+        storage::{Commit, Committed, Expected, Within},
+    },
+    request::options::WriteOptions,
+    response::encode::{self, Raw},
+    rest::{field_manager, prepare},
+};
+
+use super::call::{Call, Live, Written};
+
+/// How often a write starts again because what it needs beside its object was taken or changed.
+const ATTEMPTS: u32 = 6;
+
+/// What a verb wants an object to become.
+pub(crate) struct Draft {
+    /// The object as the client would have it, defaults included.
+    pub(crate) object: Object,
+    /// True when field ownership is settled already, as server-side apply does.
+    pub(crate) owned: bool,
+    /// The revision the client saw; `None` when it did not say.
+    pub(crate) revision: Option<i64>,
+}
+
+/// Makes a draft from the present state; called again when another write came first.
+pub(crate) type Drafter<'a> = &'a (dyn Fn(Option<&Live>) -> Result<Draft> + Sync);
+
+/// Whether the object has to be there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Presence {
+    /// It must not.
+    Absent,
+    /// It must.
+    Present,
+    /// Either way.
+    Either,
+}
+
+/// How one attempt to write ended.
+pub(crate) enum Attempt<T> {
+    Done(T),
+    /// The object is not what it was taken for. Only the request's time bounds how often: each time somebody else got on.
+    Stale,
+    /// Another write took its name, or changed what it needs.
+    Overtaken(Error),
+    /// The store gave an error, and may have written all the same: what is tried again now could be refused for what it has done
+    /// itself, or, under a name made for it, be there twice.
+    Unknown(Error),
+}
+
+/// Writes what `draft` makes of the present state. Starts from what the local replica has; whatever that leads to, be it
+/// a conflict, a refusal or nothing to do, is believed only after a barrier.
+pub(crate) async fn write(
+    call: &Call,
+    name: &str,
+    presence: Presence,
+    options: &WriteOptions,
+    draft: Drafter<'_>,
+) -> Result<Written> {
+    let (mut fresh, mut round) = (false, 1);
+    loop {
+        let live = match presence {
+            Presence::Absent if fresh => call.server.storage.barrier().await.map(|_| None)?,
+            Presence::Absent => None,
+            Presence::Present | Presence::Either => call.load(name, fresh).await?,
+        };
+        let permitted = match (&live, presence) {
+            (None, Presence::Present) => Err(call.not_found()),
+            // An update or apply that finds nothing creates, which is a right of its own.
+            (None, Presence::Either) => call.authorize_also("create"),
+            _ => Ok(()),
+        };
+        let attempt = match permitted {
+            Ok(()) => attempt(call, name, live, options, draft, fresh).await,
+            Err(error) => Err(error),
+        };
+        match attempt {
+            Ok(Attempt::Done(written)) if !written.created && call.surroundings().has(Planted::RefuseWhatIsDone) => {
+                return Err(Status::modified(call.resource.kind.resource(), name).into());
+            }
+            Ok(Attempt::Done(written)) => return Ok(written),
+            // A name that is taken stays taken. An address that was picked and is taken by now is picked anew.
+            Ok(Attempt::Overtaken(error))
+                if round >= ATTEMPTS || (presence == Presence::Absent && is_taken(&error)) =>
+            {
+                return Err(error);
+            }
+            Ok(Attempt::Overtaken(_)) => (fresh, round) = (true, round + 1),
+            Ok(Attempt::Stale) => fresh = true,
+            Ok(Attempt::Unknown(error)) => return Err(error),
+            Err(error) if fresh => return Err(error),
+            Err(_) => fresh = true,
+        }
+    }
+}
+
+/// The refusal of a name that is taken. It says so if the name will soon be free.
+fn already_exists(call: &Call, name: &str) -> Error {
+    let (storage, resource) = (&call.server.storage, &call.resource);
+    let mut status = Status::already_exists(resource.kind.resource(), name);
+    let holder = storage.get_in(&storage.view(), resource, call.namespace(), name);
+    if holder.is_ok_and(|holder| holder.is_some_and(|holder| holder.header().deleting)) {
+        status.message.insert_str(0, "object is being deleted: ");
+    }
+    status.into()
+}
+
+fn is_taken(error: &Error) -> bool {
+    error.0.reason == Some(api::status::Reason::AlreadyExists)
+}
+
+/// The namespace of something new. Asked before admission looks at it: what that finds has to hold when the object is written.
+async fn within(call: &Call, old: Option<&Object>) -> Result<Option<Within>> {
+    if old.is_some() || !call.resource.kind.is_namespaced() {
+        return Ok(None);
+    }
+    call.server.storage.within(call.namespace()).await
+}
+
+async fn attempt(
+    call: &Call,
+    name: &str,
+    live: Option<Live>,
+    options: &WriteOptions,
+    draft: Drafter<'_>,
+    fresh: bool,
+) -> Result<Attempt<Written>> {
+    let kind = call.resource.kind;
+    if live.is_none() && !kind.verbs.contains(&"create") {
+        return Err(Status::method_not_allowed().into());
+    }
+    let Draft { mut object, owned, revision } = draft(live.as_ref())?;
+    let modified = || Error::from(Status::modified(kind.resource(), name));
+    let overwrites = call.surroundings().has(Planted::OverwriteOthers);
+    if live.as_ref().is_some_and(|live| revision.is_some_and(|revision| revision != live.revision)) && !overwrites {
+        return Err(modified());
+    }
+    prepare::distinct_owners(call, &mut object, "");
+    // Ownership counts what the client sent, before the server adds anything of its own.
+    if !owned {
+        field_manager::update(call, live.as_ref(), &mut object, options);
+    }
+    let old = live.as_ref().map(|live| &live.object);
+    let operation = if old.is_some() { Operation::Update } else { Operation::Create };
+    let change = call.change(name, operation, old);
+    let within = within(call, old).await?;
+    admission::mutate(&change, &mut object).await?;
+    prepare::distinct_owners(call, &mut object, " after mutating admission happens");
+    match old {
+        None => prepare::create(call, name, &mut object),
+        Some(old) => prepare::update(call, &mut object, old),
+    }
+    prepare::validate(call, &object, old)?;
+    if call.info.subresource.is_empty() {
+        kind.advise(&object, old).into_iter().for_each(|warning| call.warn(warning));
+    }
+    admission::validate(&change, &object).await?;
+    let charges = resource_quota::charge(&change, &call.server.turns, &object).await?;
+    let stored = encode::value(kind, &mut object);
+    let json = stored.slice(1..);
+    if let Some(live) = &live
+        && live.json == json
+    {
+        // Nothing changes: nothing is written. A replica that lags must not say so.
+        if !fresh {
+            return Ok(Attempt::Stale);
+        }
+        object.set_resource_version(live.revision);
+        return Ok(Attempt::Done(Written { object, created: false, raw: Raw::of(&stored, live.revision) }));
+    }
+    let gone = old.is_some() && prepare::is_released(call, &object);
+    let (claim, release) = allocator::difference(kind, old, (!gone).then_some(&object));
+    let key = call.resource.key(call.namespace(), name);
+    let commit = Commit {
+        resource: &call.resource,
+        key: &key,
+        expected: live.as_ref().map_or(Expected::Absent, |live| Expected::Revision(live.revision)),
+        value: (!gone).then_some(&stored),
+        claim: &claim,
+        release: &release,
+        also: &charges.sums,
+        within,
+        fence: call.fence(),
+    };
+    match call.server.storage.commit_or_rehearse(commit, options.dry_run).await {
+        Ok(Committed::Done(revision)) => {
+            object.set_resource_version(revision);
+            Ok(Attempt::Done(Written { object, created: live.is_none(), raw: Raw::of(&stored, revision) }))
+        }
+        Ok(Committed::Claimed) => Ok(Attempt::Overtaken(allocator::taken(kind, &object, &claim, &call.server.storage))),
+        // Whose turn comes next sees what this one has booked.
+        Ok(Committed::Outdated) => Ok(Attempt::Overtaken(modified())),
+        Ok(Committed::Changed) if live.is_none() => Ok(Attempt::Overtaken(already_exists(call, name))),
+        Ok(Committed::Changed) => Ok(Attempt::Stale),
+        Err(error) => Ok(Attempt::Unknown(error)),
+    }
+}

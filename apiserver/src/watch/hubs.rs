@@ -1,0 +1,59 @@
+//! The hubs of one server: one for each resource that is being watched.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Weak},
+};
+
+use futures_util::Stream;
+use parking_lot::Mutex;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use super::{
+    hub::Hub,
+    source::{self, SourceEvent, Target},
+};
+use crate::registry::{resource::Resource, storage::Storage};
+
+/// Starts hubs on demand.
+pub(crate) struct Hubs {
+    pub(super) storage: Storage,
+    tasks: TaskTracker,
+    shutdown: CancellationToken,
+    /// By the address of the resource, which a running hub keeps alive. A hub ends when its resource is no longer served.
+    running: Mutex<HashMap<usize, Weak<Hub>>>,
+}
+
+impl Hubs {
+    pub(crate) fn new(storage: Storage, tasks: TaskTracker, shutdown: CancellationToken) -> Arc<Self> {
+        Arc::new(Self { storage, tasks, shutdown, running: Mutex::default() })
+    }
+
+    /// The hub of a resource, started by the first caller.
+    pub(crate) fn get(&self, resource: &Arc<Resource>) -> Arc<Hub> {
+        let (mut running, key) = (self.running.lock(), Arc::as_ptr(resource).addr());
+        running.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
+            let (hub, feed) = Hub::new(self.storage.clone(), resource.clone(), self.shutdown.clone());
+            self.tasks.spawn(feed);
+            running.retain(|_, hub| hub.strong_count() > 0);
+            running.insert(key, Arc::downgrade(&hub));
+            hub
+        })
+    }
+
+    /// All objects of a resource and then every change; `None` when there cannot be such a resource.
+    pub(crate) fn source(
+        self: &Arc<Self>,
+        group: &str,
+        version: &str,
+        plural: &str,
+    ) -> Option<impl Stream<Item = SourceEvent> + Send + use<>> {
+        let resources = self.storage.resources();
+        let target = match resources.known(group, version, plural) {
+            Some(resource) if resource.kind.custom.is_none() => Target::BuiltIn(resource),
+            None if !resources.may_be_custom(group) => return None,
+            _ => Target::Custom(group.to_owned(), version.to_owned(), plural.to_owned()),
+        };
+        Some(source::stream(self.clone(), target))
+    }
+}
