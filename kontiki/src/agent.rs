@@ -4,11 +4,10 @@ use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use crate::{
     cli::AgentArgs,
-    files,
-    identity::Node,
+    clock_offset, files,
     join::{self, NODE_PATH, NodeRequest, NodeResponse},
-    machine, moved_clock,
-    pki::signing_request,
+    machine,
+    pki::{identity::Node, signing_request},
     shutdown,
 };
 use anyhow::{Context as _, Result, bail};
@@ -31,7 +30,7 @@ const LEASE_DURATION: Duration = Duration::from_secs(10);
 /// Runs until told to end; pods stay.
 pub(crate) async fn run(args: AgentArgs) -> Result<()> {
     machine::use_descriptors(OPEN_FILES);
-    let _moved = moved_clock::follow(args.clock_ahead.clone());
+    let _moved = clock_offset::follow(args.clock_ahead.clone());
     let stop = shutdown::on_signal();
     // Whoever was off for longer than its certificates last has to be admitted again.
     let admitted = Certificates::load(&args.dir).and_then(|certificates| certificates.check());

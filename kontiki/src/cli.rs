@@ -11,8 +11,9 @@ use anyhow::Result;
 use clap::{Args, Parser, Subcommand};
 
 use crate::{
-    agent, credential, image, leave, moved_clock, proxy, recover, server, snapshot, status, store_status, token::Role,
-    up,
+    agent, clock_offset,
+    commands::{credential, image, leave, proxy, recover, snapshot, status, store_status, token::Role},
+    server, up,
 };
 
 mod chaos;
@@ -125,7 +126,7 @@ pub(crate) struct ServerArgs {
     #[arg(long, value_name = "DURATION", env = "KONTIKI_AUTO_COMPACTION_RETENTION", default_value = "5m", value_parser = chaos::duration)]
     pub(crate) auto_compaction_retention: Duration,
     /// For tests of failover: a file that says by how many milliseconds this process's clock is ahead
-    #[arg(long, value_name = "FILE", env = moved_clock::VARIABLE, hide = true)]
+    #[arg(long, value_name = "FILE", env = clock_offset::VARIABLE, hide = true)]
     pub(crate) clock_ahead: Option<PathBuf>,
 }
 
@@ -185,7 +186,7 @@ pub(crate) struct AgentArgs {
     #[command(flatten)]
     pub(crate) options: node_agent::Options,
     /// For tests of failover: a file that says by how many milliseconds this process's clock is ahead
-    #[arg(long, value_name = "FILE", env = moved_clock::VARIABLE, hide = true)]
+    #[arg(long, value_name = "FILE", env = clock_offset::VARIABLE, hide = true)]
     pub(crate) clock_ahead: Option<PathBuf>,
 }
 

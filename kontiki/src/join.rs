@@ -9,10 +9,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    identity::Settings,
-    pki::{AuthorityPairs, Pair},
-};
+use crate::pki::{AuthorityPairs, Pair, identity::Settings};
 
 pub(crate) mod client;
 pub(crate) mod service;

@@ -19,9 +19,11 @@ use rcgen::{
     Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType,
 };
 
-use crate::{files, identity::random_id};
+use crate::{files, pki::identity::random_id};
 
+pub(crate) mod identity;
 mod signed;
+pub(crate) mod tls;
 
 pub use signed::{Signed, Validity, authority_ends};
 

@@ -21,18 +21,20 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     cli::ServerArgs,
+    clock_offset,
+    commands::{
+        leave, recover,
+        snapshot::schedule::{self, Schedule},
+        token::{Role, Token},
+    },
     etcd, files,
-    identity::Master,
     join::{
         self,
         service::{JoinService, save_record},
     },
-    leave, machine, moved_clock,
-    pki::{Authorities, Pair},
-    recover, shutdown,
-    snapshot::schedule::{self, Schedule},
-    tls,
-    token::{Role, Token},
+    machine,
+    pki::{Authorities, Pair, identity::Master, tls},
+    shutdown,
 };
 
 mod certificates;
@@ -69,7 +71,7 @@ pub(crate) async fn run(args: ServerArgs) -> Result<()> {
     machine::use_all_descriptors();
     // A mistake is told before anything is written or joined.
     RuntimeConfig::parse(&args.runtime_config).context("--runtime-config")?;
-    let _moved = moved_clock::follow(args.clock_ahead.clone());
+    let _moved = clock_offset::follow(args.clock_ahead.clone());
     let stop = shutdown::on_signal();
     if !args.dir.exists() && !args.init && args.join.is_none() {
         return Err(no_master(&args.dir));

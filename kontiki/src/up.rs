@@ -18,7 +18,8 @@ use tokio::time::Instant;
 use crate::{
     chaos,
     cli::{MasterArgs, RestoreArgs},
-    credential, files, snapshot,
+    commands::{credential, snapshot},
+    files,
 };
 
 mod args;

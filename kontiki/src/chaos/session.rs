@@ -25,10 +25,9 @@ use super::{
     writer::{Metadata, Object, Place},
 };
 use crate::{
-    credential,
+    commands::{credential, proxy},
     etcd::Access,
     objects::{self, Containers},
-    proxy,
     up::cluster::Cluster,
 };
 

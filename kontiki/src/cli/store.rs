@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 
 use super::MasterArgs;
-use crate::snapshot::schedule::Schedule;
+use crate::commands::snapshot::schedule::Schedule;
 
 /// More often, backups would keep the disk busy.
 const INTERVAL_MIN: Duration = Duration::from_secs(10);

@@ -18,7 +18,7 @@ use rustls::{
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{net::TcpStream, task::JoinSet, time::Instant};
 
-use crate::token::{Token, authority_hash};
+use crate::commands::token::{Token, authority_hash};
 
 /// How long one attempt may take.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -26,10 +26,9 @@ use super::{
     RenewalResponse,
 };
 use crate::{
-    identity::Settings,
+    commands::token::{Record, Role, Token},
     machine,
-    pki::{Authorities, Authority, Leaf, Signed, Validity},
-    token::{Record, Role, Token},
+    pki::{Authorities, Authority, Leaf, Signed, Validity, identity::Settings},
 };
 
 /// The largest request that is read.

@@ -15,10 +15,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::{first_service_address, store_tls};
 use crate::{
-    identity::Master,
     join::service::JoinService,
-    pki::{Authorities, Authority, Leaf, Pair, Signed, Validity, authority_ends},
-    tls,
+    pki::{Authorities, Authority, Leaf, Pair, Signed, Validity, authority_ends, identity::Master, tls},
 };
 
 /// How often the time is compared with their ends.

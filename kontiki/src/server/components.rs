@@ -6,7 +6,7 @@
 use std::{net::IpAddr, sync::Arc};
 
 use anyhow::{Context as _, Result};
-use api::surroundings::Surroundings;
+use api::env::Surroundings;
 use apiserver::{ApiServer, Cidr, DirectDialer, Fence, RuntimeConfig, UserInfo};
 use axum::body::Body;
 use client::{Identity, Selection, Source, SourceEvent, readable};
@@ -19,7 +19,7 @@ use tower::ServiceExt as _;
 
 use crate::{
     cli::ServerArgs,
-    identity::{Master, Settings},
+    pki::identity::{Master, Settings},
 };
 
 /// The prefix of a node's range of pod addresses: 254 pods.

@@ -7,12 +7,14 @@ use apiserver::Cidr;
 
 use crate::{
     cli::{MasterArgs, ServerArgs},
+    commands::token::Token,
     files,
-    identity::{self, Master, Ports, Settings},
     join::{self, MASTER_PATH, MasterRequest, MasterResponse},
     machine,
-    pki::Authorities,
-    token::Token,
+    pki::{
+        Authorities,
+        identity::{self, Master, Ports, Settings},
+    },
 };
 
 /// A new cluster, of this master alone.

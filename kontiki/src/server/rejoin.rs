@@ -30,11 +30,11 @@ use tokio_util::sync::CancellationToken;
 use super::{creation, token_through};
 use crate::{
     cli::ServerArgs,
+    commands::token::{Role, Token},
     files,
-    identity::{self, Master},
     join::{MasterResponse, service::JoinService},
     machine,
-    token::{Role, Token},
+    pki::identity::{self, Master},
 };
 
 const REJOINING: &str = "rejoining.json";

@@ -8,8 +8,10 @@ use client::{Kubeconfig, kubeconfig::Parts};
 use super::cluster::Cluster;
 use crate::{
     etcd, files,
-    identity::{self, Master},
-    pki::{Authorities, Leaf},
+    pki::{
+        Authorities, Leaf,
+        identity::{self, Master},
+    },
 };
 
 /// Writes `kubeconfig`, `etcdctl.env` and the etcd client's files, with certificates signed by the first master's authorities.

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{Up, cluster::Cluster};
-use crate::{etcd, objects, proxy};
+use crate::{commands::proxy, etcd, objects};
 
 /// How long one stage may take before the start is given up.
 const STAGE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -13,7 +13,7 @@ use super::{
     process::{self, Process},
     settings::Settings,
 };
-use crate::{files, moved_clock};
+use crate::{clock_offset, files};
 
 /// The file of the cluster's directory that tells every agent about mirrors and private registries.
 pub(super) const REGISTRIES: &str = "registries.yaml";
@@ -59,7 +59,7 @@ fn spawn(cluster: &Cluster, host: &Host, role: &str, creates: bool, program: &Pa
     let dir = folder.join(role);
     files::private_folder(&folder)?;
     let mut command = Command::new(std::path::absolute(program)?);
-    command.env(moved_clock::VARIABLE, cluster.clock_file(&host.name));
+    command.env(clock_offset::VARIABLE, cluster.clock_file(&host.name));
     if role == "server" {
         command.args(server_arguments(cluster, host, &dir, creates));
     } else {

@@ -1,4 +1,4 @@
-//! Faults of a host's clock: its processes take another time of day than the machine's, as [`crate::moved_clock`] lets them.
+//! Faults of a host's clock: its processes take another time of day than the machine's, as [`crate::clock_offset`] lets them.
 //!
 //! What was done to a clock is asked of the process itself: what time a master would write into an object that it makes, and what
 //! time an agent wrote into its node's lease.

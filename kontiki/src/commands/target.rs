@@ -4,7 +4,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 
-use crate::{cli::TargetArgs, etcd, identity::Master, pki::Pair, up::cluster::Cluster};
+use crate::{
+    cli::TargetArgs,
+    etcd,
+    pki::{Pair, identity::Master},
+    up::cluster::Cluster,
+};
 
 /// Where to look when nothing was said.
 const DEFAULTS: [&str; 2] = [".kontiki", "/var/lib/kontiki/server"];

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-use crate::{files, identity::Master, shutdown, target::Target};
+use crate::{commands::target::Target, files, pki::identity::Master, shutdown};
 
 const MARK: &str = "left";
 

@@ -14,7 +14,7 @@ use client::Kubeconfig;
 use serde_json::json;
 use tokio::{net::TcpStream, time::Instant};
 
-use crate::proxy;
+use crate::commands::proxy;
 
 /// How long a proxy may take until it listens.
 const PROXY_START_TIMEOUT: Duration = Duration::from_secs(5);

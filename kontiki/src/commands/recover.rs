@@ -22,11 +22,13 @@ use store::{
 
 use crate::{
     cli::RecoverArgs,
+    commands::{snapshot, target::Target},
     files,
-    identity::{self, Master},
-    pki::Authorities,
-    server, snapshot,
-    target::Target,
+    pki::{
+        Authorities,
+        identity::{self, Master},
+    },
+    server,
 };
 
 const IDENTITY: &str = "master.json.recovered";

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, bail};
 use client::Kubeconfig;
 use tokio_util::sync::CancellationToken;
 
-use crate::{etcd, objects, pki::authority_ends, proxy, up::cluster::Cluster};
+use crate::{commands::proxy, etcd, objects, pki::authority_ends, up::cluster::Cluster};
 
 /// Prints the masters, and then the nodes, which fails without a quorum.
 pub(crate) async fn show(dir: &Path, say: &mut dyn FnMut(&str)) -> Result<()> {

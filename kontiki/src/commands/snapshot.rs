@@ -15,10 +15,12 @@ use store::{
 
 use crate::{
     cli::{RestoreArgs, SaveArgs, SnapshotCommand},
-    identity::{self, Master},
-    pki::Authorities,
+    commands::target::Target,
+    pki::{
+        Authorities,
+        identity::{self, Master},
+    },
     server,
-    target::Target,
 };
 
 pub(crate) mod schedule;

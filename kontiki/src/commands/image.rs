@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use node_agent::image::{Inventory, Listed};
 
-use crate::{identity::Node, status::align, up::cluster::Cluster};
+use crate::{commands::status::align, pki::identity::Node, up::cluster::Cluster};
 
 /// Where to look without `--dir`.
 const DEFAULTS: [&str; 2] = [".kontiki", "/var/lib/kontiki/agent"];

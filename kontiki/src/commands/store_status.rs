@@ -4,7 +4,11 @@ use anyhow::Result;
 use futures_util::future::join_all;
 use proto::etcdserverpb::{Member, StatusResponse};
 
-use crate::{cli::TargetArgs, pki::authority_ends, status::align, target::Target};
+use crate::{
+    cli::TargetArgs,
+    commands::{status::align, target::Target},
+    pki::authority_ends,
+};
 
 /// The table, as text.
 pub(crate) async fn table(args: &TargetArgs) -> Result<String> {

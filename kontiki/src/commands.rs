@@ -1,0 +1,12 @@
+//! The subcommands that an administrator runs against a cluster or a master's directory.
+
+pub(crate) mod credential;
+pub(crate) mod image;
+pub(crate) mod leave;
+pub(crate) mod proxy;
+pub(crate) mod recover;
+pub(crate) mod snapshot;
+pub(crate) mod status;
+pub(crate) mod store_status;
+pub(crate) mod target;
+pub(crate) mod token;
