@@ -69,7 +69,7 @@ bench: ## Figures beside etcd, kube-apiserver and the kubelet, as in docs/explan
 ifeq ($(BUILD),dist)
 	@test -x target/dist/kontiki || { echo "there is no dist build: run make dist first" >&2; exit 1; }
 else
-	cargo build --release --locked -p kontiki -p chaos-tests --bins
+	cargo build --release --locked -p kontiki -p bench --bins
 endif
 	@echo "Figures of the $(BUILD) build."
 	@$(SUDO) target/$(BUILD)/kontiki-bench --kontiki target/$(BUILD)/kontiki

@@ -9,13 +9,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use chaos_tests::{
-    bench::{api::Endpoint, pod_starts::PodStarts, processes},
-    offline,
-    stock::Stock,
-};
+use bench::{api::Endpoint, pod_starts::PodStarts, processes};
 use clap::Parser;
 use kontiki::pki::Pair;
+use test_cluster::{offline, stock::Stock};
 
 const API_PORT: u16 = 6443;
 
@@ -52,7 +49,7 @@ fn main() -> Result<()> {
         tracing::debug!("a TLS provider was installed before");
     }
     // One thread, since each cluster moves the calling thread into its network namespace.
-    chaos_tests::bench::runtime(false)?.block_on(async {
+    bench::runtime(false)?.block_on(async {
         tokio::select! {
             biased;
             // The clusters are removed on the way out.

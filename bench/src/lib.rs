@@ -15,6 +15,7 @@ pub mod disk;
 pub mod etcd;
 pub mod faults;
 pub mod kube_apiserver;
+pub mod load;
 pub mod masters;
 pub mod pod_starts;
 pub mod processes;

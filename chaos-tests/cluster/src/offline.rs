@@ -15,7 +15,7 @@ use crate::{Cluster, command::succeed};
 /// # Panics
 /// When it has not been built.
 pub fn image_archive(name: &str) -> PathBuf {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../target/tools/images/{name}.tar"));
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../target/tools/images/{name}.tar"));
     assert!(path.exists(), "{} is missing: run tools/test-images", path.display());
     path
 }

@@ -11,7 +11,7 @@ use nix::sched::{CloneFlags, setns};
 use crate::command::{run, succeed};
 
 /// The script that starts and stops it.
-pub const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tools/stock");
+pub const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tools/stock");
 
 /// A running stock cluster with the images `busybox:1` and `debian:12`; dropping it removes it.
 pub struct Stock {

@@ -7,20 +7,18 @@ use std::{
 };
 
 use anyhow::Result;
-use chaos_tests::{
-    bench::{
-        FILL_BYTES, FILL_KEYS, SETTLING, ceiling, disk, etcd,
-        etcd::Etcd,
-        faults,
-        masters::Masters,
-        processes,
-        running::Running,
-        server::{self, Members},
-        table::{self, Run},
-        turns::{self, Build},
-        watchers::{self, Watchers},
-    },
+use bench::{
+    FILL_BYTES, FILL_KEYS, SETTLING, ceiling, disk,
+    etcd::{self, Etcd},
+    faults,
     load::{self, Figures, Load, Operation},
+    masters::Masters,
+    processes,
+    running::Running,
+    server::{self, Members},
+    table::{self, Run},
+    turns::{self, Build},
+    watchers::{self, Watchers},
 };
 use clap::{Parser, ValueEnum};
 use kontiki::EtcdAccess;
@@ -91,7 +89,7 @@ fn main() -> Result<()> {
     if rustls::crypto::ring::default_provider().install_default().is_err() {
         tracing::debug!("a TLS provider was installed before");
     }
-    let runtime = chaos_tests::bench::runtime(arguments.ceiling.is_some())?;
+    let runtime = bench::runtime(arguments.ceiling.is_some())?;
     match (arguments.ceiling, &arguments.pki) {
         (Some(port), Some(pki)) => runtime.block_on(ceiling::serve(([127, 0, 0, 1], port).into(), pki)),
         _ => runtime.block_on(async {

@@ -7,22 +7,20 @@ use std::{
 };
 
 use anyhow::Result;
-use chaos_tests::{
-    Cluster,
-    bench::{
-        SETTLING,
-        api::{self, Endpoint, Operation},
-        api_ceiling, api_pods,
-        api_servers::Ceiling,
-        api_watchers,
-        kube_apiserver::KubeApiserver,
-        masters::Masters,
-        processes,
-        table::{self, Run},
-    },
+use bench::{
+    SETTLING,
+    api::{self, Endpoint, Operation},
+    api_ceiling, api_pods,
+    api_servers::Ceiling,
+    api_watchers,
+    kube_apiserver::KubeApiserver,
     load::Figures,
+    masters::Masters,
+    processes,
+    table::{self, Run},
 };
 use clap::Parser;
+use test_cluster::Cluster;
 
 /// Runs of each load; the median is kept.
 const RUNS: usize = 3;
@@ -62,7 +60,7 @@ fn main() -> Result<()> {
     if rustls::crypto::ring::default_provider().install_default().is_err() {
         tracing::debug!("a TLS provider was installed before");
     }
-    let runtime = chaos_tests::bench::runtime(arguments.ceiling.is_some())?;
+    let runtime = bench::runtime(arguments.ceiling.is_some())?;
     match (arguments.ceiling, &arguments.pki) {
         (Some(port), Some(pki)) => runtime.block_on(api_ceiling::serve(([127, 0, 0, 1], port).into(), pki)),
         _ => runtime.block_on(async {

@@ -1,0 +1,10 @@
+//! Tests of the built program that take minutes. `make test-slow` runs them; they need root.
+
+use std::path::Path;
+
+/// The program under test, of this very build.
+pub(crate) fn program() -> &'static Path {
+    let root = nix::unistd::geteuid().is_root();
+    assert!(root, "these tests make network namespaces: run them as root (`sudo make test-slow`)");
+    Path::new(env!("CARGO_BIN_EXE_kontiki-under-test"))
+}
