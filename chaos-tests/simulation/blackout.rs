@@ -6,21 +6,21 @@ use proto::etcdserverpb::{PutRequest, RangeRequest};
 use store::{Proposal, world::Planted};
 
 use crate::{
-    chance::Chance,
     cluster::{Cluster, Crash, LIMITS, Settings},
+    rng::Rng,
     run::{in_simulated_time, within},
 };
 
 /// Longer than the messages of a write take.
 const FLUSH: Duration = Duration::from_millis(30);
-/// Chance decides what is left of the bytes that were not flushed.
+/// The seed decides what is left of the bytes that were not flushed.
 const SEEDS: u64 = 10;
 
 /// Whether the write is there when the power is back.
 fn survives(seed: u64, planted: Option<Planted>) -> bool {
     let story = async {
         let settings = Settings { members: 3, limits: LIMITS, planted, tenant: None };
-        let cluster = Cluster::create(&Chance::new(seed), settings).await;
+        let cluster = Cluster::create(&Rng::new(seed), settings).await;
         let _closing = cluster.net.closing();
         let (member, places) = (|| cluster.member(1).expect("it runs"), cluster.places());
         places.iter().for_each(|place| cluster.disk(*place).slow_down(FLUSH));

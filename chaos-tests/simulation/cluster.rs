@@ -13,9 +13,9 @@ use store::{
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    chance::Chance,
     disk::{Platter, Wear},
     network::{Net, Place, SILENCE_MAX},
+    rng::Rng,
 };
 
 const CLUSTER: u64 = 0xC1;
@@ -107,7 +107,7 @@ struct State {
 #[derive(Clone)]
 pub(crate) struct Cluster {
     pub(crate) net: Net,
-    chance: Chance,
+    rng: Rng,
     settings: Settings,
     state: Arc<Mutex<State>>,
 }
@@ -146,9 +146,9 @@ fn client_url(member: Place) -> String {
 
 impl Cluster {
     /// Members 1 to `members`, all voters.
-    pub(crate) async fn create(chance: &Chance, settings: Settings) -> Self {
+    pub(crate) async fn create(rng: &Rng, settings: Settings) -> Self {
         let members = settings.members;
-        let cluster = Self { net: Net::new(chance.fork()), chance: chance.fork(), settings, state: Arc::default() };
+        let cluster = Self { net: Net::new(rng.fork()), rng: rng.fork(), settings, state: Arc::default() };
         cluster.start(1, Start::Init).await.expect("the first member starts");
         for member in 2..=members {
             let first = cluster.member(1).expect("the first member runs");
@@ -179,7 +179,7 @@ impl Cluster {
 
     /// A machine that is not part of the cluster yet.
     fn reserve(&self, member: Place) {
-        let disk = Platter::new(self.chance.fork());
+        let disk = Platter::new(self.rng.fork());
         let machine =
             Machine { disk, introduced: BTreeMap::new(), gone: true, busy: false, in_doubt: false, running: None };
         self.state.lock().machines.insert(member, machine);
@@ -190,7 +190,7 @@ impl Cluster {
         let (disk, introduced) = {
             let mut state = self.state.lock();
             let machine = state.machines.entry(member).or_insert_with(|| Machine {
-                disk: Platter::new(self.chance.fork()),
+                disk: Platter::new(self.rng.fork()),
                 introduced: BTreeMap::new(),
                 gone: false,
                 busy: false,
@@ -204,17 +204,17 @@ impl Cluster {
         };
         let (alive, hold) = (CancellationToken::new(), Hold::default());
         self.net.belongs_to(member, hold.clone());
-        let chance = self.chance.fork();
+        let rng = self.rng.fork();
         let world = World {
             disk: disk.mount(alive.clone()),
             network: self.net.of_member(member),
-            random: Arc::new(move || chance.bits()),
+            random: Arc::new(move || rng.bits()),
             threads: Threads::None,
             hold: Some(hold.clone()),
             planted: self.settings.planted,
         };
         let store = Store::start_in(config(member, self.settings.limits, start, introduced), world).await?;
-        let generation = self.chance.bits();
+        let generation = self.rng.bits();
         let end = alive.child_token();
         if let Some(tenant) = &self.settings.tenant {
             tenant(&self.net, Process { member, store: store.clone(), hold: hold.clone(), end: end.clone() });

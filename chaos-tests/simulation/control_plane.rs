@@ -1,20 +1,20 @@
 //! The whole control plane: stores, API servers, controllers and scheduler of three masters or more, nodes and users around them.
 //!
-//! One run: trouble for a while; then everything heals, must reach the state that a cluster without trouble reaches, serve users
+//! One run: faults for a while; then everything heals, must reach the state that a cluster without faults reaches, serve users
 //! with nothing wrong any more, reach that state again and stay there; then the evidence is looked at.
 
 mod client;
 mod end_state;
 mod evidence;
+mod faults;
 mod invariants;
 mod journal;
 mod lives;
 pub(crate) mod master;
 mod node;
+mod object_history;
 mod routes;
 mod seeds;
-mod tale;
-mod trouble;
 mod watcher;
 mod workload;
 
@@ -31,19 +31,19 @@ use tokio::{task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    chance::Chance,
     cluster::{Cluster, Settings},
     network::{Place, Traversed},
+    rng::Rng,
     run::{Leaders, in_simulated_time, observe, within},
     truth::{Story, Truth},
 };
 use client::{Answer, Client};
+use faults::{Injected, Schedule, Victims};
 use invariants::Evidence;
 use journal::{Journal, Told};
 use master::Masters;
 use node::{FIRST_NODE, Nodes};
-use tale::{ROOT, Tale};
-use trouble::{Injected, Schedule, Victims};
+use object_history::{ObjectHistory, ROOT};
 use watcher::{Heard, Log};
 use workload::User;
 
@@ -56,9 +56,9 @@ const WATCHED: [(&str, &str); 3] = [
     ("/api/v1/pods", "pods/"),
     ("/apis/apps/v1/replicasets", "apps/replicasets/"),
 ];
-/// How long there is trouble.
+/// How long faults are injected.
 const TORMENT: Duration = Duration::from_secs(30);
-/// How soon after the last trouble everything is as it should be.
+/// How soon after the last fault everything is as it should be.
 const RECOVERY: Duration = Duration::from_secs(90);
 /// For how long users work then, with nothing wrong.
 const CALM: Duration = Duration::from_secs(6);
@@ -105,41 +105,41 @@ pub(crate) struct Report {
     pub(crate) fingerprint: u64,
 }
 
-/// The trouble that a seed stands for.
+/// The faults that a seed stands for.
 pub(crate) fn schedule_of(seed: u64) -> Schedule {
-    trouble::draw(&Chance::new(!seed), TORMENT)
+    faults::draw(&Rng::new(!seed), TORMENT)
 }
 
-/// Runs one seed with the trouble given. An error names what was violated.
+/// Runs one seed with the faults given. An error names what was violated.
 pub(crate) fn run(seed: u64, schedule: Schedule, planted: Option<Planted>) -> Result<Report, String> {
     in_simulated_time(seed, planted.is_some(), simulate(seed, schedule, planted))
 }
 
 async fn simulate(seed: u64, schedule: Schedule, planted: Option<Planted>) -> Result<Report, String> {
-    let chance = Chance::new(seed);
+    let rng = Rng::new(seed);
     let started = Instant::now();
-    let masters = Masters::new(&chance, planted);
+    let masters = Masters::new(&rng, planted);
     let settings = Settings { members: 3, limits: LIMITS, planted: None, tenant: Some(masters.tenant()) };
-    let cluster = Cluster::create(&chance, settings).await;
+    let cluster = Cluster::create(&rng, settings).await;
     let _closing = cluster.net.closing();
     let (truth, leaders, journal) = (Truth::default(), Leaders::default(), Journal::default());
     let stop = CancellationToken::new();
     let mut observers = JoinSet::new();
     observers.spawn(observe(cluster.clone(), EVERYTHING, truth.clone(), leaders.clone(), stop.clone()));
-    until_ready(&cluster, &chance).await?;
-    let nodes = Nodes::new(&cluster, &masters, chance.fork());
+    until_ready(&cluster, &rng).await?;
+    let nodes = Nodes::new(&cluster, &masters, rng.fork());
     (0..NODES).for_each(|node| nodes.start(FIRST_NODE + node));
     let logs = WATCHED.map(|_| Log::default());
     for (at, (log, (path, _))) in (FIRST_WATCHER..).zip(logs.iter().zip(WATCHED)) {
         let user = UserInfo::new("watcher", [MASTERS]);
-        let client = Client::new(&cluster, chance.fork(), at, user, "watcher");
-        observers.spawn(watcher::watch(client, chance.fork(), path, log.clone(), stop.clone()));
+        let client = Client::new(&cluster, rng.fork(), at, user, "watcher");
+        observers.spawn(watcher::watch(client, rng.fork(), path, log.clone(), stop.clone()));
     }
-    let user = |id| User::new(&cluster, chance.fork(), journal.clone(), id, started);
+    let user = |id| User::new(&cluster, rng.fork(), journal.clone(), id, started);
     let mut users: Vec<User> = (0..USERS).map(user).collect();
     let victims = Victims { cluster: cluster.clone(), masters, nodes };
     let (injected, healed) = work_during(&mut users, async {
-        let injected = trouble::torment(&victims, schedule, TORMENT).await;
+        let injected = faults::torment(&victims, schedule, TORMENT).await;
         (injected, started.elapsed())
     })
     .await;
@@ -167,7 +167,8 @@ async fn simulate(seed: u64, schedule: Schedule, planted: Option<Planted>) -> Re
     }
     let heard = WATCHED.iter().zip(&logs).map(|((_, kind), log)| (*kind, log.all())).collect();
     let (lives, routes) = (victims.nodes.lives().all(), victims.nodes.routes().all());
-    let evidence = Evidence { calls: journal.all(), tale: Tale::of(&story), heard, lives, routes, started, calm };
+    let evidence =
+        Evidence { calls: journal.all(), history: ObjectHistory::of(&story), heard, lives, routes, started, calm };
     for (name, check) in invariants::ALL {
         check(&evidence).map_err(|what| format!("{name}: {what}"))?;
     }
@@ -198,7 +199,7 @@ fn report(
         unknown: told(|told| matches!(told, Told::Unknown)),
         refused: told(|told| matches!(told, Told::Refused(..))),
         revisions: story.revisions.len() as u64,
-        pods: evidence.tale.of_kind("pods/").filter(|event| event.before.is_none()).count() as u64,
+        pods: evidence.history.of_kind("pods/").filter(|event| event.before.is_none()).count() as u64,
         successions: victims.nodes.lives().successions(),
         routed: (led.len() as u64, led.iter().filter(|(at, _)| *at >= evidence.calm).count() as u64),
         terms,
@@ -237,8 +238,8 @@ async fn work_during<T>(users: &mut Vec<User>, something: impl Future<Output = T
 }
 
 /// Waits until every master answers as it should.
-async fn until_ready(cluster: &Cluster, chance: &Chance) -> Result<(), String> {
-    let client = Client::new(cluster, chance.fork(), FIRST_WATCHER - 1, UserInfo::new("probe", [MASTERS]), "probe");
+async fn until_ready(cluster: &Cluster, rng: &Rng) -> Result<(), String> {
+    let client = Client::new(cluster, rng.fork(), FIRST_WATCHER - 1, UserInfo::new("probe", [MASTERS]), "probe");
     let mut ready = 0;
     within(RECOVERY, Duration::from_millis(100), async || {
         if ready >= 10 {

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use store::world::{Disk, DiskFile, Engine, EngineError};
 use tokio_util::sync::CancellationToken;
 
-use crate::chance::Chance;
+use crate::rng::Rng;
 use content::Content;
 use rows::Rows;
 
@@ -84,12 +84,12 @@ impl State {
 #[derive(Clone, Debug)]
 pub(crate) struct Platter {
     state: Arc<Mutex<State>>,
-    chance: Chance,
+    rng: Rng,
 }
 
 impl Platter {
-    pub(crate) fn new(chance: Chance) -> Self {
-        Self { state: Arc::default(), chance }
+    pub(crate) fn new(rng: Rng) -> Self {
+        Self { state: Arc::default(), rng }
     }
 
     /// As one process sees it, until that process dies.
@@ -125,13 +125,13 @@ impl Platter {
         };
         let files: Vec<_> =
             state.files.iter().filter(|(path, _)| is_put_away(path)).map(|(_, content)| content).collect();
-        let at = self.chance.below(files.len() + state.rows.len().max(1));
+        let at = self.rng.below(files.len() + state.rows.len().max(1));
         state.wear.rotten_bits += 1;
         if let Some(content) = files.get(at) {
             let mut content = content.lock();
             if !content.bytes.is_empty() {
-                let byte = self.chance.below(content.bytes.len());
-                content.bytes[byte] ^= 1 << self.chance.below(8);
+                let byte = self.rng.below(content.bytes.len());
+                content.bytes[byte] ^= 1 << self.rng.below(8);
             }
         } else if let Some(rows) = state.rows.values().nth(at - files.len()) {
             rows.rot();
@@ -168,7 +168,7 @@ impl Platter {
         let mut guard = self.state.lock();
         let state = &mut *guard;
         let groups = std::mem::take(&mut state.names_unflushed);
-        let kept = self.chance.below(groups.len() + 1);
+        let kept = self.rng.below(groups.len() + 1);
         for change in groups.into_iter().skip(kept).rev().flat_map(|group| group.into_iter().rev()) {
             let NameChange::Set(name, before) = change;
             state.wear.names_lost += 1;
@@ -178,7 +178,7 @@ impl Platter {
             };
         }
         for content in state.files.values() {
-            content.lock().lose_power(&self.chance, &mut state.wear);
+            content.lock().lose_power(&self.rng, &mut state.wear);
         }
         for rows in state.rows.values() {
             rows.lose_power();
@@ -281,8 +281,8 @@ impl Disk for Mounted {
 
     fn rows(&self, folder: &Path) -> Result<Box<dyn Engine>, EngineError> {
         let mut state = self.state().map_err(rows::failed)?;
-        let chance = &self.platter.chance;
-        let rows = state.rows.entry(folder.to_path_buf()).or_insert_with(|| Rows::new(chance.fork())).clone();
+        let rng = &self.platter.rng;
+        let rows = state.rows.entry(folder.to_path_buf()).or_insert_with(|| Rows::new(rng.fork())).clone();
         Ok(Box::new(rows.opened(self.alive.clone())))
     }
 
@@ -295,7 +295,7 @@ impl Disk for Mounted {
         let mut state = self.platter.state.lock();
         state.wear.flushes += 1;
         if state.flush.is_zero() {
-            return self.platter.chance.millis(0..2);
+            return self.platter.rng.millis(0..2);
         }
         state.wear.slow_flushes += 1;
         state.flush

@@ -5,9 +5,9 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 use crate::{
-    chance::Chance,
     cluster::{Cluster, Crash},
     network::Place,
+    rng::Rng,
 };
 
 /// The kinds of faults.
@@ -89,28 +89,28 @@ pub(crate) type Schedule<F = Fault> = Vec<Step<F>>;
 pub(crate) type Injected<F = Fault> = BTreeMap<F, u64>;
 
 /// Draws the faults for a time.
-pub(crate) fn draw(chance: &Chance, during: Duration) -> Schedule {
-    draw_from(chance, during, |chance| *chance.pick(ALL))
+pub(crate) fn draw(rng: &Rng, during: Duration) -> Schedule {
+    draw_from(rng, during, |rng| *rng.pick(ALL))
 }
 
 /// Draws for a time what `fault` draws for one moment.
-pub(crate) fn draw_from<F>(chance: &Chance, during: Duration, fault: impl Fn(&Chance) -> F) -> Schedule<F> {
+pub(crate) fn draw_from<F>(rng: &Rng, during: Duration, fault: impl Fn(&Rng) -> F) -> Schedule<F> {
     let mut schedule = Schedule::new();
     let mut at = Duration::ZERO;
     loop {
-        let pause = chance.millis(200..2600);
+        let pause = rng.millis(200..2600);
         at += pause;
         if at > during {
             return schedule;
         }
-        let (fault, seed, heals) = (fault(chance), chance.bits(), chance.one_in(2));
+        let (fault, seed, heals) = (fault(rng), rng.bits(), rng.one_in(2));
         schedule.push(Step { pause, fault, seed, heals });
     }
 }
 
 /// Does harm as scheduled for a time; then everything is whole again.
 pub(crate) async fn torment(cluster: Cluster, schedule: Schedule, during: Duration) -> Injected {
-    let injected = go_through(&cluster, schedule, during, async |chance, fault| inject(&cluster, chance, fault).await);
+    let injected = go_through(&cluster, schedule, during, async |rng, fault| inject(&cluster, rng, fault).await);
     let injected = injected.await;
     heal(&cluster).await;
     injected
@@ -121,7 +121,7 @@ pub(crate) async fn go_through<F: Copy + Ord>(
     cluster: &Cluster,
     schedule: Schedule<F>,
     during: Duration,
-    inject: impl AsyncFn(&Chance, F),
+    inject: impl AsyncFn(&Rng, F),
 ) -> Injected<F> {
     let mut injected = Injected::new();
     let end = Instant::now() + during;
@@ -129,7 +129,7 @@ pub(crate) async fn go_through<F: Copy + Ord>(
         tokio::time::sleep(step.pause).await;
         *injected.entry(step.fault).or_default() += 1;
         cluster.note_overlap();
-        inject(&Chance::new(step.seed), step.fault).await;
+        inject(&Rng::new(step.seed), step.fault).await;
         if step.heals {
             cluster.net.heal();
         }
@@ -148,9 +148,9 @@ pub(crate) async fn heal(cluster: &Cluster) {
     }
 }
 
-pub(crate) async fn inject(cluster: &Cluster, chance: &Chance, fault: Fault) {
+pub(crate) async fn inject(cluster: &Cluster, rng: &Rng, fault: Fault) {
     let places = cluster.places();
-    let any = *chance.pick(&places);
+    let any = *rng.pick(&places);
     let leader = cluster.leader().unwrap_or(any);
     let others = |member: Place| places.iter().copied().filter(move |other| *other != member);
     let cut_off = |member: Place| {
@@ -160,15 +160,15 @@ pub(crate) async fn inject(cluster: &Cluster, chance: &Chance, fault: Fault) {
         }
     };
     match fault {
-        Fault::KillLeader => down(cluster, chance, &[leader], Crash::Process),
-        Fault::KillAny => down(cluster, chance, &[any], Crash::Process),
-        Fault::KillAll => down(cluster, chance, &places, Crash::Process),
-        Fault::PowerLoss => down(cluster, chance, &[any], Crash::Power),
-        Fault::PowerLossOfAll => down(cluster, chance, &places, Crash::Power),
+        Fault::KillLeader => down(cluster, rng, &[leader], Crash::Process),
+        Fault::KillAny => down(cluster, rng, &[any], Crash::Process),
+        Fault::KillAll => down(cluster, rng, &places, Crash::Process),
+        Fault::PowerLoss => down(cluster, rng, &[any], Crash::Power),
+        Fault::PowerLossOfAll => down(cluster, rng, &places, Crash::Power),
         Fault::IsolateLeader => cut_off(leader),
         Fault::IsolateAny => cut_off(any),
         Fault::Split => {
-            let side: Vec<bool> = places.iter().map(|_| chance.one_in(2)).collect();
+            let side: Vec<bool> = places.iter().map(|_| rng.one_in(2)).collect();
             for (a, on_a) in places.iter().zip(&side) {
                 for (b, on_b) in places.iter().zip(&side) {
                     if on_a != on_b {
@@ -179,7 +179,7 @@ pub(crate) async fn inject(cluster: &Cluster, chance: &Chance, fault: Fault) {
         }
         Fault::OneWay => {
             for other in others(any) {
-                if chance.one_in(2) { cluster.net.cut(any, other) } else { cluster.net.cut(other, any) }
+                if rng.one_in(2) { cluster.net.cut(any, other) } else { cluster.net.cut(other, any) }
             }
         }
         Fault::Bridge => {
@@ -190,59 +190,59 @@ pub(crate) async fn inject(cluster: &Cluster, chance: &Chance, fault: Fault) {
         }
         Fault::SlowLink => {
             for other in others(any) {
-                cluster.net.slow_down(any, other, chance.millis(5..400));
-                cluster.net.slow_down(other, any, chance.millis(5..400));
+                cluster.net.slow_down(any, other, rng.millis(5..400));
+                cluster.net.slow_down(other, any, rng.millis(5..400));
             }
         }
         Fault::BreakConnections => others(any).for_each(|other| cluster.net.break_between(any, other)),
-        Fault::PauseLeader => pause(cluster, chance, leader),
-        Fault::PauseAny => pause(cluster, chance, any),
-        Fault::StopInOrder => stop(cluster, chance, if chance.one_in(2) { leader } else { any }),
+        Fault::PauseLeader => pause(cluster, rng, leader),
+        Fault::PauseAny => pause(cluster, rng, any),
+        Fault::StopInOrder => stop(cluster, rng, if rng.one_in(2) { leader } else { any }),
         Fault::SlowDisk | Fault::BrokenDisk | Fault::FailedFlush | Fault::FullDisk | Fault::BitRot => {
-            harm_disk(cluster, chance, fault, any);
+            harm_disk(cluster, rng, fault, any);
         }
         Fault::MemberJoins | Fault::MemberLeaves | Fault::TransferLeader | Fault::Compact => {
-            ask(cluster, chance, fault, any).await;
+            ask(cluster, rng, fault, any).await;
         }
     }
 }
 
 /// What a disk does to its member.
-fn harm_disk(cluster: &Cluster, chance: &Chance, fault: Fault, member: Place) {
+fn harm_disk(cluster: &Cluster, rng: &Rng, fault: Fault, member: Place) {
     match fault {
-        Fault::SlowDisk => pass(cluster, chance, member, |cluster, chance, member| {
-            cluster.disk(member).slow_down(chance.millis(50..3000));
+        Fault::SlowDisk => pass(cluster, rng, member, |cluster, rng, member| {
+            cluster.disk(member).slow_down(rng.millis(50..3000));
         }),
-        Fault::BrokenDisk => pass(cluster, chance, member, |cluster, _, member| cluster.disk(member).break_down()),
+        Fault::BrokenDisk => pass(cluster, rng, member, |cluster, _, member| cluster.disk(member).break_down()),
         Fault::FailedFlush => cluster.disk(member).fail_a_flush(),
-        Fault::FullDisk => pass(cluster, chance, member, |cluster, chance, member| {
-            cluster.disk(member).fill_up(chance.below(ROOM_MAX));
+        Fault::FullDisk => pass(cluster, rng, member, |cluster, rng, member| {
+            cluster.disk(member).fill_up(rng.below(ROOM_MAX));
         }),
-        _ => rot(cluster, chance, member),
+        _ => rot(cluster, rng, member),
     }
 }
 
 /// What an operator might ask for at a bad moment.
-async fn ask(cluster: &Cluster, chance: &Chance, fault: Fault, member: Place) {
+async fn ask(cluster: &Cluster, rng: &Rng, fault: Fault, member: Place) {
     let own = cluster.clone();
     match fault {
         Fault::MemberJoins => drop(tokio::spawn(async move { own.grow().await })),
         Fault::MemberLeaves => drop(tokio::spawn(async move { own.remove(member).await })),
         Fault::TransferLeader => {
             if let Some(store) = cluster.member(member) {
-                let to = *chance.pick(&cluster.places());
+                let to = *rng.pick(&cluster.places());
                 // Refused or not: what matters is what clients see.
                 drop(tokio::time::timeout(Duration::from_secs(1), store.move_leader(to)).await);
             }
         }
-        _ => compact(cluster, chance, member).await,
+        _ => compact(cluster, rng, member).await,
     }
 }
 
 /// Takes members down, and brings them back one after the other.
-fn down(cluster: &Cluster, chance: &Chance, members: &[Place], how: Crash) {
+fn down(cluster: &Cluster, rng: &Rng, members: &[Place], how: Crash) {
     for member in members {
-        let (cluster, member, pause) = (cluster.clone(), *member, chance.millis(50..4000));
+        let (cluster, member, pause) = (cluster.clone(), *member, rng.millis(50..4000));
         tokio::spawn(async move {
             if how == Crash::Power {
                 until_it_hurts(&cluster, member).await;
@@ -255,14 +255,14 @@ fn down(cluster: &Cluster, chance: &Chance, members: &[Place], how: Crash) {
 }
 
 /// A process that does not run for a time.
-fn pause(cluster: &Cluster, chance: &Chance, member: Place) {
-    let (cluster, time) = (cluster.clone(), chance.millis(50..6000));
+fn pause(cluster: &Cluster, rng: &Rng, member: Place) {
+    let (cluster, time) = (cluster.clone(), rng.millis(50..6000));
     tokio::spawn(async move { cluster.pause(member, time).await });
 }
 
 /// A restart in order.
-fn stop(cluster: &Cluster, chance: &Chance, member: Place) {
-    let (cluster, pause) = (cluster.clone(), chance.millis(50..4000));
+fn stop(cluster: &Cluster, rng: &Rng, member: Place) {
+    let (cluster, pause) = (cluster.clone(), rng.millis(50..4000));
     tokio::spawn(async move {
         cluster.stop(member).await;
         tokio::time::sleep(pause).await;
@@ -271,12 +271,12 @@ fn stop(cluster: &Cluster, chance: &Chance, member: Place) {
 }
 
 /// Damage that a process finds when it starts. One member can be lost that way, if all others are whole.
-fn rot(cluster: &Cluster, chance: &Chance, member: Place) {
+fn rot(cluster: &Cluster, rng: &Rng, member: Place) {
     if cluster.is_whole() {
         cluster.crash(member, Crash::Process);
         cluster.disk(member).rot();
         cluster.doubt(member, true);
-        let (cluster, pause) = (cluster.clone(), chance.millis(50..1000));
+        let (cluster, pause) = (cluster.clone(), rng.millis(50..1000));
         tokio::spawn(async move {
             tokio::time::sleep(pause).await;
             cluster.bring_back(member).await;
@@ -296,9 +296,9 @@ async fn until_it_hurts(cluster: &Cluster, member: Place) {
 }
 
 /// A fault of a disk that passes.
-fn pass(cluster: &Cluster, chance: &Chance, member: Place, fault: impl Fn(&Cluster, &Chance, Place)) {
-    fault(cluster, chance, member);
-    let (cluster, pause) = (cluster.clone(), chance.millis(200..4000));
+fn pass(cluster: &Cluster, rng: &Rng, member: Place, fault: impl Fn(&Cluster, &Rng, Place)) {
+    fault(cluster, rng, member);
+    let (cluster, pause) = (cluster.clone(), rng.millis(200..4000));
     tokio::spawn(async move {
         tokio::time::sleep(pause).await;
         cluster.disk(member).repair();
@@ -306,9 +306,9 @@ fn pass(cluster: &Cluster, chance: &Chance, member: Place, fault: impl Fn(&Clust
 }
 
 /// Forgets history, but for some of the latest.
-async fn compact(cluster: &Cluster, chance: &Chance, member: Place) {
+async fn compact(cluster: &Cluster, rng: &Rng, member: Place) {
     let Some(store) = cluster.member(member) else { return };
-    let upto = store.status().revision - 30 - i64::try_from(chance.below(60)).unwrap_or_default();
+    let upto = store.status().revision - 30 - i64::try_from(rng.below(60)).unwrap_or_default();
     let request = store::etcdserverpb::CompactionRequest { revision: upto.max(1), physical: false };
     // What is compacted already, or cannot be now, stays as it is.
     drop(tokio::time::timeout(Duration::from_secs(1), store.compact(request)).await);

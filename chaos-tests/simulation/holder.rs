@@ -9,7 +9,7 @@ use store::world::PeerChannel;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::{chance::Chance, cluster::Cluster, network::Place};
+use crate::{cluster::Cluster, network::Place, rng::Rng};
 
 const HOLDER: Place = 3000;
 /// Shorter than most cuts and pauses.
@@ -18,11 +18,11 @@ const TTL: Duration = Duration::from_secs(2);
 const PATIENCE: Duration = Duration::from_millis(300);
 
 /// Holds one lease after the other until told to stop. An error when one ended early, or none was ever renewed.
-pub(crate) async fn hold(cluster: Cluster, chance: Chance, stop: CancellationToken) -> Result<(), String> {
+pub(crate) async fn hold(cluster: Cluster, rng: Rng, stop: CancellationToken) -> Result<(), String> {
     let (mut held, mut renewals) = (None, 0);
     while !stop.is_cancelled() {
-        sleep(chance.millis(200..500)).await;
-        let mut client = LeaseClient::new(cluster.net.client(HOLDER, *chance.pick(&cluster.places())));
+        sleep(rng.millis(200..500)).await;
+        let mut client = LeaseClient::new(cluster.net.client(HOLDER, *rng.pick(&cluster.places())));
         let asked = Instant::now();
         let Some((id, until)) = held else {
             let grant = client.lease_grant(LeaseGrantRequest { id: 0, ttl: TTL.as_secs().cast_signed() });

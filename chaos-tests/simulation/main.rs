@@ -2,7 +2,6 @@
 //! jumps to the next event.
 
 mod blackout;
-mod chance;
 mod cluster;
 mod control_plane;
 mod disk;
@@ -14,6 +13,7 @@ mod invariants;
 mod minority;
 mod network;
 mod record;
+mod rng;
 mod run;
 mod seeds;
 mod table;

@@ -7,9 +7,9 @@ use store::{Proposal, Status, Store, world::Planted};
 use tokio::time::timeout;
 
 use crate::{
-    chance::Chance,
     cluster::{Cluster, Crash, LIMITS, Settings},
     network::Place,
+    rng::Rng,
     run::{in_simulated_time, within},
 };
 
@@ -18,7 +18,7 @@ const MOMENT: Duration = Duration::from_millis(30);
 
 /// A cluster in which everybody votes and knows what is committed, its leader, and the others.
 async fn settled(members: u64, planted: Option<Planted>) -> Result<(Cluster, Place, Vec<Place>), String> {
-    let cluster = Cluster::create(&Chance::new(1), Settings { members, limits: LIMITS, planted, tenant: None }).await;
+    let cluster = Cluster::create(&Rng::new(1), Settings { members, limits: LIMITS, planted, tenant: None }).await;
     let (places, pause) = (cluster.places(), Duration::from_millis(100));
     within(Duration::from_secs(30), pause, async || {
         let mut statuses = places.iter().map(|place| cluster.member(*place).expect("it runs").status());

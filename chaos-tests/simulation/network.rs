@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tower::util::BoxCloneSyncService;
 
-use crate::chance::Chance;
+use crate::rng::Rng;
 use call::Caller;
 
 /// A member or a client on the network.
@@ -107,7 +107,7 @@ struct Port {
 pub(crate) struct Net {
     state: Arc<Mutex<State>>,
     changed: Arc<watch::Sender<()>>,
-    chance: Chance,
+    rng: Rng,
 }
 
 thread_local! {
@@ -138,10 +138,10 @@ impl Net {
         Closing(self.clone())
     }
 
-    pub(crate) fn new(chance: Chance) -> Self {
+    pub(crate) fn new(rng: Rng) -> Self {
         let state = Arc::default();
         LAST.replace(Arc::downgrade(&state));
-        Self { state, changed: Arc::new(watch::Sender::new(())), chance }
+        Self { state, changed: Arc::new(watch::Sender::new(())), rng }
     }
 
     /// The network as one member sees it.
@@ -329,9 +329,9 @@ impl Net {
     /// How long the next message takes.
     fn delay(&self, from: Place, to: Place) -> Duration {
         let slow = self.state.lock().slow.get(&(from, to)).copied().unwrap_or_default();
-        let jitter = slow.mul_f64(self.chance.below(1000) as f64 / 1000.0);
+        let jitter = slow.mul_f64(self.rng.below(1000) as f64 / 1000.0);
         // A millisecond now and then: half a millisecond on average.
-        self.chance.millis(0..2) + jitter
+        self.rng.millis(0..2) + jitter
     }
 
     fn port(&self, place: Place, door: Door) -> Option<Port> {

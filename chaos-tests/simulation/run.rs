@@ -17,7 +17,6 @@ use tokio::{runtime::RngSeed, task::JoinSet, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    chance::Chance,
     cluster::{Cluster, LIMITS, Settings},
     disk::Wear,
     faults::{self, Injected, Schedule},
@@ -25,6 +24,7 @@ use crate::{
     holder,
     invariants::{self, Evidence},
     network::{self, Traversed},
+    rng::Rng,
     truth::Truth,
     watcher::{self, Log},
     workload::{Client, FIRST_CLIENT},
@@ -65,7 +65,7 @@ pub(crate) struct Report {
 
 /// The faults that a seed stands for.
 pub(crate) fn schedule_of(seed: u64) -> Schedule {
-    faults::draw(&Chance::new(!seed), TORMENT)
+    faults::draw(&Rng::new(!seed), TORMENT)
 }
 
 /// Runs one seed with the faults given. An error names what was violated.
@@ -137,10 +137,10 @@ pub(crate) async fn within(
 pub(crate) type Leaders = Arc<Mutex<BTreeMap<u64, Vec<u64>>>>;
 
 async fn simulate(seed: u64, schedule: Schedule, planted: Option<Planted>) -> Result<Report, String> {
-    let chance = Chance::new(seed);
+    let rng = Rng::new(seed);
     let started = Instant::now();
-    let members = if chance.one_in(4) { 5 } else { 3 };
-    let cluster = Cluster::create(&chance, Settings { members, limits: LIMITS, planted, tenant: None }).await;
+    let members = if rng.one_in(4) { 5 } else { 3 };
+    let cluster = Cluster::create(&rng, Settings { members, limits: LIMITS, planted, tenant: None }).await;
     let _closing = cluster.net.closing();
     let (history, truth, leaders) = (History::default(), Truth::default(), Leaders::default());
     let stop = CancellationToken::new();
@@ -148,15 +148,15 @@ async fn simulate(seed: u64, schedule: Schedule, planted: Option<Planted>) -> Re
     observers.spawn(observe(cluster.clone(), ("k", "l"), truth.clone(), leaders.clone(), stop.clone()));
     let logs: Vec<Log> = (0..WATCHERS).map(|_| Log::default()).collect();
     for (at, log) in (FIRST_WATCHER..).zip(&logs) {
-        observers.spawn(watcher::watch(cluster.clone(), chance.fork(), at, log.clone(), stop.clone()));
+        observers.spawn(watcher::watch(cluster.clone(), rng.fork(), at, log.clone(), stop.clone()));
     }
     let stop_clients = CancellationToken::new();
     let mut clients = JoinSet::new();
     for id in 0..CLIENTS {
-        let client = Client::new(&cluster, chance.fork(), history.clone(), id, started);
+        let client = Client::new(&cluster, rng.fork(), history.clone(), id, started);
         clients.spawn(client.run(stop_clients.clone()));
     }
-    let holder = tokio::spawn(holder::hold(cluster.clone(), chance.fork(), stop_clients.clone()));
+    let holder = tokio::spawn(holder::hold(cluster.clone(), rng.fork(), stop_clients.clone()));
     let injected = faults::torment(cluster.clone(), schedule, TORMENT).await;
     let healed = started.elapsed();
     tokio::time::sleep(RECOVERY).await;

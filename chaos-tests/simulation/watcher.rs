@@ -8,7 +8,7 @@ use tokio_stream::{StreamExt, wrappers::ReceiverStream};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use crate::{chance::Chance, cluster::Cluster, network::Place, record::Record, workload::all_keys};
+use crate::{cluster::Cluster, network::Place, record::Record, rng::Rng, workload::all_keys};
 
 /// What a watcher heard, in its order.
 #[derive(Clone, Debug)]
@@ -44,10 +44,10 @@ fn reached(heard: &Heard) -> i64 {
 }
 
 /// Watches until told to stop.
-pub(crate) async fn watch(cluster: Cluster, chance: Chance, place: Place, log: Log, stop: CancellationToken) {
+pub(crate) async fn watch(cluster: Cluster, rng: Rng, place: Place, log: Log, stop: CancellationToken) {
     let mut next = 1;
     loop {
-        let member = *chance.pick(&cluster.places());
+        let member = *rng.pick(&cluster.places());
         let stream = follow(&cluster, place, member, &mut next, &log);
         tokio::select! {
             biased;
@@ -55,7 +55,7 @@ pub(crate) async fn watch(cluster: Cluster, chance: Chance, place: Place, log: L
             // Why the stream ended does not matter: it is begun anew.
             _ended = stream => {}
         }
-        tokio::time::sleep(chance.millis(20..200)).await;
+        tokio::time::sleep(rng.millis(20..200)).await;
     }
 }
 

@@ -1,8 +1,8 @@
 //! The whole stack, over simulated TCP: what the other simulations leave out, since they carry messages and requests. Frames of HTTP/2,
 //! TLS, connections that break or are held up, balancers that probe and choose, and everything above.
 //!
-//! turmoil runs every host by a tick of a millisecond, so this is slow, and few runs must do. TLS draws its keys by chance of the
-//! system, so the same seed gives the same faults, not the same bytes.
+//! turmoil runs every host by a tick of a millisecond, so this is slow, and few runs must do. TLS draws its keys from the system's
+//! randomness, so the same seed gives the same faults, not the same bytes.
 
 mod master;
 mod network;
@@ -22,7 +22,7 @@ use store::Start;
 use tokio_util::sync::CancellationToken;
 use turmoil::Sim;
 
-use crate::chance::Chance;
+use crate::rng::Rng;
 use master::{MASTERS, Machine, join, name};
 use users::Seen;
 
@@ -82,7 +82,7 @@ impl fmt::Display for Report {
 
 struct Run<'a> {
     sim: Sim<'a>,
-    chance: Chance,
+    rng: Rng,
     machines: Vec<Machine>,
 }
 
@@ -118,9 +118,9 @@ impl Run<'_> {
     /// Half of the time the one who leads.
     fn victim(&self) -> Machine {
         let leads = |machine: &&Machine| machine.store().is_some_and(|store| store.status().leader == Some(machine.id));
-        match self.machines.iter().find(leads).filter(|_| self.chance.one_in(2)) {
+        match self.machines.iter().find(leads).filter(|_| self.rng.one_in(2)) {
             Some(leader) => leader.clone(),
-            None => self.chance.pick(&self.machines).clone(),
+            None => self.rng.pick(&self.machines).clone(),
         }
     }
 
@@ -128,8 +128,8 @@ impl Run<'_> {
     fn inject(&mut self, fault: Fault) -> Result<(), String> {
         let victim = self.victim();
         let others: Vec<String> = (1..=MASTERS).filter(|id| *id != victim.id).map(name).collect();
-        let (this, other) = (name(victim.id), self.chance.pick(&others).clone());
-        let time = self.chance.millis(1500..4000);
+        let (this, other) = (name(victim.id), self.rng.pick(&others).clone());
+        let time = self.rng.millis(1500..4000);
         match fault {
             Fault::Isolate => {
                 let everybody = others.into_iter().chain(clients());
@@ -164,7 +164,7 @@ impl Run<'_> {
                 self.sim.bounce(this.as_str());
             }
         }
-        let pause = self.chance.millis(200..2500);
+        let pause = self.rng.millis(200..2500);
         self.advance(pause)
     }
 }
@@ -175,8 +175,8 @@ fn clients() -> impl Iterator<Item = String> {
 }
 
 /// The hosts of the masters, each as it is started again and again.
-fn masters<'a>(sim: &mut Sim<'a>, chance: &Chance, planted: Option<Planted>) -> Vec<Machine> {
-    let machines: Vec<Machine> = (1..=MASTERS).map(|id| Machine::new(id, chance, planted)).collect();
+fn masters<'a>(sim: &mut Sim<'a>, rng: &Rng, planted: Option<Planted>) -> Vec<Machine> {
+    let machines: Vec<Machine> = (1..=MASTERS).map(|id| Machine::new(id, rng, planted)).collect();
     for machine in &machines {
         let (machine, first, has_run) = (machine.clone(), machines[0].clone(), Arc::new(AtomicBool::new(false)));
         sim.host(name(machine.id), move || {
@@ -199,13 +199,13 @@ fn masters<'a>(sim: &mut Sim<'a>, chance: &Chance, planted: Option<Planted>) -> 
 
 /// Runs one seed. An error names what was violated.
 fn run(seed: u64, planted: Option<Planted>) -> Result<Report, String> {
-    let chance = Chance::new(seed);
+    let rng = Rng::new(seed);
     let mut builder = turmoil::Builder::new();
-    builder.rng_seed(chance.bits()).simulation_duration(LONGEST).tcp_capacity(SEGMENTS).enable_random_order();
+    builder.rng_seed(rng.bits()).simulation_duration(LONGEST).tcp_capacity(SEGMENTS).enable_random_order();
     builder.min_message_latency(Duration::from_millis(1)).max_message_latency(Duration::from_millis(6));
     let mut sim = builder.build();
-    let machines = masters(&mut sim, &chance, planted);
-    let mut run = Run { sim, chance, machines };
+    let machines = masters(&mut sim, &rng, planted);
+    let mut run = Run { sim, rng, machines };
     run.until(CREATION, "all masters vote", Run::all_vote)?;
 
     let (seen, stop_writers, stop_watchers) = (Seen::default(), CancellationToken::new(), CancellationToken::new());
@@ -218,7 +218,7 @@ fn run(seed: u64, planted: Option<Planted>) -> Result<Report, String> {
     }
     run.sim.client("deployer", users::deploy(PODS, stop_watchers.clone()));
     for _ in 0..FAULTS {
-        let fault = *run.chance.pick(&ALL);
+        let fault = *run.rng.pick(&ALL);
         run.inject(fault)?;
     }
     stop_writers.cancel();

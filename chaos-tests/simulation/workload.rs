@@ -13,10 +13,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use crate::{
-    chance::Chance,
     cluster::Cluster,
     history::{Ask, History, Operation, Told},
     network::Place,
+    rng::Rng,
 };
 
 /// Clients are at places beyond all members.
@@ -27,7 +27,7 @@ const DEADLINE: Duration = Duration::from_secs(7);
 /// One client.
 pub(crate) struct Client {
     pub(crate) cluster: Cluster,
-    pub(crate) chance: Chance,
+    pub(crate) rng: Rng,
     pub(crate) history: History,
     pub(crate) id: u64,
     pub(crate) started: Instant,
@@ -51,21 +51,21 @@ pub(crate) fn all_keys() -> RangeRequest {
 }
 
 impl Client {
-    pub(crate) fn new(cluster: &Cluster, chance: Chance, history: History, id: u64, started: Instant) -> Self {
-        let member = *chance.pick(&cluster.places());
-        Self { cluster: cluster.clone(), chance, history, id, started, count: 0, member, seen: [0; KEYS] }
+    pub(crate) fn new(cluster: &Cluster, rng: Rng, history: History, id: u64, started: Instant) -> Self {
+        let member = *rng.pick(&cluster.places());
+        Self { cluster: cluster.clone(), rng, history, id, started, count: 0, member, seen: [0; KEYS] }
     }
 
     /// Works until told to stop; what is under way then is finished.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         while !stop.is_cancelled() {
-            tokio::time::sleep(self.chance.millis(50..600)).await;
+            tokio::time::sleep(self.rng.millis(50..600)).await;
             self.step().await;
         }
     }
 
     async fn step(&mut self) {
-        let at = self.chance.below(KEYS);
+        let at = self.rng.below(KEYS);
         let ask = self.choose(at);
         let began = self.started.elapsed();
         let channel = self.cluster.net.client(FIRST_CLIENT + self.id, self.member);
@@ -84,10 +84,10 @@ impl Client {
                 }
             }
             // Somebody else may do better.
-            Told::Refused | Told::Unknown => self.member = *self.chance.pick(&self.cluster.places()),
+            Told::Refused | Told::Unknown => self.member = *self.rng.pick(&self.cluster.places()),
         }
-        if self.chance.one_in(20) {
-            self.member = *self.chance.pick(&self.cluster.places());
+        if self.rng.one_in(20) {
+            self.member = *self.rng.pick(&self.cluster.places());
         }
         let ended = self.started.elapsed();
         self.history.add(Operation { client: self.id, began, ended, ask, told });
@@ -97,7 +97,7 @@ impl Client {
         self.count += 1;
         let value = Bytes::from(format!("{}.{}", self.id, self.count));
         let key = key(at);
-        match self.chance.below(10) {
+        match self.rng.below(10) {
             0..3 => Ask::Put { key, value },
             3..5 => Ask::Swap { key, expected: self.seen[at], value },
             5 => Ask::Delete { key },

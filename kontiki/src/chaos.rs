@@ -1,52 +1,36 @@
 //! `kontiki chaos`: faults by seed, under clients that notice everything, and a verdict.
 //!
 //! A run works on a cluster that `kontiki up` started, from outside: it kills and stops processes, drops packets and pulls
-//! cables of the hosts, while writers and watchers use both APIs as users do ([`writer`], [`registers`], [`watchers`]) and
-//! probes look at what the user runs ([`probes`]). In the end the [`oracles`] judge what was seen ([`evidence`]).
+//! cables of the hosts, while writers and watchers use both APIs as users do and probes check the user's
+//! workload ([`clients`]). In the end the [`oracles`] judge what the clients saw.
 //!
 //! **Heals always.** How to undo a fault is on disk before the fault is made ([`record`]), a [`guard`] that outlives the
 //! run undoes it however the run ends, and the kernel itself forgets packet filters after a while.
 //!
-//! Reading order: [`faults`], [`schedule`], [`run`], [`oracles`], [`report`].
+//! Reading order: [`faults`], [`run`], [`clients`], [`oracles`], [`report`].
 
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
 
+use self::{
+    faults::{guard, record},
+    run::manual,
+};
 use crate::{
     cli::{ChaosArgs, ChaosCommand},
     up::cluster::Cluster,
 };
 
-mod api;
-mod drive;
-mod evidence;
+mod clients;
 mod faults;
-mod guard;
-mod injection;
-pub mod linearizability;
-mod manual;
-mod observer;
 mod oracles;
-mod plan;
-mod preflight;
-mod probes;
-mod record;
-mod registers;
 mod report;
 mod run;
-mod schedule;
-mod service;
-mod session;
-mod together;
-mod upgrade;
-mod victims;
-mod watchers;
-mod workload;
-mod writer;
 
+pub use clients::writer::{Acknowledged, History, Place, Writer};
 pub(crate) use faults::DEFAULT as DEFAULT_FAULTS;
-pub use writer::{Acknowledged, History, Place, Writer};
+pub use oracles::linearizability;
 
 /// A mistake on the command line: nothing was done, and the exit code is 2.
 #[derive(Debug, thiserror::Error)]

@@ -25,7 +25,7 @@ impl Cluster {
     /// Has a member removed, if enough are left. It notices by itself, sooner or later.
     pub(crate) async fn remove(&self, member: Place) {
         if self.places().len() > *MEMBERS.start()
-            && let Some(store) = self.member(*self.chance.pick(&self.places()))
+            && let Some(store) = self.member(*self.rng.pick(&self.places()))
         {
             // Done or not: what matters is what clients see.
             drop(timeout(PATIENCE, store.member_remove(member)).await);
@@ -82,7 +82,7 @@ impl Cluster {
         while replaces.is_some() || Instant::now() < deadline {
             let through = self.places().into_iter().filter_map(|place| self.member(place)).collect::<Vec<_>>();
             if !through.is_empty()
-                && let through = self.chance.pick(&through)
+                && let through = self.rng.pick(&through)
                 && through.member_join(member.clone(), replaces).await.is_ok()
             {
                 {

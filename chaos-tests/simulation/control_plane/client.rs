@@ -11,7 +11,7 @@ use serde_json::Value;
 use tonic::{Status, body::Body};
 use tower::ServiceExt;
 
-use crate::{chance::Chance, cluster::Cluster, network::Place};
+use crate::{cluster::Cluster, network::Place, rng::Rng};
 
 /// An answer that takes longer is given up; people wait longer than machines.
 const PATIENCE: Duration = Duration::from_secs(8);
@@ -21,7 +21,7 @@ pub(crate) const LONG_PATIENCE: Duration = Duration::from_secs(20);
 #[derive(Clone)]
 pub(crate) struct Client {
     cluster: Cluster,
-    chance: Chance,
+    rng: Rng,
     place: Place,
     user: Arc<UserInfo>,
     agent: &'static str,
@@ -40,14 +40,8 @@ pub(crate) enum Answer {
 }
 
 impl Client {
-    pub(crate) fn new(
-        cluster: &Cluster,
-        chance: Chance,
-        place: Place,
-        user: Arc<UserInfo>,
-        agent: &'static str,
-    ) -> Self {
-        Self { cluster: cluster.clone(), chance, place, user, agent, patience: PATIENCE, master: Arc::default() }
+    pub(crate) fn new(cluster: &Cluster, rng: Rng, place: Place, user: Arc<UserInfo>, agent: &'static str) -> Self {
+        Self { cluster: cluster.clone(), rng, place, user, agent, patience: PATIENCE, master: Arc::default() }
     }
 
     /// The same with another patience.
@@ -73,7 +67,7 @@ impl Client {
     async fn carry(&self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
         let master = {
             let mut master = self.master.lock();
-            *master.get_or_insert_with(|| *self.chance.pick(&self.cluster.places()))
+            *master.get_or_insert_with(|| *self.rng.pick(&self.cluster.places()))
         };
         request.extensions_mut().insert(self.user.clone());
         let answer =

@@ -10,7 +10,7 @@ use store::View;
 use super::{
     lives::Life,
     node::{Nodes, is_ready},
-    tale::{Object, ROOT, read},
+    object_history::{Object, ROOT, read},
 };
 
 /// Kinds whose objects have dependents or are some.

@@ -4,10 +4,10 @@ use std::{fmt, time::Duration};
 
 use super::{
     Report,
-    trouble::{ABOVE, Injected},
+    faults::{ABOVE, Injected},
 };
 use crate::{
-    faults,
+    faults as store_faults,
     network::Traversed,
     table::{self, Row, row},
 };
@@ -53,8 +53,8 @@ impl Totals {
         self.resumed += report.resumed;
         self.slowest = self.slowest.max(report.recovered);
         self.fewest_calls = Some(self.fewest_calls.map_or(report.calls, |fewest| fewest.min(report.calls)));
-        for (trouble, times) in &report.injected {
-            *self.injected.entry(*trouble).or_default() += times;
+        for (fault, times) in &report.injected {
+            *self.injected.entry(*fault).or_default() += times;
         }
         self.overlaps += report.overlaps;
         self.traversed.add(report.traversed);
@@ -72,7 +72,7 @@ impl Totals {
             ),
             row("fewest requests of a run", [self.fewest_calls.unwrap_or(0)]),
             row(
-                "troubles; of them while a store or the network still suffered",
+                "faults; of them while a store or the network still suffered",
                 [self.injected.values().sum(), self.overlaps],
             ),
             row(
@@ -91,13 +91,14 @@ impl Totals {
             ),
         ];
         table::keep("control-plane", ["what", "count"], rows);
-        table::keep("control-plane-troubles", ["trouble", "made"], table::kinds(&self.injected));
+        table::keep("control-plane-faults", ["fault", "made"], table::kinds(&self.injected));
     }
 
-    /// Every kind of trouble was made, and what recovery consists of came to pass.
+    /// Every kind of fault was made, and what recovery consists of came to pass.
     pub(crate) fn assert_everything_happened(&self) {
-        for trouble in ABOVE.into_iter().chain(faults::ALL.iter().map(|fault| super::trouble::Trouble::Store(*fault))) {
-            assert!(self.injected.contains_key(&trouble), "{trouble:?} was never injected");
+        for fault in ABOVE.into_iter().chain(store_faults::ALL.iter().map(|fault| super::faults::Fault::Store(*fault)))
+        {
+            assert!(self.injected.contains_key(&fault), "{fault:?} was never injected");
         }
         for (what, times) in [
             ("a leader followed another", self.terms - self.runs),
@@ -108,7 +109,7 @@ impl Totals {
             ("a pod was made", self.pods),
             ("a pod followed another of its name", self.successions),
             ("a Service led elsewhere with nothing wrong", self.routed.1),
-            ("trouble came upon other trouble", self.overlaps),
+            ("a fault came upon another", self.overlaps),
             ("a message was held by a cut", self.traversed.held_by_a_cut),
             ("a connection broke", self.traversed.connections_broken),
         ] {
@@ -124,7 +125,7 @@ impl fmt::Display for Totals {
             f,
             "{runs} runs of the control plane, {simulated:.0} simulated seconds, {calls} requests of users ({acknowledged} \
              acknowledged, {refused} refused, {unknown} of unknown outcome), at least {} a run, {revisions} revisions, {pods} pods \
-             made, {} terms, {} restarts, {} watches begun, the end state reached within {:.1} s, {:?}, trouble {:?}",
+             made, {} terms, {} restarts, {} watches begun, the end state reached within {:.1} s, {:?}, faults {:?}",
             self.fewest_calls.unwrap_or(0),
             self.terms,
             self.restarts,

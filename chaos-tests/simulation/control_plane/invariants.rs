@@ -18,13 +18,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{journal::Call, lives::Life, routes, tale::Tale, watcher::Heard};
+use super::{journal::Call, lives::Life, object_history::ObjectHistory, routes, watcher::Heard};
 
 /// All that was seen of a run.
 #[derive(Debug)]
 pub(crate) struct Evidence {
     pub(crate) calls: Vec<Call>,
-    pub(crate) tale: Tale,
+    pub(crate) history: ObjectHistory,
     /// By watcher: what it watched, as keys begin in the store, and what it heard.
     pub(crate) heard: Vec<(&'static str, Vec<Heard>)>,
     /// What lived on the nodes, in the order of the beginnings.
@@ -59,7 +59,7 @@ pub(crate) const ALL: &[Invariant] = &[
 impl Evidence {
     /// Of a run in which nothing happened.
     fn nothing(started: Instant) -> Self {
-        let (calls, tale, heard, lives, routes) = Default::default();
-        Self { calls, tale, heard, lives, routes, started, calm: Duration::ZERO }
+        let (calls, history, heard, lives, routes) = Default::default();
+        Self { calls, history, heard, lives, routes, started, calm: Duration::ZERO }
     }
 }

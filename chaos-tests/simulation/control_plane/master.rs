@@ -27,9 +27,9 @@ use tonic::service::Routes;
 use tower::ServiceExt;
 
 use crate::{
-    chance::Chance,
     cluster::{Process, Tenant},
     network::{Net, Place},
+    rng::Rng,
 };
 
 /// The day on which every run begins.
@@ -50,7 +50,7 @@ static TOKEN_KEY: LazyLock<Vec<u8>> = LazyLock::new(|| KeyPair::generate().expec
 /// What masters have in common. Clones are the same.
 #[derive(Clone)]
 pub(crate) struct Masters {
-    chance: Chance,
+    rng: Rng,
     started: Instant,
     planted: Option<Planted>,
     /// How much later than the replica the caches of a master hear of something.
@@ -59,8 +59,8 @@ pub(crate) struct Masters {
 }
 
 impl Masters {
-    pub(crate) fn new(chance: &Chance, planted: Option<Planted>) -> Self {
-        Self { chance: chance.fork(), started: Instant::now(), planted, lag: Arc::default(), skew: Arc::default() }
+    pub(crate) fn new(rng: &Rng, planted: Option<Planted>) -> Self {
+        Self { rng: rng.fork(), started: Instant::now(), planted, lag: Arc::default(), skew: Arc::default() }
     }
 
     /// What is started beside every store.
@@ -71,8 +71,8 @@ impl Masters {
 
     /// What a user or a node has around.
     pub(crate) fn surroundings(&self, place: Place) -> Surroundings {
-        let (chance, clocks) = (self.chance.fork(), self.clone());
-        Surroundings::new(move || clocks.now(place), move || chance.bits())
+        let (rng, clocks) = (self.rng.fork(), self.clone());
+        Surroundings::new(move || clocks.now(place), move || rng.bits())
     }
 
     /// From now on the caches of a master are late by so much.
@@ -233,11 +233,11 @@ impl Source for Late {
             return stream::pending().boxed();
         };
         let (masters, member, hold) = (self.masters.clone(), self.member, self.hold.clone());
-        let chance = masters.chance.fork();
+        let rng = masters.rng.fork();
         let mut last = Instant::now();
         let late = events.map(move |event| {
             let lag = masters.lag.lock().get(&member).copied().unwrap_or_default();
-            let jitter = chance.millis(0..USUAL_LAG_MS);
+            let jitter = rng.millis(0..USUAL_LAG_MS);
             // A list is what is there now; only what follows it can be late.
             let is_list = matches!(event, apiserver::SourceEvent::Reset(..));
             last = if is_list { Instant::now() } else { last.max(Instant::now() + lag + jitter) };

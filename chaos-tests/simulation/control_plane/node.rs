@@ -17,7 +17,7 @@ use super::{
     master::Masters,
     routes::{Routes, address_of},
 };
-use crate::{chance::Chance, cluster::Cluster, network::Place};
+use crate::{cluster::Cluster, network::Place, rng::Rng};
 
 /// Nodes are at places beyond all members, clients and watchers.
 pub(crate) const FIRST_NODE: Place = 3000;
@@ -33,16 +33,16 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub(crate) struct Nodes {
     cluster: Cluster,
     masters: Masters,
-    chance: Chance,
+    rng: Rng,
     alive: Arc<Mutex<BTreeMap<Place, CancellationToken>>>,
     lives: Lives,
     routes: Routes,
 }
 
 impl Nodes {
-    pub(crate) fn new(cluster: &Cluster, masters: &Masters, chance: Chance) -> Self {
+    pub(crate) fn new(cluster: &Cluster, masters: &Masters, rng: Rng) -> Self {
         let (cluster, masters) = (cluster.clone(), masters.clone());
-        Self { cluster, masters, chance, alive: Arc::default(), lives: Lives::default(), routes: Routes::default() }
+        Self { cluster, masters, rng, alive: Arc::default(), lives: Lives::default(), routes: Routes::default() }
     }
 
     /// Starts a node that is down.
@@ -55,10 +55,10 @@ impl Nodes {
         alive.insert(place, token.clone());
         let name = name(place);
         let user = UserInfo::new(format!("{NODE_PREFIX}{name}"), [NODES]);
-        let client = Client::new(&self.cluster, self.chance.fork(), place, user, "kontiki-agent");
+        let client = Client::new(&self.cluster, self.rng.fork(), place, user, "kontiki-agent");
         let surroundings = self.masters.surroundings(place);
-        let (lives, routes, chance) = (self.lives.clone(), self.routes.clone(), self.chance.fork());
-        let agent = Agent { name, place, client, surroundings, lives, routes, chance };
+        let (lives, routes, rng) = (self.lives.clone(), self.routes.clone(), self.rng.fork());
+        let agent = Agent { name, place, client, surroundings, lives, routes, rng };
         tokio::spawn(token.run_until_cancelled_owned(agent.run()));
     }
 
@@ -98,7 +98,7 @@ struct Agent {
     surroundings: Surroundings,
     lives: Lives,
     routes: Routes,
-    chance: Chance,
+    rng: Rng,
 }
 
 impl Agent {
@@ -177,7 +177,7 @@ impl Agent {
             loop {
                 let key = queue.get().await;
                 if let Some(entry) = cache.get(&key) {
-                    tokio::time::sleep(self.chance.millis(5..150)).await;
+                    tokio::time::sleep(self.rng.millis(5..150)).await;
                     let pod: Value = serde_json::from_slice(entry.object.json()).expect("a pod");
                     if self.tend(&key, &pod).await {
                         queue.forget(&key);

@@ -10,7 +10,7 @@ use node_agent::Destinations;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{node::FIRST_NODE, tale::Object};
+use super::{node::FIRST_NODE, object_history::Object};
 use crate::network::Place;
 
 /// By node: what was programmed, each with its time.

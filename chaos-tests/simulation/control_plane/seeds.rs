@@ -32,7 +32,7 @@ fn the_same_seed_is_the_same_run_of_the_control_plane() {
 }
 
 #[test]
-fn without_trouble_everything_is_as_it_should_be() {
+fn without_faults_everything_is_as_it_should_be() {
     let report = run(7, Vec::new(), None).expect("no invariant is violated");
     assert!(report.unknown == 0 && report.pods > 0, "{report:?}");
 }

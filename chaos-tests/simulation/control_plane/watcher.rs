@@ -8,7 +8,7 @@ use super::{
     client::{Answer, Client},
     workload::revision,
 };
-use crate::{chance::Chance, record::Record};
+use crate::{record::Record, rng::Rng};
 
 /// Short, so that watches are resumed often; bookmarks come before the end.
 const WATCH_SECONDS: u64 = 7;
@@ -44,7 +44,7 @@ fn reached(heard: &Heard) -> i64 {
 }
 
 /// Watches all objects under a path until told to stop.
-pub(crate) async fn watch(client: Client, chance: Chance, path: &'static str, log: Log, stop: CancellationToken) {
+pub(crate) async fn watch(client: Client, rng: Rng, path: &'static str, log: Log, stop: CancellationToken) {
     let mut at: Option<i64> = None;
     let endless = async {
         loop {
@@ -59,10 +59,10 @@ pub(crate) async fn watch(client: Client, chance: Chance, path: &'static str, lo
                 }
                 Some(from) => at = follow(&client, path, from, &log).await,
             }
-            if chance.one_in(2) {
+            if rng.one_in(2) {
                 client.turn_away();
             }
-            tokio::time::sleep(chance.millis(20..300)).await;
+            tokio::time::sleep(rng.millis(20..300)).await;
         }
     };
     tokio::select! {

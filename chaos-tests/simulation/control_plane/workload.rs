@@ -12,7 +12,7 @@ use super::{
     client::{Answer, Client, LONG_PATIENCE},
     journal::{Call, Journal, Told, Verb},
 };
-use crate::{chance::Chance, cluster::Cluster, network::Place};
+use crate::{cluster::Cluster, network::Place, rng::Rng};
 pub(crate) use services::{PORT, TARGET_PORT};
 
 /// By this annotation a request is told from all others.
@@ -59,7 +59,7 @@ struct Ask {
 /// One user.
 pub(crate) struct User {
     client: Client,
-    chance: Chance,
+    rng: Rng,
     journal: Journal,
     id: u64,
     started: Instant,
@@ -67,17 +67,17 @@ pub(crate) struct User {
 }
 
 impl User {
-    pub(crate) fn new(cluster: &Cluster, chance: Chance, journal: Journal, id: u64, started: Instant) -> Self {
+    pub(crate) fn new(cluster: &Cluster, rng: Rng, journal: Journal, id: u64, started: Instant) -> Self {
         let user = UserInfo::new(format!("user-{id}"), [MASTERS]);
-        let client = Client::new(cluster, chance.fork(), FIRST_USER + id, user, "kubectl").with_patience(LONG_PATIENCE);
-        Self { client, chance, journal, id, started, count: 0 }
+        let client = Client::new(cluster, rng.fork(), FIRST_USER + id, user, "kubectl").with_patience(LONG_PATIENCE);
+        Self { client, rng, journal, id, started, count: 0 }
     }
 
     /// Works until told to stop; what is under way then is finished.
     pub(crate) async fn run(&mut self, stop: CancellationToken) {
         while !stop.is_cancelled() {
-            tokio::time::sleep(self.chance.millis(100..1000)).await;
-            if self.chance.one_in(15) {
+            tokio::time::sleep(self.rng.millis(100..1000)).await;
+            if self.rng.one_in(15) {
                 self.client.turn_away();
             }
             self.step().await;
@@ -85,9 +85,9 @@ impl User {
     }
 
     async fn step(&mut self) {
-        let namespace = NAMESPACES[usize::from(self.chance.one_in(4))];
-        let web = format!("web{}", self.chance.below(3));
-        match self.chance.below(24) {
+        let namespace = NAMESPACES[usize::from(self.rng.one_in(4))];
+        let web = format!("web{}", self.rng.below(3));
+        match self.rng.below(24) {
             0..3 => self.deploy(namespace, &web).await,
             3..5 => self.scale(DEPLOYMENTS, namespace, &web).await,
             5..8 => self.set_image(DEPLOYMENTS, namespace, &web).await,
@@ -96,7 +96,7 @@ impl User {
             10 => self.namespace().await,
             11..13 => self.replace_config(namespace).await,
             13 => {
-                let name = format!("c{}", self.chance.below(3));
+                let name = format!("c{}", self.rng.below(3));
                 self.delete(CONFIG_MAPS, namespace, &name).await;
             }
             14 => self.create_config(namespace).await,
@@ -109,7 +109,7 @@ impl User {
     }
 
     async fn deploy(&mut self, namespace: &str, name: &str) {
-        let (replicas, image) = (self.chance.below(5), self.image());
+        let (replicas, image) = (self.rng.below(5), self.image());
         let labels = json!({"app": name});
         let template = template(name, json!({"containers": [{"name": "c", "image": image}]}));
         let spec = json!({"replicas": replicas, "selector": {"matchLabels": labels}, "template": template});
@@ -118,39 +118,39 @@ impl User {
 
     async fn replica_set(&mut self, namespace: &str) {
         let name = "alone";
-        if self.chance.one_in(3) {
+        if self.rng.one_in(3) {
             return self.delete(REPLICA_SETS, namespace, name).await;
         }
         let template = template(name, json!({"containers": [{"name": "c", "image": "v1"}]}));
         let spec = json!({
-            "replicas": self.chance.below(4), "selector": {"matchLabels": {"app": name}}, "template": template,
+            "replicas": self.rng.below(4), "selector": {"matchLabels": {"app": name}}, "template": template,
         });
         self.create(REPLICA_SETS, namespace, name, json!({"spec": spec})).await;
     }
 
     async fn stateful_set(&mut self, namespace: &str) {
-        if self.chance.one_in(5) {
+        if self.rng.one_in(5) {
             return self.delete(STATEFUL_SETS, namespace, STATEFUL_SET).await;
         }
-        // A short grace is over while there still is trouble.
+        // A short grace is over while faults are still injected.
         let pod = json!({"terminationGracePeriodSeconds": 1, "containers": [{"name": "c", "image": self.image()}]});
-        let policy = if self.chance.one_in(3) { "Parallel" } else { "OrderedReady" };
+        let policy = if self.rng.one_in(3) { "Parallel" } else { "OrderedReady" };
         let spec = json!({
-            "replicas": self.chance.below(4), "serviceName": "peers", "podManagementPolicy": policy,
+            "replicas": self.rng.below(4), "serviceName": "peers", "podManagementPolicy": policy,
             "selector": {"matchLabels": {"app": STATEFUL_SET}}, "template": template(STATEFUL_SET, pod),
         });
         self.create(STATEFUL_SETS, namespace, STATEFUL_SET, json!({"spec": spec})).await;
     }
 
     async fn create_config(&mut self, namespace: &str) {
-        let name = format!("c{}", self.chance.below(3));
+        let name = format!("c{}", self.rng.below(3));
         self.create(CONFIG_MAPS, namespace, &name, json!({})).await;
     }
 
     async fn namespace(&mut self) {
         let (path, name) = ("/api/v1/namespaces".to_owned(), NAMESPACES[1]);
         let key = format!("/registry/namespaces/{name}");
-        let ask = if self.chance.one_in(3) {
+        let ask = if self.rng.one_in(3) {
             Ask { verb: Verb::Delete, method: Method::DELETE, path: format!("{path}/{name}"), key, body: None }
         } else {
             let body = Some(json!({"metadata": {"name": name}}));
@@ -160,7 +160,7 @@ impl User {
     }
 
     async fn scale(&mut self, kind: Kind, namespace: &str, name: &str) {
-        let replicas = self.chance.below(6);
+        let replicas = self.rng.below(6);
         self.patch(kind, namespace, name, json!({"spec": {"replicas": replicas}})).await;
     }
 
@@ -170,7 +170,7 @@ impl User {
     }
 
     fn image(&self) -> String {
-        format!("v{}", self.chance.below(4))
+        format!("v{}", self.rng.below(4))
     }
 
     async fn create(&mut self, kind: Kind, namespace: &str, name: &str, mut body: Value) {
@@ -185,7 +185,7 @@ impl User {
     }
 
     async fn delete(&mut self, kind: Kind, namespace: &str, name: &str) {
-        let policy = if self.chance.one_in(2) { "Background" } else { "Foreground" };
+        let policy = if self.rng.one_in(2) { "Background" } else { "Foreground" };
         let body = json!({"kind": "DeleteOptions", "apiVersion": "v1", "propagationPolicy": policy});
         let (path, key) = (format!("{}/{name}", kind.path(namespace)), kind.key(namespace, name));
         self.insist(Ask { verb: Verb::Delete, method: Method::DELETE, path, key, body: Some(body) }).await;
@@ -201,10 +201,10 @@ impl User {
         if ours.is_empty() {
             return;
         }
-        let object = self.chance.pick(&ours).clone();
+        let object = self.rng.pick(&ours).clone();
         let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
         let Some(seen) = revision(&object) else { return };
-        tokio::time::sleep(self.chance.millis(0..600)).await;
+        tokio::time::sleep(self.rng.millis(0..600)).await;
         let (path, key) = (format!("{}/{name}", CONFIG_MAPS.path(namespace)), CONFIG_MAPS.key(namespace, &name));
         let ask = Ask { verb: Verb::Replace { seen }, method: Method::PUT, path, key, body: Some(object) };
         self.insist(ask).await;
@@ -222,7 +222,7 @@ impl User {
         for _ in 0..TRIES {
             match self.ask(&mut ask).await {
                 Answer::Done(body) => return Some(body),
-                Answer::Refused(429, _) | Answer::Unknown => tokio::time::sleep(self.chance.millis(100..1000)).await,
+                Answer::Refused(429, _) | Answer::Unknown => tokio::time::sleep(self.rng.millis(100..1000)).await,
                 Answer::Refused(..) => return None,
             }
         }

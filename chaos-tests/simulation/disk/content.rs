@@ -1,6 +1,6 @@
 //! The bytes of one file: as every process sees them, and what of them a loss of power would take back.
 
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 use super::Wear;
 
@@ -55,10 +55,10 @@ impl Content {
     }
 
     /// Each write is kept, lost or torn at a sector.
-    pub(super) fn lose_power(&mut self, chance: &Chance, wear: &mut Wear) {
+    pub(super) fn lose_power(&mut self, rng: &Rng, wear: &mut Wear) {
         let at_risk = self.stranded.drain(..).chain(self.unflushed.drain(..)).collect::<Vec<_>>();
         for undo in at_risk.into_iter().rev() {
-            match chance.below(3) {
+            match rng.below(3) {
                 0 => {}
                 1 => {
                     wear.writes_lost += 1;
@@ -67,7 +67,7 @@ impl Content {
                 _ => {
                     wear.writes_torn += 1;
                     let sectors = undo.length.div_ceil(SECTOR);
-                    self.undo(&undo, chance.below(sectors + 1) * SECTOR);
+                    self.undo(&undo, rng.below(sectors + 1) * SECTOR);
                 }
             }
         }

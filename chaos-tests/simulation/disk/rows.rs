@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use store::world::{Changes, Engine, EngineError};
 use tokio_util::sync::CancellationToken;
 
-use crate::chance::Chance;
+use crate::rng::Rng;
 
 type Map = BTreeMap<Vec<u8>, Vec<u8>>;
 /// What the rows of a batch were before it.
@@ -25,7 +25,7 @@ struct State {
 #[derive(Clone, Debug)]
 pub(super) struct Rows {
     state: Arc<Mutex<State>>,
-    chance: Chance,
+    rng: Rng,
     alive: CancellationToken,
 }
 
@@ -34,8 +34,8 @@ pub(super) fn failed(error: impl ToString) -> EngineError {
 }
 
 impl Rows {
-    pub(super) fn new(chance: Chance) -> Self {
-        Self { state: Arc::default(), chance, alive: CancellationToken::new() }
+    pub(super) fn new(rng: Rng) -> Self {
+        Self { state: Arc::default(), rng, alive: CancellationToken::new() }
     }
 
     pub(super) fn opened(mut self, alive: CancellationToken) -> Self {
@@ -47,7 +47,7 @@ impl Rows {
     pub(super) fn lose_power(&self) {
         let mut guard = self.state.lock();
         let state = &mut *guard;
-        let kept = self.chance.below(state.unflushed.len() + 1);
+        let kept = self.rng.below(state.unflushed.len() + 1);
         for (key, before) in state.unflushed.drain(..).skip(kept).rev().flat_map(|batch| batch.into_iter().rev()) {
             set(&mut state.rows, key, before);
         }
@@ -56,10 +56,10 @@ impl Rows {
     /// Changes a bit of a row.
     pub(super) fn rot(&self) {
         let mut state = self.state.lock();
-        let at = self.chance.below(state.rows.len().max(1));
+        let at = self.rng.below(state.rows.len().max(1));
         if let Some(value) = state.rows.values_mut().nth(at).filter(|value| !value.is_empty()) {
-            let byte = self.chance.below(value.len());
-            value[byte] ^= 1 << self.chance.below(8);
+            let byte = self.rng.below(value.len());
+            value[byte] ^= 1 << self.rng.below(8);
         }
     }
 

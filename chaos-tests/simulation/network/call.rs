@@ -45,7 +45,7 @@ impl Caller {
     /// second answer goes nowhere.
     async fn perhaps_twice(&self, request: Request<Body>, routes: &Routes) -> Request<Body> {
         let is_single = SINGLE_CALLS.iter().any(|name| request.uri().path().ends_with(name));
-        if self.door != Door::Peers || !is_single || !self.net.chance.one_in(REPEATED) {
+        if self.door != Door::Peers || !is_single || !self.net.rng.one_in(REPEATED) {
             return request;
         }
         let (parts, body) = request.into_parts();
@@ -55,7 +55,7 @@ impl Caller {
         let (first, mut second) = (with(body.clone()), with(body));
         second.extensions_mut().insert(self.subject.clone());
         let (net, (from, to), routes) = (self.net.clone(), (self.from, self.to), routes.clone());
-        let later = net.chance.millis(0..LATER_MS);
+        let later = net.rng.millis(0..LATER_MS);
         net.state.lock().traversed.calls_repeated += 1;
         tokio::spawn(net.hold(to).keep(async move {
             tokio::time::sleep(later).await;

@@ -21,10 +21,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::network::{Port, Simulated};
 use crate::{
-    chance::Chance,
     cluster::{LIMITS, Process},
     control_plane::master::{Masters, config as api_server_config},
     disk::Platter,
+    rng::Rng,
 };
 
 pub(crate) const MASTERS: u64 = 3;
@@ -44,7 +44,7 @@ pub(crate) static AUTHORITIES: LazyLock<Authorities> =
 pub(crate) struct Machine {
     pub(crate) id: u64,
     disk: Platter,
-    chance: Chance,
+    rng: Rng,
     planted: Option<Planted>,
     certificates: Arc<Certificates>,
     running: Arc<Mutex<Option<Running>>>,
@@ -70,7 +70,7 @@ fn url(id: u64, port: u16) -> String {
 }
 
 impl Machine {
-    pub(crate) fn new(id: u64, chance: &Chance, planted: Option<Planted>) -> Self {
+    pub(crate) fn new(id: u64, rng: &Rng, planted: Option<Planted>) -> Self {
         let uris = vec![member_uri(CLUSTER, id)];
         let store = Leaf { common_name: name(id), uris, server: true, client: true, ..Leaf::default() };
         let dns_names = vec![client::masters::SERVER_NAME.to_owned()];
@@ -79,19 +79,19 @@ impl Machine {
             store: AUTHORITIES.store.issue(&store).expect("a certificate"),
             api: AUTHORITIES.cluster.issue(&api).expect("a certificate"),
         };
-        let (chance, certificates) = (chance.fork(), Arc::new(certificates));
-        Self { id, disk: Platter::new(chance.fork()), chance, planted, certificates, running: Arc::default() }
+        let (rng, certificates) = (rng.fork(), Arc::new(certificates));
+        Self { id, disk: Platter::new(rng.fork()), rng, planted, certificates, running: Arc::default() }
     }
 
     /// The process that runs there, from its start on; it ends with its host only.
     pub(crate) async fn run(self, start: Start) -> turmoil::Result {
         let alive = CancellationToken::new();
         let config = self.store_config(start);
-        let chance = self.chance.fork();
+        let rng = self.rng.fork();
         let world = World {
             disk: self.disk.mount(alive.clone()),
             network: Arc::new(Tcp::bind(&config, Arc::new(Simulated), Handle::current()).await?),
-            random: Arc::new(move || chance.bits()),
+            random: Arc::new(move || rng.bits()),
             threads: Threads::None,
             hold: None,
             planted: None,
@@ -105,7 +105,7 @@ impl Machine {
         let api = apiserver::router(store.clone(), config)?;
         let (serving, _) = kontiki::server_tls(AUTHORITIES.cluster.cert(), &self.certificates.api)?;
         let process = Process { member: self.id, store: store.clone(), hold: Hold::default(), end: alive.clone() };
-        Masters::new(&self.chance, None).act(api.clone(), process, surroundings);
+        Masters::new(&self.rng, None).act(api.clone(), process, surroundings);
         tokio::select! {
             served = apiserver::serve(port, serving, api.router(), alive) => Ok(served?),
             () = store.stopped() => Err("the store has stopped by itself".into()),
@@ -127,13 +127,13 @@ impl Machine {
     }
 
     pub(crate) fn surroundings(&self) -> Surroundings {
-        let chance = self.chance.fork();
+        let rng = self.rng.fork();
         let now = || {
             let passed = turmoil::sim_elapsed().unwrap_or_default();
             let millis = i64::try_from(passed.as_millis()).unwrap_or(i64::MAX);
             Timestamp::from_millisecond(BEGINNING * 1000 + millis).expect("a time of this century")
         };
-        Surroundings::new(now, move || chance.bits()).with(self.planted)
+        Surroundings::new(now, move || rng.bits()).with(self.planted)
     }
 
     fn store_config(&self, start: Start) -> Config {

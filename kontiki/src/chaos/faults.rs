@@ -2,7 +2,7 @@
 //!
 //! A fault that left no trace proves nothing: each names the observation that shows that it bit, and a run in which one
 //! did not bite fails. How a fault is made is in the modules below, and where they are put together in
-//! [`super::injection`]; how it is undone is data ([`super::record::Undo`]), written down before it is made.
+//! [`injection`]; how it is undone is data ([`record::Undo`]), written down before it is made.
 
 use std::time::Duration;
 
@@ -14,8 +14,13 @@ pub(crate) mod clock;
 pub(crate) mod descriptors;
 pub(crate) mod filter;
 pub(crate) mod flushes;
+pub(crate) mod guard;
+pub(crate) mod injection;
 pub(crate) mod link;
 pub(crate) mod process;
+pub(crate) mod record;
+pub(crate) mod upgrade;
+pub(crate) mod victims;
 
 /// A fault that can be named.
 #[derive(Debug, PartialEq, Eq)]

@@ -1,11 +1,13 @@
 //! What must hold of every run: one file each, judged from the evidence alone.
 
-use super::evidence::Evidence;
+use self::evidence::Evidence;
 
 mod acknowledged_writes;
 mod bounded_outages;
 mod equal_state;
+pub(crate) mod evidence;
 pub(crate) mod faults_bit;
+pub mod linearizability;
 mod linearizable_registers;
 mod living_endpoints;
 mod monotonic_revisions;
@@ -62,7 +64,7 @@ fn some(all: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::evidence::sample::evidence;
+    use crate::chaos::oracles::evidence::sample::evidence;
 
     #[test]
     fn a_sound_run_passes_every_oracle() {

@@ -4,7 +4,7 @@ use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, Result};
 
-use super::{evidence::Evidence, oracles::Finding};
+use super::oracles::{Finding, evidence::Evidence};
 
 mod chart;
 mod gaps;

@@ -6,28 +6,37 @@ use anyhow::{Context as _, Result, ensure};
 use parking_lot::Mutex;
 use tokio::{task::block_in_place, time::sleep};
 
-use super::{
-    cluster,
-    drive::{Done, Driver},
-    evidence::{Evidence, Injected, Written, rebooted},
-    faults::Fault,
-    guard::Guard,
-    observer::Observer,
-    oracles,
+use self::{
+    driver::{Done, Driver},
     plan::Plan,
-    preflight,
-    probes::{Probed, Prober},
-    record,
-    registers::Registers,
+};
+use super::{
+    clients::{
+        observer::Observer,
+        probes::{Probed, Prober},
+        registers::Registers,
+        service::{Asked, Service},
+        session::Session,
+        watchers::{Heard, Watchers},
+        workload::{Ended, Workload},
+        writer::{History, Writer},
+    },
+    cluster,
+    faults::{Fault, guard::Guard, record, upgrade},
+    oracles::{
+        self,
+        evidence::{Evidence, Injected, Written, rebooted},
+    },
     report::Report,
-    service::{Asked, Service},
-    session::Session,
-    upgrade,
-    watchers::{Heard, Watchers},
-    workload::{Ended, Workload},
-    writer::{History, Writer},
 };
 use crate::{cli::RunArgs, shutdown, up::cluster::Cluster};
+
+mod driver;
+pub(crate) mod manual;
+pub(crate) mod overlap;
+mod plan;
+mod preflight;
+pub(crate) mod schedule;
 
 /// Writes of each writer that show that writing works, before the first fault.
 const WARM_UP_WRITES: usize = 20;
@@ -85,9 +94,9 @@ pub(crate) async fn run(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<boo
     let rest = (epoch + plan.length).saturating_duration_since(Instant::now());
     tokio::select! { () = sleep(rest) => {}, () = stop.cancelled() => {} }
     let length = epoch.elapsed();
-    let mut troubles: Vec<String> = driven.err().map(|error| format!("{error:#}")).into_iter().collect();
-    if stop.is_cancelled() && troubles.is_empty() {
-        troubles.push("it was interrupted".into());
+    let mut errors: Vec<String> = driven.err().map(|error| format!("{error:#}")).into_iter().collect();
+    if stop.is_cancelled() && errors.is_empty() {
+        errors.push("it was interrupted".into());
     }
     let injected = std::mem::take(&mut driver.done.lock().injected);
     let collected = collect(&session, &observer, clients, injected, (epoch, length), &plan).await;
@@ -95,7 +104,7 @@ pub(crate) async fn run(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<boo
     let mut evidence = collected.context("the cluster was healed, but the run cannot be judged")?;
     cleaned?;
     (evidence.containers.0, evidence.nodes.0) = before;
-    evidence.troubles = troubles;
+    evidence.errors = errors;
     report(args, &plan, &evidence, &cluster, began, say)
 }
 
@@ -177,7 +186,7 @@ struct Finished {
     watchers: Watchers,
     etcd: History,
     api: History,
-    operations: Vec<super::registers::Operation>,
+    operations: Vec<crate::chaos::clients::registers::Operation>,
     service: Option<Asked>,
     probes: Vec<Probed>,
     workload: Option<Ended>,
@@ -217,7 +226,7 @@ async fn collect(
         service: clients.service,
         probes: clients.probes,
         workload: clients.workload,
-        troubles: Vec::new(),
+        errors: Vec::new(),
         limits: plan.limits,
         size: plan.size,
     })

@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Evidence;
 use crate::control_plane::{
     journal::{Told, Verb},
-    tale::{Event, ROOT},
+    object_history::{Event, ROOT},
     workload::MARK,
 };
 
 pub(super) fn check(evidence: &Evidence) -> Result<(), String> {
     let events: BTreeMap<(i64, &str), &Event> =
-        evidence.tale.events.iter().map(|event| ((event.revision, event.key.as_str()), event)).collect();
+        evidence.history.events.iter().map(|event| ((event.revision, event.key.as_str()), event)).collect();
     let mut last: BTreeMap<&str, &Event> = BTreeMap::new();
-    for event in &evidence.tale.events {
+    for event in &evidence.history.events {
         if let Some(object) = event.after.as_ref().or(event.before.as_ref()) {
             last.insert(object.uid(), event);
         }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use super::Evidence;
-use crate::control_plane::tale::Event;
+use crate::control_plane::object_history::Event;
 
 /// What a controller decided from may be as old as this.
 const OLD: Duration = Duration::from_secs(15);
@@ -15,7 +15,7 @@ pub(super) fn check(evidence: &Evidence) -> Result<(), String> {
     let mut asked: BTreeMap<&str, Vec<&Event>> = BTreeMap::new();
     // By uid of the set: its pods that are not on their way out.
     let mut pods: BTreeMap<String, i64> = BTreeMap::new();
-    for event in &evidence.tale.events {
+    for event in &evidence.history.events {
         if ["apps/replicasets/", "apps/statefulsets/"].iter().any(|kind| event.key.starts_with(kind)) {
             if let Some(after) = &event.after {
                 asked.entry(after.uid()).or_default().push(event);
@@ -25,7 +25,7 @@ pub(super) fn check(evidence: &Evidence) -> Result<(), String> {
         if !event.key.starts_with("pods/") {
             continue;
         }
-        let counts = |pod: &Option<std::sync::Arc<super::super::tale::Object>>| {
+        let counts = |pod: &Option<std::sync::Arc<super::super::object_history::Object>>| {
             let pod = pod.as_ref().filter(|pod| !pod.is_deleting())?;
             pod.controller().map(str::to_owned)
         };

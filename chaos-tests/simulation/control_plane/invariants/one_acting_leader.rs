@@ -7,12 +7,12 @@ use serde_json::Value;
 use super::Evidence;
 use crate::control_plane::{
     master::IN_TERM,
-    tale::{Event, Object},
+    object_history::{Event, Object},
 };
 
 pub(super) fn check(evidence: &Evidence) -> Result<(), String> {
     let mut newest: Option<(u64, &Event)> = None;
-    for event in &evidence.tale.events {
+    for event in &evidence.history.events {
         let Some(term) = term(event) else { continue };
         match newest {
             Some((newer, first)) if newer > term => {

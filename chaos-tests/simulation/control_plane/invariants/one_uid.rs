@@ -6,7 +6,7 @@ use super::Evidence;
 
 pub(super) fn check(evidence: &Evidence) -> Result<(), String> {
     let mut seen = BTreeSet::new();
-    for event in &evidence.tale.events {
+    for event in &evidence.history.events {
         let Some(after) = &event.after else { continue };
         if after.uid().is_empty() {
             continue;

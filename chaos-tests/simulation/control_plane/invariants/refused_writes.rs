@@ -6,7 +6,7 @@ use super::Evidence;
 use crate::control_plane::{journal::Told, workload::MARK};
 
 pub(super) fn check(evidence: &Evidence) -> Result<(), String> {
-    let objects = evidence.tale.events.iter().filter_map(|event| event.after.as_ref());
+    let objects = evidence.history.events.iter().filter_map(|event| event.after.as_ref());
     let written: BTreeSet<&str> =
         objects.filter_map(|object| object.json["metadata"]["annotations"][MARK].as_str()).collect();
     match evidence

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::Evidence;
 use crate::control_plane::{
     node::is_ready,
-    tale::{Event, Object},
+    object_history::{Event, Object},
 };
 
 /// What a controller decided from may be as old as this.
@@ -44,7 +44,7 @@ struct World {
 
 pub(super) fn check(evidence: &Evidence) -> Result<(), String> {
     let mut world = World::default();
-    for event in &evidence.tale.events {
+    for event in &evidence.history.events {
         world.take(event)?;
     }
     Ok(())

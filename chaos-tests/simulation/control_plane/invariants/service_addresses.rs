@@ -8,7 +8,7 @@ use super::Evidence;
 
 pub(super) fn check(evidence: &Evidence) -> Result<(), String> {
     let mut owners: BTreeMap<String, &str> = BTreeMap::new();
-    for event in evidence.tale.of_kind("services/") {
+    for event in evidence.history.of_kind("services/") {
         owners.retain(|_, owner| *owner != event.key);
         let Some(after) = &event.after else { continue };
         for claimed in claims(&after.json["spec"]) {

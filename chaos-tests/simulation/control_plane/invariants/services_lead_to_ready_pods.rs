@@ -17,8 +17,8 @@ use super::Evidence;
 use crate::{
     control_plane::{
         lives::Life,
+        object_history::{Object, ObjectHistory},
         routes::frontends,
-        tale::{Object, Tale},
         workload::TARGET_PORT,
     },
     network::Place,
@@ -30,8 +30,8 @@ const LAG: Duration = Duration::from_secs(3);
 const STEP: Duration = Duration::from_millis(200);
 
 pub(super) fn check(evidence: &Evidence) -> Result<(), String> {
-    let (services, pods) = (services(&evidence.tale), pods(&evidence.tale));
-    let Some(end) = evidence.tale.events.last().map(|event| event.at) else { return Ok(()) };
+    let (services, pods) = (services(&evidence.history), pods(&evidence.history));
+    let Some(end) = evidence.history.events.last().map(|event| event.at) else { return Ok(()) };
     let mut now = evidence.started + evidence.calm;
     while now <= end {
         let moment = Moment { now, services: &services, pods: &pods, lives: &evidence.lives };
@@ -51,9 +51,9 @@ pub(super) fn check(evidence: &Evidence) -> Result<(), String> {
 type Versions = Vec<(Instant, Option<Arc<Object>>)>;
 
 /// By uid.
-fn services(tale: &Tale) -> BTreeMap<String, Versions> {
+fn services(history: &ObjectHistory) -> BTreeMap<String, Versions> {
     let mut services: BTreeMap<String, Versions> = BTreeMap::new();
-    for event in tale.of_kind("services/") {
+    for event in history.of_kind("services/") {
         for gone in event.before.iter().filter(|before| event.after.as_ref().is_none_or(|it| it.uid() != before.uid()))
         {
             services.entry(gone.uid().to_owned()).or_default().push((event.at, None));
@@ -74,9 +74,9 @@ struct Pod {
 }
 
 /// By uid.
-fn pods(tale: &Tale) -> BTreeMap<String, Pod> {
+fn pods(history: &ObjectHistory) -> BTreeMap<String, Pod> {
     let mut pods: BTreeMap<String, Pod> = BTreeMap::new();
-    for event in tale.of_kind("pods/") {
+    for event in history.of_kind("pods/") {
         let Some(object) = event.after.as_ref().or(event.before.as_ref()) else { continue };
         let pod = pods.entry(object.uid().to_owned()).or_insert_with(|| Pod { object: object.clone(), leaving: None });
         if event.after.as_ref().is_none_or(|after| after.is_deleting()) {
@@ -173,7 +173,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::control_plane::{node::FIRST_NODE, tale::Event, workload::PORT};
+    use crate::control_plane::{node::FIRST_NODE, object_history::Event, workload::PORT};
 
     const SERVICE: ([u8; 4], u16) = ([10, 96, 0, 7], PORT);
 
@@ -212,7 +212,7 @@ mod tests {
         let mut routes = vec![(begun, to(&[])), (second(led.0), to(&[at(([10, 244, 0, 2], TARGET_PORT))]))];
         routes.extend(led.1.map(|until| (second(until), to(&[]))));
         let evidence = Evidence {
-            tale: Tale { events },
+            history: ObjectHistory { events },
             lives: vec![life],
             routes: [(FIRST_NODE, routes)].into(),
             calm: Duration::from_secs(5),
@@ -251,8 +251,12 @@ mod tests {
             let end = begun + Duration::from_secs(10);
             let events = vec![made(begun, "services", "web", spec.clone()), made(end, "configmaps", "end", json!({}))];
             let routes = [(FIRST_NODE, vec![(begun, routes)])].into();
-            let evidence =
-                Evidence { tale: Tale { events }, routes, calm: Duration::from_secs(5), ..Evidence::nothing(begun) };
+            let evidence = Evidence {
+                history: ObjectHistory { events },
+                routes,
+                calm: Duration::from_secs(5),
+                ..Evidence::nothing(begun)
+            };
             assert_eq!(check(&evidence).is_ok(), expected, "{:?}", evidence.routes);
         }
     }

@@ -1,11 +1,11 @@
 //! A watch of the Kubernetes API tells every event once, in order; a bookmark is never ahead; and it can be resumed anywhere.
 
 use super::Evidence;
-use crate::control_plane::{tale::Event, watcher::Heard};
+use crate::control_plane::{object_history::Event, watcher::Heard};
 
 pub(super) fn check(evidence: &Evidence) -> Result<(), String> {
     for (at, (kind, heard)) in evidence.heard.iter().enumerate() {
-        let happened: Vec<&Event> = evidence.tale.of_kind(kind).collect();
+        let happened: Vec<&Event> = evidence.history.of_kind(kind).collect();
         one(heard, &happened, kind).map_err(|what| format!("watcher {at} of {kind}: {what}"))?;
     }
     Ok(())

@@ -14,8 +14,8 @@ pub(super) const TIER: &str = "tier";
 
 impl User {
     pub(super) async fn service(&mut self, namespace: &str) {
-        let name = *self.chance.pick(&NAMES);
-        match self.chance.below(5) {
+        let name = *self.rng.pick(&NAMES);
+        match self.rng.below(5) {
             0 => self.delete(SERVICES, namespace, name).await,
             1 | 2 => {
                 // Nothing is left of what was selected before.
@@ -34,7 +34,7 @@ impl User {
         let mut spec = json!({"selector": {label: value}, "ports": ports});
         match name {
             "peers" => spec["clusterIP"] = "None".into(),
-            _ if self.chance.one_in(3) => spec["type"] = "NodePort".into(),
+            _ if self.rng.one_in(3) => spec["type"] = "NodePort".into(),
             _ => {}
         }
         self.create(SERVICES, namespace, name, json!({"spec": spec})).await;
@@ -42,7 +42,7 @@ impl User {
 
     /// A label and its value.
     fn selected(&self) -> (&'static str, &'static str) {
-        let app = *self.chance.pick(&["web0", "web1", "web2", "alone", STATEFUL_SET]);
-        if self.chance.one_in(4) { (TIER, "pods") } else { ("app", app) }
+        let app = *self.rng.pick(&["web0", "web1", "web2", "alone", STATEFUL_SET]);
+        if self.rng.one_in(4) { (TIER, "pods") } else { ("app", app) }
     }
 }

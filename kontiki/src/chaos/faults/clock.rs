@@ -13,7 +13,7 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::{
-    chaos::api::{self, Api},
+    chaos::clients::api::{self, Api},
     files, objects,
     up::cluster::{Cluster, Host},
 };

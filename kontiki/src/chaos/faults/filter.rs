@@ -62,21 +62,21 @@ pub(crate) fn others(cluster: &Cluster, host: &str, lost: Lost, pick: u64) -> Ve
 fn rules(lost: Lost, others: &[Ipv4Addr], lasts: Duration) -> String {
     let expiry = (lasts + EXPIRY_MARGIN).as_secs();
     let elements: Vec<String> = others.iter().map(|address| format!("{address} timeout {expiry}s")).collect();
-    let chance = match lost {
+    let sampling = match lost {
         Lost::Some(percent) => format!("numgen random mod 100 < {percent} "),
         Lost::All | Lost::Incoming | Lost::WithOneMaster => String::new(),
     };
     let outgoing = match lost {
         Lost::Incoming => String::new(),
         _ => format!(
-            "chain out {{ type filter hook postrouting priority -300; ip daddr @others {chance}counter name dropped drop; }}\n"
+            "chain out {{ type filter hook postrouting priority -300; ip daddr @others {sampling}counter name dropped drop; }}\n"
         ),
     };
     format!(
         "add table inet {TABLE}\ndelete table inet {TABLE}\ntable inet {TABLE} {{\n\
          set others {{ type ipv4_addr; flags timeout; elements = {{ {} }}; }}\n\
          counter dropped {{ }}\n\
-         chain in {{ type filter hook prerouting priority -300; ip saddr @others {chance}counter name dropped drop; }}\n\
+         chain in {{ type filter hook prerouting priority -300; ip saddr @others {sampling}counter name dropped drop; }}\n\
          {outgoing}}}\n",
         elements.join(", ")
     )

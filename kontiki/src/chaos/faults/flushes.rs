@@ -6,7 +6,7 @@ use client::Kubeconfig;
 use http::Method;
 
 use crate::{
-    chaos::api::{self, Api},
+    chaos::clients::api::{self, Api},
     up::cluster::{Cluster, Host},
 };
 

@@ -18,7 +18,7 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::evidence::sample::evidence;
+    use crate::chaos::oracles::evidence::sample::evidence;
 
     #[test]
     fn a_write_that_was_acknowledged_and_is_gone_is_named() {

@@ -2,8 +2,7 @@
 //!
 //! While too many masters are hit for a majority nothing is promised: that time does not count for writers.
 
-use super::{Evidence, some};
-use crate::chaos::evidence::inside;
+use super::{Evidence, evidence::inside, some};
 
 pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
     let mut broken = Vec::new();
@@ -53,7 +52,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::chaos::{evidence::sample::evidence, faults::find};
+    use crate::chaos::{faults::find, oracles::evidence::sample::evidence};
 
     #[test]
     fn a_gap_beyond_the_limit_is_shown_with_its_writer() {

@@ -18,7 +18,7 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::evidence::sample::evidence;
+    use crate::chaos::oracles::evidence::sample::evidence;
 
     #[test]
     fn a_member_that_differs_or_is_silent_is_shown() {

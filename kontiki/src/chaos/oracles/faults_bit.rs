@@ -34,7 +34,7 @@ pub(crate) fn overlaps(evidence: &Evidence) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::evidence::sample::evidence;
+    use crate::chaos::oracles::evidence::sample::evidence;
 
     #[test]
     fn a_fault_that_did_not_bite_is_named() {

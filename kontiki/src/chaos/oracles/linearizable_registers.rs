@@ -5,8 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::Evidence;
-use crate::chaos::linearizability::{self, Step, Verdict};
+use super::{
+    Evidence,
+    linearizability::{self, Step, Verdict},
+};
 
 pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
     let mut registers: BTreeMap<&str, Vec<Step<String>>> = BTreeMap::new();
@@ -43,7 +45,7 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::{evidence::sample::evidence, linearizability::Effect};
+    use crate::chaos::oracles::{evidence::sample::evidence, linearizability::Effect};
 
     #[test]
     fn a_stale_read_is_found_and_an_unknown_write_excuses_what_it_explains() {

@@ -5,11 +5,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Evidence, some};
-use crate::chaos::{
-    evidence::Injected,
-    faults::{Action, Target},
-};
+use super::{Evidence, evidence::Injected, some};
+use crate::chaos::faults::{Action, Target};
 
 /// A node that is silent for its lease of 10 s is taken for lost; then every service proxy has to hear of it.
 const LOST: Duration = Duration::from_secs(15);
@@ -61,7 +58,7 @@ fn excused(evidence: &Evidence, one: &Injected) -> Option<(Instant, Instant)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::{evidence::sample::evidence, faults::find};
+    use crate::chaos::{faults::find, oracles::evidence::sample::evidence};
 
     fn fail(evidence: &mut Evidence, at: usize) {
         evidence.service.as_mut().unwrap().clients[0].samples[at].failure = Some("refused".into());

@@ -5,8 +5,7 @@
 
 use std::time::Instant;
 
-use super::Evidence;
-use crate::chaos::linearizability::Effect;
+use super::{Evidence, linearizability::Effect};
 
 struct Stamp {
     began: Instant,
@@ -64,7 +63,7 @@ fn stamps(evidence: &Evidence) -> Vec<Stamp> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::evidence::sample::evidence;
+    use crate::chaos::oracles::evidence::sample::evidence;
 
     #[test]
     fn a_revision_that_falls_or_comes_twice_is_named() {

@@ -20,7 +20,7 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::evidence::sample::evidence;
+    use crate::chaos::oracles::evidence::sample::evidence;
 
     #[test]
     fn a_node_that_was_not_ready_for_a_while_is_named() {

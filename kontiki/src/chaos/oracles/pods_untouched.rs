@@ -1,8 +1,7 @@
 //! Pods that ran before run on, in the same containers: no fault takes a node away for long enough to move its pods. Those of a
 //! worker whose power was cut run again when it is back.
 
-use super::{Evidence, some};
-use crate::chaos::evidence::rebooted;
+use super::{Evidence, evidence::rebooted, some};
 
 pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
     let (before, after) = &evidence.containers;
@@ -33,7 +32,7 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::{evidence::sample::evidence, faults::find};
+    use crate::chaos::{faults::find, oracles::evidence::sample::evidence};
 
     const POD: &str = "default/web-1 uid";
 

@@ -3,18 +3,18 @@
 use super::{Evidence, some};
 
 pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
-    if evidence.troubles.is_empty() { Ok("yes".into()) } else { Err(some(&evidence.troubles)) }
+    if evidence.errors.is_empty() { Ok("yes".into()) } else { Err(some(&evidence.errors)) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::evidence::sample::evidence;
+    use crate::chaos::oracles::evidence::sample::evidence;
 
     #[test]
-    fn trouble_with_the_run_itself_is_told() {
+    fn problem_with_the_run_itself_is_told() {
         let mut evidence = evidence();
-        evidence.troubles.push("interrupted".into());
+        evidence.errors.push("interrupted".into());
         assert_eq!(check(&evidence).unwrap_err(), "interrupted");
     }
 }

@@ -1,7 +1,7 @@
 //! The command that the user named did not fail.
 
 use super::Evidence;
-use crate::chaos::workload::Ended;
+use crate::chaos::clients::workload::Ended;
 
 pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
     match &evidence.workload {
@@ -15,7 +15,7 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::evidence::sample::evidence;
+    use crate::chaos::oracles::evidence::sample::evidence;
 
     #[test]
     fn a_workload_that_failed_is_quoted() {

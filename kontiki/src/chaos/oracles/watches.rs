@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::{Evidence, some};
-use crate::chaos::watchers::{Event, Heard};
+use crate::chaos::clients::watchers::{Event, Heard};
 
 /// What is wrong with what watchers heard.
 #[derive(Default)]
@@ -71,7 +71,7 @@ fn one(heard: &Heard, happened: &BTreeSet<Event>, wrongs: &mut Wrongs) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::evidence::sample::evidence;
+    use crate::chaos::oracles::evidence::sample::evidence;
 
     #[test]
     fn a_lost_a_doubled_and_a_late_event_are_named() {

@@ -6,7 +6,7 @@ use super::{
     chart::{Chart, WIDTH},
     quantile, shown,
 };
-use crate::chaos::evidence::{Evidence, Injected};
+use crate::chaos::oracles::evidence::{Evidence, Injected};
 
 /// The upper ends of the histogram's columns, in milliseconds; the last column has none.
 const ENDS: [u64; 9] = [25, 50, 100, 200, 400, 800, 1600, 3200, 6400];
@@ -107,7 +107,7 @@ pub(super) fn by_kind(evidence: &Evidence) -> Vec<OfKind> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::{evidence::sample::evidence, faults::find, schedule::Planned};
+    use crate::chaos::{faults::find, oracles::evidence::sample::evidence, run::schedule::Planned};
 
     #[test]
     fn gaps_fall_into_their_columns() {

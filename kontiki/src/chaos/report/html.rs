@@ -1,7 +1,7 @@
 //! The page: one file without anything from elsewhere, no script.
 
 use super::{Report, escape, gaps, shown, style, thousands, timeline, verdict};
-use crate::chaos::{evidence::Injected, oracles::watches};
+use crate::chaos::oracles::{evidence::Injected, watches};
 
 /// All of it.
 pub(super) fn page(report: &Report<'_>) -> String {
@@ -177,7 +177,7 @@ fn repeat(report: &Report<'_>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::{evidence::sample::evidence, oracles};
+    use crate::chaos::oracles::{self, evidence::sample::evidence};
 
     #[test]
     fn the_page_has_everything_in_it_and_nothing_from_elsewhere() {

@@ -1,7 +1,7 @@
 //! The JUnit file: one test case for each promise, and one for each probe.
 
 use super::{Report, escape, shown, verdict};
-use crate::chaos::evidence::Injected;
+use crate::chaos::oracles::evidence::Injected;
 
 /// The file's text.
 pub(super) fn file(report: &Report<'_>) -> String {
@@ -50,9 +50,9 @@ fn case(cases: &mut String, class: &str, name: &str, why: Option<&String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::{
+    use crate::chaos::oracles::{
+        self, Finding,
         evidence::{Evidence, sample::evidence},
-        oracles::{self, Finding},
     };
 
     fn report<'a>(evidence: &'a Evidence, findings: &'a [Finding]) -> Report<'a> {

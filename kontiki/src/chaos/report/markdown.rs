@@ -35,7 +35,7 @@ fn row(cells: impl IntoIterator<Item = String>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::{evidence::sample::evidence, oracles};
+    use crate::chaos::oracles::{self, evidence::sample::evidence};
 
     #[test]
     fn promises_and_gaps_are_tables_that_nothing_breaks() {

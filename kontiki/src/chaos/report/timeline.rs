@@ -7,8 +7,8 @@ use super::{
     quantile, shown,
 };
 use crate::chaos::{
-    evidence::{Evidence, Written},
-    probes::Probed,
+    clients::probes::Probed,
+    oracles::evidence::{Evidence, Written},
 };
 
 /// Parts of the time that are drawn each as one point.

@@ -55,9 +55,9 @@ pub(super) fn line(report: &Report<'_>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::{
+    use crate::chaos::oracles::{
+        self, Finding,
         evidence::{Evidence, sample::evidence},
-        oracles::{self, Finding},
     };
 
     fn report(evidence: &Evidence, findings: &[Finding]) -> (bool, Vec<String>) {

@@ -15,8 +15,7 @@ use nix::{
     unistd::Pid,
 };
 
-use super::record;
-use crate::up::cluster::Cluster;
+use crate::{chaos::faults::record, up::cluster::Cluster};
 
 /// How long it may take to end after SIGTERM.
 const GRACE: Duration = Duration::from_secs(5);

@@ -3,14 +3,19 @@
 use std::time::Duration;
 
 use super::{
-    Usage,
-    evidence::Limits,
-    faults::{self, Action, Fault},
-    probes::Probe,
+    overlap::{self, Size},
     schedule::{self, Planned},
-    together::{self, Size},
 };
-use crate::{cli::RunArgs, up::cluster::Cluster};
+use crate::{
+    chaos::{
+        Usage,
+        clients::probes::Probe,
+        faults::{self, Action, Fault},
+        oracles::evidence::Limits,
+    },
+    cli::RunArgs,
+    up::cluster::Cluster,
+};
 
 /// A checked plan.
 pub(crate) struct Plan {
@@ -47,7 +52,7 @@ impl Plan {
         let faults = chosen(&args.faults, lacks)?;
         let seed = args.seed.unwrap_or_else(draw);
         let size = cluster.map_or(Size { masters: 3, workers: 2 }, size);
-        let pair = |one, other| if args.at_once > 1 { together::pair(one, other, size) } else { None };
+        let pair = |one, other| if args.at_once > 1 { overlap::pair(one, other, size) } else { None };
         if args.at_once > 1 {
             goes_in_pairs(&faults, pair)?;
         }

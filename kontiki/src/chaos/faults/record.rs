@@ -18,7 +18,7 @@ use nix::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::faults::{
+use super::{
     cgroup::{self, Short},
     clock, descriptors, filter, link,
 };

@@ -26,8 +26,7 @@ use nix::{
 };
 use parking_lot::Mutex;
 
-use super::Usage;
-use crate::up::cluster::Cluster;
+use crate::{chaos::Usage, up::cluster::Cluster};
 
 /// Between the beginnings of two looks.
 const PERIOD: Duration = Duration::from_millis(200);

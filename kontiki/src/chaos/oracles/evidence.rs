@@ -5,19 +5,20 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{
-    faults::{Action, Target},
-    observer::Look,
-    probes::Probed,
-    registers::Operation,
-    schedule::Planned,
-    service::Asked,
-    together::{Size, masters_taken},
-    watchers::Heard,
-    workload::Ended,
-    writer::History,
+use crate::{
+    chaos::{
+        clients::{
+            observer::Look, probes::Probed, registers::Operation, service::Asked, watchers::Heard, workload::Ended,
+            writer::History,
+        },
+        faults::{Action, Target},
+        run::{
+            overlap::{Size, masters_taken},
+            schedule::Planned,
+        },
+    },
+    objects::Containers,
 };
-use crate::objects::Containers;
 
 /// What a run saw.
 pub(crate) struct Evidence {
@@ -44,7 +45,7 @@ pub(crate) struct Evidence {
     pub(crate) probes: Vec<Probed>,
     pub(crate) workload: Option<Ended>,
     /// What went wrong with the run itself.
-    pub(crate) troubles: Vec<String>,
+    pub(crate) errors: Vec<String>,
     pub(crate) limits: Limits,
     pub(crate) size: Size,
 }
@@ -182,7 +183,11 @@ pub(crate) mod sample {
     //! A small run in which everything is as it should be: tests spoil one thing of it.
 
     use super::*;
-    use crate::chaos::{faults::find, linearizability::Effect, probes::Sample, watchers::Event, writer::Acknowledged};
+    use crate::chaos::{
+        clients::{probes::Sample, watchers::Event, writer::Acknowledged},
+        faults::find,
+        oracles::linearizability::Effect,
+    };
 
     pub(crate) fn at(epoch: Instant, millis: u64) -> Instant {
         epoch + Duration::from_millis(millis)
@@ -244,7 +249,7 @@ pub(crate) mod sample {
             service: Some(Asked { clients: vec![Probed { name: "w1".into(), samples: looks(epoch, 100) }] }),
             probes: vec![Probed { name: "web".into(), samples: looks(epoch, 200) }],
             workload: None,
-            troubles: Vec::new(),
+            errors: Vec::new(),
             limits: Limits { gap: Duration::from_secs(30), outage: Duration::from_secs(10) },
             size: Size { masters: 3, workers: 1 },
         }
@@ -283,7 +288,7 @@ pub(crate) mod sample {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::{evidence::sample::at, faults::find};
+    use crate::chaos::{faults::find, oracles::evidence::sample::at};
 
     #[test]
     fn two_masters_of_three_are_hit_where_both_faults_are_under_way() {

@@ -3,17 +3,13 @@
 use std::time::Duration;
 
 use super::{master::Masters, node::Nodes};
-use crate::{
-    chance::Chance,
-    cluster::Cluster,
-    faults::{self, Fault},
-};
+use crate::{cluster::Cluster, faults as store_faults, rng::Rng};
 
-/// The kinds of trouble.
+/// The kinds of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Trouble {
+pub(crate) enum Fault {
     /// Anything that is done to a store, or to the process around it.
-    Store(Fault),
+    Store(store_faults::Fault),
     NodeDies,
     /// A node reaches no master.
     NodeIsCutOff,
@@ -23,21 +19,20 @@ pub(crate) enum Trouble {
     ClockJumps,
 }
 
-/// Trouble that is not a store's.
-pub(crate) const ABOVE: [Trouble; 4] =
-    [Trouble::NodeDies, Trouble::NodeIsCutOff, Trouble::CachesLag, Trouble::ClockJumps];
+/// Faults that are not a store's.
+pub(crate) const ABOVE: [Fault; 4] = [Fault::NodeDies, Fault::NodeIsCutOff, Fault::CachesLag, Fault::ClockJumps];
 
-/// The troubles of a run, in their order.
-pub(crate) type Schedule = faults::Schedule<Trouble>;
+/// The faults of a run, in their order.
+pub(crate) type Schedule = store_faults::Schedule<Fault>;
 
 /// How often each was injected.
-pub(crate) type Injected = faults::Injected<Trouble>;
+pub(crate) type Injected = store_faults::Injected<Fault>;
 
-/// Draws the troubles for a time.
-pub(crate) fn draw(chance: &Chance, during: Duration) -> Schedule {
-    faults::draw_from(chance, during, |chance| {
-        let above = chance.one_in(3);
-        if above { *chance.pick(&ABOVE) } else { Trouble::Store(*chance.pick(faults::ALL)) }
+/// Draws the faults for a time.
+pub(crate) fn draw(rng: &Rng, during: Duration) -> Schedule {
+    store_faults::draw_from(rng, during, |rng| {
+        let above = rng.one_in(3);
+        if above { *rng.pick(&ABOVE) } else { Fault::Store(*rng.pick(store_faults::ALL)) }
     })
 }
 
@@ -51,10 +46,10 @@ pub(crate) struct Victims {
 
 /// Does harm as scheduled for a time; then everything is whole again.
 pub(crate) async fn torment(victims: &Victims, schedule: Schedule, during: Duration) -> Injected {
-    let inject = async |chance: &Chance, trouble| inject(victims, chance, trouble).await;
-    let injected = faults::go_through(&victims.cluster, schedule, during, inject).await;
+    let inject = async |rng: &Rng, fault| inject(victims, rng, fault).await;
+    let injected = store_faults::go_through(&victims.cluster, schedule, during, inject).await;
     victims.masters.heal();
-    faults::heal(&victims.cluster).await;
+    store_faults::heal(&victims.cluster).await;
     for node in victims.nodes.places() {
         victims.cluster.net.let_back(node);
         victims.nodes.start(node);
@@ -62,41 +57,41 @@ pub(crate) async fn torment(victims: &Victims, schedule: Schedule, during: Durat
     injected
 }
 
-async fn inject(victims: &Victims, chance: &Chance, trouble: Trouble) {
+async fn inject(victims: &Victims, rng: &Rng, fault: Fault) {
     let Victims { cluster, masters, nodes } = victims;
     let places = cluster.places();
-    let (master, node) = (*chance.pick(&places), *chance.pick(&nodes.places()));
-    match trouble {
-        Trouble::Store(fault) => faults::inject(cluster, chance, fault).await,
-        Trouble::NodeDies => {
+    let (master, node) = (*rng.pick(&places), *rng.pick(&nodes.places()));
+    match fault {
+        Fault::Store(fault) => store_faults::inject(cluster, rng, fault).await,
+        Fault::NodeDies => {
             nodes.kill(node);
-            let (nodes, time) = (nodes.clone(), chance.millis(200..25_000));
+            let (nodes, time) = (nodes.clone(), rng.millis(200..25_000));
             tokio::spawn(async move {
                 tokio::time::sleep(time).await;
                 nodes.start(node);
             });
         }
-        Trouble::NodeIsCutOff => {
+        Fault::NodeIsCutOff => {
             // For longer than masters have patience, often.
             cluster.net.sever(node);
-            let (net, time) = (cluster.net.clone(), chance.millis(200..30_000));
+            let (net, time) = (cluster.net.clone(), rng.millis(200..30_000));
             tokio::spawn(async move {
                 tokio::time::sleep(time).await;
                 net.let_back(node);
             });
         }
-        Trouble::CachesLag => {
+        Fault::CachesLag => {
             // It matters most where somebody acts.
-            let master = cluster.leader().filter(|_| chance.one_in(2)).unwrap_or(master);
-            masters.lag(master, chance.millis(20..3000));
-            let (masters, time) = (masters.clone(), chance.millis(500..8000));
+            let master = cluster.leader().filter(|_| rng.one_in(2)).unwrap_or(master);
+            masters.lag(master, rng.millis(20..3000));
+            let (masters, time) = (masters.clone(), rng.millis(500..8000));
             tokio::spawn(async move {
                 tokio::time::sleep(time).await;
                 masters.lag(master, Duration::ZERO);
             });
         }
-        Trouble::ClockJumps => {
-            let millis = i64::try_from(chance.below(7_200_000)).unwrap_or_default() - 3_600_000;
+        Fault::ClockJumps => {
+            let millis = i64::try_from(rng.below(7_200_000)).unwrap_or_default() - 3_600_000;
             masters.set_clock(master, millis);
         }
     }

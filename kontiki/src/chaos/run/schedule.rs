@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 
-use super::{Usage, faults::Fault};
+use crate::chaos::{Usage, faults::Fault};
 
 /// The second of two faults begins when about this part of the first has passed.
 const BESIDE: std::ops::Range<f64> = 0.15..0.5;
@@ -117,7 +117,7 @@ mod tests {
     use super::*;
     use crate::chaos::{
         faults::find,
-        together::{Size, may_overlap, pair},
+        run::overlap::{Size, may_overlap, pair},
     };
 
     fn alone(_: &'static Fault, _: &'static Fault) -> Option<[&'static Fault; 2]> {

@@ -61,7 +61,7 @@ pub(crate) struct Event {
 
 /// All changes in their order.
 #[derive(Debug, Default)]
-pub(crate) struct Tale {
+pub(crate) struct ObjectHistory {
     pub(crate) events: Vec<Event>,
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn read(value: &[u8]) -> Value {
     value.get(1..).and_then(|json| serde_json::from_slice(json).ok()).unwrap_or_default()
 }
 
-impl Tale {
+impl ObjectHistory {
     pub(crate) fn of(story: &Story) -> Self {
         let mut now: BTreeMap<String, Arc<Object>> = BTreeMap::new();
         let mut events = Vec::new();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::faults::Target;
+use super::Target;
 use crate::up::cluster::{Cluster, Host};
 
 /// The hosts, in the order in which they are hit; `pick` chooses where one of several is. None, while nobody leads whom that

@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use tokio::time::{timeout, timeout_at};
 
 use super::{CONNECT_TIMEOUT, End, Event, Heard, silence_ends};
-use crate::chaos::{api::Api, writer::Object};
+use crate::chaos::clients::{api::Api, writer::Object};
 
 /// The masters to watch through.
 #[derive(Clone)]

@@ -18,11 +18,11 @@ use tokio::{
 };
 
 use super::{
-    faults::process,
-    observer::Observer,
+    process,
     record::{self, Undo},
 };
 use crate::{
+    chaos::clients::observer::Observer,
     objects,
     up::{
         cluster::{Cluster, Host},
@@ -102,7 +102,7 @@ impl Upgrade<'_> {
             let why = if role == "server" {
                 let silent = !self.observer.has_answered_since(&host.name, before.at);
                 let silent = silent.then(|| "it does not answer".to_owned());
-                silent.or_else(|| self.observer.trouble(&masters))
+                silent.or_else(|| self.observer.problem(&masters))
             } else {
                 let renewed = self.renewed(host, role).await;
                 let works = renewed.is_ok_and(|renewed| renewed != before.renewed);

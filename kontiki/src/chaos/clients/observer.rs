@@ -64,8 +64,8 @@ impl Observer {
     }
 
     /// Nothing, when all these masters answer and follow one leader; else who does not.
-    pub(crate) fn trouble(&self, masters: &[String]) -> Option<String> {
-        self.seen.lock().trouble(masters)
+    pub(crate) fn problem(&self, masters: &[String]) -> Option<String> {
+        self.seen.lock().problem(masters)
     }
 
     /// Whether this master has answered since then.
@@ -142,7 +142,7 @@ impl Seen {
         self.claims.iter().map(|(term, ids)| (*term, ids.iter().map(name).collect())).collect()
     }
 
-    fn trouble(&self, masters: &[String]) -> Option<String> {
+    fn problem(&self, masters: &[String]) -> Option<String> {
         let Some((leader, term)) = self.leader() else { return Some("no master leads".into()) };
         for master in masters {
             match self.answers.get(master) {
@@ -175,13 +175,13 @@ mod tests {
         seen.hear("m1", answer(1, 1, 4));
         seen.hear("m2", answer(2, 1, 4));
         assert_eq!(seen.leader(), Some(("m1".into(), 4)));
-        assert_eq!(seen.trouble(&["m1".into(), "m2".into()]), None);
+        assert_eq!(seen.problem(&["m1".into(), "m2".into()]), None);
         // m1 was cut off and does not know yet.
         seen.hear("m2", answer(2, 2, 5));
         assert_eq!(seen.leader(), Some(("m2".into(), 5)));
-        assert_eq!(seen.trouble(&["m1".into()]), Some("m1 does not follow m2 (term 5)".into()));
+        assert_eq!(seen.problem(&["m1".into()]), Some("m1 does not follow m2 (term 5)".into()));
         seen.miss("m1");
-        assert_eq!(seen.trouble(&["m1".into()]), Some("m1 does not answer".into()));
+        assert_eq!(seen.problem(&["m1".into()]), Some("m1 does not answer".into()));
         let leaders: Vec<_> = seen.looks.iter().filter_map(|look| look.leader.clone()).collect();
         assert_eq!(leaders, ["m1", "m2"]);
         let named = |term| seen.named_claims()[&term].iter().cloned().collect::<Vec<_>>().join(" ");

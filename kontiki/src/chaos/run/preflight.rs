@@ -5,8 +5,14 @@ use std::{collections::BTreeSet, fs::OpenOptions, path::PathBuf, time::Duration}
 use anyhow::{Context as _, Result, bail, ensure};
 use tokio::time::{Instant, sleep};
 
-use super::{faults::Fault, observer::Observer, probes::Prober, record};
-use crate::{objects, up::cluster::Cluster};
+use crate::{
+    chaos::{
+        clients::{observer::Observer, probes::Prober},
+        faults::{Fault, record},
+    },
+    objects,
+    up::cluster::Cluster,
+};
 
 /// How long a healthy cluster may take to show that it is: on a crowded machine it may just elect a leader.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -77,8 +83,8 @@ fn processes(cluster: &Cluster) -> Result<()> {
 
 async fn serves(cluster: &Cluster, observer: &Observer, kube: &kube::Client) -> Result<()> {
     let masters: Vec<String> = cluster.masters().map(|host| host.name.clone()).collect();
-    if let Some(trouble) = observer.trouble(&masters) {
-        bail!("{trouble}");
+    if let Some(problem) = observer.problem(&masters) {
+        bail!("{problem}");
     }
     let ready = objects::nodes(kube).await?;
     for host in cluster.workers() {
@@ -121,7 +127,7 @@ async fn until(patience: Duration, mut look: impl AsyncFnMut() -> Result<()>) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::chaos::probes::Probe;
+    use crate::chaos::clients::probes::Probe;
 
     #[tokio::test]
     async fn what_a_probe_saw_before_it_succeeded_is_no_part_of_the_run() {

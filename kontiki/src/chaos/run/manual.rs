@@ -6,13 +6,15 @@ use anyhow::{Context as _, Result, bail};
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};
 
-use super::{
-    cluster,
-    faults::{self, link, process},
-    observer::Observer,
-    record::{self, Undo},
-};
 use crate::{
+    chaos::{
+        clients::observer::Observer,
+        cluster,
+        faults::{
+            self, link, process,
+            record::{self, Undo},
+        },
+    },
     cli::VictimArgs,
     etcd::Access,
     up::cluster::{Cluster, Host},
@@ -105,7 +107,7 @@ impl Victim {
         };
         let Some(host) = cluster.hosts.iter().find(|host| host.name == name).cloned() else {
             let known: Vec<&str> = cluster.hosts.iter().map(|host| host.name.as_str()).collect();
-            return Err(super::Usage(format!(
+            return Err(crate::chaos::Usage(format!(
                 "there is no host {name}: name leader, follower, or one of {}",
                 known.join(", ")
             ))

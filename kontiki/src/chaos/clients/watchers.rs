@@ -1,7 +1,7 @@
 //! Watchers on both APIs, one through each master: they write down every event, and resume where they were when a stream
 //! breaks or falls silent.
 //!
-//! What must hold of what they heard is in [`super::oracles`].
+//! What must hold of what they heard is in [`crate::chaos::oracles`].
 
 use std::{sync::Arc, time::Duration};
 

@@ -14,17 +14,16 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    evidence::Injected,
-    faults::{Action, Fault, Target},
-    injection::Injection,
-    observer::Observer,
-    record,
-    schedule::Planned,
-    upgrade::Upgrade,
-    victims::victims,
+use super::schedule::Planned;
+use crate::{
+    chaos::{
+        clients::observer::Observer,
+        faults::{Action, Fault, Target, injection::Injection, record, upgrade::Upgrade, victims::victims},
+        oracles::evidence::Injected,
+    },
+    etcd::Access,
+    up::cluster::Cluster,
 };
-use crate::{etcd::Access, up::cluster::Cluster};
 
 /// How long another master may take to lead, beyond the time that the fault is left to work.
 const UNSEAT_PATIENCE: Duration = Duration::from_secs(10);
@@ -221,7 +220,7 @@ impl Driver<'_> {
         let masters: Vec<String> = self.cluster.masters().map(|host| host.name.clone()).collect();
         let all: usize = self.cluster.hosts.iter().map(|h| usize::from(h.master) + usize::from(h.worker)).sum();
         let whole = async {
-            while self.observer.trouble(&masters).is_some() || self.cluster.running().len() < all {
+            while self.observer.problem(&masters).is_some() || self.cluster.running().len() < all {
                 sleep(PAUSE).await;
             }
         };

@@ -1,4 +1,4 @@
-//! The one source of everything that is left to chance in a run.
+//! The one source of randomness in a run.
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -7,9 +7,9 @@ use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 /// Draws by seed. Clones share the sequence.
 #[derive(Clone, Debug)]
-pub(crate) struct Chance(Arc<Mutex<StdRng>>);
+pub(crate) struct Rng(Arc<Mutex<StdRng>>);
 
-impl Chance {
+impl Rng {
     pub(crate) fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(StdRng::seed_from_u64(seed))))
     }

@@ -1,5 +1,5 @@
 //! Clients that read, set and swap a few shared keys through different masters: a history for the search of
-//! [`super::linearizability`].
+//! [`crate::chaos::linearizability`].
 //!
 //! Every value is written once only, so that what is read tells who wrote it. An answer that never came leaves a write
 //! unknown: it may take effect later, or never.
@@ -24,8 +24,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
-use super::linearizability::Effect;
-use crate::etcd::Access;
+use crate::{chaos::oracles::linearizability::Effect, etcd::Access};
 
 /// Few, so that clients meet.
 const REGISTERS: usize = 4;

@@ -2,9 +2,9 @@
 //!
 //! Each fault of a pair has to be possible, to show by itself that it bit, and to be healed by itself: so the two are of
 //! different kinds and hit different hosts. Two masters may be hit of three. Nothing is promised of writes then, and nothing is
-//! counted on that needs a majority ([`super::evidence::Evidence::without_majority`]).
+//! counted on that needs a majority ([`crate::chaos::oracles::evidence::Evidence::without_majority`]).
 
-use super::faults::{Action, Fault, Target};
+use crate::chaos::faults::{Action, Fault, Target};
 
 /// How many hosts a cluster has.
 #[derive(Clone, Copy, Debug)]

@@ -8,13 +8,11 @@ use proto::etcdserverpb::{MoveLeaderRequest, maintenance_client::MaintenanceClie
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    faults::{
-        Action, Fault,
-        cgroup::{self, Short},
-        clock::{self, Moved, Seen},
-        descriptors::{self, Crowd},
-        filter, flushes, link, process,
-    },
+    Action, Fault,
+    cgroup::{self, Short},
+    clock::{self, Moved, Seen},
+    descriptors::{self, Crowd},
+    filter, flushes, link, process,
     record::{self, Undo},
 };
 use crate::{
