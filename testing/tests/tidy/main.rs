@@ -7,6 +7,8 @@ use std::{
     process::Command,
 };
 
+mod docs;
+
 /// The longest a source file may grow before its unit tests.
 const FILE_LINES_MAX: usize = 600;
 
