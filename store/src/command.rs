@@ -18,8 +18,11 @@ use proto::{
 
 use crate::{error::Error, mvcc::range::KeyRange};
 
-/// What this build understands. A command of a higher level stops the member.
+/// The highest feature level that this build understands. A command of a higher level in the log stops the member, so none is
+/// proposed before every member understands it.
 pub const FEATURE_LEVEL: u32 = 1;
+/// The level of the first release, and of every member that names none.
+pub const FIRST_FEATURE_LEVEL: u32 = 1;
 /// Operations of one transaction, as etcd limits them.
 const TXN_OPS_MAX: usize = 128;
 /// Transactions inside each other. A message of more levels than protobuf's decoders take (100, and a nested transaction
@@ -27,6 +30,34 @@ const TXN_OPS_MAX: usize = 128;
 const TXN_DEPTH_MAX: usize = 32;
 /// Bytes of one encoded request, as etcd limits them (1.5 MiB).
 pub const REQUEST_BYTES_MAX: usize = 1536 * 1024;
+
+/// What a build understands.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Features {
+    pub(crate) level: u32,
+    /// The lowest level that understands a command.
+    pub(crate) needed_by: fn(&Body) -> u32,
+}
+
+impl Features {
+    /// This build.
+    pub(crate) const CURRENT: Self = Self { level: FEATURE_LEVEL, needed_by: level_needed_by };
+}
+
+/// A new kind of command, a new field or a change in what a command does needs a new level.
+fn level_needed_by(body: &Body) -> u32 {
+    match body {
+        Body::Put(_)
+        | Body::DeleteRange(_)
+        | Body::Txn(_)
+        | Body::Compaction(_)
+        | Body::LeaseGrant(_)
+        | Body::LeaseRevoke(_)
+        | Body::SessionEnd(_)
+        | Body::HashCheck(_)
+        | Body::Alarm(_) => FIRST_FEATURE_LEVEL,
+    }
+}
 
 /// Whether the transaction can change nothing, whatever its compares say.
 pub fn is_read_only(request: &TxnRequest) -> bool {

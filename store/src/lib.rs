@@ -55,7 +55,7 @@ pub use error::{
     wal::WalError,
 };
 pub use member::{removal::Departure, status::Status, store::Store};
-pub use membership::Member;
+pub use membership::{JoinOptions, Member};
 pub use mvcc::{
     range::KeyRange,
     revision::{Event, Record},

@@ -1,6 +1,7 @@
 //! Who belongs to the group, and how that changes. Any member takes a request; the leader carries it out.
 
 pub(crate) mod disk_reports;
+pub(crate) mod feature_level;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,13 +19,15 @@ use proto::raftpb::{CommandError, Frame};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    consensus::{leadership::Leadership, lessor::Lessor, progress::ALIVE, replica::Replica},
+    consensus::{
+        feature_level::cluster_level, leadership::Leadership, lessor::Lessor, progress::ALIVE, replica::Replica,
+    },
     env::{Planted, Traffic},
     error::Error,
     membership::disk_reports::Space,
     raft::{
         network::CallKind,
-        type_config::{LogId, MemberInfo, StoredMembership, Types},
+        type_config::{LogId, MemberInfo, Types},
     },
 };
 
@@ -48,6 +51,16 @@ pub struct Member {
     pub client_urls: Vec<String>,
     /// It has no vote (yet).
     pub learner: bool,
+}
+
+/// How a member joins.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct JoinOptions {
+    /// The silent member whose place it takes once it has caught up.
+    pub replaces: Option<u64>,
+    /// The [`FEATURE_LEVEL`](crate::command::FEATURE_LEVEL) of its program; the first level if it names none.
+    pub feature_level: Option<u32>,
 }
 
 /// What the leader is asked.
@@ -220,19 +233,41 @@ impl Cluster {
     /// A leader may begin one only when it has committed an entry of its term: an earlier leader may have another change in its
     /// log, with a quorum that shares nobody with this one's, and could still be elected by that. openraft 0.10.0-alpha.37 does not
     /// see to this.
-    async fn change(&self, change: ChangeMembers<u64, MemberInfo>, retain: bool) -> Result<(), Failure> {
+    async fn propose_change(
+        &self,
+        change: ChangeMembers<u64, MemberInfo>,
+        retain: bool,
+        condition: Option<Precondition<Types>>,
+    ) -> Result<(), Failure> {
         let Leadership { term, acting, .. } = *self.replica.leadership.borrow();
         if !acting && !self.replica.world.has(Planted::ChangeBeforeFirstCommit) {
             return Err(Failure::Busy);
         }
         let same_term =
             Precondition::CommittedLeaderId { committed_leader_id: LogId::new_term_index(term, 0).leader_id };
-        self.replica.raft.change_membership_if(change, retain, [same_term]).await?;
+        self.replica.raft.change_membership_if(change, retain, [same_term].into_iter().chain(condition)).await?;
         Ok(())
     }
 
+    async fn change(&self, change: ChangeMembers<u64, MemberInfo>, retain: bool) -> Result<(), Failure> {
+        self.propose_change(change, retain, None).await
+    }
+
+    /// A change that was derived from [`Self::latest_members`], and is void if they have changed since.
+    async fn change_if(&self, version: Option<LogId>, change: ChangeMembers<u64, MemberInfo>) -> Result<(), Failure> {
+        self.propose_change(change, true, Some(Precondition::LastMembershipLogId { last_membership_log_id: version }))
+            .await
+    }
+
+    /// The members in the log, committed or not, and the entry that holds them.
+    fn latest_members(&self) -> (BTreeMap<u64, MemberInfo>, Option<LogId>) {
+        let metrics = self.replica.raft.server_metrics();
+        let latest = metrics.borrow_watched().membership_config.clone();
+        (latest.nodes().map(|(id, info)| (*id, info.clone())).collect(), *latest.log_id())
+    }
+
     async fn add(&self, id: u64, info: MemberInfo) -> Result<i64, Failure> {
-        let nodes = self.replica.nodes();
+        let (nodes, version) = self.latest_members();
         match nodes.get(&id) {
             Some(known) if *known == info => return self.settled(id, &info),
             Some(_) => return Err(Error::MemberExists.into()),
@@ -241,6 +276,7 @@ impl Cluster {
         if info.peer_urls.is_empty() || info.peer_urls.iter().any(|url| !url.starts_with("https://")) {
             return Err(Error::BadMemberUrls.into());
         }
+        feature_level::admit(&info.name, info.feature_level(), cluster_level(&nodes))?;
         let shares_url = |other: &MemberInfo| other.peer_urls.iter().any(|url| info.peer_urls.contains(url));
         for other in nodes.iter().filter(|(_, known)| shares_url(known)).map(|(other, _)| *other) {
             // A member may come back under another id from where it was, but not while somebody answers there.
@@ -248,28 +284,23 @@ impl Cluster {
                 return Err(Error::PeerUrlExists.into());
             }
         }
-        self.change(ChangeMembers::AddNodes(BTreeMap::from([(id, info)])), true).await?;
+        self.change_if(version, ChangeMembers::AddNodes(BTreeMap::from([(id, info)]))).await?;
         Ok(0)
     }
 
     /// The answer to a repeated request, when the one to the first was lost: that it is done, once it is committed. Until then it
     /// may yet be lost with this leader, as the answer was.
     fn settled(&self, id: u64, info: &MemberInfo) -> Result<i64, Failure> {
-        let committed = self.applied_membership();
+        let committed = self.replica.applied_membership();
         let is_known = committed.is_some_and(|stored| stored.membership().get_node(&id) == Some(info));
         if is_known { Ok(0) } else { Err(Failure::Busy) }
     }
 
     /// Why a member is not known: it never was, or its removal, which may yet be lost with this leader, is not committed.
     fn unless_under_way(&self, id: u64) -> Failure {
-        let committed = self.applied_membership();
+        let committed = self.replica.applied_membership();
         let was = committed.is_some_and(|stored| stored.membership().get_node(&id).is_some());
         if was { Failure::Busy } else { Error::MemberNotFound.into() }
-    }
-
-    /// The membership that is committed and applied here.
-    fn applied_membership(&self) -> Option<StoredMembership> {
-        serde_json::from_slice(self.replica.state.view().membership()).ok()
     }
 
     async fn remove(&self, id: u64) -> Result<i64, Failure> {
@@ -399,7 +430,7 @@ impl Cluster {
         }
         self.replica.wait_applied(confirmed.index).await;
         // What is under way counts as well as what is done.
-        let was = self.applied_membership().is_some_and(|stored| stored.membership().get_node(&id).is_some());
+        let was = self.replica.applied_membership().is_some_and(|stored| stored.membership().get_node(&id).is_some());
         Ok(i64::from(was || self.replica.nodes().contains_key(&id)))
     }
 
@@ -407,7 +438,8 @@ impl Cluster {
         let members = self.members();
         let member = members.iter().find(|member| member.id == id).ok_or_else(|| self.unless_under_way(id))?;
         if !member.learner {
-            let voters = self.applied_membership().map(|stored| stored.membership().voter_ids().collect::<Vec<_>>());
+            let voters =
+                self.replica.applied_membership().map(|stored| stored.membership().voter_ids().collect::<Vec<_>>());
             let is_settled = voters.is_none_or(|voters| voters.contains(&id));
             return Err(if is_settled { Error::MemberNotLearner.into() } else { Failure::Busy });
         }
@@ -441,7 +473,8 @@ impl Cluster {
     }
 
     async fn update(&self, id: u64, mut info: MemberInfo) -> Result<i64, Failure> {
-        let known = self.replica.nodes().remove(&id).ok_or(Error::MemberNotFound)?;
+        let (mut nodes, version) = self.latest_members();
+        let known = nodes.remove(&id).ok_or(Error::MemberNotFound)?;
         if info.peer_urls.is_empty() {
             info.peer_urls.clone_from(&known.peer_urls);
         }
@@ -451,11 +484,11 @@ impl Cluster {
         if info.name.is_empty() {
             info.name.clone_from(&known.name);
         }
-        info.replaces = known.replaces;
+        (info.replaces, info.feature_level) = (known.replaces, known.feature_level);
         if info == known {
             return self.settled(id, &info);
         }
-        self.change(ChangeMembers::SetNodes(BTreeMap::from([(id, info)])), true).await?;
+        self.change_if(version, ChangeMembers::SetNodes(BTreeMap::from([(id, info)]))).await?;
         Ok(0)
     }
 
@@ -518,7 +551,13 @@ pub(crate) async fn announce(cluster: Arc<Cluster>) {
         attempts.tick().await;
         let nodes = cluster.replica.nodes();
         match nodes.get(&cluster.replica.id()) {
-            Some(known) if *known != MemberInfo { replaces: known.replaces, ..cluster.replica.own_info() } => {}
+            Some(known)
+                if *known
+                    != MemberInfo {
+                        replaces: known.replaces,
+                        feature_level: known.feature_level,
+                        ..cluster.replica.own_info()
+                    } => {}
             // Not a member yet: whoever adds it knows its addresses.
             None if nodes.is_empty() => continue,
             _ => return,

@@ -8,6 +8,7 @@ pub(crate) mod batch;
 pub(crate) mod codec;
 pub(crate) mod commit_delay;
 pub(crate) mod forward;
+pub(crate) mod guards;
 pub(crate) mod log_storage;
 pub(crate) mod network;
 pub(crate) mod peer_rtt;

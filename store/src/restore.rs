@@ -294,8 +294,9 @@ fn inherited(state: &State, heir: &Heir, skip: i64) -> Result<State, RestoreErro
         name: heir.name.clone(),
         peer_urls: vec![heir.peer_url.clone()],
         client_urls: vec![heir.client_url.clone()],
-        replaces: None,
-    };
+        ..MemberInfo::default()
+    }
+    .at_feature_level(crate::command::FEATURE_LEVEL);
     let voters: BTreeSet<u64> = [heir.member_id].into();
     let nodes: BTreeMap<u64, MemberInfo> = [(heir.member_id, info)].into();
     let membership = Membership::new(vec![voters], nodes).map_err(|error| RestoreError::Heir(error.to_string()))?;

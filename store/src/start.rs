@@ -13,6 +13,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
+    command::Features,
     config::{Config, Owner},
     consensus::{
         election,
@@ -26,7 +27,7 @@ use crate::{
     error::start::StartError,
     maintenance::{disk_space, leader_tasks, log_compaction},
     member::{Inner, peer_service::Server, removal, store::Store},
-    membership,
+    membership::{self, feature_level},
     raft::{
         self, Raft, batch,
         forward::Forwarder,
@@ -83,7 +84,7 @@ struct Channels {
 #[inline(never)]
 fn boxed(config: Config, world: Option<World>) -> Pin<Box<dyn Future<Output = Result<Store, StartError>> + Send>> {
     match world {
-        Some(world) => Box::pin(start_in(config, world)),
+        Some(world) => Box::pin(start_in(config, world, Features::CURRENT)),
         None => Box::pin(start(config)),
     }
 }
@@ -95,7 +96,7 @@ async fn start(config: Config) -> Result<Store, StartError> {
     // The ports belong to the thread, too: a process that is busy otherwise keeps no member waiting.
     let starting = async move {
         let network = Tcp::bind(&config, Arc::new(RealSockets), clients).await?;
-        start_in(config, World::real(Arc::new(network))).await
+        start_in(config, World::real(Arc::new(network)), Features::CURRENT).await
     };
     let store = thread.run(starting).await.map_err(did_not_start)??;
     let over = store.inner.over.clone();
@@ -108,17 +109,22 @@ async fn start(config: Config) -> Result<Store, StartError> {
 }
 
 /// Starts a member in the world given.
-async fn start_in(config: Config, world: World) -> Result<Store, StartError> {
+async fn start_in(config: Config, world: World, features: Features) -> Result<Store, StartError> {
     let dir = DataDir::open(&*world.disk, &config)?;
-    let (inner, channels) = assemble(config, world, &dir).await?;
+    let (inner, channels) = assemble(config, world, features, &dir).await?;
     let inner = Arc::new(inner);
+    if let Err(error) = feature_level::admit(&inner.replica.config.name, features.level, inner.replica.feature_level())
+    {
+        inner.halt().await;
+        return Err(did_not_start(error));
+    }
     if dir.creates_cluster {
         create_cluster(&inner).await?;
     }
     let store = Store { inner: inner.clone() };
     inner.replica.spawn(channels.batches.run(inner.replica.raft.clone()));
     spawn_tasks(&inner, channels.leadership, channels.rounds, channels.closed);
-    let raft = RaftServer::new(Server { store: inner.clone() })
+    let raft = RaftServer::new(Server::new(inner.clone()))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     serve(&inner, Audience::Peers, Some(channels.report_closed), tonic::service::Routes::new(raft).into())?;
@@ -145,9 +151,15 @@ async fn open_files(
     Ok((wal, state, Arc::new(persistence)))
 }
 
-async fn assemble(config: Config, world: World, dir: &DataDir) -> Result<(Inner, Channels), StartError> {
+async fn assemble(
+    config: Config,
+    world: World,
+    features: Features,
+    dir: &DataDir,
+) -> Result<(Inner, Channels), StartError> {
     let raft_config = Arc::new(raft::config(config.cluster_id, config.timing).map_err(StartError::Timing)?);
     let (wal, state, persistence) = open_files(&config, &world, dir).await?;
+    state.set_feature_level(features.level);
     let machine = Machine::new(state.clone(), persistence.clone());
     let (applied, awaited) = (machine.applied(), machine.awaited());
     let peers = Peers::new(world.network.clone(), config.introduced.clone());
@@ -162,6 +174,7 @@ async fn assemble(config: Config, world: World, dir: &DataDir) -> Result<(Inner,
     let (tasks, shutdown) = (TaskTracker::new(), CancellationToken::new());
     let replica = Replica {
         config,
+        features,
         peers,
         wal,
         raft,
@@ -205,6 +218,8 @@ fn spawn_tasks(
     replica.spawn(election::run(Arc::downgrade(replica)));
     replica.spawn(leader_tasks::run(Arc::downgrade(cluster)));
     replica.spawn(membership::announce(cluster.clone()));
+    replica.spawn(feature_level::negotiate(Arc::downgrade(cluster)));
+    replica.spawn(replica.peers.transfers.clone().supervise(replica.raft.clone()));
     replica.spawn(removal::run(Arc::downgrade(inner)));
     replica.spawn(disk_space::run(Arc::downgrade(cluster)));
     replica.spawn(peer_probe::run(Arc::downgrade(replica)));
@@ -255,3 +270,6 @@ fn serve(
     inner.servers.lock().spawn(served);
     Ok(())
 }
+
+#[cfg(test)]
+mod tests;

@@ -16,7 +16,7 @@ use std::{
     collections::VecDeque,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicU32, AtomicU64, Ordering},
     },
 };
 
@@ -122,6 +122,8 @@ struct Inner {
     noted: Mutex<VecDeque<HashCheck>>,
     /// The last hash check at which the leader held another state; 0 when there is none.
     differs_at: AtomicU64,
+    /// The highest level of a command that is applied.
+    feature_level: AtomicU32,
 }
 
 impl Default for StateMachine {
@@ -138,8 +140,18 @@ impl StateMachine {
 
     pub(crate) fn with_state(state: State) -> Self {
         let hub = Arc::new(Hub::new(state));
-        let inner = Inner { hub, noted: Mutex::default(), differs_at: AtomicU64::default() };
+        let inner = Inner {
+            hub,
+            noted: Mutex::default(),
+            differs_at: AtomicU64::default(),
+            feature_level: FEATURE_LEVEL.into(),
+        };
         Self { inner: Arc::new(inner) }
+    }
+
+    /// Makes this the state machine of a build of that feature level.
+    pub(crate) fn set_feature_level(&self, level: u32) {
+        self.inner.feature_level.store(level, Ordering::Relaxed);
     }
 
     /// Applies one entry, and publishes what it changed.
@@ -197,7 +209,7 @@ impl StateMachine {
     }
 
     fn apply_one(&self, state: &mut State, position: Position, command: &Command) -> Result<CommandResponse, Fatal> {
-        if command.feature_level > FEATURE_LEVEL {
+        if command.feature_level > self.inner.feature_level.load(Ordering::Relaxed) {
             return Err(Fatal::FeatureLevel { index: position.index, level: command.feature_level });
         }
         let body = command.body.as_ref().ok_or(Fatal::UnknownCommand { index: position.index })?;

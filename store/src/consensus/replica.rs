@@ -23,7 +23,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::Status;
 
 use crate::{
-    command::{FEATURE_LEVEL, grows, validate},
+    command::{Features, grows, validate},
     config::Config,
     consensus::{
         election::Election,
@@ -56,6 +56,7 @@ const BRIEF_ANSWER_BYTES_MAX: usize = 1 << 20;
 /// The Raft instance of one member, with its log, its state machine and its connections.
 pub(crate) struct Replica {
     pub(crate) config: Config,
+    pub(crate) features: Features,
     pub(crate) world: World,
     pub(crate) peers: Peers,
     pub(crate) wal: Wal,
@@ -96,7 +97,8 @@ impl Replica {
     pub(crate) fn own_info(&self) -> MemberInfo {
         let Config { name, peer_url, client_url, .. } = &self.config;
         let (peer_urls, client_urls) = (vec![peer_url.clone()], vec![client_url.clone()]);
-        MemberInfo { name: name.clone(), peer_urls, client_urls, replaces: None }
+        MemberInfo { name: name.clone(), peer_urls, client_urls, ..MemberInfo::default() }
+            .at_feature_level(self.features.level)
     }
 
     /// Runs a task that ends with the store.
@@ -126,6 +128,7 @@ impl Replica {
         if tells_of_keys {
             self.check_sound()?;
         }
+        self.require_feature_level((self.features.needed_by)(&body)).await?;
         let is_repeated = proposal.stamp.is_some_and(|stamp| self.state.view().state().sessions.knows(stamp));
         if proposal.stamp.is_some_and(|stamp| !self.state.view().state().sessions.admits(stamp)) {
             return Err(Error::TooManyRequests);
@@ -164,7 +167,7 @@ impl Replica {
         let command = Command {
             session,
             sequence,
-            feature_level: FEATURE_LEVEL,
+            feature_level: (self.features.needed_by)(&body),
             fence_term: fence,
             acknowledged_below,
             body: Some(body),

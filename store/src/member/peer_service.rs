@@ -20,8 +20,8 @@ use crate::{
     member::Inner,
     raft::{
         codec,
+        guards::snapshot_install::Installer,
         network::{CallKind, SnapshotHeader},
-        state_machine::SnapshotData,
         type_config::{Types, Vote},
     },
 };
@@ -33,7 +33,14 @@ type Out<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// The service of one member.
 pub(crate) struct Server {
-    pub(crate) store: Arc<Inner>,
+    store: Arc<Inner>,
+    installer: Installer,
+}
+
+impl Server {
+    pub(crate) fn new(store: Arc<Inner>) -> Self {
+        Self { store, installer: Installer::default() }
+    }
 }
 
 /// The member a request comes from, as its certificate says.
@@ -98,6 +105,8 @@ impl raft_server::Raft for Server {
             });
             future::ready(request.inspect_err(|status| tracing::debug!(%status, "a stream of entries ended")).ok())
         });
+        let installer = self.installer.clone();
+        let input = input.then(move |request| installer.clone().admit(request));
         let answers = self.store.replica.raft.stream_append(input).filter_map(move |answer| {
             let is_waited_for = waited_for.lock().pop_front().unwrap_or(true);
             future::ready(match answer {
@@ -139,6 +148,7 @@ impl raft_server::Raft for Server {
             }
             Some(CallKind::Append) => {
                 let question = decode_append(Ok(Frame { kind, body }), sender)?;
+                let question = self.installer.clone().admit(question).await;
                 let answer: AppendEntriesResponse<Types> = raft.append_entries(question).await.map_err(unavailable)?;
                 encode(&answer)?
             }
@@ -156,6 +166,7 @@ impl raft_server::Raft for Server {
                 let question: SnapshotHeader = decode(&body)?;
                 encode(&self.store.persistence.pieces_received(question.transfer()).await)?
             }
+            Some(CallKind::FeatureLevel) => encode(&self.store.replica.features.level)?,
             Some(CallKind::Commit | CallKind::AppendWithoutQuorum) | None => {
                 return Err(Status::unimplemented(format!("this member does not know calls of kind {kind}")));
             }
@@ -176,8 +187,8 @@ impl raft_server::Raft for Server {
             tracing::warn!(%error, "a snapshot was not received whole");
             Status::data_loss(error.to_string())
         })?;
-        let snapshot = openraft::Snapshot { meta: header.meta, snapshot: SnapshotData::Received(received) };
-        let answer = self.store.replica.raft.install_full_snapshot(header.vote, snapshot).await.map_err(unavailable)?;
+        let answer = self.installer.install(&self.store.replica.raft, header.vote, header.meta, received);
+        let answer = answer.await.map_err(unavailable)?;
         Ok(Response::new(Frame { kind: 0, body: encode(&answer)? }))
     }
 

@@ -18,7 +18,7 @@ use proto::{
 use tokio::sync::watch;
 
 use crate::{
-    command::{is_brief_txn, is_read_only, is_serializable, validate_range, validate_txn},
+    command::{FIRST_FEATURE_LEVEL, is_brief_txn, is_read_only, is_serializable, validate_range, validate_txn},
     config::{Config, Owner, Tls},
     consensus::{
         leadership::Leadership,
@@ -28,7 +28,7 @@ use crate::{
     error::{Error, start::TlsError},
     maintenance::physical_compaction::forget_compacted,
     member::{Inner, removal::Departure, status::Status},
-    membership::{Member, Request},
+    membership::{JoinOptions, Member, Request},
     raft::type_config::MemberInfo,
     state_machine::{
         View,
@@ -263,6 +263,18 @@ impl Store {
         self.inner.status()
     }
 
+    /// The cluster's feature level: the lowest of all members, learners included. It never falls, and it rises within seconds of the
+    /// last member's upgrade.
+    pub fn feature_level(&self) -> u32 {
+        self.inner.replica.feature_level()
+    }
+
+    /// Fails unless the cluster is at this feature level or above; the error names the members to upgrade. Proposals are checked
+    /// in any case. Call this before storing a value that the programs of a lower level cannot read.
+    pub async fn require_feature_level(&self, level: u32) -> Result<(), Error> {
+        self.inner.replica.require_feature_level(level).await
+    }
+
     /// The members, as this one knows them.
     pub fn members(&self) -> Vec<Member> {
         self.inner.cluster.members()
@@ -276,14 +288,20 @@ impl Store {
         peer_urls: Vec<String>,
         client_urls: Vec<String>,
     ) -> Result<(), Error> {
-        let info = MemberInfo { name, peer_urls, client_urls, replaces: None };
+        let info = MemberInfo { name, peer_urls, client_urls, ..MemberInfo::default() };
         self.inner.cluster.manage(Request::Add { id, info }, TIMEOUT * 2).await.map(drop)
     }
 
     /// Adds a member that takes the place of a silent one as soon as it has caught up, if one is named.
     pub async fn member_join(&self, member: Member, replaces: Option<u64>) -> Result<(), Error> {
+        self.member_join_with(member, JoinOptions { replaces, ..JoinOptions::default() }).await
+    }
+
+    /// [`Store::member_join`] with options. A member below the [cluster's feature level](Store::feature_level) is refused.
+    pub async fn member_join_with(&self, member: Member, options: JoinOptions) -> Result<(), Error> {
         let Member { id, name, peer_urls, client_urls, .. } = member;
-        let info = MemberInfo { name, peer_urls, client_urls, replaces };
+        let info = MemberInfo { name, peer_urls, client_urls, replaces: options.replaces, feature_level: None };
+        let info = info.at_feature_level(options.feature_level.unwrap_or(FIRST_FEATURE_LEVEL));
         self.inner.cluster.manage(Request::Add { id, info }, TIMEOUT * 2).await.map(drop)
     }
 

@@ -147,12 +147,7 @@ mod tests {
 
     fn request() -> AppendEntriesRequest<Types> {
         let id = |index| LogId::new_term_index(3, index);
-        let member = MemberInfo {
-            name: "a".into(),
-            peer_urls: vec!["https://b".into()],
-            client_urls: Vec::new(),
-            replaces: None,
-        };
+        let member = MemberInfo { name: "a".into(), peer_urls: vec!["https://b".into()], ..MemberInfo::default() };
         let membership = Membership::new(vec![[1].into()], BTreeMap::from([(1, member)])).unwrap();
         let payloads = [
             EntryPayload::Blank,
@@ -185,6 +180,21 @@ mod tests {
         for request in gaps {
             assert!(decode_append(encode_append(&request).unwrap()).is_err(), "{request}");
         }
+    }
+
+    #[test]
+    fn requests_and_answers_keep_their_released_bytes() {
+        let number = |number: u64| number.to_le_bytes().to_vec();
+        let (vote, id) = ([number(3), number(1), vec![1]].concat(), |index| [number(3), number(index)].concat());
+        let mut request = request();
+        request.entries.truncate(2);
+        let head = [vote.clone(), vec![1], id(4), vec![0], vec![2, 0, 0, 0]].concat();
+        let entries = [id(5), vec![0, 0, 0, 0, 0], id(6), vec![1, 7, 0, 0, 0], b"command".to_vec()].concat();
+        assert_eq!(encode_append(&request).unwrap(), [head, entries].concat());
+        let last = LogId::new_term_index(3, 6);
+        assert_eq!(encode_answer(&Ok(Some(last))), [vec![0, 1], id(6)].concat());
+        assert_eq!(encode_answer(&Err(StreamAppendError::Conflict(last))), [vec![1], id(6)].concat());
+        assert_eq!(encode_answer(&Err(StreamAppendError::HigherVote(request.vote))), [vec![2], vote].concat());
     }
 
     #[test]

@@ -64,6 +64,8 @@ pub(crate) enum CallKind {
     SnapshotProgress = 8,
     /// An append on a stream, from a leader that has lost its quorum. Members that do not know this kind treat it as `Append`.
     AppendWithoutQuorum = 9,
+    /// The feature level of the member's program.
+    FeatureLevel = 10,
 }
 
 impl CallKind {
@@ -78,6 +80,7 @@ impl CallKind {
             Self::HashCheck,
             Self::SnapshotProgress,
             Self::AppendWithoutQuorum,
+            Self::FeatureLevel,
         ]
         .into_iter()
         .find(|kind| *kind as u32 == number)
@@ -221,6 +224,9 @@ impl Peer {
         let answer = exchange.ask(CallKind::of_append(&request, &self.peers.quorum), &request).await?;
         if matches!(answer, Ok(_) | Err(StreamAppendError::Conflict(_))) {
             self.peers.acknowledgements.answered(self.id, sent);
+        }
+        if matches!(answer, Err(StreamAppendError::Conflict(_))) {
+            self.peers.open_calls.end(self.id).await;
         }
         if answer.is_ok() {
             self.heartbeats = Some(exchange);
@@ -381,9 +387,12 @@ impl RaftNetworkV2<Types> for Peer {
                 std::future::ready(frame.ok())
             });
             let mut client = self.client()?;
-            let opened = tokio::time::timeout(IDLE_TIMEOUT, client.append(frames)).await;
+            let call = self.peers.open_calls.open(id);
+            let opened = call.run(tokio::time::timeout(IDLE_TIMEOUT, client.append(frames))).await;
+            let opened = opened.map_err(|reverted| broken(&reverted))?;
             let stream = opened.map_err(|elapsed| unreachable(&elapsed))?.map_err(|status| unreachable(&status))?;
-            Ok(Box::pin(answers(stream.into_inner(), outstanding, follower)) as BoxStream<'s, _>)
+            let responses = call.responses(answers(stream.into_inner(), outstanding, follower));
+            Ok(Box::pin(responses.map(|response| response.map_err(|reverted| broken(&reverted))?)) as BoxStream<'s, _>)
         })
     }
 
@@ -408,6 +417,7 @@ impl RaftNetworkV2<Types> for Peer {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        self.peers.transfers.begun(request.from_leader().leader_id.term, *request.to_node_id());
         self.ask(CallKind::TransferLeader, &request, &option).await
     }
 
@@ -423,10 +433,12 @@ impl RaftNetworkV2<Types> for Peer {
             return Err(StreamingError::Network(NetworkError::new(&error)));
         };
         let header = SnapshotHeader { vote, meta: snapshot.meta, first: 0 };
+        let call = self.peers.open_calls.open(self.id);
+        let send = async { call.run(self.send_snapshot(header, source)).await.map_err(|reverted| broken(&reverted))? };
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = Box::pin(self.send_snapshot(header, source)) => sent.map_err(|error| match error {
+            sent = Box::pin(send) => sent.map_err(|error| match error {
                 RPCError::Unreachable(error) => StreamingError::Unreachable(error),
                 error => StreamingError::Network(NetworkError::new(&AnyError::error(error))),
             }),

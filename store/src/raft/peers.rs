@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use proto::raftpb::raft_client::RaftClient;
 use tokio::{runtime::Handle, sync::Notify, time::Instant};
 
+use super::guards::{failed_transfer::Transfers, log_reversion::OpenCalls};
 use crate::{
     env::{BoxError, Network, PeerChannel, Traffic},
     raft::{acknowledgements::Acknowledgements, peer_rtt::Greetings, quorum::Quorum, type_config::MemberInfo},
@@ -50,6 +51,8 @@ pub(crate) struct Peers {
     pub(crate) greetings: Greetings,
     pub(crate) acknowledgements: Acknowledgements,
     pub(crate) quorum: Quorum,
+    pub(crate) open_calls: OpenCalls,
+    pub(crate) transfers: Transfers,
 }
 
 impl Peers {
@@ -63,6 +66,8 @@ impl Peers {
             greetings: Greetings::default(),
             acknowledgements: Acknowledgements::default(),
             quorum: Quorum::default(),
+            open_calls: OpenCalls::default(),
+            transfers: Transfers::default(),
         }
     }
 

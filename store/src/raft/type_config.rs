@@ -7,6 +7,8 @@ use prost::Message;
 use proto::raftpb::CommandResponse;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::command::FIRST_FEATURE_LEVEL;
+
 /// An encoded `Command`, passed through untouched from the proposer to every log.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Payload(pub(crate) Bytes);
@@ -49,6 +51,19 @@ pub(crate) struct MemberInfo {
     /// The member whose place it takes, because it was that one before its data was lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) replaces: Option<u64>,
+    /// Absent at the first level, whose members neither write nor keep it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) feature_level: Option<u32>,
+}
+
+impl MemberInfo {
+    pub(crate) fn feature_level(&self) -> u32 {
+        self.feature_level.unwrap_or(FIRST_FEATURE_LEVEL)
+    }
+
+    pub(crate) fn at_feature_level(self, level: u32) -> Self {
+        Self { feature_level: (level > FIRST_FEATURE_LEVEL).then_some(level), ..self }
+    }
 }
 
 openraft::declare_raft_types!(

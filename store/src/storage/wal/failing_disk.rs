@@ -7,6 +7,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
+    time::Duration,
 };
 
 use parking_lot::{Condvar, Mutex};
@@ -30,6 +31,7 @@ struct State {
     /// So many flushes fail.
     flushes: AtomicUsize,
     gave_up: AtomicUsize,
+    flush_time: Mutex<Duration>,
     rows: Mutex<bool>,
     healed: Condvar,
 }
@@ -46,6 +48,11 @@ impl FailingDisk {
             Failing::OneFlush => self.0.flushes.store(1, Ordering::SeqCst),
             Failing::Rows => *self.0.rows.lock() = true,
         }
+    }
+
+    /// Each flush of the log takes this long from now on, in a member without threads.
+    pub(crate) fn delay_flushes(&self, time: Duration) {
+        *self.0.flush_time.lock() = time;
     }
 
     /// Rows can be written again, and those that failed are closed.
@@ -95,6 +102,9 @@ impl Disk for FailingDisk {
     }
     fn rows(&self, folder: &Path) -> Result<Box<dyn Engine>, EngineError> {
         Ok(Box::new(FailingRows { rows: RealDisk.rows(folder)?, state: self.0.clone() }))
+    }
+    fn flush_time(&self) -> Duration {
+        *self.0.flush_time.lock()
     }
     fn give_up(&self, _error: &io::Error) {
         self.0.gave_up.fetch_add(1, Ordering::SeqCst);
