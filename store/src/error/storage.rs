@@ -80,7 +80,7 @@ pub enum StateError {
         /// What is wrong with it.
         source: LoadError,
     },
-    /// The snapshot file is of a newer version.
+    /// The snapshot file or the checkpoint is of a newer version.
     #[error("{} cannot be used", path.display())]
     Newer {
         /// The file.

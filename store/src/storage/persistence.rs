@@ -345,6 +345,9 @@ fn open_checkpoint(disk: &dyn Disk, dir: &Path, owner: Owner) -> Result<(StateMa
     match checkpoint::open(disk, dir, owner) {
         Ok(found) => Ok(opened(found)),
         Err(error @ CheckpointError::Foreign { .. }) => Err(error.into()),
+        Err(CheckpointError::Damaged(newer @ Damage::Newer(_))) => {
+            Err(StateError::Newer { path: dir.to_path_buf(), source: newer.into() })
+        }
         // Opening writes, too.
         Err(error) if dir.parent().and_then(|dir| disk.free_bytes(dir)).is_some_and(|free| free < ROOM_TO_OPEN) => {
             tracing::warn!(path = %dir.display(), %error, "the checkpoint cannot be opened on a full disk; the log replaces it");

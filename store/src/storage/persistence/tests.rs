@@ -91,6 +91,21 @@ async fn a_snapshot_file_of_a_newer_version_is_no_damage() {
     assert!(!StartError::from(refused).is_damage());
 }
 
+#[tokio::test]
+async fn a_checkpoint_of_a_newer_version_is_refused_and_kept() {
+    let (dir, world) = (tempfile::tempdir().unwrap(), World::unreachable());
+    let version = 2_u32.to_be_bytes();
+    let meta = [crc32fast::hash(&version).to_be_bytes(), version].concat();
+    let open_rows = || world.disk.rows(&dir.path().join("state")).unwrap();
+    let mut rows = open_rows();
+    rows.write(vec![(b"m".to_vec(), Some(meta.clone()))]).unwrap();
+    rows.sync().unwrap();
+    drop(rows);
+    let Err(refused) = Persistence::open(world.clone(), dir.path(), OWNER) else { panic!("it was taken") };
+    assert!(matches!(refused, StateError::Newer { .. }), "{refused}");
+    assert_eq!(open_rows().get(b"m").unwrap(), Some(meta));
+}
+
 /// Openraft may have a snapshot built while it installs one that the leader sent, and purges the log behind that.
 #[tokio::test]
 async fn a_snapshot_file_never_takes_the_place_of_a_newer_one() {

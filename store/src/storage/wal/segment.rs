@@ -64,7 +64,7 @@ impl SegmentHeader {
         if half(8) > FORMAT && as_ours() != half(60) {
             return Err(WalError::Newer { path: path.to_path_buf(), found: half(8), known: FORMAT });
         }
-        if crc32fast::hash(&bytes[..60]) != half(60) {
+        if half(8) != FORMAT || crc32fast::hash(&bytes[..60]) != half(60) {
             return Err(WalError::corrupt(path, 0, "bad segment header"));
         }
         let found = Identity { cluster_id: word(16), member_id: word(24) };

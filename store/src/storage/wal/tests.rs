@@ -245,6 +245,11 @@ async fn foreign_and_newer_files_are_refused() {
     assert!(matches!(open(&dir), Err(WalError::Corrupt { .. })), "nothing but the number has changed");
     file.write_all_at(&[0; 4], 60).unwrap();
     assert!(matches!(open(&dir), Err(WalError::Newer { found: 2, known: 1, .. })));
+    let mut header = fs::read(&segments(&dir)[0]).unwrap()[..60].to_vec();
+    header[8..12].fill(0);
+    header.extend(crc32fast::hash(&header).to_le_bytes());
+    file.write_all_at(&header, 0).unwrap();
+    assert!(matches!(open(&dir), Err(WalError::Corrupt { .. })), "there is no format 0, whatever its checksum");
 }
 
 #[tokio::test(flavor = "multi_thread")]
