@@ -31,6 +31,10 @@ pub struct Options {
     /// How containers are confined.
     #[command(flatten)]
     pub security: SecurityOptions,
+    /// Verifies the client certificates of the kubelet API in place of [`crate::ServerTls::client_ca`], for an owner that rotates CAs
+    /// or revokes certificates.
+    #[arg(skip)]
+    pub client_verifier: Option<std::sync::Arc<dyn rustls::server::danger::ClientCertVerifier>>,
 }
 
 impl Default for Options {

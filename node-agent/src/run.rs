@@ -117,7 +117,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     runtime::protect_from_oom_killer(std::process::id());
     let config = Arc::new(config);
     // First, so that a second agent with this configuration fails before it touches the first one's pods.
-    let server = Server::bind(config.listen, &config.tls).await?;
+    let server = Server::bind(config.listen, &config.tls, options.client_verifier.clone()).await?;
     let (recorder, writer) = EventRecorder::new("kubelet", &config.node_name);
     let (own_sender, own) = watch::channel(None);
     let context = Arc::new(open(config.clone(), options, recorder, own.clone()).await?);

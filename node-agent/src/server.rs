@@ -19,6 +19,7 @@ use axum::response::IntoResponse;
 use axum::routing::get;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::service::TowerToHyperService;
+use rustls::server::danger::ClientCertVerifier;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -67,8 +68,12 @@ pub(crate) struct Server {
 
 impl Server {
     /// Binds the port, so that a wrong configuration is known before the node claims to be ready.
-    pub(crate) async fn bind(address: SocketAddr, tls: &ServerTls) -> Result<Self, ServeError> {
-        let config = tls::server_config(tls)?;
+    pub(crate) async fn bind(
+        address: SocketAddr,
+        tls: &ServerTls,
+        verifier: Option<Arc<dyn ClientCertVerifier>>,
+    ) -> Result<Self, ServeError> {
+        let config = tls::server_config(tls, verifier)?;
         let listener = TcpListener::bind(address).await.map_err(|source| ServeError::Listen { address, source })?;
         Ok(Self { listener, acceptor: tokio_rustls::TlsAcceptor::from(Arc::new(config)) })
     }

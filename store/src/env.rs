@@ -22,7 +22,7 @@ pub(crate) use disk::{DiskReader, GrowingFile, write_durably};
 pub use engine::{Changes, Engine, EngineError};
 pub use hold::Hold;
 pub(crate) use network::Answer;
-pub use network::{Audience, BoxError, Network, PeerChannel, Routes, Serving, Subject, Traffic};
+pub use network::{Audience, BoxError, ClientFilter, Network, PeerChannel, Routes, Serving, Subject, Traffic};
 pub use planted::Planted;
 pub use real_disk::RealDisk;
 pub(crate) use release::Released;

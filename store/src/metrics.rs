@@ -21,10 +21,7 @@ use crate::{
     member::{Inner, store::Store},
     service::Calls,
     state_machine::operations::Operations,
-    transport::{
-        tls::authority_end,
-        traffic::{BETWEEN_MEMBERS, WITH_CLIENTS},
-    },
+    transport::traffic::{BETWEEN_MEMBERS, WITH_CLIENTS},
 };
 
 mod process;
@@ -78,7 +75,7 @@ fn gauges(store: &Inner) -> [Value<i64>; 16] {
     let number = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     // etcd holds the size of its database against the quota. Here that is what counts, and not what the checkpoint takes.
     let size = number(status.state_bytes);
-    let authority_end = authority_end(&store.replica.config.tls).unwrap_or_default();
+    let authority_end = store.replica.world.network.authority_end().unwrap_or_default();
     [
         ("etcd_server_has_leader", "Whether a leader is known", yes(status.leader.is_some())),
         ("etcd_server_is_leader", "Whether this member leads", yes(status.leader == Some(status.member_id))),

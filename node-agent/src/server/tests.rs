@@ -110,7 +110,7 @@ async fn get(address: SocketAddr, authority: &Authority, identity: Option<(&str,
 #[tokio::test]
 async fn certificates_decide_who_may_ask() {
     let authority = Authority::new();
-    let server = Server::bind("127.0.0.1:0".parse().unwrap(), &authority.server()).await.unwrap();
+    let server = Server::bind("127.0.0.1:0".parse().unwrap(), &authority.server(), None).await.unwrap();
     let address = server.address();
     let dir = tempfile::tempdir().unwrap();
     let api = Api { config: Arc::new(config(dir.path(), reviewer())), pods: PodTable::default() };
@@ -139,7 +139,7 @@ async fn certificates_decide_who_may_ask() {
 #[test]
 fn unusable_certificates_are_named() {
     let tls = ServerTls { client_ca: b"no pem".to_vec(), ..Authority::new().server() };
-    let error = tls::server_config(&tls).unwrap_err().to_string();
+    let error = tls::server_config(&tls, None).unwrap_err().to_string();
     assert!(error.contains("client authority"), "{error}");
 }
 

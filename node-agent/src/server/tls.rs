@@ -4,13 +4,18 @@ use std::sync::Arc;
 
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
 
 use super::ServeError;
 use crate::config::ServerTls;
 
-pub(super) fn server_config(tls: &ServerTls) -> Result<ServerConfig, ServeError> {
+/// `given` verifies clients in place of the CA of `tls`.
+pub(super) fn server_config(
+    tls: &ServerTls,
+    given: Option<Arc<dyn ClientCertVerifier>>,
+) -> Result<ServerConfig, ServeError> {
     let failed = |what: &str, error: &dyn std::fmt::Display| ServeError::Tls(format!("{what}: {error}"));
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = RootCertStore::empty();
@@ -24,8 +29,11 @@ pub(super) fn server_config(tls: &ServerTls) -> Result<ServerConfig, ServeError>
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| failed("protocol versions", &error))?
-        .with_client_cert_verifier(verifier)
+        .with_client_cert_verifier(given.unwrap_or(verifier))
         .with_cert_resolver(tls.certificate.clone());
+    // A resumed session is not verified, and its certificate may be revoked by then.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     config.time_provider = Arc::new(client::tls::ProcessClock);
     Ok(config)

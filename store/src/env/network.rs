@@ -17,6 +17,9 @@ use crate::{
     error::start::{StartError, TlsError},
 };
 
+/// Says whether a client with this verified certificate (DER) is accepted.
+pub type ClientFilter = Arc<dyn Fn(&[u8]) -> bool + Send + Sync>;
+
 /// Why a member cannot be called at all.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -98,8 +101,16 @@ pub trait Network: Send + Sync {
     /// Begins to serve a port; the future ends after the shutdown, once nothing is served any more.
     fn serve(&self, serving: Serving) -> Result<BoxFuture<'static, ()>, StartError>;
 
-    /// Shows another certificate from the next connection on.
+    /// Presents another certificate and trusts other CAs, from the next connection on.
     fn replace_certificate(&self, tls: &Tls) -> Result<(), TlsError>;
+
+    /// When the first of the trusted CAs expires, in Unix seconds; `None` on a network without certificates.
+    fn authority_end(&self) -> Option<i64> {
+        None
+    }
+
+    /// Refuses the clients whose certificate the filter refuses. A network without certificates has nothing to filter.
+    fn set_client_filter(&self, _accepts: ClientFilter) {}
 
     /// Tells when a member of a cluster was met that took the place of this one, and which cluster that is.
     fn successor(&self) -> Option<watch::Receiver<Option<u64>>> {

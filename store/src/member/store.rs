@@ -25,6 +25,7 @@ use crate::{
         peer_probe,
         proposals::{Proposal, TIMEOUT},
     },
+    env::ClientFilter,
     error::{Error, start::TlsError},
     maintenance::physical_compaction::forget_compacted,
     member::{Inner, removal::Departure, status::Status},
@@ -332,7 +333,12 @@ impl Store {
         self.inner.cluster.manage(Request::MoveLeader { to }, TIMEOUT * 2).await.map(drop)
     }
 
-    /// Shows another certificate from the next connection on.
+    /// Closes the connections to the client port whose certificate the filter refuses, and refuses such ones from now on.
+    pub fn set_client_filter(&self, accepts: ClientFilter) {
+        self.inner.replica.world.network.set_client_filter(accepts);
+    }
+
+    /// Presents another certificate and trusts other CAs, from the next connection on.
     pub fn replace_certificate(&self, tls: &Tls) -> Result<(), TlsError> {
         self.inner.replica.world.network.replace_certificate(tls)
     }

@@ -4,13 +4,14 @@ use std::{
     collections::VecDeque,
     io,
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, Weak},
     task::{Context, Poll},
     time::Duration,
 };
 
 use futures_util::Stream;
-use rustls::{ServerConfig, server::Acceptor};
+use parking_lot::Mutex;
+use rustls::server::Acceptor;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     sync::{Semaphore, mpsc, oneshot},
@@ -21,7 +22,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use crate::{
-    env::{Audience, Port, Socket, Subject},
+    env::{Audience, ClientFilter, Port, Socket, Subject},
     transport::{
         coalescing::Gathering,
         tls::Credentials,
@@ -46,6 +47,8 @@ const ACCEPTED_MAX: usize = 16;
 pub(crate) struct Connection {
     stream: Gathering<TlsStream<Box<dyn Socket>>>,
     subject: Subject,
+    /// A client's entry in [`Clients`], which lasts as long as the connection.
+    _client: Option<Arc<Client>>,
     closing: Pin<Box<WaitForCancellationFutureOwned>>,
     closed: Option<mpsc::Sender<Subject>>,
 }
@@ -57,7 +60,9 @@ impl Connection {
 
     fn check(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         match self.closing.as_mut().poll(context) {
-            Poll::Ready(()) => Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the store is stopping")),
+            Poll::Ready(()) => {
+                Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the store is stopping, or the client is revoked"))
+            }
             Poll::Pending => Ok(()),
         }
     }
@@ -98,12 +103,45 @@ impl AsyncWrite for Connection {
     }
 }
 
+/// The open connections of clients, and which certificates they may have.
+#[derive(Default)]
+pub(crate) struct Clients {
+    filter: Option<ClientFilter>,
+    open: Vec<Weak<Client>>,
+}
+
+struct Client {
+    certificate: Vec<u8>,
+    close: CancellationToken,
+}
+
+impl Clients {
+    /// Applies the filter to the open connections, and to new ones from now on.
+    pub(crate) fn set_filter(&mut self, accepts: ClientFilter) {
+        let refused = self.open.iter().filter_map(Weak::upgrade).filter(|client| !accepts(&client.certificate));
+        refused.for_each(|client| client.close.cancel());
+        self.filter = Some(accepts);
+    }
+
+    fn admit(&mut self, certificate: &[u8], close: CancellationToken) -> io::Result<Arc<Client>> {
+        if self.filter.as_ref().is_some_and(|accepts| !accepts(certificate)) {
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, "its certificate is revoked"));
+        }
+        if self.open.len() == self.open.capacity() {
+            self.open.retain(|client| client.strong_count() > 0);
+        }
+        let client = Arc::new(Client { certificate: certificate.to_vec(), close });
+        self.open.push(Arc::downgrade(&client));
+        Ok(client)
+    }
+}
+
 /// One port.
 pub(crate) struct Listener {
     pub(crate) port: Box<dyn Port>,
     pub(crate) audience: Audience,
     pub(crate) credentials: Arc<Credentials>,
-    pub(crate) tls: Arc<ServerConfig>,
+    pub(crate) clients: Arc<Mutex<Clients>>,
     /// Nobody is let in from then on.
     pub(crate) last_call: CancellationToken,
     /// Every connection is cut then.
@@ -181,7 +219,7 @@ impl Listener {
             _ = crowded_out => return Err(io::Error::new(io::ErrorKind::TimedOut, "silent while many others came")),
         };
         let slot = slots.acquire().await.map_err(io::Error::other)?;
-        let mut answer = hello.into_stream(self.tls.clone());
+        let mut answer = hello.into_stream(self.credentials.server());
         let stream = match tokio::time::timeout(ANSWER_PROMPT, &mut answer).await {
             Ok(stream) => stream?,
             Err(_) => {
@@ -202,11 +240,14 @@ impl Listener {
             }
             (Some(subject), _) => subject,
         };
-        let closing = Box::pin(self.shutdown.clone().cancelled_owned());
+        let close = self.shutdown.child_token();
+        let client = certificate.filter(|_| self.audience == Audience::Clients);
+        let client = client.map(|certificate| self.clients.lock().admit(certificate, close.clone())).transpose()?;
+        let closing = Box::pin(close.cancelled_owned());
         let stream = Gathering::new(stream).counted(match self.audience {
             Audience::Peers => &BETWEEN_MEMBERS,
             Audience::Clients => &WITH_CLIENTS,
         });
-        Ok(Connection { stream, subject, closing, closed: self.closed.clone() })
+        Ok(Connection { stream, subject, _client: client, closing, closed: self.closed.clone() })
     }
 }

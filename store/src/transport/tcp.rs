@@ -18,9 +18,14 @@ use tower::{ServiceExt, util::BoxCloneSyncService};
 use super::http2::{self, WINDOW_BYTES};
 use crate::{
     config::{Config, Tls},
-    env::{Audience, BoxError, Network, PeerChannel, Port, Serving, Socket, Sockets, Traffic},
+    env::{Audience, BoxError, ClientFilter, Network, PeerChannel, Port, Serving, Socket, Sockets, Traffic},
     error::start::{StartError, TlsError},
-    transport::{coalescing::Gathering, listener::Listener, tls::Credentials, traffic::BETWEEN_MEMBERS},
+    transport::{
+        coalescing::Gathering,
+        listener::{Clients, Listener},
+        tls::Credentials,
+        traffic::BETWEEN_MEMBERS,
+    },
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,6 +39,7 @@ pub struct Tcp {
     credentials: Arc<Credentials>,
     /// Where clients are served.
     clients: Handle,
+    connected: Arc<Mutex<Clients>>,
     /// Taken when served.
     ports: Mutex<Vec<(Audience, Box<dyn Port>)>>,
 }
@@ -52,7 +58,7 @@ impl Tcp {
             (Audience::Peers, bind(config.peer_listen).await?),
             (Audience::Clients, bind(config.client_listen).await?),
         ];
-        Ok(Self { sockets, credentials, clients, ports: Mutex::new(ports) })
+        Ok(Self { sockets, credentials, clients, connected: Arc::default(), ports: Mutex::new(ports) })
     }
 }
 
@@ -90,7 +96,7 @@ impl Network for Tcp {
             port,
             audience,
             credentials: self.credentials.clone(),
-            tls: Arc::new(self.credentials.server()?),
+            clients: self.connected.clone(),
             last_call: last_call.clone(),
             shutdown,
             closed,
@@ -115,6 +121,14 @@ impl Network for Tcp {
 
     fn replace_certificate(&self, tls: &Tls) -> Result<(), TlsError> {
         self.credentials.replace(tls)
+    }
+
+    fn authority_end(&self) -> Option<i64> {
+        self.credentials.authority_end()
+    }
+
+    fn set_client_filter(&self, accepts: ClientFilter) {
+        self.connected.lock().set_filter(accepts);
     }
 }
 

@@ -12,10 +12,11 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig, SignatureScheme,
     client::{
-        ResolvesClientCert, WantsClientCert,
+        ResolvesClientCert, Resumption, WantsClientCert,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor,
     },
@@ -35,7 +36,7 @@ fn unusable(what: &'static str) -> impl Fn(&dyn fmt::Display) -> TlsError {
 }
 
 /// When the first of the authorities ends, in seconds since 1970.
-pub(crate) fn authority_end(tls: &Tls) -> Option<i64> {
+fn authority_end(tls: &Tls) -> Option<i64> {
     let certificates = CertificateDer::pem_slice_iter(tls.ca_pem.as_bytes()).filter_map(Result::ok);
     let end = |certificate: CertificateDer<'_>| {
         let (_, certificate) = x509_parser::certificate::X509Certificate::from_der(&certificate).ok()?;
@@ -85,7 +86,11 @@ pub(crate) struct Credentials {
     cluster_id: u64,
     member_id: u64,
     provider: Arc<CryptoProvider>,
-    roots: Arc<RootCertStore>,
+    roots: Arc<ArcSwap<RootCertStore>>,
+    /// When the first of the trusted CAs expires.
+    authority_end: Mutex<Option<i64>>,
+    /// Built again with the CAs, so that no session of a former CA can be resumed.
+    server: ArcSwap<ServerConfig>,
     resolver: Arc<Resolver>,
     clock: Arc<Clock>,
     /// The cluster that took the place of this one, once one of its members was met.
@@ -95,41 +100,32 @@ pub(crate) struct Credentials {
 impl Credentials {
     pub(crate) fn new(cluster_id: u64, member_id: u64, tls: &Tls) -> Result<Self, TlsError> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let bad_authority = unusable("the authority");
-        let mut roots = RootCertStore::empty();
-        for certificate in CertificateDer::pem_slice_iter(tls.ca_pem.as_bytes()) {
-            roots.add(certificate.map_err(|why| bad_authority(&why))?).map_err(|why| bad_authority(&why))?;
-        }
-        if roots.is_empty() {
-            return Err(bad_authority(&"no certificate in it"));
-        }
+        let roots = roots(tls)?;
         let key = certified_key(&provider, tls, cluster_id, member_id)?;
         let resolver = Arc::new(Resolver(ArcSwap::from_pointee(key)));
         let (successor, clock) = (watch::Sender::new(None), Arc::new(Clock(tls.clock)));
-        Ok(Self { cluster_id, member_id, provider, roots: Arc::new(roots), resolver, clock, successor })
+        let server = ArcSwap::new(server_config(&provider, &roots, &resolver, &clock)?);
+        let (roots, authority_end) = (Arc::new(ArcSwap::new(roots)), Mutex::new(authority_end(tls)));
+        Ok(Self { cluster_id, member_id, provider, roots, authority_end, server, resolver, clock, successor })
     }
 
-    /// Shows another certificate from the next handshake on.
+    /// Presents another certificate and trusts other CAs, from the next handshake on.
     pub(crate) fn replace(&self, tls: &Tls) -> Result<(), TlsError> {
-        let key = certified_key(&self.provider, tls, self.cluster_id, self.member_id)?;
+        let (key, roots) = (certified_key(&self.provider, tls, self.cluster_id, self.member_id)?, roots(tls)?);
+        self.server.store(server_config(&self.provider, &roots, &self.resolver, &self.clock)?);
+        self.roots.store(roots);
         self.resolver.0.store(Arc::new(key));
+        *self.authority_end.lock() = authority_end(tls);
         Ok(())
     }
 
-    /// For listeners: the other side must show a certificate of this authority.
-    pub(crate) fn server(&self) -> Result<ServerConfig, TlsError> {
-        let bad = unusable("the authority cannot verify clients");
-        let verifier = WebPkiClientVerifier::builder_with_provider(self.roots.clone(), self.provider.clone())
-            .build()
-            .map_err(|why| bad(&why))?;
-        let mut config = ServerConfig::builder_with_provider(self.provider.clone())
-            .with_safe_default_protocol_versions()
-            .map_err(|why| bad(&why))?
-            .with_client_cert_verifier(verifier)
-            .with_cert_resolver(self.resolver.clone());
-        config.time_provider = self.clock.clone();
-        config.alpn_protocols = vec![b"h2".to_vec()];
-        Ok(config)
+    pub(crate) fn authority_end(&self) -> Option<i64> {
+        *self.authority_end.lock()
+    }
+
+    /// For listeners: the other side must present a certificate of a trusted CA.
+    pub(crate) fn server(&self) -> Arc<ServerConfig> {
+        self.server.load_full()
     }
 
     /// For a connection to one member, and to no other.
@@ -147,6 +143,8 @@ impl Credentials {
         let builder: rustls::ConfigBuilder<ClientConfig, WantsClientCert> =
             builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         let mut config = builder.with_client_cert_resolver(self.resolver.clone());
+        // A resumed session is not verified, and its CA may be retired by then.
+        config.resumption = Resumption::disabled();
         config.time_provider = self.clock.clone();
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(config)
@@ -164,6 +162,38 @@ impl Credentials {
     pub(crate) fn successor(&self) -> watch::Receiver<Option<u64>> {
         self.successor.subscribe()
     }
+}
+
+fn roots(tls: &Tls) -> Result<Arc<RootCertStore>, TlsError> {
+    let bad_authority = unusable("the authority");
+    let mut roots = RootCertStore::empty();
+    for certificate in CertificateDer::pem_slice_iter(tls.ca_pem.as_bytes()) {
+        roots.add(certificate.map_err(|why| bad_authority(&why))?).map_err(|why| bad_authority(&why))?;
+    }
+    if roots.is_empty() {
+        return Err(bad_authority(&"no certificate in it"));
+    }
+    Ok(Arc::new(roots))
+}
+
+fn server_config(
+    provider: &Arc<CryptoProvider>,
+    roots: &Arc<RootCertStore>,
+    resolver: &Arc<Resolver>,
+    clock: &Arc<Clock>,
+) -> Result<Arc<ServerConfig>, TlsError> {
+    let bad = unusable("the authority cannot verify clients");
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
+        .build()
+        .map_err(|why| bad(&why))?;
+    let mut config = ServerConfig::builder_with_provider(provider.clone())
+        .with_safe_default_protocol_versions()
+        .map_err(|why| bad(&why))?
+        .with_client_cert_verifier(verifier)
+        .with_cert_resolver(resolver.clone());
+    config.time_provider = clock.clone();
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    Ok(Arc::new(config))
 }
 
 fn certified_key(
@@ -240,7 +270,7 @@ struct MemberVerifier {
     cluster_id: u64,
     member_id: u64,
     provider: Arc<CryptoProvider>,
-    roots: Arc<RootCertStore>,
+    roots: Arc<ArcSwap<RootCertStore>>,
     successor: watch::Sender<Option<u64>>,
 }
 
@@ -255,7 +285,7 @@ impl ServerCertVerifier for MemberVerifier {
     ) -> Result<ServerCertVerified, Error> {
         let certificate = ParsedCertificate::try_from(end_entity)?;
         let algorithms = self.provider.signature_verification_algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(&certificate, &self.roots, intermediates, now, algorithms)?;
+        verify_server_cert_signed_by_trust_anchor(&certificate, &self.roots.load(), intermediates, now, algorithms)?;
         if subject(end_entity, self.cluster_id) == Some(Subject::Member(self.member_id)) {
             return Ok(ServerCertVerified::assertion());
         }
