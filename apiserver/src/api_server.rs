@@ -16,6 +16,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use crate::{
     authentication::{
         Authenticator,
+        peers::Peer,
         service_account::{KeyError, TokenKeys},
     },
     authorization::{
@@ -31,7 +32,7 @@ use crate::{
     quota::Turns,
     registry::{
         resource::Resources,
-        storage::{Storage, encryption::Keyring},
+        storage::{Storage, encryption::Keyring, revocation::Certificate},
     },
     request::max_in_flight::InFlight,
     server::{Readiness, Server},
@@ -105,10 +106,15 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
         }
     }
     server.0.tasks.spawn(server.0.watches.clone().run(server.0.storage.store().clone()));
+    server.0.tasks.spawn(follow_revocations(server.0.clone()));
     server.0.tasks.spawn(bootstrap::run(server.0.clone()));
     server.0.tasks.spawn(crd_registry::follow(server.0.clone()));
     server.0.tasks.spawn(crd::run(server.0.clone()));
     Ok(server)
+}
+
+async fn follow_revocations(server: Arc<Server>) {
+    server.shutdown.run_until_cancelled(server.authenticator.peers.follow_revocations()).await;
 }
 
 impl ApiServer {
@@ -138,6 +144,37 @@ impl ApiServer {
     /// Makes the key that encrypts Secrets, where there is none yet: from then on the cluster has this master's master key.
     pub async fn make_data_key(&self) -> Result<(), impl std::error::Error + Send + Sync + 'static> {
         self.0.storage.ensure_key().await
+    }
+
+    /// For routes beside [`Self::router`]: the client certificate of a request that came through [`crate::serve`], if it has one.
+    ///
+    /// # Errors
+    /// The message of a 401, if the certificate is revoked.
+    pub fn client_certificate<'a>(&self, request: &'a http::Extensions) -> Result<Option<&'a Certificate>, String> {
+        let Some(peer) = request.get::<Arc<Peer>>() else { return Ok(None) };
+        self.0.authenticator.peers.check(peer).map(|()| Some(peer.certificate()))
+    }
+
+    /// The client certificate of each open connection that has asked for more than health.
+    pub fn connected_certificates(&self) -> Vec<Certificate> {
+        self.0.authenticator.peers.open().iter().map(|peer| peer.certificate().clone()).collect()
+    }
+
+    /// Replaces [`Config::cluster_ca`], and closes the connections of other CAs' clients. The listener's TLS configuration is the
+    /// caller's to change.
+    pub fn set_client_authorities(&self, pem: &str) {
+        self.0.authenticator.peers.trust(pem);
+        self.0.authenticator.authorities.send_if_modified(|known| {
+            known.replace(pem.to_owned()).as_ref().unwrap_or(&self.0.config.cluster_ca) != pem
+        });
+    }
+
+    /// Replaces [`Config::token_keys`].
+    ///
+    /// # Errors
+    /// If there is none, or one cannot be read; nothing changes then.
+    pub fn set_token_keys(&self, pkcs8: &[Vec<u8>]) -> Result<(), StartError> {
+        Ok(self.0.authenticator.set_token_keys(pkcs8)?)
     }
 
     /// Adds a counter of another part of this process to `/metrics`. `name` is without `_total`; `read` returns the count for each

@@ -5,13 +5,16 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use api::{env::Surroundings, status::Status};
+use api::{
+    env::Surroundings,
+    status::{Reason, Status},
+};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use http::{HeaderMap, header, request::Parts};
 use jiff::{SignedDuration, Timestamp};
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 
 use crate::{
     error::Result,
@@ -23,11 +26,13 @@ use crate::{
 };
 
 pub(crate) mod impersonation;
+pub(crate) mod peers;
 pub(crate) mod service_account;
 mod websocket;
 pub(crate) mod x509;
 
-use service_account::{Claims, Reference, StoredClaims, TokenError, TokenKeys};
+use peers::{Peer, Peers};
+use service_account::{Claims, KeyError, Reference, StoredClaims, TokenError, TokenKeys};
 
 /// How long a verified token is believed without looking again.
 const REMEMBERED: Duration = Duration::from_secs(10);
@@ -50,6 +55,9 @@ pub(crate) struct Verified {
 
 /// Finds out who calls.
 pub(crate) struct Authenticator {
+    pub(crate) peers: Peers,
+    /// The CAs of client certificates (PEM), once they were set in place of the configured ones.
+    pub(crate) authorities: watch::Sender<Option<String>>,
     keys: Arc<TokenKeys>,
     audiences: Vec<String>,
     storage: Storage,
@@ -65,13 +73,25 @@ impl Authenticator {
         storage: Storage,
         surroundings: Surroundings,
     ) -> Self {
-        Self { keys, audiences, storage, surroundings, remembered: Mutex::default() }
+        let (peers, authorities) = (Peers::new(storage.store().clone()), watch::Sender::new(None));
+        Self { peers, authorities, keys, audiences, storage, surroundings, remembered: Mutex::default() }
+    }
+
+    /// Uses other service account keys, and forgets the tokens that the former ones verified.
+    pub(crate) fn set_token_keys(&self, pkcs8: &[Vec<u8>]) -> Result<(), KeyError> {
+        self.keys.replace(pkcs8)?;
+        self.remembered.lock().clear();
+        Ok(())
     }
 
     /// The caller of a request, or 401.
     pub(crate) fn authenticate(&self, parts: &mut Parts) -> Result<Arc<UserInfo>> {
         // Taken out whoever calls: a connection to an agent passes on what is left.
         let offered = websocket::take_token(&mut parts.headers);
+        // A revoked client has to find a ready master, to be told by it.
+        if let Some(peer) = parts.extensions.get::<Arc<Peer>>().filter(|_| !is_health_path(parts.uri.path())) {
+            self.peers.check(peer).map_err(|refusal| Status::failure(Reason::Unauthorized, refusal))?;
+        }
         if let Some(user) = parts.extensions.get::<Arc<UserInfo>>() {
             return Ok(user.clone());
         }
@@ -201,7 +221,11 @@ fn bearer(headers: &HeaderMap) -> Option<&str> {
 
 /// The paths that answer everybody, whatever roles there are: probes must not depend on them.
 pub(crate) fn is_health(info: &RequestInfo) -> bool {
-    !info.is_resource && matches!(info.path.as_str(), "/healthz" | "/livez" | "/readyz")
+    !info.is_resource && is_health_path(&info.path)
+}
+
+fn is_health_path(path: &str) -> bool {
+    matches!(path, "/healthz" | "/livez" | "/readyz")
 }
 
 #[cfg(test)]

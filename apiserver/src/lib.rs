@@ -36,7 +36,10 @@ pub use config::{
     dialer::{Connection, DirectDialer, NodeDialer},
     runtime_config::{BadSwitch, RuntimeConfig},
 };
-pub use registry::storage::encryption::{KEYS_PREFIX as DATA_KEYS, opens_data_key};
+pub use registry::storage::{
+    encryption::{EncryptionError, KEYS_PREFIX as DATA_KEYS, Reencryption, opens_data_key},
+    revocation,
+};
 pub use request::user::{AUTHENTICATED, Fence, MASTERS, NODE_PREFIX, NODES, UserInfo};
 pub use serve::{Port, serve};
 pub use watch::source::SourceEvent;

@@ -28,7 +28,13 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tower::ServiceExt;
 
-use crate::{authentication::x509, request::user::UserInfo};
+use crate::{
+    authentication::{
+        peers::{Peer, Revocable},
+        x509,
+    },
+    request::user::UserInfo,
+};
 
 const MAX_CONNECTIONS: usize = 8192;
 const HANDSHAKE: Duration = Duration::from_secs(10);
@@ -117,21 +123,24 @@ async fn connection(
         Ok(Err(error)) => return tracing::debug!(%error, "TLS handshake failed"),
         Err(_) => return tracing::debug!("TLS handshake took too long"),
     };
-    let identity = tls.get_ref().1.peer_certificates().and_then(|chain| x509::identity(chain.first()?));
+    let certificate = tls.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+    let identity = certificate.and_then(|der| x509::identity(der).zip(Peer::new(der)));
+    let tls = Revocable::new(tls, identity.as_ref().map(|(_, peer)| peer.clone()));
     requests(tls, identity, router, shutdown).await;
 }
 
 /// Answers the requests of one connection.
 async fn requests(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    identity: Option<Arc<UserInfo>>,
+    identity: Option<(Arc<UserInfo>, Arc<Peer>)>,
     router: Router,
     shutdown: CancellationToken,
 ) {
     let has_asked = AtomicBool::new(false);
     let service = hyper::service::service_fn(|mut request: Request<Incoming>| {
         has_asked.store(true, Ordering::Relaxed);
-        if let Some(user) = &identity {
+        if let Some((user, peer)) = &identity {
+            request.extensions_mut().insert(peer.clone());
             request.extensions_mut().insert(user.clone());
         }
         router.clone().oneshot(request.map(Body::new))

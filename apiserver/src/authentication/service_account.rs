@@ -3,6 +3,7 @@
 //! Only what Kubernetes needs of RFC 7519 is here: compact form, one algorithm, a key chosen by its id. A token names
 //! any other algorithm in vain, so confusion between algorithms is impossible.
 
+use arc_swap::ArcSwap;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use ring::{
     rand::SystemRandom,
@@ -136,12 +137,12 @@ struct Key {
 /// Signs tokens with the first key and accepts those of every key.
 pub(crate) struct TokenKeys {
     issuer: String,
-    keys: Vec<Key>,
+    keys: ArcSwap<Vec<Key>>,
 }
 
 impl std::fmt::Debug for TokenKeys {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let ids: Vec<&str> = self.keys.iter().map(|key| key.id.as_str()).collect();
+        let ids: Vec<String> = self.keys.load().iter().map(|key| key.id.clone()).collect();
         f.debug_struct("TokenKeys").field("issuer", &self.issuer).field("keys", &ids).finish()
     }
 }
@@ -160,6 +161,13 @@ pub enum KeyError {
 impl TokenKeys {
     /// Reads PKCS#8 DER keys; the first one signs.
     pub(crate) fn new(issuer: impl Into<String>, pkcs8: &[Vec<u8>]) -> Result<Self, KeyError> {
+        let keys = Self { issuer: issuer.into(), keys: ArcSwap::default() };
+        keys.replace(pkcs8)?;
+        Ok(keys)
+    }
+
+    /// Uses other keys from now on.
+    pub(crate) fn replace(&self, pkcs8: &[Vec<u8>]) -> Result<(), KeyError> {
         let random = SystemRandom::new();
         let read = |(at, der): (usize, &Vec<u8>)| {
             let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, der, &random)
@@ -168,7 +176,11 @@ impl TokenKeys {
             Ok(Key { id: URL_SAFE_NO_PAD.encode(digest), pair })
         };
         let keys: Vec<Key> = pkcs8.iter().enumerate().map(read).collect::<Result<_, _>>()?;
-        if keys.is_empty() { Err(KeyError::Missing) } else { Ok(Self { issuer: issuer.into(), keys }) }
+        if keys.is_empty() {
+            return Err(KeyError::Missing);
+        }
+        self.keys.store(keys.into());
+        Ok(())
     }
 
     /// Who issues the tokens.
@@ -178,7 +190,8 @@ impl TokenKeys {
 
     /// Signs what `claims` say.
     pub(crate) fn sign(&self, claims: &impl Serialize) -> Result<String, TokenError> {
-        let key = &self.keys[0];
+        let keys = self.keys.load();
+        let key = &keys[0];
         let header = Header { alg: "ES256".to_owned(), kid: key.id.clone() };
         let encode = |json: serde_json::Result<Vec<u8>>| json.map(|json| URL_SAFE_NO_PAD.encode(json));
         let header = encode(serde_json::to_vec(&header)).map_err(|_| TokenError::Foreign)?;
@@ -194,7 +207,8 @@ impl TokenKeys {
         let (header, payload) = message.split_once('.').ok_or(TokenError::Foreign)?;
         let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).map_err(|_| TokenError::Foreign);
         let header: Header = serde_json::from_slice(&decode(header)?).map_err(|_| TokenError::Foreign)?;
-        let key = self.keys.iter().find(|key| key.id == header.kid && header.alg == "ES256");
+        let keys = self.keys.load();
+        let key = keys.iter().find(|key| key.id == header.kid && header.alg == "ES256");
         let key = key.ok_or(TokenError::Foreign)?;
         UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, key.pair.public_key().as_ref())
             .verify(message.as_bytes(), &decode(signature)?)
@@ -230,7 +244,7 @@ impl TokenKeys {
                 "use": "sig", "kty": "EC", "kid": key.id, "crv": "P-256", "alg": "ES256", "x": half(1..33), "y": half(33..65),
             })
         };
-        let keys: Vec<serde_json::Value> = self.keys.iter().map(key).collect();
+        let keys: Vec<serde_json::Value> = self.keys.load().iter().map(key).collect();
         serde_json::json!({ "keys": keys })
     }
 

@@ -53,6 +53,7 @@ async fn act(server: Arc<Server>) {
             tokio::join!(
                 masters::keep_endpoints(&writer, &server),
                 make_defaults(&writer, &server),
+                follow_client_authority(&writer, &server),
                 quota::run(&server, fence),
             );
         };
@@ -143,7 +144,8 @@ async fn make_name_service(writer: &Writer, server: &Server) -> bool {
 
 /// Tells API servers beside this one which client certificates this one trusts.
 fn client_authority(server: &Server) -> Option<Value> {
-    let authority = &server.config.cluster_ca;
+    let authority = server.authenticator.authorities.borrow();
+    let authority = authority.as_ref().unwrap_or(&server.config.cluster_ca);
     (!authority.is_empty()).then(|| {
         json!({
             "apiVersion": "v1", "kind": "ConfigMap",
@@ -151,6 +153,20 @@ fn client_authority(server: &Server) -> Option<Value> {
             "data": { "client-ca-file": authority },
         })
     })
+}
+
+/// Tells them again when the CAs are rotated.
+async fn follow_client_authority(writer: &Writer, server: &Server) {
+    let mut authorities = server.authenticator.authorities.subscribe();
+    // It may have changed while the system objects were written.
+    if authorities.borrow().is_some() {
+        authorities.mark_changed();
+    }
+    while authorities.changed().await.is_ok() {
+        while !all(writer, client_authority(server).into_iter().collect()).await {
+            tokio::time::sleep(RETRY).await;
+        }
+    }
 }
 
 /// Notes when the system objects have reached this master's replica.

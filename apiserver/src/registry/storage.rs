@@ -27,17 +27,20 @@ use crate::{
 };
 
 pub(crate) mod continue_token;
+mod data_keys;
 pub(crate) mod encryption;
 mod namespaces;
 pub(crate) mod read;
+pub mod revocation;
 
-use encryption::{EncryptionError, Keyring};
+use encryption::Keyring;
 use namespaces::Namespaces;
 pub(crate) use namespaces::Within;
 
 /// Objects with a lifetime share the leases granted within this time, so that a lease stands for many of them.
 const SHARED_LEASE: Duration = Duration::from_secs(60);
-const FIRST_KEY: u32 = 1;
+/// Where Nodes are stored.
+const NODES: &str = "/registry/nodes/";
 
 /// Access to stored objects. Clones share everything.
 #[derive(Clone)]
@@ -145,11 +148,6 @@ impl Storage {
         storage
     }
 
-    /// False where the cluster has data keys, and this member's master key opens none of them.
-    pub(crate) fn opens_secrets(&self) -> bool {
-        self.0.keyring.is_ready() || self.load_keys().is_ok()
-    }
-
     /// The store itself.
     pub(crate) fn store(&self) -> &Store {
         &self.0.store
@@ -182,54 +180,6 @@ impl Storage {
         api::stored::text(&self.open(&row.key, &row.value)?).map_err(|error| unreadable(row, &error))
     }
 
-    fn open(&self, key: &[u8], value: &Bytes) -> Result<Bytes> {
-        if value.first() != Some(&encryption::MARK) {
-            return Ok(value.clone());
-        }
-        let key = String::from_utf8_lossy(key);
-        match self.0.keyring.open(&key, value) {
-            // Another master made a key this one has not looked at yet.
-            Err(EncryptionError::UnknownKey(_)) => {
-                self.load_keys()?;
-                Ok(self.0.keyring.open(&key, value)?)
-            }
-            opened => Ok(opened?),
-        }
-    }
-
-    fn load_keys(&self) -> Result<()> {
-        let page = self.view().prefix(encryption::KEYS_PREFIX.as_bytes(), b"", usize::MAX, 0)?;
-        for row in page.kvs {
-            let id = row.key.get(encryption::KEYS_PREFIX.len()..).and_then(|id| std::str::from_utf8(id).ok());
-            if let Some(id) = id.and_then(|id| u32::from_str_radix(id, 16).ok()) {
-                self.0.keyring.install(id, &row.value)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Makes sure that there is a data key; whoever of the masters comes first makes it.
-    pub(crate) async fn ensure_key(&self) -> Result<()> {
-        if self.0.keyring.is_ready() {
-            return Ok(());
-        }
-        self.barrier().await?;
-        self.load_keys()?;
-        if self.0.keyring.is_ready() {
-            return Ok(());
-        }
-        let key = Keyring::storage_key(FIRST_KEY);
-        let wrapped = self.0.keyring.create(FIRST_KEY)?;
-        let request = TxnRequest {
-            compare: vec![absent(&key)],
-            success: vec![put(key.into(), wrapped.into(), 0)],
-            failure: vec![],
-        };
-        self.0.store.txn(request, Proposal::default()).await?;
-        self.barrier().await?;
-        self.load_keys()
-    }
-
     /// Proposes a change, or only finds out what would become of it.
     pub(crate) async fn commit_or_rehearse(&self, commit: Commit<'_>, dry_run: bool) -> Result<Committed> {
         if dry_run { self.rehearse(&commit).await } else { self.commit(commit).await }
@@ -255,27 +205,31 @@ impl Storage {
 
     /// Proposes a change.
     async fn commit(&self, commit: Commit<'_>) -> Result<Committed> {
+        match commit.value {
+            Some(value) if commit.resource.encrypted => Box::pin(self.commit_sealed(&commit, value)).await,
+            value => self.propose(&commit, value.cloned(), Vec::new()).await,
+        }
+    }
+
+    /// Proposes a change with `value` as it is stored, under further conditions.
+    async fn propose(&self, commit: &Commit<'_>, value: Option<Bytes>, conditions: Vec<Compare>) -> Result<Committed> {
         let key = Bytes::copy_from_slice(commit.key.as_bytes());
         let mut compare = vec![match commit.expected {
             Expected::Absent => absent(commit.key),
             Expected::Revision(revision) => unchanged(commit.key, revision),
         }];
+        compare.extend(conditions);
         compare.extend(commit.claim.iter().map(|claim| absent(claim)));
         compare.extend(commit.also.iter().map(|also| unchanged(&also.key, also.revision)));
         compare.extend(commit.within.iter().map(|within| unchanged(&within.key, within.revision)));
-        let main = match commit.value {
+        let mut success = vec![match value {
             None => delete(key.clone()),
-            Some(value) => {
-                let value = if commit.resource.encrypted {
-                    self.ensure_key().await?;
-                    self.0.keyring.seal(commit.key, value)?
-                } else {
-                    value.clone()
-                };
-                put(key.clone(), value, self.lease(commit.resource.kind.lifetime_seconds).await?)
-            }
-        };
-        let mut success = vec![main];
+            Some(value) => put(key.clone(), value, self.lease(commit.resource.kind.lifetime_seconds).await?),
+        }];
+        // A node's certificates end with its Node.
+        if let (None, Some(node)) = (commit.value, commit.key.strip_prefix(NODES)) {
+            success.push(put(format!("{}{node}", revocation::NODES).into(), revocation::Record::default().encode(), 0));
+        }
         success.extend(commit.claim.iter().map(|claim| put(claim.clone().into(), key.clone(), 0)));
         success.extend(commit.release.iter().map(|claim| delete(claim.clone().into())));
         success.extend(commit.also.iter().map(|also| put(also.key.clone().into(), also.value.clone(), 0)));

@@ -55,3 +55,33 @@ async fn a_master_whose_key_opens_no_secrets_is_not_ready() {
     let why = api.get("/readyz/etcd-readiness").await.text();
     assert!(why.contains("master.key"), "{why}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_secret_is_written_under_a_key_that_has_a_successor() {
+    let api = Fixture::start().await;
+    let secrets = "/api/v1/namespaces/default/secrets";
+    api.server.make_data_key().await.unwrap();
+    let is_done = std::sync::atomic::AtomicBool::new(false);
+    let write = async |writer: usize| {
+        for round in (0..).take_while(|_| !is_done.load(std::sync::atomic::Ordering::Relaxed)) {
+            api.post(secrets, &json!({ "metadata": { "name": format!("s-{writer}-{round}") } })).await.expect(201);
+        }
+    };
+    let rows = |prefix: &str| api.store.view().prefix(prefix.as_bytes(), b"", usize::MAX, 0).unwrap().kvs;
+    let add_keys = async {
+        for _ in 0..20 {
+            let keys = apiserver::Reencryption::new(&[42; 32], &rows(apiserver::DATA_KEYS)).unwrap();
+            let (key, value) = keys.next_key().unwrap();
+            let put = PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() };
+            api.store.put(put, Proposal::default()).await.unwrap();
+        }
+        is_done.store(true, std::sync::atomic::Ordering::Relaxed);
+    };
+    tokio::join!(futures_util::future::join_all((0..4).map(write)), add_keys);
+    let (keys, written) = (rows(apiserver::DATA_KEYS), rows("/registry/secrets/"));
+    assert!(written.len() >= 4);
+    for secret in written {
+        let newest = keys.iter().filter(|key| key.create_revision < secret.mod_revision).count();
+        assert_eq!(usize::from(secret.value[5]), newest, "the key ID in the header of {:?}", secret.key);
+    }
+}

@@ -12,6 +12,7 @@ use aes_gcm_siv::{
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use ring::rand::{SecureRandom, SystemRandom};
+use store::mvccpb::KeyValue;
 
 /// Where wrapped data keys live.
 pub const KEYS_PREFIX: &str = "/kontiki/keys/";
@@ -25,7 +26,8 @@ pub(crate) const KEY: usize = 32;
 
 /// Why a value could not be sealed or opened.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-pub(crate) enum EncryptionError {
+#[non_exhaustive]
+pub enum EncryptionError {
     /// No data key has been made yet.
     #[error("no data key exists yet")]
     NoKey,
@@ -35,6 +37,9 @@ pub(crate) enum EncryptionError {
     /// The value is not what was sealed under this storage key.
     #[error("encrypted value at {0} does not open: it was changed, moved, or sealed with another master key")]
     Broken(String),
+    /// A later release wrote the value.
+    #[error("encrypted value at {0} has format version {1}, and this kontiki knows {VERSION}: upgrade it")]
+    UnknownVersion(String, u8),
     /// The system's random numbers failed.
     #[error("no random numbers")]
     Random,
@@ -62,6 +67,15 @@ impl Keyring {
     /// The storage key of the data key `id`.
     pub(crate) fn storage_key(id: u32) -> String {
         format!("{KEYS_PREFIX}{id:08x}")
+    }
+
+    /// The ID of the data key at this storage key.
+    pub(crate) fn id_at(storage_key: &[u8]) -> Option<u32> {
+        u32::from_str_radix(std::str::from_utf8(storage_key.strip_prefix(KEYS_PREFIX.as_bytes())?).ok()?, 16).ok()
+    }
+
+    fn newest(&self) -> Option<u32> {
+        self.keys.load().keys().next_back().copied()
     }
 
     /// True when values can be sealed.
@@ -94,8 +108,13 @@ impl Keyring {
 
     /// The sealed form of `value`, which is to stand at `storage_key`, under the newest data key.
     pub(crate) fn seal(&self, storage_key: &str, value: &[u8]) -> Result<Bytes, EncryptionError> {
+        self.seal_with(self.newest().ok_or(EncryptionError::NoKey)?, storage_key, value)
+    }
+
+    /// The same under the data key `id`.
+    pub(crate) fn seal_with(&self, id: u32, storage_key: &str, value: &[u8]) -> Result<Bytes, EncryptionError> {
         let keys = self.keys.load();
-        let (id, cipher) = keys.last_key_value().ok_or(EncryptionError::NoKey)?;
+        let cipher = keys.get(&id).ok_or(EncryptionError::UnknownKey(id))?;
         let sealed = self.encrypt(cipher, storage_key, value)?;
         let mut out = Vec::with_capacity(HEADER + sealed.len());
         out.extend([MARK, VERSION]);
@@ -109,8 +128,7 @@ impl Keyring {
         if value.first() != Some(&MARK) {
             return Ok(value.clone());
         }
-        let broken = || EncryptionError::Broken(storage_key.to_owned());
-        let id = value.get(2..HEADER).and_then(|id| id.try_into().ok()).map(u32::from_be_bytes).ok_or_else(broken)?;
+        let id = sealed_under(storage_key, value)?;
         let keys = self.keys.load();
         let cipher = keys.get(&id).ok_or(EncryptionError::UnknownKey(id))?;
         decrypt(cipher, storage_key, &value[HEADER..]).map(Bytes::from)
@@ -124,6 +142,46 @@ impl Keyring {
             .encrypt(Nonce::from_slice(&nonce), payload)
             .map_err(|_| EncryptionError::Broken(storage_key.to_owned()))?;
         Ok([&nonce[..], &sealed].concat())
+    }
+}
+
+/// The ID of the data key in the header of a sealed value.
+fn sealed_under(storage_key: &str, value: &[u8]) -> Result<u32, EncryptionError> {
+    match *value {
+        [MARK, VERSION, a, b, c, d, ..] => Ok(u32::from_be_bytes([a, b, c, d])),
+        [MARK, version, ..] if version != VERSION => {
+            Err(EncryptionError::UnknownVersion(storage_key.to_owned(), version))
+        }
+        _ => Err(EncryptionError::Broken(storage_key.to_owned())),
+    }
+}
+
+/// Moves stored values to the newest data key, for whoever has the master key and access to the store.
+#[derive(Debug)]
+pub struct Reencryption(Keyring);
+
+impl Reencryption {
+    /// With the data keys of these rows, which are all below [`KEYS_PREFIX`].
+    pub fn new(master: &[u8; KEY], rows: &[KeyValue]) -> Result<Self, EncryptionError> {
+        let keyring = Keyring::new(master);
+        for row in rows {
+            Keyring::id_at(&row.key).map_or(Ok(()), |id| keyring.install(id, &row.value))?;
+        }
+        Ok(Self(keyring))
+    }
+
+    /// Key and value of the row of a new data key. Every master seals with it from the moment it is stored.
+    pub fn next_key(&self) -> Result<(String, Vec<u8>), EncryptionError> {
+        let id = self.0.newest().map_or(1, |id| id.saturating_add(1));
+        Ok((Keyring::storage_key(id), self.0.create(id)?))
+    }
+
+    /// The value under the newest data key; `None` if it is already.
+    pub fn reencrypt(&self, storage_key: &str, value: &Bytes) -> Result<Option<Bytes>, EncryptionError> {
+        if sealed_under(storage_key, value).is_ok_and(|id| Some(id) == self.0.newest()) {
+            return Ok(None);
+        }
+        self.0.seal(storage_key, &self.0.open(storage_key, value)?).map(Some)
     }
 }
 
@@ -172,6 +230,14 @@ mod tests {
         keyring.install(2, &wrapped).unwrap();
         assert_eq!(keyring.open("k", &old).unwrap(), "old");
         assert_ne!(keyring.seal("k", b"new").unwrap()[..HEADER], old[..HEADER]);
+    }
+
+    #[test]
+    fn an_unknown_version_is_refused() {
+        let keyring = keyring();
+        let mut sealed = keyring.seal("k", b"J{}").unwrap().to_vec();
+        sealed[1] = 2;
+        assert_eq!(keyring.open("k", &sealed.into()), Err(EncryptionError::UnknownVersion("k".into(), 2)));
     }
 
     #[test]
