@@ -12,11 +12,14 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::{
     agent, clock_offset,
-    commands::{credential, image, leave, proxy, recover, snapshot, status, store_status, token::Role},
+    commands::{
+        credential, image, kubeconfig, leave, proxy, recover, revoke, rotate, snapshot, status, store_status, token,
+    },
     server, up,
 };
 
 mod chaos;
+mod credentials;
 mod store;
 
 const API_PORT: u16 = 6443;
@@ -24,6 +27,9 @@ const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
 
 pub(crate) use chaos::{ChaosArgs, ChaosCommand, RunArgs, VictimArgs};
+pub(crate) use credentials::{
+    KubeconfigArgs, RetireArgs, RevokeArgs, RevokeCommand, RotateArgs, RotateCommand, TokenArgs, TokenCommand,
+};
 pub(crate) use store::{BackupArgs, RecoverArgs, RestoreArgs, SaveArgs, SnapshotCommand, TargetArgs};
 
 /// Kubernetes with high availability built in.
@@ -48,8 +54,14 @@ enum Command {
     Agent(Box<AgentArgs>),
     /// Import and list the images of a node, or of all nodes of a local cluster
     Image(image::ImageArgs),
-    /// Make a token that lets a machine join
+    /// Create, list and delete the tokens that let machines join
     Token(TokenArgs),
+    /// Print a kubeconfig with a new client certificate; run it on a master
+    Kubeconfig(KubeconfigArgs),
+    /// End certificates on every master; run it on a master
+    Revoke(RevokeArgs),
+    /// Replace a key of the running cluster; run it on a master
+    Rotate(RotateArgs),
     /// Save, check and restore backups of the store
     Snapshot(store::SnapshotArgs),
     /// Look at the store
@@ -190,33 +202,6 @@ pub(crate) struct AgentArgs {
     pub(crate) clock_ahead: Option<PathBuf>,
 }
 
-/// Flags of `kontiki token`.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct TokenArgs {
-    #[command(subcommand)]
-    pub(crate) command: TokenCommand,
-}
-
-/// What can be done with tokens.
-#[derive(Subcommand, Clone, Debug)]
-pub(crate) enum TokenCommand {
-    /// Make a token; run it on a master
-    Create {
-        /// The master's folder
-        #[arg(long, default_value = "/var/lib/kontiki/server", env = "KONTIKI_SERVER_DIR")]
-        dir: PathBuf,
-        /// What may join with it
-        #[arg(long, value_enum, default_value_t = Role::Node)]
-        role: Role,
-        /// Hours until it expires
-        #[arg(long, default_value_t = 24)]
-        hours: u32,
-        /// How many machines may join with it
-        #[arg(long, default_value_t = 1)]
-        uses: u32,
-    },
-}
-
 /// Flags of `kontiki proxy`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ProxyArgs {
@@ -276,10 +261,10 @@ fn run(command: Command) -> Result<bool> {
             log_to_stderr();
             in_runtime(agent::run(*args))
         }
-        Command::Token(TokenArgs { command: TokenCommand::Create { dir, role, hours, uses } }) => {
-            say(&in_runtime(server::create_token(&dir, role, hours, uses))?);
-            Ok(())
-        }
+        Command::Token(args) => in_runtime(token::run(args)).map(|text| say(&text)),
+        Command::Kubeconfig(args) => in_runtime(kubeconfig::run(args)).map(|text| say(text.trim_end())),
+        Command::Revoke(args) => in_runtime(revoke::run(args)).map(|text| say(&text)),
+        Command::Rotate(args) => in_runtime(rotate::run(args, &mut say)),
         Command::Snapshot(args) => in_runtime(snapshot::run(args.command, &mut say)),
         Command::Store(store::StoreArgs { command: store::StoreCommand::Status(target) }) => {
             say(&in_runtime(store_status::table(&target))?);
@@ -350,6 +335,16 @@ mod tests {
         assert_eq!(peer("m2=[fd00::2]:9").unwrap().1, "[fd00::2]:9".parse().unwrap());
         assert_eq!(api_address("fd00::2").unwrap(), "[fd00::2]:6443".parse().unwrap());
         assert!(["10.0.0.2", "m2=m2.example", "m2="].iter().all(|text| peer(text).is_err()));
+    }
+
+    #[test]
+    fn token_commands_take_their_directory_anywhere_and_ids_that_begin_with_a_hyphen() {
+        for line in ["create --dir d --role master --hours 1 --uses 2", "--dir d list", "delete -aB_c123 --dir d"] {
+            let Command::Token(args) = Cli::parse_from(format!("kontiki token {line}").split(' ')).command else {
+                panic!("{line}");
+            };
+            assert_eq!(args.target.dir, Some("d".into()), "{line}");
+        }
     }
 
     #[test]

@@ -1,10 +1,14 @@
 //! The subcommands that an administrator runs against a cluster or a master's directory.
 
+pub(crate) mod admin;
 pub(crate) mod credential;
 pub(crate) mod image;
+pub(crate) mod kubeconfig;
 pub(crate) mod leave;
 pub(crate) mod proxy;
 pub(crate) mod recover;
+pub(crate) mod revoke;
+pub(crate) mod rotate;
 pub(crate) mod snapshot;
 pub(crate) mod status;
 pub(crate) mod store_status;

@@ -13,6 +13,7 @@ use nix::{
     errno::Errno,
     fcntl::{Flock, FlockArg},
 };
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 /// How long a process that was killed may take to end: the kernel gives its memory back first.
 const LOCK_PATIENCE: Duration = Duration::from_secs(5);
@@ -33,6 +34,43 @@ pub(crate) fn write_durably(path: &Path, content: &[u8], mode: u32) -> Result<()
         }
     };
     write().with_context(|| format!("cannot write {}", path.display()))
+}
+
+/// Removes a file, if it is there, so that it stays removed after a crash.
+pub(crate) fn remove_durably(path: &Path) -> Result<()> {
+    let removed = match fs::remove_file(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        removed => removed.and_then(|()| path.parent().map_or(Ok(()), |dir| fs::File::open(dir)?.sync_all())),
+    };
+    removed.with_context(|| format!("cannot remove {}", path.display()))
+}
+
+/// Reads a JSON file, if it is there.
+pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
+    let read = match fs::read(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        read => read.map_err(anyhow::Error::from).and_then(|text| Ok(serde_json::from_slice(&text)?)),
+    };
+    read.map(Some).with_context(|| format!("cannot read {}", path.display()))
+}
+
+/// The field `format` of a JSON form that is at its first version: it is written as 1, and any other number is refused.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "u32", into = "u32")]
+pub(crate) struct Format;
+
+impl From<Format> for u32 {
+    fn from(Format: Format) -> Self {
+        1
+    }
+}
+
+impl TryFrom<u32> for Format {
+    type Error = String;
+
+    fn try_from(number: u32) -> Result<Self, String> {
+        if number == 1 { Ok(Self) } else { Err(format!("it has format {number}, this kontiki knows 1: upgrade it")) }
+    }
 }
 
 /// Holds a folder for this process: no other master may run in it, and no command may change it meanwhile. The kernel lets

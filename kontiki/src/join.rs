@@ -9,18 +9,27 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::pki::{AuthorityPairs, Pair, identity::Settings};
+use crate::{
+    files::Format,
+    pki::{AuthorityPairs, identity::Settings, keys::Rotation},
+};
 
 pub(crate) mod client;
+mod nodes;
 pub(crate) mod service;
+pub(crate) mod token;
 
 /// Where masters are admitted.
 pub(crate) const MASTER_PATH: &str = "/kontiki/v1/join/master";
+/// The query with which a joining master says that it follows rotations. Masters of release ed5e685 ignore it.
+pub(crate) const FOLLOWS_ROTATIONS: &str = "rotations=true";
 /// Where nodes are admitted.
 pub(crate) const NODE_PATH: &str = "/kontiki/v1/join/node";
 
 /// Where nodes that were admitted get their next certificates.
 pub(crate) const RENEWAL_PATH: &str = "/kontiki/v1/renew/node";
+/// Where nodes ask whom to trust.
+pub(crate) const TRUST_PATH: &str = "/kontiki/v1/trust";
 
 /// A machine asks to be a master.
 #[derive(Serialize, Deserialize)]
@@ -46,6 +55,9 @@ pub(crate) struct MasterResponse {
     /// The others by their member id, and at which URLs members reach them.
     #[serde(default)]
     pub(crate) members: BTreeMap<u64, String>,
+    /// How far the keys above are rotated.
+    #[serde(default)]
+    pub(crate) rotation: Rotation,
 }
 
 /// A machine asks to be a node.
@@ -59,6 +71,9 @@ pub(crate) struct NodeRequest {
     pub(crate) client_request: String,
     /// For the certificate that it serves logs with, PEM.
     pub(crate) serving_request: String,
+    /// Its former client certificate, PEM, if that is for the same key: an expired one still shows which node this is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) former_cert: Option<String>,
 }
 
 /// What a node needs of its cluster.
@@ -80,7 +95,7 @@ pub(crate) struct RenewalRequest {
     pub(crate) client_request: String,
     /// As at its joining.
     pub(crate) serving_request: String,
-    /// The present one, PEM: it says at which addresses the node may serve.
+    /// The present one, PEM: it says which key the node serves with.
     pub(crate) serving_cert: String,
 }
 
@@ -91,7 +106,32 @@ pub(crate) struct RenewalResponse {
     pub(crate) serving_cert: String,
 }
 
-/// A certificate beside the key that never left the machine.
-pub(crate) fn pair(cert: String, key: String) -> Pair {
-    Pair { cert, key }
+/// A node asks whom to trust.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct TrustRequest {
+    /// The [`Trust::version`] that it has.
+    pub(crate) version: String,
+    /// The key ID of the CA that signed both of its certificates; empty if no single one did.
+    pub(crate) issuer: String,
+}
+
+/// Whom a node trusts. It keeps a copy in `pki/trust.json`.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Trust {
+    pub(crate) format: Format,
+    /// The epoch of the master's keys.
+    pub(crate) epoch: u64,
+    /// The cluster CAs, PEM.
+    pub(crate) authorities: String,
+    /// The key ID of the CA that signs the certificates of nodes.
+    pub(crate) signer: String,
+    /// The revocation rows of keys and users.
+    pub(crate) revocations: BTreeMap<String, String>,
+}
+
+impl Trust {
+    /// A hash of all of it.
+    pub(crate) fn version(&self) -> anyhow::Result<String> {
+        Ok(token::hash(&serde_json::to_vec(self)?))
+    }
 }

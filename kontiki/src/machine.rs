@@ -59,7 +59,7 @@ pub(crate) fn use_descriptors(wanted: u64) {
 }
 
 /// A token given as text, or as `@FILE`.
-pub(crate) fn token(given: &str) -> Result<crate::commands::token::Token> {
+pub(crate) fn token(given: &str) -> Result<crate::join::token::Token> {
     match given.strip_prefix('@') {
         Some(path) => {
             std::fs::read_to_string(path).with_context(|| format!("cannot read the token file {path}"))?.parse()

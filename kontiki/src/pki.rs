@@ -14,6 +14,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
+use apiserver::revocation::{self, Certificate};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose, PublicKeyData, SanType,
@@ -22,6 +23,8 @@ use rcgen::{
 use crate::{files, pki::identity::random_id};
 
 pub(crate) mod identity;
+pub(crate) mod keys;
+pub(crate) mod records;
 mod signed;
 pub(crate) mod tls;
 
@@ -72,7 +75,7 @@ impl Pair {
 
     /// Asks for another certificate for the same key.
     pub fn signing_request(&self) -> Result<String> {
-        request(&KeyPair::from_pem(&self.key)?)
+        request_for(&self.key)
     }
 }
 
@@ -213,6 +216,35 @@ pub fn signing_request() -> Result<(String, String)> {
     Ok((request(&key)?, key.serialize_pem()))
 }
 
+/// A signing request for a key (PEM).
+pub(crate) fn request_for(key: &str) -> Result<String> {
+    request(&KeyPair::from_pem(key)?)
+}
+
+/// The ID of the key that a signing request is for and is signed with.
+pub(crate) fn requested_key(request_pem: &str) -> Result<String> {
+    let request = CertificateSigningRequestParams::from_pem(request_pem).context("not a PEM signing request")?;
+    Ok(revocation::key_id(request.public_key.der_bytes()))
+}
+
+/// The first certificate of a PEM text, unverified.
+pub(crate) fn certificate(pem: &str) -> Result<Certificate> {
+    Certificate::all_in(pem).into_iter().next().context("the certificate is not PEM")
+}
+
+/// Splits a PEM text after each END line.
+pub(crate) fn pem_blocks(text: &str) -> Vec<String> {
+    let (mut blocks, mut block) = (Vec::new(), String::new());
+    for line in text.lines() {
+        block.push_str(line);
+        block.push('\n');
+        if line.starts_with("-----END ") {
+            blocks.push(std::mem::take(&mut block));
+        }
+    }
+    blocks
+}
+
 fn request(key: &KeyPair) -> Result<String> {
     Ok(CertificateParams::new(Vec::new())?.serialize_request(key)?.pem()?)
 }
@@ -289,12 +321,16 @@ impl Authorities {
         self.front_proxy.pair().save(dir, "front-proxy-ca")
     }
 
-    /// Reads what [`Authorities::save`] wrote.
+    /// Reads what [`Authorities::save`] wrote. A successor's certificate that follows a CA's own during a rotation is left out.
     pub fn load(dir: &Path) -> Result<Self> {
+        let load = |stem| {
+            let Pair { cert, key } = Pair::load(dir, stem)?;
+            anyhow::Ok(Pair { cert: pem_blocks(&cert).into_iter().next().unwrap_or(cert), key })
+        };
         Self::from_pairs(AuthorityPairs {
-            store: Pair::load(dir, "store-ca")?,
-            cluster: Pair::load(dir, "cluster-ca")?,
-            front_proxy: Pair::load(dir, "front-proxy-ca")?,
+            store: load("store-ca")?,
+            cluster: load("cluster-ca")?,
+            front_proxy: load("front-proxy-ca")?,
         })
     }
 }

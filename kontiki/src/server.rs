@@ -10,13 +10,13 @@
 //! <dir>/data/         the store's
 //! ```
 
-use std::{fs, net::IpAddr, path::Path, sync::Arc, time::Duration};
+use std::{net::IpAddr, path::Path, sync::Arc, time::Duration};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, bail};
 use api::clock;
 use apiserver::{ApiServer, DirectDialer, RuntimeConfig};
-use store::Store;
-use tokio::{net::TcpListener, task::JoinSet, time::sleep};
+use store::{Proposal, Store};
+use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
@@ -25,27 +25,34 @@ use crate::{
     commands::{
         leave, recover,
         snapshot::schedule::{self, Schedule},
-        token::{Role, Token},
     },
-    etcd, files,
+    files,
     join::{
         self,
-        service::{JoinService, save_record},
+        service::JoinService,
+        token::{Role, Token},
     },
     machine,
-    pki::{Authorities, Pair, identity::Master, tls},
+    pki::{
+        Pair, Validity,
+        identity::Master,
+        keys::Keys,
+        records,
+        tls::{self, ClientVerifier},
+    },
     shutdown,
 };
 
 mod certificates;
 mod components;
 mod creation;
+mod keeper;
 pub(crate) mod master_key;
 mod rejoin;
 
-use certificates::Shown;
-pub(crate) use certificates::renew_authorities;
-pub(crate) use creation::{describe, ensure_empty, first_service_address, save};
+pub(crate) use certificates::{issue_all, renew_authorities};
+pub(crate) use creation::{describe, ensure_empty, save};
+use keeper::Keeper;
 use rejoin::Loss;
 pub(crate) use rejoin::give_up as give_up_rejoining;
 
@@ -141,30 +148,30 @@ async fn own_master(args: &ServerArgs) -> Result<Master> {
 async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, stop: CancellationToken) -> Result<End> {
     let dir = &args.dir;
     let pki = dir.join("pki");
-    let authorities = Authorities::load(&pki)?;
-    let good = certificates::renew(master, &authorities, &pki);
+    let keys = Arc::new(Keys::open(&pki)?);
+    let valid = certificates::renew(master, &keys, &pki).unwrap_or_else(|error| {
+        tracing::warn!(error = format!("{error:#}"), "this master's certificates cannot be renewed");
+        Validity::NEVER
+    });
     let listener = listen(master).await?;
-    let store = match start_store(args, master, &authorities).await? {
+    let store = match start_store(args, master, &keys).await? {
         Ok(store) => store,
         Err(loss) => return Ok(End::Lost(loss)),
     };
-    let settings = &master.settings;
-    let service_account_key =
-        fs::read_to_string(pki.join("service-account.key")).context("the service-account key is missing")?;
-    let master_key = master_key::read(dir)?;
+    let (master_key, bundle) = (master_key::read(dir)?, keys.cluster_bundle());
+    let dialer = DirectDialer::new(tls::kubelet_client(&bundle, &pki, &store)?);
+    let api = components::api_server(&store, master, &keys, dialer.clone(), master_key, args)?;
+    let verifier = ClientVerifier::new(&bundle)?;
+    let signer = &keys.for_masters().cluster.cert;
+    let (serving, certificate) = tls::server_config_with(verifier.clone(), signer, &Pair::load(&pki, "apiserver")?)?;
     let join_service = Arc::new(JoinService {
         store: store.clone(),
         api_address: (master.address, master.ports.api).into(),
-        authorities,
-        settings: settings.clone(),
-        service_account_key: service_account_key.clone(),
+        api: api.clone(),
+        keys: watch::Sender::new(keys),
+        settings: master.settings.clone(),
         master_key,
     });
-    let authority = join_service.authorities.cluster.cert();
-    let dialer = DirectDialer::new(certificates::kubelet_client(authority, &pki)?);
-    let key = &service_account_key;
-    let api = components::api_server(&store, master, authority, dialer.clone(), key, master_key, args)?;
-    let (serving, api_server) = tls::server_config(authority, &Pair::load(&pki, "apiserver")?)?;
     let router = api.router().merge(join::service::routes(join_service.clone()));
     let mut tasks = JoinSet::new();
     // The parts are told to end only after leadership is handed over.
@@ -173,9 +180,10 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, s
         let stop = parts.clone();
         async move { apiserver::serve(listener, serving, router, stop).await.map_err(anyhow::Error::from) }
     });
-    components::spawn(&mut tasks, &api, &store, master, authority, &parts)?;
-    let shown = Shown { pki, master: master.clone(), service: join_service.clone(), api_server, dialer };
-    tasks.spawn(shown.keep(good, parts.clone()));
+    components::spawn(&mut tasks, &api, &store, master, join_service.keys.subscribe(), &parts)?;
+    let service = join_service.clone();
+    let keeper = Keeper { dir: dir.clone(), master: master.clone(), service, certificate, verifier, dialer };
+    tasks.spawn(keeper.run(valid, parts.clone()));
     tasks.spawn(master_key::check(store.clone(), dir.clone(), master_key, parts.clone()));
     tasks.spawn(rejoin::remember_peers(dir.to_path_buf(), join_service.clone(), parts.clone()));
     if let Some(schedule) = schedule {
@@ -207,12 +215,12 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, s
 }
 
 /// The store, or what is lost of it.
-async fn start_store(args: &ServerArgs, master: &Master, authorities: &Authorities) -> Result<Result<Store, Loss>> {
+async fn start_store(args: &ServerArgs, master: &Master, keys: &Keys) -> Result<Result<Store, Loss>> {
     let dir = &args.dir;
     if let Some(loss) = rejoin::known_loss(dir, master)? {
         return Ok(Err(loss));
     }
-    let store = match Store::start(store_config(args, master, authorities)?).await {
+    let store = match Store::start(store_config(args, master, keys)?).await {
         Ok(store) => store,
         Err(error) if error.is_damage() => return Ok(Err(Loss::Damaged(error.into()))),
         Err(error) => return Err(error).context("the store did not start"),
@@ -252,7 +260,7 @@ fn listen_address(advertised: IpAddr) -> IpAddr {
     }
 }
 
-fn store_config(args: &ServerArgs, master: &Master, authorities: &Authorities) -> Result<store::Config> {
+fn store_config(args: &ServerArgs, master: &Master, keys: &Keys) -> Result<store::Config> {
     let dir = &args.dir;
     let data = dir.join("data");
     let start = match (data.exists(), master.first) {
@@ -270,7 +278,7 @@ fn store_config(args: &ServerArgs, master: &Master, authorities: &Authorities) -
         client_listen: (listen, master.ports.client).into(),
         peer_url: master.url(master.ports.peer),
         client_url: master.url(master.ports.client),
-        tls: store_tls(authorities, &dir.join("pki"))?,
+        tls: store_tls(keys, &dir.join("pki"))?,
         start,
         introduced: master.introduced.clone(),
         timing: store::Timing::default(),
@@ -279,9 +287,9 @@ fn store_config(args: &ServerArgs, master: &Master, authorities: &Authorities) -
 }
 
 /// What this member shows to the others and to clients.
-fn store_tls(authorities: &Authorities, pki: &Path) -> Result<store::Tls> {
+fn store_tls(keys: &Keys, pki: &Path) -> Result<store::Tls> {
     let Pair { cert, key } = Pair::load(pki, "store")?;
-    let ca_pem = authorities.store.cert().to_owned();
+    let ca_pem = keys.store_bundle();
     Ok(store::Tls { ca_pem, cert_pem: cert, key_pem: key, clock: clock::system_time })
 }
 
@@ -290,35 +298,10 @@ async fn first_tokens(dir: &Path, service: &JoinService) -> Result<()> {
     let folder = dir.join("tokens");
     files::private_folder(&folder)?;
     for (role, name) in [(Role::Master, "master"), (Role::Node, "node")] {
-        let expires = in_hours(FIRST_TOKENS_HOURS);
-        let (token, record) = Token::generate(service.authorities.cluster.cert(), role, expires, FIRST_TOKENS_USES)?;
-        save_record(&service.store, &token, &record).await?;
+        let (token, put) = Token::create(&service.keys(), role, FIRST_TOKENS_HOURS, FIRST_TOKENS_USES)?;
+        let stored = service.store.txn(records::txn(Vec::new(), vec![put]), Proposal::default()).await;
+        stored.context("the token could not be stored")?;
         files::write_durably(&folder.join(name), format!("{token}\n").as_bytes(), 0o600)?;
     }
     Ok(())
-}
-
-/// `kontiki token create`: through the etcd port of the master whose folder this is.
-pub(crate) async fn create_token(dir: &Path, role: Role, hours: u32, uses: u32) -> Result<String> {
-    let master = Master::load(dir)?
-        .with_context(|| format!("{} holds no master: run this on one, with its --dir", dir.display()))?;
-    ensure!(hours > 0 && uses > 0, "a token is good for at least one hour and one use");
-    Ok(token_through(dir, &master.url(master.ports.client), role, hours, uses).await?.to_string())
-}
-
-/// A token made with this folder's certificates through a master's etcd port.
-async fn token_through(dir: &Path, url: &str, role: Role, hours: u32, uses: u32) -> Result<Token> {
-    let pki = dir.join("pki");
-    let authorities = Authorities::load(&pki)?;
-    let (token, record) = Token::generate(authorities.cluster.cert(), role, in_hours(hours), uses)?;
-    let access =
-        etcd::Access { authority: authorities.store.cert().to_owned(), identity: Pair::load(&pki, "etcd-client")? };
-    let put = join::service::put_record(&token, &record)?;
-    access.kv(url)?.put(put).await.with_context(|| format!("the master does not answer at {url}: is it running?"))?;
-    Ok(token)
-}
-
-/// The end of a token's life, in seconds since 1970.
-fn in_hours(hours: u32) -> u64 {
-    (clock::since_epoch() + Duration::from_secs(u64::from(hours) * 3600)).as_secs()
 }

@@ -27,10 +27,11 @@ pub(crate) mod cluster;
 pub(crate) mod down;
 mod gateway;
 pub(crate) mod network;
-mod output;
+pub(crate) mod output;
 pub(crate) mod preflight;
 pub(crate) mod process;
 mod readiness;
+mod rejoin;
 mod settings;
 pub(crate) mod start;
 
@@ -58,7 +59,8 @@ pub(crate) async fn run(args: UpArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     if let Some(cluster) = &known {
         // What a killed `kontiki chaos` left would keep the cluster from coming up.
         chaos::heal_leftovers(cluster, say)?;
-        output::renew(cluster)?;
+        output::refresh(cluster)?;
+        rejoin::forget(cluster)?;
     }
     if known.is_some() && args.restore.is_some() {
         bail!("there is a cluster in {}: restore into another folder with --dir", dir.display());
@@ -71,7 +73,7 @@ pub(crate) async fn run(args: UpArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
             down::kill_all(|| agents().map(|(.., process)| process).collect())?;
         }
         let expected: usize = cluster.hosts.iter().map(|h| usize::from(h.master) + usize::from(h.worker)).sum();
-        if cluster.running().len() == expected {
+        if cluster.running().len() == expected && !rejoin::is_needed(cluster).await? {
             connect(cluster, &settings, say)?;
             say(&format!("The cluster in {} is running already; `kontiki status` shows it.", dir.display()));
             return Ok(());
@@ -92,7 +94,8 @@ pub(crate) async fn run(args: UpArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         None => plan(&args, dir, &settings, &prepared)?,
     };
     let restore = args.restore.zip(args.keys_from).map(|(file, keys_from)| Restore { file, keys_from });
-    let mut up = Up { cluster, settings, children: BTreeMap::new(), start };
+    let held_back = if fresh { Vec::new() } else { rejoin::without_identity(&cluster) };
+    let mut up = Up { cluster, settings, children: BTreeMap::new(), held_back, start };
     match up.bring_up(fresh, restore, say).await {
         Ok(()) => Ok(()),
         Err(error) => {
@@ -193,15 +196,22 @@ struct Up {
     settings: Settings,
     /// The processes that this command started, by host and role.
     children: BTreeMap<(String, &'static str), Child>,
+    /// The processes that are not started before there is a token for them.
+    held_back: Vec<(String, &'static str)>,
     start: Instant,
 }
 
 impl Up {
     async fn bring_up(&mut self, fresh: bool, restore: Option<Restore>, say: &mut dyn FnMut(&str)) -> Result<()> {
+        let has_history = !fresh || restore.is_some();
+        if restore.is_some() {
+            // The backup has Nodes of their names.
+            self.held_back = self.cluster.workers().map(|host| (host.name.clone(), "agent")).collect();
+        }
         let first = &self.cluster.hosts.first().context("a cluster has at least one master")?.clone();
         files::private_folder(&self.cluster.dir.join("images"))?;
         connect(&self.cluster, &self.settings, say)?;
-        if !self.runs(first, "server") {
+        if self.is_missing(first, "server") {
             if fresh && let Some(restore) = restore {
                 let args = restore.for_host(first, self.cluster.host_dir(&first.name).join("server"));
                 files::private_folder(&self.cluster.host_dir(&first.name))?;
@@ -211,10 +221,14 @@ impl Up {
         }
         if fresh {
             readiness::first_master(self).await?;
-            output::write(&self.cluster)?;
+            output::refresh(&self.cluster)?;
             say(&format!("first master serves ({})", self.elapsed()));
         }
         self.start_missing()?;
+        if has_history {
+            rejoin::prepare(self, say).await?;
+            self.start_missing()?;
+        }
         let watcher = Watcher::new(&self.cluster)?;
         watcher.masters(self).await?;
         let (masters, nodes) = (self.cluster.masters().count(), self.cluster.workers().count());
@@ -223,6 +237,7 @@ impl Up {
             watcher.nodes(self).await?;
             say(&format!("{nodes} of {nodes} nodes are Ready ({})", self.elapsed()));
         }
+        rejoin::forget(&self.cluster)?;
         let address = ([127, 0, 0, 1], self.cluster.proxy_port).into();
         credential::ensure_proxy(&self.cluster.dir, address).await?;
         output::hand_over(&self.cluster)?;
@@ -261,7 +276,8 @@ impl Up {
     }
 
     fn is_missing(&self, host: &Host, role: &'static str) -> bool {
-        !self.children.contains_key(&(host.name.clone(), role)) && !self.runs(host, role)
+        let process = (host.name.clone(), role);
+        !self.children.contains_key(&process) && !self.held_back.contains(&process) && !self.runs(host, role)
     }
 
     fn elapsed(&self) -> String {
@@ -269,7 +285,10 @@ impl Up {
     }
 
     fn runs(&self, host: &Host, role: &str) -> bool {
+        let dir = self.cluster.host_dir(&host.name).join(role);
+        // A master that was started by hand holds its directory's lock.
         Process::load(&self.cluster.process_file(&host.name, role)).is_some_and(|process| process.is_alive())
+            || dir.join("master.json").exists() && files::lock(&dir).is_err()
     }
 
     fn start(&mut self, host: &Host, role: &'static str, fresh: bool) -> Result<()> {

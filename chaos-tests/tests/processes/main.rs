@@ -9,6 +9,7 @@ mod chaos_clock;
 mod chaos_command;
 mod chaos_limits;
 mod chaos_together;
+mod credentials;
 mod disk_errors;
 mod disk_full;
 mod drain;

@@ -1,5 +1,7 @@
 //! Tests of the built program that take minutes. `make test-slow` runs them; they need root.
 
+mod rotation;
+
 use std::path::Path;
 
 /// The program under test, of this very build.

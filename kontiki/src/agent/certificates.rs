@@ -1,7 +1,8 @@
-//! A node's two certificates. The masters sign them again long before they end: the present ones are the proof, so that no token is
-//! needed. The keys stay, and never leave this machine.
+//! A node's two certificates, and whom it trusts. The masters sign the certificates again long before they expire, and when the CA is
+//! rotated: the present ones are the proof, so no token is needed. The keys stay, and never leave this machine.
 
 use std::{
+    net::SocketAddr,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -9,89 +10,211 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use api::clock;
-use client::{Masters, tls::ServerCertificate};
+use client::{Balancer, Masters, tls::ServerCertificate};
 use jiff::SignedDuration;
+use parking_lot::Mutex;
 use rustls::ClientConfig;
+use serde::{Serialize, de::DeserializeOwned};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tower::ServiceExt as _;
 
 use crate::{
-    join::{RENEWAL_PATH, RenewalRequest, RenewalResponse},
-    pki::{Pair, Validity},
+    files,
+    join::{RENEWAL_PATH, RenewalRequest, RenewalResponse, TRUST_PATH, Trust, TrustRequest},
+    pki::{Pair, Signed, Validity, tls::ClientVerifier},
 };
 
-/// How often the time is compared with their ends.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// When to try again where no master signs.
+/// How often a master is asked whom to trust.
+const INTERVAL: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// When to repeat a renewal of expiring certificates that no master signed.
 const TRY_AGAIN: Duration = Duration::from_secs(30);
 /// Somebody has to look after it when this little is left.
 const MONTH: SignedDuration = SignedDuration::from_hours(30 * 24);
+const AUTHORITIES: &str = "cluster-ca.crt";
+const TRUST: &str = "trust.json";
 
-/// What a node shows, and whom it trusts.
+/// The way to the masters.
+pub(super) struct Link {
+    masters: Masters,
+    balancer: Arc<Mutex<Balancer>>,
+}
+
+impl Link {
+    pub(super) fn start(addresses: Vec<SocketAddr>, with: &Certificates, stop: CancellationToken) -> Result<Self> {
+        let masters = Masters::start(addresses, with.client_tls()?, stop);
+        Ok(Self { balancer: Arc::new(Mutex::new(Balancer::new(masters.clone()))), masters })
+    }
+
+    pub(super) fn client(&self) -> kube::Client {
+        let balancer = self.balancer.clone();
+        let send = move |request: http::Request<kube::client::Body>| {
+            let balancer = balancer.lock().clone();
+            balancer.oneshot(request)
+        };
+        client::kube_client::over(tower::service_fn(send), "kontiki-agent")
+    }
+
+    /// New requests go over new connections, so that none is cut when the old certificate's CA is retired.
+    fn set_tls(&self, tls: Arc<ClientConfig>) {
+        self.masters.set_tls(tls);
+        *self.balancer.lock() = Balancer::new(self.masters.clone());
+    }
+}
+
+/// What the masters say about a node's certificate.
+pub(super) enum Standing {
+    Accepted,
+    /// With their reason.
+    Revoked(String),
+    /// None responded.
+    Unknown,
+}
+
+/// What a node presents, and whom it trusts.
 pub(super) struct Certificates {
     pki: PathBuf,
-    /// The cluster's authority, PEM.
-    pub(super) authority: String,
-    /// Shown to the API server.
+    pub(super) trust: Trust,
+    /// Presented to the API server.
     client: Pair,
-    /// Shown to those who ask for logs.
+    /// Presented to those who ask for logs.
     serving: Pair,
 }
 
 impl Certificates {
     pub(super) fn load(dir: &Path) -> Result<Self> {
         let pki = dir.join("pki");
-        let authority = std::fs::read_to_string(pki.join("cluster-ca.crt"));
-        let authority = authority.context("the node's pki folder is damaged")?;
+        let authorities =
+            std::fs::read_to_string(pki.join(AUTHORITIES)).context("the node's pki directory is damaged")?;
+        let kept = files::read_json(&pki.join(TRUST)).unwrap_or_else(|error| {
+            tracing::warn!(error = format!("{error:#}"), "revocations are unknown until a master responds");
+            None
+        });
         let (client, serving) = (Pair::load(&pki, "client")?, Pair::load(&pki, "serving")?);
-        Ok(Self { pki, authority, client, serving })
+        Ok(Self { pki, trust: Trust { authorities, ..kept.unwrap_or_default() }, client, serving })
+    }
+
+    /// For a node that joins again, perhaps another cluster.
+    pub(super) fn forget_trust(pki: &Path) -> Result<()> {
+        files::remove_durably(&pki.join(TRUST))
     }
 
     /// An error where no master would take them.
     pub(super) fn check(&self) -> Result<()> {
-        let until = self.validity()?.until;
-        ensure!(clock::now() < until, "they ended at {until}");
+        let until = self.validity(&self.trust)?.until;
+        ensure!(clock::now() < until, "they expired at {until}");
         Ok(())
     }
 
-    /// When both are good.
-    fn validity(&self) -> Result<Validity> {
-        Ok(self.client.validity(&self.authority)?.and(self.serving.validity(&self.authority)?))
+    /// When both are valid.
+    fn validity(&self, Trust { authorities, .. }: &Trust) -> Result<Validity> {
+        Ok(self.client.validity(authorities)?.and(self.serving.validity(authorities)?))
     }
 
-    pub(super) fn client_tls(&self) -> Result<Arc<ClientConfig>> {
+    /// The key ID of the CA that signed both; empty if no single one did.
+    fn issuer(&self) -> String {
+        let issuer = |pair: &Pair| Some(Signed::read(&pair.cert, &self.trust.authorities).ok()?.issuer);
+        issuer(&self.client).filter(|id| issuer(&self.serving).as_ref() == Some(id)).unwrap_or_default()
+    }
+
+    fn client_tls(&self) -> Result<Arc<ClientConfig>> {
         let identity = Some((self.client.cert.as_bytes(), self.client.key.as_bytes()));
-        Ok(client::tls::client_config(self.authority.as_bytes(), identity)?)
+        Ok(client::tls::client_config(self.trust.authorities.as_bytes(), identity)?)
     }
 
     pub(super) fn server(&self) -> Result<Arc<ServerCertificate>> {
         Ok(Arc::new(ServerCertificate::new(self.serving.cert.as_bytes(), self.serving.key.as_bytes())?))
     }
 
-    /// Renews them as long as the agent runs; connections go on.
-    pub(super) async fn keep(mut self, kube: kube::Client, masters: Masters, server: Arc<ServerCertificate>) {
-        let mut good = self.validity().unwrap_or(Validity::NEVER);
-        let mut ticks = tokio::time::interval(LOOK_EVERY);
+    /// For the agent's own port.
+    pub(super) fn verifier(&self) -> Result<Arc<ClientVerifier>> {
+        let verifier = ClientVerifier::new(&self.trust.authorities)?;
+        verifier.set_revocations(self.trust.revocations.clone());
+        Ok(verifier)
+    }
+
+    pub(super) async fn standing(&self, masters: Vec<SocketAddr>) -> Result<Standing> {
+        let stop = CancellationToken::new();
+        let _stop_probing = stop.clone().drop_guard();
+        let Err(error) = self.ask_trust(&Link::start(masters, self, stop)?.client(), self.issuer()).await else {
+            return Ok(Standing::Accepted);
+        };
+        Ok(match error.downcast_ref() {
+            Some(kube::Error::Api(status)) if status.code == 401 => Standing::Revoked(status.message.clone()),
+            // A master of release ed5e685 does not have the route.
+            Some(kube::Error::Api(_)) => Standing::Accepted,
+            _ => Standing::Unknown,
+        })
+    }
+
+    /// Follows the masters as long as the agent runs; connections go on.
+    pub(super) async fn keep(mut self, link: Link, server: Arc<ServerCertificate>, verifier: Arc<ClientVerifier>) {
+        let (kube, mut renew_after) = (link.client(), Instant::now());
+        let (mut valid, mut issuer) = (self.validity(&self.trust).unwrap_or(Validity::NEVER), self.issuer());
         loop {
-            ticks.tick().await;
-            if !good.is_due(clock::now()) {
-                continue;
+            // A refusal is reported by the rest of the agent, which gets it too.
+            if let Err(error) = self.follow_trust(&kube, &issuer, &link, &verifier).await {
+                tracing::debug!(error = format!("{error:#}"), "no master says whom to trust");
             }
-            let renewed = async {
-                self.renew(&kube).await?;
-                masters.set_tls(self.client_tls()?);
-                server.replace(self.serving.cert.as_bytes(), self.serving.key.as_bytes())?;
-                self.validity()
-            };
-            match renewed.await {
-                Ok(validity) => {
-                    good = validity;
-                    tracing::info!(until = %good.until, "certificates renewed");
+            let is_due = valid.is_due(clock::now()) && Instant::now() >= renew_after;
+            if is_due || ![&issuer, ""].contains(&self.trust.signer.as_str()) {
+                let renewed = async {
+                    self.renew(&kube).await?;
+                    link.set_tls(self.client_tls()?);
+                    server.replace(self.serving.cert.as_bytes(), self.serving.key.as_bytes())?;
+                    self.validity(&self.trust)
+                };
+                let former = issuer.clone();
+                match renewed.await {
+                    Ok(validity) => {
+                        (valid, issuer) = (validity, self.issuer());
+                        tracing::info!(until = %valid.until, "certificates renewed");
+                    }
+                    Err(error) => warn(valid, &error),
                 }
-                Err(error) => warn(good, &error),
+                if valid.is_due(clock::now()) {
+                    renew_after = Instant::now() + TRY_AGAIN;
+                }
+                // A rotation waits to hear of it.
+                if issuer != former {
+                    continue;
+                }
             }
-            if good.is_due(clock::now()) {
-                ticks.reset_after(TRY_AGAIN);
-            }
+            sleep(INTERVAL).await;
         }
+    }
+
+    async fn ask_trust(&self, kube: &kube::Client, issuer: String) -> Result<Option<Trust>> {
+        post(kube, TRUST_PATH, &TrustRequest { version: self.trust.version()?, issuer }).await
+    }
+
+    async fn follow_trust(
+        &mut self,
+        kube: &kube::Client,
+        issuer: &str,
+        link: &Link,
+        verifier: &ClientVerifier,
+    ) -> Result<()> {
+        let Some(mut trust) = self.ask_trust(kube, issuer.to_owned()).await? else { return Ok(()) };
+        // A master that is still catching up with a rotation must not undo it here.
+        if trust.epoch < self.trust.epoch || self.validity(&trust).is_err() {
+            trust = Trust { revocations: trust.revocations, ..self.trust.clone() };
+        }
+        if trust.version()? == self.trust.version()? {
+            return Ok(());
+        }
+        verifier.set_revocations(trust.revocations.clone());
+        if trust.authorities != self.trust.authorities {
+            files::write_durably(&self.pki.join(AUTHORITIES), trust.authorities.as_bytes(), 0o644)?;
+            self.trust.authorities.clone_from(&trust.authorities);
+            verifier.trust(&trust.authorities)?;
+            link.set_tls(self.client_tls()?);
+            tracing::info!("the trusted CAs have changed");
+        }
+        files::write_durably(&self.pki.join(TRUST), &serde_json::to_vec_pretty(&trust)?, 0o600)?;
+        self.trust = trust;
+        Ok(())
     }
 
     /// Each file is written whole and fits the key that is there, so that a crash in between costs nothing.
@@ -101,14 +224,11 @@ impl Certificates {
             serving_request: self.serving.signing_request()?,
             serving_cert: self.serving.cert.clone(),
         };
-        let request = http::Request::post(RENEWAL_PATH)
-            .header(http::header::CONTENT_TYPE, "application/json")
-            .body(serde_json::to_vec(&request)?)?;
-        let response: RenewalResponse = kube.request(request).await?;
+        let response: RenewalResponse = post(kube, RENEWAL_PATH, &request).await?;
         let client = Pair { cert: response.client_cert, key: self.client.key.clone() };
         let serving = Pair { cert: response.serving_cert, key: self.serving.key.clone() };
         for (pair, stem) in [(&client, "client"), (&serving, "serving")] {
-            pair.validity(&self.authority).context("a master signed what this node cannot use")?;
+            pair.validity(&self.trust.authorities).context("a master signed what this node cannot use")?;
             pair.save(&self.pki, stem)?;
         }
         (self.client, self.serving) = (client, serving);
@@ -116,10 +236,17 @@ impl Certificates {
     }
 }
 
-fn warn(good: Validity, error: &anyhow::Error) {
-    let (until, error) = (good.until, format!("{error:#}"));
+async fn post<T: DeserializeOwned>(kube: &kube::Client, path: &str, body: &impl Serialize) -> Result<T> {
+    let request = http::Request::post(path)
+        .header(http::header::CONTENT_TYPE, "application/json")
+        .body(serde_json::to_vec(body)?)?;
+    Ok(timeout(REQUEST_TIMEOUT, kube.request(request)).await??)
+}
+
+fn warn(valid: Validity, error: &anyhow::Error) {
+    let (until, error) = (valid.until, format!("{error:#}"));
     if until.duration_since(clock::now()) < MONTH {
-        tracing::warn!(%until, error, "this node's certificates end soon, and no master renews them");
+        tracing::warn!(%until, error, "this node's certificates expire soon, and no master renews them");
     } else {
         tracing::debug!(%until, error, "no master renews this node's certificates yet");
     }

@@ -1,6 +1,6 @@
 //! `kontiki proxy`: the local port that the kubeconfig points at, leading to a master that is alive.
 
-use std::{net::SocketAddr, path::Path, time::Duration};
+use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result};
 use client::{Kubeconfig, Masters};
@@ -8,6 +8,8 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::{cli::ProxyArgs, shutdown, up::process::Process};
+
+const RELOAD_EVERY: Duration = Duration::from_secs(1);
 
 /// Runs until it is idle for long enough, or told to end. A second proxy on the same port ends at once: the port is the lock.
 pub(crate) async fn run(args: ProxyArgs) -> Result<()> {
@@ -28,16 +30,36 @@ pub(crate) async fn run(args: ProxyArgs) -> Result<()> {
     let masters = masters(&kubeconfig, stop.clone())?;
     let idle = (args.idle_minutes > 0).then(|| Duration::from_secs(u64::from(args.idle_minutes) * 60));
     tracing::info!(%address, "leading to the masters");
-    client::proxy::run(listener, masters, idle, stop).await;
+    tokio::select! {
+        () = client::proxy::run(listener, masters.clone(), idle, stop) => {}
+        () = follow(dir, kubeconfig, &masters) => {}
+    }
     Ok(())
+}
+
+/// Probes with what the kubeconfig says now: its certificate and its CAs may be replaced.
+async fn follow(dir: &Path, mut known: Kubeconfig, masters: &Masters) {
+    loop {
+        tokio::time::sleep(RELOAD_EVERY).await;
+        if let Some(changed) = Kubeconfig::read(&dir.join("kubeconfig")).ok().filter(|read| *read != known)
+            && let Ok(tls) = tls(&changed)
+        {
+            masters.set_tls(tls);
+            known = changed;
+        }
+    }
+}
+
+fn tls(kubeconfig: &Kubeconfig) -> Result<Arc<rustls::ClientConfig>> {
+    let accesses = kubeconfig.masters();
+    let first = accesses.first().context("the kubeconfig names no master: run `kontiki up` again")?;
+    let identity = first.identity.as_ref().map(|(cert, key)| (cert.as_slice(), key.as_slice()));
+    Ok(client::tls::client_config(&first.authority_pem, identity)?)
 }
 
 /// The masters that a kubeconfig names, probed from now on.
 pub(crate) fn masters(kubeconfig: &Kubeconfig, stop: CancellationToken) -> Result<Masters> {
-    let accesses = kubeconfig.masters();
-    let first = accesses.first().context("the kubeconfig names no master: make it anew with `kontiki up`")?;
-    let identity = first.identity.as_ref().map(|(cert, key)| (cert.as_slice(), key.as_slice()));
-    let tls = client::tls::client_config(&first.authority_pem, identity)?;
+    let (accesses, tls) = (kubeconfig.masters(), tls(kubeconfig)?);
     let addresses = accesses.iter().map(|access| socket_address(&access.server)).collect::<Result<_>>()?;
     Ok(Masters::start(addresses, tls, stop))
 }

@@ -25,10 +25,11 @@ use crate::{
     commands::{snapshot, target::Target},
     files,
     pki::{
-        Authorities,
         identity::{self, Master},
+        keys::Keys,
     },
     server,
+    up::{self, cluster::Cluster},
 };
 
 const IDENTITY: &str = "master.json.recovered";
@@ -52,6 +53,16 @@ pub(crate) async fn run(args: &RecoverArgs, say: &mut dyn FnMut(&str)) -> Result
     }
     prepare(dir, &master, stopped.view).await?;
     finish(dir)?;
+    if let Some(cluster) = Cluster::around(dir) {
+        up::output::refresh(&cluster)?;
+        say(&format!(
+            "Recovered. `kontiki up --dir {}` starts this master and joins the others to it. The data of this master as it was is \
+             in {}.",
+            cluster.dir.display(),
+            dir.join(BEFORE).display()
+        ));
+        return Ok(());
+    }
     say(&format!(
         "Recovered. Start this master with `kontiki server --dir {}`, and the others with --join and --token: one that still has \
          its data sets that aside. The data of this master as it was is in {}.",
@@ -197,7 +208,7 @@ pub(crate) fn finish(dir: &Path) -> Result<()> {
     };
     moved().context("the recovered data cannot be put in place")?;
     let pki = dir.join("pki");
-    master.issue(&Authorities::load(&pki)?, server::first_service_address(&master.settings)?, &pki)?;
+    server::issue_all(&master, &Keys::open(&pki)?, &pki)?;
     let tokens = dir.join("tokens");
     if tokens.exists() {
         fs::remove_dir_all(&tokens).context("the old tokens cannot be removed")?;

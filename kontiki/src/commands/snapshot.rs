@@ -1,8 +1,8 @@
 //! `kontiki snapshot`: backups of the store, in the format in which masters send each other their state.
 //!
-//! A backup holds everything that the store holds, Secrets encrypted as they are there. It does not hold what is never in
-//! the store: the authorities' keys, the key of service-account tokens and the master key, which a restore takes from a
-//! master's folder or a copy of one.
+//! A backup holds everything that the store holds, Secrets encrypted as they are there. It does not hold the master key, nor
+//! the CAs' keys and the service account key unless they were rotated: a restore takes those from a master's directory or a copy
+//! of one.
 
 use std::{fs, io::Write as _, os::unix::fs::OpenOptionsExt as _, path::Path};
 
@@ -17,8 +17,8 @@ use crate::{
     cli::{RestoreArgs, SaveArgs, SnapshotCommand},
     commands::target::Target,
     pki::{
-        Authorities,
         identity::{self, Master},
+        keys,
     },
     server,
 };
@@ -155,22 +155,17 @@ fn describe(file: &Path, contents: &Contents) -> Result<String> {
 /// The keys of a cluster, from the folder of one of its masters.
 struct Keys {
     master: Master,
-    authorities: Authorities,
-    service_account_key: String,
+    shared: keys::Keys,
     master_key: [u8; 32],
 }
 
 impl Keys {
     fn load(folder: &Path) -> Result<Self> {
         let load = || -> Result<Self> {
-            let pki = folder.join("pki");
-            let service_account_key = fs::read_to_string(pki.join("service-account.key"))
-                .with_context(|| format!("cannot read {}", pki.join("service-account.key").display()))?;
             Ok(Self {
                 master: Master::load(folder)?
                     .with_context(|| format!("there is no master.json in {}", folder.display()))?,
-                authorities: Authorities::load(&pki)?,
-                service_account_key,
+                shared: keys::Keys::load(&folder.join("pki"))?,
                 master_key: server::master_key::read(folder)?,
             })
         };
@@ -204,16 +199,24 @@ impl Keys {
             let json = row.value.strip_prefix(&[api::stored::FORMAT_JSON])?;
             serde_json::from_slice::<serde_json::Value>(json).ok()
         });
-        published.is_some_and(|map| map["data"]["ca.crt"] == self.authorities.cluster.cert())
+        published.is_some_and(|map| {
+            map["data"]["ca.crt"].as_str().is_some_and(|it| it.contains(&self.shared.authorities.cluster.cert))
+        })
     }
 }
 
 /// Makes the folder of a new master that begins with a backup.
 pub(crate) async fn restore(args: &RestoreArgs, say: &mut dyn FnMut(&str)) -> Result<Master> {
     server::ensure_empty(&args.dir)?;
-    let keys = Keys::load(&args.keys_from)?;
+    let mut keys = Keys::load(&args.keys_from)?;
     let (view, contents) = inspect(&args.file).await?;
+    // Keys that were rotated after the directory was copied are in the backup, under the same master key.
+    let rotated = view.get(keys::ROW.as_bytes()).map(|row| keys.shared.newer(&row.value, &keys.master_key));
+    if let Some(Ok(Some(newer))) = &rotated {
+        keys.shared = newer.clone();
+    }
     keys.check(&view, &contents)?;
+    rotated.transpose()?;
     let mut settings = keys.master.settings.succeeded(identity::random_id()?);
     if !settings.predecessors.contains(&contents.owner.cluster_id) {
         settings.predecessors.push(contents.owner.cluster_id);
@@ -226,7 +229,7 @@ pub(crate) async fn restore(args: &RestoreArgs, say: &mut dyn FnMut(&str)) -> Re
     let target = data.clone();
     let made = async {
         let planted = tokio::task::spawn_blocking(move || restore::plant(&target, &view, &heir, skip)).await??;
-        server::save(&args.dir, &master, &keys.authorities, &keys.service_account_key, &keys.master_key)?;
+        server::save(&args.dir, &master, &keys.shared, &keys.master_key)?;
         anyhow::Ok(planted)
     };
     let planted = match made.await {

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{Request, body::Bytes};
 use hyper_util::rt::TokioIo;
@@ -18,7 +18,7 @@ use rustls::{
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{net::TcpStream, task::JoinSet, time::Instant};
 
-use crate::commands::token::{Token, authority_hash};
+use super::token::{Token, authority_hash};
 
 /// How long one attempt may take.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,7 +42,7 @@ pub(crate) async fn post<T: DeserializeOwned>(
     loop {
         let error = match attempt(url, path, token, request).await {
             Ok(Answer::Admitted(response)) => return Ok(response),
-            Ok(Answer::Refused(reason)) => bail!("{url} refused: {reason}"),
+            Ok(Answer::Refused(reason)) => return Err(Refused { url: url.to_owned(), reason }.into()),
             Err(error) => error,
         };
         if Instant::now() > deadline {
@@ -51,6 +51,14 @@ pub(crate) async fn post<T: DeserializeOwned>(
         tracing::debug!(error = format!("{error:#}"), "trying again to join");
         tokio::time::sleep(PAUSE).await;
     }
+}
+
+/// A master has not admitted this machine.
+#[derive(Debug, thiserror::Error)]
+#[error("{url} refused: {reason}")]
+pub(crate) struct Refused {
+    url: String,
+    pub(crate) reason: String,
 }
 
 enum Answer<T> {
@@ -85,10 +93,11 @@ async fn attempt<T: DeserializeOwned>(
         let mut driver = JoinSet::new();
         driver.spawn(connection);
         let (status, body) = answer.await?;
+        let text = || String::from_utf8_lossy(&body).trim().replace(char::is_control, " ");
         if status.is_client_error() {
-            return Ok(Answer::Refused(String::from_utf8_lossy(&body).trim().to_owned()));
+            return Ok(Answer::Refused(text()));
         }
-        ensure!(status.is_success(), "{url} answers {status}: {}", String::from_utf8_lossy(&body).trim());
+        ensure!(status.is_success(), "{url} answers {status}: {}", text());
         let response =
             serde_json::from_slice(&body).context("the master's answer is not understood: is it of another version?");
         Ok(Answer::Admitted(response?))

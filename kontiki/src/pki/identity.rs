@@ -155,14 +155,6 @@ impl Master {
             ("etcd-client", &authorities.store, etcd_client(self.settings.cluster_id, "admin")),
         ]
     }
-
-    /// Signs and writes this master's own certificates, for new keys.
-    pub(crate) fn issue(&self, authorities: &Authorities, first_service_address: IpAddr, pki: &Path) -> Result<()> {
-        for (stem, authority, leaf) in self.certificates(authorities, first_service_address) {
-            authority.issue(&leaf)?.save(pki, stem)?;
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]
@@ -196,6 +188,10 @@ pub(crate) struct Node {
 impl Node {
     pub(crate) fn new(name: String, address: IpAddr, cluster_domain: String, masters: Vec<String>) -> Self {
         Self { format: FORMAT, name, address, cluster_domain, masters }
+    }
+
+    pub(crate) fn master_addresses(&self) -> Result<Vec<std::net::SocketAddr>> {
+        self.masters.iter().map(|address| Ok(address.parse()?)).collect()
     }
 
     /// The node that was made in `dir`, if one was.

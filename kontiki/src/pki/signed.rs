@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use anyhow::{Context as _, Result};
+use apiserver::revocation::key_id;
 use jiff::{SignedDuration, Timestamp};
 use x509_parser::{
     extensions::GeneralName,
@@ -62,24 +63,41 @@ pub struct Signed {
     pub addresses: Vec<IpAddr>,
     /// How long it is good.
     pub validity: Validity,
+    /// It can authenticate a client, and is neither a CA nor a store member.
+    pub(crate) is_client: bool,
+    pub(crate) uris: Vec<String>,
+    /// The key ID of the CA that signed it.
+    pub(crate) issuer: String,
     /// The public key, as in the certificate.
     pub(super) key: Vec<u8>,
 }
 
 impl Signed {
-    /// Reads a certificate.
+    /// Reads a certificate. `authority` may hold several CAs.
     ///
     /// # Errors
     /// Where it is damaged, or another authority's. Whether it is good now is not asked.
     pub fn read(certificate: &str, authority: &str) -> Result<Self> {
-        let (certificate, authority) = (pem(certificate)?, pem(authority)?);
-        let (certificate, authority) = (certificate.parse_x509()?, authority.parse_x509()?);
-        certificate.verify_signature(Some(authority.public_key())).context("it is not of this authority")?;
+        let certificate = pem(certificate)?;
+        let certificate = certificate.parse_x509()?;
+        let issuer = Pem::iter_from_buffer(authority.as_bytes()).map_while(Result::ok).find_map(|authority| {
+            let authority = authority.parse_x509().ok()?;
+            certificate.verify_signature(Some(authority.public_key())).ok()?;
+            Some(key_id(&authority.public_key().subject_public_key.data))
+        });
+        let issuer = issuer.context("it is not of this authority")?;
         let moment = |time: x509_parser::time::ASN1Time| Timestamp::from_second(time.timestamp());
         let validity = certificate.validity();
         let names = certificate.subject_alternative_name()?;
         let names = names.map(|names| names.value.general_names.as_slice()).unwrap_or_default();
+        let uri =
+            |name: &GeneralName<'_>| if let GeneralName::URI(uri) = name { Some((*uri).to_owned()) } else { None };
+        let uris: Vec<String> = names.iter().filter_map(uri).collect();
+        let may_be_client = certificate.extended_key_usage()?.is_none_or(|usage| usage.value.client_auth);
         Ok(Self {
+            is_client: may_be_client && !certificate.is_ca() && !uris.iter().any(|uri| uri.contains("/member/")),
+            uris,
+            issuer,
             common_name: certificate
                 .subject()
                 .iter_common_name()
@@ -90,6 +108,11 @@ impl Signed {
             validity: Validity { from: moment(validity.not_before)?, until: moment(validity.not_after)? },
             key: certificate.public_key().subject_public_key.data.to_vec(),
         })
+    }
+
+    /// The ID of its public key.
+    pub(crate) fn key_id(&self) -> String {
+        key_id(&self.key)
     }
 }
 

@@ -1,33 +1,23 @@
 //! A master signs its own certificates again long before they end: it holds the authorities' keys, so it asks nobody. One that
 //! was off for longer than they last does so at its start.
 
-use std::{
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::path::Path;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use api::clock;
-use apiserver::DirectDialer;
-use client::tls::ServerCertificate;
-use tokio_util::sync::CancellationToken;
 
-use super::{first_service_address, store_tls};
-use crate::{
-    join::service::JoinService,
-    pki::{Authorities, Authority, Leaf, Pair, Signed, Validity, authority_ends, identity::Master, tls},
-};
-
-/// How often the time is compared with their ends.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// When to try again what failed: there are months.
-const TRY_AGAIN: Duration = Duration::from_secs(3600);
+use super::creation::first_service_address;
+use crate::pki::{Authorities, Authority, Leaf, Pair, Signed, Validity, authority_ends, identity::Master, keys::Keys};
 
 /// `kontiki renew-authorities`: new certificates of the authorities, for the keys that they have.
 pub(crate) fn renew_authorities(dir: &Path) -> Result<String> {
     let pki = dir.join("pki");
-    let renewed = Authorities::load(&pki).context("run this on a master, with its --dir")?.renewed()?;
+    let keys = Keys::load(&pki).context("run this on a master, with its --dir")?;
+    ensure!(
+        keys.rotation.authorities.is_none(),
+        "the CAs are being replaced: run `kontiki rotate ca --retire` instead"
+    );
+    let renewed = Authorities::from_pairs(keys.authorities)?.renewed()?;
     renewed.save(&pki)?;
     let until = Signed::read(renewed.cluster.cert(), renewed.cluster.cert())?.validity.until;
     Ok(format!(
@@ -38,21 +28,39 @@ pub(crate) fn renew_authorities(dir: &Path) -> Result<String> {
     ))
 }
 
-/// Signs those that are due, and says how long all of them are good. What cannot be renewed now is shown as it is, and stays due.
-pub(super) fn renew(master: &Master, authorities: &Authorities, pki: &Path) -> Validity {
-    renew_all(master, authorities, pki).unwrap_or_else(|error| {
-        tracing::warn!(error = format!("{error:#}"), "this master's certificates cannot be renewed");
-        Validity::NEVER
+/// The master's own certificates: the name of each one's files, the CA that signs it now, and what it says.
+fn own(master: &Master, keys: &Keys) -> Result<Vec<(&'static str, Authority, Leaf)>> {
+    let address = first_service_address(&master.settings)?;
+    let clients = Authorities::from_pairs(keys.for_clients().clone())?;
+    let masters = Authorities::from_pairs(keys.for_masters().clone())?;
+    let both = master.certificates(&clients, address).into_iter().zip(master.certificates(&masters, address));
+    both.map(|((stem, as_client, leaf), (_, as_master, _))| {
+        let signer = if matches!(stem, "admin" | "etcd-client") { as_client } else { as_master };
+        Ok((stem, Authority::from_pair(signer.pair().clone())?, leaf))
     })
+    .collect()
 }
 
-fn renew_all(master: &Master, authorities: &Authorities, pki: &Path) -> Result<Validity> {
-    if let Some(ends) = authority_ends(authorities.cluster.cert(), clock::now()) {
+/// Signs and writes all of them, for new keys.
+pub(crate) fn issue_all(master: &Master, keys: &Keys, pki: &Path) -> Result<()> {
+    own(master, keys)?.iter().try_for_each(|(stem, authority, leaf)| authority.issue(leaf)?.save(pki, stem))
+}
+
+/// One of them, for a new key.
+pub(super) fn issue(master: &Master, keys: &Keys, stem: &str) -> Result<Pair> {
+    let found = own(master, keys)?.into_iter().find(|(name, ..)| *name == stem);
+    let (_, authority, leaf) = found.with_context(|| format!("a master has no certificate {stem}"))?;
+    authority.issue(&leaf)
+}
+
+/// Signs those that are due, damaged or of a former CA, and says when all of them are valid.
+pub(super) fn renew(master: &Master, keys: &Keys, pki: &Path) -> Result<Validity> {
+    if let Some(ends) = authority_ends(&keys.authorities.cluster.cert, clock::now()) {
         tracing::warn!("{ends}");
     }
     let mut all = Validity::ALWAYS;
-    for (stem, authority, leaf) in master.certificates(authorities, first_service_address(&master.settings)?) {
-        all = all.and(renew_one(stem, authority, &leaf, pki)?);
+    for (stem, authority, leaf) in own(master, keys)? {
+        all = all.and(renew_one(stem, &authority, &leaf, pki)?);
     }
     Ok(all)
 }
@@ -62,9 +70,9 @@ fn renew_one(stem: &str, authority: &Authority, leaf: &Leaf, pki: &Path) -> Resu
     let pair = match present {
         Ok((validity, _)) if !validity.is_due(clock::now()) => return Ok(validity),
         Ok((_, pair)) => authority.renew(leaf, &pair)?,
-        Err(error) => {
-            let error = format!("{error:#}");
-            tracing::warn!(certificate = stem, error, "a certificate is damaged: it is made anew");
+        // With a new key: whoever copied the old CA's key has the old one too.
+        Err(reason) => {
+            tracing::info!(certificate = stem, reason = format!("{reason:#}"), "replacing a certificate");
             authority.issue(leaf)?
         }
     };
@@ -74,100 +82,63 @@ fn renew_one(stem: &str, authority: &Authority, leaf: &Leaf, pki: &Path) -> Resu
     Ok(validity)
 }
 
-/// Where a running master shows its certificates.
-pub(super) struct Shown {
-    pub(super) pki: PathBuf,
-    pub(super) master: Master,
-    pub(super) service: Arc<JoinService>,
-    pub(super) api_server: Arc<ServerCertificate>,
-    pub(super) dialer: DirectDialer,
-}
-
-impl Shown {
-    /// Renews them as long as the master runs; connections go on.
-    pub(super) async fn keep(self, mut good: Validity, stop: CancellationToken) -> Result<()> {
-        let mut ticks = tokio::time::interval(LOOK_EVERY);
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => return Ok(()),
-                _ = ticks.tick() => {}
-            }
-            if !good.is_due(clock::now()) {
-                continue;
-            }
-            good = renew(&self.master, &self.service.authorities, &self.pki);
-            if let Err(error) = self.show() {
-                tracing::warn!(error = format!("{error:#}"), "this master's new certificates are not shown yet");
-                good = Validity::NEVER;
-            }
-            if good.is_due(clock::now()) {
-                ticks.reset_after(TRY_AGAIN);
-            }
-        }
-    }
-
-    /// From the next connection on.
-    fn show(&self) -> Result<()> {
-        let authorities = &self.service.authorities;
-        self.service.store.replace_certificate(&store_tls(authorities, &self.pki)?)?;
-        let api_server = Pair::load(&self.pki, "apiserver")?;
-        let chain = tls::chain(authorities.cluster.cert(), &api_server);
-        self.api_server.replace(chain.as_bytes(), api_server.key.as_bytes())?;
-        self.dialer.set_tls(kubelet_client(authorities.cluster.cert(), &self.pki)?);
-        Ok(())
-    }
-}
-
-/// How a master reaches the agents.
-pub(super) fn kubelet_client(authority: &str, pki: &Path) -> Result<Arc<rustls::ClientConfig>> {
-    let identity = Pair::load(pki, "kubelet-client")?;
-    Ok(client::tls::client_config(authority.as_bytes(), Some((identity.cert.as_bytes(), identity.key.as_bytes())))?)
-}
-
 #[cfg(test)]
 mod tests {
     use std::fs;
 
     use super::*;
+    use crate::pki::keys::Stage;
 
     #[test]
     fn what_renewed_authorities_signed_before_stays_good() {
         let dir = tempfile::tempdir().unwrap();
         let (pki, master) = (dir.path().join("pki"), Master::sample());
         fs::create_dir(&pki).unwrap();
-        let former = Authorities::generate(1).unwrap();
+        let former = Keys::sample(None);
         former.save(&pki).unwrap();
-        master.issue(&former, [10, 96, 0, 1].into(), &pki).unwrap();
+        issue_all(&master, &former, &pki).unwrap();
         let stored = || fs::read_to_string(pki.join("store.crt")).unwrap();
         let first = stored();
         renew_authorities(dir.path()).unwrap();
-        let renewed = Authorities::load(&pki).unwrap();
-        assert_ne!(renewed.store.cert(), former.store.cert());
-        assert!(!renew(&master, &renewed, &pki).is_due(clock::now()));
+        let renewed = Keys::load(&pki).unwrap();
+        assert_ne!(renewed.store_bundle(), former.store_bundle());
+        assert!(!renew(&master, &renewed, &pki).unwrap().is_due(clock::now()));
         assert_eq!(stored(), first);
     }
 
     #[test]
     fn good_certificates_stay_and_damaged_ones_are_made_anew() {
         let dir = tempfile::tempdir().unwrap();
-        let (pki, master) = (dir.path(), Master::sample());
-        let authorities = Authorities::generate(1).unwrap();
-        master.issue(&authorities, [10, 96, 0, 1].into(), pki).unwrap();
+        let (pki, master, keys) = (dir.path(), Master::sample(), Keys::sample(None));
+        issue_all(&master, &keys, pki).unwrap();
         let stored = || fs::read_to_string(pki.join("store.crt")).unwrap();
         let first = stored();
-        assert!(!renew(&master, &authorities, pki).is_due(clock::now()));
+        assert!(!renew(&master, &keys, pki).unwrap().is_due(clock::now()));
         assert_eq!(stored(), first);
 
         // As a crash between its two files leaves a new pair.
         fs::copy(pki.join("etcd-client.key"), pki.join("store.key")).unwrap();
         fs::remove_file(pki.join("admin.crt")).unwrap();
-        assert!(!renew(&master, &authorities, pki).is_due(clock::now()));
+        assert!(!renew(&master, &keys, pki).unwrap().is_due(clock::now()));
         assert_ne!(stored(), first);
-        Pair::load(pki, "store").unwrap().validity(authorities.store.cert()).unwrap();
-        Pair::load(pki, "admin").unwrap().validity(authorities.cluster.cert()).unwrap();
+        Pair::load(pki, "store").unwrap().validity(&keys.store_bundle()).unwrap();
+        Pair::load(pki, "admin").unwrap().validity(&keys.cluster_bundle()).unwrap();
 
-        // Nothing can be written there: it is tried again.
+        // Nothing can be written there.
         fs::remove_dir_all(pki).unwrap();
-        assert!(renew(&master, &authorities, pki).is_due(clock::now()));
+        assert!(renew(&master, &keys, pki).is_err());
+    }
+
+    #[test]
+    fn what_others_verify_moves_to_the_new_cas_last() {
+        let all = ["store", "apiserver", "kubelet-client", "admin", "etcd-client"];
+        for (stage, moved) in [(Stage::Trust, &all[5..]), (Stage::Reissue, &all[3..]), (Stage::Switch, &all[..])] {
+            let (dir, keys) = (tempfile::tempdir().unwrap(), Keys::sample(Some(stage)));
+            renew(&Master::sample(), &keys, dir.path()).unwrap();
+            let next = keys.rotation.authorities.unwrap().next;
+            let next = next.store.cert + &next.cluster.cert;
+            let is_new = |stem: &&str| Pair::load(dir.path(), stem).unwrap().validity(&next).is_ok();
+            assert_eq!(all.into_iter().filter(is_new).collect::<Vec<_>>(), moved, "{stage:?}");
+        }
     }
 }

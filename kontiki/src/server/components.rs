@@ -11,7 +11,6 @@ use apiserver::{ApiServer, Cidr, DirectDialer, Fence, RuntimeConfig, UserInfo};
 use axum::body::Body;
 use client::{Identity, Selection, Source, SourceEvent, readable};
 use futures_util::{StreamExt as _, stream, stream::BoxStream};
-use rustls::pki_types::{PrivateKeyDer, pem::PemObject as _};
 use store::Store;
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -19,7 +18,10 @@ use tower::ServiceExt as _;
 
 use crate::{
     cli::ServerArgs,
-    pki::identity::{Master, Settings},
+    pki::{
+        identity::{Master, Settings},
+        keys::Keys,
+    },
 };
 
 /// The prefix of a node's range of pod addresses: 254 pods.
@@ -30,16 +32,11 @@ const NODE_PREFIX_V6: u8 = 64;
 pub(super) fn api_server(
     store: &Store,
     master: &Master,
-    authority: &str,
+    keys: &Keys,
     dialer: DirectDialer,
-    service_account_key: &str,
     master_key: [u8; 32],
     args: &ServerArgs,
 ) -> Result<ApiServer> {
-    // The first one signs; tokens of the others are still good.
-    let token_keys = PrivateKeyDer::pem_slice_iter(service_account_key.as_bytes())
-        .map(|key| Ok(key.context("service-account.key is damaged")?.secret_der().to_vec()))
-        .collect::<Result<_>>()?;
     let settings = &master.settings;
     let config = apiserver::Config {
         member_id: master.member_id,
@@ -50,9 +47,9 @@ pub(super) fn api_server(
         resolvers: resolvers(),
         node_ports: apiserver::Config::NODE_PORTS,
         issuer: format!("https://kubernetes.default.svc.{}", settings.cluster_domain),
-        token_keys,
+        token_keys: keys.token_keys()?,
         master_key,
-        cluster_ca: authority.to_owned(),
+        cluster_ca: keys.cluster_bundle(),
         unreachable_toleration_seconds: apiserver::Config::UNREACHABLE_TOLERATION_SECONDS,
         retention: args.auto_compaction_retention,
         runtime_config: RuntimeConfig::parse(&args.runtime_config)?,
@@ -75,24 +72,24 @@ pub(super) fn spawn(
     api: &ApiServer,
     store: &Store,
     master: &Master,
-    cluster_authority: &str,
+    mut keys: watch::Receiver<Arc<Keys>>,
     stop: &CancellationToken,
 ) -> Result<()> {
     let (term, acting) = watch::channel(None);
     tasks.spawn(tell_the_acting_term(store.leadership(), term, stop.clone()));
     let source: Arc<dyn Source> = Arc::new(LocalSource(api.clone()));
-    let controllers = controllers::Config {
-        source: source.clone(),
-        reader: in_process(api, &controllers::IDENTITY, None),
-        client_for: client_factory(api, &controllers::IDENTITY),
-        leadership: acting.clone(),
-        host: master.name.clone(),
-        settings: controllers::Settings {
-            cluster_cidrs: cluster_cidrs(&master.settings)?,
-            root_ca_pem: cluster_authority.to_owned(),
-            ..controllers::Settings::default()
-        },
-        surroundings: Surroundings::real(),
+    let shared = (api.clone(), source.clone(), acting.clone(), master.name.clone(), cluster_cidrs(&master.settings)?);
+    let controllers = move |root_ca_pem| {
+        let (api, source, leadership, host, cluster_cidrs) = shared.clone();
+        controllers::Config {
+            source,
+            reader: in_process(&api, &controllers::IDENTITY, None),
+            client_for: client_factory(&api, &controllers::IDENTITY),
+            leadership,
+            host,
+            settings: controllers::Settings { cluster_cidrs, root_ca_pem, ..controllers::Settings::default() },
+            surroundings: Surroundings::real(),
+        }
     };
     let scheduler = scheduler::Config {
         source,
@@ -106,7 +103,17 @@ pub(super) fn spawn(
     options.quorum = Some(store.quorum());
     api.add_counter(readable::METRIC, readable::METRIC_HELP, readable::METRIC_LABEL, readable::counts);
     tasks.spawn(async move {
-        controllers::run_with(controllers, options, stop_controllers).await;
+        // They publish the CAs, so they start again when those change, as they do after a change of leader.
+        while !stop_controllers.is_cancelled() {
+            let (bundle, stop) = (keys.borrow().cluster_bundle(), stop_controllers.child_token());
+            let restart = async {
+                let changed = keys.wait_for(|keys| keys.cluster_bundle() != bundle);
+                if stop.run_until_cancelled(changed).await.is_some_and(|changed| changed.is_ok()) {
+                    stop.cancel();
+                }
+            };
+            tokio::join!(controllers::run_with(controllers(bundle.clone()), options.clone(), stop.clone()), restart);
+        }
         Ok(())
     });
     tasks.spawn(async move {

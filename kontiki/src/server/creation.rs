@@ -5,15 +5,16 @@ use std::{net::IpAddr, path::Path};
 use anyhow::{Context as _, Result, ensure};
 use apiserver::Cidr;
 
+use super::issue_all;
 use crate::{
     cli::{MasterArgs, ServerArgs},
-    commands::token::Token,
     files,
-    join::{self, MASTER_PATH, MasterRequest, MasterResponse},
+    join::{self, FOLLOWS_ROTATIONS, MASTER_PATH, MasterRequest, MasterResponse, token::Token},
     machine,
     pki::{
         Authorities,
         identity::{self, Master, Ports, Settings},
+        keys::Keys,
     },
 };
 
@@ -30,8 +31,8 @@ pub(super) fn create(args: &ServerArgs) -> Result<Master> {
     first_service_address(&settings)?;
     let authorities = Authorities::generate(settings.cluster_id)?;
     let master = describe(&args.master, settings, identity::random_id()?, true)?;
-    let secrets = (identity::service_account_key()?, identity::master_key()?);
-    save(&args.dir, &master, &authorities, &secrets.0, &secrets.1)?;
+    let keys = Keys::new(authorities.pairs(), identity::service_account_key()?);
+    save(&args.dir, &master, &keys, &identity::master_key()?)?;
     tracing::info!(name = master.name, cluster = format!("{:016x}", master.settings.cluster_id), "cluster created");
     Ok(master)
 }
@@ -67,15 +68,15 @@ pub(super) async fn ask_admission(
         client_url: master.url(master.ports.client),
         replaces,
     };
-    join::client::post(url, MASTER_PATH, token, &request).await
+    join::client::post(url, &format!("{MASTER_PATH}?{FOLLOWS_ROTATIONS}"), token, &request).await
 }
 
 /// Writes down what the answer makes of this master.
 pub(super) fn accept(dir: &Path, mut master: Master, admission: MasterResponse) -> Result<Master> {
     master.settings = admission.settings;
     master.introduced = admission.members;
-    let authorities = Authorities::from_pairs(admission.authorities)?;
-    save(dir, &master, &authorities, &admission.service_account_key, &admission.master_key)?;
+    let keys = Keys { rotation: admission.rotation, ..Keys::new(admission.authorities, admission.service_account_key) };
+    save(dir, &master, &keys, &admission.master_key)?;
     tracing::info!(name = master.name, member = format!("{:016x}", master.member_id), "joined");
     Ok(master)
 }
@@ -88,7 +89,7 @@ pub(super) fn at_address(args: &ServerArgs, mut master: Master) -> Result<Master
     tracing::info!(former = %master.address, now = %address, "this master has another address");
     master.address = address;
     let pki = args.dir.join("pki");
-    master.issue(&Authorities::load(&pki)?, first_service_address(&master.settings)?, &pki)?;
+    issue_all(&master, &Keys::open(&pki)?, &pki)?;
     master.save(&args.dir)?;
     Ok(master)
 }
@@ -102,19 +103,12 @@ pub(crate) fn describe(args: &MasterArgs, settings: Settings, member_id: u64, fi
 }
 
 /// Writes everything a master is; its identity comes last.
-pub(crate) fn save(
-    dir: &Path,
-    master: &Master,
-    authorities: &Authorities,
-    service_account_key: &str,
-    master_key: &[u8; 32],
-) -> Result<()> {
+pub(crate) fn save(dir: &Path, master: &Master, keys: &Keys, master_key: &[u8; 32]) -> Result<()> {
     let pki = dir.join("pki");
     files::private_folder(dir)?;
     files::private_folder(&pki)?;
-    authorities.save(&pki)?;
-    master.issue(authorities, first_service_address(&master.settings)?, &pki)?;
-    files::write_durably(&pki.join("service-account.key"), service_account_key.as_bytes(), 0o600)?;
+    keys.save(&pki)?;
+    issue_all(master, keys, &pki)?;
     files::write_durably(&dir.join("master.key"), master_key, 0o600)?;
     master.save(dir)
 }

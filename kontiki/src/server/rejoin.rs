@@ -27,14 +27,22 @@ use store::{Departure, world::RealDisk};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::{creation, token_through};
+use super::creation;
 use crate::{
     cli::ServerArgs,
-    commands::token::{Role, Token},
-    files,
-    join::{MasterResponse, service::JoinService},
+    etcd, files,
+    join::{
+        MasterResponse,
+        service::JoinService,
+        token::{Role, Token},
+    },
     machine,
-    pki::identity::{self, Master},
+    pki::{
+        Pair,
+        identity::{self, Master},
+        keys::Keys,
+        records,
+    },
 };
 
 const REJOINING: &str = "rejoining.json";
@@ -229,7 +237,7 @@ impl Rejoining {
         let mut failures = Vec::new();
         let peers = if by_itself { Peers::load(&args.dir) } else { Peers::default() };
         for store in &peers.stores {
-            let asked = match token_through(&args.dir, store, Role::Master, 1, 1).await {
+            let asked = match token_through(&args.dir, store).await {
                 Ok(token) => self.ask_with(&reachable(&peers.apis).await, &token).await,
                 Err(error) => Err(error),
             };
@@ -250,6 +258,17 @@ impl Rejoining {
     async fn ask_with(&self, url: &str, token: &Token) -> Result<MasterResponse> {
         creation::ask_admission(&self.member, url, token, Some(self.former)).await
     }
+}
+
+/// A token for one master, stored with this directory's certificate through another master's etcd port.
+async fn token_through(dir: &Path, url: &str) -> Result<Token> {
+    let pki = dir.join("pki");
+    let keys = Keys::load(&pki)?;
+    let (token, put) = Token::create(&keys, Role::Master, 1, 1)?;
+    let access = etcd::Access { authority: keys.store_bundle(), identity: Pair::load(&pki, "etcd-client")? };
+    let stored = access.kv(url)?.txn(records::txn(Vec::new(), vec![put])).await;
+    stored.with_context(|| format!("the master does not answer at {url}: is it running?"))?;
+    Ok(token)
 }
 
 /// Joins as a new member, where this master may, and sets the data aside; says what to do where it may not.
@@ -378,6 +397,7 @@ mod tests {
             service_account_key: identity::service_account_key().unwrap(),
             master_key: [7; 32],
             members: BTreeMap::from([(3, "https://10.0.0.3:2380".to_owned())]),
+            rotation: crate::pki::keys::Rotation::default(),
         }
     }
 

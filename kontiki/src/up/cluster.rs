@@ -80,6 +80,16 @@ impl Cluster {
         serde_json::from_slice(&text).map(Some).with_context(|| format!("{} is damaged", path.display()))
     }
 
+    /// The cluster that has this directory as `hosts/<name>/server`, if any.
+    pub(crate) fn around(server_dir: &Path) -> Option<Self> {
+        let server_dir = server_dir.canonicalize().ok()?;
+        let cluster = Self::load(server_dir.ancestors().nth(3)?).ok()??;
+        let is_it =
+            |host: &Host| cluster.host_dir(&host.name).join("server").canonicalize().is_ok_and(|it| it == server_dir);
+        let is_its_own = cluster.masters().any(is_it);
+        is_its_own.then_some(cluster)
+    }
+
     /// Writes `cluster.json`.
     pub(crate) fn save(&self) -> Result<()> {
         files::write_durably(&self.dir.join("cluster.json"), &serde_json::to_vec_pretty(self)?, 0o600)

@@ -8,7 +8,10 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{Up, cluster::Cluster};
-use crate::{commands::proxy, etcd, objects};
+use crate::{
+    commands::{admin::Admin, proxy},
+    etcd, objects,
+};
 
 /// How long one stage may take before the start is given up.
 const STAGE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -29,6 +32,12 @@ pub(super) async fn first_master(up: &mut Up) -> Result<()> {
         },
     )
     .await
+}
+
+/// Waits until the masters that have their data form a quorum.
+pub(super) async fn quorum(up: &mut Up) -> Result<Admin> {
+    let cluster = up.cluster.clone();
+    until("the masters have no quorum", || up.tend(), async || Admin::of_cluster(&cluster).await).await
 }
 
 /// Looks at all masters and nodes of a cluster whose kubeconfig is written.
@@ -99,14 +108,17 @@ impl Watcher {
 }
 
 /// Looks again and again, and gives up early when `tend` finds that waiting is of no use.
-async fn until(
+async fn until<T>(
     what: &str,
     mut tend: impl FnMut() -> Result<()>,
-    mut look: impl AsyncFnMut() -> Result<()>,
-) -> Result<()> {
+    mut look: impl AsyncFnMut() -> Result<T>,
+) -> Result<T> {
     let deadline = Instant::now() + STAGE_TIMEOUT;
     loop {
-        let Err(reason) = look().await else { return Ok(()) };
+        let reason = match look().await {
+            Ok(found) => return Ok(found),
+            Err(reason) => reason,
+        };
         tend().with_context(|| what.to_owned())?;
         if Instant::now() > deadline {
             bail!("{what} after {STAGE_TIMEOUT:?}: {reason:#}");

@@ -11,6 +11,7 @@ use anyhow::{Context as _, Result};
 use super::{
     cluster::{Cluster, Host},
     process::{self, Process},
+    rejoin,
     settings::Settings,
 };
 use crate::{clock_offset, files};
@@ -94,16 +95,18 @@ fn server_arguments(cluster: &Cluster, host: &Host, dir: &Path, creates: bool) -
     if !cluster.runtime_config.is_empty() {
         arguments.push(format!("--runtime-config={}", cluster.runtime_config.join(",")));
     }
+    let again = rejoin::arguments(cluster, host, "server");
     // A restart reads everything from the folder.
     if !dir.join("master.json").exists() {
         arguments.push(format!("--name={}", host.name));
         arguments.push(format!("--advertise-address={}", host.address));
         if creates {
             arguments.push("--init".into());
-        } else {
+        } else if again.is_none() {
             arguments.extend(join_arguments(cluster, "master"));
         }
     }
+    arguments.extend(again.into_iter().flatten());
     arguments
 }
 
@@ -114,10 +117,11 @@ fn agent_arguments(cluster: &Cluster, host: &Host, dir: &Path) -> Vec<String> {
         format!("--images={}", cluster.dir.join("images").display()),
         format!("--cgroup-root={}/{}", cluster.cgroup_root(), host.name),
     ];
-    if !dir.join("node.json").exists() {
+    let again = rejoin::arguments(cluster, host, "agent");
+    if again.is_some() || !dir.join("node.json").exists() {
         arguments.push(format!("--name={}", host.name));
         arguments.push(format!("--node-address={}", host.address));
-        arguments.extend(join_arguments(cluster, "node"));
+        arguments.extend(again.unwrap_or_else(|| join_arguments(cluster, "node")));
     }
     arguments
 }

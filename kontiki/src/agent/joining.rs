@@ -1,0 +1,159 @@
+//! When and how a node uses its token. Its keys never leave this machine.
+
+use std::{fs, path::Path, time::Duration};
+
+use anyhow::{Context as _, Result, bail};
+use tokio::time::timeout;
+
+use super::certificates::{Certificates, Standing};
+use crate::{
+    cli::AgentArgs,
+    files,
+    join::{self, NODE_PATH, NodeRequest, NodeResponse, client::Refused, token::Token},
+    machine,
+    pki::{self, Pair, identity::Node},
+};
+
+/// How long a node that may still be fine tries a token for a CA that it does not know.
+const UNKNOWN_CA_PATIENCE: Duration = Duration::from_secs(10);
+const STEMS: [&str; 2] = ["client", "serving"];
+
+/// The node that the directory holds, or that this machine becomes now. A token is used only where the certificates will not do, so
+/// the flags can stay in a service file.
+pub(super) async fn own_node(args: &AgentArgs) -> Result<Node> {
+    let valid = Certificates::load(&args.dir).and_then(|certificates| certificates.check().map(|()| certificates));
+    match (Node::load(&args.dir)?, valid, &args.join) {
+        (Some(node), Ok(certificates), Some(url)) => join_if_refused(args, url, node, &certificates).await,
+        (Some(node), Ok(_), None) => Ok(node),
+        (former, _, Some(url)) => join(args, url, former.as_ref(), Keys::Present).await,
+        (Some(node), Err(error), None) => {
+            let error = format!("{error:#}");
+            tracing::warn!(error, "this node's certificates are not valid: start it once with --join and --token");
+            Ok(node)
+        }
+        (None, _, None) => bail!(
+            "{} holds no node: join a cluster with --join https://<master>:6443 --token <token>",
+            args.dir.display()
+        ),
+    }
+}
+
+async fn join_if_refused(args: &AgentArgs, url: &str, node: Node, certificates: &Certificates) -> Result<Node> {
+    let masters = if args.masters.is_empty() { node.master_addresses()? } else { args.masters.clone() };
+    let names_unknown_ca = || token(args).is_ok_and(|token| !token.pins_one_of(&certificates.trust.authorities));
+    match certificates.standing(masters).await? {
+        Standing::Revoked(why) => {
+            tracing::warn!(why, "joining again with the token");
+            join(args, url, Some(&node), Keys::New).await.context("this node's certificate is revoked")
+        }
+        // The CA may have been replaced while this node was off.
+        Standing::Unknown if names_unknown_ca() => {
+            let joined = timeout(UNKNOWN_CA_PATIENCE, join(args, url, Some(&node), Keys::Present)).await;
+            Ok(joined.map_err(anyhow::Error::from).flatten().unwrap_or_else(|error| {
+                tracing::warn!(error = format!("{error:#}"), "the token was not accepted: keeping the certificates");
+                node
+            }))
+        }
+        Standing::Accepted | Standing::Unknown => Ok(node),
+    }
+}
+
+fn token(args: &AgentArgs) -> Result<Token> {
+    machine::token(args.token.as_deref().unwrap_or_default())
+}
+
+/// Which keys a node joins with.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Keys {
+    /// Those that it has, if any: they prove that it is the node that it was.
+    Present,
+    /// New ones, so that the revoked certificates stay revoked.
+    New,
+}
+
+/// Asks until it is admitted or refused.
+async fn join(args: &AgentArgs, url: &str, former: Option<&Node>, keys: Keys) -> Result<Node> {
+    let token = token(args)?;
+    let name = machine::name(args.name.as_deref().or(former.map(|node| node.name.as_str())))?;
+    let address = args.node_address.or(former.map(|node| node.address)).map_or_else(machine::address, Ok)?;
+    let pki = args.dir.join("pki");
+    let created: Vec<&Path> = [pki.as_path(), &args.dir].into_iter().filter(|dir| !dir.exists()).collect();
+    files::private_folder(&pki)?;
+    let [client_key, serving_key] = STEMS.map(|stem| joining_key(&pki, stem, keys));
+    let (client_key, serving_key) = (client_key?, serving_key?);
+    let request = NodeRequest {
+        token: token.to_string(),
+        name: name.clone(),
+        address,
+        client_request: pki::request_for(&client_key)?,
+        serving_request: pki::request_for(&serving_key)?,
+        former_cert: Pair::load(&pki, "client").ok().filter(|pair| pair.key == client_key).map(|pair| pair.cert),
+    };
+    let response = ask(url, &token, request).await;
+    // A first attempt that is refused leaves nothing behind.
+    if !created.is_empty() && response.as_ref().is_err_and(|error| error.is::<Refused>()) {
+        remove_joining_keys(&pki)?;
+        created.iter().try_for_each(fs::remove_dir)?;
+    }
+    let response = response?;
+    Certificates::forget_trust(&pki)?;
+    files::write_durably(&pki.join("cluster-ca.crt"), response.cluster_authority.as_bytes(), 0o644)?;
+    Pair { cert: response.client_cert, key: client_key }.save(&pki, "client")?;
+    Pair { cert: response.serving_cert, key: serving_key }.save(&pki, "serving")?;
+    let node = Node::new(name, address, response.cluster_domain, response.masters);
+    // A directory with this file is a complete node.
+    node.save(&args.dir)?;
+    remove_joining_keys(&pki)?;
+    tracing::info!(name = node.name, %address, "joined");
+    Ok(node)
+}
+
+async fn ask(url: &str, token: &Token, mut request: NodeRequest) -> Result<NodeResponse> {
+    let is_unknown = |refused: &Refused| refused.reason.contains("unknown field");
+    match join::client::post(url, NODE_PATH, token, &request).await {
+        // A master of release ed5e685 neither knows the field nor needs it.
+        Err(error) if request.former_cert.is_some() && error.downcast_ref().is_some_and(is_unknown) => {
+            request.former_cert = None;
+            join::client::post(url, NODE_PATH, token, &request).await
+        }
+        response => response,
+    }
+}
+
+fn remove_joining_keys(pki: &Path) -> Result<()> {
+    STEMS.iter().try_for_each(|stem| files::remove_durably(&pki.join(format!("{stem}.joining.key"))))
+}
+
+/// The key to ask with, PEM. It is on disk before any master sees it, so that an interrupted join is repeated with the same one.
+fn joining_key(pki: &Path, stem: &str, keys: Keys) -> Result<String> {
+    let read = |path: &Path| fs::read_to_string(path).ok().filter(|key| pki::request_for(key).is_ok());
+    let path = pki.join(format!("{stem}.joining.key"));
+    let (begun, present) = (read(&path), read(&pki.join(format!("{stem}.key"))));
+    let known = match keys {
+        Keys::Present => begun.or(present),
+        Keys::New => begun.filter(|key| Some(key) != present.as_ref()),
+    };
+    let key = match known {
+        Some(key) => key,
+        None => pki::signing_request()?.1,
+    };
+    files::write_durably(&path, key.as_bytes(), 0o600)?;
+    Ok(key)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_join_has_the_same_key_and_a_revoked_key_is_not_used_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let key = |keys| joining_key(dir.path(), "client", keys).unwrap();
+        let first = key(Keys::Present);
+        assert_eq!(key(Keys::Present), first);
+        fs::write(dir.path().join("client.key"), &first).unwrap();
+        let second = key(Keys::New);
+        assert_ne!(second, first);
+        assert_eq!(key(Keys::New), second);
+    }
+}
