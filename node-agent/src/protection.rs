@@ -14,7 +14,8 @@ mod usage;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Pod, Toleration};
+use client::matching::is_tolerated;
+use k8s_openapi::api::core::v1::{Pod, Taint};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -110,9 +111,8 @@ impl Protection {
         if pressures.is_empty() || usage::is_critical(pod) {
             return None;
         }
-        let mut tolerations = pod.spec.iter().flat_map(|spec| spec.tolerations.iter().flatten());
         let only_memory = pressures.iter().all(|pressure| *pressure == Pressure::Memory);
-        if only_memory && (qos_class(pod) != QosClass::BestEffort || tolerations.any(tolerates_memory_pressure)) {
+        if only_memory && (qos_class(pod) != QosClass::BestEffort || tolerates_memory_pressure(pod)) {
             return None;
         }
         let names = Vec::from_iter(pressures.into_iter().map(Pressure::name));
@@ -120,11 +120,9 @@ impl Protection {
     }
 }
 
-fn tolerates_memory_pressure(toleration: &Toleration) -> bool {
-    let is_empty_or = |field: &Option<String>, value| field.as_deref().is_none_or(|own| own.is_empty() || own == value);
-    is_empty_or(&toleration.key, MEMORY_PRESSURE_TAINT)
-        && is_empty_or(&toleration.effect, "NoSchedule")
-        && is_empty_or(&toleration.value, "")
+fn tolerates_memory_pressure(pod: &Pod) -> bool {
+    let taint = Taint { key: MEMORY_PRESSURE_TAINT.to_owned(), effect: "NoSchedule".to_owned(), ..Taint::default() };
+    pod.spec.as_ref().is_some_and(|spec| is_tolerated(spec, &taint))
 }
 
 /// Watches the node until `stop`.

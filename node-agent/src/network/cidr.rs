@@ -1,15 +1,12 @@
-//! An address range in CIDR notation. Only what the pod network needs: parse, membership, enumeration.
+//! A range of the pod network: an [`apimachinery::cidr::Cidr`] that has no host bit set.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::str::FromStr;
 
 /// A network address and prefix length; host bits are always zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Cidr {
-    network: IpAddr,
-    prefix: u8,
-}
+pub struct Cidr(apimachinery::cidr::Cidr);
 
 /// Why a text is not a CIDR.
 #[derive(Debug, thiserror::Error)]
@@ -21,79 +18,41 @@ pub struct ParseCidrError {
 impl Cidr {
     /// The first address of the range.
     pub fn network(&self) -> IpAddr {
-        self.network
+        self.0.address()
     }
 
     /// The prefix length in bits.
     pub fn prefix(&self) -> u8 {
-        self.prefix
+        self.0.prefix()
     }
 
     /// Whether `address` lies in the range; never true across address families.
     pub fn contains(&self, address: IpAddr) -> bool {
-        match (self.network, address) {
-            (IpAddr::V4(network), IpAddr::V4(address)) => mask_v4(address, self.prefix) == network,
-            (IpAddr::V6(network), IpAddr::V6(address)) => mask_v6(address, self.prefix) == network,
-            (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => false,
-        }
+        self.0.contains(address)
     }
 
     /// The number of addresses, capped at 2^32.
     pub fn size(&self) -> u64 {
-        let bits = match self.network {
-            IpAddr::V4(_) => 32,
-            IpAddr::V6(_) => 128,
-        };
-        1u64 << (bits - u32::from(self.prefix)).min(32)
+        u64::try_from(self.0.size()).unwrap_or(u64::MAX).min(1 << 32)
     }
 
     /// The address `offset` steps after the network address, if it is still inside.
     pub fn nth(&self, offset: u64) -> Option<IpAddr> {
-        if offset >= self.size() {
-            return None;
-        }
-        match self.network {
-            IpAddr::V4(network) => {
-                let offset = u32::try_from(offset).ok()?;
-                u32::from(network).checked_add(offset).map(|bits| IpAddr::V4(Ipv4Addr::from(bits)))
-            }
-            IpAddr::V6(network) => {
-                u128::from(network).checked_add(u128::from(offset)).map(|bits| IpAddr::V6(Ipv6Addr::from(bits)))
-            }
-        }
+        self.0.nth(offset.into()).filter(|_| offset < self.size())
     }
-}
-
-fn mask_v4(address: Ipv4Addr, prefix: u8) -> Ipv4Addr {
-    let mask = u32::MAX.checked_shl(32 - u32::from(prefix)).unwrap_or(0);
-    Ipv4Addr::from(u32::from(address) & mask)
-}
-
-fn mask_v6(address: Ipv6Addr, prefix: u8) -> Ipv6Addr {
-    let mask = u128::MAX.checked_shl(128 - u32::from(prefix)).unwrap_or(0);
-    Ipv6Addr::from(u128::from(address) & mask)
 }
 
 impl FromStr for Cidr {
     type Err = ParseCidrError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let invalid = || ParseCidrError { text: text.to_owned() };
-        let (address, prefix) = text.split_once('/').ok_or_else(invalid)?;
-        let network: IpAddr = address.parse().map_err(|_| invalid())?;
-        let prefix: u8 = prefix.parse().map_err(|_| invalid())?;
-        let width = if network.is_ipv4() { 32 } else { 128 };
-        if prefix > width {
-            return Err(invalid());
-        }
-        let cidr = Self { network, prefix };
-        if cidr.contains(network) { Ok(cidr) } else { Err(invalid()) }
+        apimachinery::cidr::Cidr::parse_network(text).map(Self).ok_or_else(|| ParseCidrError { text: text.to_owned() })
     }
 }
 
 impl fmt::Display for Cidr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.network, self.prefix)
+        self.0.fmt(f)
     }
 }
 

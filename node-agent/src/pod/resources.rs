@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use apimachinery::pod_resources::at_most;
+use apimachinery::pod_resources::{Qos, at_most};
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
@@ -67,7 +67,7 @@ fn pod_request(pod: &Pod, name: &str) -> u64 {
 }
 
 /// The pod's class, by upstream's rules over cpu and memory.
-pub(crate) fn qos_class(pod: &Pod) -> QosClass {
+pub(crate) fn qos(pod: &Pod) -> Qos {
     let mut pairs = Vec::new();
     for name in ["cpu", "memory"] {
         match pod_level(pod) {
@@ -78,12 +78,15 @@ pub(crate) fn qos_class(pod: &Pod) -> QosClass {
             })),
         }
     }
-    if pairs.iter().all(|(request, limit)| *request == 0 && limit.is_none()) {
-        QosClass::BestEffort
-    } else if pairs.iter().all(|(request, limit)| Some(*request) == *limit) {
-        QosClass::Guaranteed
-    } else {
-        QosClass::Burstable
+    Qos::of(pairs.into_iter().map(|(request, limit)| (request, limit.unwrap_or(0))))
+}
+
+/// The pod's class, as the runtime names it.
+pub(crate) fn qos_class(pod: &Pod) -> QosClass {
+    match qos(pod) {
+        Qos::Guaranteed => QosClass::Guaranteed,
+        Qos::Burstable => QosClass::Burstable,
+        Qos::BestEffort => QosClass::BestEffort,
     }
 }
 
@@ -95,15 +98,6 @@ pub(crate) fn huge_pages<'a>(pod: &'a Pod, container: &'a Container) -> Option<&
         let is_asked = |name: &&str| name.starts_with("hugepages-") && number(Some(list), name) > Some(0);
         list.keys().map(String::as_str).find(is_asked)
     })
-}
-
-/// The name of a class in a pod's status.
-pub(crate) fn qos_name(class: QosClass) -> &'static str {
-    match class {
-        QosClass::Guaranteed => "Guaranteed",
-        QosClass::Burstable => "Burstable",
-        QosClass::BestEffort => "BestEffort",
-    }
 }
 
 /// What one container may use; without a limit of its own it has the pod's. `memory_capacity` is the node's.

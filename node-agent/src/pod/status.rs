@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::admission::fields;
 use super::plan::{Plan, View, is_finished, is_stopping, should_restart};
-use super::resources::{qos_class, qos_name};
+use super::resources::qos;
 use super::{init_containers, is_host_network, is_sidecar};
 use crate::runtime::SandboxState;
 
@@ -33,7 +33,7 @@ pub(crate) fn status(view: &View, plan: &Plan, around: &Surroundings) -> PodStat
     let mut status = view.previous.clone();
     status.observed_generation = view.pod.metadata.generation;
     status.start_time.get_or_insert(Time(now));
-    status.qos_class = Some(qos_name(qos_class(view.pod)).to_owned());
+    status.qos_class = Some(qos(view.pod).name().to_owned());
     addresses(view, around, &mut status);
     // A finished pod keeps its last word; what the runtime forgets of it changes nothing.
     if is_finished(view) {

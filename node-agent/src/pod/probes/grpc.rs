@@ -4,13 +4,16 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::Request;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use prost::Message;
+use proto::healthpb::health_check_response::ServingStatus;
+use proto::healthpb::{HealthCheckRequest, HealthCheckResponse};
 
 use super::check::Outcome;
 use super::connection::{Endpoint, USER_AGENT_NAME};
 
 /// An answer has a few bytes.
 const ANSWER_MAX: usize = 4096;
-const SERVING: u64 = 1;
+const SERVING: i32 = ServingStatus::Serving as i32;
 
 pub(super) async fn check(address: &Endpoint, service: &str, with_tls: bool) -> Outcome {
     match ask(address, service, with_tls).await {
@@ -20,17 +23,11 @@ pub(super) async fn check(address: &Endpoint, service: &str, with_tls: bool) -> 
     }
 }
 
-/// The names of `HealthCheckResponse.ServingStatus`.
-fn name(status: u64) -> &'static str {
-    match status {
-        1 => "SERVING",
-        2 => "NOT_SERVING",
-        3 => "SERVICE_UNKNOWN",
-        _ => "UNKNOWN",
-    }
+fn name(status: i32) -> &'static str {
+    ServingStatus::try_from(status).unwrap_or(ServingStatus::Unknown).as_str_name()
 }
 
-async fn ask(address: &Endpoint, service: &str, with_tls: bool) -> Result<u64, String> {
+async fn ask(address: &Endpoint, service: &str, with_tls: bool) -> Result<i32, String> {
     let failed = |error: &dyn std::fmt::Display| format!("failed to connect service {address}: {error}");
     let stream = address.connect(with_tls, true).await.map_err(|error| failed(&error))?;
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
@@ -65,14 +62,9 @@ async fn ask(address: &Endpoint, service: &str, with_tls: bool) -> Result<u64, S
     }
 }
 
-/// `HealthCheckRequest { service }` with gRPC's prefix.
+/// A `HealthCheckRequest` with gRPC's prefix: not compressed, and its length.
 fn message(service: &str) -> Bytes {
-    let mut body = BytesMut::new();
-    if !service.is_empty() {
-        body.put_u8(0x0a);
-        put_varint(&mut body, service.len() as u64);
-        body.put_slice(service.as_bytes());
-    }
+    let body = HealthCheckRequest { service: service.to_owned() }.encode_to_vec();
     let mut framed = BytesMut::with_capacity(5 + body.len());
     framed.put_u8(0);
     framed.put_u32(u32::try_from(body.len()).unwrap_or(u32::MAX));
@@ -80,36 +72,13 @@ fn message(service: &str) -> Bytes {
     framed.freeze()
 }
 
-fn put_varint(bytes: &mut BytesMut, mut value: u64) {
-    while value >= 0x80 {
-        bytes.put_u8((value & 0x7f) as u8 | 0x80);
-        value >>= 7;
-    }
-    bytes.put_u8((value & 0x7f) as u8);
-}
-
-/// Field 1 of a `HealthCheckResponse`; an absent one is 0.
-fn serving_status(mut framed: Bytes) -> Option<u64> {
+/// The status in a `HealthCheckResponse` with gRPC's prefix.
+fn serving_status(mut framed: Bytes) -> Option<i32> {
     if framed.len() < 5 || framed.get_u8() != 0 {
         return None;
     }
     let length = usize::try_from(framed.get_u32()).ok()?;
-    let mut body = framed.get(..length)?;
-    if body.is_empty() {
-        return Some(0);
-    }
-    if body.get_u8() != 0x08 {
-        return None;
-    }
-    let mut status = 0;
-    for shift in (0..64).step_by(7) {
-        let byte = body.split_off_first()?;
-        status |= u64::from(byte & 0x7f) << shift;
-        if byte & 0x80 == 0 {
-            return Some(status);
-        }
-    }
-    None
+    HealthCheckResponse::decode(framed.get(..length)?).ok().map(|response| response.status)
 }
 
 #[cfg(test)]
