@@ -1,76 +1,77 @@
-//! The node's heartbeat: its Lease in `kube-node-lease`, renewed every few seconds. A node whose Lease is older than its
-//! duration is taken for dead by the control plane.
+//! The node's heartbeat: its Lease in `kube-node-lease`, renewed every few seconds. The control plane takes a node whose Lease is
+//! not renewed for lost, and the shims of fenced pods kill them.
 
 use std::time::Duration;
 
-use apimachinery::clock;
-use jiff::Timestamp;
+use apimachinery::{clock, fence};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
 use serde_json::{Value, json};
-use tokio_util::sync::CancellationToken;
 
-use crate::config::Config;
+use crate::api_errors::ErrorLog;
+use crate::node_status;
+use crate::pod::context::Context;
+use crate::runtime::Deadline;
 
 const NAMESPACE: &str = "kube-node-lease";
 /// After a failed renewal the next try comes soon: the duration covers three of the usual intervals only.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// Renews the Lease until `shutdown`. `node_uid` makes the Lease go with its Node object.
-pub(crate) async fn run(config: &Config, node_uid: String, shutdown: CancellationToken) {
+/// Renews the Lease until it is dropped.
+pub(crate) async fn run(context: &Context) {
+    let config = &context.config;
     let leases: Api<Lease> = Api::namespaced(config.client.clone(), NAMESPACE);
+    let mut errors = ErrorLog::new("renew the node's lease");
     loop {
+        // From before the request: the control plane counts from when it arrives, however late the response is.
+        let deadline = Deadline::after(context.fences.timeout());
         // A renewal that hangs must not use up the time of the next ones.
-        let renewal = tokio::time::timeout(config.lease_renewal, renew(&leases, config, &node_uid));
-        let renewed = tokio::select! {
-            renewed = renewal => renewed,
-            () = shutdown.cancelled() => return,
-        };
-        let pause = match renewed {
-            Ok(Ok(())) => config.lease_renewal,
-            Ok(Err(error)) => {
-                tracing::warn!(%error, "cannot renew the node's lease");
-                RETRY
+        let renewed = tokio::time::timeout(config.lease_renewal, renew(context, &leases)).await;
+        let pause = match renewed.unwrap_or_else(|elapsed| Err(kube::Error::Service(elapsed.into()))) {
+            Ok(()) => {
+                context.fences.renewed(deadline);
+                errors.succeeded();
+                config.lease_renewal
             }
-            Err(_) => {
-                tracing::warn!("renewing the node's lease takes too long");
+            Err(error) => {
+                errors.failed(&error);
                 RETRY
             }
         };
-        tokio::select! {
-            () = tokio::time::sleep(pause) => {}
-            () = shutdown.cancelled() => return,
-        }
+        tokio::time::sleep(pause).await;
     }
 }
 
-async fn renew(leases: &Api<Lease>, config: &Config, node_uid: &str) -> Result<(), kube::Error> {
-    let spec = spec(config, clock::now());
-    let patch = Patch::Merge(json!({ "spec": spec }));
-    match leases.patch(&config.node_name, &PatchParams::default(), &patch).await {
+async fn renew(context: &Context, leases: &Api<Lease>) -> Result<(), kube::Error> {
+    let name = &context.config.node_name;
+    let mut lease = renewal(context);
+    match leases.patch(name, &PatchParams::default(), &Patch::Merge(&lease)).await {
         Ok(_) => Ok(()),
+        // The Lease is deleted with its Node, which may have to be registered again, under another uid.
         Err(kube::Error::Api(status)) if status.code == 404 => {
-            let lease = serde_json::from_value(json!({
-                "metadata": {
-                    "name": config.node_name, "namespace": NAMESPACE,
-                    "ownerReferences": [
-                        { "apiVersion": "v1", "kind": "Node", "name": config.node_name, "uid": node_uid }
-                    ]
-                },
-                "spec": spec
-            }))
-            .map_err(kube::Error::SerdeError)?;
+            let uid = node_status::try_register(context).await?;
+            lease["metadata"]["name"] = json!(name);
+            lease["metadata"]["ownerReferences"] =
+                json!([{ "apiVersion": "v1", "kind": "Node", "name": name, "uid": uid }]);
+            let lease = serde_json::from_value(lease).map_err(kube::Error::SerdeError)?;
             leases.create(&PostParams::default(), &lease).await.map(drop)
         }
         Err(error) => Err(error),
     }
 }
 
-fn spec(config: &Config, now: Timestamp) -> Value {
+/// The annotation repeats `renewTime`, so it lapses when an agent of an older release renews the Lease.
+fn renewal(context: &Context) -> Value {
+    let config = &context.config;
+    let now = clock::now().strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string();
+    let enforced = if context.fences.is_trustworthy(&context.runtime) { now.as_str() } else { "" };
     json!({
-        "holderIdentity": config.node_name,
-        "leaseDurationSeconds": config.lease_duration.as_secs(),
-        "renewTime": now.strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string(),
+        "metadata": { "annotations": { fence::LEASE_ANNOTATION: enforced } },
+        "spec": {
+            "holderIdentity": config.node_name,
+            "leaseDurationSeconds": config.lease_duration.as_secs(),
+            "renewTime": now,
+        },
     })
 }

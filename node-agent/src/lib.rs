@@ -7,9 +7,12 @@
 //! an image or a volume that is missing is said in an Event, never hidden. Absent so far: volumes that need a
 //! driver.
 
+mod api_errors;
 pub mod cgroup;
+mod changes;
 mod config;
 mod dns;
+mod fence;
 mod files;
 pub mod image;
 mod image_gc;
@@ -20,7 +23,6 @@ mod options;
 mod pod;
 mod pod_tls;
 mod protection;
-mod reflector;
 mod run;
 pub mod runtime;
 mod server;

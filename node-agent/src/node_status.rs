@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use system::{Amounts, amounts};
 
+use crate::api_errors::{ErrorLog, is_unauthorized};
 use crate::config::Config;
 use crate::pod::context::Context;
 use crate::pod::status::seconds;
@@ -39,12 +40,16 @@ pub(crate) struct Readiness {
     pub(crate) network: Result<(), String>,
 }
 
-/// Creates the Node object, or brings labels of an existing one up to date, and returns its uid. Tries until it works.
-pub(crate) async fn register(context: &Context, shutdown: &CancellationToken) -> Option<String> {
+/// Creates the Node object, or brings labels of an existing one up to date. Tries until it works; `None` at a shutdown.
+pub(crate) async fn register(context: &Context, shutdown: &CancellationToken) -> Option<()> {
+    let mut errors = ErrorLog::new("register the node");
     loop {
         match try_register(context).await {
-            Ok(uid) => return Some(uid),
-            Err(error) => tracing::warn!(%error, "cannot register the node"),
+            Ok(_) => {
+                errors.succeeded();
+                return Some(());
+            }
+            Err(error) => errors.failed(&error),
         }
         tokio::select! {
             () = tokio::time::sleep(RETRY) => {}
@@ -53,7 +58,8 @@ pub(crate) async fn register(context: &Context, shutdown: &CancellationToken) ->
     }
 }
 
-async fn try_register(context: &Context) -> Result<String, kube::Error> {
+/// One try of [`register`]; returns the Node's uid.
+pub(crate) async fn try_register(context: &Context) -> Result<String, kube::Error> {
     let config = &context.config;
     let nodes: Api<Node> = Api::all(config.client.clone());
     let labels = labels(config);
@@ -63,7 +69,9 @@ async fn try_register(context: &Context) -> Result<String, kube::Error> {
             let mut node: Node = serde_json::from_value(object).map_err(kube::Error::SerdeError)?;
             node.status =
                 Some(status(context, &NodeStatus::default(), &Readiness::starting(), apimachinery::clock::now()));
-            nodes.create(&PostParams::default(), &node).await?
+            let node = nodes.create(&PostParams::default(), &node).await?;
+            tracing::info!(name = config.node_name, "registered the node");
+            node
         }
         Some(node) => {
             let present = node.metadata.labels.clone().unwrap_or_default();
@@ -128,13 +136,18 @@ pub(crate) async fn run(
         () = shutdown.cancelled() => return,
     }
     let mut pressures = context.protection.subscribe();
+    let mut errors = ErrorLog::new("report the node's status");
     loop {
         let ready = readiness.borrow_and_update().clone();
         let known = own.borrow_and_update().clone();
         let pause = match report(context, &nodes, known, &ready).await {
-            Ok(()) => INTERVAL,
+            Ok(()) => {
+                errors.succeeded();
+                INTERVAL
+            }
+            Err(error) if is_unauthorized(&error) => RETRY,
             Err(error) => {
-                tracing::warn!(%error, "cannot report the node's status");
+                errors.failed(&error);
                 RETRY
             }
         };
@@ -168,10 +181,12 @@ async fn report(
         }
     };
     let new = status(context, &old, readiness, apimachinery::clock::now());
-    if let Some(patch) = patch(&old, &new) {
-        nodes.patch_status(&config.node_name, &PatchParams::default(), &Patch::Strategic(patch)).await?;
+    let Some(patch) = patch(&old, &new) else { return Ok(()) };
+    match nodes.patch_status(&config.node_name, &PatchParams::default(), &Patch::Strategic(patch)).await {
+        // It was deleted, and the watch has not said so yet.
+        Err(kube::Error::Api(status)) if status.code == 404 => try_register(context).await.map(drop),
+        result => result.map(drop),
     }
-    Ok(())
 }
 
 /// The part of `new` that differs from `old`; unchanged heartbeats do not count before they are old.

@@ -1,7 +1,7 @@
 //! Pods on this node: one task per pod that compares what should be with what is.
 //!
 //! ```text
-//! reflector ─┐                       ┌─ plan     what to do (pure)
+//! changes   ─┐                       ┌─ plan     what to do (pure)
 //! runtime  ──┼─> manager ─> worker ──┼─ status   what to say (pure)
 //! probes   ──┘                       └─ executes: network, volumes, images, runtime, API
 //! ```

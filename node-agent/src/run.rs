@@ -3,15 +3,16 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
-use client::EventRecorder;
+use client::{EventRecorder, HttpSource};
 use k8s_openapi::api::core::v1::{Node, Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use kube::Api;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::changes::{follow, follow_with_placeholders};
 use crate::config::Config;
+use crate::fence::Fences;
 use crate::image;
 use crate::network::{self, NetworkError, PodNetwork, node_routes};
 use crate::node_status::{self, Readiness};
@@ -21,7 +22,6 @@ use crate::pod::context::{Context, Services};
 use crate::pod::manager::Manager;
 use crate::pod::table::PodTable;
 use crate::protection::{self, Protection};
-use crate::reflector::{self, Change};
 use crate::runtime::{self, Runtime, self_test};
 use crate::server::{self, ServeError, Server};
 use crate::streaming::Streaming;
@@ -96,10 +96,14 @@ async fn open(
     for path in [config.pods_dir(), config.run_dir.clone(), config.log_dir.join("pods")] {
         std::fs::create_dir_all(&path).map_err(|source| RunError::Directory { path, source })?;
     }
+    let protection = Protection::new(&config, &options.protection).map_err(invalid_option)?;
+    let admission = Admission::new(&options.allowed_unsafe_sysctls).map_err(invalid_option)?;
+    let runtime = Runtime::open(runtime_config(&config)).await?;
     Ok(Context {
-        protection: Protection::new(&config, &options.protection).map_err(invalid_option)?,
-        admission: Admission::new(&options.allowed_unsafe_sysctls).map_err(invalid_option)?,
-        runtime: Runtime::open(runtime_config(&config)).await?,
+        protection,
+        admission,
+        fences: Fences::new(&config, &runtime),
+        runtime,
         images: options.images.open(&config).await?,
         network: PodNetwork::open(network_settings(&config)).await?,
         volumes: Volumes::new(config.client.clone()),
@@ -135,10 +139,12 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     // Pods of the last agent ask already, whether or not a master answers.
     let named = (zone.clone(), names.port());
     spawn("names", Box::pin(names.run(context.clone(), zone, stop.clone())));
-    let Some(node_uid) = node_status::register(&context, &shutdown).await else { return Ok(()) };
+    if node_status::register(&context, &shutdown).await.is_none() {
+        return Ok(());
+    }
     spawn("events", Box::pin(writer.run(config.client.clone(), stop.clone())));
     spawn("unreadable", Box::pin(until(stop.clone(), client::readable::record_events(context.recorder.clone()))));
-    spawn("lease", Box::pin(renew_lease(config.clone(), node_uid, stop.clone())));
+    spawn("lease", Box::pin(until(stop.clone(), renew_lease(context.clone()))));
     let api = server::Api { config: config.clone(), pods: context.table.clone() };
     let streaming = Streaming::new(context.runtime.clone(), context.table.clone(), stop.clone());
     let routes = streaming.clone().router().merge(protection::router(context.clone()));
@@ -149,12 +155,13 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     spawn("protection", Box::pin(protection::run(context.clone(), stop.clone())));
     spawn("image gc", Box::pin(image_gc::run(context.clone(), stop.clone())));
     let (sender, changes) = mpsc::channel(CHANGES_MAX);
-    spawn("watch nodes", Box::pin(until(stop.clone(), watch_all::<Node>(&config, sender))));
+    spawn("watch nodes", Box::pin(until(stop.clone(), follow::<Node>(node_routes::source(&config), sender))));
     spawn("nodes", Box::pin(node_routes::run(context.clone(), changes, readiness.clone(), own_sender, stop.clone())));
     let (sender, changes) = mpsc::channel(CHANGES_MAX);
-    spawn("watch services", Box::pin(until(stop.clone(), watch_all::<Service>(&config, sender))));
+    let source = HttpSource::new(config.client.clone());
+    spawn("watch services", Box::pin(until(stop.clone(), follow::<Service>(source.clone(), sender))));
     let (sender, slices) = mpsc::channel(CHANGES_MAX);
-    spawn("watch endpoint slices", Box::pin(until(stop.clone(), watch_all::<EndpointSlice>(&config, sender))));
+    spawn("watch endpoint slices", Box::pin(until(stop.clone(), follow::<EndpointSlice>(source, sender))));
     spawn("services", Box::pin(service_proxy::run(context.clone(), named, changes, slices, stop.clone())));
     spawn("pods", Box::pin(run_pods(context.clone(), readiness.subscribe(), stop.clone())));
 
@@ -216,8 +223,8 @@ fn network_settings(config: &Config) -> network::Settings {
     }
 }
 
-async fn renew_lease(config: Arc<Config>, node_uid: String, stop: CancellationToken) {
-    lease::run(&config, node_uid, stop).await;
+async fn renew_lease(context: Arc<Context>) {
+    tokio::join!(lease::run(&context), context.fences.extend(&context.runtime));
 }
 
 async fn report_status(
@@ -233,13 +240,6 @@ async fn report_status(
 async fn probe_and_stay(context: Arc<Context>, readiness: Arc<watch::Sender<Readiness>>, stop: CancellationToken) {
     self_test::run(context, readiness, stop.clone()).await;
     stop.cancelled().await;
-}
-
-fn watch_all<K>(config: &Config, changes: mpsc::Sender<Change<K>>) -> impl Future<Output = ()> + use<K>
-where
-    K: kube::Resource<DynamicType = ()> + Clone + serde::de::DeserializeOwned + std::fmt::Debug + Send + 'static,
-{
-    reflector::run(Api::<K>::all(config.client.clone()), None, changes)
 }
 
 async fn until(stop: CancellationToken, work: impl Future<Output = ()>) {
@@ -261,7 +261,7 @@ async fn run_pods(context: Arc<Context>, mut readiness: watch::Receiver<Readines
     }
     let (sender, changes) = mpsc::channel(CHANGES_MAX);
     let mine = format!("spec.nodeName={}", context.config.node_name);
-    let watch = reflector::run_with_placeholders(Api::<Pod>::all(context.config.client.clone()), Some(mine), sender);
+    let watch = follow_with_placeholders::<Pod>(HttpSource::new(context.config.client.clone()), mine, sender);
     let events = context.runtime.events();
     let manager = Manager::new(context, stop.clone()).run(changes, events);
     tokio::pin!(manager);

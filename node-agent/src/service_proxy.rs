@@ -29,13 +29,13 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::changes::Change;
 use crate::config::Config;
 use crate::dns::Zone;
 use crate::network::netfilter::Socket;
 use crate::network::netfilter::conntrack::Flow;
 use crate::network::netfilter::nf_tables::Batch;
 use crate::pod::context::{Context, Services};
-use crate::reflector::Change;
 use frontends::{Backends, Frontend, Place, Protocol, Proxied};
 use health_checks::HealthChecks;
 pub use observed::{Destinations, observe_services};

@@ -7,6 +7,7 @@
 mod clock;
 mod container;
 mod exec;
+mod fence;
 mod init;
 mod logs;
 mod overlay;
@@ -42,6 +43,7 @@ use rustix::{
     thread::{LinkNameSpaceType, UnshareFlags},
 };
 
+use fence::Fence;
 use pause::Pause;
 use protocol::{CONTAINERS, HOLD_NAMESPACES, SOCKET, SPEC_MAX, Setup, SetupResult, VERSION};
 use server::{Namespaces, Server};
@@ -97,7 +99,8 @@ fn prepare() -> Result<Server, String> {
     let child_signals = sys::child_signals().map_err(during("signals"))?;
     fs::create_dir_all(setup.pod_dir.join(CONTAINERS)).map_err(during(setup.pod_dir.display()))?;
     let listener = listen(&setup.pod_dir)?;
-    Ok(Server::new(listener, child_signals, setup.pod_dir, Namespaces { users, pause }))
+    let fence = Fence::new(&setup);
+    Ok(Server::new(listener, child_signals, setup.pod_dir, Namespaces { users, pause }).with_fence(fence))
 }
 
 fn read_setup() -> Result<Setup, String> {

@@ -5,12 +5,12 @@
 //! ignored, so a field may be added at any time; a new request needs a new [`VERSION`], and the agent must go on
 //! speaking the versions of shims that may still run.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
 /// The version of the newest request below, or of the newest field that a shim must not ignore.
-pub(crate) const VERSION: u32 = 3;
+pub(crate) const VERSION: u32 = 4;
 /// With this argument the program is no shim: it makes a user namespace with a network namespace, prints a
 /// [`SetupResult`] line and waits for the end of its standard input.
 pub(crate) const HOLD_NAMESPACES: &str = "hold-namespaces";
@@ -28,6 +28,8 @@ pub(crate) const SOCKET: &str = "shim.sock";
 pub(crate) const CONTAINERS: &str = "containers";
 /// Name of the file in a container's folder that says how it ended: an [`ExitRecord`].
 pub(crate) const EXIT_FILE: &str = "exit.json";
+/// Name of the file in the pod's directory that says that the fence has killed the pod.
+pub(crate) const FENCED_FILE: &str = "fenced";
 
 /// What the shim is started with, on its standard input.
 #[derive(Debug, Serialize, Deserialize)]
@@ -129,6 +131,18 @@ pub(crate) enum Request {
         /// The container's id.
         id: String,
     },
+    /// Kill the pod, shim included, at a deadline; if armed already, as `ExtendFence`. Since version 4.
+    ArmFence {
+        /// On `CLOCK_BOOTTIME`.
+        deadline: Duration,
+    },
+    /// Move the deadline later, if the fence is armed. Refused once the deadline has passed. Since version 4.
+    ExtendFence {
+        /// On `CLOCK_BOOTTIME`.
+        deadline: Duration,
+    },
+    /// Remove the deadline. Refused once it has passed. Since version 4.
+    DisarmFence,
     /// List the containers.
     State,
     /// End, if no container runs.
@@ -184,6 +198,9 @@ pub(crate) enum Reply {
     State {
         /// In no order.
         containers: Vec<ContainerRecord>,
+        /// The fence is armed. Since version 4.
+        #[serde(default)]
+        fence_armed: bool,
     },
     /// Not done.
     Failed {

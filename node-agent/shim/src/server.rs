@@ -22,6 +22,7 @@ use crate::{
     clock,
     container::Container,
     exec::Exec,
+    fence::Fence,
     logs::Drained,
     pause::Pause,
     plan::Refusal,
@@ -53,6 +54,7 @@ pub(crate) struct Namespaces {
 /// The state of a running shim.
 pub(crate) struct Server {
     namespaces: Namespaces,
+    fence: Fence,
     listener: OwnedFd,
     child_signals: OwnedFd,
     containers_dir: PathBuf,
@@ -90,8 +92,12 @@ impl Server {
     pub(crate) fn new(listener: OwnedFd, child_signals: OwnedFd, pod_dir: PathBuf, namespaces: Namespaces) -> Self {
         let containers_dir = pod_dir.join(CONTAINERS);
         let (clients, containers, execs, entries) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        let buffer = vec![0; PACKET_MAX];
-        Self { namespaces, listener, child_signals, containers_dir, clients, containers, execs, buffer, entries }
+        let (buffer, fence) = (vec![0; PACKET_MAX], Fence::default());
+        Self { namespaces, fence, listener, child_signals, containers_dir, clients, containers, execs, buffer, entries }
+    }
+
+    pub(crate) fn with_fence(self, fence: Fence) -> Self {
+        Self { fence, ..self }
     }
 
     /// Serves until an agent asks for the end.
@@ -170,14 +176,14 @@ impl Server {
     }
 
     /// A shared PID namespace ends with its PID 1 and takes no process again: the shim ends too, and the agent makes a
-    /// new sandbox.
+    /// new sandbox. So it does when the fence's watchdog has died.
     fn reap(&mut self) -> Flow {
         let mut flow = Flow::Continue;
         let mut signals = [0; 128];
         while rustix::io::read(&self.child_signals, &mut signals).is_ok_and(|read| read > 0) {}
         while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
             let pid = pid.as_raw_nonzero().get().cast_unsigned();
-            if self.namespaces.pause.as_ref().is_some_and(|pause| pause.pid == pid) {
+            if self.namespaces.pause.as_ref().is_some_and(|pause| pause.pid == pid) || self.fence.reaped(pid) {
                 flow = Flow::End;
             }
             let signal = status.terminating_signal();
@@ -259,14 +265,18 @@ impl Server {
                 }
                 self.containers.retain(|container| container.id != id);
             }
+            Request::ArmFence { deadline } => self.fence.arm(deadline).map_err(of_fence)?,
+            Request::ExtendFence { deadline } => self.fence.extend(deadline).map_err(of_fence)?,
+            Request::DisarmFence => self.fence.disarm().map_err(of_fence)?,
             Request::State => {
                 let containers = self.containers.iter().map(Container::record).collect();
-                return Ok((Reply::State { containers }, None));
+                return Ok((Reply::State { containers, fence_armed: self.fence.is_armed() }, None));
             }
             Request::Shutdown => {
                 if self.containers.iter().any(Container::runs) {
                     return Err(refused("containers run".to_owned()));
                 }
+                self.fence.disarm().map_err(of_fence)?;
                 *flow = Flow::End;
             }
         }
@@ -333,6 +343,10 @@ fn specification<T: serde::de::DeserializeOwned>(file: Option<OwnedFd>) -> Resul
     let limit = u64::try_from(SPEC_MAX).unwrap_or(u64::MAX);
     File::from(file).take(limit).read_to_end(&mut text).map_err(|error| failed(&error))?;
     serde_json::from_slice(&text).map_err(|error| failed(&error))
+}
+
+fn of_fence(error: std::io::Error) -> Refusal {
+    refused(format!("fence: {error}"))
 }
 
 fn refused(message: String) -> Refusal {

@@ -6,6 +6,7 @@ use std::{
     io,
     os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd},
     ptr,
+    time::Duration,
 };
 
 /// `MOUNT_ATTR_RDONLY` of mount_setattr(2).
@@ -220,6 +221,41 @@ pub(crate) fn close_from(first: u32) -> rustix::io::Result<()> {
 pub(crate) fn borrow(number: RawFd) -> BorrowedFd<'static> {
     // SAFETY: used for numbers 0 to 3, which this program sets up itself and keeps open until exec.
     unsafe { BorrowedFd::borrow_raw(number) }
+}
+
+/// The time since boot, suspend included.
+pub(crate) fn boot_time() -> io::Result<Duration> {
+    let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the pointer is to a live `timespec`.
+    if unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut now) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(Duration::new(now.tv_sec.unsigned_abs(), u32::try_from(now.tv_nsec).unwrap_or(0)))
+}
+
+/// A timer on the clock of [`boot_time`]; it becomes readable when it expires.
+pub(crate) fn boot_timer() -> io::Result<OwnedFd> {
+    // SAFETY: timerfd_create takes no pointer.
+    let timer = unsafe { libc::timerfd_create(libc::CLOCK_BOOTTIME, libc::TFD_CLOEXEC) };
+    if timer < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // SAFETY: the descriptor is new, and nobody else owns it.
+    Ok(unsafe { OwnedFd::from_raw_fd(timer) })
+}
+
+/// Sets a timer to expire at this time of its clock.
+pub(crate) fn set_timer(timer: BorrowedFd<'_>, at: Duration) -> io::Result<()> {
+    let tv_sec = i64::try_from(at.as_secs()).unwrap_or(i64::MAX);
+    let setting = libc::itimerspec {
+        it_interval: libc::timespec { tv_sec: 0, tv_nsec: 0 },
+        it_value: libc::timespec { tv_sec, tv_nsec: at.subsec_nanos().into() },
+    };
+    // SAFETY: the new setting is a live `itimerspec`, and the old one may be null.
+    let result = unsafe {
+        libc::timerfd_settime(timer.as_raw_fd(), libc::TFD_TIMER_ABSTIME, &raw const setting, ptr::null_mut())
+    };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 /// Moves this process into new namespaces.

@@ -6,16 +6,19 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::HttpSource;
+use http::{HeaderValue, Request};
 use k8s_openapi::api::core::v1::Node;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::changes::Change;
+use crate::config::Config;
 use crate::network::cidr::Cidr;
 use crate::network::routes::Peers;
 use crate::node_status::Readiness;
 use crate::pod::context::Context;
-use crate::reflector::Change;
 
 /// Routes and firewall rules that someone removed are set again after this time.
 const RESYNC: Duration = Duration::from_secs(30);
@@ -27,6 +30,18 @@ const RETRY: Duration = Duration::from_millis(100);
 struct Place {
     cidrs: Vec<Cidr>,
     address: Option<IpAddr>,
+}
+
+/// Where the Nodes come from. A node may not list them, but it may ask for this view: its own Node, and the pod CIDRs and internal
+/// addresses of the others. A master of an older release ignores the header and sends whole Nodes.
+pub(crate) fn source(config: &Config) -> HttpSource {
+    let client = config.client.clone();
+    let service = tower::service_fn(move |mut request: Request<kube::client::Body>| {
+        request.headers_mut().insert("kontiki-view", HeaderValue::from_static("routes"));
+        let client = client.clone();
+        async move { client.send(request).await }
+    });
+    HttpSource::new(kube::Client::new(service, "default"))
 }
 
 /// Follows the Nodes until `shutdown`.

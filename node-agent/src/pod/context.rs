@@ -15,14 +15,15 @@ use super::field_ref::Facts;
 use super::host_files::ClusterDns;
 use super::resources::amount;
 use super::table::PodTable;
+use crate::changes::Change;
 use crate::config::Config;
 use crate::dns;
+use crate::fence::Fences;
 use crate::image::Images;
 use crate::network::PodNetwork;
 use crate::node_status::Amounts;
 use crate::options::Options;
 use crate::protection::Protection;
-use crate::reflector::Change;
 use crate::runtime::Runtime;
 use crate::volumes::Volumes;
 
@@ -30,6 +31,7 @@ use crate::volumes::Volumes;
 pub(crate) struct Context {
     pub(crate) config: Arc<Config>,
     pub(crate) admission: Admission,
+    pub(crate) fences: Fences,
     /// This node's own object, as the watch has brought it.
     pub(crate) node: watch::Receiver<Option<Node>>,
     pub(crate) options: Options,

@@ -14,7 +14,7 @@ use super::context::Context;
 use super::resize::Sizes;
 use super::table::Eviction;
 use super::worker::{self, Desired};
-use crate::reflector::Change;
+use crate::changes::Change;
 use crate::runtime::{Event, SandboxStatus};
 
 /// The workers of this node.

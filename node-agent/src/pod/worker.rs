@@ -2,6 +2,7 @@
 
 mod admission;
 mod credentials;
+mod fence;
 mod image;
 mod isolation;
 mod logs;
@@ -36,6 +37,7 @@ use super::worker_state::{Failure, Memory, ProbeState, Stop};
 use super::{is_host_network, runs};
 use crate::runtime::{ContainerState, ContainerStatus, SandboxState, SandboxStatus};
 pub(super) use admission::was_admitted;
+use fence::{FenceMemory, Permit};
 use report::{Reported, Reporter};
 
 /// How often volumes that come from the API are brought up to date.
@@ -126,6 +128,7 @@ struct Worker {
     uid: String,
     events: PodEvents,
     memory: Memory,
+    fence: FenceMemory,
     /// The newest status, whether or not the API has it.
     status: PodStatus,
     reporter: Reporter,
@@ -159,6 +162,7 @@ impl Worker {
             uid: super::uid(&pod).to_owned(),
             events: PodEvents::new(context.recorder.clone(), &pod),
             memory: Memory { failed: admission::failure(&status), ..Memory::recalled(&pod) },
+            fence: FenceMemory::default(),
             reporter: Reporter::new(&context.config.client, &pod, status.clone()),
             status,
             probes: Probes::new(programs),
@@ -177,11 +181,19 @@ impl Worker {
     /// Looks at everything once, says what is new and does what is due.
     async fn round(&mut self) -> Next {
         let desired = self.desired.borrow_and_update().clone();
-        let gone = desired.gone;
         if !self.judge(&desired).await {
             return Next::Wait(RETRY);
         }
         self.take_in(&desired);
+        match self.sync_fence(&desired).await {
+            Permit::Nothing => Next::Wait(RETRY),
+            permit => self.reconcile(desired, permit).await,
+        }
+    }
+
+    /// The round of an admitted pod, as far as its fence permits.
+    async fn reconcile(&mut self, desired: Desired, permit: Permit) -> Next {
+        let gone = desired.gone;
         let pod = self.resize(desired.pod).await;
         let sandbox = self.observe(&pod).await;
         let now = self.clock.now();
@@ -219,7 +231,8 @@ impl Worker {
             return Next::Again;
         }
         // The API learns the news while the node acts; only the end of the object must come after the last word.
-        let (last, first): (Vec<_>, Vec<_>) = plan.actions.into_iter().partition(|a| *a == Action::DeleteObject);
+        let actions = plan.actions.into_iter().filter(|action| permit.allows(action));
+        let (last, first): (Vec<_>, Vec<_>) = actions.partition(|a| *a == Action::DeleteObject);
         let mut reporter = std::mem::take(&mut self.reporter);
         let status = self.status.clone();
         let (reported, acted) = tokio::join!(reporter.report(&status, gone), self.act(&pod, first));
@@ -237,7 +250,8 @@ impl Worker {
         let mut pause = plan.wake.map_or(REFRESH, |wake| until(wake, self.clock.now()));
         let resize_waits = self.memory.resize.pending.is_some() || self.memory.resize.error.is_some();
         let resize_waits = resize_waits && self.memory.stopping_since.is_none();
-        if reported == Reported::Refused || acted == Acted::Failed || !last.is_empty() || resize_waits {
+        let waits = resize_waits || permit != Permit::All;
+        if reported == Reported::Refused || acted == Acted::Failed || !last.is_empty() || waits {
             pause = pause.min(RETRY);
         }
         Next::Wait(pause)

@@ -1,6 +1,11 @@
 //! One pod in the agent's memory: its containers' states, kept up to date by what its shim says.
 
-use std::{collections::BTreeMap, os::fd::OwnedFd, path::PathBuf, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    os::fd::OwnedFd,
+    path::PathBuf,
+    sync::{Arc, atomic::AtomicBool},
+};
 
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -25,6 +30,8 @@ pub(super) struct Pod {
     pub(super) resources: Mutex<Resources>,
     /// Held while something is made or removed, so that these never overlap in one pod.
     pub(super) changes: tokio::sync::Mutex<()>,
+    /// The shim may have a deadline, and so needs extensions.
+    pub(super) fence_armed: AtomicBool,
     state: Mutex<State>,
     events: broadcast::Sender<Event>,
 }
@@ -42,6 +49,12 @@ struct State {
     execs: BTreeMap<u64, oneshot::Sender<i32>>,
 }
 
+impl State {
+    fn sandbox_state(&self) -> SandboxState {
+        if self.shim.is_some() { SandboxState::Ready } else { SandboxState::Lost }
+    }
+}
+
 #[derive(Debug)]
 struct Container {
     record: ContainerRecord,
@@ -53,15 +66,19 @@ impl Pod {
         let (containers, execs) = (BTreeMap::new(), BTreeMap::new());
         let state = State { shim: None, complete: false, removing: false, containers, execs };
         let resources = Mutex::new(record.spec.resources.clone());
-        Self { record, dir, group, resources, changes: tokio::sync::Mutex::default(), state: Mutex::new(state), events }
+        let (changes, fence_armed) = Default::default();
+        Self { record, dir, group, resources, changes, fence_armed, state: Mutex::new(state), events }
     }
 
     pub(super) fn uid(&self) -> &str {
         &self.record.spec.uid
     }
 
-    pub(super) fn connected(&self, shim: Shim) {
-        self.state.lock().shim = Some(shim);
+    /// Connects under the lock, so that the loss of a dying shim is noted after its connection and not overwritten by it.
+    pub(super) fn connect(&self, connect: impl FnOnce() -> std::io::Result<Shim>) -> std::io::Result<()> {
+        let mut state = self.state.lock();
+        state.shim = Some(connect()?);
+        Ok(())
     }
 
     pub(super) fn complete(&self) {
@@ -124,13 +141,17 @@ impl Pod {
         state.containers.values().filter(runs).map(|container| container.record.id.clone()).collect()
     }
 
+    pub(super) fn sandbox_state(&self) -> SandboxState {
+        self.state.lock().sandbox_state()
+    }
+
     pub(super) fn status(&self) -> SandboxStatus {
         let state = self.state.lock();
         let mut containers: Vec<_> = state.containers.values().map(|container| self.status_of(container)).collect();
         containers.sort_by(|a, b| (&a.name, a.attempt).cmp(&(&b.name, b.attempt)));
         SandboxStatus {
             spec: SandboxSpec { resources: self.resources.lock().clone(), ..self.record.spec.clone() },
-            state: if state.shim.is_some() { SandboxState::Ready } else { SandboxState::Lost },
+            state: state.sandbox_state(),
             created_at: self.record.created_at,
             containers,
         }

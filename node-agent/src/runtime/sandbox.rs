@@ -5,7 +5,7 @@ use std::{
     fs, io,
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, atomic::Ordering},
 };
 
 use nix::mount::{MntFlags, MsFlags};
@@ -116,8 +116,7 @@ impl Runtime {
         let cgroups = Arc::clone(&self.inner.cgroups);
         let listener = Arc::new(PodListener { pod: Arc::downgrade(pod), cgroups });
         let stop = self.inner.stop.child_token();
-        pod.connected(Shim::connect(&pod.dir, listener, &self.inner.tasks, stop)?);
-        Ok(())
+        pod.connect(|| Shim::connect(&pod.dir, listener, &self.inner.tasks, stop))
     }
 
     /// Removes a pod with everything in it. Removing twice is fine.
@@ -211,7 +210,10 @@ impl Runtime {
             }
         };
         let alive = match state {
-            Ok(Reply::State { containers }) => containers,
+            Ok(Reply::State { containers, fence_armed }) => {
+                pod.fence_armed.store(fence_armed, Ordering::SeqCst);
+                containers
+            }
             Ok(Reply::Done | Reply::Started { .. } | Reply::Attached { .. } | Reply::Failed { .. }) | Err(_) => {
                 self.inner.cgroups.kill(&pod.group)?;
                 for record in records {

@@ -137,6 +137,7 @@ fn version(request: &Request) -> u32 {
         | Request::State
         | Request::Shutdown => 1,
         Request::Exec { .. } | Request::SignalExec { .. } | Request::Attach { .. } | Request::CloseStdin { .. } => 2,
+        Request::ArmFence { .. } | Request::ExtendFence { .. } | Request::DisarmFence => 4,
     }
 }
 

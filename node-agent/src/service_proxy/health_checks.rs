@@ -158,8 +158,8 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
+    use crate::changes::Change;
     use crate::pod::context::Services;
-    use crate::reflector::Change;
 
     /// A filter that can be told to fail.
     struct Told {

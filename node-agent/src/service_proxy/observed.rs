@@ -4,15 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
+use apimachinery::env::Surroundings;
+use client::HttpSource;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use kube::Api;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::frontends::{Backends, Frontend, Place, Protocol};
 use super::{Filter, Known, Services, follow};
-use crate::reflector;
+use crate::changes;
 
 /// By where a client connects to, over TCP: who answers there, one of them each time.
 pub type Destinations = BTreeMap<SocketAddrV4, BTreeSet<SocketAddrV4>>;
@@ -33,9 +34,11 @@ pub async fn observe_services(
     let (service, services) = mpsc::channel(CHANGES_MAX);
     let (slice, slices) = mpsc::channel(CHANGES_MAX);
     let (all, never) = (Services::default(), CancellationToken::new());
+    // No random back-off, so that a simulation can repeat a run.
+    let source = HttpSource::new(client).surrounded_by(Surroundings::new(apimachinery::clock::now, || 0));
     tokio::join!(
-        reflector::run(Api::<Service>::all(client.clone()), None, service),
-        reflector::run(Api::<EndpointSlice>::all(client), None, slice),
+        changes::follow::<Service>(source.clone(), service),
+        changes::follow::<EndpointSlice>(source, slice),
         follow(Observed(tell), Known::new(place), &all, (services, slices), never),
     );
 }

@@ -1,6 +1,6 @@
-//! The Kubernetes API as far as an agent uses it: objects by path in memory, with watches. It checks nothing.
+//! The Kubernetes API as far as an agent uses it: objects by path in memory, with watches. It checks only versions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 
@@ -25,6 +25,11 @@ struct State {
     /// Path of the object to the object.
     objects: BTreeMap<String, Value>,
     revision: u64,
+    unreachable: bool,
+    /// Objects whose changes no watch is told of.
+    hidden: BTreeSet<String>,
+    /// Patches that were refused for their resource version, by object.
+    conflicts: BTreeMap<String, usize>,
 }
 
 impl FakeApi {
@@ -43,6 +48,33 @@ impl FakeApi {
 
     pub(crate) fn get(&self, path: &str) -> Option<Value> {
         self.state.lock().unwrap().objects.get(path).cloned()
+    }
+
+    /// While it is not reachable, every request fails.
+    pub(crate) fn set_reachable(&self, reachable: bool) {
+        self.state.lock().unwrap().unreachable = !reachable;
+    }
+
+    pub(crate) fn hide_changes(&self, path: &str) {
+        self.state.lock().unwrap().hidden.insert(path.to_owned());
+    }
+
+    pub(crate) fn conflicts(&self, path: &str) -> usize {
+        self.state.lock().unwrap().conflicts.get(path).copied().unwrap_or_default()
+    }
+
+    /// The code and reason with which a request is refused.
+    fn refusal(&self, path: &str, body: &Value) -> Option<(u16, &'static str)> {
+        let mut state = self.state.lock().unwrap();
+        if state.unreachable {
+            return Some((503, "ServiceUnavailable"));
+        }
+        let (path, version) = (path.trim_end_matches("/status"), body["metadata"]["resourceVersion"].as_str()?);
+        if state.objects.get(path)?["metadata"]["resourceVersion"] == version {
+            return None;
+        }
+        *state.conflicts.entry(path.to_owned()).or_default() += 1;
+        Some((409, "Conflict"))
     }
 
     /// The reasons of all Events about the object of that name.
@@ -100,7 +132,9 @@ impl FakeApi {
             _ => state.objects.insert(path.to_owned(), object.clone()),
         };
         let event = json!({ "type": kind, "object": object }).to_string();
-        self.changes.send((path.to_owned(), event)).ok();
+        if !state.hidden.contains(path) {
+            self.changes.send((path.to_owned(), event)).ok();
+        }
         object
     }
 
@@ -110,6 +144,9 @@ impl FakeApi {
         let body: Value = serde_json::from_slice(&body).unwrap_or_default();
         let path = parts.uri.path();
         let query = parts.uri.query().unwrap_or_default();
+        if let Some((code, reason)) = self.refusal(path, &body) {
+            return failure(code, reason);
+        }
         let answer = match parts.method {
             Method::GET if query.contains("watch=true") => return self.watch(path),
             Method::GET if is_collection(path) => Some(self.list(path)),
@@ -122,13 +159,7 @@ impl FakeApi {
             Method::DELETE => self.remove(path),
             _ => None,
         };
-        let missing = || {
-            json!({ "kind": "Status", "apiVersion": "v1", "status": "Failure", "message": "not found",
-                "reason": "NotFound", "code": 404 })
-        };
-        let code = if answer.is_some() { 200 } else { 404 };
-        let text = answer.unwrap_or_else(missing).to_string();
-        Response::builder().status(code).body(Answer::from(text)).unwrap()
+        answer.map_or_else(|| failure(404, "NotFound"), |answer| Response::new(Answer::from(answer.to_string())))
     }
 
     fn list(&self, path: &str) -> Value {
@@ -148,6 +179,11 @@ impl FakeApi {
         });
         Response::new(Answer::new(StreamBody::new(changes)))
     }
+}
+
+fn failure(code: u16, reason: &str) -> Response<Answer> {
+    let status = json!({ "kind": "Status", "apiVersion": "v1", "status": "Failure", "message": reason, "reason": reason, "code": code });
+    Response::builder().status(code).body(Answer::from(status.to_string())).unwrap()
 }
 
 const COLLECTIONS: [&str; 5] = ["endpointslices", "events", "nodes", "pods", "services"];
@@ -170,10 +206,25 @@ fn merge(target: &mut Value, patch: &Value) {
                     Value::Null => {
                         target.remove(key);
                     }
+                    Value::Array(conditions) if key == "conditions" => {
+                        merge_conditions(target.entry(key).or_insert(json!([])), conditions);
+                    }
                     value => merge(target.entry(key).or_insert(Value::Null), value),
                 }
             }
         }
         (target, patch) => *target = patch.clone(),
     }
+}
+
+/// By their type, as a strategic merge patch does.
+fn merge_conditions(target: &mut Value, patch: &[Value]) {
+    let conditions = target.as_array_mut().unwrap();
+    for condition in patch {
+        match conditions.iter_mut().find(|known| known["type"] == condition["type"]) {
+            Some(known) => merge(known, condition),
+            None => conditions.push(condition.clone()),
+        }
+    }
+    conditions.retain(|condition| condition["$patch"] != "delete");
 }

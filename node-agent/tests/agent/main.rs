@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod fake_api;
+mod lost_cluster;
 mod protection;
 mod sidecars;
 
@@ -32,6 +33,7 @@ struct Host {
     api: FakeApi,
     agent: Option<(CancellationToken, JoinHandle<()>)>,
     ended: bool,
+    lease_duration: Duration,
 }
 
 impl Drop for Host {
@@ -55,7 +57,12 @@ impl Drop for Host {
 
 impl Host {
     fn new() -> Self {
-        let mut host = Self { dir: tempfile::tempdir().unwrap(), api: FakeApi::new(), agent: None, ended: false };
+        Self::with_lease_duration(Duration::from_secs(10))
+    }
+
+    fn with_lease_duration(lease_duration: Duration) -> Self {
+        let mut host =
+            Self { dir: tempfile::tempdir().unwrap(), api: FakeApi::new(), agent: None, ended: false, lease_duration };
         host.start();
         host
     }
@@ -84,7 +91,7 @@ impl Host {
             labels: BTreeMap::new(),
             max_pods: 110,
             lease_renewal: Duration::from_millis(200),
-            lease_duration: Duration::from_secs(10),
+            lease_duration: self.lease_duration,
         }
     }
 

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests fail like tests")]
 
 mod exec;
+mod fence;
 mod harness;
 mod images;
 mod isolation;

@@ -4,6 +4,7 @@ use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 
+use crate::api_errors::is_unauthorized;
 use crate::pod::status;
 
 /// What became of a report.
@@ -74,6 +75,7 @@ impl Reporter {
             }
             // Nobody wants the status any more.
             Err(kube::Error::Api(answer)) if answer.code == 404 => Reported::Accepted,
+            Err(error) if is_unauthorized(&error) => Reported::Refused,
             Err(error) => {
                 tracing::warn!(%error, pod = target.name, namespace = target.namespace, "cannot report a pod's status");
                 Reported::Refused
@@ -89,6 +91,7 @@ impl Reporter {
         match target.pods.delete(&target.name, &parameters).await {
             Ok(_) => true,
             Err(kube::Error::Api(answer)) if matches!(answer.code, 404 | 409) => true,
+            Err(error) if is_unauthorized(&error) => false,
             Err(error) => {
                 tracing::warn!(%error, pod = target.name, namespace = target.namespace, "cannot remove a pod's object");
                 false
@@ -97,6 +100,6 @@ impl Reporter {
     }
 }
 
-fn revision(pod: &Pod) -> u64 {
+pub(super) fn revision(pod: &Pod) -> u64 {
     pod.metadata.resource_version.as_ref().and_then(|version| version.parse().ok()).unwrap_or(0)
 }

@@ -1,0 +1,74 @@
+//! Logs a request that keeps failing once, and not at every retry.
+
+use std::collections::BTreeSet;
+
+/// Errors differ by the master that was tried. Beyond this many, all are forgotten.
+const REMEMBERED_MAX: usize = 32;
+
+/// The errors of one repeated request since it last succeeded.
+pub(crate) struct ErrorLog {
+    /// What the request does: "renew the node's lease".
+    what: &'static str,
+    logged: BTreeSet<String>,
+}
+
+impl ErrorLog {
+    pub(crate) fn new(what: &'static str) -> Self {
+        Self { what, logged: BTreeSet::new() }
+    }
+
+    /// Logs the error unless it has been logged already.
+    pub(crate) fn failed(&mut self, error: &kube::Error) {
+        let what = self.what;
+        match error {
+            // The master's message says why, and what to do.
+            kube::Error::Api(status) if is_unauthorized(error) => {
+                if self.is_new(&status.message) {
+                    let why = status.message.as_str();
+                    tracing::error!(why, "the cluster refuses this node's identity; its pods are left as they are");
+                }
+            }
+            error => {
+                if self.is_new(&error.to_string()) {
+                    tracing::warn!(%error, "cannot {what}; retrying");
+                }
+            }
+        }
+    }
+
+    /// Logs the recovery, if there was an error.
+    pub(crate) fn succeeded(&mut self) {
+        if !std::mem::take(&mut self.logged).is_empty() {
+            tracing::info!("can {} again", self.what);
+        }
+    }
+
+    fn is_new(&mut self, message: &str) -> bool {
+        if self.logged.len() == REMEMBERED_MAX && !self.logged.contains(message) {
+            self.logged.clear();
+        }
+        self.logged.insert(message.to_owned())
+    }
+}
+
+/// Whether the node's certificate was refused. Registration and lease renewal log that; other requests need not.
+pub(crate) fn is_unauthorized(error: &kube::Error) -> bool {
+    matches!(error, kube::Error::Api(status) if status.code == 401)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_is_new_once_until_the_request_succeeds() {
+        let mut log = ErrorLog::new("test");
+        assert_eq!(["a", "b", "a", "b"].map(|message| log.is_new(message)), [true, true, false, false]);
+        log.succeeded();
+        assert!(log.is_new("a"));
+        for number in 0..100 {
+            log.is_new(&number.to_string());
+        }
+        assert!(log.logged.len() <= REMEMBERED_MAX);
+    }
+}

@@ -1,0 +1,82 @@
+//! The agent loses the cluster and finds it again.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use testing::eventually;
+
+use crate::{Host, PATIENCE, demo, is_ready, on_a_host, path};
+
+const NODE: &str = "/api/v1/nodes/n1";
+const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/n1";
+
+fn is_armed(pod: &Value) -> bool {
+    let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
+    conditions.any(|condition| condition["type"] == "kontiki.io/FenceArmed" && condition["status"] == "True")
+}
+
+fn annotation(value: &str) -> Value {
+    json!({ "metadata": { "annotations": { "kontiki.io/fence": value } } })
+}
+
+async fn serves(host: &Host, name: &str) -> bool {
+    let ip: IpAddr = host.pod(name)["status"]["podIP"].as_str().unwrap().parse().unwrap();
+    tokio::net::TcpStream::connect((ip, 8080)).await.is_ok()
+}
+
+async fn until(what: &str, holds: impl AsyncFn() -> bool) {
+    eventually(PATIENCE, async || if holds().await { Ok(()) } else { Err(what) }).await;
+}
+
+#[test]
+fn fenced_pods_are_killed_and_start_again_only_if_the_api_still_has_them() {
+    on_a_host(|| async {
+        // A fence lasts three lease durations.
+        let host = Host::with_lease_duration(Duration::from_secs(2));
+        let pods = [("returns", "true"), ("moved", "true"), ("added", "false"), ("removed", "true"), ("odd", "yes")];
+        for (name, value) in pods {
+            let mut pod = annotation(value);
+            pod["metadata"]["name"] = json!(name);
+            pod["spec"] = json!({ "nodeName": "n1", "containers": [demo(&["serve"])] });
+            host.api.create("/api/v1/namespaces/shop/pods", pod);
+        }
+        for (name, value) in pods {
+            assert_eq!(is_armed(&host.until(name, "ready", is_ready).await), value == "true", "{name}");
+        }
+        until("an Event", async || host.api.reasons("odd").contains(&"InvalidFence".to_owned())).await;
+        host.api.patch(&path("added"), &annotation("true"));
+        host.api.patch(&path("removed"), &annotation("false"));
+        host.until("added", "armed", is_armed).await;
+        host.until("removed", "disarmed", |pod| !is_armed(pod)).await;
+        let lease = host.api.get(LEASE).unwrap();
+        assert_eq!(lease["metadata"]["annotations"]["kontiki.io/fence-renew-time"], lease["spec"]["renewTime"]);
+
+        host.api.set_reachable(false);
+        for name in ["returns", "moved", "added"] {
+            until("the fence kills the pod", async || !serves(&host, name).await).await;
+        }
+        // The control plane gives one up, and the agent's watch does not hear of it.
+        host.api.hide_changes(&path("moved"));
+        host.api.delete_gracefully(&path("moved"), 30);
+        let conflicts = host.api.conflicts(&path("moved"));
+        host.api.set_reachable(true);
+        for name in ["returns", "added"] {
+            until("the pod starts again", async || serves(&host, name).await).await;
+            until("an Event", async || host.api.reasons(name).contains(&"Fenced".to_owned())).await;
+        }
+        until("the agent asks twice", async || host.api.conflicts(&path("moved")) >= conflicts + 2).await;
+        assert!(!serves(&host, "moved").await, "started from stale state");
+        for name in ["removed", "odd"] {
+            assert!(serves(&host, name).await, "{name}");
+            assert_eq!(host.pod(name)["status"]["containerStatuses"][0]["restartCount"], 0, "{name}");
+        }
+
+        // With a valid identity, a deleted Node is registered again, though the watch misses the deletion.
+        host.api.hide_changes(NODE);
+        host.api.remove(NODE);
+        host.api.remove(LEASE);
+        until("the node is back", async || host.api.get(NODE).is_some() && host.api.get(LEASE).is_some()).await;
+        host.end().await;
+    });
+}
