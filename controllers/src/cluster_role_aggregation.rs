@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use client::Key;
+use client::matching::label_selector;
 use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::json;
@@ -55,7 +56,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
 }
 
 fn selects(selector: &LabelSelector, labels: Option<&BTreeMap<String, String>>) -> bool {
-    meta::selector(selector).is_some_and(|selector| {
+    label_selector(selector).is_some_and(|selector| {
         labels.map_or_else(
             || meta::selects_labels(&selector, &BTreeMap::new()),
             |labels| meta::selects_labels(&selector, labels),

@@ -6,6 +6,7 @@
 //! in an annotation of the pod, so that the wait before the next one survives a change of leaders.
 
 use client::Key;
+use client::matching::label_selector;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use serde_json::json;
@@ -88,7 +89,7 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
     let daemon_set = view.daemon_set;
     let owner = owner(daemon_set);
-    let Some(selector) = meta::selector(&daemon_set.spec.selector) else { return plan };
+    let Some(selector) = label_selector(&daemon_set.spec.selector) else { return plan };
     if selector.is_everything() {
         let message = "This daemon set is selecting all pods. A non-empty selector is required.";
         plan.notes.push(warning(&owner.about(), "SelectingAll", message));
@@ -201,7 +202,7 @@ fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     }
     for entry in occurrence.caches.of(&DAEMON_SETS).in_namespace(&occurrence.key.namespace) {
         let daemon_set: Option<DaemonSet> = decode(&DAEMON_SETS, &entry);
-        let selector = daemon_set.and_then(|daemon_set| meta::selector(&daemon_set.spec.selector));
+        let selector = daemon_set.and_then(|daemon_set| label_selector(&daemon_set.spec.selector));
         if selector.is_some_and(|selector| meta::selects(&selector, after.object.header())) {
             wake(Item::new(DAEMON_SETS, Key::of(&entry.object)));
         }

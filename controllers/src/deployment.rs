@@ -5,6 +5,7 @@
 //! `kubectl rollout` reads them. Rollback is kubectl's: it patches the template, and an equal old ReplicaSet becomes new.
 
 use apimachinery::env::Planted;
+use client::matching::label_selector;
 use client::{Key, Resource};
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet};
@@ -63,7 +64,7 @@ struct Sets<'a> {
 pub fn reconcile(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
     let spec = &view.deployment.spec;
-    let Some(selector) = meta::selector(&spec.selector).filter(|selector| !selector.is_everything()) else {
+    let Some(selector) = label_selector(&spec.selector).filter(|selector| !selector.is_everything()) else {
         return plan;
     };
     let (owned, claims) = claim(view, &selector);

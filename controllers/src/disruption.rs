@@ -10,6 +10,7 @@ use std::time::Duration;
 use apimachinery::int_or_string::Rounding;
 use apimachinery::stored::StoredObject;
 use client::Key;
+use client::matching::label_selector;
 use jiff::Timestamp;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -107,7 +108,7 @@ pub(crate) fn digest(budget: &StoredObject) -> Digest {
     match client::cache::decode::<PodDisruptionBudget>(budget) {
         Ok(budget) => {
             let selector = budget.spec.and_then(|spec| spec.selector);
-            Digest::Budget(selector.and_then(|selector| meta::selector(&selector)))
+            Digest::Budget(selector.and_then(|selector| label_selector(&selector)))
         }
         Err(error) => {
             tracing::error!(name = %budget.header().name, %error, "a disruption budget could not be read");

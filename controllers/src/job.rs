@@ -10,6 +10,7 @@
 //! difference: the waits after failures ([`backoff`]) are read off the pods and survive a change of leaders.
 
 use client::Key;
+use client::matching::label_selector;
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use serde_json::json;
@@ -121,7 +122,7 @@ fn owner(job: &Job) -> Owner<'_> {
 /// The pods that are its own, and the patches that make or unmake others so.
 fn claim<'a>(view: &View<'a>, spec: &JobSpec) -> (Vec<&'a JobPod<'a>>, Vec<Act>) {
     let (mut owned, mut claims) = (Vec::new(), Vec::new());
-    let Some(selector) = spec.selector.as_ref().and_then(meta::selector) else { return (owned, claims) };
+    let Some(selector) = spec.selector.as_ref().and_then(label_selector) else { return (owned, claims) };
     let owner = owner(view.job);
     for pod in view.pods {
         let object = pod.view.object;
@@ -177,7 +178,7 @@ fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     }
     for entry in occurrence.caches.of(&JOBS).in_namespace(&occurrence.key.namespace) {
         let job: Option<Job> = decode(&JOBS, &entry);
-        let selector = job.and_then(|job| meta::selector(job.spec?.selector.as_ref()?));
+        let selector = job.and_then(|job| label_selector(job.spec?.selector.as_ref()?));
         if selector.is_some_and(|selector| meta::selects(&selector, after.object.header())) {
             wake(Item::new(JOBS, Key::of(&entry.object)));
         }

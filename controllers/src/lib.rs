@@ -16,8 +16,8 @@
 //! | [`job`] | jobs, their pods | pods, job status |
 //! | [`namespace`] | namespaces, deletions inside a terminating one | deletes contents, finalizes |
 //! | [`node_ipam`] | nodes | `spec.podCIDR(s)` |
-//! | [`node_lifecycle`] | nodes, their leases, their pods | conditions, taints, evictions |
-//! | [`pod_gc`] | nodes, pods | deletes pods of nodes that are gone |
+//! | [`node_lifecycle`] | nodes, their leases, their pods | conditions, taints, evictions; removes fenced pods |
+//! | [`pod_gc`] | nodes, pods | deletes pods of nodes that are gone or out of service |
 //! | [`pv_protection`] | volumes | the finalizer of those that are bound |
 //! | [`pvc_protection`] | claims, pods on their way out | the finalizer of those that pods use |
 //! | [`replica_set`] | replica sets, pods | pods, replica set status |

@@ -6,7 +6,8 @@
 //! Each node's conditions and NoSchedule taints are decided by itself; the NoExecute taints by all nodes together (`disruption.rs`).
 //! Eviction follows the NoExecute taints and the pods' tolerations. On an unreachable node nobody confirms the end of a
 //! pod: when its grace is over it is removed by force, so that its replacement is no longer counted beside it. Pods of a
-//! StatefulSet are not: another one would be made of the same name while the first may still run, so they stay on their way out.
+//! StatefulSet are not: another one would be made of the same name while the first may still run, so they stay Terminating.
+//! A pod that asks for a fence is removed only when that has killed it (`fence.rs`).
 
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ use crate::shared::meta;
 
 mod disruption;
 mod eviction;
+mod fence;
 mod taints;
 
 /// The name in the item that stands for all nodes together; no node has it.
@@ -47,7 +49,7 @@ pub static CONTROLLER: Controller = Controller {
         Watch { resource: Some(PODS), keys: of_pod },
     ],
     reconcile: |context, item| match &*item.key.name {
-        ALL_NODES => gather_all(context),
+        ALL_NODES => with_all_nodes(context, disruption::reconcile),
         _ => gather(context, item).unwrap_or_default(),
     },
 };
@@ -146,24 +148,37 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let well = readiness(&node) == "True" && taints::no_execute(&node).next().is_none();
     let pods = if well { Vec::new() } else { pods_on(context, &item.key.name) };
     let gives_up_named = context.surroundings.has(Planted::GiveUpNamedPods);
-    Some(reconcile(&View {
+    let silent_for = silent_for(context, &entry);
+    let mut plan = reconcile(&View {
         node: &node,
-        silent_for: silent_for(context, &entry),
+        silent_for,
         // The planted bug is hasty too: under faults, few leaders last a whole grace period.
         grace: context.settings.node_grace / if gives_up_named { 3 } else { 1 },
         pods: &pods,
         eviction_after: context.settings.eviction_after,
         gives_up_named,
         now: context.now,
-    }))
+    });
+    if silent_for >= context.settings.node_grace
+        && let Some(entry) = caches.get(&LEASES, &Key::new(LEASE_NAMESPACE, item.key.name.clone()))
+        && let Some(lease) = decode(&LEASES, &entry)
+    {
+        let lease_age = context.instant.saturating_duration_since(entry.received);
+        let has_healthy_node = &|| with_all_nodes(context, |all| all.nodes.iter().any(|one| all.is_settled(one)));
+        fence::plan(
+            &mut plan,
+            &fence::View { pods: &pods, lease: &lease, lease_age, has_healthy_node, now: context.now },
+        );
+    }
+    Some(plan)
 }
 
-fn gather_all(context: &Context<'_>) -> Plan {
+fn with_all_nodes<T>(context: &Context<'_>, decide: fn(&disruption::View<'_>) -> T) -> T {
     let observe = |entry: &Cached| {
         Some(disruption::Observed { node: decode(&NODES, entry)?, silent_for: silent_for(context, entry) })
     };
     let nodes: Vec<_> = context.caches.of(&NODES).list().iter().filter_map(observe).collect();
-    disruption::reconcile(&disruption::View {
+    decide(&disruption::View {
         nodes: &nodes,
         watching_for: context.instant.saturating_duration_since(context.watching_since),
         grace: context.settings.node_grace,

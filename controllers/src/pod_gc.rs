@@ -1,22 +1,30 @@
-//! Pods of nodes that are gone are removed: nobody else will ever finish their deletion.
+//! Pod GC: removes the pods of deleted nodes and the Terminating pods of out-of-service nodes. No agent will finish their deletion.
 //!
 //! Whether the node is gone is confirmed by the store: the pod may have been bound to a node so new that the cache of
 //! nodes does not show it yet.
 
 use client::Key;
+use k8s_openapi::api::core::v1::{Node, Pod};
+use serde_json::json;
 
 use crate::replica_set::{PodView, views};
 use crate::runtime::caches::resources::{NODES, PODS};
-use crate::runtime::caches::{Cached, Digest};
+use crate::runtime::caches::{Cached, Digest, decode};
 use crate::runtime::plan::{Act, Action, Confirm, Pace, Plan};
 use crate::runtime::{Context, Controller, Item, Occurrence, Watch};
+use crate::shared::forced_deletion::{self, DISRUPTION_TARGET, delete_gracefully, delete_now, disrupted, fence_wait};
+use crate::shared::pod_digest::condition;
+
+/// By this taint an administrator says that a node which is not ready has been shut down.
+const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
+const REASON: &str = "DeletionByPodGC";
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {
     name: "pod_gc",
     component: "pod-garbage-collector",
     workers: 2,
-    watches: &[Watch { resource: Some(PODS), keys: scheduled }, Watch { resource: Some(NODES), keys: of_gone_node }],
+    watches: &[Watch { resource: Some(PODS), keys: scheduled }, Watch { resource: Some(NODES), keys: of_node }],
     reconcile: |context, item| gather(context, item).unwrap_or_default(),
 };
 
@@ -58,23 +66,80 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let entry: Cached = context.caches.get(&PODS, &item.key)?;
     let entries = [entry];
     let pod = *views(&entries).first()?;
-    let node_exists = context.caches.get(&NODES, &Key::new("", &*pod.digest.node)).is_some();
-    Some(reconcile(&View { pod, node_exists }))
+    let node = context.caches.get(&NODES, &Key::new("", &*pod.digest.node));
+    if pod.digest.deletion.is_some() && node.as_ref().is_some_and(is_out_of_service) {
+        return Some(remove(&decode(&PODS, &entries[0])?));
+    }
+    if node.is_none()
+        && !pod.digest.node.is_empty()
+        && !pod.digest.is_finished()
+        && let Some(fenced) = decode(&PODS, &entries[0]).filter(forced_deletion::wants_fence)
+    {
+        return Some(await_fence(context, &fenced, &entries[0], &pod.digest.node));
+    }
+    Some(reconcile(&View { pod, node_exists: node.is_some() }))
+}
+
+fn remove(pod: &Pod) -> Plan {
+    let mut plan = Plan::default();
+    if !forced_deletion::is_removed(pod) {
+        plan.step(Pace::Together, forced_deletion::fail(pod, json!({})).into_iter().map(Act::from).collect());
+        plan.act(delete_now(pod));
+    }
+    plan
+}
+
+/// The node may have renewed its Lease until it was deleted, which revoked its certificate. So a fenced pod is marked, and removed
+/// when it has stayed unchanged for a whole fence timeout.
+fn await_fence(context: &Context<'_>, pod: &Pod, entry: &Cached, node: &str) -> Plan {
+    let mut plan = Plan::default();
+    let gone = Action::Confirm(Confirm::Absent { resource: NODES, key: Key::new("", node), uid: None });
+    let target = pod.status.as_ref().and_then(|status| condition(status, DISRUPTION_TARGET));
+    let is_marked = target.is_some_and(|target| target.reason.as_deref() == Some(REASON));
+    if !is_marked || pod.metadata.deletion_timestamp.is_none() {
+        plan.act(gone);
+        plan.act(forced_deletion::patch_status(
+            pod,
+            &disrupted(pod, REASON, "PodGC: node no longer exists", context.now),
+        ));
+        plan.act(delete_gracefully(pod));
+        return plan;
+    }
+    let waited = context.instant.saturating_duration_since(entry.received);
+    let left = fence_wait(context.settings.node_grace).saturating_sub(waited);
+    if left.is_zero() {
+        plan.act(gone);
+        plan.steps.extend(remove(pod).steps);
+    } else {
+        plan.wake(left);
+    }
+    plan
+}
+
+/// Not ready, and tainted as shut down with any effect.
+fn is_out_of_service(entry: &Cached) -> bool {
+    let Some(node): Option<Node> = decode(&NODES, entry) else { return false };
+    let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    taints.any(|taint| taint.key == OUT_OF_SERVICE) && !conditions.any(|it| it.type_ == "Ready" && it.status == "True")
 }
 
 fn scheduled(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    if let Some(after) = occurrence.after {
-        let Digest::Pod(digest) = &after.projection else { return };
-        let on_node = !digest.node.is_empty();
-        let node_exists = on_node && occurrence.caches.get(&NODES, &Key::new("", &*digest.node)).is_some();
-        if (on_node && !node_exists) || (!on_node && digest.deletion.is_some()) {
-            wake(Item::new(PODS, occurrence.key.clone()));
-        }
+    let Some(Digest::Pod(digest)) = occurrence.after.map(|after| &after.projection) else { return };
+    let is_terminating = digest.deletion.is_some();
+    let is_garbage = if digest.node.is_empty() {
+        is_terminating
+    } else {
+        let node = occurrence.caches.get(&NODES, &Key::new("", &*digest.node));
+        node.is_none_or(|node| is_terminating && is_out_of_service(&node))
+    };
+    if is_garbage {
+        wake(Item::new(PODS, occurrence.key.clone()));
     }
 }
 
-fn of_gone_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    if occurrence.after.is_some() {
+fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    if occurrence.after.is_some_and(|node| !is_out_of_service(node)) {
         return;
     }
     for entry in occurrence.caches.of(&PODS).list() {
@@ -89,7 +154,7 @@ mod tests {
     use expect_test::expect;
 
     use super::CONTROLLER;
-    use crate::testing::check;
+    use crate::testing::{caches, check, check_after, plan_for};
 
     const POD: &str = "{apiVersion: v1, kind: Pod, metadata: {name: p, namespace: a, uid: u1}, spec: {nodeName: gone}}";
 
@@ -113,6 +178,60 @@ mod tests {
             nothing to do
         "#]],
         );
+    }
+
+    const TERMINATING: &str = ", deletionTimestamp: '2026-01-01T01:00:00Z'";
+
+    fn pod(metadata: &str, status: &str) -> String {
+        format!(
+            "{{apiVersion: v1, kind: Pod, metadata: {{name: p, namespace: a, uid: u1{metadata}}}, spec: {{nodeName: n1}}, status: {{{status}}}}}"
+        )
+    }
+
+    #[test]
+    fn terminating_pods_of_a_node_that_is_not_ready_and_out_of_service_are_removed() {
+        let given = |metadata: &str, taint: &str, ready: &str| {
+            let spec = format!("spec: {{taints: [{{key: node.kubernetes.io/{taint}, effect: NoSchedule}}]}}");
+            let status = format!("status: {{conditions: [{{type: Ready, status: '{ready}'}}]}}");
+            format!(
+                "{}\n---\n{{apiVersion: v1, kind: Node, metadata: {{name: n1}}, {spec}, {status}}}",
+                pod(metadata, "")
+            )
+        };
+        for ready in ["Unknown", "False"] {
+            let removed = expect![[r#"
+                patch pods/status a/p {"metadata":{"resourceVersion":"10"},"status":{"phase":"Failed"}}
+                delete pods a/p grace=0s
+            "#]];
+            check(&CONTROLLER, "pods a/p", &given(TERMINATING, "out-of-service", ready), removed);
+        }
+        for kept in [
+            given(TERMINATING, "out-of-service", "True"),
+            given(TERMINATING, "unreachable", "Unknown"),
+            given("", "out-of-service", "Unknown"),
+        ] {
+            assert!(plan_for(&caches(&kept), &CONTROLLER, "pods a/p").steps.is_empty(), "{kept}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_fenced_pod_of_a_deleted_node_is_removed_when_its_fence_has_expired() {
+        let fenced = ", annotations: {kontiki.io/fence: 'true'}";
+        let marking =
+            plan_for(&caches(&pod(&format!("{fenced}{TERMINATING}"), "")), &CONTROLLER, "pods a/p").to_string();
+        assert!(marking.contains("DeletionByPodGC") && marking.ends_with("delete pods a/p\n"), "{marking}");
+        let condition = "conditions: [{type: DisruptionTarget, status: 'True', reason: DeletionByPodGC}]";
+        let marked = pod(&format!("{fenced}{TERMINATING}"), condition);
+        let waits = expect![[r#"
+            wake after 1s
+        "#]];
+        check_after(34, &CONTROLLER, "pods a/p", &marked, waits);
+        let removed = expect![[r#"
+            confirm nodes n1  is gone
+            patch pods/status a/p {"metadata":{"resourceVersion":"10"},"status":{"phase":"Failed"}}
+            delete pods a/p grace=0s
+        "#]];
+        check_after(35, &CONTROLLER, "pods a/p", &marked, removed);
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use apimachinery::selector::LabelSelector;
 use apimachinery::stored::{Header, StoredObject};
+use client::matching::label_selector;
 use client::{Key, Resource};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::ReplicaSet;
@@ -73,7 +74,7 @@ impl PodView<'_> {
 pub fn reconcile(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
     let replica_set = view.replica_set;
-    let Some(selector) = meta::selector(&replica_set.spec.selector) else {
+    let Some(selector) = label_selector(&replica_set.spec.selector) else {
         return plan;
     };
     let (owned, claims) = claim(view, &selector);
@@ -259,7 +260,7 @@ fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
 
 fn may_adopt(resource: &Resource, entry: &Cached, pod: &Header) -> bool {
     let replica_set: Option<ReplicaSet> = decode(resource, entry);
-    let selector = replica_set.and_then(|replica_set| meta::selector(&replica_set.spec.selector));
+    let selector = replica_set.and_then(|replica_set| label_selector(&replica_set.spec.selector));
     selector.is_some_and(|selector| meta::selects(&selector, pod))
 }
 

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use client::Key;
+use client::matching::label_selector;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{
     ControllerRevision, RollingUpdateStatefulSetStrategy, StatefulSet, StatefulSetSpec, StatefulSetUpdateStrategy,
@@ -89,7 +90,7 @@ enum Next {
 /// Decides.
 pub fn reconcile(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
-    let Some(selector) = meta::selector(&view.stateful_set.spec.selector).filter(|it| !it.is_everything()) else {
+    let Some(selector) = label_selector(&view.stateful_set.spec.selector).filter(|it| !it.is_everything()) else {
         return plan;
     };
     let own = ownership::claim(view, &selector);

@@ -43,6 +43,11 @@ pub(crate) fn plan_for(caches: &Caches, controller: &Controller, item: &str) -> 
     reconcile(0, controller, item, caches, None)
 }
 
+/// The same, for a leader that has been watching since then.
+pub(crate) fn plan_since(caches: &Caches, controller: &Controller, item: &str, since: Instant) -> Plan {
+    reconcile_between((since, Instant::now()), controller, item, caches, None)
+}
+
 fn plan(seconds: u64, controller: &Controller, item: &str, given: &str, last_failure: Option<Failure>) -> String {
     reconcile(seconds, controller, item, &caches(given), last_failure).to_string()
 }
@@ -54,15 +59,25 @@ fn reconcile(
     caches: &Caches,
     last_failure: Option<Failure>,
 ) -> Plan {
+    // In the future of the objects' arrival, so that times come out whole.
     let begin = Instant::now();
+    reconcile_between((begin, begin + Duration::from_secs(seconds)), controller, item, caches, last_failure)
+}
+
+fn reconcile_between(
+    (watching_since, instant): (Instant, Instant),
+    controller: &Controller,
+    item: &str,
+    caches: &Caches,
+    last_failure: Option<Failure>,
+) -> Plan {
     let context = Context {
         caches,
         surroundings: &Surroundings::real(),
         settings: &settings(),
         now: NOW.parse::<Timestamp>().unwrap(),
-        instant: begin + Duration::from_secs(seconds),
-        // In the future of the objects' arrival, so that times come out whole.
-        watching_since: begin,
+        instant,
+        watching_since,
         seed: 7,
         last_failure,
     };

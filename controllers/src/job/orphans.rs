@@ -1,6 +1,7 @@
 //! Pods whose Job is gone: nobody will count them, so nothing keeps them.
 
 use client::Key;
+use client::matching::label_selector;
 use k8s_openapi::api::batch::v1::Job;
 
 use super::{KIND, labels, pods, untrack};
@@ -48,7 +49,7 @@ pub(super) fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
             let jobs = context.caches.of(&JOBS).in_namespace(&item.key.namespace);
             let adopts = |entry: &Cached| {
                 let job: Option<Job> = crate::runtime::caches::decode(&JOBS, entry);
-                let selector = job.and_then(|job| meta::selector(job.spec?.selector.as_ref()?));
+                let selector = job.and_then(|job| label_selector(job.spec?.selector.as_ref()?));
                 selector.is_some_and(|selector| meta::selects(&selector, pod.view.object.header()))
             };
             if jobs.iter().any(adopts) {

@@ -59,8 +59,8 @@ pub(super) fn reconcile(view: &View<'_>) -> Plan {
         return plan;
     }
     // Nodes get a whole grace period after this master began to watch, and after the first of them came back from a full disruption.
-    let is_settled = |one: &&Observed| view.is_healthy(one) && !view.became_ready_lately(&one.node);
-    let may_evict = view.watching_for >= view.grace && (counted.is_empty() || counted.iter().any(is_settled));
+    let may_evict =
+        view.watching_for >= view.grace && (counted.is_empty() || counted.iter().any(|one| view.is_settled(one)));
     let mut zones: BTreeMap<_, Vec<&Observed>> = BTreeMap::new();
     for one in view.nodes {
         zones.entry(zone(&one.node)).or_default().push(one);
@@ -83,6 +83,11 @@ impl View<'_> {
     /// Nodes that fall silent together run out of grace one after the other. So one that is halfway there counts as unhealthy.
     fn is_healthy(&self, one: &Observed) -> bool {
         readiness(&one.node) == "True" && one.silent_for < self.grace / 2
+    }
+
+    /// Healthy, and has been ready for a grace period.
+    pub(super) fn is_settled(&self, one: &Observed) -> bool {
+        self.is_healthy(one) && !self.became_ready_lately(&one.node)
     }
 
     fn became_ready_lately(&self, node: &Node) -> bool {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use client::Key;
 use client::matching::tolerates;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodCondition, Toleration};
@@ -14,6 +13,7 @@ use super::{View, readiness};
 use crate::runtime::caches::resources::PODS;
 use crate::runtime::plan::merge_diff::json as to_json;
 use crate::runtime::plan::{Act, Action, Pace, Plan, normal, warning};
+use crate::shared::forced_deletion::{delete_gracefully, delete_now, key, wants_fence};
 use crate::shared::meta;
 use crate::shared::pod_digest::PodDigest;
 use crate::stateful_set::POD_NAME;
@@ -65,16 +65,19 @@ enum Due {
 
 fn due(view: &View<'_>, pod: &Pod, digest: &PodDigest) -> Due {
     if view.gives_up_named && has_identity(pod) && readiness(view.node) == "Unknown" {
-        return Due::Now(Box::new(delete(pod, Some(0))));
+        return Due::Now(Box::new(delete_now(pod).into()));
     }
     let (at, act) = match digest.deletion {
         Some(_) if readiness(view.node) != "Unknown" || !is_silent(view) => return Due::Never,
-        Some(_) if has_identity(pod) => return Due::Never,
-        Some(grace_ends) => (grace_ends.saturating_add(FORCE_MARGIN).ok(), delete(pod, Some(0))),
+        Some(_) if has_identity(pod) || wants_fence(pod) => return Due::Never,
+        Some(grace_ends) => (grace_ends.saturating_add(FORCE_MARGIN).ok(), delete_now(pod).into()),
         None => {
             let about = meta::reference("v1", "Pod", &pod.metadata);
             let message = format!("Marking for deletion Pod {}", key(pod));
-            (eviction_time(view, pod), delete(pod, None).say(normal(&about, "TaintManagerEviction", message)))
+            (
+                eviction_time(view, pod),
+                Act::from(delete_gracefully(pod)).say(normal(&about, "TaintManagerEviction", message)),
+            )
         }
     };
     let Some(at) = at else { return Due::Never };
@@ -96,16 +99,6 @@ fn has_identity(pod: &Pod) -> bool {
     let mut owners = metadata.owner_references.iter().flatten();
     owners.any(|owner| owner.controller == Some(true) && owner.kind == "StatefulSet")
         || metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(POD_NAME))
-}
-
-fn delete(pod: &Pod, grace_seconds: Option<i64>) -> Act {
-    let uid = pod.metadata.uid.clone().unwrap_or_default();
-    Act::from(Action::Delete { resource: PODS, key: key(pod), uid, grace_seconds, foreground: false })
-}
-
-fn key(pod: &Pod) -> Key {
-    let metadata = &pod.metadata;
-    Key::new(metadata.namespace.clone().unwrap_or_default(), metadata.name.clone().unwrap_or_default())
 }
 
 /// When the first of the node's NoExecute taints drives the pod away. `None`: it tolerates all of them.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use apimachinery::int_or_string::IntOrString;
-use apimachinery::selector::{LabelSelector, Operator, Requirement};
+use apimachinery::selector::LabelSelector;
 use apimachinery::stored::{Header, StoredObject};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1 as meta;
@@ -12,26 +12,6 @@ use serde_json::{Value, json};
 
 /// An object's map of strings, labels or annotations.
 pub(crate) type Strings = BTreeMap<String, String>;
-
-/// A typed selector made ready to match. `None` when it is not valid: such an object is not acted upon.
-pub(crate) fn selector(selector: &meta::LabelSelector) -> Option<LabelSelector> {
-    let mut requirements = Vec::new();
-    for (key, value) in selector.match_labels.iter().flatten() {
-        requirements.push(Requirement::new(key, Operator::In(vec![value.clone()])).ok()?);
-    }
-    for expression in selector.match_expressions.iter().flatten() {
-        let values = expression.values.clone().unwrap_or_default();
-        let operator = match expression.operator.as_str() {
-            "In" => Operator::In(values),
-            "NotIn" => Operator::NotIn(values),
-            "Exists" => Operator::Exists,
-            "DoesNotExist" => Operator::DoesNotExist,
-            _ => return None,
-        };
-        requirements.push(Requirement::new(&expression.key, operator).ok()?);
-    }
-    Some(requirements.into_iter().collect())
-}
 
 /// A count or percentage made ready to reckon with.
 pub(crate) fn int_or_string(value: &intstr::IntOrString) -> IntOrString {

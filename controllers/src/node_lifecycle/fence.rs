@@ -1,0 +1,100 @@
+//! Removes the fenced pods of a lost node once their shims have certainly killed them.
+//!
+//! It takes two reconciles. The first marks the pod for deletion, after which no agent starts it again. The second has the store
+//! confirm that the Lease is still the one received a whole fence timeout ago, and removes the pod. Only this process's monotonic
+//! clock is used, and it started counting after the node's did; so a new leader or a stale cache can only make it wait longer.
+
+use std::time::Duration;
+
+use apimachinery::fence::{CONDITION, LEASE_ANNOTATION};
+use client::Key;
+use client::matching::tolerates;
+use jiff::Timestamp;
+use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::core::v1::{Pod, Taint};
+use serde_json::json;
+
+use super::LEASE_NAMESPACE;
+use super::taints::{NO_EXECUTE, UNREACHABLE};
+use crate::runtime::caches::resources::LEASES;
+use crate::runtime::plan::{Act, Action, Pace, Plan, normal};
+use crate::shared::forced_deletion::{self, delete_gracefully, delete_now, disrupted, fence_wait, wants_fence};
+use crate::shared::meta;
+use crate::shared::pod_digest::{PodDigest, condition};
+
+/// How often it is checked whether a node has become available for the pods.
+const RECHECK: Duration = Duration::from_secs(1);
+const MESSAGE: &str = "The node has lost the cluster, and the pod's fence has expired";
+
+/// A node that has been silent for its grace period.
+pub(super) struct View<'a> {
+    pub(super) pods: &'a [Pod],
+    pub(super) lease: &'a Lease,
+    /// How long ago this process received that version of the Lease.
+    pub(super) lease_age: Duration,
+    /// Whether another node is healthy. If none is, the pods stay and start again where they are.
+    pub(super) has_healthy_node: &'a dyn Fn() -> bool,
+    pub(super) now: Timestamp,
+}
+
+pub(super) fn plan(plan: &mut Plan, view: &View<'_>) {
+    let fenced = view.pods.iter().filter(|pod| is_fenced(pod) && !forced_deletion::is_removed(pod));
+    let (marked, mut others): (Vec<&Pod>, Vec<&Pod>) =
+        fenced.partition(|pod| pod.metadata.deletion_timestamp.is_some());
+    others.retain(|pod| !PodDigest::new(pod).is_finished() && !stays(pod));
+    let Some(wait) = enforced_after(view.lease).filter(|_| !(marked.is_empty() && others.is_empty())) else { return };
+    if view.lease_age < wait {
+        return plan.wake(wait - view.lease_age);
+    }
+    if !marked.is_empty() {
+        plan.act(confirm(view.lease));
+        let fail = |pod: &&Pod| forced_deletion::fail(pod, disrupted(pod, "DeletionByFence", MESSAGE, view.now));
+        plan.step(Pace::Together, marked.iter().filter_map(fail).map(Act::from).collect());
+        let say = |pod: &Pod| normal(&meta::reference("v1", "Pod", &pod.metadata), "Fenced", MESSAGE);
+        plan.step(Pace::Together, marked.iter().map(|pod| Act::from(delete_now(pod)).say(say(pod))).collect());
+    }
+    if others.is_empty() {
+        return;
+    }
+    if (view.has_healthy_node)() {
+        plan.act(confirm(view.lease));
+        plan.step(Pace::Together, others.iter().map(|pod| delete_gracefully(pod).into()).collect());
+    } else {
+        plan.wake(RECHECK);
+    }
+}
+
+/// Whether the pod can be running only with an armed fence. The agent writes the condition before the pod's first status and
+/// before it starts anything, and admission lets nobody add the annotation to a bound pod that has no status yet.
+fn is_fenced(pod: &Pod) -> bool {
+    let status = pod.status.as_ref();
+    let unreported = || status.is_none_or(|status| status.start_time.is_none());
+    wants_fence(pod)
+        && status.and_then(|status| condition(status, CONDITION)).map_or_else(unreported, |it| it.status == "True")
+}
+
+/// Whether the pod tolerates an unreachable node for ever, as a DaemonSet's does.
+fn stays(pod: &Pod) -> bool {
+    let taint = Taint { key: UNREACHABLE.to_owned(), effect: NO_EXECUTE.to_owned(), ..Taint::default() };
+    let tolerations = pod.spec.iter().flat_map(|spec| spec.tolerations.iter().flatten());
+    let mut matching = tolerations.filter(|toleration| tolerates(toleration, &taint)).peekable();
+    matching.peek().is_some() && matching.all(|toleration| toleration.toleration_seconds.is_none())
+}
+
+/// How long after this renewal the node's fenced pods are dead. `None`: the agent that made it does not enforce fences.
+fn enforced_after(lease: &Lease) -> Option<Duration> {
+    let spec = lease.spec.as_ref()?;
+    let promised: Timestamp = lease.metadata.annotations.as_ref()?.get(LEASE_ANNOTATION)?.parse().ok()?;
+    let duration = Duration::from_secs(u64::try_from(spec.lease_duration_seconds?).ok()?);
+    (promised == spec.renew_time.as_ref()?.0).then(|| fence_wait(duration))
+}
+
+/// A patch that changes nothing. It fails, and ends the plan, if the store has a renewal that the cache has not seen.
+fn confirm(lease: &Lease) -> Action {
+    let key = Key::new(LEASE_NAMESPACE, lease.metadata.name.clone().unwrap_or_default());
+    let patch = meta::at_revision(json!({}), lease.metadata.resource_version.as_deref());
+    Action::Patch { resource: LEASES, key, subresource: "", patch }
+}
+
+#[cfg(test)]
+mod tests;

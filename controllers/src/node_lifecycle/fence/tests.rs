@@ -1,0 +1,135 @@
+//! When the fenced pods of a lost node are removed, and when they are not.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use crate::node_lifecycle::CONTROLLER;
+use crate::testing::{caches, plan_since, see};
+
+const RENEWED: &str = "2020-01-01T00:00:00.000001Z";
+const CONFIRM: &str = "patch leases.coordination.k8s.io kube-node-lease/lost";
+const MARK: [&str; 2] = [CONFIRM, "delete pods a/db-0"];
+const REMOVE: [&str; 3] = [CONFIRM, "patch pods/status a/db-0", "delete pods a/db-0 grace=0s"];
+const NOTHING: [&str; 0] = [];
+
+/// A node that is lost with a StatefulSet's pod, beside a healthy one.
+struct Case {
+    pod: Value,
+    lease: Value,
+    other_is_alive: bool,
+    /// Since the last renewal.
+    seconds: u64,
+    /// Since this leader began, or its quorum returned.
+    watching: u64,
+}
+
+impl Case {
+    fn new() -> Self {
+        let pod = json!({"apiVersion": "v1", "kind": "Pod",
+            "metadata": {"name": "db-0", "namespace": "a", "uid": "u", "annotations": {"kontiki.io/fence": "true"},
+                "labels": {"statefulset.kubernetes.io/pod-name": "db-0"}},
+            "spec": {"nodeName": "lost"},
+            "status": {"phase": "Running", "startTime": "2026-01-01T00:00:00Z",
+                "conditions": [{"type": "kontiki.io/FenceArmed", "status": "True"}]}});
+        Self { pod, lease: lease("lost"), other_is_alive: true, seconds: 35, watching: 35 }
+    }
+
+    fn marked() -> Self {
+        Self::new().with("/metadata", "deletionTimestamp", json!("2026-01-01T00:00:00Z"))
+    }
+
+    fn with(mut self, parent: &str, field: &str, value: Value) -> Self {
+        let parent = self.pod.pointer_mut(parent).unwrap().as_object_mut().unwrap();
+        parent.insert(field.to_owned(), value);
+        parent.retain(|_, value| !value.is_null());
+        self
+    }
+
+    /// The requests of the plan without their bodies, and when it wakes.
+    async fn plan(self) -> (Vec<String>, Option<Duration>) {
+        let caches = caches("");
+        for object in [node("lost", "Unknown"), node("other", "True"), lease("other"), self.lease, self.pod] {
+            see(&caches, object);
+        }
+        tokio::time::advance(Duration::from_secs(self.seconds)).await;
+        if self.other_is_alive {
+            let mut renewed = lease("other");
+            renewed["metadata"]["resourceVersion"] = json!("11");
+            see(&caches, renewed);
+        }
+        let plan = plan_since(&caches, &CONTROLLER, "nodes lost", Instant::now() - Duration::from_secs(self.watching));
+        let requests = plan.steps.iter().flat_map(|step| &step.acts).map(|act| act.action.to_string());
+        (requests.map(|text| text.split(" {").next().unwrap().to_owned()).collect(), plan.wake_after)
+    }
+
+    async fn requests(self) -> Vec<String> {
+        self.plan().await.0
+    }
+}
+
+fn node(name: &str, ready: &str) -> Value {
+    let conditions =
+        ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"].map(|kind| json!({"type": kind, "status": ready}));
+    json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}, "status": {"conditions": conditions},
+        "spec": {"taints": [{"key": "node.kubernetes.io/unreachable", "effect": "NoSchedule"}]}})
+}
+
+fn lease(name: &str) -> Value {
+    json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
+        "metadata": {"name": name, "namespace": "kube-node-lease", "annotations": {"kontiki.io/fence-renew-time": RENEWED}},
+        "spec": {"renewTime": RENEWED, "leaseDurationSeconds": 10}})
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fenced_pod_is_marked_and_then_removed_once_its_deadline_has_passed() {
+    for case in [Case::new, Case::marked] {
+        let early = Case { seconds: 34, watching: 34, ..case() };
+        assert_eq!(early.plan().await, (Vec::new(), Some(Duration::from_secs(1))));
+    }
+    assert_eq!(Case::new().requests().await, MARK);
+    assert_eq!(Case::marked().requests().await, REMOVE);
+    let hasty = Case::new().with("/spec", "terminationGracePeriodSeconds", json!(0));
+    assert_eq!(hasty.requests().await, [CONFIRM, "delete pods a/db-0 grace=1s"]);
+    let never_started = Case::marked().with("", "status", json!({"phase": "Pending"}));
+    assert_eq!(never_started.requests().await, REMOVE);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_that_may_run_without_a_fence_stays() {
+    let condition = |status| json!([{"type": "kontiki.io/FenceArmed", "status": status}]);
+    let mut old_agent = Case::marked();
+    old_agent.lease["metadata"]["annotations"] = json!({});
+    let mut downgraded = Case::marked();
+    downgraded.lease["spec"]["renewTime"] = json!("2020-01-01T00:00:03.000000Z");
+    for (what, case) in [
+        ("an old agent", old_agent),
+        ("an old agent after a new one", downgraded),
+        ("an old shim", Case::marked().with("/status", "conditions", condition("False"))),
+        ("annotated after the node was lost", Case::marked().with("/status", "conditions", Value::Null)),
+        ("the annotation was removed", Case::marked().with("/metadata", "annotations", Value::Null)),
+        ("switched off", Case::marked().with("/metadata/annotations", "kontiki.io/fence", json!("false"))),
+        (
+            "not of a StatefulSet",
+            Case::marked().with("/metadata", "labels", Value::Null).with("/status", "conditions", Value::Null),
+        ),
+    ] {
+        assert_eq!(Case { seconds: 600, watching: 600, ..case }.requests().await, NOTHING, "{what}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_or_a_returned_quorum_gives_the_node_a_grace_period() {
+    assert_eq!(Case { seconds: 600, watching: 9, ..Case::new() }.requests().await, NOTHING);
+    assert_eq!(Case { watching: 10, ..Case::new() }.requests().await, MARK);
+}
+
+#[tokio::test(start_paused = true)]
+async fn pods_stay_in_a_full_disruption_and_when_they_tolerate_it_for_ever() {
+    let alone = Case { other_is_alive: false, ..Case::new() };
+    assert_eq!(alone.plan().await, (Vec::new(), Some(Duration::from_secs(1))));
+    let tolerating = |toleration| Case::new().with("/spec", "tolerations", json!([toleration]));
+    assert_eq!(tolerating(json!({"operator": "Exists"})).requests().await, NOTHING);
+    assert_eq!(tolerating(json!({"operator": "Exists", "tolerationSeconds": 300})).requests().await, MARK);
+}

@@ -1,0 +1,85 @@
+//! Removing a pod whose node cannot confirm its end, and what a fence says about when that is safe.
+
+use std::time::Duration;
+
+use apimachinery::fence;
+use client::Key;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Pod, PodCondition};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use serde_json::{Value, json};
+
+use crate::runtime::caches::resources::PODS;
+use crate::runtime::plan::Action;
+use crate::runtime::plan::merge_diff::json as to_json;
+use crate::shared::meta;
+use crate::shared::pod_digest::PodDigest;
+
+/// The condition that tells a Job and its users that a pod did not fail by itself.
+pub(crate) const DISRUPTION_TARGET: &str = "DisruptionTarget";
+/// Added to a fence's timeout: the time to kill the pod, and for clocks that run at different rates.
+const FENCE_MARGIN: Duration = Duration::from_secs(5);
+
+/// Whether the pod asks to be fenced.
+pub(crate) fn wants_fence(pod: &Pod) -> bool {
+    let value = pod.metadata.annotations.as_ref().and_then(|all| all.get(fence::ANNOTATION));
+    value.and_then(|value| fence::parse(value)) == Some(true)
+}
+
+/// How long after the last renewal of its node's Lease a fenced pod is certainly dead.
+pub(crate) fn fence_wait(lease_duration: Duration) -> Duration {
+    fence::timeout(lease_duration).saturating_add(FENCE_MARGIN)
+}
+
+/// Whether only its finalizers keep the pod.
+pub(crate) fn is_removed(pod: &Pod) -> bool {
+    pod.metadata.deletion_grace_period_seconds == Some(0) && PodDigest::new(pod).is_finished()
+}
+
+/// Deletes the pod with its own grace period. That of a fenced pod is at least a second: none would remove it at once.
+pub(crate) fn delete_gracefully(pod: &Pod) -> Action {
+    let has_none = pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds) == Some(0);
+    delete(pod, (has_none && wants_fence(pod)).then_some(1))
+}
+
+/// Removes the pod without waiting for its node.
+pub(crate) fn delete_now(pod: &Pod) -> Action {
+    delete(pod, Some(0))
+}
+
+fn delete(pod: &Pod, grace_seconds: Option<i64>) -> Action {
+    let uid = pod.metadata.uid.clone().unwrap_or_default();
+    Action::Delete { resource: PODS, key: key(pod), uid, grace_seconds, foreground: false }
+}
+
+/// Gives a pod that has not finished the phase Failed, for which whoever holds a finalizer on it waits. `status` is set with it.
+pub(crate) fn fail(pod: &Pod, mut status: Value) -> Option<Action> {
+    status["phase"] = json!("Failed");
+    (!PodDigest::new(pod).is_finished()).then(|| patch_status(pod, &status))
+}
+
+/// A status that adds the condition [`DISRUPTION_TARGET`] to those of the pod.
+pub(crate) fn disrupted(pod: &Pod, reason: &str, message: &str, now: Timestamp) -> Value {
+    let mut conditions = pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
+    conditions.retain(|condition| condition.type_ != DISRUPTION_TARGET);
+    conditions.push(PodCondition {
+        type_: DISRUPTION_TARGET.to_owned(),
+        status: "True".to_owned(),
+        reason: Some(reason.to_owned()),
+        message: Some(message.to_owned()),
+        last_transition_time: Some(Time(now)),
+        ..PodCondition::default()
+    });
+    json!({"conditions": to_json(&conditions)})
+}
+
+/// Merges `status` into the pod's, if the pod has not changed.
+pub(crate) fn patch_status(pod: &Pod, status: &Value) -> Action {
+    let patch = meta::at_revision(json!({"status": status}), pod.metadata.resource_version.as_deref());
+    Action::Patch { resource: PODS, key: key(pod), subresource: "status", patch }
+}
+
+pub(crate) fn key(pod: &Pod) -> Key {
+    let metadata = &pod.metadata;
+    Key::new(metadata.namespace.clone().unwrap_or_default(), metadata.name.clone().unwrap_or_default())
+}
