@@ -19,6 +19,7 @@ pub(crate) mod default_storage_class;
 pub(crate) mod default_toleration_seconds;
 mod device_admin_access;
 pub(crate) mod device_taint;
+mod fence;
 pub(crate) mod limit_ranger;
 pub(crate) mod namespace_lifecycle;
 pub(crate) mod node_restriction;
@@ -103,6 +104,11 @@ impl Change<'_> {
     }
 }
 
+/// An object as JSON, the form in which the local replica gives others.
+fn json_of(object: &Object) -> Result<serde_json::Value> {
+    Ok(serde_json::from_slice(&api::json::encode(object)).map_err(api::status::Status::internal)?)
+}
+
 /// Plugins that may change the object.
 pub(crate) async fn mutate(change: &Change<'_>, object: &mut Object) -> Result<()> {
     namespace_lifecycle::admit(change).await?;
@@ -131,6 +137,7 @@ pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()>
     device_admin_access::admit(change, object).await?;
     certificates::validate(change, object)?;
     role_escalation::admit(change, object).await?;
+    fence::admit(change, object)?;
     // Comes last, for it books what is written.
     resource_quota::constraints(change, object)
 }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::{
     authentication::{self, impersonation},
-    authorization::Attributes,
+    authorization::{Attributes, node::routes_view},
     error::Result,
     handlers::verbs,
     registry::resource::Resources,
@@ -67,7 +67,10 @@ async fn serve(server: &Arc<Server>, info: RequestInfo, mut parts: Parts, body: 
     if matches!(place, Some(None)) {
         return Err(Status::too_many_requests("Too many requests, please try again later.", 1).into());
     }
-    authorize(server, &user, &info)?;
+    // Every node may have that view; the verbs narrow their response by the same test.
+    if !routes_view::is_requested(&user, &info, &parts) {
+        authorize(server, &user, &info)?;
+    }
     if !info.is_resource {
         return Ok(verbs::path(server, &info, &parts, &user).await);
     }

@@ -10,12 +10,16 @@ use api::{
 
 use super::{Change, Operation};
 use crate::{
-    authorization::node::{LEASE_NAMESPACE, pod_mentions},
+    authorization::node::LEASE_NAMESPACE,
     error::{Error, Result},
 };
 
-/// The mark of a pod that an agent runs from a file of its own.
-const MIRROR: &str = "kubernetes.io/config.mirror";
+pub(crate) mod credentials;
+mod pods;
+
+/// What a node may change in a PersistentVolumeClaim.
+const CLAIM_STATUS: [&str; 4] =
+    ["status.capacity", "status.conditions", "status.allocatedResources", "status.allocatedResourceStatuses"];
 /// Labels of Kubernetes' own that an agent sets on its node.
 const OWN_LABELS: [&str; 11] = [
     "beta.kubernetes.io/arch",
@@ -35,9 +39,25 @@ const OWN_DOMAINS: [&str; 2] = ["kubelet.kubernetes.io", "node.kubernetes.io"];
 
 pub(super) fn admit(change: &Change<'_>, object: Option<&Object>) -> Result<()> {
     let Some(node) = change.user.node_name() else { return Ok(()) };
+    if node.is_empty() {
+        return Err(refuse(change, &format!("could not determine node from user \"{}\"", change.user.name)));
+    }
     match (change.kind.group, change.kind.plural) {
         ("", "nodes") => own_node(change, object, node),
-        ("", "pods") => own_pod(change, object, node),
+        ("", "pods") => pods::admit(change, object, node),
+        ("", "persistentvolumeclaims") => claim_status(change, object, node),
+        ("certificates.k8s.io", "podcertificaterequests") => credentials::admit_pod_certificate(change, object, node),
+        ("certificates.k8s.io", "certificatesigningrequests") => {
+            object.map_or(Ok(()), |request| credentials::admit_signing_request(change, request, node))
+        }
+        ("resource.k8s.io", "resourceslices") => {
+            let own = object.into_iter().chain(change.old).all(|slice| slice.str_at("spec.nodeName") == node);
+            require(
+                change,
+                own,
+                format_args!("can only access ResourceSlice with the same NodeName as the requesting node"),
+            )
+        }
         ("coordination.k8s.io", "leases") => {
             let name = object.map_or(change.name, Object::name);
             let own = name == node && change.namespace == LEASE_NAMESPACE;
@@ -61,6 +81,10 @@ fn own_node(change: &Change<'_>, object: Option<&Object>, node: &str) -> Result<
         return Err(refuse(change, &format!("node \"{node}\" cannot delete itself")));
     }
     let Some(new) = object else { return Ok(()) };
+    let source = new.at("spec.configSource");
+    if source.is_some() && source != change.old.and_then(|old| old.at("spec.configSource")) {
+        return Err(refuse(change, &format!("node \"{node}\" is not allowed to set configSource")));
+    }
     let forbidden = forbidden_labels(new.labels(), change.old.and_then(Object::labels)).join(", ");
     let Some(old) = change.old else {
         return if forbidden.is_empty() {
@@ -98,43 +122,24 @@ fn is_own_label(key: &str) -> bool {
     OWN_LABELS.contains(&key) || OWN_DOMAINS.iter().any(|own| within(domain, own))
 }
 
-fn own_pod(change: &Change<'_>, object: Option<&Object>, node: &str) -> Result<()> {
-    let pod = change.old.or(object);
-    let bound = pod.map_or("", |pod| pod.str_at("spec.nodeName"));
-    match (change.operation, change.subresource) {
-        (Operation::Create, "") => mirror(change, object)?,
-        (Operation::Update, "status") => {
-            if let (Some(new), Some(old)) = (object, change.old)
-                && new.labels() != old.labels()
-            {
-                return Err(refuse(change, &format!("node \"{node}\" cannot update labels through pod status")));
-            }
+/// A node reports the expansion of a volume, and changes nothing else of its claim.
+fn claim_status(change: &Change<'_>, object: Option<&Object>, node: &str) -> Result<()> {
+    let (Some(new), Some(old), "status") = (object, change.old, change.subresource) else {
+        return Err(refuse(change, "may only update PVC status"));
+    };
+    let rest = |claim: &Object| {
+        let mut body = claim.body.clone();
+        for path in ["metadata.resourceVersion", "metadata.managedFields"].into_iter().chain(CLAIM_STATUS) {
+            body.remove(path);
         }
-        (Operation::Delete, "" | "eviction") => {}
-        _ => return Err(refuse(change, "can only change the status of pods, or delete them")),
-    }
-    if bound == node {
-        return Ok(());
-    }
-    Err(refuse(change, &format!("node \"{node}\" can only change pods with spec.nodeName set to itself")))
+        body
+    };
+    let why = format_args!("node \"{node}\" is not allowed to update fields other than {}", CLAIM_STATUS.join(", "));
+    require(change, rest(new) == rest(old), why)
 }
 
-/// A pod that an agent makes mirrors a file: it may not reach for what the API keeps.
-fn mirror(change: &Change<'_>, pod: Option<&Object>) -> Result<()> {
-    let Some(pod) = pod.filter(|pod| pod.annotation(MIRROR).is_some()) else {
-        return Err(refuse(change, "can only create mirror pods"));
-    };
-    if !pod.str_at("spec.serviceAccountName").is_empty() {
-        return Err(refuse(change, "can not create pods that reference a service account"));
-    }
-    // By the very rule by which the agent would be allowed to read it.
-    let pod: serde_json::Value = serde_json::from_slice(&api::json::encode(pod)).map_err(Status::internal)?;
-    for what in ["secrets", "configmaps", "persistentvolumeclaims"] {
-        if pod_mentions(&pod["spec"], what, |_| true) {
-            return Err(refuse(change, &format!("can not create pods that reference {what}")));
-        }
-    }
-    Ok(())
+fn require(change: &Change<'_>, holds: bool, why: std::fmt::Arguments<'_>) -> Result<()> {
+    if holds { Ok(()) } else { Err(refuse(change, &why.to_string())) }
 }
 
 fn refuse(change: &Change<'_>, why: &str) -> Error {

@@ -5,16 +5,21 @@ use api::{
     status::{Grouped, Status},
 };
 
-use super::{Change, Operation};
-use crate::error::{Error, Result};
+use super::{Change, Operation, json_of};
+use crate::{
+    authorization::node::references::{self, MIRROR},
+    error::{Error, Result},
+};
 
 const MOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const TOKEN_SECONDS: i64 = 3607;
-const MIRROR: &str = "kubernetes.io/config.mirror";
 
 pub(super) async fn admit(change: &Change<'_>, pod: &mut Object) -> Result<()> {
-    if !change.is("", "pods") || change.operation != Operation::Create || pod.annotation(MIRROR).is_some() {
+    if !change.is("", "pods") || change.operation != Operation::Create {
         return Ok(());
+    }
+    if pod.annotation(MIRROR).is_some() {
+        return check_mirror(change, &json_of(pod)?);
     }
     if pod.str_at("spec.serviceAccountName").is_empty() {
         pod.set("spec.serviceAccountName", "default");
@@ -38,6 +43,20 @@ pub(super) async fn admit(change: &Change<'_>, pod: &mut Object) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// A mirror pod runs as no account and has no credentials, whoever creates it.
+fn check_mirror(change: &Change<'_>, pod: &serde_json::Value) -> Result<()> {
+    let why = if !references::of_pod(pod, "serviceaccounts").is_empty() {
+        "a mirror pod may not reference service accounts"
+    } else if !references::of_pod(pod, "secrets").is_empty() {
+        "a mirror pod may not reference secrets"
+    } else if references::projections(pod).any(|source| source["serviceAccountToken"].is_object()) {
+        "a mirror pod may not use ServiceAccountToken volume projections"
+    } else {
+        return Ok(());
+    };
+    Err(Status::forbidden(Grouped::new("", "pods"), change.name, why).into())
 }
 
 /// The account, as JSON; a pod may come a moment after its namespace, so absence is believed only after a barrier.

@@ -1,38 +1,49 @@
-//! What agents may do: their own node and lease, the pods bound to them, and what those pods mention.
+//! The Node authorizer: an agent may reach its own Node and Lease, the pods bound to it, and what those pods refer to.
 //!
-//! Upstream's Node authorizer without its graph: the pods of the node are looked up in the local replica when a Secret
-//! or ConfigMap is asked for, which agents do once a pod.
+//! The rules are those of Kubernetes 1.37, without its graph: a node's pods are looked up in the local replica when an object is
+//! asked for, which agents do about once a pod. Writes are narrowed further by NodeRestriction.
+
+use serde_json::Value;
 
 use super::Attributes;
 use crate::{registry::storage::Storage, request::user::UserInfo};
 
-/// Where agents' leases live.
+pub(crate) mod references;
+pub(crate) mod routes_view;
+
+/// The namespace of the nodes' Leases.
 pub(crate) const LEASE_NAMESPACE: &str = "kube-node-lease";
+
+const READ: &[&str] = &["get", "list", "watch"];
 
 /// Rules that hold for every agent whatever the object: group, resource with subresource, verbs.
 const ALWAYS: &[(&str, &str, &[&str])] = &[
-    ("", "nodes", &["get", "list", "watch", "create", "update", "patch"]),
+    // NodeRestriction admits these for the agent's own objects only.
+    ("", "nodes", &["create", "update", "patch"]),
     ("", "nodes/status", &["update", "patch"]),
-    ("", "services", &["get", "list", "watch"]),
-    ("", "namespaces", &["get", "list", "watch"]),
-    ("discovery.k8s.io", "endpointslices", &["get", "list", "watch"]),
-    ("", "events", &["create", "update", "patch"]),
-    ("events.k8s.io", "events", &["create", "update", "patch"]),
-    // NodeRestriction admits these for the agent's own pods only.
     ("", "pods", &["create", "delete"]),
     ("", "pods/status", &["update", "patch"]),
     ("", "pods/eviction", &["create"]),
-    ("", "serviceaccounts/token", &["create"]),
+    ("certificates.k8s.io", "podcertificaterequests", &["create"]),
+    ("resource.k8s.io", "resourceslices", &["create"]),
+    ("storage.k8s.io", "csinodes", &["create"]),
+    ("certificates.k8s.io", "certificatesigningrequests", &["create", "get", "list", "watch"]),
+    // These are not narrowed.
+    ("", "services", READ),
+    ("", "endpoints", &["get"]),
+    ("", "events", &["create", "update", "patch"]),
+    ("events.k8s.io", "events", &["create", "update", "patch"]),
     ("authentication.k8s.io", "tokenreviews", &["create"]),
     ("authorization.k8s.io", "subjectaccessreviews", &["create"]),
     ("authorization.k8s.io", "localsubjectaccessreviews", &["create"]),
-    ("certificates.k8s.io", "certificatesigningrequests", &["create", "get", "list", "watch"]),
-    ("", "endpoints", &["get"]),
-    ("node.k8s.io", "runtimeclasses", &["get", "list", "watch"]),
-    ("storage.k8s.io", "csidrivers", &["get", "list", "watch"]),
+    ("certificates.k8s.io", "clustertrustbundles", READ),
+    ("node.k8s.io", "runtimeclasses", READ),
+    ("storage.k8s.io", "csidrivers", READ),
+    // Beyond the kubelet's rights: the agent is also kube-proxy and the cluster's DNS.
+    ("discovery.k8s.io", "endpointslices", &["list", "watch"]),
 ];
 
-/// Answers for agents.
+/// Decides for agents.
 #[derive(Clone)]
 pub(crate) struct NodeAuthorizer {
     storage: Storage,
@@ -46,131 +57,89 @@ impl NodeAuthorizer {
 
     /// True when the caller is an agent and the request is about what concerns it.
     pub(crate) fn allows(&self, user: &UserInfo, request: &Attributes<'_>) -> bool {
-        let Some(node) = user.node_name() else { return false };
-        if !request.is_resource {
-            return request.verb == "get"
-                && ["/api", "/apis", "/version", "/healthz", "/livez", "/readyz", "/openapi"].iter().any(|path| {
-                    request.path.strip_prefix(path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-                });
-        }
-        let (resource, subresource) = (request.resource, request.subresource);
-        let always = ALWAYS.iter().any(|(group, rule, verbs)| {
-            let (own, sub) = rule.split_once('/').unwrap_or((rule, ""));
-            *group == request.group && own == resource && sub == subresource && verbs.contains(&request.verb)
+        let Some(node) = user.node_name().filter(|node| request.is_resource && !node.is_empty()) else { return false };
+        let Attributes { verb, group, resource, subresource, namespace, name, .. } = *request;
+        let always = ALWAYS.iter().any(|(rule_group, rule, verbs)| {
+            *rule_group == group
+                && rule.split_once('/').unwrap_or((rule, "")) == (resource, subresource)
+                && verbs.contains(&verb)
         });
-        if always {
-            return true;
-        }
-        let read = matches!(request.verb, "get" | "list" | "watch");
-        match (request.group, resource, subresource) {
-            ("coordination.k8s.io", "leases", "") => {
-                request.namespace == LEASE_NAMESPACE
-                    && (request.name == node || (request.verb == "create" && request.name.is_empty()))
-                    && matches!(request.verb, "get" | "create" | "update" | "patch" | "delete")
+        let is_selected = || request.selected_node == Some(node);
+        let is_referenced = || self.is_referenced(node, resource, namespace, name);
+        let is_bound = || {
+            let bound = self.storage.local_field(group, resource, namespace, name, "spec.nodeName");
+            bound.is_some_and(|bound| bound == node)
+        };
+        always
+            || match (group, resource, subresource, verb) {
+                ("", "nodes", "", "get" | "list" | "watch")
+                | ("storage.k8s.io", "csinodes", "", "get" | "update" | "patch" | "delete") => name == node,
+                ("coordination.k8s.io", "leases", "", "create") => namespace == LEASE_NAMESPACE,
+                ("coordination.k8s.io", "leases", "", "get" | "update" | "patch" | "delete") => {
+                    namespace == LEASE_NAMESPACE && name == node
+                }
+                ("", "pods", "", "list" | "watch") => is_selected() || is_bound(),
+                ("", "pods", "", "get")
+                | ("certificates.k8s.io", "podcertificaterequests", "", "get")
+                | ("resource.k8s.io", "resourceslices", "", "get" | "update" | "patch" | "delete") => is_bound(),
+                ("certificates.k8s.io", "podcertificaterequests", "", "list" | "watch")
+                | ("resource.k8s.io", "resourceslices", "", "list" | "watch" | "deletecollection") => is_selected(),
+                ("", "secrets", "", "get" | "list" | "watch") => {
+                    is_referenced() || self.mounts_with(node, namespace, name)
+                }
+                ("", "configmaps", "", "get" | "list" | "watch")
+                | ("", "persistentvolumeclaims" | "serviceaccounts", "", "get")
+                | ("", "persistentvolumeclaims", "status", "update" | "patch")
+                | ("", "serviceaccounts", "token", "create")
+                | ("resource.k8s.io", "resourceclaims", "", "get") => is_referenced(),
+                ("", "persistentvolumes", "", "get") => {
+                    self.storage.local_json("", resource, "", name).is_some_and(|volume| self.claims(node, &volume))
+                }
+                ("storage.k8s.io", "volumeattachments", "", "get") => {
+                    self.storage.local_json(group, resource, "", name).is_some_and(|it| it["spec"]["nodeName"] == node)
+                }
+                // The addresses of the masters.
+                ("discovery.k8s.io", "endpointslices", "", "get") => (namespace, name) == ("default", "kubernetes"),
+                _ => false,
             }
-            ("", "pods", "") if request.verb == "get" => self
-                .storage
-                .local_field("", "pods", request.namespace, request.name, "spec.nodeName")
-                .is_some_and(|bound| bound == node),
-            ("", "pods", "") if read => request.selected_node == Some(node),
-            // In a namespace only: a list over all of them would show what has the same name elsewhere.
-            ("", "secrets" | "configmaps", "") if read && !request.name.is_empty() && !request.namespace.is_empty() => {
-                self.mentions(node, resource, request.namespace, request.name)
-            }
-            ("", "persistentvolumeclaims", "") if request.verb == "get" => {
-                self.mentions(node, resource, request.namespace, request.name)
-            }
-            ("", "persistentvolumeclaims", "status") if matches!(request.verb, "get" | "update" | "patch") => {
-                self.mentions(node, resource, request.namespace, request.name)
-            }
-            ("", "persistentvolumes", "") if request.verb == "get" => self.claims(node, request.name),
-            ("storage.k8s.io", "volumeattachments", "") if request.verb == "get" => {
-                let attachment = self.storage.local_json("storage.k8s.io", "volumeattachments", "", request.name);
-                attachment.is_some_and(|attachment| attachment["spec"]["nodeName"] == node)
-            }
-            ("storage.k8s.io", "csinodes", "") => {
-                (request.name == node || (request.verb == "create" && request.name.is_empty()))
-                    && matches!(request.verb, "get" | "create" | "update" | "patch" | "delete")
-            }
-            ("", "serviceaccounts", "") if request.verb == "get" => true,
-            _ => false,
-        }
     }
 
-    /// True when a pod bound to the node mentions the claim that the volume belongs to.
-    fn claims(&self, node: &str, volume: &str) -> bool {
-        let Some(volume) = self.storage.local_json("", "persistentvolumes", "", volume) else { return false };
-        let text = |field: &str| volume["spec"]["claimRef"][field].as_str().unwrap_or_default().to_owned();
-        let (namespace, name) = (text("namespace"), text("name"));
-        !name.is_empty() && self.mentions(node, "persistentvolumeclaims", &namespace, &name)
-    }
-
-    /// True when a pod bound to the node mentions the object.
-    fn mentions(&self, node: &str, resource: &str, namespace: &str, name: &str) -> bool {
+    /// True when a pod bound to the node refers to the object.
+    fn is_referenced(&self, node: &str, resource: &str, namespace: &str, name: &str) -> bool {
+        // A list over all namespaces would show what has the same name elsewhere.
+        if namespace.is_empty() || name.is_empty() {
+            return false;
+        }
         let mut found = false;
         self.storage.visit_local("", "pods", namespace, |pods, pod| {
-            if pods.field(pod.header(), "spec.nodeName") == Some(node) {
-                found |= serde_json::from_slice::<serde_json::Value>(pod.json())
-                    .is_ok_and(|pod| pod_mentions(&pod["spec"], resource, |own| own == name));
-            }
+            found = pods.field(pod.header(), "spec.nodeName") == Some(node)
+                && serde_json::from_slice(pod.json()).is_ok_and(|pod: Value| {
+                    // A node makes its mirror pods itself, so they grant it nothing.
+                    !references::is_mirror(&pod) && references::of_pod(&pod, resource).iter().any(|own| own == name)
+                });
             !found
         });
         found
     }
-}
 
-/// True when a pod's spec mentions an object of such a name in a volume, an environment variable or a pull secret.
-pub(crate) fn pod_mentions(spec: &serde_json::Value, resource: &str, named: impl Fn(&str) -> bool) -> bool {
-    let list = |value: &serde_json::Value| value.as_array().cloned().unwrap_or_default();
-    let is = |value: &serde_json::Value| value.as_str().is_some_and(&named);
-    let (volume, field, from, key) = match resource {
-        "secrets" => ("secret", "secretName", "secretRef", "secretKeyRef"),
-        "configmaps" => ("configMap", "name", "configMapRef", "configMapKeyRef"),
-        _ => {
-            return list(&spec["volumes"]).iter().any(|entry| is(&entry["persistentVolumeClaim"]["claimName"]));
+    /// True when a pod bound to the node refers to the claim that the PersistentVolume belongs to.
+    fn claims(&self, node: &str, volume: &Value) -> bool {
+        let text = |field: &str| volume["spec"]["claimRef"][field].as_str().unwrap_or_default();
+        self.is_referenced(node, "persistentvolumeclaims", text("namespace"), text("name"))
+    }
+
+    /// True when the node needs the Secret to mount a PersistentVolume of one of its pods.
+    fn mounts_with(&self, node: &str, namespace: &str, name: &str) -> bool {
+        if namespace.is_empty() || name.is_empty() {
+            return false;
         }
-    };
-    let in_volume = list(&spec["volumes"]).iter().any(|entry| {
-        let projected = list(&entry["projected"]["sources"]);
-        is(&entry[volume][field]) || projected.iter().any(|source| is(&source[volume]["name"]))
-    });
-    let in_container = ["containers", "initContainers", "ephemeralContainers"].iter().any(|containers| {
-        list(&spec[*containers]).iter().any(|container| {
-            list(&container["envFrom"]).iter().any(|source| is(&source[from]["name"]))
-                || list(&container["env"]).iter().any(|variable| is(&variable["valueFrom"][key]["name"]))
-        })
-    });
-    let pulls = resource == "secrets" && list(&spec["imagePullSecrets"]).iter().any(|entry| is(&entry["name"]));
-    in_volume || in_container || pulls
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    #[test]
-    fn a_pod_mentions_what_it_mounts_reads_and_pulls_with() {
-        let spec = json!({
-            "volumes": [
-                {"secret": {"secretName": "mounted"}},
-                {"projected": {"sources": [{"configMap": {"name": "root-ca"}}]}},
-                {"persistentVolumeClaim": {"claimName": "data"}},
-            ],
-            "containers": [{"env": [{"valueFrom": {"secretKeyRef": {"name": "key"}}}], "envFrom": [{"configMapRef": {"name": "all"}}]}],
-            "imagePullSecrets": [{"name": "pull"}],
+        let mut found = false;
+        self.storage.visit_local("", "persistentvolumes", "", |_, volume| {
+            found = serde_json::from_slice(volume.json()).is_ok_and(|volume: Value| {
+                references::secrets_of_volume(&volume).contains(&(namespace, name)) && self.claims(node, &volume)
+            });
+            !found
         });
-        for (resource, name, expected) in [
-            ("secrets", "mounted", true),
-            ("secrets", "key", true),
-            ("secrets", "pull", true),
-            ("secrets", "other", false),
-            ("configmaps", "root-ca", true),
-            ("configmaps", "all", true),
-            ("configmaps", "key", false),
-            ("persistentvolumeclaims", "data", true),
-        ] {
-            assert_eq!(pod_mentions(&spec, resource, |own| own == name), expected, "{resource} {name}");
-        }
+        found
     }
 }

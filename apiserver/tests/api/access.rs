@@ -221,7 +221,7 @@ async fn an_agent_touches_its_own_node_only() {
     let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
     assert_eq!(post(leases, node("one")).await, 201);
     assert_eq!(post(leases, node("two")).await, 403);
-    assert_eq!(code(&api, &agent, Method::GET, "/api/v1/nodes").await, 200);
+    assert_eq!(code(&api, &agent, Method::GET, "/api/v1/nodes/one").await, 200);
     assert_eq!(code(&api, &agent, Method::GET, "/api/v1/secrets").await, 403);
     assert_eq!(code(&api, &agent, Method::GET, "/api/v1/pods").await, 403);
     assert_eq!(code(&api, &agent, Method::GET, "/api/v1/pods?fieldSelector=spec.nodeName%3Done").await, 200);
@@ -257,6 +257,8 @@ async fn an_agent_reads_the_secrets_of_its_pods_and_not_their_namesakes() {
 async fn an_agent_gets_at_no_secret_by_making_a_pod_that_mentions_it() {
     let api = Fixture::start().await;
     let agent = UserInfo::new("system:node:one", ["system:nodes"]);
+    let node = api.post("/api/v1/nodes", &json!({ "metadata": { "name": "one" } })).await.expect(201);
+    let owner = json!({ "apiVersion": "v1", "kind": "Node", "name": "one", "uid": node["metadata"]["uid"], "controller": true });
     let db = json!({ "name": "db" });
     let variable = json!({ "name": "A", "valueFrom": { "secretKeyRef": { "name": "db", "key": "a" } } });
     for (parent, field, element, code) in [
@@ -268,7 +270,7 @@ async fn an_agent_gets_at_no_secret_by_making_a_pod_that_mentions_it() {
         ("/spec/containers/0", "env", json!({ "name": "A", "value": "db" }), 201),
     ] {
         let mut pod = json!({
-            "metadata": { "name": "p", "annotations": { "kubernetes.io/config.mirror": "1" } },
+            "metadata": { "name": "p", "annotations": { "kubernetes.io/config.mirror": "1" }, "ownerReferences": [owner] },
             "spec": { "nodeName": "one", "containers": [{ "name": "c", "image": "i" }] },
         });
         pod.pointer_mut(parent).unwrap()[field] = json!([element]);

@@ -26,6 +26,7 @@ mod limit_range;
 mod limits;
 mod logs;
 mod managed_fields;
+mod nodes;
 mod optimistic_concurrency;
 mod pagination;
 mod patching;

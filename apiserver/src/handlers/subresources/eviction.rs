@@ -6,6 +6,7 @@ use jiff::Timestamp;
 
 use super::expected;
 use crate::{
+    admission::{self, Operation},
     error::{Result, status_response},
     handlers::verbs::{self, delete},
     request::{
@@ -36,6 +37,8 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     options.note = Some((note, now));
     let pod = call.load(&call.info.name, true).await?.ok_or_else(|| call.not_found())?.object;
     if budget::protects(&pod) {
+        // A refusal must not use up the budget.
+        admission::delete(&call.change(&call.info.name, Operation::Delete, Some(&pod))).await?;
         budget::spend(call, &pod, options.dry_run).await?;
         // What was spent was spent for this pod, not for the next one of its name.
         options.preconditions.uid.get_or_insert_with(|| pod.uid().to_owned());

@@ -11,6 +11,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::expected;
 use crate::{
+    admission::{Operation, node_restriction::credentials},
     authentication::service_account::{Claims, Private, Reference},
     error::Result,
     handlers::verbs,
@@ -35,6 +36,7 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
         check_own(&request, field, own)?;
     }
     let account = call.load(&call.info.name, true).await?.ok_or_else(|| call.not_found())?.object;
+    credentials::admit_token(&call.change(&call.info.name, Operation::Create, None), &request)?;
     let seconds = request.body.i64_at("spec.expirationSeconds").unwrap_or(USUAL);
     check(&request, seconds)?;
     let keys = &call.server.keys;
@@ -114,7 +116,7 @@ async fn bound(call: &Call, request: &Object, account: &str) -> Result<Bound> {
     let (kind, name) = (request.str_at("spec.boundObjectRef.kind"), request.str_at("spec.boundObjectRef.name"));
     let storage = &call.server.storage;
     let plural = match kind {
-        "" => return agent_needs_pod(call).map(|()| (None, None, None)),
+        "" => return Ok((None, None, None)),
         "Pod" => "pods",
         "Secret" => "secrets",
         "Node" => "nodes",
@@ -145,8 +147,8 @@ async fn bound(call: &Call, request: &Object, account: &str) -> Result<Bound> {
     }
     let reference = Reference { name: name.to_owned(), uid };
     match kind {
-        "Secret" => return agent_needs_pod(call).map(|()| (None, Some(reference), None)),
-        "Node" => return agent_needs_pod(call).map(|()| (None, None, Some(reference))),
+        "Secret" => return Ok((None, Some(reference), None)),
+        "Node" => return Ok((None, None, Some(reference))),
         _ => {}
     }
     if text(&object["spec"]["serviceAccountName"]) != account {
@@ -156,22 +158,9 @@ async fn bound(call: &Call, request: &Object, account: &str) -> Result<Bound> {
         return Err(Status::bad_request(message).into());
     }
     let node = text(&object["spec"]["nodeName"]);
-    if call.user.node_name().is_some_and(|own| own != node) {
-        let why = "node requested token bound to a pod scheduled on a different node";
-        return Err(Status::forbidden(call.resource.kind.resource(), account, why).into());
-    }
     if node.is_empty() {
         return Ok((Some(reference), None, None));
     }
     let uid = storage.local_uid("", "nodes", "", &node).unwrap_or_default();
     Ok((Some(reference), None, Some(Reference { name: node, uid })))
-}
-
-/// An agent gets tokens only for pods that run on its node.
-fn agent_needs_pod(call: &Call) -> Result<()> {
-    if call.user.node_name().is_none() {
-        return Ok(());
-    }
-    let why = "node requested token not bound to a pod";
-    Err(Status::forbidden(call.resource.kind.resource(), &call.info.name, why).into())
 }
