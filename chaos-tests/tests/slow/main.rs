@@ -1,5 +1,6 @@
 //! Tests of the built program that take minutes. `make test-slow` runs them; they need root.
 
+mod lost_nodes;
 mod rotation;
 
 use std::path::Path;
