@@ -169,6 +169,11 @@ impl ApiServer {
         });
     }
 
+    /// Fails readiness while true: a master that was down may have missed a rotation of keys.
+    pub fn set_keys_pending(&self, pending: bool) {
+        self.0.readiness.keys_pending.store(pending, Ordering::Release);
+    }
+
     /// Replaces [`Config::token_keys`].
     ///
     /// # Errors

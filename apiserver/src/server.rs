@@ -49,6 +49,8 @@ pub(crate) struct Readiness {
     pub(crate) roles: [AtomicBool; 4],
     pub(crate) system_objects: AtomicBool,
     pub(crate) definitions: AtomicBool,
+    /// The owner has not brought the keys up to date yet.
+    pub(crate) keys_pending: AtomicBool,
     pub(crate) ending: AtomicBool,
 }
 

@@ -161,6 +161,7 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, s
     let (master_key, bundle) = (master_key::read(dir)?, keys.cluster_bundle());
     let dialer = DirectDialer::new(tls::kubelet_client(&bundle, &pki, &store)?);
     let api = components::api_server(&store, master, &keys, dialer.clone(), master_key, args)?;
+    api.set_keys_pending(true);
     let verifier = ClientVerifier::new(&bundle)?;
     let signer = &keys.for_masters().cluster.cert;
     let (serving, certificate) = tls::server_config_with(verifier.clone(), signer, &Pair::load(&pki, "apiserver")?)?;

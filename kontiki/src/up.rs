@@ -226,8 +226,7 @@ impl Up {
         }
         self.start_missing()?;
         if has_history {
-            rejoin::prepare(self, say).await?;
-            self.start_missing()?;
+            rejoin::run(self, say).await?;
         }
         let watcher = Watcher::new(&self.cluster)?;
         watcher.masters(self).await?;

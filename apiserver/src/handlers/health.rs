@@ -108,7 +108,8 @@ impl Server {
                 pass(status.fsync_pending < STALLED, "the local disk stalls: a flush of the log does not end");
             let replica = flushed.and(quorum).and(pass(near, "the local replica is far behind"));
             let opens = pass(self.storage.opens_secrets(), "master.key does not open the cluster's Secrets");
-            let replica = replica.and(opens);
+            let keys_pending = self.readiness.keys_pending.load(Ordering::Acquire);
+            let replica = replica.and(opens).and(pass(!keys_pending, "keys and revocations may be out of date"));
             checks.push(("etcd-readiness", replica));
             let roles = pass(self.readiness.roles_loaded(), "roles and bindings have not been read yet");
             checks.push(("poststarthook/rbac/bootstrap-roles", roles));

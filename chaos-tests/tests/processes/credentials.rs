@@ -108,6 +108,7 @@ fn a_token_gives_no_other_identity_and_certificates_can_be_revoked() {
     let cluster = Cluster::up(program(), &["--workers", "1"]);
     a_token_gives_nothing_that_passes_for_a_master(&cluster);
     a_token_gives_no_existing_node_and_can_be_deleted(&cluster);
+    a_node_without_a_record_proves_itself_by_its_certificate(&cluster);
     a_deleted_node_is_refused_until_it_joins_again(&cluster);
     the_administrator_is_revoked_and_gets_a_new_certificate(&cluster);
     a_user_and_a_masters_client_certificates_are_revoked(&cluster);
@@ -164,6 +165,26 @@ fn a_token_gives_no_existing_node_and_can_be_deleted(cluster: &Cluster) {
     cluster.kubectl("kubectl").ok("delete node w7");
 }
 
+/// Release ed5e685 recorded nothing about a node's keys.
+fn forget_keys_of_w1(cluster: &Cluster) {
+    assert_eq!(cluster.etcdctl(&["del", "/kontiki/credentials/revocations/nodes/w1"]).trim(), "1");
+}
+
+fn a_node_without_a_record_proves_itself_by_its_certificate(cluster: &Cluster) {
+    forget_keys_of_w1(cluster);
+    let (_, master) = cluster.masters().remove(0);
+    let join = |request: &Value| Client::new(cluster, None).ask(&master, "/kontiki/v1/join/node", Some(request)).0;
+    let mut request = join_request(&token(cluster, "1"), "w1", "192.0.2.1");
+    request["former_cert"] = pair(cluster, "w1", "agent", "client").cert.into();
+    assert_eq!(join(&request), 403, "the certificate is public, and its key is not");
+    for stem in ["client", "serving"] {
+        request[format!("{stem}_request")] =
+            pair(cluster, "w1", "agent", stem).signing_request().expect("a request").into();
+    }
+    assert_eq!(join(&request), 200);
+    forget_keys_of_w1(cluster);
+}
+
 fn a_deleted_node_is_refused_until_it_joins_again(cluster: &Cluster) {
     let (identity, serving) = (pair(cluster, "w1", "agent", "client"), pair(cluster, "w1", "agent", "serving"));
     let (node, masters, kubectl) =
@@ -185,6 +206,13 @@ fn a_deleted_node_is_refused_until_it_joins_again(cluster: &Cluster) {
     assert!(cluster.kontiki("up", &[]).contains("1 of 1 nodes are Ready"));
     node.until_refused(cluster, "joined again");
     assert_eq!(kubectl.ok("get --raw /api/v1/nodes/w1/proxy/healthz").trim(), "ok");
+
+    // The Node stays, and still looks Ready.
+    let second = pair(cluster, "w1", "agent", "client");
+    cluster.kontiki("revoke", &["node", "w1"]);
+    Client::new(cluster, Some(&second)).until_refused(cluster, "was revoked: create a token");
+    cluster.kontiki("up", &[]);
+    assert_ne!(pair(cluster, "w1", "agent", "client").key, second.key);
 }
 
 fn the_administrator_is_revoked_and_gets_a_new_certificate(cluster: &Cluster) {
@@ -198,7 +226,7 @@ fn the_administrator_is_revoked_and_gets_a_new_certificate(cluster: &Cluster) {
         curl.current_dir(dir.path()).args(["-fsk", "--noproxy", "*", "--cert", "client.crt", "--key", "client.key"]);
         run(curl.arg(format!("https://{address}:10250/pods"))).success
     };
-    assert!(agent_accepts(&old));
+    eventually_blocking(PATIENCE, || agent_accepts(&old).then_some(()).ok_or("the agent refuses it already"));
     let watch = copy.watch(&masters[2].1, NODES);
     stop(cluster, "m1", "server");
 
@@ -217,6 +245,19 @@ fn the_administrator_is_revoked_and_gets_a_new_certificate(cluster: &Cluster) {
         });
     }
     cluster.kubectl("kubectl").with_config("fresh", &cluster.kontiki("kubeconfig", &[])).ok("get nodes");
+}
+
+/// An HTTP/2 connection that the first master has accepted.
+fn connect_to_etcd(cluster: &Cluster, identity: &Pair) -> impl io::Read + use<> {
+    let authority = fs::read(cluster.dir().join("etcd/ca.crt")).expect("the store's CA");
+    let tls = kontiki::client_tls(&authority, Some((identity.cert.as_bytes(), identity.key.as_bytes())));
+    let socket = TcpStream::connect((cluster.masters().remove(0).1, 2379)).expect("a connection");
+    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    let session = ClientConnection::new(tls.expect("a TLS configuration"), "m1".try_into().expect("a name"));
+    let mut stream = StreamOwned::new(session.expect("TLS"), socket);
+    stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").expect("the preface is sent");
+    stream.read_exact(&mut [0]).expect("the server's settings");
+    stream
 }
 
 fn a_user_and_a_masters_client_certificates_are_revoked(cluster: &Cluster) {
@@ -243,7 +284,9 @@ fn a_user_and_a_masters_client_certificates_are_revoked(cluster: &Cluster) {
     };
     eventually_blocking(PATIENCE, || copy_reads().success.then_some(()).ok_or("it is refused already"));
     let dialer = Client::new(cluster, Some(&pair(cluster, "m3", "server", "kubelet-client")));
+    let connection = connect_to_etcd(cluster, &old);
     cluster.kontiki("revoke", &["master", "m3"]);
+    until_closed(connection);
     dialer.until_refused(cluster, "was revoked");
     eventually_blocking(PATIENCE, || if copy_reads().success { Err("the etcd port accepts it") } else { Ok(()) });
     cluster.etcdctl(&["get", "a"]);

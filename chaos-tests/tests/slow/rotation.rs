@@ -3,7 +3,7 @@
 use std::{
     fs,
     path::Path,
-    process::Command,
+    process::{Command, Stdio},
     sync::atomic::{AtomicBool, Ordering},
 };
 
@@ -207,5 +207,64 @@ fn the_cas(cluster: &Cluster) {
             assert!(now == authority("m1", "server", file) && !now.contains(old), "{file} of {master}");
         }
         until_ok(&kubectl.against(master), "get --raw /api/v1/nodes/w1/proxy/pods");
+    }
+}
+
+/// Kills `kontiki rotate` as soon as it has changed a row below `prefix`. False if it had finished by then.
+fn interrupt(cluster: &Cluster, flags: &[&str], prefix: &str) -> bool {
+    let rows = || cluster.etcdctl(&["get", "--prefix", prefix, "--hex"]);
+    let (before, mut command) = (rows(), Command::new(program()));
+    command.arg("rotate").args(flags).arg("--dir").arg(cluster.dir()).stdout(Stdio::null());
+    let mut child = command.spawn().expect("the command starts");
+    eventually_blocking(PATIENCE, || {
+        let has_ended = child.try_wait().expect("it can be waited for").is_some();
+        if has_ended || rows() != before { Ok(()) } else { Err("it has changed nothing") }
+    });
+    child.kill().expect("it can be killed");
+    let status = child.wait().expect("it ends");
+    assert!(status.success() || status.code().is_none(), "{flags:?}: {status}");
+    !status.success()
+}
+
+#[test]
+fn an_interrupted_rotation_is_completed_and_a_node_that_missed_one_joins_again() {
+    let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "2"]);
+    let kubectl = cluster.kubectl("kubectl");
+    let secret =
+        |n| json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": format!("s{n}") } }).to_string();
+    kubectl.with_input("create --validate=false -f -", &(0..400).map(secret).collect::<String>());
+    let data_keys =
+        || cluster.etcdctl(&["get", "--prefix", "--keys-only", "/kontiki/keys/"]).split_whitespace().count();
+    eventually_blocking(PATIENCE, || {
+        interrupt(&cluster, &["secrets-key"], "/kontiki/keys/");
+        if data_keys() == 2 { Ok(()) } else { Err("it was too quick to be interrupted") }
+    });
+    assert_eq!(kubectl.ok("get secrets -o name").lines().count(), 400);
+    cluster.kontiki("rotate", &["secrets-key"]);
+    assert_eq!(data_keys(), 1);
+
+    let old = fs::read_to_string(cluster.host_dir("m1", "server").join("pki/cluster-ca.crt")).expect("the CA");
+    stop(&cluster, "w2", "agent");
+    for key in ["service-account-key", "ca"] {
+        for flags in [&[key][..], &[key, "--retire", "--force"]] {
+            let steps = (0..9).take_while(|_| interrupt(&cluster, flags, "/kontiki/credentials/keys")).count();
+            assert!(steps < 9, "{flags:?} does not finish");
+        }
+    }
+    // It forgets the keys that it had in memory.
+    stop(&cluster, "m1", "server");
+    assert!(cluster.kontiki("up", &[]).contains("The agent on w2 joins again"));
+    assert_eq!(kubectl.ok("get secrets -o name").lines().count(), 400);
+    assert_eq!(kubectl.ok("get --raw /openid/v1/jwks").matches("\"kid\"").count(), 1);
+    for node in ["w1", "w2"] {
+        until_ok(&kubectl, &format!("get --raw /api/v1/nodes/{node}/proxy/pods"));
+        let trusted = cluster.host_dir(node, "agent").join("pki/cluster-ca.crt");
+        eventually_blocking(PATIENCE, || {
+            if fs::read_to_string(&trusted).is_ok_and(|it| !it.contains(&old)) {
+                Ok(())
+            } else {
+                Err("it trusts the old CA")
+            }
+        });
     }
 }

@@ -31,6 +31,7 @@ use crate::{
 
 /// How often everything is checked when nothing changes in the store.
 const INTERVAL: Duration = Duration::from_secs(1);
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(20);
 /// When to repeat a renewal that failed: there are months left.
 const RETRY_RENEWAL: Duration = Duration::from_secs(3600);
 /// The master's own client certificates.
@@ -87,7 +88,7 @@ impl Keeper {
         let renew_after = Instant::now();
         let mut progress =
             Progress { valid, renew_after, row_revision: 0, epoch: None, clients: Vec::new(), filtered: None };
-        let mut last_error = None;
+        let (mut last_error, mut has_caught_up) = (None, false);
         loop {
             // Revocations count even where the keys cannot be written.
             let filtered = self.filter_etcd_clients(&mut progress);
@@ -100,6 +101,16 @@ impl Keeper {
                 let now = Some(self.status(epoch, &progress.clients));
                 status.send_if_modified(|known| std::mem::replace(known, now.clone()) != now);
             }
+            // One more round after the replica has caught up, and the master is ready. Even after an error: on a full disk it
+            // must still serve deletions.
+            if !has_caught_up {
+                has_caught_up = self.store().read_index().await.is_ok();
+                if !has_caught_up {
+                    sleep(CATCH_UP_PAUSE).await;
+                }
+                continue;
+            }
+            self.service.api.set_keys_pending(false);
             if let Ok(Err(_)) = timeout(INTERVAL, changes.next()).await {
                 sleep(INTERVAL).await;
                 changes = self.store().watch(range.clone());

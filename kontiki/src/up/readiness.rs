@@ -108,7 +108,7 @@ impl Watcher {
 }
 
 /// Looks again and again, and gives up early when `tend` finds that waiting is of no use.
-async fn until<T>(
+pub(super) async fn until<T>(
     what: &str,
     mut tend: impl FnMut() -> Result<()>,
     mut look: impl AsyncFnMut() -> Result<T>,

@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 
 use super::{
     Up,
@@ -76,8 +76,8 @@ pub(super) async fn is_needed(cluster: &Cluster) -> Result<bool> {
     Ok(!without_identity(cluster).is_empty() || !refused_agents(cluster, &admin).await?.is_empty())
 }
 
-/// Waits for a quorum, and leaves each process that needs one stopped and with a token.
-pub(super) async fn prepare(up: &mut Up, say: &mut dyn FnMut(&str)) -> Result<()> {
+/// Waits for a quorum, starts each process that needs a token with a new one, and waits until all of them have joined.
+pub(super) async fn run(up: &mut Up, say: &mut dyn FnMut(&str)) -> Result<()> {
     let cluster = up.cluster.clone();
     if MasterDir::all_of(&cluster).is_empty() {
         return Ok(());
@@ -86,6 +86,9 @@ pub(super) async fn prepare(up: &mut Up, say: &mut dyn FnMut(&str)) -> Result<()
     output::replace_revoked(&admin).await?;
     let mut joining = std::mem::take(&mut up.held_back);
     joining.extend(refused_agents(&cluster, &admin).await?);
+    if joining.is_empty() {
+        return Ok(());
+    }
     for (name, role) in joining {
         let host = cluster.hosts.iter().find(|host| host.name == name).context("the host is unknown")?;
         say(&format!("The {role} on {name} joins again with a new token"));
@@ -104,5 +107,11 @@ pub(super) async fn prepare(up: &mut Up, say: &mut dyn FnMut(&str)) -> Result<()
         files::write_durably(&token_file, token.to_string().as_bytes(), 0o600)?;
         files::write_durably(&url_file, admin.via.master.url(admin.via.master.ports.api).as_bytes(), 0o600)?;
     }
-    Ok(())
+    // A Node that has kept its object looks Ready before its agent is back.
+    let have_joined =
+        async || match [without_identity(&cluster), refused_agents(&cluster, &admin).await?].concat().first() {
+            Some((host, role)) => bail!("the {role} on {host} has not"),
+            None => Ok(()),
+        };
+    readiness::until("not all hosts have joined again", || up.tend(), have_joined).await
 }
