@@ -14,7 +14,7 @@ endif
 BUILD := release
 # The shim is no member of the workspace.
 SHIM := node-agent/shim/Cargo.toml
-SCRIPTS := $(addprefix tools/,dist gate stock test-images vm-test) $(wildcard chaos-tests/tests/node/*.sh)
+SCRIPTS := $(addprefix tools/,build-release dist gate make-fixtures stock test-images vm-test) $(wildcard chaos-tests/tests/node/*.sh)
 
 .PHONY: up down status test test-slow lint bench build dist profile chaos evidence
 

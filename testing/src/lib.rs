@@ -11,6 +11,7 @@ use std::{
 
 use tokio::net::TcpSocket;
 
+pub mod fixtures;
 pub mod kubectl;
 pub mod kubernetes;
 

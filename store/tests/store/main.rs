@@ -9,6 +9,7 @@ mod etcd_crate;
 mod etcd_issues;
 mod etcdctl;
 mod failover;
+mod formats;
 mod framing;
 mod kube_apiserver;
 mod membership;
