@@ -43,6 +43,9 @@ pub(crate) struct MasterRequest {
     /// The member that this master was before: its place is free.
     #[serde(default)]
     pub(crate) replaces: Option<u64>,
+    /// The store's feature level of its program. Absent at the first level, because release ed5e685 refuses the field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) feature_level: Option<u32>,
 }
 
 /// All that makes masters equal.

@@ -18,7 +18,7 @@ use axum::{
     routing::post,
 };
 use serde::{Deserialize, de::DeserializeOwned};
-use store::{Member, Proposal, Store, mvccpb::KeyValue};
+use store::{JoinOptions, Member, Proposal, Store, mvccpb::KeyValue};
 use tokio::sync::watch;
 
 use super::{
@@ -158,7 +158,9 @@ impl JoinService {
         };
         let others = members.into_iter().filter(|member| Some(member.id) != replaces);
         let others = others.filter_map(|member| Some((member.id, member.peer_urls.into_iter().next()?))).collect();
-        let added = self.store.member_join(member, replaces).await;
+        let mut options = JoinOptions::default();
+        (options.replaces, options.feature_level) = (replaces, request.feature_level);
+        let added = self.store.member_join_with(member, options).await;
         added.context("the store did not take the new member")?;
         tracing::info!(name = request.name, member = format!("{:016x}", request.member_id), "master admitted");
         let Keys { rotation, authorities, service_account_key } = Keys::clone(&self.keys());

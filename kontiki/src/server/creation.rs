@@ -4,6 +4,7 @@ use std::{net::IpAddr, path::Path};
 
 use anyhow::{Context as _, Result, ensure};
 use apiserver::Cidr;
+use store::command::{FEATURE_LEVEL, FIRST_FEATURE_LEVEL};
 
 use super::issue_all;
 use crate::{
@@ -67,6 +68,7 @@ pub(super) async fn ask_admission(
         peer_url: master.url(master.ports.peer),
         client_url: master.url(master.ports.client),
         replaces,
+        feature_level: Some(FEATURE_LEVEL).filter(|level| *level > FIRST_FEATURE_LEVEL),
     };
     join::client::post(url, &format!("{MASTER_PATH}?{FOLLOWS_ROTATIONS}"), token, &request).await
 }
