@@ -20,6 +20,8 @@ mod join;
 mod machine;
 mod objects;
 pub mod pki;
+#[cfg(test)]
+mod released_formats;
 mod server;
 mod shutdown;
 mod up;

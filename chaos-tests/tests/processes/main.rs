@@ -15,6 +15,7 @@ mod disk_full;
 mod drain;
 mod egress;
 mod failover;
+mod formats;
 mod kube_apiserver;
 mod kube_controller;
 mod kube_rs;

@@ -1,0 +1,36 @@
+//! The `cluster.json` and `node.json` that the released program wrote (testing/fixtures) are read whole.
+
+use std::{fs, path::Path};
+
+use anyhow::Result;
+use serde::Serialize;
+use serde_json::Value;
+use testing::fixtures::released;
+
+use crate::{pki::identity::Node, up::cluster::Cluster};
+
+fn assert_read_whole<T: Serialize>(name: &str, load: fn(&Path) -> Result<Option<T>>) {
+    let mut written: Value = serde_json::from_slice(&fs::read(released().join(name)).unwrap()).unwrap();
+    let read = serde_json::to_value(load(&released()).unwrap().unwrap()).unwrap();
+    for (field, value) in written.as_object().unwrap().iter().filter(|(field, _)| *field != "format") {
+        assert_eq!(&read[field], value, "{field}");
+    }
+
+    let dir = tempfile::tempdir().unwrap();
+    for unknown in [0, 1000] {
+        written["format"] = unknown.into();
+        fs::write(dir.path().join(name), written.to_string()).unwrap();
+        let refusal = load(dir.path()).err().unwrap().to_string();
+        assert!(refusal.contains(&format!("has format {unknown}")), "{refusal}");
+    }
+}
+
+#[test]
+fn the_released_cluster_file_is_read_and_an_unknown_format_is_refused() {
+    assert_read_whole("cluster.json", Cluster::load);
+}
+
+#[test]
+fn the_released_node_file_is_read_and_an_unknown_format_is_refused() {
+    assert_read_whole("node.json", Node::load);
+}
