@@ -17,6 +17,7 @@ use crate::{
 pub(crate) mod client;
 mod nodes;
 pub(crate) mod service;
+pub(crate) mod serving_names;
 pub(crate) mod token;
 
 /// Where masters are admitted.
@@ -98,7 +99,7 @@ pub(crate) struct RenewalRequest {
     pub(crate) client_request: String,
     /// As at its joining.
     pub(crate) serving_request: String,
-    /// The present one, PEM: it says which key the node serves with.
+    /// The present one, PEM: it says with which key and at which addresses the node serves.
     pub(crate) serving_cert: String,
 }
 

@@ -46,13 +46,13 @@ use crate::{
 mod certificates;
 mod components;
 mod creation;
-mod keeper;
+mod credentials;
 pub(crate) mod master_key;
 mod rejoin;
 
 pub(crate) use certificates::{issue_all, renew_authorities};
 pub(crate) use creation::{describe, ensure_empty, save};
-use keeper::Keeper;
+use credentials::CredentialManager;
 use rejoin::Loss;
 pub(crate) use rejoin::give_up as give_up_rejoining;
 
@@ -183,8 +183,9 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, s
     });
     components::spawn(&mut tasks, &api, &store, master, join_service.keys.subscribe(), &parts)?;
     let service = join_service.clone();
-    let keeper = Keeper { dir: dir.clone(), master: master.clone(), service, certificate, verifier, dialer };
-    tasks.spawn(keeper.run(valid, parts.clone()));
+    let credentials =
+        CredentialManager { dir: dir.clone(), master: master.clone(), service, certificate, verifier, dialer };
+    tasks.spawn(credentials.run(valid, parts.clone()));
     tasks.spawn(master_key::check(store.clone(), dir.clone(), master_key, parts.clone()));
     tasks.spawn(rejoin::remember_peers(dir.to_path_buf(), join_service.clone(), parts.clone()));
     if let Some(schedule) = schedule {

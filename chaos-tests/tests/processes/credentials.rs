@@ -114,20 +114,28 @@ fn a_token_gives_no_other_identity_and_certificates_can_be_revoked() {
     a_user_and_a_masters_client_certificates_are_revoked(&cluster);
 }
 
+fn passes_for(certificate: &str, server: &str) -> bool {
+    let der = CertificateDer::from_pem_slice(certificate.as_bytes()).expect("PEM");
+    let server = ServerName::try_from(server).expect("a name or an address");
+    rustls::client::verify_server_name(&ParsedCertificate::try_from(&der).expect("a certificate"), &server).is_ok()
+}
+
 fn a_token_gives_nothing_that_passes_for_a_master(cluster: &Cluster) {
-    let (token, (_, master)) = (token(cluster, "9"), cluster.masters().remove(1));
-    for name in ["kubernetes.default.svc", "localhost", "m2", "m4", "10.96.0.1"] {
-        let request = join_request(&token, name, &master);
-        let (code, body) = Client::new(cluster, None).ask(&master, "/kontiki/v1/join/node", Some(&request));
+    let (token, masters) = (token(cluster, "9"), cluster.masters());
+    for (name, address, is_free) in [
+        ("kubernetes.default.svc", masters[0].1.as_str(), false),
+        ("m3", &masters[2].1, false),
+        ("localhost", "127.0.0.1", false),
+        ("10.96.0.1", "10.96.0.1", false),
+        ("w9", "192.0.2.9", true),
+    ] {
+        let request = join_request(&token, name, address);
+        let (code, body) = Client::new(cluster, None).ask(&masters[1].1, "/kontiki/v1/join/node", Some(&request));
         assert_eq!(code, 200, "{body}");
         let response: Value = serde_json::from_str(&body).expect("JSON");
-        for field in ["serving_cert", "client_cert"] {
-            let der = CertificateDer::from_pem_slice(response[field].as_str().expect("PEM").as_bytes()).expect("PEM");
-            let parsed = ParsedCertificate::try_from(&der).expect("a certificate");
-            for server in [name, &master] {
-                let server = ServerName::try_from(server).expect("a name or an address");
-                assert!(rustls::client::verify_server_name(&parsed, &server).is_err(), "{field} passes for {server:?}");
-            }
+        for server in [name, address] {
+            let passes = |field: &str| passes_for(response[field].as_str().expect("PEM"), server);
+            assert_eq!((passes("serving_cert"), passes("client_cert")), (is_free, false), "{server}");
         }
     }
 }
@@ -144,7 +152,9 @@ fn a_token_gives_no_existing_node_and_can_be_deleted(cluster: &Cluster) {
     let node = r#"{"apiVersion":"v1","kind":"Node","metadata":{"name":"w7"},"spec":{"unschedulable":true}}"#;
     cluster.kubectl("kubectl").with_input("create --raw /api/v1/nodes -f -", node);
     assert_eq!(join(2, &request).0, 200);
-    assert!(join(2, &join_request(&token, "w8", "192.0.2.1")).1.contains("used up"));
+    let mut elsewhere = request.clone();
+    elsewhere["address"] = "192.0.2.2".into();
+    assert!(join(2, &elsewhere).1.contains("used up"));
 
     let (id, secret) =
         token.rsplit_once('.').and_then(|(rest, secret)| Some((rest.rsplit_once('.')?.1, secret))).expect("parts");
@@ -191,7 +201,11 @@ fn a_deleted_node_is_refused_until_it_joins_again(cluster: &Cluster) {
         (Client::new(cluster, Some(&identity)), cluster.masters(), cluster.kubectl("kubectl"));
     let request = |pair: &Pair| pair.signing_request().expect("a signing request");
     let renewal = json!({ "client_request": request(&identity), "serving_request": request(&serving), "serving_cert": serving.cert });
-    assert_eq!(node.ask(&masters[0].1, RENEWAL, Some(&renewal)).0, 200);
+    let (code, body) = node.ask(&masters[0].1, RENEWAL, Some(&renewal));
+    assert_eq!(code, 200, "{body}");
+    let renewed: Value = serde_json::from_str(&body).expect("JSON");
+    let address = kubectl.ok("get node w1 -o jsonpath={.status.addresses[0].address}");
+    assert!(["w1", &address].iter().all(|own| passes_for(renewed["serving_cert"].as_str().expect("PEM"), own)));
     let watches: Vec<_> = masters.iter().map(|(_, master)| node.watch(master, "/api/v1/services")).collect();
 
     kubectl.ok("delete node w1");
@@ -319,10 +333,21 @@ fn a_cluster_of_up_is_whole_again_after_a_recovery() {
     assert_eq!(cluster.leader(), "m2");
     assert!(succeed(Command::new(program()).args(["store", "status", "--dir"]).arg(cluster.dir())).contains("m2"));
 
+    // Once its record has expired, m3's address is no master's to the new group.
+    cluster.etcdctl(&["del", "--prefix", "/kontiki/masters/"]);
+    let [_, (_, m2), (_, m3)] = &cluster.masters()[..] else { panic!("three masters") };
+    let request = join_request(cluster.kontiki("token", &["create"]).trim(), "early", m3);
+    eventually_blocking(PATIENCE, || {
+        let (code, body) = Client::new(&cluster, None).ask(m2, "/kontiki/v1/join/node", Some(&request));
+        if code == 200 { Ok(()) } else { Err(body) }
+    });
+
     // One comes back with its data, one without.
     fs::remove_dir_all(cluster.host_dir("m1", "server")).expect("the lost master's directory");
     assert!(cluster.kontiki("up", &[]).contains("3 of 3 masters serve"));
     cluster.etcdctl(&["put", "after", "the recovery"]);
+    let log = fs::read_to_string(cluster.dir().join("hosts/m3/server.log")).expect("the log");
+    assert!(log.lines().any(|line| line.contains("kontiki rotate ca") && line.contains("early")), "{log}");
     for master in ["m1", "m2", "m3"] {
         kubectl.against(master).ok("get configmap before");
     }

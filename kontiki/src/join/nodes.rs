@@ -15,6 +15,7 @@ use store::Proposal;
 use super::{
     NodeRequest, NodeResponse, RenewalRequest, RenewalResponse, Trust, TrustRequest,
     service::{JoinService, RACES_MAX},
+    serving_names::{self, Reserved},
     token::{Role, Token},
 };
 use crate::{
@@ -22,12 +23,11 @@ use crate::{
     pki::{
         self, Authority, Leaf, Signed, Validity,
         keys::Keys,
-        records::{self, MOVED_NODES, MasterStatus, NODE_OBJECTS},
+        records::{self, MOVED_NODES, NODE_OBJECTS},
     },
 };
 
-/// The only name in a node's serving certificate. No client asks for it (RFC 2606), so the certificate passes for no other server;
-/// masters check the common name.
+/// In every node's serving certificate, and asked for by no client (RFC 2606). Without any DNS name some would match the common name.
 const SERVING_NAME: &str = "node.kontiki.invalid";
 
 impl JoinService {
@@ -37,12 +37,15 @@ impl JoinService {
         let (keys, token): (_, Token) = (self.keys(), request.token.parse()?);
         let mut claim = Record::default();
         claim.keys = vec![pki::requested_key(&request.client_request)?, pki::requested_key(&request.serving_request)?];
-        claim.token.clone_from(&token.id);
+        // With the address, so that a token that is used up gives no certificate for another.
+        claim.token = format!("{} {}", token.id, request.address);
         let former = request.former_cert.as_deref().and_then(|pem| Signed::read(pem, &keys.cluster_bundle()).ok());
         let is_former = |it: Signed| it.common_name == format!("{NODE_PREFIX}{name}") && it.key_id() == claim.keys[0];
         self.claim_name(name, &token, &claim, former.is_some_and(is_former)).await?;
         tracing::info!(name, address = %request.address, "node admitted");
-        let signed = self.sign(&keys, name, [&request.client_request, &request.serving_request], None)?;
+        let signed = self
+            .sign(&keys, name, [&request.client_request, &request.serving_request], vec![request.address], None)
+            .await?;
         // An agent of release ed5e685 checks its own certificates against the first CA only.
         let signer = &keys.for_clients().cluster.cert;
         Ok(NodeResponse {
@@ -109,23 +112,34 @@ impl JoinService {
             ensure!(self.store.txn(txn, Proposal::default()).await?.succeeded, "node {name} has changed: try again");
         }
         tracing::info!(name, "a node's certificates renewed");
-        self.sign(&keys, name, [&request.client_request, &request.serving_request], Some(serving.validity))
+        self.sign(
+            &keys,
+            name,
+            [&request.client_request, &request.serving_request],
+            serving.addresses,
+            Some(serving.validity),
+        )
+        .await
     }
 
-    fn sign(
+    /// The serving certificate gets the node's name and addresses, except those that belong to the masters.
+    async fn sign(
         &self,
         keys: &Keys,
         name: &str,
         [client_request, serving_request]: [&str; 2],
+        addresses: Vec<IpAddr>,
         former: Option<Validity>,
     ) -> Result<RenewalResponse> {
         let authority = Authority::from_pair(keys.for_clients().cluster.clone())?;
-        let (members, view) = (self.store.members(), self.store.view());
-        let own = self.store.status().member_id;
-        let is_old = |id: u64| id != own && view.get(MasterStatus::row(id).as_bytes()).is_none();
-        let has_old_master = members.iter().any(|member| is_old(member.id));
-        let is_reserved = names_a_master(name) || members.iter().any(|member| member.name == name);
-        let [client, serving] = node_certificates(name, has_old_master && !is_reserved, former);
+        let (reserved, [client, mut serving]) = (Reserved::of(self)?, node_certificates(name, former));
+        let own_name = (!reserved.has_name(name)).then(|| name.to_owned());
+        serving.dns_names.extend(own_name.clone());
+        serving.addresses = addresses.into_iter().filter(|address| !reserved.has_address(*address)).collect();
+        let issuer = pki::certificate(authority.cert())?.key;
+        let given = own_name.into_iter().chain(serving.addresses.iter().map(|it| it.to_canonical().to_string()));
+        let puts = given.map(|given| serving_names::record(&given, name, &issuer)).collect::<Result<_>>()?;
+        self.store.txn(records::txn(Vec::new(), puts), Proposal::default()).await?;
         Ok(RenewalResponse {
             client_cert: authority.sign_request(&client, client_request)?,
             serving_cert: authority.sign_request(&serving, serving_request)?,
@@ -172,13 +186,8 @@ fn check_renewal<'a>(keys: &Keys, caller: &'a Certificate, request: &RenewalRequ
     Ok((name, serving))
 }
 
-/// Whether every API server answers to this name, or a certificate would take it for an address.
-fn names_a_master(name: &str) -> bool {
-    matches!(name.split('.').next(), Some("kubernetes" | "localhost")) || name.parse::<IpAddr>().is_ok()
-}
-
-/// What a node shows to the API server, and what it serves with. A master of release ed5e685 needs the node's name as a DNS name.
-fn node_certificates(name: &str, for_old_masters: bool, former: Option<Validity>) -> [Leaf; 2] {
+/// What a node shows to the API server, and what it serves with. Masters verify the latter by its common name.
+fn node_certificates(name: &str, former: Option<Validity>) -> [Leaf; 2] {
     let client = Leaf {
         common_name: format!("{NODE_PREFIX}{name}"),
         organizations: vec![NODES.into()],
@@ -186,7 +195,7 @@ fn node_certificates(name: &str, for_old_masters: bool, former: Option<Validity>
         former,
         ..Leaf::default()
     };
-    let dns_names = vec![if for_old_masters { name } else { SERVING_NAME }.to_owned()];
+    let dns_names = vec![SERVING_NAME.to_owned()];
     let serving = Leaf { dns_names, server: true, client: false, ..client.clone() };
     [client, serving]
 }
@@ -200,7 +209,7 @@ mod tests {
     fn only_a_node_renews_and_only_for_its_own_keys() {
         let keys = Keys::sample(None);
         let authority = Authority::from_pair(keys.authorities.cluster.clone()).unwrap();
-        let issue = |by: &Authority, name| node_certificates(name, false, None).map(|leaf| by.issue(&leaf).unwrap());
+        let issue = |by: &Authority, name| node_certificates(name, None).map(|leaf| by.issue(&leaf).unwrap());
         let check = |caller: &Pair, client: &Pair, serving: &Pair, shown: &Pair| {
             let request = RenewalRequest {
                 client_request: client.signing_request().unwrap(),
@@ -218,13 +227,5 @@ mod tests {
         assert!(!check(&client, &client, &forged, &forged), "another CA");
         assert!(!check(&client, &w2, &serving, &serving), "another client key");
         assert!(!check(&client, &client, &w2, &serving), "another serving key");
-    }
-
-    #[test]
-    fn the_names_of_the_api_server_are_reserved_beside_old_masters_too() {
-        for name in ["kubernetes", "kubernetes.default.svc.example", "localhost", "10.96.0.1"] {
-            assert!(names_a_master(name), "{name}");
-        }
-        assert!(!names_a_master("kubernetes-worker-1"));
     }
 }

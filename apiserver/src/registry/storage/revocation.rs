@@ -46,7 +46,7 @@ pub struct Record {
     /// For a key, the common name of its certificate.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
-    /// For a node, the ID of the token that it joined with.
+    /// For a node, the ID of the token and the address that it joined with.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub token: String,
 }

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{certificates, first_tokens, store_tls};
 use crate::{
-    join::service::JoinService,
+    join::{service::JoinService, serving_names},
     pki::{
         self, Pair, Validity,
         identity::Master,
@@ -40,7 +40,7 @@ const CLIENTS: [&str; 3] = ["admin", "kubelet-client", "etcd-client"];
 const OLD_CLIENTS_MAX: usize = 32;
 
 /// Everything in a master that uses keys.
-pub(super) struct Keeper {
+pub(super) struct CredentialManager {
     pub(super) dir: PathBuf,
     pub(super) master: Master,
     pub(super) service: Arc<JoinService>,
@@ -49,7 +49,7 @@ pub(super) struct Keeper {
     pub(super) dialer: DirectDialer,
 }
 
-/// What a [`Keeper`] has done so far.
+/// What a [`CredentialManager`] has done so far.
 struct Progress {
     /// When all certificates are valid.
     valid: Validity,
@@ -64,7 +64,7 @@ struct Progress {
     filtered: Option<(u64, BTreeSet<String>)>,
 }
 
-impl Keeper {
+impl CredentialManager {
     pub(super) async fn run(self, valid: Validity, stop: CancellationToken) -> Result<()> {
         let (status, to_report) = watch::channel(None);
         // Apart, because a write takes seconds to fail without a quorum.
@@ -105,7 +105,13 @@ impl Keeper {
             // must still serve deletions.
             if !has_caught_up {
                 has_caught_up = self.store().read_index().await.is_ok();
-                if !has_caught_up {
+                if has_caught_up {
+                    serving_names::warn_if_given_away(
+                        &self.master,
+                        &self.store().view(),
+                        &self.service.keys().cluster_bundle(),
+                    );
+                } else {
                     sleep(CATCH_UP_PAUSE).await;
                 }
                 continue;

@@ -1,0 +1,149 @@
+//! Which names and addresses a node's serving certificate may have.
+//!
+//! It is of the CA that clients of the API trust, so it must have nothing that they take for a master. What becomes a master's only
+//! later cannot be known here; each name is recorded, so that such a master can say so.
+
+use std::{collections::BTreeSet, net::IpAddr};
+
+use anyhow::{Context as _, Result};
+use apiserver::{Cidr, revocation::Certificate};
+use serde::{Deserialize, Serialize};
+use store::{View, etcdserverpb::RequestOp};
+
+use super::service::{JoinService, MASTERS, api_addresses};
+use crate::{
+    files::Format,
+    pki::{
+        identity::Master,
+        records::{self, MASTER_STATUS, MasterStatus},
+    },
+};
+
+/// A [`Holder`] for each name and address that a node was given. Deleting the Node leaves it: clients check no revocations.
+const HOLDERS: &str = "/kontiki/credentials/serving-names/";
+
+/// The last node that got a name or address.
+#[derive(Serialize, Deserialize)]
+struct Holder {
+    format: Format,
+    node: String,
+    /// The key ID of the CA that signed.
+    issuer: String,
+}
+
+/// What belongs to the masters.
+pub(super) struct Reserved {
+    names: BTreeSet<String>,
+    addresses: BTreeSet<IpAddr>,
+    services: Cidr,
+}
+
+impl Reserved {
+    /// According to the local replica: learners, masters that are down, and former masters' names too.
+    pub(super) fn of(service: &JoinService) -> Result<Self> {
+        let view = service.store.view();
+        let rows = |prefix: &str| view.prefix(prefix.as_bytes(), b"", usize::MAX, 0).map(|page| page.kvs);
+        let (mut names, mut hosts) = (BTreeSet::new(), api_addresses(&rows(MASTERS)?, service.api_address)?);
+        for member in service.store.members() {
+            names.insert(member.name);
+            hosts.extend(member.peer_urls.into_iter().chain(member.client_urls));
+        }
+        let statuses = rows(MASTER_STATUS)?;
+        let statuses = statuses.iter().filter_map(|row| serde_json::from_slice::<MasterStatus>(&row.value).ok());
+        names.extend(statuses.map(|status| status.name));
+        let services = service.settings.service_cidr.parse().context("the service range")?;
+        Ok(Self::new(names, &hosts, services))
+    }
+
+    /// `urls` may also be `host:port`.
+    fn new(names: BTreeSet<String>, urls: &[String], services: Cidr) -> Self {
+        let mut reserved =
+            Self { names: names.iter().map(|name| canonical(name)).collect(), addresses: BTreeSet::new(), services };
+        for url in urls.iter().filter_map(|url| url.parse::<http::Uri>().ok()) {
+            let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+            match host.parse::<IpAddr>() {
+                Ok(address) => reserved.addresses.insert(address.to_canonical()),
+                Err(_) => reserved.names.insert(canonical(host)),
+            };
+        }
+        reserved
+    }
+
+    pub(super) fn has_name(&self, name: &str) -> bool {
+        let name = canonical(name);
+        // Some clients take such a name for an address.
+        let is_numeric = name.rsplit('.').next().is_some_and(|label| label.bytes().all(|byte| byte.is_ascii_digit()));
+        is_numeric || matches!(name.split('.').next(), Some("kubernetes" | "localhost")) || self.names.contains(&name)
+    }
+
+    pub(super) fn has_address(&self, address: IpAddr) -> bool {
+        let address = address.to_canonical();
+        address.is_loopback()
+            || address.is_unspecified()
+            || self.services.contains(address)
+            || self.addresses.contains(&address)
+    }
+}
+
+fn canonical(name: &str) -> String {
+    name.trim_end_matches('.').to_ascii_lowercase()
+}
+
+/// The write that records that the CA with the key ID `issuer` gave `node` this name or address.
+pub(super) fn record(name: &str, node: &str, issuer: &str) -> Result<RequestOp> {
+    let holder = Holder { format: Format, node: node.to_owned(), issuer: issuer.to_owned() };
+    Ok(records::put(&format!("{HOLDERS}{name}"), serde_json::to_vec(&holder)?))
+}
+
+/// Warns if a node has a certificate of a trusted CA for this master's name or address.
+pub(crate) fn warn_if_given_away(master: &Master, view: &View, bundle: &str) {
+    let authorities = Certificate::all_in(bundle);
+    for name in [master.name.clone(), master.address.to_canonical().to_string()] {
+        let row = view.get(format!("{HOLDERS}{name}").as_bytes());
+        if let Some(Holder { node, issuer, .. }) = row.and_then(|row| serde_json::from_slice(&row.value).ok())
+            && authorities.iter().any(|authority| authority.key == issuer)
+        {
+            tracing::warn!(
+                node,
+                name,
+                "a node got a certificate for this master's name or address earlier, and can pose as it: unless you trust that \
+                 node, run `kontiki rotate ca`"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_form_of_what_a_master_answers_to_is_reserved() {
+        let urls = ["https://10.0.0.1:2380", "10.0.0.2:6443", "[fd00::3]:6443", "https://Peer.Example.:2380"];
+        let reserved =
+            Reserved::new(["m1".to_owned()].into(), &urls.map(str::to_owned), "10.96.0.0/16".parse().unwrap());
+        for name in [
+            "m1",
+            "M1.",
+            "peer.example",
+            "kubernetes",
+            "kubernetes.default.svc.example",
+            "localhost",
+            "10.96.0.1",
+            "127.1",
+        ] {
+            assert!(reserved.has_name(name), "{name}");
+        }
+        for name in ["w1", "m10", "kubernetes-worker-1", "10.example"] {
+            assert!(!reserved.has_name(name), "{name}");
+        }
+        for address in
+            ["10.0.0.1", "::ffff:10.0.0.2", "fd00::3", "127.0.0.9", "::1", "0.0.0.0", "10.96.0.1", "::ffff:10.96.7.7"]
+        {
+            assert!(reserved.has_address(address.parse().unwrap()), "{address}");
+        }
+        for address in ["10.0.0.11", "fd00::11"] {
+            assert!(!reserved.has_address(address.parse().unwrap()), "{address}");
+        }
+    }
+}
