@@ -213,6 +213,13 @@ impl<P: Send + Sync + 'static> Cache<P> {
     }
 
     fn put(&self, object: Arc<StoredObject>) {
+        // A new list repeats every object; those that are known need no projection.
+        let Header { namespace, name, .. } = object.header();
+        let known =
+            |names: &Names<P>| names.get(&**name).is_some_and(|known| known.object.revision() == object.revision());
+        if self.inner.state.read().namespaces.get(&**namespace).is_some_and(known) {
+            return;
+        }
         let (received, projection) = (Instant::now(), (self.inner.project)(&object));
         let after = Arc::new(Entry { object, projection, received });
         let mut state = self.inner.state.write();

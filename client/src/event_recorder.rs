@@ -186,22 +186,14 @@ impl EventWriter {
     }
 
     fn remember(&mut self, identity: Identity, event: Remembered) {
-        if self.remembered.len() >= REMEMBERED_MAX {
-            let oldest =
-                self.remembered.iter().min_by_key(|(_, known)| known.last).map(|(identity, _)| identity.clone());
-            if let Some(oldest) = oldest {
-                self.remembered.remove(&oldest);
-            }
-        }
+        make_room(&mut self.remembered, |known| known.last);
         self.remembered.insert(identity, event);
     }
 
     /// An object that is created again under its name gets a new burst, and warnings do not use up that of normal Events.
     fn allowed(&mut self, about: &ObjectReference, severity: Severity, now: Instant) -> bool {
         let key = format!("{} {} {}", identity_of(about), about.uid.as_deref().unwrap_or_default(), severity.as_str());
-        if self.buckets.len() >= REMEMBERED_MAX {
-            self.buckets.retain(|_, bucket| now.duration_since(bucket.filled) < REFILL);
-        }
+        make_room(&mut self.buckets, |bucket| bucket.filled);
         let bucket = self.buckets.entry(key).or_insert(Bucket { tokens: BURST, filled: now });
         let gained = now.duration_since(bucket.filled).as_secs_f64() / REFILL.as_secs_f64();
         bucket.tokens = (bucket.tokens + gained).min(BURST);
@@ -211,6 +203,15 @@ impl EventWriter {
             bucket.tokens -= 1.0;
         }
         allowed
+    }
+}
+
+/// Drops the older half of a full map, so that the cost of an Event does not grow with the number of Events.
+fn make_room<K: Ord, V>(map: &mut BTreeMap<K, V>, used: impl Fn(&V) -> Instant) {
+    if map.len() >= REMEMBERED_MAX {
+        let mut times: Vec<Instant> = map.values().map(&used).collect();
+        let median = *times.select_nth_unstable(REMEMBERED_MAX / 2).1;
+        map.retain(|_, value| used(value) > median);
     }
 }
 
@@ -249,6 +250,20 @@ mod tests {
         assert!(writer.allowed(&about, Severity::Normal, now + REFILL));
         let successor = ObjectReference { uid: Some("new".into()), ..about };
         assert!(writer.allowed(&successor, Severity::Warning, now + REFILL));
+    }
+
+    #[test]
+    fn a_flood_of_objects_is_not_remembered_and_does_not_reset_a_recent_burst() {
+        let (_recorder, mut writer) = EventRecorder::new("test", "host");
+        let about = |name: String| ObjectReference { name: Some(name), ..ObjectReference::default() };
+        let (begin, mut allowed) = (Instant::now(), 0);
+        for index in 0..10_000 {
+            let now = begin + Duration::from_millis(index);
+            assert!(writer.allowed(&about(index.to_string()), Severity::Normal, now));
+            allowed += usize::from(writer.allowed(&about("noisy".into()), Severity::Normal, now));
+        }
+        assert!(writer.buckets.len() <= REMEMBERED_MAX);
+        assert_eq!(allowed, 25);
     }
 
     #[tokio::test]
