@@ -2,10 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::plugin::{Candidate, Cycle, Filter, Reason, Target};
+use crate::config::Profile;
+use crate::facts::{AffinityTerm, PodInfo, affinity_terms};
+use crate::plugin::{Candidate, Cycle, Reason};
 use crate::plugins::pod_topology_spread::Spread;
-use crate::plugins::{FILTERS, SCORES};
-use crate::snapshot::Snapshot;
+use crate::plugins::{Plugin, inter_pod_affinity, node_affinity};
+use crate::snapshot::{NodeRef, Snapshot, Tally};
+
+mod filter;
+mod score;
+
+/// In a cluster with fewer nodes all are scored.
+const FEASIBLE_MIN: usize = 100;
 
 /// Where the pod goes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,7 +22,7 @@ pub struct Decision {
     pub node: Box<str>,
     /// How it scored.
     pub score: i64,
-    /// How many nodes would have done.
+    /// How many feasible nodes were compared.
     pub feasible: usize,
 }
 
@@ -41,58 +49,132 @@ impl std::fmt::Display for Unschedulable {
     }
 }
 
-/// Filters, scores, chooses. Of equal nodes `seed` chooses, so that a burst of pods does not pile up on the first.
-pub fn schedule(pod: &Candidate<'_>, snapshot: &Snapshot, seed: u64) -> Result<Decision, Unschedulable> {
-    let cycle = Cycle { pod, snapshot, spread: Spread::new(pod, snapshot) };
-    let feasible = filter(&cycle)?;
-    let scores = score(&cycle, &feasible);
-    let best = scores.iter().copied().max().unwrap_or_default();
-    let ties: Vec<&Target<'_>> =
-        feasible.iter().zip(&scores).filter(|(_, score)| **score == best).map(|(target, _)| target).collect();
-    let chosen = usize::try_from(seed % u64::try_from(ties.len().max(1)).unwrap_or(1)).unwrap_or_default();
-    Ok(Decision { node: ties[chosen].facts.name.clone(), score: best, feasible: feasible.len() })
+impl Unschedulable {
+    pub(crate) fn among(nodes: usize) -> Self {
+        Self { nodes, reasons: BTreeMap::new(), plugins: BTreeSet::new() }
+    }
+
+    /// Counts the reasons of one node.
+    pub(crate) fn count(&mut self, reasons: Vec<Reason>) {
+        for reason in reasons {
+            *self.reasons.entry(reason).or_default() += 1;
+        }
+    }
 }
 
-/// The nodes that may take the pod; at least one.
-fn filter<'a>(cycle: &Cycle<'a>) -> Result<Vec<Target<'a>>, Unschedulable> {
-    let mut feasible = Vec::new();
-    let mut refused = Unschedulable { nodes: 0, reasons: BTreeMap::new(), plugins: BTreeSet::new() };
-    for (facts, info) in cycle.snapshot.nodes().filter(|(facts, _)| !facts.deleting) {
-        refused.nodes += 1;
-        let target = Target { facts, info };
-        match refusal(cycle, target) {
-            None => feasible.push(target),
-            Some((plugin, reasons)) => {
-                refused.plugins.insert(plugin.name());
-                for reason in reasons {
-                    *refused.reasons.entry(reason).or_default() += 1;
+/// Filters and scores all nodes with the default plugins, and chooses one. Of equal nodes `seed` chooses, so that a
+/// burst of pods does not pile up on the first.
+pub fn schedule(pod: &Candidate<'_>, snapshot: &Snapshot, seed: u64) -> Result<Decision, Unschedulable> {
+    let info = PodInfo { terms: affinity_terms(&pod.placed.namespace, pod.spec), ..PodInfo::bare(pod.placed.clone()) };
+    let profile = Profile { percentage_of_nodes_to_score: 100, ..Profile::default() };
+    Attempt::new(pod, &info, snapshot, &profile).decide(seed).map_err(|failure| failure.why)
+}
+
+/// A cycle under a profile, with what its plugins prepare once for all nodes.
+pub(crate) struct Attempt<'a> {
+    pub(crate) cycle: Cycle<'a>,
+    pub(crate) pod: &'a PodInfo,
+    pub(crate) profile: &'a Profile,
+    /// The terms of placed pods that select the pod.
+    placed_terms: Vec<(&'a AffinityTerm, Tally)>,
+    affinity: inter_pod_affinity::Required<'a>,
+}
+
+/// A cycle that found no node.
+pub(crate) struct Failure<'a> {
+    pub(crate) why: Unschedulable,
+    /// The pod's node affinity contradicts itself.
+    conflict: bool,
+    /// The nodes on which removing pods may help.
+    pub(crate) resolvable: Vec<NodeRef<'a>>,
+}
+
+impl Failure<'_> {
+    pub(crate) fn message(&self) -> String {
+        if self.conflict && self.why.nodes > 0 {
+            return format!("0/{} nodes are available: pod affinity terms conflict.", self.why.nodes);
+        }
+        self.why.to_string()
+    }
+}
+
+impl<'a> Attempt<'a> {
+    pub(crate) fn new(
+        candidate: &'a Candidate<'a>,
+        pod: &'a PodInfo,
+        snapshot: &'a Snapshot,
+        profile: &'a Profile,
+    ) -> Self {
+        let cycle = Cycle { pod: candidate, snapshot, spread: Spread::new(pod, candidate.spec, snapshot, profile) };
+        let placed_terms = snapshot.terms_selecting(&pod.placed);
+        let affinity = inter_pod_affinity::Required::new(pod, snapshot, &placed_terms);
+        Self { cycle, pod, profile, placed_terms, affinity }
+    }
+
+    pub(crate) fn decide(&self, seed: u64) -> Result<Decision, Failure<'a>> {
+        let feasible = self.feasible(seed)?;
+        let scores = self.scores(&feasible);
+        let best = scores.iter().copied().max().unwrap_or_default();
+        let ties = feasible.iter().zip(&scores).filter(|(_, score)| **score == best);
+        let mut ties: Vec<&str> = ties.map(|(node, _)| &*node.facts.name).collect();
+        let chosen = usize::try_from(seed % u64::try_from(ties.len()).unwrap_or(1)).unwrap_or_default();
+        let node = (*ties.select_nth_unstable(chosen).1).into();
+        Ok(Decision { node, score: best, feasible: feasible.len() })
+    }
+
+    /// Nodes that may take the pod: at least one, and no more than the profile wants scored.
+    pub(crate) fn feasible(&self, seed: u64) -> Result<Vec<NodeRef<'a>>, Failure<'a>> {
+        let snapshot = self.cycle.snapshot;
+        let usable = |name: &str| snapshot.nodes.named(name).filter(|node| !node.facts.deleting);
+        let nominated = snapshot.nomination(self.cycle.pod.uid).and_then(usable);
+        if let Some(node) = nominated.filter(|node| self.refusal(*node).is_none()) {
+            return Ok(vec![node]);
+        }
+        let all = snapshot.nodes.usable();
+        let mut failure = Failure { why: Unschedulable::among(all), conflict: false, resolvable: Vec::new() };
+        let by_affinity = self.profile.filters.contains(&Plugin::NodeAffinity);
+        let feasible = match node_affinity::named_nodes(self.cycle.pod.spec).filter(|_| by_affinity) {
+            None => self.search(snapshot.nodes.sample(seed), &mut failure),
+            Some(names) => {
+                failure.conflict = names.is_empty();
+                let named: Vec<_> = names.into_iter().filter_map(usable).collect();
+                if named.len() < all {
+                    let reason = Reason::new("node(s) didn't satisfy plugin(s) [NodeAffinity]");
+                    failure.why.reasons.insert(reason, all - named.len());
+                    failure.why.plugins.insert(Plugin::NodeAffinity.name());
                 }
+                self.search(named.into_iter(), &mut failure)
+            }
+        };
+        if feasible.is_empty() { Err(failure) } else { Ok(feasible) }
+    }
+
+    fn search(&self, nodes: impl Iterator<Item = NodeRef<'a>>, failure: &mut Failure<'a>) -> Vec<NodeRef<'a>> {
+        let enough = nodes_to_score(failure.why.nodes, self.profile.percentage_of_nodes_to_score);
+        let mut feasible = Vec::new();
+        for node in nodes {
+            match self.refusal(node) {
+                None => feasible.push(node),
+                // The reasons matter only if no node is found.
+                Some((plugin, refusal)) if feasible.is_empty() => {
+                    failure.why.plugins.insert(plugin.name());
+                    failure.why.count(refusal.reasons);
+                    failure.resolvable.extend(refusal.resolvable.then_some(node));
+                }
+                Some(_) => {}
+            }
+            if feasible.len() >= enough {
+                break;
             }
         }
+        feasible
     }
-    if feasible.is_empty() { Err(refused) } else { Ok(feasible) }
 }
 
-fn refusal(cycle: &Cycle<'_>, target: Target<'_>) -> Option<(&'static dyn Filter, Vec<Reason>)> {
-    FILTERS.iter().find_map(|filter| {
-        let reasons = filter.filter(cycle, target);
-        (!reasons.is_empty()).then_some((*filter, reasons))
-    })
-}
-
-fn score(cycle: &Cycle<'_>, feasible: &[Target<'_>]) -> Vec<i64> {
-    let mut totals = vec![0; feasible.len()];
-    if feasible.len() < 2 {
-        return totals;
-    }
-    for plugin in SCORES {
-        let mut scores: Vec<i64> = feasible.iter().map(|target| plugin.score(cycle, *target)).collect();
-        plugin.normalize(cycle, &mut scores);
-        for (total, score) in totals.iter_mut().zip(scores) {
-            *total += score * plugin.weight();
-        }
-    }
-    totals
+/// With a percentage of 0 the share falls from 50 % to 5 % as the cluster grows, as in Kubernetes.
+fn nodes_to_score(nodes: usize, percentage: usize) -> usize {
+    let percentage = if percentage == 0 { 50_usize.saturating_sub(nodes / 125).max(5) } else { percentage };
+    (nodes * percentage / 100).max(FEASIBLE_MIN)
 }
 
 #[cfg(test)]

@@ -1,42 +1,213 @@
-//! Projections of the caches: what the snapshot keeps of each pod and node.
+//! Projections of the caches: what the scheduler keeps of each object.
 
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use apimachinery::quantity::Quantity;
 use apimachinery::stored::StoredObject;
-use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Node, Pod, PodAffinityTerm, PodSpec, Service, WeightedPodAffinityTerm};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use serde::de::DeserializeOwned;
 
+use crate::config::DEFAULT_SCHEDULER;
 use crate::resources::{Resources, assumed_use, requests};
-use crate::snapshot::{HostPort, NodeFacts, PodFacts};
+use crate::selectors::{PodSelector, Selector, equals};
+use crate::snapshot::{Budget, HostPort, NodeFacts, Placed, PodFacts};
 
-/// A pod, or nothing when it cannot be read.
-pub(crate) fn pod(object: &StoredObject) -> Option<PodFacts> {
-    match client::cache::decode::<Pod>(object) {
-        Ok(pod) => Some(pod_facts(object, &pod)),
-        Err(error) => {
-            tracing::error!(name = %object.header().name, %error, "a pod could not be read");
-            None
+/// The reason of the DisruptionTarget condition on a victim of preemption.
+pub(crate) const PREEMPTION_REASON: &str = "PreemptionByScheduler";
+
+/// Everything that is kept of a pod.
+#[derive(Clone, Debug)]
+pub(crate) struct PodInfo {
+    pub(crate) placed: Placed,
+    pub(crate) name: Box<str>,
+    pub(crate) generation: i64,
+    pub(crate) scheduler: Box<str>,
+    /// Its pod affinity and anti-affinity.
+    pub(crate) terms: Box<[AffinityTerm]>,
+    pub(crate) started: Option<Timestamp>,
+    /// `status.nominatedNodeName`.
+    pub(crate) nominated: Option<Box<str>>,
+    /// It has the DisruptionTarget condition of a preemption.
+    pub(crate) preempted: bool,
+    /// Its controller is a ReplicaSet, StatefulSet or ReplicationController, whose pods are spread by default.
+    pub(crate) replica: bool,
+}
+
+impl PodInfo {
+    /// A pod of which nothing more is known.
+    pub(crate) fn bare(placed: Placed) -> Self {
+        Self {
+            replica: placed.facts.owner.is_some(),
+            placed,
+            name: Box::default(),
+            generation: 0,
+            scheduler: DEFAULT_SCHEDULER.into(),
+            terms: Box::default(),
+            started: None,
+            nominated: None,
+            preempted: false,
         }
     }
-}
 
-pub(crate) fn pod_facts(object: &StoredObject, pod: &Pod) -> PodFacts {
-    let spec = pod.spec.as_ref();
-    let header = object.header();
-    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-    let owner = header.owner_references.iter().find(|owner| owner.controller).map(|owner| owner.uid.clone());
-    PodFacts {
-        node: spec.and_then(|spec| spec.node_name.as_deref()).unwrap_or_default().into(),
-        requests: spec.map(requests).unwrap_or_default(),
-        assumed_use: spec.map(assumed_use).unwrap_or_default(),
-        host_ports: spec.map(host_ports).unwrap_or_default(),
-        finished: matches!(phase, Some("Succeeded" | "Failed")),
-        deleting: header.deleting,
-        gated: spec.and_then(|spec| spec.scheduling_gates.as_ref()).is_some_and(|gates| !gates.is_empty()),
-        ours: spec.and_then(|spec| spec.scheduler_name.as_deref()).is_none_or(|name| name == "default-scheduler"),
-        priority: spec.and_then(|spec| spec.priority).unwrap_or_default(),
-        owner,
+    pub(crate) fn priority(&self) -> i32 {
+        self.placed.facts.priority
+    }
+
+    pub(crate) fn terms_of(&self, kind: TermKind) -> impl Iterator<Item = &AffinityTerm> {
+        self.terms.iter().filter(move |term| term.kind == kind)
     }
 }
 
-pub(crate) fn host_ports(spec: &PodSpec) -> Box<[HostPort]> {
+impl PartialEq for PodInfo {
+    /// The spec is covered by the generation, and the name does not change.
+    fn eq(&self, other: &Self) -> bool {
+        (self.generation, self.started, self.preempted) == (other.generation, other.started, other.preempted)
+            && self.nominated == other.nominated
+            && self.placed.facts == other.placed.facts
+            && self.placed.labels == other.placed.labels
+    }
+}
+
+/// One term of a pod's affinity or anti-affinity to other pods.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct AffinityTerm {
+    pub(crate) selector: PodSelector,
+    pub(crate) topology_key: Box<str>,
+    pub(crate) kind: TermKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum TermKind {
+    Affinity,
+    AntiAffinity,
+    /// With its weight, which is negative for an anti-affinity.
+    Preferred(i64),
+}
+
+/// The names and sizes of a node's images.
+pub(crate) type Images = [(Box<str>, i64)];
+
+/// Everything that is kept of a node.
+#[derive(Debug, PartialEq)]
+pub(crate) struct NodeDetails {
+    pub(crate) facts: Arc<NodeFacts>,
+    pub(crate) images: Box<Images>,
+}
+
+fn decode<T: DeserializeOwned>(object: &StoredObject, kind: &str) -> Option<T> {
+    let name = &object.header().name;
+    client::cache::decode(object).inspect_err(|error| tracing::error!(kind, %name, %error, "cannot decode")).ok()
+}
+
+/// A pod, or nothing when it cannot be read.
+pub(crate) fn pod(object: &StoredObject) -> Option<Arc<PodInfo>> {
+    let pod: Pod = decode(object, "Pod")?;
+    let header = object.header();
+    let (spec, status) = (pod.spec.as_ref()?, pod.status.as_ref());
+    let controller = header.owner_references.iter().find(|owner| owner.controller);
+    let scheduler = spec.scheduler_name.as_deref().unwrap_or(DEFAULT_SCHEDULER);
+    let sized = with_allocated_requests(&pod, spec);
+    let facts = PodFacts {
+        node: spec.node_name.as_deref().unwrap_or_default().into(),
+        requests: requests(&sized),
+        assumed_use: assumed_use(&sized),
+        host_ports: host_ports(spec),
+        finished: matches!(status.and_then(|status| status.phase.as_deref()), Some("Succeeded" | "Failed")),
+        deleting: header.deleting,
+        gated: spec.scheduling_gates.as_ref().is_some_and(|gates| !gates.is_empty()),
+        ours: scheduler == DEFAULT_SCHEDULER,
+        priority: spec.priority.unwrap_or_default(),
+        owner: controller.map(|owner| owner.uid.clone()),
+    };
+    let mut conditions = status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let nominated = status.and_then(|status| status.nominated_node_name.as_deref());
+    Some(Arc::new(PodInfo {
+        placed: Placed {
+            namespace: header.namespace.clone(),
+            labels: header.labels.clone().into(),
+            facts: Arc::new(facts),
+        },
+        name: header.name.clone(),
+        generation: pod.metadata.generation.unwrap_or_default(),
+        scheduler: scheduler.into(),
+        terms: affinity_terms(&header.namespace, spec),
+        started: status.and_then(|status| status.start_time.as_ref()).map(|time| time.0),
+        nominated: nominated.filter(|name| !name.is_empty()).map(Box::from),
+        preempted: conditions.any(|condition| {
+            (&*condition.type_, &*condition.status) == ("DisruptionTarget", "True")
+                && condition.reason.as_deref() == Some(PREEMPTION_REASON)
+        }),
+        replica: controller
+            .is_some_and(|owner| matches!(&*owner.kind, "ReplicaSet" | "StatefulSet" | "ReplicationController")),
+    }))
+}
+
+/// During a resize a container holds the larger of what it asks for and what it has. If the node has found the resize
+/// infeasible, it holds only what it has.
+fn with_allocated_requests<'a>(pod: &Pod, spec: &'a PodSpec) -> Cow<'a, PodSpec> {
+    let mut sized = Cow::Borrowed(spec);
+    let Some(status) = &pod.status else { return sized };
+    let mut conditions = status.conditions.iter().flatten();
+    let infeasible = conditions
+        .any(|condition| condition.type_ == "PodResizePending" && condition.reason.as_deref() == Some("Infeasible"));
+    let milli = |text: &str| text.parse::<Quantity>().map_or(0, |amount| amount.milli_value());
+    for container in status.container_statuses.iter().chain(&status.init_container_statuses).flatten() {
+        let applied = container.resources.iter().flat_map(|resources| &resources.requests);
+        for (resource, held) in applied.chain(&container.allocated_resources).flatten() {
+            let mut all = sized.containers.iter().chain(sized.init_containers.iter().flatten());
+            let Some(position) = all.position(|known| known.name == container.name) else { break };
+            let known = sized.containers.iter().chain(sized.init_containers.iter().flatten()).nth(position);
+            let asked = known.and_then(|known| known.resources.as_ref()?.requests.as_ref()?.get(resource));
+            if asked == Some(held) || (!infeasible && asked.is_some_and(|asked| milli(&asked.0) > milli(&held.0))) {
+                continue;
+            }
+            let PodSpec { containers, init_containers, .. } = sized.to_mut();
+            if let Some(known) = containers.iter_mut().chain(init_containers.iter_mut().flatten()).nth(position) {
+                let requests = known.resources.get_or_insert_default().requests.get_or_insert_default();
+                requests.insert(resource.clone(), held.clone());
+            }
+        }
+    }
+    sized
+}
+
+/// The API server has already merged `matchLabelKeys` and `mismatchLabelKeys` into the selectors.
+pub(crate) fn affinity_terms(namespace: &str, spec: &PodSpec) -> Box<[AffinityTerm]> {
+    let Some(affinity) = &spec.affinity else { return Box::default() };
+    let mut terms = Vec::new();
+    let mut add = |required: &Option<Vec<PodAffinityTerm>>, preferred: &Option<Vec<WeightedPodAffinityTerm>>, kind| {
+        terms.extend(required.iter().flatten().map(|term| affinity_term(namespace, term, kind)));
+        let sign = if kind == TermKind::Affinity { 1 } else { -1 };
+        terms.extend(preferred.iter().flatten().map(|weighted| {
+            let kind = TermKind::Preferred(sign * i64::from(weighted.weight));
+            affinity_term(namespace, &weighted.pod_affinity_term, kind)
+        }));
+    };
+    if let Some(rules) = &affinity.pod_affinity {
+        let required = &rules.required_during_scheduling_ignored_during_execution;
+        add(required, &rules.preferred_during_scheduling_ignored_during_execution, TermKind::Affinity);
+    }
+    if let Some(rules) = &affinity.pod_anti_affinity {
+        let required = &rules.required_during_scheduling_ignored_during_execution;
+        add(required, &rules.preferred_during_scheduling_ignored_during_execution, TermKind::AntiAffinity);
+    }
+    terms.into()
+}
+
+fn affinity_term(namespace: &str, term: &PodAffinityTerm, kind: TermKind) -> AffinityTerm {
+    let mut selector = PodSelector::in_namespace(namespace, term.label_selector.as_ref().and_then(Selector::parse));
+    let listed = term.namespaces.as_deref().unwrap_or_default();
+    if !listed.is_empty() || term.namespace_selector.is_some() {
+        selector.namespaces = listed.iter().map(|name| name.as_str().into()).collect();
+        selector.namespace_selector = term.namespace_selector.as_ref().and_then(Selector::parse);
+    }
+    AffinityTerm { selector, topology_key: term.topology_key.as_str().into(), kind }
+}
+
+fn host_ports(spec: &PodSpec) -> Box<[HostPort]> {
     let init = spec.init_containers.iter().flatten();
     let sidecars = init.filter(|container| container.restart_policy.as_deref() == Some("Always"));
     let ports = spec.containers.iter().chain(sidecars).flat_map(|container| container.ports.iter().flatten());
@@ -52,21 +223,20 @@ pub(crate) fn host_ports(spec: &PodSpec) -> Box<[HostPort]> {
 }
 
 /// A node, or nothing when it cannot be read.
-pub(crate) fn node(object: &StoredObject) -> Option<NodeFacts> {
-    match client::cache::decode::<Node>(object) {
-        Ok(node) => Some(node_facts(&node)),
-        Err(error) => {
-            tracing::error!(name = %object.header().name, %error, "a node could not be read");
-            None
-        }
-    }
+pub(crate) fn node(object: &StoredObject) -> Option<Arc<NodeDetails>> {
+    let node: Node = decode(object, "Node")?;
+    let images = node.status.iter().flat_map(|status| status.images.iter().flatten());
+    let images = images.flat_map(|image| {
+        image.names.iter().flatten().map(|name| (name.as_str().into(), image.size_bytes.unwrap_or_default()))
+    });
+    Some(Arc::new(NodeDetails { facts: Arc::new(node_facts(&node)), images: images.collect() }))
 }
 
-pub(crate) fn node_facts(node: &Node) -> NodeFacts {
+fn node_facts(node: &Node) -> NodeFacts {
     let spec = node.spec.as_ref();
     let allocatable = node.status.as_ref().and_then(|status| status.allocatable.as_ref());
     let pods = allocatable.and_then(|amounts| amounts.get("pods"));
-    let pods = pods.and_then(|pods| pods.0.parse::<apimachinery::quantity::Quantity>().ok());
+    let pods = pods.and_then(|pods| pods.0.parse::<Quantity>().ok());
     NodeFacts {
         name: node.metadata.name.clone().unwrap_or_default().into(),
         labels: node.metadata.labels.clone().unwrap_or_default(),
@@ -76,4 +246,23 @@ pub(crate) fn node_facts(node: &Node) -> NodeFacts {
         pods_max: pods.map_or(0, |pods| pods.value()),
         deleting: node.metadata.deletion_timestamp.is_some(),
     }
+}
+
+/// The pods that a Service selects; nothing if it has no selector.
+pub(crate) fn service(object: &StoredObject) -> Option<PodSelector> {
+    let labels = decode::<Service>(object, "Service")?.spec?.selector.filter(|labels| !labels.is_empty())?;
+    let selector = Selector::new(labels.iter().map(|(key, value)| equals(key, value)));
+    Some(PodSelector::in_namespace(&object.header().namespace, Some(selector)))
+}
+
+/// A PodDisruptionBudget; nothing if it selects no pod.
+pub(crate) fn budget(object: &StoredObject) -> Option<Budget> {
+    let budget: PodDisruptionBudget = decode(object, "PodDisruptionBudget")?;
+    let selector = Selector::parse(&budget.spec?.selector?)?;
+    let status = budget.status.unwrap_or_default();
+    Some(Budget {
+        selector: PodSelector::in_namespace(&object.header().namespace, Some(selector)),
+        allowed: status.disruptions_allowed.unwrap_or_default().into(),
+        disrupted: status.disrupted_pods.into_iter().flatten().map(|(name, _)| name.into()).collect(),
+    })
 }

@@ -1,12 +1,15 @@
 //! The scheduler: finds a node for each pod.
 //!
-//! **A cycle is snapshot -> decision, pure; binding is the only write** (beside the word on why a pod waits).
+//! **A cycle is a pure function from a snapshot to a decision.** The only writes are bindings, the status of waiting
+//! pods, and the deletion of preemption's victims.
 //!
-//! Reading order: [`snapshot`] (what the cluster looks like), [`plugin`] (the two traits) and [`plugins`] (one rule per
-//! file), [`cycle`] (filter, score, choose), [`queue`] (what to look at next), [`run`] (the loop around it).
+//! Reading order: [`snapshot`] (what the cluster looks like), [`plugin`] and [`plugins`] (one rule per file), [`cycle`]
+//! (filter, score, choose), [`queue`] (what to look at next), `state` (all of these together, without I/O), [`mod@run`]
+//! (the loop around it), [`config`] (profiles).
 //! It places pods one after another on a snapshot that already counts what it placed before, and binds many at a time.
-//! It does not preempt and does not wait for volumes.
+//! It does not wait for volumes.
 
+pub mod config;
 pub mod cycle;
 mod facts;
 pub mod plugin;
@@ -16,11 +19,13 @@ pub mod resources;
 pub mod run;
 mod selectors;
 pub mod snapshot;
+mod state;
 #[cfg(test)]
 mod testing;
 
 use client::Identity;
-pub use run::{ClientFactory, Config, run};
+pub use config::SchedulerConfiguration;
+pub use run::{ClientFactory, Config, run, run_with};
 
 /// Who the scheduler is.
 pub const IDENTITY: Identity = Identity { user: "system:kube-scheduler", component: "kontiki-scheduler" };

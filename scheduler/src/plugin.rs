@@ -27,6 +27,24 @@ impl fmt::Display for Reason {
     }
 }
 
+/// Why one plugin refuses one node.
+#[derive(Debug)]
+pub(crate) struct Refusal {
+    pub(crate) reasons: Vec<Reason>,
+    /// Removing pods from the node may help.
+    pub(crate) resolvable: bool,
+}
+
+impl Refusal {
+    pub(crate) fn resolvable(text: &str) -> Self {
+        Self { reasons: vec![Reason::new(text)], resolvable: true }
+    }
+
+    pub(crate) fn lasting(text: &str) -> Self {
+        Self { reasons: vec![Reason::new(text)], resolvable: false }
+    }
+}
+
 /// A pod looking for a node.
 pub struct Candidate<'a> {
     /// Its identity.

@@ -3,6 +3,9 @@
 use crate::plugin::{Filter, Score};
 
 pub mod balanced_allocation;
+pub(crate) mod default_preemption;
+pub(crate) mod image_locality;
+pub(crate) mod inter_pod_affinity;
 pub mod node_affinity;
 pub mod node_name;
 pub mod node_ports;
@@ -11,7 +14,55 @@ pub mod node_unschedulable;
 pub mod pod_topology_spread;
 pub mod taint_toleration;
 
-/// What refuses nodes. The order decides which reason is given: the first plugin that refuses a node speaks.
+/// Every plugin that a profile can name, as Kubernetes spells it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Plugin {
+    SchedulingGates,
+    PrioritySort,
+    NodeUnschedulable,
+    NodeName,
+    TaintToleration,
+    NodeAffinity,
+    NodePorts,
+    NodeResourcesFit,
+    PodTopologySpread,
+    InterPodAffinity,
+    DefaultPreemption,
+    NodeResourcesBalancedAllocation,
+    ImageLocality,
+    DefaultBinder,
+}
+
+/// Each plugin with its name, the extension points it has, and its default weight. The order decides which reason is
+/// given for a node: that of the first plugin to refuse it.
+pub(crate) const REGISTRY: [(Plugin, &str, &str, i64); 14] = [
+    (Plugin::SchedulingGates, "SchedulingGates", "preEnqueue", 1),
+    (Plugin::PrioritySort, "PrioritySort", "queueSort", 1),
+    (Plugin::NodeUnschedulable, "NodeUnschedulable", "filter", 1),
+    (Plugin::NodeName, "NodeName", "filter", 1),
+    (Plugin::TaintToleration, "TaintToleration", "filter preScore score", 3),
+    (Plugin::NodeAffinity, "NodeAffinity", "preFilter filter preScore score", 2),
+    (Plugin::NodePorts, "NodePorts", "preFilter filter", 1),
+    (Plugin::NodeResourcesFit, "NodeResourcesFit", "preFilter filter preScore score", 1),
+    (Plugin::PodTopologySpread, "PodTopologySpread", "preFilter filter preScore score", 2),
+    (Plugin::InterPodAffinity, "InterPodAffinity", "preFilter filter preScore score", 2),
+    (Plugin::DefaultPreemption, "DefaultPreemption", "preEnqueue postFilter", 1),
+    (Plugin::NodeResourcesBalancedAllocation, "NodeResourcesBalancedAllocation", "preScore score", 1),
+    (Plugin::ImageLocality, "ImageLocality", "score", 1),
+    (Plugin::DefaultBinder, "DefaultBinder", "bind", 1),
+];
+
+impl Plugin {
+    pub(crate) fn name(self) -> &'static str {
+        REGISTRY[self as usize].1
+    }
+
+    pub(crate) fn extends(self, point: &str) -> bool {
+        REGISTRY[self as usize].2.split(' ').any(|known| known == point)
+    }
+}
+
+/// The filters that need nothing but a [`Cycle`](crate::plugin::Cycle), with their default arguments.
 pub static FILTERS: &[&dyn Filter] = &[
     &node_unschedulable::NodeUnschedulable,
     &node_name::NodeName,
@@ -22,7 +73,7 @@ pub static FILTERS: &[&dyn Filter] = &[
     &pod_topology_spread::PodTopologySpread,
 ];
 
-/// What ranks nodes, by name.
+/// The scores that need nothing but a [`Cycle`](crate::plugin::Cycle), with their default arguments.
 pub static SCORES: &[&dyn Score] = &[
     &node_affinity::NodeAffinity,
     &balanced_allocation::BalancedAllocation,
@@ -36,12 +87,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_file_is_in_a_table() {
-        let mut names: Vec<_> = FILTERS.iter().map(|filter| filter.name()).collect();
-        names.extend(SCORES.iter().map(|score| score.name()));
-        names.sort_unstable();
-        names.dedup();
-        let files = include_str!("plugins.rs").lines().filter(|line| line.starts_with("pub mod ")).count();
-        assert_eq!(names.len(), files, "{names:?}");
+    fn the_tables_agree() {
+        for (index, (plugin, name, ..)) in REGISTRY.iter().enumerate() {
+            assert_eq!((*plugin as usize, format!("{plugin:?}")), (index, (*name).to_owned()));
+        }
+        let entry = |name: &str| *REGISTRY.iter().find(|entry| entry.1 == name).unwrap();
+        assert!(FILTERS.iter().all(|filter| entry(filter.name()).0.extends("filter")));
+        assert!(SCORES.iter().all(|score| entry(score.name()).3 == score.weight()));
     }
 }

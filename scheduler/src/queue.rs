@@ -7,17 +7,38 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use client::Key;
 use tokio::time::Instant;
 
 use crate::plugin::Change;
-use crate::plugins::FILTERS;
 
-const BACK_OFF_FIRST: Duration = Duration::from_secs(1);
-const BACK_OFF_MAX: Duration = Duration::from_secs(10);
+mod interest;
+
+pub(crate) use interest::{Event, Interest};
+
 const UNSCHEDULABLE_MAX: Duration = Duration::from_secs(300);
+
+/// The wait after a failed attempt: it doubles from `first` up to `max`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct BackOff {
+    pub(crate) first: Duration,
+    pub(crate) max: Duration,
+}
+
+impl Default for BackOff {
+    fn default() -> Self {
+        Self { first: Duration::from_secs(1), max: Duration::from_secs(10) }
+    }
+}
+
+impl BackOff {
+    fn after(self, attempts: u32) -> Duration {
+        self.first.saturating_mul(1 << attempts.saturating_sub(1).min(20)).min(self.max)
+    }
+}
 
 /// A pod in the queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +61,10 @@ pub struct Queue {
     active: BTreeSet<(Reverse<i32>, u64, Box<str>)>,
     back_off: BTreeSet<(Instant, Box<str>)>,
     unschedulable: BTreeMap<Box<str>, Refused>,
+    /// The unschedulable pods by what they wait for, and by when they are tried again regardless.
+    by_interest: BTreeMap<Arc<Interest>, BTreeSet<Box<str>>>,
+    by_deadline: BTreeSet<(Instant, Box<str>)>,
+    delays: BackOff,
     arrivals: u64,
     /// Counts the changes, so that one that happens during a cycle is not lost on its pod.
     changes: u64,
@@ -55,12 +80,20 @@ enum Place {
 }
 
 struct Refused {
-    plugins: BTreeSet<&'static str>,
-    since: Instant,
+    interest: Arc<Interest>,
+    deadline: Instant,
     back_off_ends: Instant,
 }
 
 impl Queue {
+    pub(crate) fn with_back_off(delays: BackOff) -> Self {
+        Self { delays, ..Self::default() }
+    }
+
+    pub(crate) fn contains(&self, uid: &str) -> bool {
+        self.pods.contains_key(uid)
+    }
+
     /// A pod waits for a node. Known ones stay where they are.
     pub fn add(&mut self, key: Key, uid: &str, priority: i32) {
         if let Some((queued, _)) = self.pods.get(uid)
@@ -87,50 +120,63 @@ impl Queue {
         let (queued, place) = self.pods.get_mut(&uid)?;
         *place = Place::InFlight(self.changes);
         queued.attempts += 1;
+        // If it comes back, it goes behind the pods that are here now: pods that fit nowhere must not starve new ones.
+        self.arrivals += 1;
+        queued.arrival = self.arrivals;
         Some(queued.clone())
     }
 
     /// When [`Queue::pop`] may have something again, if nothing changes.
     pub fn next_wake(&self) -> Option<Instant> {
-        let waiting = self.unschedulable.values().map(|refused| refused.since + UNSCHEDULABLE_MAX);
-        self.back_off.first().map(|(at, _)| *at).into_iter().chain(waiting.min()).min()
+        self.back_off.first().into_iter().chain(self.by_deadline.first()).map(|(at, _)| *at).min()
     }
 
     /// The cycle found no node: it waits for a change.
     pub fn refuse(&mut self, uid: &str, plugins: BTreeSet<&'static str>, now: Instant) {
-        let Some((queued, place)) = self.pods.get(uid) else { return };
-        let Place::InFlight(seen) = *place else { return };
-        let back_off_ends = now + back_off(queued.attempts);
-        if seen != self.changes {
-            return self.wait(uid, back_off_ends);
+        match self.pods.get(uid) {
+            Some((_, Place::InFlight(seen))) if *seen != self.changes => self.retry(uid, now),
+            _ => self.park(uid, Interest { plugins, selectors: Vec::new() }, now),
         }
-        self.unschedulable.insert(uid.into(), Refused { plugins, since: now, back_off_ends });
+    }
+
+    /// The same for a cycle that saw every change so far.
+    pub(crate) fn park(&mut self, uid: &str, interest: Interest, now: Instant) {
+        let Some((queued, Place::InFlight(_))) = self.pods.get(uid) else { return };
+        let (back_off_ends, deadline) = (now + self.delays.after(queued.attempts), now + UNSCHEDULABLE_MAX);
+        let known = self.by_interest.get_key_value(&interest).map(|(known, _)| known.clone());
+        let interest = known.unwrap_or_else(|| Arc::new(interest));
+        self.by_interest.entry(interest.clone()).or_default().insert(uid.into());
+        self.by_deadline.insert((deadline, uid.into()));
+        self.unschedulable.insert(uid.into(), Refused { interest, deadline, back_off_ends });
         self.set(uid, Place::Unschedulable);
     }
 
     /// The attempt failed for a reason that has nothing to do with the cluster: it is tried again.
     pub fn retry(&mut self, uid: &str, now: Instant) {
         if let Some((queued, Place::InFlight(_))) = self.pods.get(uid) {
-            let ends = now + back_off(queued.attempts);
+            let ends = now + self.delays.after(queued.attempts);
             self.wait(uid, ends);
         }
     }
 
     /// Something changed: pods refused by a plugin that cares are tried again, after their back-off.
     pub fn changed(&mut self, change: Change, now: Instant) {
+        self.notify(Event::Any(change), now);
+    }
+
+    pub(crate) fn notify(&mut self, event: Event<'_>, now: Instant) {
         self.changes += 1;
-        let cares =
-            |name: &&'static str| FILTERS.iter().any(|filter| filter.name() == *name && filter.wakes_on(change));
-        let nowhere = |refused: &Refused| refused.plugins.is_empty() && change == Change::NodeAdded;
-        let woken =
-            self.unschedulable.iter().filter(|(_, refused)| refused.plugins.iter().any(cares) || nowhere(refused));
-        let woken: Vec<(Box<str>, Instant)> =
-            woken.map(|(uid, refused)| (uid.clone(), refused.back_off_ends)).collect();
-        for (uid, ends) in woken {
-            self.unschedulable.remove(&uid);
-            self.wait(&uid, ends);
+        let helped = self.by_interest.iter().filter(|(interest, _)| interest.is_helped_by(event));
+        for uid in helped.flat_map(|(_, uids)| uids.iter().cloned()).collect::<Vec<_>>() {
+            self.wake(&uid, now);
         }
-        self.promote(now);
+    }
+
+    /// An unschedulable pod is tried again, after its back-off.
+    pub(crate) fn wake(&mut self, uid: &str, now: Instant) {
+        if let Some(refused) = self.unpark(uid) {
+            self.wait(uid, refused.back_off_ends.max(now));
+        }
     }
 
     /// How many pods wait, in all.
@@ -144,11 +190,8 @@ impl Queue {
     }
 
     fn promote(&mut self, now: Instant) {
-        let overdue = self.unschedulable.iter().filter(|(_, refused)| refused.since + UNSCHEDULABLE_MAX <= now);
-        let overdue: Vec<Box<str>> = overdue.map(|(uid, _)| uid.clone()).collect();
-        for uid in overdue {
-            self.unschedulable.remove(&uid);
-            self.wait(&uid, now);
+        while let Some((_, uid)) = self.by_deadline.first().filter(|(deadline, _)| *deadline <= now).cloned() {
+            self.wake(&uid, now);
         }
         while let Some((at, uid)) = self.back_off.first().cloned() {
             if at > now {
@@ -185,17 +228,23 @@ impl Queue {
             Place::BackOff(at) => {
                 self.back_off.remove(&(at, queued.uid.clone()));
             }
-            Place::Unschedulable => {
-                self.unschedulable.remove(uid);
-            }
+            Place::Unschedulable => drop(self.unpark(uid)),
             Place::InFlight(_) => {}
         }
         Some((queued, place))
     }
-}
 
-fn back_off(attempts: u32) -> Duration {
-    BACK_OFF_FIRST.saturating_mul(1 << attempts.saturating_sub(1).min(10)).min(BACK_OFF_MAX)
+    fn unpark(&mut self, uid: &str) -> Option<Refused> {
+        let (uid, refused) = self.unschedulable.remove_entry(uid)?;
+        if let Some(uids) = self.by_interest.get_mut(&refused.interest) {
+            uids.remove(&uid);
+            if uids.is_empty() {
+                self.by_interest.remove(&refused.interest);
+            }
+        }
+        self.by_deadline.remove(&(refused.deadline, uid));
+        Some(refused)
+    }
 }
 
 #[cfg(test)]
@@ -242,13 +291,22 @@ mod tests {
     }
 
     #[test]
+    fn a_pod_that_comes_back_goes_behind_those_that_were_waiting() {
+        let begin = Instant::now();
+        let mut queue = queue(&[("a", 0), ("b", 0)]);
+        pop(&mut queue, begin);
+        queue.retry("a", begin);
+        assert_eq!(pop(&mut queue, begin + BackOff::default().max).as_deref(), Some("b"));
+    }
+
+    #[test]
     fn a_change_during_the_cycle_is_not_lost() {
         let begin = Instant::now();
         let mut queue = queue(&[("a", 0)]);
         pop(&mut queue, begin);
         queue.changed(Change::PodGone, begin);
         queue.refuse("a", BTreeSet::from(["NodeResourcesFit"]), begin);
-        assert_eq!(pop(&mut queue, begin + BACK_OFF_FIRST).as_deref(), Some("a"));
+        assert_eq!(pop(&mut queue, begin + BackOff::default().first).as_deref(), Some("a"));
     }
 
     #[test]
@@ -269,6 +327,6 @@ mod tests {
         queue.remove("a");
         queue.retry("a", begin);
         queue.remove("b");
-        assert!(queue.is_empty() && pop(&mut queue, begin + BACK_OFF_MAX).is_none());
+        assert!(queue.is_empty() && pop(&mut queue, begin + BackOff::default().max).is_none());
     }
 }

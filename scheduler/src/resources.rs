@@ -79,6 +79,40 @@ impl Resources {
     }
 }
 
+/// One resource, as a scoring strategy names it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Resource {
+    Cpu,
+    Memory,
+    EphemeralStorage,
+    Other(Box<str>),
+}
+
+impl Resource {
+    pub(crate) fn named(name: &str) -> Self {
+        match name {
+            "cpu" => Self::Cpu,
+            "memory" => Self::Memory,
+            "ephemeral-storage" => Self::EphemeralStorage,
+            other => Self::Other(other.into()),
+        }
+    }
+
+    pub(crate) fn of(&self, resources: &Resources) -> i64 {
+        match self {
+            Self::Cpu => resources.milli_cpu,
+            Self::Memory => resources.memory,
+            Self::EphemeralStorage => resources.ephemeral_storage,
+            Self::Other(name) => resources.other(name),
+        }
+    }
+
+    /// A resource counts in a score if the node has it; an extended one only if the pod also asks for it.
+    pub(crate) fn is_scored(&self, wanted: i64, allocatable: i64) -> bool {
+        allocatable > 0 && (wanted > 0 || !matches!(self, Self::Other(_)))
+    }
+}
+
 /// What a pod asks for, with its overhead.
 pub fn requests(spec: &PodSpec) -> Resources {
     total(spec, Resources::of)

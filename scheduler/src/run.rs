@@ -3,35 +3,35 @@
 //! The snapshot is fed on every master, acting or not, so that a new leader decides at once. Cycles run one after
 //! another and take microseconds; bindings run many at a time, and a pod counts on its node from the decision on.
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::env::{Planted, Surroundings};
-use client::cache::{Change as CacheChange, Entry};
 use client::event_recorder::{Note, Severity};
-use client::{Cache, EventRecorder, Key, Resource, Selection, Source};
-use k8s_openapi::api::core::v1::{ObjectReference, Pod, PodSpec};
+use client::{EventRecorder, Key, Source};
+use k8s_openapi::api::core::v1::{ObjectReference, Pod};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::cycle::{Decision, Unschedulable, schedule};
-use crate::facts;
-use crate::plugin::Candidate;
-use crate::queue::{Queue, Queued};
-use crate::snapshot::{NodeFacts, Placed, PodFacts, Snapshot};
+use crate::config::SchedulerConfiguration;
+use crate::cycle::Decision;
+use crate::facts::PodInfo;
+use crate::queue::Queued;
+use crate::state::{State, Verdict, Waiting};
 
-mod changes;
+pub(crate) mod changes;
 mod writes;
+
+use changes::{Caches, Sink};
 
 /// Gives a client whose writes are refused unless the given term is the current one.
 pub type ClientFactory = Arc<dyn Fn(u64) -> kube::Client + Send + Sync>;
 
-const PODS: Resource = Resource::new("", "v1", "pods");
-const NODES: Resource = Resource::new("", "v1", "nodes");
 /// One group commit of the store takes them all; more would only wait there.
 const BINDINGS_MAX: usize = 64;
 /// After a task broke: not in a tight loop.
@@ -51,53 +51,59 @@ pub struct Config {
     pub surroundings: Surroundings,
 }
 
-type Pods = Cache<Option<Arc<PodFacts>>>;
-type Nodes = Cache<Option<Arc<NodeFacts>>>;
-
-/// What the feed and the loop share.
+/// What the feeds and the loop share.
 struct Shared {
     state: Mutex<State>,
     /// The queue may have something.
     wake: Notify,
+    caches: Caches,
+    configuration: Arc<SchedulerConfiguration>,
     surroundings: Surroundings,
 }
 
-#[derive(Default)]
-struct State {
-    snapshot: Snapshot,
-    queue: Queue,
+impl Sink for Shared {
+    fn update(&self, change: impl FnOnce(&mut State, Instant)) {
+        change(&mut self.state.lock(), Instant::now());
+        self.wake.notify_one();
+    }
 }
 
-/// Schedules pods until `shutdown`.
+/// Schedules pods with the default plugins until `shutdown`.
 pub async fn run(config: Config, shutdown: CancellationToken) {
-    boxed(config, shutdown).await;
+    run_with(config, SchedulerConfiguration::default(), shutdown).await;
+}
+
+/// Schedules pods with the given profiles until `shutdown`.
+pub async fn run_with(config: Config, configuration: SchedulerConfiguration, shutdown: CancellationToken) {
+    boxed(config, configuration, shutdown).await;
 }
 
 /// An `async fn` is compiled in every crate that awaits it; behind this function it is compiled once, here.
 #[inline(never)]
-fn boxed(config: Config, shutdown: CancellationToken) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-    Box::pin(run_until(config, shutdown))
+fn boxed(
+    config: Config,
+    configuration: SchedulerConfiguration,
+    shutdown: CancellationToken,
+) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    Box::pin(run_until(config, Arc::new(configuration), shutdown))
 }
 
-async fn run_until(config: Config, shutdown: CancellationToken) {
-    let shared =
-        Arc::new(Shared { state: Mutex::default(), wake: Notify::new(), surroundings: config.surroundings.clone() });
-    let pods: Pods = Cache::new(Selection::all(PODS), |object| facts::pod(object).map(Arc::new));
-    let nodes: Nodes = Cache::new(Selection::all(NODES), |object| facts::node(object).map(Arc::new));
-    let (of_pods, of_nodes) = (shared.clone(), shared.clone());
-    let _subscriptions = (
-        pods.subscribe(move |change| changes::pod(&of_pods, change)),
-        nodes.subscribe(move |change| changes::node(&of_nodes, change)),
-    );
-    let mut feeds = JoinSet::new();
-    feeds.spawn(pods.clone().run(config.source.clone(), shutdown.clone()));
-    feeds.spawn(nodes.clone().run(config.source.clone(), shutdown.clone()));
+async fn run_until(config: Config, configuration: Arc<SchedulerConfiguration>, shutdown: CancellationToken) {
+    let shared = Arc::new(Shared {
+        state: Mutex::new(State::new(configuration.clone())),
+        wake: Notify::new(),
+        caches: Caches::new(),
+        configuration,
+        surroundings: config.surroundings.clone(),
+    });
+    let _subscriptions = shared.caches.subscribe(&shared);
+    let mut feeds = shared.caches.spawn(&config.source, &shutdown);
     let mut leadership = config.leadership.clone();
     loop {
         let term = *leadership.borrow_and_update();
         let acting = async {
             match term {
-                Some(term) => act(&config, &shared, (&pods, &nodes), term).await,
+                Some(term) => act(&config, &shared, term).await,
                 None => std::future::pending().await,
             }
         };
@@ -107,53 +113,91 @@ async fn run_until(config: Config, shutdown: CancellationToken) {
             changed = leadership.changed() => if changed.is_err() { break },
             () = shutdown.cancelled() => break,
         }
-        shared.state.lock().snapshot.forget_all();
+        shared.state.lock().reset();
     }
     shutdown.cancelled().await;
     while feeds.join_next().await.is_some() {}
 }
 
-/// One pod's way from the queue to its node.
-struct Job {
-    queued: Queued,
-    decision: Decision,
-    about: ObjectReference,
+/// Writes under one term.
+struct Writer {
+    shared: Arc<Shared>,
+    client: kube::Client,
+    /// One for each profile, whose name is the source of its Events.
+    recorders: BTreeMap<Box<str>, EventRecorder>,
+}
+
+/// A pod whose cycle has run.
+pub(crate) struct Job {
+    pub(crate) queued: Queued,
+    pub(crate) pod: Box<Pod>,
+    info: Arc<PodInfo>,
 }
 
 /// Acts under `term`; returns only when a task broke.
-async fn act(config: &Config, shared: &Arc<Shared>, (pods, nodes): (&Pods, &Nodes), term: u64) {
+async fn act(config: &Config, shared: &Arc<Shared>, term: u64) {
     // What the last leader bound must count before anything is placed beside it.
-    tokio::join!(pods.relist(), nodes.relist());
+    shared.caches.relist().await;
     tracing::info!(term, "the scheduler begins to act");
     let client = (config.client_for)(term);
-    let (recorder, writer) = EventRecorder::new("default-scheduler", &config.host);
-    let writer = writer.surrounded_by(config.surroundings.clone());
-    let mut helpers = JoinSet::new();
-    helpers.spawn(writer.run(client.clone(), CancellationToken::new()));
-    {
-        let mut state = shared.state.lock();
-        state.queue = Queue::default();
-        for entry in pods.list() {
-            changes::enqueue(&mut state.queue, &entry);
-        }
+    let (mut background, mut recorders) = (JoinSet::new(), BTreeMap::new());
+    for profile in &shared.configuration.profiles {
+        let (recorder, events) = EventRecorder::new(&profile.name, &config.host);
+        background
+            .spawn(events.surrounded_by(config.surroundings.clone()).run(client.clone(), CancellationToken::new()));
+        recorders.insert(profile.name.as_str().into(), recorder);
     }
+    let writer = Arc::new(Writer { shared: shared.clone(), client, recorders });
     let mut writes = JoinSet::new();
+    let spared = take_over(&mut shared.state.lock(), &shared.caches);
+    for key in spared {
+        let writer = writer.clone();
+        writes.spawn(async move { writer.reprieve(&key).await });
+    }
     loop {
         while writes.len() < BINDINGS_MAX {
-            let Some(outcome) = next(shared, pods) else { break };
-            let (client, recorder, shared) = (client.clone(), recorder.clone(), shared.clone());
-            writes.spawn(async move { settle(&client, &recorder, &shared, outcome).await });
+            let seed = || shared.surroundings.random();
+            let Some((job, verdict)) = next(&mut shared.state.lock(), &shared.caches, seed, Instant::now()) else {
+                break;
+            };
+            let writer = writer.clone();
+            writes.spawn(async move {
+                match verdict {
+                    Verdict::Bind(decision) => writer.bind(&job, &decision).await,
+                    Verdict::Wait(waiting) => writer.wait(&job, &waiting).await,
+                }
+            });
         }
-        let next_wake = shared.state.lock().queue.next_wake();
+        // While no write can start, a pod whose back-off has ended is no reason to wake.
+        let next_wake = shared.state.lock().queue.next_wake().filter(|_| writes.len() < BINDINGS_MAX);
         tokio::select! {
             Some(written) = writes.join_next() => if let Err(error) = written {
-                tracing::error!(%error, "a binding broke; the scheduler starts again");
+                tracing::error!(%error, "a write broke; the scheduler starts again");
                 return;
             },
             () = shared.wake.notified() => {}
             () = until(next_wake) => {}
         }
     }
+}
+
+/// Fills the queue from the cache. Returns the victims that an earlier leader marked but did not get to delete.
+pub(crate) fn take_over(state: &mut State, caches: &Caches) -> Vec<Key> {
+    state.reset();
+    let mut spared = Vec::new();
+    for entry in caches.pods.list() {
+        let Some(pod) = &entry.projection else { continue };
+        if state.waits(pod) {
+            state.enqueue(&Key::of(&entry.object), &entry.object.header().uid, pod);
+        } else if is_spared(pod) {
+            spared.push(Key::of(&entry.object));
+        }
+    }
+    spared
+}
+
+fn is_spared(pod: &PodInfo) -> bool {
+    pod.preempted && !pod.placed.facts.deleting && !pod.placed.facts.finished
 }
 
 async fn until(deadline: Option<Instant>) {
@@ -163,120 +207,91 @@ async fn until(deadline: Option<Instant>) {
     }
 }
 
-/// What became of a pod's cycle, to be written.
-enum Outcome {
-    Bind(Job),
-    Explain { queued: Queued, about: ObjectReference, pod: Box<Pod>, why: Unschedulable },
-}
-
-/// Runs cycles until one has something to write. Synchronous: the snapshot does not move below it.
-fn next(shared: &Shared, pods: &Pods) -> Option<Outcome> {
+/// Runs the cycle of the next pod. Synchronous: the snapshot does not change during it.
+pub(crate) fn next(state: &mut State, caches: &Caches, seed: impl Fn() -> u64, now: Instant) -> Option<(Job, Verdict)> {
     loop {
-        let mut state = shared.state.lock();
-        let queued = state.queue.pop(Instant::now())?;
-        let Some(entry) = pods.get(&queued.key).filter(|entry| *entry.object.header().uid == *queued.uid) else {
-            state.queue.remove(&queued.uid);
-            continue;
-        };
-        let (Some(facts), Ok(pod)) = (entry.projection.clone(), entry.decode::<Pod>()) else {
-            state.queue.remove(&queued.uid);
-            continue;
-        };
-        let empty = PodSpec::default();
-        let spec = pod.spec.as_ref().unwrap_or(&empty);
-        let candidate = Candidate { uid: &queued.uid, placed: placed(&entry, facts), spec };
-        let about = reference(&entry);
-        match schedule(&candidate, &state.snapshot, shared.surroundings.random()) {
-            Ok(decision) => {
-                let Candidate { placed, .. } = candidate;
-                state.snapshot.assume(&queued.uid, &decision.node, placed);
-                return Some(Outcome::Bind(Job { queued, decision, about }));
-            }
-            Err(why) => {
-                state.queue.refuse(&queued.uid, why.plugins.clone(), Instant::now());
-                return Some(Outcome::Explain { queued, about, pod: Box::new(pod), why });
-            }
+        let queued = state.queue.pop(now)?;
+        let entry = caches.pods.get(&queued.key).filter(|entry| entry.object.header().uid == queued.uid);
+        if let Some(entry) = entry
+            && let (Some(info), Ok(pod)) = (entry.projection.clone(), entry.decode::<Box<Pod>>())
+            && let Some(spec) = &pod.spec
+            && let Some(verdict) = state.attempt(&queued.uid, &info, spec, seed(), now)
+        {
+            return Some((Job { queued, pod, info }, verdict));
         }
+        state.queue.remove(&queued.uid);
     }
 }
 
-async fn settle(client: &kube::Client, recorder: &EventRecorder, shared: &Shared, outcome: Outcome) {
-    match outcome {
-        Outcome::Bind(job) => bind(client, recorder, shared, job).await,
-        Outcome::Explain { queued, about, pod, why } => {
-            let message = why.to_string();
-            let written = writes::explain(client, &queued.key, &pod, &message, shared.surroundings.now()).await;
-            if let Err(error) = written {
-                tracing::debug!(key = %queued.key, %error, "the condition of a waiting pod was not written");
+impl Writer {
+    async fn bind(&self, job: &Job, decision: &Decision) {
+        let (Queued { key, uid, .. }, Self { shared, client, .. }) = (&job.queued, self);
+        if let Err(error) = writes::bind(client, key, uid, &decision.node).await {
+            tracing::debug!(%key, node = %decision.node, %error, "a binding failed");
+            return shared.update(|state, now| state.binding_failed(uid, writes::binding_error(&error), now));
+        }
+        tracing::debug!(%key, node = %decision.node, score = decision.score, feasible = decision.feasible, "bound");
+        let message = format!("Successfully assigned {key} to {}", decision.node);
+        self.record(job, (key, uid), Severity::Normal, "Scheduled", message);
+        if shared.surroundings.has(Planted::BindAgain) {
+            let nodes: Vec<_> = shared.state.lock().snapshot.nodes().map(|(facts, _)| facts.name.clone()).collect();
+            if let Some(other) = nodes.into_iter().find(|name| *name != decision.node) {
+                drop(writes::bind(client, key, uid, &other).await);
             }
-            let reason = "FailedScheduling".to_owned();
-            recorder.record(Note { about, severity: Severity::Warning, reason, message });
         }
     }
-}
 
-async fn bind(client: &kube::Client, recorder: &EventRecorder, shared: &Shared, job: Job) {
-    let Job { queued, decision, about } = job;
-    let key = &queued.key;
-    match writes::bind(client, key, &queued.uid, &decision.node).await {
-        Ok(()) => {
-            tracing::debug!(%key, node = %decision.node, score = decision.score, feasible = decision.feasible, "bound");
-            let message = format!("Successfully assigned {key} to {}", decision.node);
-            let reason = "Scheduled".to_owned();
-            recorder.record(Note { about, severity: Severity::Normal, reason, message });
-            if shared.surroundings.has(Planted::BindAgain) {
-                let nodes: Vec<_> = shared.state.lock().snapshot.nodes().map(|(facts, _)| facts.name.clone()).collect();
-                let other = nodes.into_iter().find(|name| *name != decision.node);
-                if let Some(other) = other {
-                    drop(writes::bind(client, key, &queued.uid, &other).await);
+    /// The nomination is written before any victim is deleted, so that a new leader keeps the room for the pod.
+    async fn wait(&self, job: &Job, waiting: &Waiting) {
+        let (Queued { key, uid, .. }, Self { shared, client, .. }) = (&job.queued, self);
+        if let Err(error) = writes::explain(client, key, &job.pod, waiting, shared.surroundings.now()).await {
+            tracing::debug!(%key, %error, "the status of a waiting pod was not written");
+            let node = waiting.nominated.as_deref().unwrap_or_default();
+            return shared.update(|state, now| {
+                waiting.victims.iter().for_each(|(victim, _)| state.preemption_failed(victim, node, now));
+                state.queue.wake(uid, now);
+            });
+        }
+        self.record(job, (key, uid), Severity::Warning, "FailedScheduling", waiting.message.clone());
+        let Some(node) = &waiting.nominated else { return };
+        for (victim_uid, victim) in &waiting.victims {
+            let victim = Key::new(&*victim.placed.namespace, &*victim.name);
+            match writes::preempt(client, &victim, victim_uid, &job.info.scheduler, shared.surroundings.now()).await {
+                Ok(()) => {
+                    tracing::info!(%victim, preemptor = %key, %node, "preempted a pod");
+                    let message = format!("Preempted by pod {uid} on node {node}");
+                    self.record(job, (&victim, victim_uid), Severity::Normal, "Preempted", message);
+                }
+                Err(kube::Error::Api(status)) if status.code == 404 => {}
+                Err(error) => {
+                    tracing::warn!(%victim, preemptor = %key, %error, "could not preempt a pod");
+                    self.reprieve(&victim).await;
+                    shared.update(|state, now| state.preemption_failed(victim_uid, node, now));
                 }
             }
         }
-        Err(error) => {
-            tracing::debug!(%key, node = %decision.node, %error, "a binding failed");
-            let mut state = shared.state.lock();
-            state.snapshot.forget(&queued.uid);
-            match writes::verdict(&error) {
-                // The cache will say so too.
-                writes::Verdict::Settled => state.queue.remove(&queued.uid),
-                writes::Verdict::Retry => state.queue.retry(&queued.uid, Instant::now()),
-            }
-            drop(state);
-            shared.wake.notify_one();
+    }
+
+    async fn reprieve(&self, key: &Key) {
+        let entry = self.shared.caches.pods.get(key).filter(|entry| entry.projection.as_deref().is_some_and(is_spared));
+        let Some(revision) = entry.map(|entry| entry.object.revision()) else { return };
+        if let Err(error) = writes::reprieve(&self.client, key, revision, self.shared.surroundings.now()).await {
+            tracing::debug!(%key, %error, "the condition DisruptionTarget was not taken back");
         }
     }
-}
 
-fn placed(entry: &Entry<Option<Arc<PodFacts>>>, facts: Arc<PodFacts>) -> Placed {
-    let header = entry.object.header();
-    Placed { namespace: header.namespace.clone(), labels: header.labels.clone().into(), facts }
-}
-
-fn reference(entry: &Entry<Option<Arc<PodFacts>>>) -> ObjectReference {
-    let header = entry.object.header();
-    ObjectReference {
-        api_version: Some("v1".to_owned()),
-        kind: Some("Pod".to_owned()),
-        namespace: Some(header.namespace.to_string()),
-        name: Some(header.name.to_string()),
-        uid: Some(header.uid.to_string()),
-        resource_version: Some(entry.object.revision().to_string()),
-        ..ObjectReference::default()
+    fn record(&self, job: &Job, (key, uid): (&Key, &str), severity: Severity, reason: &str, message: String) {
+        let about = ObjectReference {
+            api_version: Some("v1".to_owned()),
+            kind: Some("Pod".to_owned()),
+            namespace: Some(key.namespace.to_string()),
+            name: Some(key.name.to_string()),
+            uid: Some(uid.to_owned()),
+            resource_version: job.pod.metadata.resource_version.clone().filter(|_| *uid == *job.queued.uid),
+            ..ObjectReference::default()
+        };
+        if let Some(recorder) = self.recorders.get(&job.info.scheduler) {
+            recorder.record(Note { about, severity, reason: reason.to_owned(), message });
+        }
     }
-}
-
-/// Whether a change is of a pod that waits for this scheduler.
-fn waits(entry: &Entry<Option<Arc<PodFacts>>>) -> bool {
-    entry
-        .projection
-        .as_ref()
-        .is_some_and(|facts| facts.node.is_empty() && facts.ours && !facts.finished && !facts.deleting && !facts.gated)
-}
-
-type PodChange = CacheChange<Option<Arc<PodFacts>>>;
-type NodeChange = CacheChange<Option<Arc<NodeFacts>>>;
-type PodEntry = Entry<Option<Arc<PodFacts>>>;
-
-fn key_and_uid(entry: &PodEntry) -> (Key, &str) {
-    (Key::of(&entry.object), &entry.object.header().uid)
 }

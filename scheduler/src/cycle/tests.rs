@@ -52,7 +52,7 @@ fn every_node_says_why_it_is_refused() {
     check(
         &(nodes.clone() + &pod("p", &cpu("1"))),
         expect![[r#"
-        p: 0/4 nodes are available: 1 node(s) had untolerated taint {example.com/x: y}, 1 node(s) were unschedulable, 2 Insufficient cpu.
+        p: 0/4 nodes are available: 1 node(s) had untolerated taint(s), 1 node(s) were unschedulable, 2 Insufficient cpu.
     "#]],
     );
     let tolerant = format!("tolerations: [{{key: example.com/x, operator: Exists}}], {}", cpu("1"));
@@ -137,7 +137,7 @@ fn a_hard_spread_constraint_refuses_what_it_must() {
     let constraint = "topologySpreadConstraints: [{maxSkew: 1, topologyKey: kubernetes.io/hostname, \
         whenUnsatisfiable: DoNotSchedule, labelSelector: {matchLabels: {app: web}}}]";
     let pods: String = (0..4).map(|n| pod(&format!("p{n}"), &format!("{constraint}, {}", cpu("700m")))).collect();
-    let small = "{apiVersion: v1, kind: Node, metadata: {name: small}, status: {allocatable: {cpu: '1', memory: 4Gi, pods: '10'}}}\n---\n";
+    let small = "{apiVersion: v1, kind: Node, metadata: {name: small, labels: {kubernetes.io/hostname: small}}, status: {allocatable: {cpu: '1', memory: 4Gi, pods: '10'}}}\n---\n";
     check(
         &(node("a", "") + small + &pods),
         expect![[r#"

@@ -1,6 +1,11 @@
-//! A node whose cpu and memory fill up evenly is better than one that ends with much of one and none of the other.
+//! A node whose resources fill up evenly is better than one that ends with much of one and none of another.
 
 use crate::plugin::{Cycle, SCORE_MAX, Score, Target};
+use crate::resources::Resource;
+use crate::snapshot::PodFacts;
+
+/// Shares are in millionths: integers give the same order of nodes on every machine.
+const WHOLE: i64 = 1_000_000;
 
 /// See the module's documentation.
 pub struct BalancedAllocation;
@@ -15,13 +20,31 @@ impl Score for BalancedAllocation {
     }
 
     fn score(&self, cycle: &Cycle<'_>, target: Target<'_>) -> i64 {
-        let wanted = &cycle.pod.placed.facts.assumed_use;
-        let (all, used) = (&target.facts.allocatable, &target.info.used);
-        // In thousandths, so that no rounding of floats can order two nodes differently on two machines.
-        let share = |all: i64, used: i64| if all <= 0 { 1000 } else { (used.saturating_mul(1000) / all).min(1000) };
-        let cpu = share(all.milli_cpu, used.milli_cpu.saturating_add(wanted.milli_cpu));
-        let memory = share(all.memory, used.memory.saturating_add(wanted.memory));
-        // The standard deviation of two values is half their distance.
-        SCORE_MAX - (cpu - memory).abs() * SCORE_MAX / 2000
+        score(&[Resource::Cpu, Resource::Memory], &cycle.pod.placed.facts, target)
     }
+}
+
+/// A pod that asks for none of the resources changes no balance, and is not scored.
+pub(crate) fn applies(resources: &[Resource], pod: &PodFacts) -> bool {
+    resources.iter().any(|resource| resource.of(&pod.requests) > 0)
+}
+
+/// 100 less the standard deviation of the requested shares, in percent.
+pub(crate) fn score(resources: &[Resource], pod: &PodFacts, target: Target<'_>) -> i64 {
+    let (mut count, mut sum, mut squares) = (0, 0, 0);
+    for resource in resources {
+        let (wanted, all) = (resource.of(&pod.requests), resource.of(&target.facts.allocatable));
+        if resource.is_scored(wanted, all) {
+            let share = share(resource.of(&target.info.requested).saturating_add(wanted), all, WHOLE);
+            (count, sum, squares) = (count + 1, sum + share, squares + share * share);
+        }
+    }
+    let deviation = if count < 2 { 0 } else { (count * squares - sum * sum).isqrt() / count };
+    (WHOLE - deviation) * SCORE_MAX / WHOLE
+}
+
+/// `part / all` on a scale from 0 to `scale`, without overflow.
+pub(super) fn share(part: i64, all: i64, scale: i64) -> i64 {
+    let part = part.clamp(0, all);
+    part.checked_mul(scale).map_or_else(|| (part / (all / scale)).min(scale), |scaled| scaled / all)
 }

@@ -1,9 +1,11 @@
 //! `nodeSelector` and `affinity.nodeAffinity`: where a pod must run, and where it would rather.
 
-use client::matching::{selects_node, term_matches};
-use k8s_openapi::api::core::v1::PodSpec;
+use std::collections::BTreeSet;
 
-use crate::plugin::{Change, Cycle, Filter, Reason, Score, Target, normalize};
+use client::matching::{selects_node, term_matches};
+use k8s_openapi::api::core::v1::{self as core, NodeSelectorTerm, PodSpec};
+
+use crate::plugin::{Change, Cycle, Filter, Reason, Refusal, Score, Target, normalize};
 use crate::snapshot::NodeFacts;
 
 /// See the module's documentation.
@@ -15,7 +17,7 @@ impl Filter for NodeAffinity {
     }
 
     fn filter(&self, cycle: &Cycle<'_>, target: Target<'_>) -> Vec<Reason> {
-        if may_run(cycle.pod.spec, target.facts) {
+        if selects_node(cycle.pod.spec, &target.facts.name, &target.facts.labels) {
             return Vec::new();
         }
         vec![Reason::new("node(s) didn't match Pod's node affinity/selector")]
@@ -36,14 +38,7 @@ impl Score for NodeAffinity {
     }
 
     fn score(&self, cycle: &Cycle<'_>, target: Target<'_>) -> i64 {
-        let affinity = cycle.pod.spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
-        let terms =
-            affinity.and_then(|affinity| affinity.preferred_during_scheduling_ignored_during_execution.as_ref());
-        let matching = terms
-            .into_iter()
-            .flatten()
-            .filter(|term| term_matches(&term.preference, &target.facts.name, &target.facts.labels));
-        matching.map(|term| i64::from(term.weight)).sum()
+        preference(of(cycle.pod.spec), target.facts)
     }
 
     fn normalize(&self, _cycle: &Cycle<'_>, scores: &mut [i64]) {
@@ -51,7 +46,34 @@ impl Score for NodeAffinity {
     }
 }
 
-/// Whether selector and required affinity allow the node; any of the terms is enough.
-pub(crate) fn may_run(spec: &PodSpec, node: &NodeFacts) -> bool {
-    selects_node(spec, &node.name, &node.labels)
+pub(crate) fn of(spec: &PodSpec) -> Option<&core::NodeAffinity> {
+    spec.affinity.as_ref()?.node_affinity.as_ref()
+}
+
+/// The sum of the weights of the preferred terms that the node matches.
+pub(crate) fn preference(affinity: Option<&core::NodeAffinity>, node: &NodeFacts) -> i64 {
+    let terms =
+        affinity.iter().flat_map(|all| all.preferred_during_scheduling_ignored_during_execution.iter().flatten());
+    let matching = terms.filter(|term| term_matches(&term.preference, &node.name, &node.labels));
+    matching.map(|term| i64::from(term.weight)).sum()
+}
+
+/// Checks the affinity that a profile adds to all of its pods.
+pub(crate) fn filter_added(added: Option<&core::NodeAffinity>, node: &NodeFacts) -> Option<Refusal> {
+    let terms = &added?.required_during_scheduling_ignored_during_execution.as_ref()?.node_selector_terms;
+    let matches = terms.iter().any(|term| term_matches(term, &node.name, &node.labels));
+    (!matches).then(|| Refusal::lasting("node(s) didn't match scheduler-enforced node affinity"))
+}
+
+/// The only nodes worth checking, if every required term names its nodes, as that of a DaemonSet's pod does.
+pub(crate) fn named_nodes(spec: &PodSpec) -> Option<BTreeSet<&str>> {
+    let terms = &of(spec)?.required_during_scheduling_ignored_during_execution.as_ref()?.node_selector_terms;
+    terms.iter().map(names_in).reduce(|all, more| Some(&all? | &more?))?
+}
+
+fn names_in(term: &NodeSelectorTerm) -> Option<BTreeSet<&str>> {
+    let fields = term.match_fields.iter().flatten();
+    let lists = fields.filter(|field| field.key == "metadata.name" && field.operator == "In");
+    let lists = lists.map(|field| field.values.iter().flatten().map(String::as_str).collect::<BTreeSet<_>>());
+    lists.reduce(|all, more| &all & &more)
 }

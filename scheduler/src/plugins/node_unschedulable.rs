@@ -14,12 +14,12 @@ impl Filter for NodeUnschedulable {
     }
 
     fn filter(&self, cycle: &Cycle<'_>, target: Target<'_>) -> Vec<Reason> {
-        let taint = Taint {
+        let taint = || Taint {
             key: "node.kubernetes.io/unschedulable".to_owned(),
             effect: "NoSchedule".to_owned(),
             ..Taint::default()
         };
-        if !target.facts.unschedulable || is_tolerated(cycle.pod.spec, &taint) {
+        if !target.facts.unschedulable || is_tolerated(cycle.pod.spec, &taint()) {
             return Vec::new();
         }
         vec![Reason::new("node(s) were unschedulable")]

@@ -1,23 +1,25 @@
 //! Pods of a kind spread over zones, hosts, or whatever label divides the nodes.
 //!
-//! `DoNotSchedule` refuses nodes that would make the difference too large; `ScheduleAnyway` ranks them. A pod that says
-//! nothing is spread softly over hosts and zones among the pods of its controller.
+//! `DoNotSchedule` refuses nodes that would make the difference too large; `ScheduleAnyway` ranks them. A pod without
+//! constraints gets the profile's defaults, among the pods of its Services and its controller.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use apimachinery::selector::{LabelSelector, Operator, Requirement};
-use client::matching::is_tolerated;
-use k8s_openapi::api::core::v1::TopologySpreadConstraint;
+use k8s_openapi::api::core::v1::{Affinity, PodSpec, TopologySpreadConstraint};
+use serde_json::json;
 
-use super::node_affinity::may_run;
-use crate::plugin::{Candidate, Change, Cycle, Filter, Reason, SCORE_MAX, Score, Target};
-use crate::selectors::of_labels;
-use crate::snapshot::{NodeFacts, NodeInfo, Placed, Snapshot};
+use crate::config::Profile;
+use crate::facts::PodInfo;
+use crate::plugin::{Change, Cycle, Filter, Reason, Refusal, SCORE_MAX, Score, Target};
+use crate::selectors::{Described, PodSelector, Selector, equals, label};
+use crate::snapshot::{Counts, NodeRef, Query, Scope, Snapshot, Symbol, Tally};
 
-const HOST: &str = "kubernetes.io/hostname";
-const ZONE: &str = "topology.kubernetes.io/zone";
-/// What a pod without constraints gets: key and allowed difference, as upstream's defaults.
-const DEFAULTS: [(&str, i64); 2] = [(HOST, 3), (ZONE, 5)];
+pub(crate) const HOST: &str = "kubernetes.io/hostname";
+pub(crate) const ZONE: &str = "topology.kubernetes.io/zone";
+/// Weights are in this fraction of one.
+const UNIT: i64 = 1 << 16;
+/// The raw score of a node that lacks a label.
+const IGNORED: i64 = -1;
 
 /// See the module's documentation.
 pub struct PodTopologySpread;
@@ -25,120 +27,191 @@ pub struct PodTopologySpread;
 /// The constraints of a pod, with how many matching pods each domain has.
 #[derive(Default)]
 pub struct Spread {
-    hard: Vec<Counted>,
+    hard: Vec<Hard>,
     soft: Vec<Counted>,
+    /// The constraints are the built-in ones, which also apply to nodes that lack one of their labels.
+    built_in: bool,
 }
 
 struct Counted {
-    key: String,
+    query: Query,
+    tally: Tally,
     max_skew: i64,
-    min_domains: usize,
+}
+
+struct Hard {
+    counted: Counted,
     /// The pod itself counts wherever it goes.
     counts_itself: bool,
-    domains: BTreeMap<String, i64>,
+    /// The lowest two counts of any domain.
+    lowest: (i64, i64),
 }
 
-/// Which pods count.
-enum Kind {
-    Labels(LabelSelector),
-    Owner(Box<str>),
-}
+/// For each hard constraint, how the count in one node's domain differs when pods are added to the node or removed.
+#[derive(Clone, Default)]
+pub(crate) struct Delta(Vec<i64>);
 
 impl Spread {
-    /// Counts once for a cycle.
-    pub(crate) fn new(pod: &Candidate<'_>, snapshot: &Snapshot) -> Self {
-        let mut spread = Self::default();
-        match pod.spec.topology_spread_constraints.as_deref() {
-            Some(constraints) if !constraints.is_empty() => {
-                for constraint in constraints {
-                    let Some(kind) = kind(constraint, pod) else { continue };
-                    let counted = count(constraint, &kind, pod, snapshot);
-                    let hard = constraint.when_unsatisfiable == "DoNotSchedule";
-                    if hard { spread.hard.push(counted) } else { spread.soft.push(counted) }
-                }
-            }
-            _ => {
-                let Some(owner) = pod.placed.facts.owner.clone() else { return spread };
-                let kind = Kind::Owner(owner);
-                for (key, max_skew) in DEFAULTS {
-                    let constraint = TopologySpreadConstraint {
-                        topology_key: key.to_owned(),
-                        max_skew: i32::try_from(max_skew).unwrap_or(i32::MAX),
-                        ..TopologySpreadConstraint::default()
-                    };
-                    spread.soft.push(count(&constraint, &kind, pod, snapshot));
-                }
+    pub(crate) fn new(pod: &PodInfo, spec: &PodSpec, snapshot: &Snapshot, profile: &Profile) -> Self {
+        let own = spec.topology_spread_constraints.as_deref().unwrap_or_default();
+        let (constraints, default) = if own.is_empty() {
+            let Some(selector) = default_selector(pod, snapshot) else { return Self::default() };
+            (profile.default_constraints.as_slice(), Some(selector))
+        } else {
+            (own, None)
+        };
+        let mut spread = Self { built_in: own.is_empty() && profile.built_in_constraints, ..Self::default() };
+        for constraint in constraints {
+            let selector = default.clone().unwrap_or_else(|| selector(constraint, pod));
+            let counts_itself = selector.may_match(&pod.placed);
+            let alike = constraints.iter().filter(|other| other.when_unsatisfiable == constraint.when_unsatisfiable);
+            let required_keys = alike.filter(|_| !spread.built_in).map(|other| other.topology_key.as_str().into());
+            let scope = Scope { required_keys: required_keys.collect(), ..scope(constraint, spec) };
+            // As in Kubernetes, an empty selector counts no placed pod.
+            let empty = default.is_none() && selector.labels.as_ref().is_some_and(|all| all.value.is_everything());
+            let selector = if empty { PodSelector { labels: None, ..selector } } else { selector };
+            let query = Query { selectors: vec![selector], with_terminating: false, scope };
+            let counted = Counted { tally: snapshot.tally(&query), query, max_skew: constraint.max_skew.into() };
+            if constraint.when_unsatisfiable == "DoNotSchedule" {
+                let domains = snapshot.domains(&counted.query.scope);
+                let enough = usize::try_from(constraint.min_domains.unwrap_or(1)).is_ok_and(|least| domains >= least);
+                let lowest = if enough { counted.tally.lowest(domains) } else { (0, 0) };
+                spread.hard.push(Hard { counted, counts_itself, lowest });
+            } else {
+                spread.soft.push(counted);
             }
         }
         spread
     }
-}
 
-fn kind(constraint: &TopologySpreadConstraint, pod: &Candidate<'_>) -> Option<Kind> {
-    let selector = of_labels(constraint.label_selector.as_ref()?)?;
-    let mut requirements = selector.requirements().to_vec();
-    for key in constraint.match_label_keys.iter().flatten() {
-        if let Some(value) = label(&pod.placed, key) {
-            requirements.push(Requirement { key: key.clone(), operator: Operator::In(vec![value.to_owned()]) });
+    /// The selectors of the hard constraints.
+    pub(crate) fn selectors(&self) -> impl Iterator<Item = &PodSelector> {
+        self.hard.iter().flat_map(|hard| &hard.counted.query.selectors)
+    }
+
+    /// Notes that `other` is added to the node (`change` is 1) or removed from it (-1).
+    pub(crate) fn adjust(
+        &self,
+        delta: &mut Delta,
+        snapshot: &Snapshot,
+        node: NodeRef<'_>,
+        other: &PodInfo,
+        change: i64,
+    ) {
+        delta.0.resize(self.hard.len(), 0);
+        for (Hard { counted: Counted { query, .. }, .. }, delta) in self.hard.iter().zip(&mut delta.0) {
+            if query.selects(&other.placed, snapshot.namespaces())
+                && query.scope.domain(node, &snapshot.nodes).is_some()
+            {
+                *delta += change;
+            }
         }
     }
-    Some(Kind::Labels(requirements.into_iter().collect()))
-}
 
-fn label<'a>(pod: &'a Placed, key: &str) -> Option<&'a str> {
-    pod.labels.iter().find(|(known, _)| **known == *key).map(|(_, value)| &**value)
-}
-
-impl Kind {
-    fn is(&self, pod: &Placed) -> bool {
-        match self {
-            Self::Labels(selector) => selector.matches(|key| label(pod, key)),
-            Self::Owner(owner) => pod.facts.owner.as_ref() == Some(owner),
+    pub(crate) fn filter(&self, node: NodeRef<'_>, delta: &Delta) -> Option<Refusal> {
+        for (index, Hard { counted, counts_itself, lowest: (first, second) }) in self.hard.iter().enumerate() {
+            let Some(before) = counted.tally.at(node) else {
+                let text = "node(s) didn't match pod topology spread constraints (missing required label)";
+                return Some(Refusal::lasting(text));
+            };
+            let here = before + delta.0.get(index).copied().unwrap_or_default();
+            let elsewhere = if before == *first { *second } else { *first };
+            if here + i64::from(*counts_itself) - here.min(elsewhere) > counted.max_skew {
+                return Some(Refusal::resolvable("node(s) didn't match pod topology spread constraints"));
+            }
         }
+        None
     }
-}
 
-fn count(constraint: &TopologySpreadConstraint, kind: &Kind, pod: &Candidate<'_>, snapshot: &Snapshot) -> Counted {
-    let mut domains = BTreeMap::new();
-    for (facts, info) in snapshot.nodes() {
-        let Some(domain) = domain(facts, &constraint.topology_key) else { continue };
-        if !counts(constraint, pod, facts) {
-            continue;
+    /// The scores of the nodes; `None` without soft constraints.
+    pub(crate) fn score(&self, nodes: &[NodeRef<'_>]) -> Option<Vec<i64>> {
+        if self.soft.is_empty() {
+            return None;
         }
-        *domains.entry(domain.to_owned()).or_default() += matching(info, kind, pod);
+        let weights = self.weights(nodes);
+        let mut scores: Vec<i64> = nodes.iter().map(|node| self.crowding(*node, &weights)).collect();
+        normalize(&mut scores);
+        Some(scores)
     }
-    Counted {
-        key: constraint.topology_key.clone(),
-        max_skew: i64::from(constraint.max_skew),
-        min_domains: constraint.min_domains.and_then(|min| usize::try_from(min).ok()).unwrap_or(1),
-        counts_itself: kind.is(&pod.placed),
-        domains,
+
+    fn ranks(&self, node: NodeRef<'_>) -> bool {
+        self.built_in || self.soft.iter().all(|counted| node.domain(counted.tally.key).is_some())
+    }
+
+    /// A constraint with more domains counts more.
+    fn weights(&self, nodes: &[NodeRef<'_>]) -> Vec<i64> {
+        let ranked = || nodes.iter().filter(|node| self.ranks(**node));
+        let domains = |counted: &Counted| {
+            if *counted.query.scope.key == *HOST {
+                return ranked().count();
+            }
+            let mut seen = Counts::default();
+            ranked().for_each(|node| seen.add(node.domain(counted.tally.key).unwrap_or(Symbol::MAX), 1));
+            seen.domains()
+        };
+        self.soft.iter().map(|counted| logarithm(domains(counted) + 2)).collect()
+    }
+
+    /// The weighted number of matching pods in the node's domains.
+    fn crowding(&self, node: NodeRef<'_>, weights: &[i64]) -> i64 {
+        if !self.ranks(node) {
+            return IGNORED;
+        }
+        let parts = self.soft.iter().zip(weights);
+        let parts = parts
+            .filter_map(|(counted, weight)| Some(counted.tally.at(node)? * weight + (counted.max_skew - 1) * UNIT));
+        (parts.sum::<i64>() + UNIT / 2) / UNIT
     }
 }
 
-/// Whether a node belongs to the picture: by default those the pod's affinity allows, whatever their taints.
-fn counts(constraint: &TopologySpreadConstraint, pod: &Candidate<'_>, node: &NodeFacts) -> bool {
-    let affinity = constraint.node_affinity_policy.as_deref() == Some("Ignore") || may_run(pod.spec, node);
-    let hard = |taint: &&k8s_openapi::api::core::v1::Taint| taint.effect != "PreferNoSchedule";
-    let taints = constraint.node_taints_policy.as_deref() != Some("Honor")
-        || node.taints.iter().filter(hard).all(|taint| is_tolerated(pod.spec, taint));
-    affinity && taints
+fn selector(constraint: &TopologySpreadConstraint, pod: &PodInfo) -> PodSelector {
+    let labels = constraint.label_selector.as_ref().and_then(Selector::parse).map(|selector| {
+        let keys = constraint.match_label_keys.iter().flatten();
+        let same = keys.filter_map(|key| Some(equals(key, label(&pod.placed.labels, key)?)));
+        Selector::new(selector.value.requirements().iter().cloned().chain(same))
+    });
+    PodSelector::in_namespace(&pod.placed.namespace, labels)
 }
 
-fn matching(info: &NodeInfo, kind: &Kind, pod: &Candidate<'_>) -> i64 {
-    let mut others =
-        info.pods.values().filter(|other| other.namespace == pod.placed.namespace && !other.facts.deleting);
-    let mut count = 0;
-    while others.by_ref().find(|other| kind.is(other)).is_some() {
-        count += 1;
+/// The pods that share the pod's controller and all of its Services; `None` if it has neither.
+fn default_selector(pod: &PodInfo, snapshot: &Snapshot) -> Option<PodSelector> {
+    let services = snapshot.services_of(&pod.placed);
+    let labels = Selector::new(services.flat_map(|selector| selector.value.requirements()).cloned());
+    let owner = pod.placed.facts.owner.clone().filter(|_| pod.replica);
+    (owner.is_some() || !labels.value.is_everything())
+        .then(|| PodSelector { owner, ..PodSelector::in_namespace(&pod.placed.namespace, Some(labels)) })
+}
+
+/// By default the nodes that the pod's affinity allows count, whatever their taints.
+fn scope(constraint: &TopologySpreadConstraint, spec: &PodSpec) -> Scope {
+    let mut scope = Scope { key: constraint.topology_key.as_str().into(), ..Scope::default() };
+    let node_affinity = spec.affinity.as_ref().and_then(|affinity| affinity.node_affinity.as_ref());
+    let restricted = node_affinity.is_some() || spec.node_selector.is_some();
+    if restricted && constraint.node_affinity_policy.as_deref() != Some("Ignore") {
+        let affinity = Some(Affinity { node_affinity: node_affinity.cloned(), ..Affinity::default() });
+        let part = PodSpec { node_selector: spec.node_selector.clone(), affinity, ..PodSpec::default() };
+        let text = json!([spec.node_selector, node_affinity]).to_string().into();
+        scope.selected_by = Some(Described { text, value: Arc::new(part) });
     }
-    count
+    if constraint.node_taints_policy.as_deref() == Some("Honor") {
+        let part = PodSpec { tolerations: spec.tolerations.clone(), ..PodSpec::default() };
+        scope.tolerated_by =
+            Some(Described { text: json!(spec.tolerations).to_string().into(), value: Arc::new(part) });
+    }
+    scope
 }
 
-/// The host is its own domain even when nobody labelled it.
-fn domain<'a>(node: &'a NodeFacts, key: &str) -> Option<&'a str> {
-    let labelled = node.labels.get(key).map(String::as_str);
-    labelled.or((key == HOST).then_some(&*node.name))
+/// The least crowded node gets 100.
+fn normalize(scores: &mut [i64]) {
+    let ranked = scores.iter().copied().filter(|score| *score != IGNORED);
+    let (least, most) = (ranked.clone().min().unwrap_or_default(), ranked.max().unwrap_or_default());
+    for score in scores {
+        *score = match *score {
+            IGNORED => 0,
+            _ if most == 0 => SCORE_MAX,
+            crowding => SCORE_MAX * (most + least - crowding) / most,
+        };
+    }
 }
 
 impl Filter for PodTopologySpread {
@@ -147,23 +220,13 @@ impl Filter for PodTopologySpread {
     }
 
     fn filter(&self, cycle: &Cycle<'_>, target: Target<'_>) -> Vec<Reason> {
-        for constraint in &cycle.spread.hard {
-            let Some(domain) = domain(target.facts, &constraint.key) else {
-                let text = "node(s) didn't match pod topology spread constraints (missing required label)";
-                return vec![Reason::new(text)];
-            };
-            let least = constraint.domains.values().copied().min().unwrap_or_default();
-            let least = if constraint.domains.len() < constraint.min_domains { 0 } else { least };
-            let here = constraint.domains.get(domain).copied().unwrap_or_default();
-            if here + i64::from(constraint.counts_itself) - least > constraint.max_skew {
-                return vec![Reason::new("node(s) didn't match pod topology spread constraints")];
-            }
-        }
-        Vec::new()
+        let node = cycle.snapshot.nodes.named(&target.facts.name);
+        let refusal = node.and_then(|node| cycle.spread.filter(node, &Delta::default()));
+        refusal.map(|refusal| refusal.reasons).unwrap_or_default()
     }
 
     fn wakes_on(&self, change: Change) -> bool {
-        matches!(change, Change::NodeAdded | Change::NodeLabels | Change::PodGone | Change::PodPlaced)
+        change != Change::NodeAllocatable
     }
 }
 
@@ -176,62 +239,42 @@ impl Score for PodTopologySpread {
         2
     }
 
-    /// The matching pods around, in hundredths; a constraint with more domains counts more. -1: no such domain.
+    /// The weighted number of matching pods around; -1 if the node lacks a label.
     fn score(&self, cycle: &Cycle<'_>, target: Target<'_>) -> i64 {
-        let mut total = 0;
-        for constraint in &cycle.spread.soft {
-            // A cluster without zones says nothing about zones.
-            if constraint.domains.is_empty() {
-                continue;
-            }
-            let Some(domain) = domain(target.facts, &constraint.key) else { return -1 };
-            let here = constraint.domains.get(domain).copied().unwrap_or_default();
-            let weight = logarithm(constraint.domains.len() + 2);
-            total += here * weight + (constraint.max_skew - 1) * 100;
-        }
-        total
+        let nodes = &cycle.snapshot.nodes;
+        let Some(node) = nodes.named(&target.facts.name).filter(|_| !cycle.spread.soft.is_empty()) else { return 0 };
+        cycle.spread.crowding(node, &cycle.spread.weights(&nodes.iter().collect::<Vec<_>>()))
     }
 
     fn normalize(&self, cycle: &Cycle<'_>, scores: &mut [i64]) {
-        if cycle.spread.soft.is_empty() {
-            return scores.fill(0);
-        }
-        let known: BTreeSet<i64> = scores.iter().copied().filter(|score| *score >= 0).collect();
-        let (Some(least), Some(most)) = (known.first().copied(), known.last().copied()) else { return scores.fill(0) };
-        for score in scores {
-            *score = match *score {
-                lacking if lacking < 0 => 0,
-                _ if most == 0 => SCORE_MAX,
-                known => SCORE_MAX * (most + least - known) / most,
-            };
-        }
+        if cycle.spread.soft.is_empty() { scores.fill(0) } else { normalize(scores) }
     }
 }
 
-/// The natural logarithm in hundredths, for the few domains there are.
+/// The natural logarithm in [`UNIT`]s, in integers, so that it is the same on every machine.
 fn logarithm(number: usize) -> i64 {
     let number = u64::try_from(number).unwrap_or(u64::MAX).max(1);
-    // ln n = log2 n * ln 2, with four fractional bits by squaring.
-    let mut log2_16 = i64::from(number.ilog2()) * 16;
+    // ln n = log2 n * ln 2; each squaring gives one fractional bit of log2 n.
+    let mut log2 = i64::from(number.ilog2()) * UNIT;
     let mut rest = (u128::from(number) << 32) >> number.ilog2();
-    for bit in [8, 4, 2, 1] {
+    for bit in (0..UNIT.ilog2()).rev() {
         rest = (rest * rest) >> 32;
         if rest >= 2 << 32 {
             rest >>= 1;
-            log2_16 += bit;
+            log2 += 1 << bit;
         }
     }
-    log2_16 * 6931 / 1600
+    log2 * 693_147 / 1_000_000
 }
 
 #[cfg(test)]
 mod tests {
-    use super::logarithm;
+    use super::{UNIT, logarithm};
 
     #[test]
-    fn the_logarithm_is_right_to_a_few_hundredths() {
-        for (number, expect) in [(1, 0), (2, 69), (3, 110), (4, 139), (10, 230), (1000, 691)] {
-            assert!((logarithm(number) - expect).abs() <= 4, "{number}: {} {expect}", logarithm(number));
+    fn the_logarithm_is_right_to_a_thousandth() {
+        for (number, expect) in [(1, 0), (2, 693), (3, 1098), (4, 1386), (10, 2302), (1000, 6907)] {
+            assert_eq!(logarithm(number) * 1000 / UNIT, expect, "{number}");
         }
     }
 }

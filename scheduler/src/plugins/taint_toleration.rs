@@ -1,7 +1,6 @@
 //! A node's NoSchedule and NoExecute taints keep pods away that do not tolerate them; PreferNoSchedule ranks it lower.
 
 use client::matching::is_tolerated;
-use k8s_openapi::api::core::v1::Taint;
 
 use crate::plugin::{Change, Cycle, Filter, Reason, Score, Target, normalize};
 
@@ -14,13 +13,12 @@ impl Filter for TaintToleration {
     }
 
     fn filter(&self, cycle: &Cycle<'_>, target: Target<'_>) -> Vec<Reason> {
-        let hard = target.facts.taints.iter().filter(|taint| taint.effect != "PreferNoSchedule");
-        let found = hard.into_iter().find(|taint| !is_tolerated(cycle.pod.spec, taint));
-        let text = |taint: &Taint| {
-            let value = taint.value.as_deref().unwrap_or_default();
-            Reason::new(format!("node(s) had untolerated taint {{{}: {value}}}", taint.key))
-        };
-        found.map(text).into_iter().collect()
+        let mut hard = target.facts.taints.iter().filter(|taint| taint.effect != "PreferNoSchedule");
+        if hard.all(|taint| is_tolerated(cycle.pod.spec, taint)) {
+            return Vec::new();
+        }
+        // As in Kubernetes the taint is not named: the pod's owner may have no right to read nodes.
+        vec![Reason::new("node(s) had untolerated taint(s)")]
     }
 
     fn wakes_on(&self, change: Change) -> bool {

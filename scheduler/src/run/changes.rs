@@ -1,84 +1,115 @@
-//! From changes of the caches to changes of snapshot and queue.
+//! The caches that the scheduler reads, and how their changes reach its state.
 
-use tokio::time::Instant;
+use std::sync::Arc;
+use std::time::Duration;
 
-use super::{NodeChange, PodChange, PodEntry, Shared, key_and_uid, placed, waits};
-use crate::plugin::Change;
-use crate::queue::Queue;
-use crate::snapshot::NodeFacts;
+use client::cache::{Change, Subscription};
+use client::{Cache, Resource, Selection, Source};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
 
-pub(super) fn pod(shared: &Shared, change: &PodChange) {
-    let now = Instant::now();
-    let mut state = shared.state.lock();
-    // A pod that was deleted and made again under its name has another uid.
-    let uid = |entry: &PodEntry| entry.object.header().uid.clone();
-    if let Some(before) = &change.before
-        && change.after.as_ref().is_none_or(|after| uid(after) != uid(before))
-    {
-        state.queue.remove(&uid(before));
-        if state.snapshot.observe(&uid(before), None) {
-            state.queue.changed(Change::PodGone, now);
-        }
-    }
-    if let Some(after) = &change.after {
-        let facts = after.projection.clone();
-        let on_node = facts.as_ref().is_some_and(|facts| !facts.node.is_empty() && !facts.finished);
-        let was_on_node = change.before.as_ref().and_then(|before| before.projection.as_ref());
-        let was_on_node = was_on_node.is_some_and(|facts| !facts.node.is_empty());
-        // A pod that cannot be read keeps the resources that it was last known to hold.
-        if facts.is_some_and(|facts| state.snapshot.observe(&uid(after), Some(placed(after, facts)))) {
-            state.queue.changed(Change::PodGone, now);
-        }
-        if on_node && !was_on_node {
-            state.queue.changed(Change::PodPlaced, now);
-        }
-        if waits(after) {
-            enqueue(&mut state.queue, after);
-        } else {
-            state.queue.remove(&uid(after));
-        }
-    }
-    drop(state);
-    shared.wake.notify_one();
+use crate::facts::{self, NodeDetails, PodInfo};
+use crate::selectors::PodSelector;
+use crate::snapshot::Budget;
+use crate::state::State;
+
+pub(super) const PODS: Resource = Resource::new("", "v1", "pods");
+const NODES: Resource = Resource::new("", "v1", "nodes");
+const NAMESPACES: Resource = Resource::new("", "v1", "namespaces");
+const SERVICES: Resource = Resource::new("", "v1", "services");
+const BUDGETS: Resource = Resource::new("policy", "v1", "poddisruptionbudgets");
+/// How long a new leader waits for resources that the API may not serve.
+const OPTIONAL_LIST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A projection is `None` when the object cannot be read or does not matter.
+#[derive(Clone)]
+pub(crate) struct Caches {
+    pub(crate) pods: Cache<Option<Arc<PodInfo>>>,
+    pub(crate) nodes: Cache<Option<Arc<NodeDetails>>>,
+    pub(crate) namespaces: Cache<()>,
+    pub(crate) services: Cache<Option<PodSelector>>,
+    pub(crate) budgets: Cache<Option<Budget>>,
 }
 
-/// A pod that waits for this scheduler joins the queue.
-pub(super) fn enqueue(queue: &mut Queue, entry: &PodEntry) {
-    if let Some(facts) = entry.projection.as_ref().filter(|_| waits(entry)) {
-        let (key, uid) = key_and_uid(entry);
-        queue.add(key, uid, facts.priority);
+/// Gives access to the state.
+pub(crate) trait Sink: Send + Sync + 'static {
+    fn update(&self, change: impl FnOnce(&mut State, Instant));
+}
+
+impl Caches {
+    pub(crate) fn new() -> Self {
+        Self {
+            pods: Cache::new(Selection::all(PODS), facts::pod),
+            nodes: Cache::new(Selection::all(NODES), facts::node),
+            namespaces: Cache::new(Selection::all(NAMESPACES), |_| ()),
+            services: Cache::new(Selection::all(SERVICES), facts::service),
+            budgets: Cache::new(Selection::all(BUDGETS), facts::budget),
+        }
+    }
+
+    /// Passes every change on for as long as the result lives.
+    pub(crate) fn subscribe(&self, sink: &Arc<impl Sink>) -> [Subscription; 5] {
+        [
+            forward(&self.pods, sink, pod),
+            forward(&self.nodes, sink, node),
+            forward(&self.namespaces, sink, |state, change, now| {
+                let labels = change.after.as_ref().map(|after| &*after.object.header().labels);
+                state.namespace_changed(&change.key.name, labels, now);
+            }),
+            forward(&self.services, sink, |state, change, _| state.snapshot.set_service(&change.key, after(change))),
+            forward(&self.budgets, sink, |state, change, _| state.snapshot.budgets.set(&change.key, after(change))),
+        ]
+    }
+
+    pub(super) fn spawn(&self, source: &Arc<dyn Source>, shutdown: &CancellationToken) -> JoinSet<()> {
+        let (caches, mut feeds) = (self.clone(), JoinSet::new());
+        feeds.spawn(caches.pods.run(source.clone(), shutdown.clone()));
+        feeds.spawn(caches.nodes.run(source.clone(), shutdown.clone()));
+        feeds.spawn(caches.namespaces.run(source.clone(), shutdown.clone()));
+        feeds.spawn(caches.services.run(source.clone(), shutdown.clone()));
+        feeds.spawn(caches.budgets.run(source.clone(), shutdown.clone()));
+        feeds
+    }
+
+    /// Afterwards the state shows everything that earlier leaders wrote.
+    pub(super) async fn relist(&self) {
+        let optional = async { tokio::join!(self.namespaces.relist(), self.services.relist(), self.budgets.relist()) };
+        let ((), (), listed) =
+            tokio::join!(self.pods.relist(), self.nodes.relist(), timeout(OPTIONAL_LIST_TIMEOUT, optional));
+        if listed.is_err() {
+            tracing::warn!("scheduling begins without a current list of namespaces, Services or disruption budgets");
+        }
     }
 }
 
-pub(super) fn node(shared: &Shared, change: &NodeChange) {
-    let facts = |entry: &super::Entry<Option<std::sync::Arc<NodeFacts>>>| entry.projection.clone();
-    let before = change.before.as_deref().and_then(facts);
-    let after = change.after.as_deref().and_then(facts);
-    if before == after {
-        return;
-    }
-    let kinds = differences(before.as_deref(), after.as_deref());
-    let mut state = shared.state.lock();
-    state.snapshot.set_node(&change.key.name, after);
-    for kind in kinds {
-        state.queue.changed(kind, Instant::now());
-    }
-    drop(state);
-    shared.wake.notify_one();
+fn forward<P: Send + Sync + 'static>(
+    cache: &Cache<P>,
+    sink: &Arc<impl Sink>,
+    apply: fn(&mut State, &Change<P>, Instant),
+) -> Subscription {
+    let sink = sink.clone();
+    cache.subscribe(move |change| sink.update(|state, now| apply(state, change, now)))
 }
 
-fn differences(before: Option<&NodeFacts>, after: Option<&NodeFacts>) -> Vec<Change> {
-    let Some(after) = after else { return Vec::new() };
-    let Some(before) = before else { return vec![Change::NodeAdded] };
-    let mut changes = Vec::new();
-    if before.allocatable != after.allocatable || before.pods_max != after.pods_max {
-        changes.push(Change::NodeAllocatable);
+fn after<T: Clone>(change: &Change<Option<T>>) -> Option<T> {
+    change.after.as_ref()?.projection.clone()
+}
+
+fn pod(state: &mut State, change: &Change<Option<Arc<PodInfo>>>, now: Instant) {
+    let uid = change.after.as_ref().map(|after| &after.object.header().uid);
+    let mut before = change.before.as_ref();
+    // A pod that was deleted and created again under its name has another uid.
+    if let Some(gone) = before.take_if(|before| Some(&before.object.header().uid) != uid) {
+        state.pod_gone(&gone.object.header().uid, now);
     }
-    if before.labels != after.labels {
-        changes.push(Change::NodeLabels);
+    // A pod that cannot be read keeps the resources that it was last known to hold.
+    if let (Some(uid), Some(pod)) = (uid, after(change)) {
+        state.pod_changed(&change.key, uid, before.and_then(|before| before.projection.as_deref()), &pod, now);
     }
-    if before.taints != after.taints || before.unschedulable != after.unschedulable {
-        changes.push(Change::NodeTaints);
-    }
-    changes
+}
+
+fn node(state: &mut State, change: &Change<Option<Arc<NodeDetails>>>, now: Instant) {
+    let before = change.before.as_ref().and_then(|before| before.projection.as_deref());
+    state.node_changed(&change.key.name, before, after(change).as_deref(), now);
 }

@@ -1,6 +1,4 @@
-//! The two writes of the scheduler: a binding, and why a pod waits.
-
-use std::time::Duration;
+//! The scheduler's writes: a binding, why a pod waits, and the removal of a victim.
 
 use client::Key;
 use http::{Method, Request, header};
@@ -10,19 +8,13 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::PODS;
+use super::changes::PODS;
+use crate::facts::PREEMPTION_REASON;
+use crate::state::{BindingError, WRITE_TIMEOUT, Waiting};
 
-/// The server gives up earlier.
-const TIMEOUT: Duration = Duration::from_secs(70);
-
-/// What a failed binding means for the pod.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
-    /// The pod is gone, or bound already.
-    Settled,
-    /// Try again.
-    Retry,
-}
+const JSON: &str = "application/json";
+const MERGE_PATCH: &str = "application/merge-patch+json";
+const STRATEGIC_PATCH: &str = "application/strategic-merge-patch+json";
 
 pub(super) async fn bind(client: &kube::Client, key: &Key, uid: &str, node: &str) -> Result<(), kube::Error> {
     let binding = json!({
@@ -30,36 +22,75 @@ pub(super) async fn bind(client: &kube::Client, key: &Key, uid: &str, node: &str
         "metadata": {"namespace": &*key.namespace, "name": &*key.name, "uid": uid},
         "target": {"apiVersion": "v1", "kind": "Node", "name": node},
     });
-    send(client, Method::POST, &format!("{}/{}/binding", PODS.path(&key.namespace), key.name), &binding).await
+    send(client, Method::POST, &path(key, "/binding"), JSON, &binding).await
 }
 
-pub(super) fn verdict(error: &kube::Error) -> Verdict {
+pub(super) fn binding_error(error: &kube::Error) -> BindingError {
     match error {
-        kube::Error::Api(status) if status.code == 404 => Verdict::Settled,
+        kube::Error::Api(status) if status.code == 404 => BindingError::Settled,
         kube::Error::Api(status) if status.code == 409 && status.message.contains("already assigned") => {
-            Verdict::Settled
+            BindingError::Settled
         }
-        _ => Verdict::Retry,
+        kube::Error::Api(status) if (400..500).contains(&status.code) && status.code != 408 => BindingError::Refused,
+        _ => BindingError::Uncertain,
     }
 }
 
-/// Sets the condition PodScheduled to false; nothing is written when it says so already.
+/// Sets the condition PodScheduled to false, and the nominated node; nothing is written when the pod says so already.
 pub(super) async fn explain(
     client: &kube::Client,
     key: &Key,
     pod: &Pod,
-    message: &str,
+    waiting: &Waiting,
     now: Timestamp,
 ) -> Result<(), kube::Error> {
-    match condition_patch(pod, message, now) {
-        Some(patch) => {
-            send(client, Method::PATCH, &format!("{}/{}/status", PODS.path(&key.namespace), key.name), &patch).await
-        }
+    match status_patch(pod, &waiting.message, waiting.nominated.as_deref(), now) {
+        Some(patch) => send(client, Method::PATCH, &path(key, "/status"), MERGE_PATCH, &patch).await,
         None => Ok(()),
     }
 }
 
-fn condition_patch(pod: &Pod, message: &str, now: Timestamp) -> Option<Value> {
+/// Gives a victim the condition DisruptionTarget and deletes it, with its own grace period.
+pub(super) async fn preempt(
+    client: &kube::Client,
+    key: &Key,
+    uid: &str,
+    scheduler: &str,
+    now: Timestamp,
+) -> Result<(), kube::Error> {
+    let condition = json!({
+        "type": "DisruptionTarget", "status": "True", "reason": PREEMPTION_REASON, "lastTransitionTime": Time(now),
+        "message": format!("{scheduler}: preempting to accommodate a higher priority pod"),
+    });
+    set_condition(client, key, uid, condition).await?;
+    let options = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid}});
+    send(client, Method::DELETE, &path(key, ""), JSON, &options).await
+}
+
+/// Takes the condition back from a victim that was not deleted, unless the pod has changed since `revision`.
+pub(super) async fn reprieve(
+    client: &kube::Client,
+    key: &Key,
+    revision: i64,
+    now: Timestamp,
+) -> Result<(), kube::Error> {
+    let condition = json!({
+        "type": "DisruptionTarget", "status": "False", "reason": null, "message": null, "lastTransitionTime": Time(now),
+    });
+    let patch = json!({"metadata": {"resourceVersion": revision.to_string()}, "status": {"conditions": [condition]}});
+    send(client, Method::PATCH, &path(key, "/status"), STRATEGIC_PATCH, &patch).await
+}
+
+async fn set_condition(client: &kube::Client, key: &Key, uid: &str, condition: Value) -> Result<(), kube::Error> {
+    let patch = json!({"metadata": {"uid": uid}, "status": {"conditions": [condition]}});
+    send(client, Method::PATCH, &path(key, "/status"), STRATEGIC_PATCH, &patch).await
+}
+
+fn path(key: &Key, subresource: &str) -> String {
+    format!("{}/{}{subresource}", PODS.path(&key.namespace), key.name)
+}
+
+fn status_patch(pod: &Pod, message: &str, nominated: Option<&str>, now: Timestamp) -> Option<Value> {
     let mut conditions = pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
     let present = conditions.iter().position(|condition| condition.type_ == "PodScheduled");
     let before = present.map(|index| conditions.remove(index));
@@ -68,7 +99,8 @@ fn condition_patch(pod: &Pod, message: &str, now: Timestamp) -> Option<Value> {
             && before.reason.as_deref() == Some("Unschedulable")
             && before.message.as_deref() == Some(message)
     };
-    if before.as_ref().is_some_and(same) {
+    let was_nominated = pod.status.as_ref().and_then(|status| status.nominated_node_name.as_deref());
+    if before.as_ref().is_some_and(same) && was_nominated == nominated {
         return None;
     }
     let since = before.filter(|before| before.status == "False").and_then(|before| before.last_transition_time);
@@ -83,22 +115,21 @@ fn condition_patch(pod: &Pod, message: &str, now: Timestamp) -> Option<Value> {
     // The list is replaced whole, so the patch holds for this revision only.
     Some(json!({
         "metadata": {"resourceVersion": pod.metadata.resource_version},
-        "status": {"conditions": conditions},
+        "status": {"conditions": conditions, "nominatedNodeName": nominated},
     }))
 }
 
-async fn send(client: &kube::Client, method: Method, path: &str, body: &Value) -> Result<(), kube::Error> {
-    let kind = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
+async fn send(client: &kube::Client, method: Method, path: &str, kind: &str, body: &Value) -> Result<(), kube::Error> {
     let request = Request::builder()
         .method(method)
         .uri(path)
         .header(header::CONTENT_TYPE, kind)
-        .header(header::ACCEPT, "application/json")
+        .header(header::ACCEPT, JSON)
         .body(body.to_string().into_bytes())
         .map_err(kube::Error::HttpError)?;
-    match timeout(TIMEOUT, client.request::<Value>(request)).await {
+    match timeout(WRITE_TIMEOUT, client.request_text(request)).await {
         Ok(outcome) => outcome.map(drop),
-        Err(_elapsed) => Err(kube::Error::Service("no answer in time".into())),
+        Err(_elapsed) => Err(kube::Error::Service("no response in time".into())),
     }
 }
 
@@ -112,10 +143,11 @@ mod tests {
             "metadata": {"name": "a", "resourceVersion": "7"}, "spec": {"containers": []},
         }))
         .unwrap();
-        let patch = condition_patch(&pod, "0/1 nodes", Timestamp::UNIX_EPOCH).unwrap();
+        let patch = status_patch(&pod, "0/1 nodes", None, Timestamp::UNIX_EPOCH).unwrap();
         assert_eq!(patch["metadata"]["resourceVersion"], "7");
         pod.status = Some(serde_json::from_value(patch["status"].clone()).unwrap());
-        assert_eq!(condition_patch(&pod, "0/1 nodes", Timestamp::UNIX_EPOCH), None);
-        assert!(condition_patch(&pod, "0/2 nodes", Timestamp::UNIX_EPOCH).is_some());
+        assert_eq!(status_patch(&pod, "0/1 nodes", None, Timestamp::UNIX_EPOCH), None);
+        assert!(status_patch(&pod, "0/2 nodes", None, Timestamp::UNIX_EPOCH).is_some());
+        assert!(status_patch(&pod, "0/1 nodes", Some("n"), Timestamp::UNIX_EPOCH).is_some());
     }
 }

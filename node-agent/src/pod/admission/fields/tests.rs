@@ -51,13 +51,17 @@ fn what_is_not_honoured_is_named_by_its_path() {
             { "name": "unused", "nfs": { "server": "s", "path": "/" } },
             { "name": "data", "persistentVolumeClaim": { "claimName": "c" } },
         ],
-        "containers": [{ "name": "a", "volumeMounts": [{ "name": "data", "mountPath": "/d" }] }],
+        "containers": [{
+            "name": "a",
+            "volumeMounts": [{ "name": "data", "mountPath": "/d" }],
+            "lifecycle": { "preStop": { "tcpSocket": { "port": 80 } } },
+        }],
     })));
     let paths = |sentences: &[String]| -> Vec<String> {
         sentences.iter().map(|sentence| sentence.split(' ').next().unwrap().to_owned()).collect()
     };
     assert_eq!(paths(&findings.refused), ["spec.volumes[1].persistentVolumeClaim"]);
-    assert_eq!(paths(&findings.not_enforced), ["spec.affinity.podAntiAffinity"]);
+    assert_eq!(paths(&findings.not_enforced), ["spec.containers[0].lifecycle.preStop.tcpSocket"]);
     assert_eq!(findings.refusal().unwrap().reason, REASON);
     assert_eq!(check(&crate::pod::fixture::single("Always")), Findings::default());
 }

@@ -1,0 +1,99 @@
+//! Runs a profile's filters on a node, as it is or as it would be with other pods.
+
+use super::Attempt;
+use crate::facts::PodInfo;
+use crate::plugin::{Filter, Reason, Refusal, Target};
+use crate::plugins::node_affinity::{NodeAffinity, filter_added};
+use crate::plugins::node_name::NodeName;
+use crate::plugins::node_ports::NodePorts;
+use crate::plugins::node_unschedulable::NodeUnschedulable;
+use crate::plugins::taint_toleration::TaintToleration;
+use crate::plugins::{Plugin, inter_pod_affinity, pod_topology_spread};
+use crate::snapshot::{NodeInfo, NodeRef};
+
+/// How the counts in a node's domains differ from the snapshot's.
+#[derive(Clone, Default)]
+struct Delta {
+    spread: pod_topology_spread::Delta,
+    affinity: inter_pod_affinity::Delta,
+}
+
+/// A copy of one node on which pods can be added and removed.
+#[derive(Clone)]
+pub(crate) struct Trial<'a> {
+    attempt: &'a Attempt<'a>,
+    node: NodeRef<'a>,
+    info: NodeInfo,
+    delta: Delta,
+}
+
+impl Trial<'_> {
+    pub(crate) fn add(&mut self, uid: &str, pod: &PodInfo) {
+        self.info.add(uid, &pod.placed);
+        self.adjust(pod, 1);
+    }
+
+    pub(crate) fn remove(&mut self, uid: &str, pod: &PodInfo) {
+        self.info.remove(uid);
+        self.adjust(pod, -1);
+    }
+
+    fn adjust(&mut self, pod: &PodInfo, change: i64) {
+        let Attempt { cycle, affinity, .. } = self.attempt;
+        cycle.spread.adjust(&mut self.delta.spread, cycle.snapshot, self.node, pod, change);
+        affinity.adjust(&mut self.delta.affinity, self.node, pod, change);
+    }
+
+    pub(crate) fn refusal(&self) -> Option<(Plugin, Refusal)> {
+        self.attempt.refusal_with(self.node, &self.info, &self.delta)
+    }
+}
+
+impl Attempt<'_> {
+    pub(crate) fn trial<'a>(&'a self, node: NodeRef<'a>) -> Trial<'a> {
+        Trial { attempt: self, node, info: node.node.info.clone(), delta: Delta::default() }
+    }
+
+    /// The first plugin that refuses the node, if any does.
+    pub(crate) fn refusal(&self, node: NodeRef<'_>) -> Option<(Plugin, Refusal)> {
+        self.refusal_with(node, &node.node.info, &Delta::default())
+    }
+
+    /// The pod must fit beside the node's nominees of equal or higher priority. It must also fit without them, since
+    /// they may never come.
+    fn refusal_with(&self, node: NodeRef<'_>, info: &NodeInfo, delta: &Delta) -> Option<(Plugin, Refusal)> {
+        let mut reserved = None;
+        for (uid, nominee) in self.cycle.snapshot.nominees(&node.facts.name) {
+            if uid != self.cycle.pod.uid && nominee.priority() >= self.pod.priority() {
+                let copy = || Trial { attempt: self, node, info: info.clone(), delta: delta.clone() };
+                reserved.get_or_insert_with(copy).add(uid, nominee);
+            }
+        }
+        let beside_nominees = reserved.and_then(|trial| self.run_filters(node, &trial.info, &trial.delta));
+        beside_nominees.or_else(|| self.run_filters(node, info, delta))
+    }
+
+    fn run_filters(&self, node: NodeRef<'_>, info: &NodeInfo, delta: &Delta) -> Option<(Plugin, Refusal)> {
+        let (cycle, target) = (&self.cycle, Target { facts: node.facts, info });
+        let refusal =
+            |reasons: Vec<Reason>, resolvable| (!reasons.is_empty()).then_some(Refusal { reasons, resolvable });
+        for plugin in &self.profile.filters {
+            let refusal = match plugin {
+                Plugin::NodeUnschedulable => refusal(NodeUnschedulable.filter(cycle, target), false),
+                Plugin::NodeName => refusal(NodeName.filter(cycle, target), false),
+                Plugin::TaintToleration => refusal(TaintToleration.filter(cycle, target), false),
+                Plugin::NodeAffinity => filter_added(self.profile.added_affinity.as_ref(), node.facts)
+                    .or_else(|| refusal(NodeAffinity.filter(cycle, target), false)),
+                Plugin::NodePorts => refusal(NodePorts.filter(cycle, target), true),
+                Plugin::NodeResourcesFit => self.profile.fit.filter(&self.pod.placed.facts, target),
+                Plugin::PodTopologySpread => cycle.spread.filter(node, &delta.spread),
+                Plugin::InterPodAffinity => self.affinity.filter(node, &delta.affinity),
+                _ => None,
+            };
+            if let Some(refusal) = refusal {
+                return Some((*plugin, refusal));
+            }
+        }
+        None
+    }
+}

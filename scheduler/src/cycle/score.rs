@@ -1,0 +1,52 @@
+//! Runs a profile's scoring plugins on the feasible nodes.
+
+use super::Attempt;
+use crate::plugin::{Score, normalize};
+use crate::plugins::taint_toleration::TaintToleration;
+use crate::plugins::{Plugin, balanced_allocation, image_locality, inter_pod_affinity, node_affinity};
+use crate::snapshot::NodeRef;
+
+impl Attempt<'_> {
+    /// For each node, the weighted sum of its scores.
+    pub(crate) fn scores(&self, nodes: &[NodeRef<'_>]) -> Vec<i64> {
+        let mut totals = vec![0; nodes.len()];
+        if nodes.len() < 2 {
+            return totals;
+        }
+        for (plugin, weight) in &self.profile.scores {
+            for (total, score) in totals.iter_mut().zip(self.score(*plugin, nodes).unwrap_or_default()) {
+                *total += score * weight;
+            }
+        }
+        totals
+    }
+
+    /// One plugin's scores, from 0 to 100; `None` if it has nothing to say about this pod.
+    fn score(&self, plugin: Plugin, nodes: &[NodeRef<'_>]) -> Option<Vec<i64>> {
+        let Self { cycle, pod, profile, placed_terms, .. } = self;
+        let (facts, spec) = (&pod.placed.facts, cycle.pod.spec);
+        let targets = nodes.iter().map(|node| node.target());
+        match plugin {
+            Plugin::TaintToleration => {
+                let mut scores: Vec<i64> = targets.map(|target| TaintToleration.score(cycle, target)).collect();
+                TaintToleration.normalize(cycle, &mut scores);
+                Some(scores)
+            }
+            Plugin::NodeAffinity => {
+                let (own, added) = (node_affinity::of(spec), profile.added_affinity.as_ref());
+                own.or(added)?;
+                let sum = |node| node_affinity::preference(own, node) + node_affinity::preference(added, node);
+                let mut scores: Vec<i64> = targets.map(|target| sum(target.facts)).collect();
+                normalize(&mut scores, false);
+                Some(scores)
+            }
+            Plugin::NodeResourcesFit => Some(targets.map(|target| profile.fit.score(facts, target)).collect()),
+            Plugin::NodeResourcesBalancedAllocation => balanced_allocation::applies(&profile.balanced, facts)
+                .then(|| targets.map(|target| balanced_allocation::score(&profile.balanced, facts, target)).collect()),
+            Plugin::PodTopologySpread => cycle.spread.score(nodes),
+            Plugin::InterPodAffinity => inter_pod_affinity::score(pod, cycle.snapshot, placed_terms, profile, nodes),
+            Plugin::ImageLocality => image_locality::score(spec, cycle.snapshot, nodes),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! Which events may let a refused pod fit.
+
+use std::collections::BTreeSet;
+
+use crate::facts::{PodInfo, TermKind};
+use crate::plugin::Change;
+use crate::plugins::{FILTERS, Plugin};
+use crate::selectors::PodSelector;
+
+/// Something that happened in the cluster.
+#[derive(Clone, Copy)]
+pub(crate) enum Event<'a> {
+    /// A change of which no more is known.
+    Any(Change),
+    NodeRemoved,
+    NamespaceLabels,
+    /// A pod like this one came to a node.
+    PodArrived(&'a PodInfo),
+    /// A pod like this one left a node; `freed` is false if it stays there with other labels, or as terminating.
+    PodLeft {
+        pod: &'a PodInfo,
+        freed: bool,
+    },
+}
+
+/// What a refused pod waits for. The pods of one workload have equal interests, which are checked once for all.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Interest {
+    /// The plugins that refused it.
+    pub(crate) plugins: BTreeSet<&'static str>,
+    /// The pods that its required affinity terms and hard spread constraints are about.
+    pub(crate) selectors: Vec<PodSelector>,
+}
+
+impl Interest {
+    pub(super) fn is_helped_by(&self, event: Event<'_>) -> bool {
+        let by_affinity = self.plugins.contains(Plugin::InterPodAffinity.name());
+        let by_other_pods = by_affinity || self.plugins.contains(Plugin::PodTopologySpread.name());
+        let concerns = |pod: &PodInfo| self.selectors.iter().any(|selector| selector.may_match(&pod.placed));
+        match event {
+            Event::Any(Change::NodeAdded) => true,
+            Event::Any(change) => {
+                (by_affinity && matches!(change, Change::NodeLabels | Change::PodGone | Change::PodPlaced))
+                    || FILTERS.iter().any(|filter| self.plugins.contains(filter.name()) && filter.wakes_on(change))
+            }
+            Event::NodeRemoved => by_other_pods,
+            Event::NamespaceLabels => by_affinity,
+            Event::PodArrived(pod) => by_other_pods && concerns(pod),
+            Event::PodLeft { pod, freed } => {
+                let by_room = [Plugin::NodeResourcesFit, Plugin::NodePorts];
+                (freed && by_room.iter().any(|plugin| self.plugins.contains(plugin.name())))
+                    || (by_other_pods && concerns(pod))
+                    || (by_affinity && pod.terms_of(TermKind::AntiAffinity).next().is_some())
+            }
+        }
+    }
+}

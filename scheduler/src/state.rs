@@ -1,0 +1,333 @@
+//! The scheduler without its I/O: changes of the cluster go in, and what to write for each waiting pod comes out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::Key;
+use k8s_openapi::api::core::v1::PodSpec;
+use tokio::time::Instant;
+
+use crate::config::{Profile, SchedulerConfiguration};
+use crate::cycle::{Attempt, Decision, Failure};
+use crate::facts::{NodeDetails, PodInfo, TermKind};
+use crate::plugin::{Candidate, Change};
+use crate::plugins::default_preemption::{Preemption, Victim, preempt};
+use crate::queue::{Event, Interest, Queue};
+use crate::selectors::Labels;
+use crate::snapshot::{NodeFacts, Snapshot};
+
+/// No write takes effect later than this after it was sent: the API server gives up earlier.
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(70);
+
+pub(crate) struct State {
+    pub(crate) snapshot: Snapshot,
+    pub(crate) queue: Queue,
+    config: Arc<SchedulerConfiguration>,
+    /// The uids of the pods that were chosen as victims and still hold their place.
+    victims: BTreeSet<Box<str>>,
+    /// The pods with a binding that may or may not have been written, and when that attempt ended.
+    uncertain: BTreeMap<Box<str>, Instant>,
+}
+
+/// What a cycle decided.
+#[derive(Debug)]
+pub(crate) enum Verdict {
+    Bind(Decision),
+    Wait(Waiting),
+}
+
+#[derive(Debug)]
+pub(crate) struct Waiting {
+    pub(crate) message: String,
+    /// The node on which room is reserved.
+    pub(crate) nominated: Option<Box<str>>,
+    /// The pods to delete there.
+    pub(crate) victims: Vec<Victim>,
+}
+
+/// What an error says about a binding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BindingError {
+    /// The pod is gone, or bound already.
+    Settled,
+    /// It was not written.
+    Refused,
+    /// It may have been written, or may still be.
+    Uncertain,
+}
+
+impl State {
+    pub(crate) fn new(config: Arc<SchedulerConfiguration>) -> Self {
+        let queue = Queue::with_back_off(config.back_off);
+        Self { snapshot: Snapshot::default(), queue, config, victims: BTreeSet::new(), uncertain: BTreeMap::new() }
+    }
+
+    /// Drops all that only this scheduler knew. The pods have to be given to [`State::enqueue`] again.
+    pub(crate) fn reset(&mut self) {
+        self.snapshot.forget_all();
+        self.snapshot.clear_nominations();
+        self.queue = Queue::with_back_off(self.config.back_off);
+        self.victims.clear();
+        self.uncertain.clear();
+    }
+
+    /// Whether the pod waits for this scheduler.
+    pub(crate) fn waits(&self, pod: &PodInfo) -> bool {
+        let facts = &pod.placed.facts;
+        let ready = facts.node.is_empty() && !facts.finished && !facts.deleting && !facts.gated;
+        ready && self.config.profile(&pod.scheduler).is_some()
+    }
+
+    /// Queues a pod if it waits, with the nomination that its status shows.
+    pub(crate) fn enqueue(&mut self, key: &Key, uid: &str, pod: &Arc<PodInfo>) {
+        if self.waits(pod) {
+            self.queue.add(key.clone(), uid, pod.priority());
+            self.snapshot.nominate(uid, pod.nominated.as_deref().map(|node| (node, pod.clone())));
+        }
+    }
+
+    pub(crate) fn pod_changed(
+        &mut self,
+        key: &Key,
+        uid: &str,
+        before: Option<&PodInfo>,
+        pod: &Arc<PodInfo>,
+        now: Instant,
+    ) {
+        if before == Some(pod) {
+            return;
+        }
+        if !self.waits(pod) {
+            self.dequeue(uid, now);
+        } else if let Some(before) = before.filter(|_| self.queue.contains(uid)) {
+            // The status may lag behind this scheduler's own nomination, so only a change of it counts.
+            let own = self.snapshot.nomination(uid).map(Box::<str>::from);
+            let nominated = if before.nominated == pod.nominated { own } else { pod.nominated.clone() };
+            if self.snapshot.assumed_on(uid).is_none() {
+                self.nominate(uid, nominated.as_deref().map(|node| (node, pod.clone())), now);
+            }
+            if before.generation != pod.generation || before.placed.labels != pod.placed.labels {
+                self.queue.wake(uid, now);
+            }
+        } else {
+            self.enqueue(key, uid, pod);
+        }
+        self.observe(uid, Some(pod.clone()), now);
+    }
+
+    pub(crate) fn pod_gone(&mut self, uid: &str, now: Instant) {
+        self.dequeue(uid, now);
+        self.observe(uid, None, now);
+    }
+
+    fn dequeue(&mut self, uid: &str, now: Instant) {
+        self.queue.remove(uid);
+        self.uncertain.remove(uid);
+        self.nominate(uid, None, now);
+    }
+
+    fn observe(&mut self, uid: &str, pod: Option<Arc<PodInfo>>, now: Instant) {
+        let before = self.snapshot.pod(uid).cloned();
+        let assumed = self.snapshot.assumed_on(uid).map(Box::<str>::from);
+        if let Some(node) = self.snapshot.observe_pod(uid, pod) {
+            self.victims.remove(uid);
+            self.wake_nominees(&node, now);
+        }
+        match (before, self.snapshot.pod(uid)) {
+            (None, None) => {}
+            (None, Some(pod)) => self.queue.notify(Event::PodArrived(pod), now),
+            (Some(before), None) => self.queue.notify(Event::PodLeft { pod: &before, freed: true }, now),
+            (Some(before), Some(pod)) => {
+                let (old, new) = (&before.placed, &pod.placed);
+                let moved = assumed.is_some_and(|node| !new.facts.node.is_empty() && node != new.facts.node);
+                let freed = moved || old.facts.requests != new.facts.requests;
+                if freed || old.labels != new.labels || old.facts.deleting != new.facts.deleting {
+                    self.queue.notify(Event::PodLeft { pod: &before, freed }, now);
+                    self.queue.notify(Event::PodArrived(pod), now);
+                }
+            }
+        }
+    }
+
+    pub(crate) fn node_changed(
+        &mut self,
+        name: &str,
+        before: Option<&NodeDetails>,
+        after: Option<&NodeDetails>,
+        now: Instant,
+    ) {
+        let (old, new) = (before.map(|node| &*node.facts), after.map(|node| &*node.facts));
+        if old != new && after.is_some() {
+            self.snapshot.set_node(name, after.map(|node| node.facts.clone()));
+        }
+        let images = [before, after].map(|node| node.map_or(&[][..], |node| &node.images));
+        if images[0] != images[1] {
+            self.snapshot.set_images(name, images[0], images[1]);
+        }
+        if old == new {
+            return;
+        }
+        if after.is_none() {
+            self.snapshot.set_node(name, None);
+        }
+        self.wake_nominees(name, now);
+        for event in differences(old, new) {
+            self.queue.notify(event, now);
+        }
+    }
+
+    pub(crate) fn namespace_changed(&mut self, name: &str, labels: Option<&Labels>, now: Instant) {
+        if self.snapshot.namespaces().get(name).map(|known| &**known) != labels {
+            self.snapshot.set_namespace(name, labels.map(Box::from));
+            self.queue.notify(Event::NamespaceLabels, now);
+        }
+    }
+
+    /// Runs the cycle of a pod that was taken from the queue; `None` if it no longer waits.
+    pub(crate) fn attempt(
+        &mut self,
+        uid: &str,
+        pod: &Arc<PodInfo>,
+        spec: &PodSpec,
+        seed: u64,
+        now: Instant,
+    ) -> Option<Verdict> {
+        let config = self.config.clone();
+        let profile = config.profile(&pod.scheduler).filter(|_| self.waits(pod))?;
+        if let Some(node) = self.snapshot.assumed_on(uid) {
+            // An earlier binding may still take effect, so the pod keeps that node and its room there.
+            if self.snapshot.nodes.named(node).is_some() {
+                return Some(Verdict::Bind(Decision { node: node.into(), score: 0, feasible: 1 }));
+            }
+            self.snapshot.forget(uid);
+        }
+        let candidate = Candidate { uid, placed: pod.placed.clone(), spec };
+        let (message, interest, preemption) = match self.cycle(&candidate, pod, profile, seed) {
+            Ok(decision) => {
+                if self.snapshot.nomination(uid) != Some(&decision.node) {
+                    self.nominate(uid, None, now);
+                }
+                self.snapshot.assume_pod(uid, &decision.node, pod.clone());
+                self.queue.notify(Event::PodArrived(pod), now);
+                return Some(Verdict::Bind(decision));
+            }
+            Err(refused) => *refused,
+        };
+        let (message, victims) = match preemption {
+            Some(Preemption::Possible { node, victims }) => (message, self.reserve(uid, pod, &node, victims, now)),
+            Some(Preemption::NotEligible(why)) => (format!("{message} preemption: {why}"), Vec::new()),
+            Some(Preemption::Impossible(why)) => {
+                self.nominate(uid, None, now);
+                (format!("{message} preemption: {why}"), Vec::new())
+            }
+            None => {
+                self.nominate(uid, None, now);
+                (message, Vec::new())
+            }
+        };
+        self.queue.park(uid, interest, now);
+        Some(Verdict::Wait(Waiting { message, nominated: self.snapshot.nomination(uid).map(Box::from), victims }))
+    }
+
+    fn cycle(
+        &self,
+        candidate: &Candidate<'_>,
+        pod: &PodInfo,
+        profile: &Profile,
+        seed: u64,
+    ) -> Result<Decision, Box<Refused>> {
+        let attempt = Attempt::new(candidate, pod, &self.snapshot, profile);
+        attempt.decide(seed).map_err(|failure: Failure<'_>| {
+            let is_leaving =
+                |uid: &str, pod: &PodInfo| self.victims.contains(uid) || (pod.preempted && pod.placed.facts.deleting);
+            let preemption =
+                (profile.preempts && failure.why.nodes > 0).then(|| preempt(&attempt, &failure, is_leaving));
+            let required = pod.terms.iter().filter(|term| !matches!(term.kind, TermKind::Preferred(_)));
+            let selectors = required.map(|term| &term.selector).chain(attempt.cycle.spread.selectors());
+            let mut plugins = failure.why.plugins.clone();
+            if let Some(Preemption::Impossible(why)) = &preemption {
+                // What stands in the way once the victims are gone may change, too.
+                plugins.extend(&why.plugins);
+            }
+            Box::new((failure.message(), Interest { plugins, selectors: selectors.cloned().collect() }, preemption))
+        })
+    }
+
+    /// Nominates the node for the pod. Returns the victims that nobody is deleting yet.
+    fn reserve(
+        &mut self,
+        uid: &str,
+        pod: &Arc<PodInfo>,
+        node: &str,
+        mut victims: Vec<Victim>,
+        now: Instant,
+    ) -> Vec<Victim> {
+        let outranked = self.snapshot.nominees(node).filter(|(_, nominee)| nominee.priority() < pod.priority());
+        for other in outranked.map(|(uid, _)| Box::from(uid)).collect::<Vec<Box<str>>>() {
+            self.nominate(&other, None, now);
+            self.queue.wake(&other, now);
+        }
+        self.nominate(uid, Some((node, pod.clone())), now);
+        victims.retain(|(uid, victim)| self.victims.insert(uid.clone()) && !victim.placed.facts.deleting);
+        for (_, victim) in &victims {
+            self.snapshot.budgets.spend(&victim.name, &victim.placed);
+        }
+        victims
+    }
+
+    /// Changes a pod's nomination; room that was reserved for it elsewhere is free for others again.
+    fn nominate(&mut self, uid: &str, nomination: Option<(&str, Arc<PodInfo>)>, now: Instant) {
+        let node = nomination.as_ref().map(|(node, _)| *node);
+        if let Some((before, pod)) = self.snapshot.nominate(uid, nomination)
+            && node != Some(&before)
+        {
+            self.queue.notify(Event::PodLeft { pod: &pod, freed: true }, now);
+        }
+    }
+
+    fn wake_nominees(&mut self, node: &str, now: Instant) {
+        for (uid, _) in self.snapshot.nominees(node) {
+            self.queue.wake(uid, now);
+        }
+    }
+
+    /// A victim could not be deleted: the pods that wait for its room try again.
+    pub(crate) fn preemption_failed(&mut self, victim: &str, node: &str, now: Instant) {
+        self.victims.remove(victim);
+        self.wake_nominees(node, now);
+    }
+
+    /// The pod's room is given to others only when no binding of it can take effect any more.
+    pub(crate) fn binding_failed(&mut self, uid: &str, error: BindingError, now: Instant) {
+        if self.snapshot.assumed_on(uid).is_none() {
+            // The cache has shown what became of the pod.
+            return;
+        }
+        match error {
+            // The cache will show it.
+            BindingError::Settled => return,
+            BindingError::Uncertain => drop(self.uncertain.insert(uid.into(), now)),
+            BindingError::Refused if self.uncertain.get(uid).is_some_and(|since| now < *since + WRITE_TIMEOUT) => {}
+            BindingError::Refused => self.observe(uid, None, now),
+        }
+        self.queue.retry(uid, now);
+    }
+}
+
+/// Why a pod fits nowhere, what may change that, and what preemption can do.
+type Refused = (String, Interest, Option<Preemption>);
+
+fn differences(before: Option<&NodeFacts>, after: Option<&NodeFacts>) -> Vec<Event<'static>> {
+    let Some(after) = after else { return vec![Event::NodeRemoved] };
+    let Some(before) = before else { return vec![Event::Any(Change::NodeAdded)] };
+    let changes = [
+        (before.allocatable != after.allocatable || before.pods_max != after.pods_max, Change::NodeAllocatable),
+        (before.labels != after.labels, Change::NodeLabels),
+        (before.taints != after.taints || before.unschedulable != after.unschedulable, Change::NodeTaints),
+    ];
+    changes.into_iter().filter_map(|(changed, change)| changed.then_some(Event::Any(change))).collect()
+}
+
+#[cfg(test)]
+mod tests;
