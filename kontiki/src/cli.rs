@@ -15,6 +15,7 @@ use crate::{
     commands::{
         credential, image, kubeconfig, leave, proxy, recover, revoke, rotate, snapshot, status, store_status, token,
     },
+    scheduler_config::SchedulerConfig,
     server, up,
 };
 
@@ -130,6 +131,9 @@ pub(crate) struct ServerArgs {
     /// Which API versions are served, as for kube-apiserver: api/beta=true, batch/v1/cronjobs=false
     #[arg(long, value_name = "API=BOOL", value_delimiter = ',', env = "KONTIKI_RUNTIME_CONFIG")]
     pub(crate) runtime_config: Vec<String>,
+    /// A KubeSchedulerConfiguration with the scheduler's profiles; give every master the same
+    #[arg(long, value_name = "FILE", env = "KONTIKI_SCHEDULER_CONFIG", value_parser = SchedulerConfig::read)]
+    pub(crate) scheduler_config: Option<SchedulerConfig>,
     /// The most that the store may hold, old versions included; all of it is in memory
     #[arg(long, value_name = "BYTES", env = "KONTIKI_QUOTA_BACKEND_BYTES", value_parser = clap::value_parser!(u64).range(16 << 20..))]
     #[arg(default_value_t = ::store::Limits::default().quota_bytes)]

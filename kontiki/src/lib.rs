@@ -22,6 +22,7 @@ mod objects;
 pub mod pki;
 #[cfg(test)]
 mod released_formats;
+mod scheduler_config;
 mod server;
 mod shutdown;
 mod up;

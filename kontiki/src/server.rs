@@ -181,7 +181,7 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, s
         let stop = parts.clone();
         async move { apiserver::serve(listener, serving, router, stop).await.map_err(anyhow::Error::from) }
     });
-    components::spawn(&mut tasks, &api, &store, master, join_service.keys.subscribe(), &parts)?;
+    components::spawn(&mut tasks, &api, &store, master, join_service.keys.subscribe(), args, &parts)?;
     let service = join_service.clone();
     let credentials =
         CredentialManager { dir: dir.clone(), master: master.clone(), service, certificate, verifier, dialer };

@@ -32,6 +32,7 @@ pub(crate) mod preflight;
 pub(crate) mod process;
 mod readiness;
 mod rejoin;
+mod scheduler_config;
 mod settings;
 pub(crate) mod start;
 
@@ -72,6 +73,7 @@ pub(crate) async fn run(args: UpArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
             let agents = || cluster.running().into_iter().filter(|(_, role, _)| *role == "agent");
             down::kill_all(|| agents().map(|(.., process)| process).collect())?;
         }
+        scheduler_config::change(cluster, args.scheduler_config.as_ref(), say)?;
         let expected: usize = cluster.hosts.iter().map(|h| usize::from(h.master) + usize::from(h.worker)).sum();
         if cluster.running().len() == expected && !rejoin::is_needed(cluster).await? {
             connect(cluster, &settings, say)?;
@@ -172,7 +174,10 @@ fn plan(args: &UpArgs, dir: PathBuf, settings: &Settings, prepared: &[OsString])
         Cluster::plan(cluster.dir, network::free_subnet(first)?, cluster.proxy_port, masters, workers, args.single);
     cluster.runtime_config.clone_from(&args.runtime_config);
     cluster.save()?;
-    let built = settings.save(&cluster.dir).and_then(|()| network::create(&cluster));
+    let built = settings
+        .save(&cluster.dir)
+        .and_then(|()| scheduler_config::save(&cluster.dir, args.scheduler_config.as_ref()))
+        .and_then(|_| network::create(&cluster));
     drop(lock);
     if let Err(error) = built {
         let removed = down::remove_except(&cluster, prepared);

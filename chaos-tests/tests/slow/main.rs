@@ -2,6 +2,7 @@
 
 mod lost_nodes;
 mod rotation;
+mod scheduler;
 mod upgrade;
 
 use std::path::Path;

@@ -73,6 +73,7 @@ pub(super) fn spawn(
     store: &Store,
     master: &Master,
     mut keys: watch::Receiver<Arc<Keys>>,
+    args: &ServerArgs,
     stop: &CancellationToken,
 ) -> Result<()> {
     let (term, acting) = watch::channel(None);
@@ -98,6 +99,7 @@ pub(super) fn spawn(
         host: master.name.clone(),
         surroundings: Surroundings::real(),
     };
+    let profiles = args.scheduler_config.clone().unwrap_or_default().parsed;
     let (stop_controllers, stop_scheduler) = (stop.clone(), stop.clone());
     let mut options = controllers::Options::default();
     options.quorum = Some(store.quorum());
@@ -117,7 +119,7 @@ pub(super) fn spawn(
         Ok(())
     });
     tasks.spawn(async move {
-        scheduler::run(scheduler, stop_scheduler).await;
+        scheduler::run_with(scheduler, profiles, stop_scheduler).await;
         Ok(())
     });
     Ok(())

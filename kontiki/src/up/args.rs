@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::cli::FolderArgs;
+use crate::{cli::FolderArgs, scheduler_config::SchedulerConfig};
 
 /// Flags of `kontiki up`.
 #[derive(Args, Clone, Debug)]
@@ -29,6 +29,9 @@ pub(crate) struct UpArgs {
     /// Which API versions are served, as for kube-apiserver: api/beta=true, batch/v1/cronjobs=false
     #[arg(long, value_name = "API=BOOL", value_delimiter = ',')]
     pub(crate) runtime_config: Vec<String>,
+    /// A KubeSchedulerConfiguration for every master. Kept until another is given; an empty name clears it
+    #[arg(long, value_name = "FILE", value_parser = SchedulerConfig::read)]
+    pub(crate) scheduler_config: Option<SchedulerConfig>,
     /// A flag for every `kontiki agent`, repeatable. Kept until others are given; an empty one clears them
     #[arg(long = "agent-arg", value_name = "--FLAG=VALUE", allow_hyphen_values = true)]
     pub(crate) agent_args: Vec<String>,

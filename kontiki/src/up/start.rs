@@ -92,6 +92,10 @@ fn link_registries(cluster: &Cluster, agent_dir: &Path) -> Result<()> {
 
 fn server_arguments(cluster: &Cluster, host: &Host, dir: &Path, creates: bool) -> Vec<String> {
     let mut arguments = vec!["server".to_owned(), format!("--dir={}", dir.display())];
+    let scheduler_config = super::scheduler_config::path(&cluster.dir);
+    if scheduler_config.exists() {
+        arguments.push(format!("--scheduler-config={}", scheduler_config.display()));
+    }
     if !cluster.runtime_config.is_empty() {
         arguments.push(format!("--runtime-config={}", cluster.runtime_config.join(",")));
     }
