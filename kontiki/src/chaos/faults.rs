@@ -6,11 +6,17 @@
 
 use std::time::Duration;
 
-use self::{cgroup::Short, clock::Moved};
+use self::{
+    cgroup::Short,
+    clock::Moved,
+    cuts::{Cut, Group},
+};
 use crate::up::cluster::Cluster;
 
 pub(crate) mod cgroup;
 pub(crate) mod clock;
+pub(crate) mod cuts;
+mod datagrams;
 pub(crate) mod descriptors;
 pub(crate) mod filter;
 pub(crate) mod flushes;
@@ -19,6 +25,7 @@ pub(crate) mod injection;
 pub(crate) mod link;
 pub(crate) mod process;
 pub(crate) mod record;
+mod steering;
 pub(crate) mod upgrade;
 pub(crate) mod victims;
 
@@ -45,12 +52,16 @@ pub(crate) enum Target {
     Follower,
     /// Any master.
     Master,
+    /// One master, and each time another until all were hit. Clients and agents are made to prefer it first.
+    EachMaster,
     /// The leader, and as many others as make a majority.
     Majority,
     /// All masters.
     Masters,
     /// Any worker.
     Worker,
+    /// All workers that are not masters.
+    Nodes,
     /// All hosts at once.
     Every,
     /// All hosts, one after the other: masters, of them the leader last, then workers.
@@ -70,6 +81,8 @@ pub(crate) enum Action {
     Pause,
     /// Its packets are dropped, in a direction, from and to some hosts.
     Filter(Lost),
+    /// Its packets from or to one group are dropped.
+    Cut(Cut),
     /// Its network link goes down and up again and again.
     Flap,
     /// Its network link carries little, with queues before it.
@@ -95,6 +108,10 @@ pub(crate) enum Lost {
     All,
     /// All that it should receive; what it sends arrives.
     Incoming,
+    /// All that it sends; what it should receive arrives.
+    Outgoing,
+    /// All that it should receive on the API port.
+    ApiRequests,
     /// All, both ways, with one other master only.
     WithOneMaster,
     /// Each one with this probability, in percent, both ways.
@@ -105,7 +122,7 @@ impl Fault {
     /// How many masters a cluster needs so that this fault can be made.
     pub(crate) fn masters_min(&self) -> usize {
         match (self.target, self.action) {
-            (Target::Masters | Target::Worker | Target::Every, _) => 1,
+            (Target::Masters | Target::Worker | Target::Nodes | Target::Every, _) => 1,
             _ => 3,
         }
     }
@@ -113,6 +130,16 @@ impl Fault {
     /// Whether it hits workers.
     pub(crate) fn needs_worker(&self) -> bool {
         self.target == Target::Worker
+    }
+
+    /// Whether it needs a worker that is not a master.
+    pub(crate) fn needs_node(&self) -> bool {
+        self.target == Target::Nodes || self.cut().is_some_and(|cut| cut.from == Group::Nodes)
+    }
+
+    /// How long its preparation usually takes.
+    pub(crate) fn preparation(&self) -> Duration {
+        if self.target == Target::EachMaster { steering::USUAL } else { Duration::ZERO }
     }
 
     /// Whether no leader can be elected while it lasts: writes stand still, by design.
@@ -123,7 +150,7 @@ impl Fault {
     /// The program of a command line that it needs besides `ip`, and the package that has it.
     pub(crate) fn program(&self) -> Option<(&'static str, &'static str)> {
         match self.action {
-            Action::Filter(_) => Some(("nft", "nftables")),
+            Action::Filter(_) | Action::Cut(_) => Some(("nft", "nftables")),
             Action::Slow => Some(("tc", "iproute2")),
             Action::Kill | Action::Stop | Action::PowerOff | Action::Pause | Action::Flap | Action::Transfer => None,
             Action::LimitDescriptors | Action::LimitMemory | Action::SlowDisk => None,
@@ -157,7 +184,7 @@ const fn fault(
     Fault { name, about, target, action, lasts: Duration::from_millis(lasts_ms), unseats }
 }
 
-/// All faults, by name.
+/// The faults of `--faults all`, by name. The [`cuts`] take minutes and are asked for separately.
 #[rustfmt::skip]
 pub(crate) const ALL: &[Fault] = &[
     fault("agent-kill", "kill -9 the agent of a worker; its pods must run on", Target::Worker, Action::Kill, 2500, false),
@@ -192,15 +219,20 @@ pub(crate) const ALL: &[Fault] = &[
 /// What a run injects when nothing else is said.
 pub(crate) const DEFAULT: &str = "kill-leader,kill-follower,pause-leader,partition-leader,one-way,kill-all";
 
+/// Every fault that can be named.
+pub(crate) fn named() -> impl Iterator<Item = &'static Fault> {
+    ALL.iter().chain(cuts::ALL)
+}
+
 /// The fault of this name.
 pub(crate) fn find(name: &str) -> Option<&'static Fault> {
-    ALL.iter().find(|fault| fault.name == name)
+    named().find(|fault| fault.name == name)
 }
 
 /// The name that was probably meant: the nearest by edits, if it is near.
 pub(crate) fn nearest(name: &str) -> Option<&'static str> {
     let distance = |fault: &&Fault| edits(name, fault.name);
-    let nearest = ALL.iter().min_by_key(distance)?;
+    let nearest = named().min_by_key(distance)?;
     let part_of = !name.is_empty() && nearest.name.contains(name);
     (part_of || distance(&nearest) <= nearest.name.len() / 2).then_some(nearest.name)
 }

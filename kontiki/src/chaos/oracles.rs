@@ -7,10 +7,13 @@ mod bounded_outages;
 mod equal_state;
 pub(crate) mod evidence;
 pub(crate) mod faults_bit;
+mod kubectl_responds;
 pub mod linearizability;
 mod linearizable_registers;
 mod living_endpoints;
 mod monotonic_revisions;
+mod new_service_works;
+mod no_evictions;
 mod nodes_stay_ready;
 mod one_leader;
 mod pods_untouched;
@@ -40,6 +43,9 @@ const ALL: &[(&str, Check)] = &[
     ("no term has two leaders", one_leader::check),
     ("only the loss of a node restarts its containers", pods_untouched::check),
     ("every node stays Ready", nodes_stay_ready::check),
+    ("no pod is evicted", no_evictions::check),
+    ("kubectl works during a cut", kubectl_responds::check),
+    ("a Service created during a cut works", new_service_works::check),
     ("a Service leads to pods that live", living_endpoints::check),
     ("writes and probes go on soon", bounded_outages::check),
     ("the user's workload runs on", users_workload::check),

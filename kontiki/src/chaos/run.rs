@@ -71,7 +71,7 @@ pub(crate) async fn run(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<boo
     let stop = shutdown::on_signal();
     let clients = Clients::start(&cluster, &session, &plan).await;
     let (clients, before) = match clients {
-        Ok(clients) => (clients, (session.containers().await?, session.nodes().await?)),
+        Ok(clients) => (clients, (session.containers().await?, session.live_pods().await?, session.nodes().await?)),
         Err(error) => {
             session.clean_up().await?;
             return Err(error);
@@ -81,12 +81,12 @@ pub(crate) async fn run(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<boo
     let safety = Safety { _held: held, _guard: Guard::start(&cluster)? };
     let driver = Driver {
         cluster: &cluster,
-        access: &session.access,
+        session: &session,
         observer: &observer,
         epoch,
         stop: stop.clone(),
         program,
-        kube: &session.kube,
+        victim: plan.victim.as_deref(),
         done: Mutex::new(Done::default()),
     };
     let driven = driver.run(&plan.schedule, say).await;
@@ -103,7 +103,7 @@ pub(crate) async fn run(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<boo
     let cleaned = session.clean_up().await;
     let mut evidence = collected.context("the cluster was healed, but the run cannot be judged")?;
     cleaned?;
-    (evidence.containers.0, evidence.nodes.0) = before;
+    (evidence.containers.0, evidence.live_pods.0, evidence.nodes.0) = before;
     evidence.errors = errors;
     report(args, &plan, &evidence, &cluster, began, say)
 }
@@ -222,6 +222,7 @@ async fn collect(
         injected,
         hashes: session.hashes(revision).await,
         containers: (Default::default(), containers),
+        live_pods: (Default::default(), session.live_pods().await?),
         nodes: (Default::default(), session.nodes().await?),
         service: clients.service,
         probes: clients.probes,

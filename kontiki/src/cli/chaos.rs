@@ -46,7 +46,7 @@ pub(crate) struct VictimArgs {
 /// Flags of `kontiki chaos run`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RunArgs {
-    /// Which faults, by name (`kontiki chaos list`), or `all` that this cluster can take
+    /// Which faults, by name (`kontiki chaos list`), `cuts` for all cuts between clients, nodes and masters, or `all` for the others that this cluster can take
     #[arg(long, value_delimiter = ',', default_value = chaos::DEFAULT_FAULTS)]
     pub(crate) faults: Vec<String>,
     /// How long to go on
@@ -61,6 +61,9 @@ pub(crate) struct RunArgs {
     /// The same seed is the same schedule; one is drawn and printed when none is given
     #[arg(long)]
     pub(crate) seed: Option<u64>,
+    /// For the cuts of one master: hit only `leader`, `follower` or a master like m2, not each in turn
+    #[arg(long, value_name = "MASTER")]
+    pub(crate) victim: Option<String>,
     /// For rolling-upgrade: the file to upgrade to; this program's own one when none is named
     #[arg(long, value_name = "FILE")]
     pub(crate) upgrade_to: Option<PathBuf>,

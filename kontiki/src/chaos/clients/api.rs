@@ -57,12 +57,13 @@ impl Api {
             Some(sender) => sender,
             None => self.sender.insert(connect(self.address, &self.tls).await?),
         };
+        let content_type = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
         let request = Request::builder()
             .method(method)
             .uri(path)
             .header("host", "kubernetes")
             .header("user-agent", "kontiki-chaos")
-            .header("content-type", "application/json")
+            .header("content-type", content_type)
             .body(Full::new(body))?;
         Ok(sender.send_request(request).await?)
     }

@@ -66,18 +66,17 @@ async fn make(session: &Session, replicas: usize) -> Result<String> {
     let deployments = format!("/apis/apps/v1/namespaces/{namespace}/deployments");
     session.ask(Method::POST, &deployments, deployment(replicas).to_string()).await?;
     let services = format!("/api/v1/namespaces/{namespace}/services");
-    session.ask(Method::POST, &services, service().to_string()).await?;
+    session.ask(Method::POST, &services, service(NAME).to_string()).await?;
     // Read back: the answer to a repeated request would be that it is there.
     let (_, found) = session.ask(Method::GET, &format!("{services}/{NAME}"), String::new()).await?;
-    let found: Value = serde_json::from_slice(&found)?;
-    let address = found["spec"]["clusterIP"].as_str().context("it has no address")?.to_owned();
+    let address = address(&serde_json::from_slice(&found)?)?;
     let deadline = Instant::now() + PATIENCE;
     loop {
         let (_, answer) = session.ask(Method::GET, &format!("{deployments}/{NAME}"), String::new()).await?;
         let answer: Value = serde_json::from_slice(&answer)?;
         let ready = answer["status"]["readyReplicas"].as_u64().unwrap_or(0);
         if ready == u64::try_from(replicas)? {
-            return Ok(format!("{address}:{PORT}"));
+            return Ok(address);
         }
         ensure!(
             Instant::now() < deadline,
@@ -110,9 +109,15 @@ fn deployment(replicas: usize) -> Value {
     })
 }
 
-fn service() -> Value {
+/// Where clients connect to a Service that [`service`] described.
+pub(super) fn address(service: &Value) -> Result<String> {
+    Ok(format!("{}:{PORT}", service["spec"]["clusterIP"].as_str().context("it has no address")?))
+}
+
+/// A Service of this name for the run's pods.
+pub(super) fn service(name: &str) -> Value {
     json!({
-        "apiVersion": "v1", "kind": "Service", "metadata": { "name": NAME },
+        "apiVersion": "v1", "kind": "Service", "metadata": { "name": name },
         "spec": { "selector": { "kontiki-chaos": NAME }, "ports": [{ "port": PORT, "targetPort": POD_PORT }] },
     })
 }

@@ -33,7 +33,7 @@ use crate::{
 
 /// What a run's keys begin with, and the names of its namespaces.
 const PREFIX: &str = "/kontiki-chaos/";
-const NAMESPACE: &str = "kontiki-chaos-";
+pub(crate) const NAMESPACE: &str = "kontiki-chaos-";
 /// The pause between two writes of a writer.
 const PERIOD: Duration = Duration::from_millis(10);
 /// A crowded machine may need some hundred milliseconds for a new connection.
@@ -54,7 +54,7 @@ pub(crate) struct Session {
     pub(crate) place: Place,
     addresses: Vec<SocketAddr>,
     names: Vec<String>,
-    kubeconfig: Kubeconfig,
+    pub(super) kubeconfig: Kubeconfig,
     _stop_probing: DropGuard,
 }
 
@@ -150,6 +150,18 @@ impl Session {
             }
             sleep(PAUSE).await;
         }
+    }
+
+    /// The pods that are not Terminating, by namespace, name and UID.
+    pub(crate) async fn live_pods(&self) -> Result<BTreeSet<String>> {
+        let (_, list) = self.ask(Method::GET, "/api/v1/pods", String::new()).await?;
+        let list: serde_json::Value = serde_json::from_slice(&list)?;
+        let pods = list["items"].as_array().into_iter().flatten().map(|pod| &pod["metadata"]);
+        let live = pods.filter(|pod| pod["deletionTimestamp"].is_null()).map(|pod| {
+            let [namespace, name, uid] = ["namespace", "name", "uid"].map(|key| pod[key].as_str().unwrap_or_default());
+            format!("{namespace}/{name} {uid}")
+        });
+        Ok(live.collect())
     }
 
     /// Since when each node is Ready; nothing for one that is not.

@@ -17,6 +17,8 @@ use crate::up::cluster::{Cluster, Host};
 
 /// The table's name in the host's namespace.
 const TABLE: &str = "kontiki_chaos";
+/// Where masters serve the Kubernetes API.
+pub(crate) const API_PORT: u16 = 6443;
 /// How much longer than planned the kernel keeps the addresses.
 pub(crate) const EXPIRY_MARGIN: Duration = Duration::from_secs(30);
 
@@ -52,7 +54,7 @@ pub(crate) fn others(cluster: &Cluster, host: &str, lost: Lost, pick: u64) -> Ve
             masters.get(picked).map(|other| other.address).into_iter().collect()
         }
         // This machine itself, where clients are, is on the other side too.
-        Lost::All | Lost::Incoming | Lost::Some(_) => {
+        Lost::All | Lost::Incoming | Lost::Outgoing | Lost::ApiRequests | Lost::Some(_) => {
             let hosts = cluster.hosts.iter().filter(is_other).map(|other| other.address);
             hosts.chain([cluster.gateway()]).collect()
         }
@@ -62,22 +64,27 @@ pub(crate) fn others(cluster: &Cluster, host: &str, lost: Lost, pick: u64) -> Ve
 fn rules(lost: Lost, others: &[Ipv4Addr], lasts: Duration) -> String {
     let expiry = (lasts + EXPIRY_MARGIN).as_secs();
     let elements: Vec<String> = others.iter().map(|address| format!("{address} timeout {expiry}s")).collect();
-    let sampling = match lost {
+    let only = match lost {
         Lost::Some(percent) => format!("numgen random mod 100 < {percent} "),
-        Lost::All | Lost::Incoming | Lost::WithOneMaster => String::new(),
+        Lost::ApiRequests => format!("tcp dport {API_PORT} "),
+        Lost::All | Lost::Incoming | Lost::Outgoing | Lost::WithOneMaster => String::new(),
     };
-    let outgoing = match lost {
-        Lost::Incoming => String::new(),
-        _ => format!(
-            "chain out {{ type filter hook postrouting priority -300; ip daddr @others {sampling}counter name dropped drop; }}\n"
-        ),
+    let chain = |name: &str, hook: &str, address: &str| {
+        format!(
+            "chain {name} {{ type filter hook {hook} priority -300; ip {address} @others {only}counter name dropped drop; }}\n"
+        )
+    };
+    let (incoming, outgoing) = (chain("in", "prerouting", "saddr"), chain("out", "postrouting", "daddr"));
+    let chains = match lost {
+        Lost::Incoming | Lost::ApiRequests => incoming,
+        Lost::Outgoing => outgoing,
+        Lost::All | Lost::WithOneMaster | Lost::Some(_) => incoming + &outgoing,
     };
     format!(
         "add table inet {TABLE}\ndelete table inet {TABLE}\ntable inet {TABLE} {{\n\
          set others {{ type ipv4_addr; flags timeout; elements = {{ {} }}; }}\n\
          counter dropped {{ }}\n\
-         chain in {{ type filter hook prerouting priority -300; ip saddr @others {sampling}counter name dropped drop; }}\n\
-         {outgoing}}}\n",
+         {chains}}}\n",
         elements.join(", ")
     )
 }
@@ -128,6 +135,8 @@ mod tests {
         assert!(rules(Lost::All).contains("127.0.0.1 timeout 33s"));
         assert!(rules(Lost::All).contains("prerouting") && rules(Lost::All).contains("postrouting"));
         assert!(!rules(Lost::Incoming).contains("postrouting"));
+        assert!(!rules(Lost::Outgoing).contains("prerouting") && rules(Lost::Outgoing).contains("postrouting"));
+        assert!(rules(Lost::ApiRequests).contains("tcp dport 6443 counter"));
         assert!(rules(Lost::Some(20)).contains("numgen random mod 100 < 20 counter"));
     }
 

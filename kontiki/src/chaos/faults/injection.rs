@@ -5,15 +5,21 @@ use std::{path::PathBuf, process::Child, time::Duration};
 use anyhow::{Context as _, Result, bail, ensure};
 use nix::sys::signal::Signal;
 use proto::etcdserverpb::{MoveLeaderRequest, maintenance_client::MaintenanceClient};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::{
+    task::block_in_place,
+    time::{Instant, sleep, timeout},
+};
 
 use super::{
-    Action, Fault,
+    Action, Fault, Target,
     cgroup::{self, Short},
     clock::{self, Moved, Seen},
+    cuts::{Cut, End},
+    datagrams::{self, Delivery},
     descriptors::{self, Crowd},
     filter, flushes, link, process,
     record::{self, Undo},
+    steering,
 };
 use crate::{
     etcd::Access,
@@ -56,10 +62,14 @@ struct Before {
     groups: Vec<PathBuf>,
     /// How many flushes of the log had taken long.
     long_flushes: u64,
+    /// What the links of a cut delivered.
+    deliveries: Vec<Delivery>,
+    /// A client that could not be made to prefer the victim of a cut.
+    elsewhere: Option<String>,
 }
 
 impl Injection {
-    /// Looks at the victims; nothing is changed yet.
+    /// Looks at the victims, and moves the clients to the master that a cut will hit. The fault is not made yet.
     pub(crate) async fn prepare(
         cluster: &Cluster,
         fault: &'static Fault,
@@ -68,7 +78,7 @@ impl Injection {
         pick: u64,
     ) -> Result<Self> {
         let processes = match fault.action {
-            Action::Filter(_) | Action::Flap | Action::Slow => Vec::new(),
+            Action::Filter(_) | Action::Cut(_) | Action::Flap | Action::Slow => Vec::new(),
             Action::Transfer | Action::Upgrade | Action::Clock(_) => Vec::new(),
             _ => hosts.iter().map(|host| process::of(cluster, host, fault.role())).collect::<Result<_>>()?,
         };
@@ -91,6 +101,12 @@ impl Injection {
     async fn look(&self, cluster: &Cluster) -> Result<Before> {
         let mut before = Before::default();
         match self.fault.action {
+            Action::Cut(cut) => {
+                before.deliveries = self.deliveries(cluster, cut)?;
+                if let (Target::EachMaster, [victim]) = (self.fault.target, self.hosts.as_slice()) {
+                    before.elsewhere = steering::steer(cluster, known(cluster, victim)?).await?.err();
+                }
+            }
             Action::Flap => before.link_changes = self.sum(|host| link::changes(cluster, host))?,
             Action::LimitDescriptors => {
                 before.descriptors = self.processes.iter().map(descriptors::limit).collect::<Result<_>>()?;
@@ -119,7 +135,7 @@ impl Injection {
                 ending.map(|(host, process)| Undo::Restart(host.clone(), role(), *process)).collect()
             }
             Action::Pause => self.processes.iter().map(|process| Undo::Continue(*process)).collect(),
-            Action::Filter(_) => hosts(Undo::Unfilter),
+            Action::Filter(_) | Action::Cut(_) => hosts(Undo::Unfilter),
             Action::Flap => hosts(Undo::PlugIn),
             Action::Slow => hosts(Undo::Unslow),
             Action::Clock(_) => hosts(Undo::SetClock),
@@ -153,6 +169,10 @@ impl Injection {
             Action::Pause => self.signal_all(Signal::SIGSTOP).await,
             Action::Filter(lost) => self.hosts.iter().try_for_each(|host| {
                 filter::add(cluster, host, lost, &filter::others(cluster, host, lost, self.pick), self.lasts)
+            }),
+            Action::Cut(cut) => self.hosts.iter().try_for_each(|host| {
+                let others: Vec<_> = cut.from.ends(cluster, host).iter().map(|end| end.address).collect();
+                filter::add(cluster, host, cut.direction.lost(), &others, self.lasts)
             }),
             Action::Flap => self.hosts.iter().try_for_each(|host| link::set(cluster, host, false)),
             Action::Slow => self.hosts.iter().try_for_each(|host| link::slow(cluster, host)),
@@ -294,6 +314,7 @@ impl Injection {
                 Ok(format!("{} stood still", listed(&self.processes)))
             }
             Action::Filter(_) => count("packets dropped", self.sum(|host| filter::dropped(cluster, host))?),
+            Action::Cut(cut) => self.proof_of_cut(cluster, cut),
             Action::Slow => count("packets held back", self.sum(|host| link::held_back(cluster, host))?),
             Action::Flap => {
                 let changes = self.sum(|host| link::changes(cluster, host))?;
@@ -317,6 +338,28 @@ impl Injection {
                 count("flushes of the log took long", self.long_flushes)
             }
         }
+    }
+
+    fn proof_of_cut(&self, cluster: &Cluster, cut: Cut) -> Result<String> {
+        if let Some(elsewhere) = &self.before.elsewhere {
+            bail!("{elsewhere}");
+        }
+        datagrams::check(cut.direction, &self.before.deliveries, &self.deliveries(cluster, cut)?)?;
+        let dropped = count("packets dropped", self.sum(|host| filter::dropped(cluster, host))?)?;
+        Ok(if self.fault.target == Target::EachMaster {
+            format!("all clients preferred it; {dropped}")
+        } else {
+            dropped
+        })
+    }
+
+    fn deliveries(&self, cluster: &Cluster, cut: Cut) -> Result<Vec<Delivery>> {
+        let mut links = Vec::new();
+        for host in &self.hosts {
+            let victim = End::of(known(cluster, host)?);
+            links.extend(cut.from.ends(cluster, host).into_iter().map(|other| (victim.clone(), other)));
+        }
+        block_in_place(|| datagrams::exchange(cluster, &links))
     }
 
     fn sum(&self, of: impl Fn(&str) -> Result<u64>) -> Result<u64> {

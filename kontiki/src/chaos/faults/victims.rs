@@ -29,6 +29,13 @@ pub(crate) fn victims(
             one(followers)
         }
         Target::Master => one(masters),
+        // Here `taken` are those that had their turn. The leader is first, so that both a leader and a follower are hit.
+        Target::EachMaster if taken.is_empty() => vec![leader?.to_owned()],
+        Target::EachMaster => {
+            let in_order = followers.into_iter().chain([leader?.to_owned()]);
+            in_order.filter(|name| !taken.contains(name)).take(1).collect()
+        }
+        Target::Nodes => names(cluster.workers().filter(|host| !host.master).collect()),
         Target::Majority => {
             let others = masters.len() / 2;
             std::iter::once(leader?.to_owned()).chain(followers.into_iter().take(others)).collect()
@@ -67,6 +74,10 @@ mod tests {
         assert_eq!(victims(Target::Worker, 3), "w2");
         assert_eq!(victims(Target::Each, 3), "m1 m3 m2 w1 w2");
         assert_eq!(victims(Target::Every, 3), "m1 m2 m3 w1 w2");
+        assert_eq!(victims(Target::Nodes, 3), "w1 w2");
+        assert_eq!(victims(Target::EachMaster, 3), "m2");
+        assert_eq!(of(Target::EachMaster, Some("m1"), 0, &["m2"]).as_deref(), Some("m3"));
+        assert_eq!(of(Target::EachMaster, Some("m1"), 0, &["m2", "m3"]).as_deref(), Some("m1"));
         // Beside another fault, and while nobody leads.
         assert_eq!(of(Target::Master, Some("m2"), 0, &["m1"]).as_deref(), Some("m2"));
         assert_eq!(of(Target::Leader, Some("m2"), 0, &["m2"]), None);

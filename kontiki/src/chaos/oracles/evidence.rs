@@ -8,8 +8,8 @@ use std::{
 use crate::{
     chaos::{
         clients::{
-            observer::Look, probes::Probed, registers::Operation, service::Asked, watchers::Heard, workload::Ended,
-            writer::History,
+            observer::Look, probes::Probed, registers::Operation, service::Asked, user::Experience, watchers::Heard,
+            workload::Ended, writer::History,
         },
         faults::{Action, Target},
         run::{
@@ -38,6 +38,8 @@ pub(crate) struct Evidence {
     pub(crate) hashes: Vec<(String, Result<u32, String>)>,
     /// The containers of all pods before and after.
     pub(crate) containers: (BTreeMap<String, Containers>, BTreeMap<String, Containers>),
+    /// The pods that are not Terminating, before and after.
+    pub(crate) live_pods: (BTreeSet<String>, BTreeSet<String>),
     /// Since when each node is Ready, before and after; nothing for one that is not.
     pub(crate) nodes: (BTreeMap<String, Option<String>>, BTreeMap<String, Option<String>>),
     /// The run's own Service, where the cluster has workers.
@@ -81,9 +83,23 @@ pub(crate) struct Injected {
     pub(crate) proof: Result<String, String>,
     /// Who led before and when it was healed.
     pub(crate) leaders: (String, Option<String>),
+    /// What a user saw meanwhile, if it is a cut.
+    pub(crate) user: Option<Experience>,
+}
+
+impl Injected {
+    /// The fault and its victims.
+    pub(crate) fn title(&self) -> String {
+        format!("{} of {}", self.planned.fault.name, self.hosts.join(", "))
+    }
 }
 
 impl Evidence {
+    /// The cuts, each with what the user saw.
+    pub(crate) fn cuts(&self) -> impl Iterator<Item = (&Injected, &Experience)> {
+        self.injected.iter().filter_map(|one| Some((one, one.user.as_ref()?)))
+    }
+
     /// Seconds from the beginning of the run.
     pub(crate) fn seconds(&self, at: Instant) -> f64 {
         at.saturating_duration_since(self.epoch).as_secs_f64()
@@ -244,6 +260,7 @@ pub(crate) mod sample {
             claims: BTreeMap::from([(1, BTreeSet::from(["m1".into()])), (2, BTreeSet::from(["m2".into()]))]),
             injected: vec![killed_leader(epoch)],
             hashes: vec![("m1".into(), Ok(7)), ("m2".into(), Ok(7)), ("m3".into(), Ok(7))],
+            live_pods: (pods.keys().cloned().collect(), pods.keys().cloned().collect()),
             containers: (pods.clone(), pods),
             nodes: ([ready("w1")].into(), [ready("w1")].into()),
             service: Some(Asked { clients: vec![Probed { name: "w1".into(), samples: looks(epoch, 100) }] }),
@@ -253,6 +270,19 @@ pub(crate) mod sample {
             limits: Limits { gap: Duration::from_secs(30), outage: Duration::from_secs(10) },
             size: Size { masters: 3, workers: 1 },
         }
+    }
+
+    /// The same with a cut of m1 for 12 s in place of the kill. A command succeeds each second, the last two after healing.
+    pub(crate) fn with_cut(fault: &str) -> Evidence {
+        let mut evidence = evidence();
+        let cut = &mut evidence.injected[0];
+        let began = cut.began;
+        let command = |n: u64| Sample { began: at(began, 1000 * n), took: Duration::from_millis(3), failure: None };
+        cut.planned.fault = find(fault).unwrap();
+        cut.healed = at(began, 12_000);
+        cut.user =
+            Some(Experience { began, commands: (0..14).map(command).collect(), service: Some(Ok(at(began, 900))) });
+        evidence
     }
 
     fn ready(node: &str) -> (String, Option<String>) {
@@ -281,6 +311,7 @@ pub(crate) mod sample {
             recovered: Some(at(epoch, 6000)),
             proof: Ok("process 7 ended; m2 leads after 0.40 s".into()),
             leaders: ("m1".into(), Some("m2".into())),
+            user: None,
         }
     }
 }

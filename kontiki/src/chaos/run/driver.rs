@@ -2,14 +2,14 @@
 
 use std::{
     cell::RefCell,
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     path::PathBuf,
     process::Child,
     time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result, bail};
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join_all};
 use parking_lot::Mutex;
 use tokio::time::{sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
@@ -17,11 +17,10 @@ use tokio_util::sync::CancellationToken;
 use super::schedule::Planned;
 use crate::{
     chaos::{
-        clients::observer::Observer,
+        clients::{observer::Observer, session::Session, user::User},
         faults::{Action, Fault, Target, injection::Injection, record, upgrade::Upgrade, victims::victims},
         oracles::evidence::Injected,
     },
-    etcd::Access,
     up::cluster::Cluster,
 };
 
@@ -36,15 +35,16 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// The injection of a schedule into a cluster.
 pub(crate) struct Driver<'a> {
     pub(crate) cluster: &'a Cluster,
-    pub(crate) access: &'a Access,
+    pub(crate) session: &'a Session,
     pub(crate) observer: &'a Observer,
     /// When the run began.
     pub(crate) epoch: Instant,
     /// Cancelled by Ctrl-C and SIGTERM.
     pub(crate) stop: CancellationToken,
-    /// What a rolling upgrade starts, and how the nodes look then.
+    /// What a rolling upgrade starts.
     pub(crate) program: PathBuf,
-    pub(crate) kube: &'a kube::Client,
+    /// The one master that cuts hit, if the user named one.
+    pub(crate) victim: Option<&'a str>,
     pub(crate) done: Mutex<Done>,
 }
 
@@ -56,6 +56,8 @@ pub(crate) struct Done {
     started: Vec<Child>,
     /// Hosts that are hit at this moment.
     taken: BTreeSet<String>,
+    /// By fault, the masters that have had their turn.
+    turns: BTreeMap<&'static str, BTreeSet<String>>,
 }
 
 /// Who is told what happens.
@@ -103,18 +105,26 @@ impl Driver<'_> {
         tokio::select! { () = sleep_until(due) => {}, () = self.stop.cancelled() => return Ok(None) }
         let Some((hosts, leader, term)) = self.choose(fault, pick).await? else { return Ok(None) };
         let mut injection = Injection::prepare(self.cluster, fault, hosts.clone(), lasts, pick).await?;
-        let line = format!("{:>6.1} s  {} of {}", self.epoch.elapsed().as_secs_f64(), fault.name, hosts.join(", "));
+        let role = if fault.target == Target::EachMaster && hosts.contains(&leader) { ", the leader" } else { "" };
+        let line =
+            format!("{:>6.1} s  {} of {}{role}", self.epoch.elapsed().as_secs_f64(), fault.name, hosts.join(", "));
         say.borrow_mut()(&line);
         let began = Instant::now();
-        let made = injection.inject(self.cluster, self.access).await;
+        let made = injection.inject(self.cluster, &self.session.access).await;
         made.with_context(|| format!("{} failed", fault.name))?;
+        let user = fault.cut().map(|_| User::start(self.session, self.cluster, self.done.lock().injected.len()));
         let proof = self.observe(&mut injection, began, (&leader, term), lasts).await;
         let proof = proof.map_err(|why| format!("{why:#}"));
         let now_leads = self.observer.leader().map(|(leader, _)| leader);
         self.keep(injection.heal(self.cluster)?);
         self.done.lock().taken.retain(|host| !hosts.contains(host));
         let (healed, leaders) = (Instant::now(), (leader, now_leads));
-        Ok(Some(Injected { planned, hosts, began, healed, recovered: None, proof, leaders }))
+        let user = OptionFuture::from(user.map(User::finish)).await.transpose()?;
+        let proof = match &user {
+            Some(user) => proof.map(|proof| format!("{proof}; {}", user.summary())),
+            None => proof,
+        };
+        Ok(Some(Injected { planned, hosts, began, healed, recovered: None, proof, leaders, user }))
     }
 
     /// Whom it hits, who leads, and in which term; beside another fault, that may have to be waited for. Nothing, when the run is
@@ -141,7 +151,22 @@ impl Driver<'_> {
     fn take(&self, fault: &Fault, pick: u64) -> Option<(Vec<String>, String, u64)> {
         let (leader, term) = self.observer.leader().unzip();
         let mut done = self.done.lock();
-        let hosts = victims(self.cluster, fault.target, leader.as_deref(), pick, &done.taken)?;
+        let of = |target, taken: &BTreeSet<String>| victims(self.cluster, target, leader.as_deref(), pick, taken);
+        let hosts = match (fault.target, self.victim) {
+            (Target::EachMaster, Some("leader")) => of(Target::Leader, &done.taken)?,
+            (Target::EachMaster, Some("follower")) => of(Target::Follower, &done.taken)?,
+            (Target::EachMaster, Some(master)) => vec![master.to_owned()],
+            (Target::EachMaster, None) => {
+                let turns = done.turns.entry(fault.name).or_default();
+                if turns.len() == self.cluster.masters().count() {
+                    turns.clear();
+                }
+                let hosts = of(Target::EachMaster, turns)?;
+                turns.extend(hosts.iter().cloned());
+                hosts
+            }
+            (target, _) => of(target, &done.taken)?,
+        };
         if fault.target != Target::Every {
             done.taken.extend(hosts.iter().cloned());
         }
@@ -160,7 +185,7 @@ impl Driver<'_> {
         let work = async {
             match injection.fault.action {
                 Action::Upgrade => self.upgrade(&injection.hosts).await.map(Some),
-                _ => injection.work(self.cluster, self.kube, until).await.map(|()| None),
+                _ => injection.work(self.cluster, &self.session.kube, until).await.map(|()| None),
             }
         };
         let told = tokio::select! { told = work => told?, () = self.stop.cancelled() => None };
@@ -173,8 +198,12 @@ impl Driver<'_> {
     }
 
     async fn upgrade(&self, hosts: &[String]) -> Result<String> {
-        let upgrade =
-            Upgrade { cluster: self.cluster, observer: self.observer, kube: self.kube, program: &self.program };
+        let upgrade = Upgrade {
+            cluster: self.cluster,
+            observer: self.observer,
+            kube: &self.session.kube,
+            program: &self.program,
+        };
         let mut started = Vec::new();
         let told = upgrade.run(hosts, &mut started).await;
         self.keep(started);

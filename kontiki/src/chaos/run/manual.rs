@@ -26,8 +26,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// The faults, one line each.
 pub(crate) fn list(say: &mut dyn FnMut(&str)) {
-    for fault in faults::ALL {
-        say(&format!("{:<18} {}", fault.name, fault.about));
+    for fault in faults::named() {
+        say(&format!("{:<25} {}", fault.name, fault.about));
     }
 }
 

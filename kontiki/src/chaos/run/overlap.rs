@@ -4,7 +4,7 @@
 //! different kinds and hit different hosts. Two masters may be hit of three. Nothing is promised of writes then, and nothing is
 //! counted on that needs a majority ([`crate::chaos::oracles::evidence::Evidence::without_majority`]).
 
-use crate::chaos::faults::{Action, Fault, Target};
+use crate::chaos::faults::{Action, Fault, Target, cuts::Group};
 
 /// How many hosts a cluster has.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +27,8 @@ pub(crate) fn may_overlap(first: &Fault, second: &Fault, size: Size) -> bool {
     let taken: usize = faults.iter().map(|fault| masters_taken(fault, size)).sum();
     let is_moved = |fault: &&Fault| matches!(fault.action, Action::Clock(_));
     first.name != second.name
+        // A cut must go unnoticed, which a second fault would spoil.
+        && faults.iter().all(|fault| fault.cut().is_none())
         && faults.iter().all(|fault| fault.target != Target::Each)
         && faults.iter().filter(|fault| is_moved(fault)).count() < 2
         && on_workers <= size.workers
@@ -41,8 +43,9 @@ pub(crate) fn may_overlap(first: &Fault, second: &Fault, size: Size) -> bool {
 /// How many masters a fault takes away from the others.
 pub(crate) fn masters_taken(fault: &Fault, size: Size) -> usize {
     match (fault.target, fault.action) {
-        (_, Action::Transfer | Action::Clock(_)) | (Target::Worker | Target::Every, _) => 0,
-        (Target::Leader | Target::Follower | Target::Master | Target::Each, _) => 1,
+        (_, Action::Transfer | Action::Clock(_)) | (Target::Worker | Target::Nodes | Target::Every, _) => 0,
+        (_, Action::Cut(cut)) if cut.from == Group::Nodes => 0,
+        (Target::Leader | Target::Follower | Target::Master | Target::EachMaster | Target::Each, _) => 1,
         (Target::Majority, _) => size.masters / 2 + 1,
         (Target::Masters, _) => size.masters,
     }

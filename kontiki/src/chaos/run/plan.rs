@@ -10,7 +10,7 @@ use crate::{
     chaos::{
         Usage,
         clients::probes::Probe,
-        faults::{self, Action, Fault},
+        faults::{self, Action, Fault, Target, cuts},
         oracles::evidence::Limits,
     },
     cli::RunArgs,
@@ -22,6 +22,8 @@ pub(crate) struct Plan {
     pub(crate) seed: u64,
     pub(crate) schedule: Vec<Planned>,
     pub(crate) length: Duration,
+    /// The one master that cuts hit: `leader`, `follower` or a name.
+    pub(crate) victim: Option<String>,
     pub(crate) probes: Vec<Probe>,
     pub(crate) workload: Option<String>,
     pub(crate) limits: Limits,
@@ -56,7 +58,13 @@ impl Plan {
         if args.at_once > 1 {
             goes_in_pairs(&faults, pair)?;
         }
-        let schedule = schedule::draw(seed, &faults, args.length, args.interval, pair)?;
+        if let Some(victim) = &args.victim {
+            check_victim(victim, &faults, cluster)?;
+        }
+        let turns =
+            |fault: &Fault| if fault.target == Target::EachMaster && args.victim.is_none() { size.masters } else { 1 };
+        let deck: Vec<_> = faults.iter().flat_map(|fault| std::iter::repeat_n(*fault, turns(fault))).collect();
+        let schedule = schedule::draw(seed, &deck, args.length, args.interval, pair)?;
         let probes: Vec<Probe> = args.probe.iter().map(|given| Probe::parse(given)).collect::<Result<_, _>>()?;
         for (at, probe) in probes.iter().enumerate() {
             if probes[..at].iter().any(|other| other.name == probe.name) {
@@ -74,6 +82,7 @@ impl Plan {
             seed,
             schedule,
             length: args.length,
+            victim: args.victim.clone(),
             probes,
             workload: args.workload.clone(),
             limits: Limits { gap: args.max_gap, outage: args.max_outage },
@@ -91,13 +100,13 @@ impl Plan {
     }
 }
 
-/// The faults of these names; one that is lacking something is refused by name, and left out of `all`.
+/// The faults of these names; one that is lacking something is refused by name, and left out of `all` and `cuts`.
 fn chosen(names: &[String], lacks: impl Fn(&Fault) -> Option<String>) -> Result<Vec<&'static Fault>, Usage> {
-    if names.iter().any(|name| name == "all") {
-        return Ok(faults::ALL.iter().filter(|fault| lacks(fault).is_none()).collect());
-    }
-    let mut chosen: Vec<&'static Fault> = Vec::new();
-    for name in names {
+    let groups = [("all", faults::ALL), (cuts::GROUP, cuts::ALL)];
+    let named_groups = groups.iter().filter(|(group, _)| names.iter().any(|name| name == group));
+    let mut chosen: Vec<&'static Fault> =
+        named_groups.flat_map(|(_, faults)| *faults).filter(|fault| lacks(fault).is_none()).collect();
+    for name in names.iter().filter(|name| groups.iter().all(|(group, _)| name != group)) {
         let fault = faults::find(name).ok_or_else(|| {
             let meant = faults::nearest(name).map(|near| format!(" did you mean {near}?")).unwrap_or_default();
             Usage(format!("there is no fault {name:?}:{meant} `kontiki chaos list` shows all"))
@@ -110,6 +119,19 @@ fn chosen(names: &[String], lacks: impl Fn(&Fault) -> Option<String>) -> Result<
         Some(reason) => Err(Usage(reason)),
         None => Ok(chosen),
     }
+}
+
+/// `--victim` names a master, and there is a cut for it to apply to.
+fn check_victim(victim: &str, faults: &[&'static Fault], cluster: Option<&Cluster>) -> Result<(), Usage> {
+    if faults.iter().all(|fault| fault.target != Target::EachMaster) {
+        return Err(Usage("--victim is for the cuts of one master: add one, such as cut-masters, to --faults".into()));
+    }
+    let Some(cluster) = cluster else { return Ok(()) };
+    let masters: Vec<&str> = cluster.masters().map(|host| host.name.as_str()).collect();
+    if ["leader", "follower"].contains(&victim) || masters.contains(&victim) {
+        return Ok(());
+    }
+    Err(Usage(format!("--victim {victim:?} is no master: name leader, follower, or one of {}", masters.join(", "))))
 }
 
 /// The hosts of a cluster.
@@ -153,6 +175,9 @@ fn lacks(cluster: &Cluster, fault: &Fault) -> Option<String> {
     if masters < fault.masters_min() {
         return Some(format!("{} masters, and this cluster has {masters}", fault.masters_min()));
     }
+    if fault.needs_node() && cluster.workers().all(|host| host.master) {
+        return Some("a worker that is not a master, and this cluster has none".to_owned());
+    }
     (fault.needs_worker() && workers == 0).then(|| "a worker, and this cluster has none".to_owned())
 }
 
@@ -168,6 +193,9 @@ fn repeat(args: &RunArgs, seed: u64) -> String {
         command.push_str(&format!(" --at-once {}", args.at_once));
     }
     let mut add = |flag: &str, value: &str| command.push_str(&format!(" --{flag} {}", quoted(value)));
+    if let Some(victim) = &args.victim {
+        add("victim", victim);
+    }
     if let Some(file) = &args.upgrade_to {
         add("upgrade-to", &file.to_string_lossy());
     }
@@ -210,6 +238,7 @@ mod tests {
             interval: Duration::from_millis(1500),
             at_once: 1,
             seed: Some(7),
+            victim: None,
             upgrade_to: None,
             probe: Vec::new(),
             workload: None,
@@ -252,6 +281,10 @@ mod tests {
                 cluster(3, 1),
                 "kill,agent-pause has none",
             ),
+            (args(&["cut-nodes"]), cluster(3, 0), "cut-nodes needs a worker that is not a master"),
+            (args(&["cut-master"]), cluster(3, 0), "did you mean cut-masters?"),
+            (RunArgs { victim: Some("m1".into()), ..args(&["pause"]) }, cluster(3, 0), "such as cut-masters"),
+            (RunArgs { victim: Some("w1".into()), ..args(&["cut-nodes"]) }, cluster(3, 1), "one of m1, m2, m3"),
             (with_probe(&["web@w9=true"]), cluster(3, 1), "the hosts are m1, m2, m3, w1"),
             (with_probe(&["web=true", "web=false"]), cluster(3, 1), "two probes are called web"),
         ] {
@@ -288,6 +321,26 @@ mod tests {
         };
         assert_eq!(names(3, 1).len(), faults::ALL.len());
         assert_eq!(names(1, 0), ["clock-skew", "kill-all"]);
+    }
+
+    #[test]
+    fn a_cut_comes_once_for_each_master_unless_one_is_named() {
+        let count = |victim: Option<&str>, seconds| {
+            let args =
+                RunArgs { victim: victim.map(Into::into), length: Duration::from_secs(seconds), ..args(&["cuts"]) };
+            let plan = Plan::read(&args, Some(&cluster(3, 1)), able, || 0)?;
+            assert_eq!(plan.faults().len(), cuts::ALL.len());
+            assert!(plan.schedule.iter().all(|planned| planned.lasts == planned.fault.lasts));
+            Ok::<_, Usage>(
+                plan.schedule[..9 + 9 * if victim.is_some() { 1 } else { 3 }]
+                    .iter()
+                    .filter(|planned| planned.fault.name == "cut-masters")
+                    .count(),
+            )
+        };
+        assert_eq!(count(None, 460).unwrap(), 3);
+        assert_eq!(count(Some("leader"), 180).unwrap(), 1);
+        assert!(count(None, 180).unwrap_err().to_string().contains("use --for 455s"));
     }
 
     #[test]

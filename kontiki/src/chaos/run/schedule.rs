@@ -33,7 +33,7 @@ type Round = Vec<&'static Fault>;
 fn longest(round: &[&'static Fault]) -> Duration {
     match round {
         [first, second] => first.lasts.max(first.lasts.mul_f64(BESIDE.end) + second.lasts),
-        _ => round.iter().map(|fault| fault.lasts).sum(),
+        _ => round.iter().map(|fault| fault.preparation() + fault.lasts).sum(),
     }
 }
 
@@ -50,7 +50,8 @@ pub(crate) fn draw(
     let mut deck = deal(faults, &pair, &mut random);
     let needed: Duration = deck.iter().map(|round| longest(round) + quiet).sum();
     if needed > length {
-        let names: Vec<&str> = faults.iter().map(|fault| fault.name).collect();
+        let mut names: Vec<&str> = faults.iter().map(|fault| fault.name).collect();
+        names.dedup();
         return Err(Usage(format!(
             "--for {}s is too short for {}: once each takes {}s; use --for {}s or more, or name fewer faults",
             length.as_secs(),
@@ -77,9 +78,10 @@ pub(crate) fn draw(
             if number > 0 {
                 begins += ends.saturating_sub(begins).mul_f64(random.random_range(BESIDE));
             }
-            let lasts = part(fault.lasts, &mut random);
+            // A cut needs its full length to outlast a node's grace period.
+            let lasts = if fault.cut().is_some() { fault.lasts } else { part(fault.lasts, &mut random) };
             planned.push(Planned { at: begins, fault, lasts, pick: random.random(), beside: number > 0 });
-            ends = ends.max(begins + lasts);
+            ends = ends.max(begins + fault.preparation() + lasts);
         }
         at = ends;
     }
