@@ -29,6 +29,10 @@ use crate::{connection, tls};
 const WAIT_FOR_MASTER: Duration = Duration::from_secs(10);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// A connection with open streams is pinged after this much silence, and dropped when the ping times out. Probes use other
+/// connections, so they do not show that TCP still backs off after a long outage, or that a firewall has forgotten this one.
+const PING_AFTER: Duration = Duration::from_secs(2);
+const PING_TIMEOUT: Duration = Duration::from_secs(4);
 /// Each attempt needs a master that looked ready; more failures in a row than this are not bad luck.
 const ATTEMPTS_MAX: usize = 8;
 
@@ -156,6 +160,8 @@ impl Balancer {
         let (sender, driver) = http2::Builder::new(owned)
             .timer(TokioTimer::new())
             .adaptive_window(true)
+            .keep_alive_interval(PING_AFTER)
+            .keep_alive_timeout(PING_TIMEOUT)
             .handshake::<_, Body>(TokioIo::new(stream))
             .await?;
         let masters = self.masters.clone();

@@ -1,14 +1,19 @@
 //! The balancer over real TLS: requests stick to a master, move when it dies, and streams to a frozen one are cut.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use client::masters::Health;
-use client::{Balancer, Masters};
+use client::{Balancer, Masters, Socket};
+use futures_util::FutureExt;
 use http::{Method, Request};
 use http_body_util::BodyExt;
 use kube::client::Body;
+use tokio::io::{copy_bidirectional, duplex};
+use tokio::net::TcpStream;
+use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tower::ServiceExt;
@@ -115,6 +120,35 @@ async fn a_read_in_flight_is_repeated_and_a_write_is_not() {
     let other = cluster.masters.iter().find(|master| master.address != first).unwrap();
     eventually(|| other.counted.load(Ordering::SeqCst) == 1).await;
     read.abort();
+}
+
+/// As after a long outage, when TCP still backs off on old connections and the probes succeed over new ones.
+#[tokio::test]
+async fn a_connection_that_stalls_is_replaced_although_its_master_is_ready() {
+    let authority = Authority::new();
+    let master = Master::start(&authority).await;
+    let (stall, stop) = (Arc::new(Notify::new()), CancellationToken::new());
+    let stalled = stall.clone();
+    let dial = move |address: SocketAddr| {
+        let stalled = stalled.clone();
+        let connect = async move {
+            let (mut tcp, (near, mut far)) = (TcpStream::connect(address).await?, duplex(1 << 16));
+            tokio::spawn(async move {
+                tokio::select! {
+                    _closed = copy_bidirectional(&mut tcp, &mut far) => return,
+                    () = stalled.notified() => {}
+                }
+                std::future::pending::<()>().await;
+            });
+            std::io::Result::Ok(Box::new(near) as Box<dyn Socket>)
+        };
+        connect.boxed()
+    };
+    let masters = Masters::start_over(Arc::new(dial), vec![master.address], authority.client(), stop.clone());
+    let cluster = Cluster { balancer: Balancer::new(masters), masters: Vec::new(), _stop: stop.drop_guard() };
+    assert_eq!(cluster.name().await, master.address);
+    stall.notify_waiters();
+    assert_eq!(cluster.name().await, master.address);
 }
 
 #[tokio::test]
