@@ -4,9 +4,11 @@
 //! with nothing wrong any more, reach that state again and stay there; then the evidence is looked at.
 
 mod client;
+mod cuts;
 mod end_state;
 mod evidence;
 mod faults;
+mod https;
 mod invariants;
 mod journal;
 mod lives;
@@ -110,7 +112,7 @@ pub(crate) fn schedule_of(seed: u64) -> Schedule {
     faults::draw(&Rng::new(!seed), TORMENT)
 }
 
-/// Runs one seed with the faults given. An error names what was violated.
+/// Runs one seed with the faults given. An error has one line for each violated invariant.
 pub(crate) fn run(seed: u64, schedule: Schedule, planted: Option<Planted>) -> Result<Report, String> {
     in_simulated_time(seed, planted.is_some(), simulate(seed, schedule, planted))
 }
@@ -156,21 +158,19 @@ async fn simulate(seed: u64, schedule: Schedule, planted: Option<Planted>) -> Re
     if let Some(failure) = cluster.failures().first() {
         return Err(failure.clone());
     }
-    settled?;
-    rests?;
+    let mut violations: Vec<String> = [settled, rests].into_iter().filter_map(Result::err).collect();
     let story = truth.story();
-    if let Some(contradiction) = truth.contradictions().first() {
-        return Err(format!("members tell one story: {contradiction}"));
-    }
-    if let Some(gap) = story.gap() {
-        return Err(format!("every revision is told of: nobody was heard to tell of {gap}"));
-    }
+    violations.extend(truth.contradictions().first().map(|what| format!("members tell one story: {what}")));
+    violations.extend(story.gap().map(|gap| format!("every revision is told of: nobody was heard to tell of {gap}")));
     let heard = WATCHED.iter().zip(&logs).map(|((_, kind), log)| (*kind, log.all())).collect();
     let (lives, routes) = (victims.nodes.lives().all(), victims.nodes.routes().all());
     let evidence =
         Evidence { calls: journal.all(), history: ObjectHistory::of(&story), heard, lives, routes, started, calm };
     for (name, check) in invariants::ALL {
-        check(&evidence).map_err(|what| format!("{name}: {what}"))?;
+        violations.extend(check(&evidence).err().map(|what| format!("{name}: {what}")));
+    }
+    if !violations.is_empty() {
+        return Err(violations.join("\n"));
     }
     Ok(report(&evidence, &story, &victims, (injected, calm - healed), leaders.lock().len() as u64))
 }

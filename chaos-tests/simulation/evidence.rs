@@ -105,10 +105,12 @@ impl Totals {
         table::keep("store-faults", ["fault", "injected"], table::kinds(&self.injected));
     }
 
-    /// Every kind of fault was injected and had an effect, and what recovery consists of came to pass.
-    pub(crate) fn assert_everything_happened(&self) {
+    /// A kind of fault, or a step of recovery, that no run has had yet.
+    pub(crate) fn missing(&self) -> Option<String> {
         for fault in faults::ALL {
-            assert!(self.injected.contains_key(fault), "{fault:?} was never injected");
+            if !self.injected.contains_key(fault) {
+                return Some(format!("{fault:?} was never injected"));
+            }
         }
         let Traversed { held_by_a_cut, connections_broken, connections_refused, calls_repeated, .. } = self.traversed;
         let Wear {
@@ -135,8 +137,11 @@ impl Totals {
             ("an outcome stayed unknown", self.unknown),
             ("a fault came upon another", self.overlaps),
         ] {
-            assert!(times > 0, "it never happened that {what}");
+            if times == 0 {
+                return Some(format!("it never happened that {what}"));
+            }
         }
+        None
     }
 }
 

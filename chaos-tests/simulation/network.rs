@@ -5,6 +5,7 @@
 
 mod call;
 mod pump;
+mod stream;
 
 use std::{
     cell::RefCell,
@@ -90,6 +91,8 @@ struct State {
     connections: BTreeMap<(Place, Place, Traffic), CancellationToken>,
     /// What holds up the process at a place.
     holds: BTreeMap<Place, Hold>,
+    /// How often each link held a message back.
+    held: BTreeMap<(Place, Place), u64>,
     traversed: Traversed,
 }
 
@@ -312,12 +315,24 @@ impl Net {
         state.cut.contains_key(&(from, to)) || [from, to].iter().any(|place| state.severed.contains(place))
     }
 
+    /// How often these links have held a message back.
+    pub(crate) fn held(&self, links: &[(Place, Place)]) -> u64 {
+        let state = self.state.lock();
+        links.iter().filter_map(|link| state.held.get(link)).sum()
+    }
+
+    fn note_held(&self, from: Place, to: Place) {
+        let mut state = self.state.lock();
+        state.traversed.held_by_a_cut += 1;
+        *state.held.entry((from, to)).or_default() += 1;
+    }
+
     /// Until the link is whole.
     async fn passable(&self, from: Place, to: Place) {
         if !self.is_cut(from, to) {
             return;
         }
-        self.state.lock().traversed.held_by_a_cut += 1;
+        self.note_held(from, to);
         let mut changed = self.changed.subscribe();
         while self.is_cut(from, to) {
             if changed.changed().await.is_err() {

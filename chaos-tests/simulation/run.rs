@@ -34,7 +34,7 @@ const CLIENTS: u64 = 4;
 const WATCHERS: u64 = 2;
 const FIRST_WATCHER: u64 = 2000;
 /// How long faults are injected.
-const TORMENT: Duration = Duration::from_secs(60);
+pub(crate) const TORMENT: Duration = Duration::from_secs(60);
 /// How soon after the last fault everything works again.
 const RECOVERY: Duration = Duration::from_secs(15);
 
@@ -266,10 +266,10 @@ fn judge(evidence: &Evidence) -> Result<(), String> {
     if let Some(gap) = evidence.story.gap() {
         return Err(format!("every revision is told of: nobody was heard to tell of {gap}"));
     }
-    for (name, check) in invariants::ALL {
-        check(evidence).map_err(|what| format!("{name}: {what}"))?;
-    }
-    Ok(())
+    let violated =
+        invariants::ALL.iter().filter_map(|(name, check)| Some(format!("{name}: {}", check(evidence).err()?)));
+    let violated: Vec<String> = violated.collect();
+    if violated.is_empty() { Ok(()) } else { Err(violated.join("\n")) }
 }
 
 fn report(cluster: &Cluster, evidence: &Evidence, injected: Injected, simulated: Duration) -> Report {

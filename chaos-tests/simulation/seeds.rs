@@ -1,10 +1,12 @@
 //! Which seeds are run, and what becomes of one that fails.
 //!
 //! `KONTIKI_SEED` runs one seed, `KONTIKI_SEEDS` so many, `KONTIKI_HOURS` as many as there is time for, from a fresh one on.
+//! `KONTIKI_SLOW=1` runs the longer series of `make test-slow`.
 //! `KONTIKI_BUG` plants only the bug of that name, and tells in full how it was found.
 //! `KONTIKI_LOG` is what the members' logs show, as `RUST_LOG` elsewhere, with simulated time: `KONTIKI_LOG=store=debug`.
 
 use std::{
+    collections::BTreeSet,
     fmt,
     ops::Range,
     thread,
@@ -20,18 +22,34 @@ use tracing_subscriber::{
 
 use crate::{
     evidence::Totals,
-    run::{run, schedule_of},
+    faults::{self, Fault, Schedule},
+    rng::Rng,
+    run::{TORMENT, run, schedule_of},
     table,
 };
 
-/// Seeds of a test run.
-const SEEDS: u64 = 200;
+const SEEDS: Seeds = Seeds { quick: 50, slow: 400 };
 /// Seeds that have found a bug (docs/explanation/found-by-simulation.md); every test run has them.
 const REGRESSIONS: &[u64] = &[3, 9, 15, 690, 887, 899, 990];
 /// Runs spent on making a failure smaller.
 const SHRINKING_RUNS: usize = 60;
 /// A planted bug is found within so many seeds.
 const SEEDS_PER_BUG: u64 = 100;
+
+/// The name of the watch invariant, of the store and of the control plane.
+pub(crate) const WATCHES: &str = "watches are ordered, unique, complete and honest";
+
+/// How many seeds `make test` runs at least, and how many `make test-slow` runs.
+#[derive(Clone, Copy)]
+pub(crate) struct Seeds {
+    pub(crate) quick: u64,
+    pub(crate) slow: u64,
+}
+
+/// Whether this is `make test-slow`.
+pub(crate) fn is_slow() -> bool {
+    setting("KONTIKI_SLOW").is_some_and(|slow| slow > 0)
+}
 
 fn setting(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
@@ -69,13 +87,13 @@ pub(crate) struct Choice {
 }
 
 impl Choice {
-    pub(crate) fn of_the_environment(usual: u64, regressions: &'static [u64]) -> Self {
+    pub(crate) fn of_the_environment(usual: Seeds, regressions: &'static [u64]) -> Self {
         show_logs();
         let deadline = setting("KONTIKI_HOURS").map(|hours| Instant::now() + Duration::from_secs(hours * 3600));
         let (first, count) = match (setting("KONTIKI_SEED"), setting("KONTIKI_SEEDS"), deadline) {
             (Some(seed), count, _) => (seed, count.unwrap_or(1)),
             (None, _, Some(_)) => (rand::random::<u32>().into(), u64::MAX / 2),
-            (None, count, None) => (1, count.unwrap_or(usual)),
+            (None, count, None) => (1, count.unwrap_or(if is_slow() { usual.slow } else { usual.quick })),
         };
         let is_named = setting("KONTIKI_SEED").or(setting("KONTIKI_SEEDS")).is_some();
         Self { first, count, deadline, regressions: if is_named { &[] } else { regressions } }
@@ -89,13 +107,20 @@ impl Choice {
         regressions.chain(seeds).take_while(move |_| deadline.is_none_or(|deadline| Instant::now() < deadline))
     }
 
-    pub(crate) fn is_at_least(&self, count: u64) -> bool {
-        self.count >= count
+    /// Runs the chosen seeds, and then more for as long as `run` returns something that has not happened yet. A choice of fewer
+    /// seeds than usual is run as it is.
+    pub(crate) fn cover(&self, usual: Seeds, mut run: impl FnMut(&Self) -> Option<String>) {
+        let (mut missing, mut count) = (run(self).filter(|_| self.count >= usual.quick), self.count);
+        while let Some(what) = missing {
+            assert!(count < usual.slow, "{what}");
+            missing = run(&Self { first: self.first + count, count: 2, deadline: None, regressions: &[] });
+            count += 2;
+        }
     }
 }
 
 /// Runs seeds on all cores until there are no more, or one fails.
-fn run_all<R: Send>(
+pub(crate) fn run_all<R: Send>(
     seeds: impl Iterator<Item = u64> + Send,
     run: impl Fn(u64) -> Result<R, String> + Sync,
 ) -> (Vec<R>, Option<(u64, String)>) {
@@ -163,30 +188,75 @@ pub(crate) fn assert_repeatable(seeds: Range<u64>, fingerprint: impl Fn(u64) -> 
     }
 }
 
-/// Each bug, planted, is noticed by one of the first seeds. Which one noticed is kept in a table of this name.
-/// `hint` names a seed that is known to notice a bug; it is tried first, which only saves time.
-pub(crate) fn assert_found<B: Copy + fmt::Debug + Sync, R: Send>(
+/// How a planted bug must be caught.
+pub(crate) struct Catch {
+    /// One of these invariants must fail. A run that violates only others does not count.
+    pub(crate) by: &'static [&'static str],
+    /// The search starts here. A change of timing reshuffles all seeds, so this only saves time.
+    pub(crate) first_seed: u64,
+}
+
+/// Each bug, planted, is caught by an invariant that is meant to. The seed and the invariant are kept in a table of this name.
+pub(crate) fn assert_found<B: Copy + fmt::Debug + Sync, R>(
     name: &str,
     bugs: &[B],
-    hint: impl Fn(B) -> Option<u64>,
+    catch: impl Fn(B) -> Catch + Sync,
     run: impl Fn(u64, B) -> Result<R, String> + Sync,
 ) {
-    let (mut missed, mut found) = (Vec::new(), Vec::new());
     let only = std::env::var("KONTIKI_BUG").ok();
-    for bug in bugs.iter().filter(|bug| only.as_ref().is_none_or(|only| *only == format!("{bug:?}"))) {
-        match run_all(hint(*bug).into_iter().chain(1..=SEEDS_PER_BUG), |seed| run(seed, *bug)).1 {
-            Some((seed, how)) => {
-                let how: String = how.chars().take(if only.is_some() { usize::MAX } else { 200 }).collect();
-                eprintln!("{bug:?}: seed {seed}: {how}");
-                // What is violated stands before the colon.
-                let promise = how.split(':').next().unwrap_or_default();
-                found.push((table::words(&format!("{bug:?}")), format!("{seed}: {promise}")));
-            }
-            None => missed.push(*bug),
+    let is_wanted = |bug: &B| only.as_ref().is_none_or(|only| *only == format!("{bug:?}"));
+    let wanted: Vec<B> = bugs.iter().copied().filter(is_wanted).collect();
+    let (mut found, missed) = run_all(0..wanted.len() as u64, |at| {
+        let bug = wanted[usize::try_from(at).unwrap_or_default()];
+        let (seed, how) = search(&catch(bug), |seed| run(seed, bug).err()).map_err(|why| format!("{bug:?}: {why}"))?;
+        let shown: String = how.chars().take(if only.is_some() { usize::MAX } else { 200 }).collect();
+        eprintln!("{bug:?}: seed {seed}: {shown}");
+        Ok((at, (table::words(&format!("{bug:?}")), format!("{seed}: {}", invariant(&how)))))
+    });
+    assert_eq!(missed.map(|(_, why)| why), None);
+    found.sort();
+    table::keep(
+        name,
+        ["planted bug", "first seed that catches it, and the invariant"],
+        found.into_iter().map(|(_, row)| row),
+    );
+}
+
+/// The first seed at which a named invariant fails, with that line of the run's violations.
+fn search(catch: &Catch, violations: impl Fn(u64) -> Option<String>) -> Result<(u64, String), String> {
+    let mut others = BTreeSet::new();
+    for seed in catch.first_seed..catch.first_seed + SEEDS_PER_BUG {
+        let violated = violations(seed).unwrap_or_default();
+        if let Some(line) = violated.lines().find(|line| catch.by.contains(&invariant(line))) {
+            return Ok((seed, line.to_owned()));
         }
+        others.extend(violated.lines().map(|line| invariant(line).to_owned()));
     }
-    table::keep(name, ["planted bug", "found by seed, for this was broken"], found);
-    assert!(missed.is_empty(), "no invariant noticed {missed:?} in {SEEDS_PER_BUG} seeds");
+    Err(format!("{:?} did not catch it in {SEEDS_PER_BUG} seeds; these failed instead: {others:?}", catch.by))
+}
+
+/// A violation starts with the invariant's name and a colon.
+fn invariant(violation: &str) -> &str {
+    violation.split(':').next().unwrap_or_default()
+}
+
+#[test]
+fn only_the_named_invariant_catches_a_planted_bug_and_the_search_goes_on() {
+    let catch = Catch { by: &["meant"], first_seed: 5 };
+    let from_7 = |seed| Some(if seed < 7 { "other: meant" } else { "other: a\nmeant: b" }.to_owned());
+    assert_eq!(search(&catch, from_7), Ok((7, "meant: b".to_owned())));
+    assert!(search(&catch, |_| Some("other: a".to_owned())).unwrap_err().ends_with(r#"{"other"}"#));
+}
+
+#[test]
+fn more_seeds_are_run_until_everything_has_happened() {
+    let mut seeds = Vec::new();
+    let choice = Choice { first: 1, count: 3, deadline: None, regressions: &[] };
+    choice.cover(Seeds { quick: 3, slow: 20 }, |choice| {
+        seeds.extend(choice.seeds());
+        (!seeds.contains(&6)).then(|| "6 is missing".to_owned())
+    });
+    assert_eq!(seeds, [1, 2, 3, 4, 5, 6, 7]);
 }
 
 #[test]
@@ -199,14 +269,14 @@ fn seeds_that_found_a_bug_are_run_once_each() {
 fn the_store_keeps_its_promises_under_every_seed() {
     let choice = Choice::of_the_environment(SEEDS, REGRESSIONS);
     let started = Instant::now();
-    let reports = survey(&choice, "store_keeps", schedule_of, |seed, schedule| run(seed, schedule, None));
     let mut totals = Totals::default();
-    reports.iter().for_each(|report| totals.add(report));
+    choice.cover(SEEDS, |choice| {
+        let reports = survey(choice, "store_keeps", schedule_of, |seed, schedule| run(seed, schedule, None));
+        reports.iter().for_each(|report| totals.add(report));
+        totals.missing()
+    });
     eprintln!("{totals} in {:.0} s", started.elapsed().as_secs_f64());
     totals.keep(started.elapsed());
-    if choice.is_at_least(SEEDS) {
-        totals.assert_everything_happened();
-    }
 }
 
 #[test]
@@ -216,6 +286,29 @@ fn the_same_seed_is_the_same_run() {
 
 #[test]
 fn every_planted_bug_is_found() {
-    let hint = |bug| matches!(bug, Planted::AcknowledgeBeforeFlush).then_some(36);
-    assert_found("store-planted", Planted::ALL, hint, |seed, bug| run(seed, schedule_of(seed), Some(bug)));
+    assert_found("store-planted", Planted::ALL, catch, |seed, bug| run(seed, schedule_for(bug, seed), Some(bug)));
+}
+
+fn catch(bug: Planted) -> Catch {
+    let (by, first_seed): (&[&str], u64) = match bug {
+        Planted::AcknowledgeBeforeFlush => (&["acknowledged writes are there"], 1),
+        Planted::ForgetVote => (&["members go on"], 1),
+        Planted::ReadWithoutQuorum | Planted::ReadWhatIsThere => (&["time goes forward"], 1),
+        Planted::ProposeAnew => (&["an operation takes effect once or not at all", "each key is linearizable"], 1),
+        Planted::ResumeTooLate | Planted::ProgressAheadOfEvents => (&[WATCHES], 1),
+        Planted::ApplyOutOfOrder => (&["members tell one story", "everybody catches up"], 1),
+        Planted::ExpireUnfenced => (&["a lease lives as long as it was told"], 1),
+        other => panic!("name the invariant that must catch {other:?}"),
+    };
+    Catch { by, first_seed }
+}
+
+/// A bug that few schedules expose gets only the faults that do, so that the search is short whatever the seeds stand for.
+fn schedule_for(bug: Planted, seed: u64) -> Schedule {
+    match bug {
+        Planted::AcknowledgeBeforeFlush => {
+            faults::draw_from(&Rng::new(!seed), TORMENT, |rng| *rng.pick(&[Fault::PowerLossOfAll, Fault::SlowDisk]))
+        }
+        _ => schedule_of(seed),
+    }
 }

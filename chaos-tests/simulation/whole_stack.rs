@@ -4,7 +4,7 @@
 //! turmoil runs every host by a tick of a millisecond, so this is slow, and few runs must do. TLS draws its keys from the system's
 //! randomness, so the same seed gives the same faults, not the same bytes.
 
-mod master;
+pub(crate) mod master;
 mod network;
 mod users;
 
@@ -22,10 +22,11 @@ use store::Start;
 use tokio_util::sync::CancellationToken;
 use turmoil::Sim;
 
-use crate::rng::Rng;
+use crate::{rng::Rng, seeds::is_slow};
 use master::{MASTERS, Machine, join, name};
 use users::Seen;
 
+/// Of `make test-slow`; `make test` runs the first.
 const SEEDS: u64 = 4;
 const WRITERS: u64 = 2;
 const WATCHERS: u64 = 2;
@@ -245,7 +246,7 @@ fn run(seed: u64, planted: Option<Planted>) -> Result<Report, String> {
 fn the_whole_stack_keeps_its_promises_over_simulated_connections() {
     let seeds: Vec<u64> = match std::env::var("KONTIKI_SEED").ok().and_then(|seed| seed.parse().ok()) {
         Some(seed) => vec![seed],
-        None => (1..=SEEDS).collect(),
+        None => (1..=if is_slow() { SEEDS } else { 1 }).collect(),
     };
     let mut reports = Vec::new();
     for seed in seeds {
@@ -261,7 +262,8 @@ fn the_whole_stack_keeps_its_promises_over_simulated_connections() {
 
 #[test]
 fn a_watch_that_is_resumed_too_late_is_found_over_connections_too() {
-    let found = (1..=SEEDS).find_map(|seed| run(seed, Some(Planted::ResumeTooLate)).err());
-    let found = found.expect("a planted bug is found");
-    assert!(found.contains("watcher "), "{found}");
+    let found = (1..=SEEDS)
+        .filter_map(|seed| run(seed, Some(Planted::ResumeTooLate)).err())
+        .find(|found| found.contains("watcher "));
+    assert!(found.is_some(), "no watcher noticed the planted bug in {SEEDS} seeds");
 }

@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use apiserver::UserInfo;
 use bytes::Bytes;
+use client::Balancer;
 use http::{HeaderValue, Method, Request, Response, header};
 use http_body_util::{BodyExt, Full};
 use parking_lot::Mutex;
@@ -27,6 +28,8 @@ pub(crate) struct Client {
     agent: &'static str,
     patience: Duration,
     master: Arc<Mutex<Option<Place>>>,
+    /// Chooses the master instead, and carries requests over TLS.
+    balancer: Option<Balancer>,
 }
 
 /// What became of a request.
@@ -41,12 +44,26 @@ pub(crate) enum Answer {
 
 impl Client {
     pub(crate) fn new(cluster: &Cluster, rng: Rng, place: Place, user: Arc<UserInfo>, agent: &'static str) -> Self {
-        Self { cluster: cluster.clone(), rng, place, user, agent, patience: PATIENCE, master: Arc::default() }
+        Self {
+            cluster: cluster.clone(),
+            rng,
+            place,
+            user,
+            agent,
+            patience: PATIENCE,
+            master: Arc::default(),
+            balancer: None,
+        }
     }
 
     /// The same with another patience.
     pub(crate) fn with_patience(self, patience: Duration) -> Self {
         Self { patience, ..self }
+    }
+
+    /// The same over the product's balancer.
+    pub(crate) fn through(self, balancer: Balancer) -> Self {
+        Self { balancer: Some(balancer), ..self }
     }
 
     /// The same client, as components of the product have one.
@@ -65,6 +82,12 @@ impl Client {
     }
 
     async fn carry(&self, mut request: Request<Body>) -> Result<Response<Body>, Status> {
+        if let Some(balancer) = self.balancer.clone() {
+            let (parts, body) = request.into_parts();
+            let request = Request::from_parts(parts, kube::client::Body::from(body.collect().await?.to_bytes()));
+            let response = balancer.oneshot(request).await.map_err(|error| Status::unavailable(error.to_string()))?;
+            return Ok(response.map(Body::new));
+        }
         let master = {
             let mut master = self.master.lock();
             *master.get_or_insert_with(|| *self.rng.pick(&self.cluster.places()))

@@ -94,11 +94,13 @@ impl Totals {
         table::keep("control-plane-faults", ["fault", "made"], table::kinds(&self.injected));
     }
 
-    /// Every kind of fault was made, and what recovery consists of came to pass.
-    pub(crate) fn assert_everything_happened(&self) {
+    /// A kind of fault, or a step of recovery, that no run has had yet.
+    pub(crate) fn missing(&self) -> Option<String> {
         for fault in ABOVE.into_iter().chain(store_faults::ALL.iter().map(|fault| super::faults::Fault::Store(*fault)))
         {
-            assert!(self.injected.contains_key(&fault), "{fault:?} was never injected");
+            if !self.injected.contains_key(&fault) {
+                return Some(format!("{fault:?} was never injected"));
+            }
         }
         for (what, times) in [
             ("a leader followed another", self.terms - self.runs),
@@ -113,8 +115,11 @@ impl Totals {
             ("a message was held by a cut", self.traversed.held_by_a_cut),
             ("a connection broke", self.traversed.connections_broken),
         ] {
-            assert!(times > 0, "it never happened that {what}");
+            if times == 0 {
+                return Some(format!("it never happened that {what}"));
+            }
         }
+        None
     }
 }
 

@@ -2,7 +2,13 @@
 
 use std::time::Duration;
 
-use super::{master::Masters, node::Nodes};
+use super::{
+    FIRST_WATCHER, USERS, WATCHED,
+    cuts::{DIRECTIONS, GROUPS, Group},
+    master::Masters,
+    node::Nodes,
+    workload::FIRST_USER,
+};
 use crate::{cluster::Cluster, faults as store_faults, rng::Rng};
 
 /// The kinds of faults.
@@ -17,10 +23,13 @@ pub(crate) enum Fault {
     CachesLag,
     /// A master's clock is wrong.
     ClockJumps,
+    /// A master loses clients, nodes or the other masters, in one direction or both.
+    MasterIsCut,
 }
 
 /// Faults that are not a store's.
-pub(crate) const ABOVE: [Fault; 4] = [Fault::NodeDies, Fault::NodeIsCutOff, Fault::CachesLag, Fault::ClockJumps];
+pub(crate) const ABOVE: [Fault; 5] =
+    [Fault::NodeDies, Fault::NodeIsCutOff, Fault::CachesLag, Fault::ClockJumps, Fault::MasterIsCut];
 
 /// The faults of a run, in their order.
 pub(crate) type Schedule = store_faults::Schedule<Fault>;
@@ -89,6 +98,19 @@ async fn inject(victims: &Victims, rng: &Rng, fault: Fault) {
                 tokio::time::sleep(time).await;
                 masters.lag(master, Duration::ZERO);
             });
+        }
+        Fault::MasterIsCut => {
+            let direction = rng.pick(&DIRECTIONS);
+            for group in *rng.pick(&GROUPS) {
+                let others: Vec<_> = match group {
+                    Group::Clients => {
+                        (FIRST_USER..FIRST_USER + USERS).chain((FIRST_WATCHER..).take(WATCHED.len())).collect()
+                    }
+                    Group::Nodes => nodes.places(),
+                    Group::Masters => places.clone(),
+                };
+                direction.cut(&cluster.net, master, &others);
+            }
         }
         Fault::ClockJumps => {
             let millis = i64::try_from(rng.below(7_200_000)).unwrap_or_default() - 3_600_000;

@@ -26,6 +26,7 @@ use tokio::{sync::watch, time::Instant};
 use tonic::service::Routes;
 use tower::ServiceExt;
 
+use super::https::Https;
 use crate::{
     cluster::{Process, Tenant},
     network::{Net, Place},
@@ -56,11 +57,25 @@ pub(crate) struct Masters {
     /// How much later than the replica the caches of a master hear of something.
     lag: Arc<Mutex<BTreeMap<Place, Duration>>>,
     skew: Arc<Mutex<BTreeMap<Place, i64>>>,
+    /// Where the API is also served over TLS, if it is.
+    pub(crate) https: Option<Https>,
 }
 
 impl Masters {
     pub(crate) fn new(rng: &Rng, planted: Option<Planted>) -> Self {
-        Self { rng: rng.fork(), started: Instant::now(), planted, lag: Arc::default(), skew: Arc::default() }
+        Self {
+            rng: rng.fork(),
+            started: Instant::now(),
+            planted,
+            lag: Arc::default(),
+            skew: Arc::default(),
+            https: None,
+        }
+    }
+
+    /// The same, serving over TLS too.
+    pub(crate) fn serving(self, https: Https) -> Self {
+        Self { https: Some(https), ..self }
     }
 
     /// What is started beside every store.
@@ -104,6 +119,9 @@ impl Masters {
         let api =
             apiserver::router(process.store.clone(), config(member, surroundings.clone())).expect("an API server");
         net.open_api(member, Routes::from(api.router()).into(), process.end.clone());
+        if let Some(https) = &self.https {
+            https.serve(member, api.router(), process.end.clone());
+        }
         self.act(api, process, surroundings);
     }
 
@@ -147,13 +165,17 @@ impl Masters {
     }
 }
 
+/// The address that a master advertises.
+pub(crate) fn address_of(member: Place) -> IpAddr {
+    IpAddr::from([10, 0, 0, u8::try_from(member % 250).unwrap_or_default() + 1])
+}
+
 /// How an API server of the simulation is set up.
 pub(crate) fn config(member: Place, surroundings: Surroundings) -> apiserver::Config {
-    let last = u8::try_from(member % 250).unwrap_or_default() + 1;
     apiserver::Config {
         member_id: member,
         name: format!("m{member}"),
-        advertise_address: IpAddr::from([10, 0, 0, last]),
+        advertise_address: address_of(member),
         port: 6443,
         service_cidrs: vec!["10.96.0.0/16".parse().expect("a range")],
         resolvers: Vec::new(),

@@ -54,8 +54,12 @@ impl Nodes {
         let token = CancellationToken::new();
         alive.insert(place, token.clone());
         let name = name(place);
-        let user = UserInfo::new(format!("{NODE_PREFIX}{name}"), [NODES]);
-        let client = Client::new(&self.cluster, self.rng.fork(), place, user, "kontiki-agent");
+        let user = format!("{NODE_PREFIX}{name}");
+        let mut client =
+            Client::new(&self.cluster, self.rng.fork(), place, UserInfo::new(&*user, [NODES]), "kontiki-agent");
+        if let Some(https) = &self.masters.https {
+            client = client.through(https.connect(&self.cluster.net, place, &user, NODES));
+        }
         let surroundings = self.masters.surroundings(place);
         let (lives, routes, rng) = (self.lives.clone(), self.routes.clone(), self.rng.fork());
         let agent = Agent { name, place, client, surroundings, lives, routes, rng };

@@ -4,11 +4,22 @@ use std::time::Instant;
 
 use api::surroundings::Planted;
 
-use super::{evidence::Totals, run, schedule_of};
-use crate::seeds::{Choice, assert_found, assert_repeatable, survey};
+use super::{
+    TORMENT,
+    evidence::Totals,
+    faults::{Fault, Schedule},
+    run, schedule_of,
+};
+use crate::{
+    faults::{
+        Fault::{Compact, PauseLeader, TransferLeader},
+        draw_from,
+    },
+    rng::Rng,
+    seeds::{Catch, Choice, Seeds, WATCHES, assert_found, assert_repeatable, is_slow, survey},
+};
 
-/// Seeds of a test run.
-const SEEDS: u64 = 20;
+const SEEDS: Seeds = Seeds { quick: 6, slow: 40 };
 /// Seeds that have found a bug (docs/explanation/found-by-simulation.md); every test run has them.
 const REGRESSIONS: &[u64] = &[6, 7];
 
@@ -16,19 +27,21 @@ const REGRESSIONS: &[u64] = &[6, 7];
 fn the_control_plane_keeps_its_promises_under_every_seed() {
     let choice = Choice::of_the_environment(SEEDS, REGRESSIONS);
     let started = Instant::now();
-    let reports = survey(&choice, "control_plane_keeps", schedule_of, |seed, schedule| run(seed, schedule, None));
     let mut totals = Totals::default();
-    reports.iter().for_each(|report| totals.add(report));
+    choice.cover(SEEDS, |choice| {
+        let reports = survey(choice, "control_plane_keeps", schedule_of, |seed, schedule| run(seed, schedule, None));
+        reports.iter().for_each(|report| totals.add(report));
+        totals.missing()
+    });
     eprintln!("{totals} in {:.0} s", started.elapsed().as_secs_f64());
     totals.keep(started.elapsed());
-    if choice.is_at_least(SEEDS) {
-        totals.assert_everything_happened();
-    }
 }
 
 #[test]
 fn the_same_seed_is_the_same_run_of_the_control_plane() {
-    assert_repeatable(1..3, |seed| run(seed, schedule_of(seed), None).map(|report| report.fingerprint));
+    assert_repeatable(1..if is_slow() { 4 } else { 2 }, |seed| {
+        run(seed, schedule_of(seed), None).map(|report| report.fingerprint)
+    });
 }
 
 #[test]
@@ -39,10 +52,37 @@ fn without_faults_everything_is_as_it_should_be() {
 
 #[test]
 fn every_bug_planted_in_the_control_plane_is_found() {
-    let hint = |bug| match bug {
-        Planted::ActUnfenced => Some(17),
-        Planted::MissNewAddresses => Some(8),
-        _ => None,
+    let run = |seed, bug| run(seed, schedule_for(bug, seed), Some(bug));
+    assert_found("control-plane-planted", Planted::ALL, catch, run);
+}
+
+fn catch(bug: Planted) -> Catch {
+    const NO_SURPLUS: &str = "a replica set has no more pods than it asked for";
+    const END_STATE: &str = "controllers reach the end state";
+    let (by, first_seed): (&[&str], u64) = match bug {
+        Planted::ActUnfenced => (&["one leader acts"], 1),
+        Planted::ForgetOwnWrites => (&[NO_SURPLUS], 1),
+        Planted::ResumeTooLate => (&[WATCHES], 1),
+        Planted::BookmarkAhead => (&[WATCHES], 1),
+        Planted::OverwriteOthers => (&["acknowledged writes are there"], 1),
+        Planted::ActByOldCaches => (&[NO_SURPLUS], 1),
+        Planted::RefuseWhatIsDone => (&["what was refused was not done"], 1),
+        Planted::BelieveInPods => (&["a rolling update keeps its budget"], 1),
+        Planted::BindAgain => (&["a pod is bound once"], 1),
+        Planted::GiveUpNamedPods => (&["a pod's name has one container at a time"], 1),
+        Planted::KeepPodsThatWent => (&[END_STATE, "Services lead to ready pods"], 1),
+        Planted::MissNewAddresses => (&[END_STATE, "Services lead to ready pods"], 1),
     };
-    assert_found("control-plane-planted", Planted::ALL, hint, |seed, bug| run(seed, schedule_of(seed), Some(bug)));
+    Catch { by, first_seed }
+}
+
+/// A bug that few schedules expose gets only the faults that do, so that the search is short whatever the seeds stand for.
+fn schedule_for(bug: Planted, seed: u64) -> Schedule {
+    let faults: &[Fault] = match bug {
+        Planted::ActUnfenced => &[Fault::Store(PauseLeader), Fault::Store(TransferLeader), Fault::CachesLag],
+        Planted::ActByOldCaches => &[Fault::Store(TransferLeader), Fault::CachesLag],
+        Planted::MissNewAddresses => &[Fault::NodeDies, Fault::Store(Compact), Fault::Store(Compact)],
+        _ => return schedule_of(seed),
+    };
+    draw_from(&Rng::new(!seed), TORMENT, |rng| *rng.pick(faults))
 }

@@ -17,7 +17,7 @@ pub(crate) use services::{PORT, TARGET_PORT};
 
 /// By this annotation a request is told from all others.
 pub(crate) const MARK: &str = "simulation/mark";
-const FIRST_USER: Place = 1000;
+pub(crate) const FIRST_USER: Place = 1000;
 /// How often a user tries.
 const TRIES: usize = 4;
 /// Namespaces; the second one comes and goes.
