@@ -1,6 +1,7 @@
 //! Clusters for tests and benchmarks: [`Cluster`] runs `kontiki up` in a directory of its own and removes it with
 //! `kontiki down`, also when a test fails; [`stock`] runs Kubernetes' own programs for comparison.
 
+pub mod chaos;
 pub mod cluster;
 pub mod command;
 pub mod offline;

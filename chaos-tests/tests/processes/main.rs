@@ -5,10 +5,8 @@
 mod availability;
 mod backups;
 mod certificates;
-mod chaos_clock;
 mod chaos_command;
-mod chaos_limits;
-mod chaos_together;
+mod chaos_cuts;
 mod credentials;
 mod disk_errors;
 mod disk_full;

@@ -1,5 +1,10 @@
 //! Tests of the built program that take minutes. `make test-slow` runs them; they need root.
 
+mod chaos_clock;
+mod chaos_cuts;
+mod chaos_limits;
+mod chaos_together;
+mod leader_losses;
 mod lost_nodes;
 mod rotation;
 mod scheduler;

@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use chaos_tests::{Cluster, command::run};
+use chaos_tests::{Cluster, chaos::is_whole, command::run};
 
-use crate::{chaos_command::is_whole, program};
+use crate::program;
 
 #[test]
 fn two_faults_at_once_keep_every_promise_and_the_report_shows_them_together() {

@@ -2,15 +2,17 @@
 
 use std::{path::PathBuf, process::Stdio};
 
-use chaos_tests::{Cluster, cluster::PATIENCE, command::run};
+use chaos_tests::{
+    Cluster,
+    chaos::{guard_of, is_whole},
+    cluster::PATIENCE,
+    command::run,
+};
 use jiff::{SignedDuration, Timestamp};
 use nix::sys::signal::{Signal, kill};
 use testing::eventually_blocking;
 
-use crate::{
-    chaos_command::{guard_of, is_whole},
-    program,
-};
+use crate::program;
 
 /// What this machine may need to make an object and to say so.
 const SLOW: SignedDuration = SignedDuration::from_secs(30);

@@ -4,16 +4,14 @@ use std::{fs, path::PathBuf, process::Command};
 
 use chaos_tests::{
     Cluster,
+    chaos::{guard_of, is_whole, refused},
     cluster::PATIENCE,
     command::{Said, run},
 };
 use nix::sys::signal::{Signal, kill};
 use testing::eventually_blocking;
 
-use crate::{
-    chaos_command::{guard_of, is_whole, refused},
-    program,
-};
+use crate::program;
 
 /// Two ports look again each 50 ms for longer than the fault lasts.
 const COMPLAINTS_MAX: usize = 200;
