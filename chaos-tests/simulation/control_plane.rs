@@ -4,6 +4,7 @@
 //! with nothing wrong any more, reach that state again and stay there; then the evidence is looked at.
 
 mod client;
+mod container_history;
 mod cuts;
 mod end_state;
 mod evidence;
@@ -11,7 +12,6 @@ mod faults;
 mod https;
 mod invariants;
 mod journal;
-mod lives;
 pub(crate) mod master;
 mod node;
 mod object_history;

@@ -1,9 +1,9 @@
 //! What must hold of every run, whatever was done to it. One file each.
 
 mod acknowledged_writes;
+mod agreement;
+mod exactly_once;
 mod linearizability;
-mod one_effect;
-mod one_story;
 mod reads;
 mod real_time;
 mod watches;
@@ -32,8 +32,8 @@ pub(crate) type Invariant = (&'static str, fn(&Evidence) -> Result<(), String>);
 /// All of them.
 pub(crate) const ALL: &[Invariant] = &[
     ("acknowledged writes are there", acknowledged_writes::check),
-    ("an operation takes effect once or not at all", one_effect::check),
-    ("members tell one story", one_story::check),
+    ("an operation takes effect once or not at all", exactly_once::check),
+    ("members tell one story", agreement::check),
     ("reads show one moment", reads::check),
     ("time goes forward", real_time::check),
     ("each key is linearizable", linearizability::check),

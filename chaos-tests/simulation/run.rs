@@ -21,8 +21,8 @@ use crate::{
     disk::Wear,
     faults::{self, Injected, Schedule},
     history::{History, Told},
-    holder,
     invariants::{self, Evidence},
+    lease_holder,
     network::{self, Traversed},
     rng::Rng,
     truth::Truth,
@@ -156,7 +156,7 @@ async fn simulate(seed: u64, schedule: Schedule, planted: Option<Planted>) -> Re
         let client = Client::new(&cluster, rng.fork(), history.clone(), id, started);
         clients.spawn(client.run(stop_clients.clone()));
     }
-    let holder = tokio::spawn(holder::hold(cluster.clone(), rng.fork(), stop_clients.clone()));
+    let holder = tokio::spawn(lease_holder::hold(cluster.clone(), rng.fork(), stop_clients.clone()));
     let injected = faults::torment(cluster.clone(), schedule, TORMENT).await;
     let healed = started.elapsed();
     tokio::time::sleep(RECOVERY).await;

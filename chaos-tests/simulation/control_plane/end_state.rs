@@ -8,7 +8,7 @@ use serde_json::Value;
 use store::View;
 
 use super::{
-    lives::Life,
+    container_history::Life,
     node::{Nodes, is_ready},
     object_history::{Object, ROOT, read},
 };

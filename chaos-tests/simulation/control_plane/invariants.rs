@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{journal::Call, lives::Life, object_history::ObjectHistory, routes, watcher::Heard};
+use super::{container_history::Life, journal::Call, object_history::ObjectHistory, routes, watcher::Heard};
 
 /// All that was seen of a run.
 #[derive(Debug)]

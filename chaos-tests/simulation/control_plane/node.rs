@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     client::{Answer, Client},
-    lives::Lives,
+    container_history::Lives,
     master::Masters,
     routes::{Routes, address_of},
 };

@@ -6,11 +6,11 @@ mod acknowledged_writes;
 mod bounded_outages;
 mod equal_state;
 pub(crate) mod evidence;
-pub(crate) mod faults_bit;
+pub(crate) mod faults_took_effect;
 mod kubectl_responds;
 pub mod linearizability;
 mod linearizable_registers;
-mod living_endpoints;
+mod live_endpoints;
 mod monotonic_revisions;
 mod new_service_works;
 mod no_evictions;
@@ -18,7 +18,7 @@ mod nodes_stay_ready;
 mod one_leader;
 mod pods_untouched;
 mod recovery;
-mod run_to_its_end;
+mod run_completed;
 mod users_workload;
 pub(crate) mod watches;
 
@@ -46,12 +46,12 @@ const ALL: &[(&str, Check)] = &[
     ("no pod is evicted", no_evictions::check),
     ("kubectl works during a cut", kubectl_responds::check),
     ("a Service created during a cut works", new_service_works::check),
-    ("a Service leads to pods that live", living_endpoints::check),
+    ("a Service leads to pods that live", live_endpoints::check),
     ("writes and probes go on soon", bounded_outages::check),
     ("the user's workload runs on", users_workload::check),
-    ("every fault bit", faults_bit::check),
+    ("every fault bit", faults_took_effect::check),
     ("the cluster recovers from every fault", recovery::check),
-    ("the run was made to its end", run_to_its_end::check),
+    ("the run was made to its end", run_completed::check),
 ];
 
 /// Asks all of them.

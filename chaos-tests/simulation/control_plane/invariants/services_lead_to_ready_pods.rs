@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::Evidence;
 use crate::{
     control_plane::{
-        lives::Life,
+        container_history::Life,
         object_history::{Object, ObjectHistory},
         routes::frontends,
         workload::TARGET_PORT,

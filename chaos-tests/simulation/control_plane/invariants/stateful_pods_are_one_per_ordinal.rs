@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::Evidence;
-use crate::control_plane::lives::Life;
+use crate::control_plane::container_history::Life;
 
 pub(super) fn check(evidence: &Evidence) -> Result<(), String> {
     // By name: the one that lived longest so far.

@@ -1,7 +1,7 @@
 //! The verdict in a line, after a line for each broken promise.
 
 use super::{Report, shown, thousands};
-use crate::chaos::oracles::{faults_bit, watches};
+use crate::chaos::oracles::{faults_took_effect, watches};
 
 /// What the terminal shows in the end.
 pub(super) fn lines(report: &Report<'_>) -> Vec<String> {
@@ -34,7 +34,7 @@ pub(super) fn line(report: &Report<'_>) -> String {
         count => format!(", {} doubled", thousands(count)),
     };
     let blunt = evidence.injected.iter().filter(|one| one.proof.is_err()).count();
-    let pairs = match faults_bit::overlaps(evidence) {
+    let pairs = match faults_took_effect::overlaps(evidence) {
         0 => String::new(),
         pairs => format!(" ({pairs} times two at once)"),
     };
