@@ -36,10 +36,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(400);
 const FAILURES_UNTIL_DEAD: u32 = 2;
 /// After this long without readiness, and with another master ready, a master is cut off although it answers.
 const UNREADY_UNTIL_CUT: Duration = Duration::from_secs(2);
-/// The same without a quorum: it finishes none of its requests. It has waited out an election before it says so, so a second probe
-/// is enough.
-const LEADERLESS_UNTIL_CUT: Duration = Duration::from_millis(100);
-/// What `/readyz` says then.
+/// What `/readyz` says without a quorum.
 const LEADERLESS: &[u8] = b"[-]etcd failed";
 
 /// What is known of a master.
@@ -342,6 +339,7 @@ impl Master {
     }
 
     fn record(&mut self, health: Option<Health>, another_ready: bool, now: Instant) -> bool {
+        let was_leaderless = self.health == Health::Leaderless;
         match health {
             None => {
                 self.failures += 1;
@@ -355,8 +353,10 @@ impl Master {
             Some(Health::Ready) => self.unready_since = None,
             Some(health) => {
                 let since = *self.unready_since.get_or_insert(now);
-                let limit = if health == Health::Leaderless { LEADERLESS_UNTIL_CUT } else { UNREADY_UNTIL_CUT };
-                if another_ready && now.duration_since(since) >= limit {
+                // Without a quorum it finishes none of its requests. It has waited out an election before it says so, so one more
+                // probe, made at once, is enough.
+                let is_confirmed = health == Health::Leaderless && was_leaderless;
+                if another_ready && (is_confirmed || now.duration_since(since) >= UNREADY_UNTIL_CUT) {
                     self.unready_since = Some(now);
                     self.cut();
                 }
@@ -365,7 +365,7 @@ impl Master {
         self.failures = 0;
         self.was_cut = false;
         self.health = health.unwrap_or(Health::Unknown);
-        false
+        self.health == Health::Leaderless && !was_leaderless
     }
 
     fn cut(&mut self) {
@@ -417,6 +417,14 @@ mod tests {
         check("rl", true, (Health::Leaderless, 0));
         check("rll", true, (Health::Leaderless, 1));
         check("rllllllll", false, (Health::Leaderless, 0));
+    }
+
+    #[tokio::test]
+    async fn a_lost_quorum_is_confirmed_at_once_and_only_once() {
+        let (mut master, now) = (Master::new(), Instant::now());
+        let life = master.life.clone();
+        assert!(master.record(Some(Health::Leaderless), true, now) && !life.is_cancelled());
+        assert!(!master.record(Some(Health::Leaderless), true, now) && life.is_cancelled());
     }
 
     #[test]
