@@ -102,7 +102,7 @@ pub(crate) async fn run(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<boo
     let collected = collect(&session, &observer, clients, injected, (epoch, length), &plan).await;
     let cleaned = session.clean_up().await;
     let mut evidence = collected.context("the cluster was healed, but the run cannot be judged")?;
-    cleaned?;
+    errors.extend(cleaned.err().map(|error| format!("cannot remove what it wrote: {error:#}")));
     (evidence.containers.0, evidence.live_pods.0, evidence.nodes.0) = before;
     evidence.errors = errors;
     report(args, &plan, &evidence, &cluster, began, say)

@@ -190,7 +190,7 @@ impl Session {
         for namespace in self.namespaces().await? {
             let path = format!("/api/v1/namespaces/{namespace}");
             // All objects at once: the namespace's own end would take them one by one.
-            self.ask(Method::DELETE, &format!("{path}/configmaps"), String::new()).await?;
+            self.delete_all(&format!("{path}/configmaps")).await?;
             self.ask(Method::DELETE, &path, String::new()).await?;
         }
         // The next run is not to take pods that are on their way out for pods that run.
@@ -199,6 +199,20 @@ impl Session {
             None => Ok(()),
         })
         .await
+    }
+
+    /// Deletes a collection. That of a long run may take longer than one request's patience, so this goes on while it shrinks.
+    async fn delete_all(&self, collection: &str) -> Result<()> {
+        let mut before = usize::MAX;
+        while let Err(error) = self.ask(Method::DELETE, collection, String::new()).await {
+            let (_, list) = self.ask(Method::GET, collection, String::new()).await?;
+            let left = serde_json::from_slice::<List>(&list)?.items.len();
+            if left >= before {
+                return Err(error.context(format!("cannot delete {collection}")));
+            }
+            before = left;
+        }
+        Ok(())
     }
 
     /// The namespaces of this run and of killed ones.
