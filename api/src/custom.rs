@@ -15,7 +15,8 @@ use crate::kind::{ALL_VERBS, Generation, Kind, READ_AND_CHANGE, ScaleFields, Sco
 use crate::meta;
 use crate::object::Object;
 use crate::schema::{FieldDef, FieldKind, PatchStrategy, Topology, Type, TypeDef, types};
-use crate::structural::{Property, Slot, Structural, default, drop_nulls, validate, validate_root};
+use crate::size::clip;
+use crate::structural::{Property, Slot, Structural, default_within, drop_nulls, validate, validate_root};
 use crate::table::{Cell, Column, Row, age_column, name_column};
 use crate::time;
 use crate::validation::{Errors, Path};
@@ -25,6 +26,8 @@ mod definition;
 
 pub use definition::{Definition, Version};
 
+/// A cell of a table shows so much of a value.
+const CELL_BYTES: usize = 16 * 1024;
 /// What is left to do with the objects of a definition that is being deleted: anything but making new ones.
 const VERBS_WHILE_DELETED: &[&str] = &["delete", "deletecollection", "get", "list", "patch", "update", "watch"];
 
@@ -64,6 +67,7 @@ impl Custom {
 
     pub(crate) fn default(&self, body: &mut Struct) {
         let schema = self.slot.load();
+        let mut added = crate::size::Size::default();
         for name in schema.property_names() {
             let Some(property) = schema.property(name) else { continue };
             let own = body.ty().field(name).filter(|(_, field)| matches!(field.kind, FieldKind::Open(_)));
@@ -77,7 +81,7 @@ impl Custom {
                 body.remove_field(name);
             }
             if let Some(value) = body.get_mut(name) {
-                default(property, value);
+                default_within(property, value, &mut added);
                 drop_nulls(property, value);
             }
         }
@@ -123,8 +127,8 @@ impl Source {
             ("number", Node::Float(number)) => Cell::Number(*number),
             ("boolean", Node::Bool(value)) => Cell::Bool(*value),
             ("date", Node::Str(text)) => Cell::Str(time::age(Some(text), now)),
-            ("string", Node::Str(text)) => Cell::Str(text.to_string()),
-            ("string", other) => Cell::Str(meta::shown(Some(other)).to_string()),
+            ("string", Node::Str(text)) => Cell::Str(clip(text, CELL_BYTES).to_owned()),
+            ("string", other) => Cell::Str(clip(&meta::shown(Some(other)).to_string(), CELL_BYTES).to_owned()),
             _ => Cell::Null,
         }
     }

@@ -7,6 +7,9 @@ use std::{borrow::Cow, cmp::Ordering};
 use crate::object::Object;
 use crate::value::Node;
 
+/// The longest path. Filters nest, and reading them recurses.
+pub(crate) const BYTES_MAX: usize = 1024;
+
 /// A path.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JsonPath {
@@ -75,6 +78,9 @@ impl JsonPath {
     pub fn parse(text: &str) -> Result<Self, String> {
         if !text.starts_with('.') {
             return Err("must begin with a dot".to_owned());
+        }
+        if text.len() > BYTES_MAX {
+            return Err(format!("may not be more than {BYTES_MAX} bytes"));
         }
         let mut reader = Reader { rest: text, looks_below: false };
         let steps = reader.steps("")?;

@@ -8,6 +8,7 @@ pub mod custom;
 pub mod groups;
 pub mod json_path;
 pub mod kind;
+pub mod limits;
 pub mod managed_fields;
 pub mod patch;
 pub mod status;
@@ -22,8 +23,8 @@ mod round_trip;
 pub use apimachinery::{
     Map, Node, Object, Struct, clock,
     codec::{json, protobuf, yaml},
-    cron, env, env as surroundings, int_or_string, names, object, pod_resources, quantity, schema, selector, stored,
-    structural, time, validation, value, value as node,
+    cron, env, env as surroundings, int_or_string, names, object, pod_resources, quantity, schema, selector, size,
+    stored, structural, time, validation, value, value as node,
 };
 pub use groups::{
     admissionregistration, apiextensions, apiregistration, apps, authentication, authorization, autoscaling, batch,

@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use crate::json::{self, Decoded, Options, Problem};
 use crate::object::Object;
+use crate::size::{self, Size};
 
 mod document;
 mod json_patch;
@@ -74,6 +75,11 @@ pub fn strategic_merge_patch(object: &Object, patch: &[u8]) -> Result<Decoded, E
     Ok(decoded)
 }
 
+/// The error for a patch that passes a limit. Unlike [`Error::Inapplicable`], its text reaches the client.
+fn over_limit(limit: &dyn std::fmt::Display) -> Error {
+    Error::Result(json::Error::Text(limit.to_string()))
+}
+
 fn tree(object: &Object) -> Result<Value, Error> {
     // Our own writer made the text; the parser can only agree.
     serde_json::from_slice(&json::encode(object)).map_err(|error| Error::Malformed(error.to_string()))
@@ -81,6 +87,10 @@ fn tree(object: &Object) -> Result<Value, Error> {
 
 fn result(object: &Object, document: &Value, mut problems: Vec<Problem>) -> Result<Decoded, Error> {
     let text = document.to_string();
+    if size::check_json(text.as_bytes()).is_err() {
+        let before = Size::of_json(&json::encode(object));
+        Size::of_json(text.as_bytes()).check_growth(before).map_err(|error| over_limit(&error))?;
+    }
     let mut decoded = json::decode(object.body.ty(), text.as_bytes(), Options::CHECKED).map_err(Error::Result)?;
     problems.append(&mut decoded.problems);
     decoded.problems = problems;

@@ -51,7 +51,10 @@ pub struct Warnings(Vec<String>);
 impl Warnings {
     /// Says something about the object.
     pub fn say(&mut self, text: impl Into<String>) {
-        self.0.push(text.into());
+        // A response has room for 4 KiB of them.
+        if self.0.len() < 1000 {
+            self.0.push(crate::size::clip(&text.into(), 8192).to_owned());
+        }
     }
 
     /// Says something about a field.

@@ -18,6 +18,7 @@ pub mod pod_resources;
 pub mod quantity;
 pub mod schema;
 pub mod selector;
+pub mod size;
 pub mod stored;
 pub mod structural;
 pub mod time;

@@ -20,9 +20,10 @@ mod prune;
 mod schema;
 mod slot;
 mod validate;
+mod work;
 
-pub use check::{check, has_rules, visit};
-pub use defaulting::{default, drop_nulls};
+pub use check::{Checker, check, has_rules, visit};
+pub use defaulting::{default, default_within, drop_nulls};
 pub use formats::is_known_format;
 pub use prune::prune;
 pub use schema::{ListType, Structural};

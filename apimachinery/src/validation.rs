@@ -6,6 +6,14 @@
 
 use std::fmt;
 
+use crate::size::clip;
+
+/// A path shows so much of a key. The longest valid label key has 317 bytes.
+const KEY_BYTES: usize = 512;
+/// The path, the value and the detail of an error are each cut to so many bytes: in the first [`FIRST_ERRORS`], and in later ones.
+const PART_BYTES: [usize; 2] = [64 * 1024, 512];
+const FIRST_ERRORS: usize = 10;
+
 /// Where in an object a problem is: `spec.containers[0].ports[1].hostPort`.
 #[derive(Clone, Copy, Debug)]
 pub enum Path<'a> {
@@ -40,10 +48,10 @@ impl fmt::Display for Path<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Path::Root => Ok(()),
-            Path::Field(Path::Root, name) => f.write_str(name),
-            Path::Field(parent, name) => write!(f, "{parent}.{name}"),
+            Path::Field(Path::Root, name) => f.write_str(clip(name, KEY_BYTES)),
+            Path::Field(parent, name) => write!(f, "{parent}.{}", clip(name, KEY_BYTES)),
             Path::Index(parent, index) => write!(f, "{parent}[{index}]"),
-            Path::Key(parent, key) => write!(f, "{parent}[{key}]"),
+            Path::Key(parent, key) => write!(f, "{parent}[{}]", clip(key, KEY_BYTES)),
         }
     }
 }
@@ -123,7 +131,8 @@ impl Value {
 
 impl From<&str> for Value {
     fn from(value: &str) -> Self {
-        Self::Str(value.to_owned())
+        // A long text may be shown in the error of each of a thousand items. This is enough to see that it has to be cut.
+        Self::Str(clip(value, PART_BYTES[0] + 4).to_owned())
     }
 }
 
@@ -251,7 +260,16 @@ impl Errors {
         if self.0.len() == Self::MOST {
             return;
         }
-        self.0.push(FieldError { kind, field: path.to_string(), value, detail: detail.into() });
+        self.add(FieldError { kind, field: path.to_string(), value, detail: detail.into() });
+    }
+
+    fn add(&mut self, mut error: FieldError) {
+        let bytes = PART_BYTES[usize::from(self.0.len() >= FIRST_ERRORS)];
+        let value = error.value.as_mut().map(|(Value::Str(text) | Value::Text(text))| text);
+        for part in [&mut error.field, &mut error.detail].into_iter().chain(value).filter(|part| part.len() > bytes) {
+            *part = format!("{}...", clip(part, bytes));
+        }
+        self.0.push(error);
     }
 
     /// Forgets what is among `known`.
@@ -313,7 +331,7 @@ impl Errors {
 impl Extend<FieldError> for Errors {
     fn extend<T: IntoIterator<Item = FieldError>>(&mut self, errors: T) {
         let room = Self::MOST.saturating_sub(self.0.len());
-        self.0.extend(errors.into_iter().take(room));
+        errors.into_iter().take(room).for_each(|error| self.add(error));
     }
 }
 

@@ -8,6 +8,9 @@ use crate::value::Struct;
 
 /// Owner of everything an object had before the first apply to it, where nobody was recorded.
 const BEFORE_FIRST_APPLY: &str = "before-first-apply";
+/// So many conflicts are reported, each with so much of its manager and its path.
+const CONFLICTS_MAX: usize = 1000;
+const CONFLICT_BYTES: usize = 1024;
 
 /// The outcome of an apply.
 #[derive(Clone, Debug, PartialEq)]
@@ -169,7 +172,7 @@ fn set_owned(entries: &mut Vec<Entry>, writer: &Writer<'_>, owned: FieldSet) -> 
 /// owned, such as a default, goes with the struct, element or entry that it is in.
 fn prune(body: &mut Struct, last: FieldSet, entries: &[Entry]) {
     let ty = body.ty();
-    let owned = entries.iter().fold(FieldSet::default(), |set, entry| set.union(&entry.fields));
+    let owned = FieldSet::union_of(&entries.iter().map(|entry| &entry.fields).collect::<Vec<_>>());
     let mut given_up = merge::with_structs(last, ty).difference(&merge::with_structs(owned, ty));
     // An object has metadata even when nobody owns anything in it.
     given_up.remove_member("metadata");
@@ -185,7 +188,10 @@ fn conflicts<'e>(others: impl Iterator<Item = &'e Entry>, wanted: &FieldSet) -> 
         }
         let manager = describe(entry);
         common.for_each_path(&mut |path| {
-            found.push(Conflict { manager: manager.clone(), field: path.to_owned() });
+            if found.len() < CONFLICTS_MAX {
+                let [manager, field] = [&manager, path].map(|text| crate::size::clip(text, CONFLICT_BYTES).to_owned());
+                found.push(Conflict { manager, field });
+            }
         });
     }
     if found.is_empty() { Ok(()) } else { Err(Conflicts(found)) }
@@ -204,7 +210,9 @@ fn describe(entry: &Entry) -> String {
 
 /// Whether the same managers own the same fields, whenever that was.
 fn same_ownership(before: &[Entry], after: &[Entry]) -> bool {
-    let key = |entry: &Entry| (entry.manager.clone(), entry.operation, entry.subresource.clone());
+    fn key(entry: &Entry) -> (&str, Operation, &str) {
+        (&entry.manager, entry.operation, &entry.subresource)
+    }
     before.len() == after.len()
         && before.iter().all(|entry| after.iter().any(|other| key(other) == key(entry) && other.fields == entry.fields))
 }

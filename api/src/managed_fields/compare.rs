@@ -152,7 +152,9 @@ fn values(
     }
     let changes = match kind {
         FieldKind::Struct(_) => structs(old.and_then(Node::as_struct), new.and_then(Node::as_struct)),
-        FieldKind::Map(kind) => maps(kind, old.and_then(Node::as_map), new.and_then(Node::as_map)),
+        FieldKind::Map(kind) => {
+            map_changes(old.and_then(Node::as_map), new.and_then(Node::as_map), &|_, old, new| elements(kind, old, new))
+        }
         FieldKind::List(kind) => lists(kind, topology, items(old), items(new)),
         _ => Changes::default(),
     };
@@ -177,16 +179,17 @@ fn elements(kind: &FieldKind, old: Option<&Node>, new: Option<&Node>) -> (Own, C
     values(kind, atomic, Topology::Natural, old, new)
 }
 
-fn maps(kind: &FieldKind, old: Option<&Map>, new: Option<&Map>) -> Changes {
+/// Compares the two values of a key.
+type Members<'f> = &'f dyn Fn(&str, Option<&Node>, Option<&Node>) -> (Own, Changes);
+
+/// Compares maps in the order of their keys, so that each change is added at the end of its set.
+pub(super) fn map_changes(old: Option<&Map>, new: Option<&Map>, members: Members<'_>) -> Changes {
     let mut changes = Changes::default();
-    for (key, before) in old.into_iter().flat_map(Map::iter) {
-        let difference = elements(kind, Some(before), new.and_then(|new| new.get(key)));
-        changes.put(|| PathElement::key(key), difference);
-    }
-    for (key, after) in new.into_iter().flat_map(Map::iter) {
-        if old.and_then(|old| old.get(key)).is_none() {
-            changes.put(|| PathElement::key(key), elements(kind, None, Some(after)));
-        }
+    let [mut olds, mut news] = [old, new].map(|map| map.into_iter().flat_map(Map::iter).peekable());
+    while let Some(key) = [olds.peek(), news.peek()].into_iter().flatten().map(|(key, _)| *key).min() {
+        let [before, after] =
+            [&mut olds, &mut news].map(|map| map.next_if(|(own, _)| *own == key).map(|(_, value)| value));
+        changes.put(|| PathElement::key(key), members(key, before, after));
     }
     changes
 }

@@ -62,6 +62,31 @@ impl FieldSet {
         }
     }
 
+    /// The set of a list's items, each with what is below it. `Err` names the first item that stands twice.
+    pub(super) fn of_items(items: Vec<(PathElement, Self)>) -> Result<Self, String> {
+        let mut seen = std::collections::BTreeSet::new();
+        if let Some((repeated, _)) = items.iter().find(|(element, _)| !seen.insert(element)) {
+            return Err(repeated.describe());
+        }
+        let mut steps: Vec<Step> =
+            items.into_iter().map(|(element, below)| Step { element, member: true, below }).collect();
+        steps.sort_unstable_by(|a, b| a.element.cmp(&b.element));
+        Ok(Self { steps })
+    }
+
+    /// All paths of many sets. They are joined by halves, since joining one by one would copy the result each time.
+    pub(super) fn union_of(sets: &[&Self]) -> Self {
+        match sets {
+            [] => Self::default(),
+            [one] => (*one).clone(),
+            [one, other] => one.union(other),
+            _ => {
+                let (left, right) = sets.split_at(sets.len() / 2);
+                Self::union_of(left).union(&Self::union_of(right))
+            }
+        }
+    }
+
     /// Removes the one-step path (not what lies below it).
     pub(super) fn remove_member(&mut self, name: &str) {
         if let Ok(at) = self.steps.binary_search_by(|step| step.element.compare_name(name)) {
@@ -89,6 +114,9 @@ impl FieldSet {
 
     /// Whether a path is in both.
     pub(super) fn meets(&self, other: &Self) -> bool {
+        if self.steps.len() < other.steps.len() {
+            return other.meets(self);
+        }
         other.steps.iter().any(|theirs| {
             self.find(&theirs.element).is_ok_and(|at| {
                 let step = &self.steps[at];
@@ -126,6 +154,15 @@ impl FieldSet {
         let mut steps = Vec::with_capacity(self.steps.len());
         let (mut mine, mut theirs) = (self.steps.iter().peekable(), other.steps.iter().peekable());
         loop {
+            // What only the other has and is not kept is skipped by search: many small sets may each meet one large set.
+            if !keep(false, true) {
+                let Some(next) = mine.peek() else { return Self { steps } };
+                if theirs.peek().is_some_and(|step| step.element < next.element) {
+                    theirs = other.steps[other.steps.partition_point(|step| step.element < next.element)..]
+                        .iter()
+                        .peekable();
+                }
+            }
             let order = match (mine.peek(), theirs.peek()) {
                 (None, None) => return Self { steps },
                 (Some(_), None) => std::cmp::Ordering::Less,

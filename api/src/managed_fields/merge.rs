@@ -36,16 +36,13 @@ fn paths_of(kind: &FieldKind, atomic: bool, topology: Topology, node: &Node) -> 
             }
         }
         (FieldKind::List(kind), Node::List(items)) => {
+            let mut steps = Vec::with_capacity(items.len());
             for (index, item) in items.iter().enumerate() {
-                let element = PathElement::of_item(topology, item, index);
-                if set.has(&element) {
-                    return Err(element.describe());
-                }
                 let (_, below) = paths_of(kind, element_atomic(kind), Topology::Natural, item)?;
-                set.put(element, true, below);
+                steps.push((PathElement::of_item(topology, item, index), below));
             }
             // An empty list that is not atomic sets nothing.
-            return Ok((false, set));
+            return Ok((false, FieldSet::of_items(steps)?));
         }
         _ => return Ok((true, set)),
     }
@@ -81,7 +78,9 @@ fn merge_values(kind: &FieldKind, topology: Topology, live: Node, config: &Node)
             merge(&mut live, config);
             Node::Struct(live)
         }
-        (FieldKind::Map(kind), Node::Map(live), Node::Map(config)) => Node::Map(merge_maps(kind, live, config)),
+        (FieldKind::Map(kind), Node::Map(live), Node::Map(config)) => {
+            Node::Map(merge_maps(live, config, &|_, live, config| merge_values(kind, Topology::Natural, live, config)))
+        }
         (FieldKind::List(kind), Node::List(live), Node::List(config)) => {
             let step = |index: usize, item: &Node| PathElement::of_item(topology, item, index);
             let merge = |live: Node, config: &Node| merge_values(kind, Topology::Natural, live, config);
@@ -91,14 +90,16 @@ fn merge_values(kind: &FieldKind, topology: Topology, live: Node, config: &Node)
     }
 }
 
-fn merge_maps(kind: &FieldKind, mut live: Map, config: &Map) -> Map {
+/// Merges maps key by key; `merge` merges two values of one key.
+pub(super) fn merge_maps(mut live: Map, config: &Map, merge: &dyn Fn(&str, Node, &Node) -> Node) -> Map {
+    let mut added = vec![];
     for (key, value) in config.iter() {
-        let merged = match live.remove(key) {
-            Some(present) => merge_values(kind, Topology::Natural, present, value),
-            None => value.clone(),
-        };
-        live.insert(key, merged);
+        match live.get_mut(key) {
+            Some(present) => *present = merge(key, std::mem::take(present), value),
+            None => added.push((key, value.clone())),
+        }
     }
+    live.extend(added);
     live
 }
 
@@ -203,7 +204,7 @@ fn remove_below(kind: &FieldKind, atomic: bool, topology: Topology, node: &mut N
                     None => {}
                 }
             }
-            gone.iter().for_each(|key| drop(map.remove(key)));
+            map.remove_sorted(&gone);
             !map.is_empty()
         }
         (FieldKind::List(kind), Node::List(items)) => {

@@ -4,9 +4,9 @@
 //! which maps are one value. Where the schema says nothing, maps are granular and lists are atomic, which is what
 //! upstream deduces.
 
-use super::compare::{Changes, Own, leaf, list_changes};
+use super::compare::{Changes, Own, leaf, list_changes, map_changes};
 use super::field_set::FieldSet;
-use super::merge::merge_elements;
+use super::merge::{merge_elements, merge_maps};
 use super::path_element::{PathElement, Scalar};
 use crate::structural::{ListType, Structural};
 use crate::value::{Map, Node};
@@ -70,15 +70,11 @@ pub(super) fn paths(schema: Schema<'_>, node: &Node) -> Result<(bool, FieldSet),
             }
         }
         other => {
+            let mut steps = Vec::with_capacity(other.items().len());
             for (index, item) in other.items().iter().enumerate() {
-                let step = step(schema, item, index);
-                if set.has(&step) {
-                    return Err(step.describe());
-                }
-                let (_, below) = paths(element(schema), item)?;
-                set.put(step, true, below);
+                steps.push((step(schema, item, index), paths(element(schema), item)?.1));
             }
-            return Ok((false, set));
+            return Ok((false, FieldSet::of_items(steps)?));
         }
     }
     Ok((set.is_empty(), set))
@@ -93,15 +89,8 @@ pub(super) fn merge(schema: Schema<'_>, live: Node, config: &Node) -> Node {
         return config.clone();
     }
     match (live, config) {
-        (Node::Map(mut live), Node::Map(config)) => {
-            for (name, value) in config.iter() {
-                let merged = match live.remove(name) {
-                    Some(present) => merge(member(schema, name), present, value),
-                    None => value.clone(),
-                };
-                live.insert(name, merged);
-            }
-            Node::Map(live)
+        (Node::Map(live), Node::Map(config)) => {
+            Node::Map(merge_maps(live, config, &|name, live, config| merge(member(schema, name), live, config)))
         }
         (Node::List(live), Node::List(config)) => {
             Node::List(merge_elements(live, config, &|index, item| step(schema, item, index), &|live, config| {
@@ -130,7 +119,7 @@ pub(super) fn remove(schema: Schema<'_>, node: &mut Node, set: &FieldSet) -> boo
                     gone.push(name.into());
                 }
             }
-            gone.iter().for_each(|name| drop(map.remove(name)));
+            map.remove_sorted(&gone);
             !map.is_empty()
         }
         Node::List(items) => {
@@ -179,23 +168,11 @@ pub(super) fn compare(schema: Schema<'_>, old: Option<&Node>, new: Option<&Node>
             &|old, new| compare(element(schema), old, new),
         )
     } else {
-        map_changes(schema, old.and_then(Node::as_map), new.and_then(Node::as_map))
+        map_changes(old.and_then(Node::as_map), new.and_then(Node::as_map), &|name, old, new| {
+            compare(member(schema, name), old, new)
+        })
     };
     (own, changes)
-}
-
-fn map_changes(schema: Schema<'_>, old: Option<&Map>, new: Option<&Map>) -> Changes {
-    let mut changes = Changes::default();
-    for (name, before) in old.into_iter().flat_map(Map::iter) {
-        let after = new.and_then(|new| new.get(name));
-        changes.put(|| PathElement::key(name), compare(member(schema, name), Some(before), after));
-    }
-    for (name, after) in new.into_iter().flat_map(Map::iter) {
-        if old.and_then(|old| old.get(name)).is_none() {
-            changes.put(|| PathElement::key(name), compare(member(schema, name), None, Some(after)));
-        }
-    }
-    changes
 }
 
 /// Makes every field that has members below it a member.

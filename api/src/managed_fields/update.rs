@@ -1,7 +1,7 @@
 //! Ownership after a create, an update or a plain patch.
 
 use super::compare::compare;
-use super::{Entry, Operation, Writer, is_reset, read, strip, write};
+use super::{Entry, FieldSet, Operation, Writer, is_reset, read, strip, write};
 use crate::object::Object;
 use crate::value::Struct;
 
@@ -87,21 +87,28 @@ fn cap(entries: &mut Vec<Entry>) {
         return;
     }
     entries.sort_by(|a, b| (a.operation, &a.time, &a.manager).cmp(&(b.operation, &b.time, &b.manager)));
-    let mut at = 0;
-    while updates(entries) > UPDATE_MANAGERS_MAX && at < entries.len() {
-        let version = entries[at].api_version.clone();
-        let older =
-            entries[..at].iter().position(|entry| entry.operation == Operation::Update && entry.api_version == version);
-        match older {
-            Some(older) if entries[at].operation == Operation::Update => {
-                let merged = entries.remove(at);
-                let bucket = &mut entries[older];
-                bucket.manager = ANCIENT.into();
-                bucket.subresource = Box::default();
-                bucket.set_fields(bucket.fields.union(&merged.fields));
-                bucket.time = merged.time;
+    let mut surplus = updates(entries) - UPDATE_MANAGERS_MAX;
+    // The entries that stay, each with those that are merged into it.
+    let mut buckets: Vec<(Entry, Vec<Entry>)> = vec![];
+    for entry in entries.drain(..) {
+        let is_older = |older: &Entry| older.operation == Operation::Update && older.api_version == entry.api_version;
+        match buckets.iter().position(|(older, _)| is_older(older)) {
+            Some(older) if surplus > 0 && entry.operation == Operation::Update => {
+                surplus -= 1;
+                buckets[older].1.push(entry);
             }
-            _ => at += 1,
+            _ => buckets.push((entry, vec![])),
         }
+    }
+    for (mut bucket, merged) in buckets {
+        if let Some(last) = merged.last() {
+            let sets: Vec<&FieldSet> = merged.iter().chain([&bucket]).map(|entry| &entry.fields).collect();
+            let fields = FieldSet::union_of(&sets);
+            bucket.set_fields(fields);
+            bucket.manager = ANCIENT.into();
+            bucket.subresource = Box::default();
+            bucket.time.clone_from(&last.time);
+        }
+        entries.push(bucket);
     }
 }

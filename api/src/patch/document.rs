@@ -7,6 +7,9 @@ use crate::json::{self, Problem, Scanner};
 
 /// Patches nest at most this deep; the deepest built-in type needs less than 30.
 pub(super) const DEPTH_MAX: usize = 200;
+/// As in the decoder: so many repeated keys are reported, each with so much of its text.
+const PROBLEMS_MAX: usize = 100;
+const KEY_BYTES: usize = 512;
 
 pub(super) fn parse(bytes: &[u8], problems: &mut Vec<Problem>) -> Result<Value, Error> {
     let text = String::from_utf8_lossy(bytes);
@@ -44,9 +47,9 @@ impl Reader<'_, '_> {
         while more {
             let key = self.scan.key()?.into_owned();
             let dot = if self.path.is_empty() { "" } else { "." };
-            self.path.push(format!("{dot}{key}"));
+            self.path.push(format!("{dot}{}", crate::size::clip(&key, KEY_BYTES)));
             let value = self.value()?;
-            if map.insert(key, value).is_some() {
+            if map.insert(key, value).is_some() && self.problems.len() < PROBLEMS_MAX {
                 self.problems.push(Problem::Duplicate(self.path.concat()));
             }
             self.path.pop();

@@ -3,12 +3,15 @@
 
 use serde_json::Value;
 
-use super::{Error, JSON_PATCH_OPERATIONS_MAX, document::DEPTH_MAX};
+use super::{Error, JSON_PATCH_OPERATIONS_MAX, document::DEPTH_MAX, over_limit};
+use crate::size::Size;
 
 /// What `copy` operations may add in total, so that a small patch cannot make a huge object.
 const COPIED_BYTES_MAX: usize = 3 * 1024 * 1024;
 /// Values that one patch may put somewhere: each is looked at, also when the same ones are moved again and again.
 const PLACED_MAX: usize = 4 * 1024 * 1024;
+/// Items that one patch may shift by adding to and removing from the middle of lists.
+const SHIFTED_MAX: usize = 50_000_000;
 
 pub(super) enum Operation {
     Add { path: String, value: Value },
@@ -51,15 +54,19 @@ fn operation(mut operation: Value) -> Result<Operation, Error> {
 }
 
 pub(super) fn apply(document: &mut Value, operations: Vec<Operation>) -> Result<(), Error> {
-    let (mut copied, mut placed) = (0, 0);
+    let (mut copied, mut placed, mut shifted) = (Size::default(), 0, 0);
     // Whatever reads, copies or frees a tree goes down it on the stack.
     let mut checked = |path: &str, value: Value| match fits(&value, path.matches('/').count(), &mut placed) {
         true => Ok(value),
-        false => {
-            Err(Error::Inapplicable(format!("a JSON patch may nest {DEPTH_MAX} deep and place {PLACED_MAX} values")))
-        }
+        false => Err(over_limit(&format!("a JSON patch may nest {DEPTH_MAX} deep and place {PLACED_MAX} values"))),
     };
     for operation in operations {
+        shifted += operation.shifts(document);
+        if shifted > SHIFTED_MAX {
+            return Err(over_limit(&format!(
+                "a JSON patch may shift {SHIFTED_MAX} list items: replace the list instead"
+            )));
+        }
         match operation {
             Operation::Add { path, value } => add(document, &path, checked(&path, value)?)?,
             Operation::Remove { path } => drop(remove(document, &path, "remove")?),
@@ -69,13 +76,9 @@ pub(super) fn apply(document: &mut Value, operations: Vec<Operation>) -> Result<
                 add(document, &path, checked(&path, value)?)?;
             }
             Operation::Copy { from, path } => {
-                let value = find(document, &from).ok_or_else(|| missing("copy", &from))?.clone();
-                copied += value.to_string().len();
-                if copied > COPIED_BYTES_MAX {
-                    return Err(Error::Inapplicable(format!(
-                        "Unable to complete the copy, the accumulated size increase of copy is {copied}, exceeding the limit {COPIED_BYTES_MAX}"
-                    )));
-                }
+                let value = find(document, &from).ok_or_else(|| missing("copy", &from))?;
+                count_copy(value, &mut copied)?;
+                let value = value.clone();
                 add(document, &path, checked(&path, value)?)?;
             }
             Operation::Test { path, value } => {
@@ -87,6 +90,38 @@ pub(super) fn apply(document: &mut Value, operations: Vec<Operation>) -> Result<
         }
     }
     Ok(())
+}
+
+impl Operation {
+    /// How many items of lists it moves aside.
+    fn shifts(&self, document: &mut Value) -> usize {
+        let mut behind = |path: &str| {
+            let (parent, last) = path.rsplit_once('/')?;
+            let length = find(document, parent)?.as_array()?.len();
+            length.checked_sub(position(last, length)?)
+        };
+        match self {
+            Self::Add { path, .. } | Self::Remove { path } | Self::Copy { path, .. } => behind(path).unwrap_or(0),
+            Self::Move { from, path } => behind(from).unwrap_or(0) + behind(path).unwrap_or(0),
+            Self::Replace { .. } | Self::Test { .. } => 0,
+        }
+    }
+}
+
+/// Adds a value to what was `copied`, and refuses it before it is cloned if that is too much.
+fn count_copy(value: &Value, copied: &mut Size) -> Result<(), Error> {
+    let text = value.to_string();
+    let size = Size::of_json(text.as_bytes());
+    copied.values += size.values;
+    copied.objects += size.objects;
+    copied.text_bytes += text.len();
+    if copied.text_bytes > COPIED_BYTES_MAX {
+        return Err(over_limit(&format!(
+            "Unable to complete the copy, the accumulated size increase of copy is {}, exceeding the limit {COPIED_BYTES_MAX}",
+            copied.text_bytes
+        )));
+    }
+    copied.check().map_err(|error| over_limit(&error))
 }
 
 /// Whether a value may stand so deep; counts what it holds.

@@ -5,9 +5,11 @@
 //! elements. Elements of lists are told apart by the merge key of the field, which is not always the key that
 //! server-side apply uses.
 
+use std::collections::HashSet;
+
 use serde_json::{Map, Value};
 
-use super::Error;
+use super::{Error, over_limit};
 use crate::schema::{FieldKind, PatchStrategy, Type};
 
 mod list;
@@ -17,7 +19,26 @@ const RETAIN_KEYS: &str = "$retainKeys";
 const DELETE_PREFIX: &str = "$deleteFromPrimitiveList/";
 const ORDER_PREFIX: &str = "$setElementOrder/";
 
+/// A patch can name one element many times, and each time the lists in it are gone through.
+const VISITS_MAX: usize = 1_000_000;
+
 type Fields = Map<String, Value>;
+
+/// How many items and keys one patch has gone through.
+#[derive(Default)]
+struct Visits(usize);
+
+impl Visits {
+    fn add(&mut self, count: usize) -> Result<(), Error> {
+        self.0 += count;
+        if self.0 > VISITS_MAX {
+            return Err(over_limit(&format!(
+                "a strategic merge patch may visit {VISITS_MAX} list items: name each item once"
+            )));
+        }
+        Ok(())
+    }
+}
 
 /// What the schema knows of a value.
 #[derive(Clone, Copy)]
@@ -56,19 +77,20 @@ impl Shape {
 }
 
 pub(super) fn apply(ty: Type, original: Fields, patch: Fields) -> Result<Fields, Error> {
-    merge_map(Shape::Struct(ty), original, patch)
+    merge_map(Shape::Struct(ty), original, patch, &mut Visits::default())
 }
 
-fn merge_map(shape: Shape, mut original: Fields, mut patch: Fields) -> Result<Fields, Error> {
+fn merge_map(shape: Shape, mut original: Fields, mut patch: Fields, visits: &mut Visits) -> Result<Fields, Error> {
     if let Some(directive) = patch.remove(DIRECTIVE) {
         return match directive.as_str() {
-            Some("replace") => merge_map(shape, Fields::new(), patch),
+            Some("replace") => merge_map(shape, Fields::new(), patch, visits),
             Some("delete") => Ok(Fields::new()),
-            Some("merge") => merge_map(shape, original, patch),
+            Some("merge") => merge_map(shape, original, patch, visits),
             _ => Err(Error::Malformed(format!("unknown patch type found: {directive} in map"))),
         };
     }
     if let Some(keys) = patch.remove(RETAIN_KEYS) {
+        visits.add(original.len())?;
         retain_keys(&mut original, &patch, &keys)?;
     }
     let orders: Vec<String> = patch.keys().filter(|key| key.starts_with(ORDER_PREFIX)).cloned().collect();
@@ -85,18 +107,24 @@ fn merge_map(shape: Shape, mut original: Fields, mut patch: Fields) -> Result<Fi
     for (key, values) in deletions {
         let Value::Array(values) = values else { return Err(Error::Malformed(format!("{key} must be a list"))) };
         if let Some(Value::Array(items)) = original.get_mut(&key[DELETE_PREFIX.len()..]) {
+            visits.add(items.len())?;
+            let values: HashSet<&Value> = values.iter().collect();
             items.retain(|item| !values.contains(item));
         }
     }
-    let before: Vec<Option<Vec<Value>>> =
-        ordered.iter().map(|(name, _)| original.get(name).and_then(Value::as_array).cloned()).collect();
+    let merge_key = |name: &str| shape.member(name).1.map_or("", |strategy| strategy.merge_key);
+    let mut before = vec![];
+    for (name, _) in &ordered {
+        let items = original.get(name).and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
+        before.push(list::positions(items, merge_key(name), visits)?);
+    }
     for (key, value) in rest {
-        merge_member(shape, &mut original, key, value)?;
+        merge_member(shape, &mut original, key, value, visits)?;
     }
     for ((name, order), before) in ordered.into_iter().zip(before) {
-        let merge_key = shape.member(&name).1.map_or("", |strategy| strategy.merge_key);
         if let Some(Value::Array(items)) = original.get_mut(&name) {
-            *items = list::arrange(std::mem::take(items), &order, &before.unwrap_or_default(), merge_key);
+            let order = list::positions(&order, merge_key(&name), visits)?;
+            *items = list::arrange(std::mem::take(items), &order, &before, merge_key(&name));
         }
     }
     Ok(original)
@@ -104,8 +132,8 @@ fn merge_map(shape: Shape, mut original: Fields, mut patch: Fields) -> Result<Fi
 
 fn retain_keys(original: &mut Fields, patch: &Fields, keys: &Value) -> Result<(), Error> {
     let malformed = || Error::Malformed("invalid patch format of retainKeys".into());
-    let keys = keys.as_array().ok_or_else(malformed)?;
-    let retained = |key: &String| keys.iter().any(|retained| retained.as_str() == Some(key));
+    let keys: HashSet<&str> = keys.as_array().ok_or_else(malformed)?.iter().filter_map(Value::as_str).collect();
+    let retained = |key: &String| keys.contains(key.as_str());
     let covered = |(key, value): (&String, &Value)| value.is_null() || key.starts_with('$') || retained(key);
     if !patch.iter().all(covered) {
         return Err(malformed());
@@ -114,7 +142,13 @@ fn retain_keys(original: &mut Fields, patch: &Fields, keys: &Value) -> Result<()
     Ok(())
 }
 
-fn merge_member(shape: Shape, original: &mut Fields, key: String, patch: Value) -> Result<(), Error> {
+fn merge_member(
+    shape: Shape,
+    original: &mut Fields,
+    key: String,
+    patch: Value,
+    visits: &mut Visits,
+) -> Result<(), Error> {
     if patch.is_null() {
         original.remove(&key);
         return Ok(());
@@ -128,7 +162,7 @@ fn merge_member(shape: Shape, original: &mut Fields, key: String, patch: Value) 
                 Some(Value::Object(present)) if !replaces => present,
                 _ => Fields::new(),
             };
-            Value::Object(merge_map(member, present, patch)?)
+            Value::Object(merge_map(member, present, patch, visits)?)
         }
         Value::Array(patch) if strategy.is_some_and(|strategy| strategy.merge) => {
             let present = match present {
@@ -136,7 +170,7 @@ fn merge_member(shape: Shape, original: &mut Fields, key: String, patch: Value) 
                 _ => vec![],
             };
             let merge_key = strategy.map_or("", |strategy| strategy.merge_key);
-            Value::Array(list::merge(member.element(), present, patch, merge_key)?)
+            Value::Array(list::merge(member.element(), present, patch, merge_key, visits)?)
         }
         other => other,
     };

@@ -12,6 +12,7 @@ use crate::schema::{Type, object_type, split_api_version};
 use crate::value::Struct;
 
 mod backward;
+mod count;
 mod decode;
 mod encode;
 mod items;
@@ -100,6 +101,17 @@ pub fn decode(bytes: &[u8]) -> Result<Object, Error> {
 pub fn decode_as(ty: Type, bytes: &[u8]) -> Result<Object, Error> {
     let Unknown { meta, raw } = open(bytes)?;
     Ok(Object { api_version: meta.api_version, kind: meta.kind, body: decode::message(ty, raw)? })
+}
+
+/// Refuses an object with too many values, without decoding it. What is malformed is left to the decoder.
+pub fn check_size(ty: Type, bytes: &[u8]) -> Result<(), crate::size::TooLarge> {
+    let mut size = crate::size::Size::default();
+    if bytes.len() > crate::size::SAFE_BYTES
+        && let Ok(Unknown { raw, .. }) = open(bytes)
+    {
+        count::message(ty, raw, 0, &mut size);
+    }
+    size.check()
 }
 
 /// Reads a bare message without envelope.

@@ -5,6 +5,9 @@
 
 use serde_json::Value;
 
+use super::pattern::Patterns;
+use super::schema::Structural;
+use super::work::Work;
 use crate::validation::{Errors, Path, Value as Shown};
 
 mod combinations;
@@ -40,8 +43,26 @@ const ROOT_WORDS: [&str; 22] = [
     "XValidations",
 ];
 
+/// Checks the schemas of one definition, which share one limit on the work that this takes.
+#[derive(Debug, Default)]
+pub struct Checker {
+    patterns: Patterns,
+    work: Work,
+}
+
+impl Checker {
+    /// Finds everything wrong with `openAPIV3Schema`, which stands at `path`.
+    pub fn check(&self, schema: &Value, has_status: bool, path: &Path<'_>, errors: &mut Errors) {
+        self.work.report(path, errors, |errors| check_with(schema, has_status, path, self, errors));
+    }
+}
+
 /// Finds everything wrong with `openAPIV3Schema`, which stands at `path`.
 pub fn check(schema: &Value, has_status: bool, path: &Path<'_>, errors: &mut Errors) {
+    Checker::default().check(schema, has_status, path, errors);
+}
+
+fn check_with(schema: &Value, has_status: bool, path: &Path<'_>, checker: &Checker, errors: &mut Errors) {
     let before = errors.len();
     if has_status {
         check_root(schema, path, errors);
@@ -52,9 +73,10 @@ pub fn check(schema: &Value, has_status: bool, path: &Path<'_>, errors: &mut Err
     // Words that are not known would only be told of twice.
     let readable = !any(schema, &|schema| words::is_unreadable(schema));
     if readable {
-        let found = shape::check(schema, path);
+        let found = shape::check(schema, path, checker);
         if found.is_empty() {
-            defaults::check(schema, false, path, errors);
+            let parsed = Structural::parse_with(schema, &checker.patterns);
+            defaults::check(&parsed, false, path, &checker.work, errors);
         }
         errors.extend(found);
     }

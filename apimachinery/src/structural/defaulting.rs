@@ -1,56 +1,55 @@
 //! Filling in what a schema promises.
 
-use super::schema::{Additional, Structural};
+use super::schema::Structural;
+use crate::size::Size;
 use crate::value::Node;
 
 /// Sets the defaults of everything that is absent below `value`. Null counts as absent where it is not allowed.
 pub fn default(schema: &Structural, value: &mut Node) {
-    if !schema.defaults_below {
+    default_within(schema, value, &mut Size::default());
+}
+
+/// The same, counting what is `added`. Defaults multiply by the items of lists, so this stops once they alone pass the limits on
+/// the size of an object, for which a write is then refused.
+pub fn default_within(schema: &Structural, value: &mut Node, added: &mut Size) {
+    if !schema.defaults_below || added.check().is_err() {
         return;
     }
     match value {
         Node::Map(map) => {
-            for (name, property) in &schema.properties {
-                if let Some(default) = &property.default
-                    && map.get(name).is_none_or(|present| *present == Node::Null && !property.nullable)
-                {
-                    map.insert(name.clone(), default.clone());
-                }
-                if property.defaults_below
-                    && let Some(member) = map.get_mut(name)
-                {
-                    self::default(property, member);
+            let mut absent = vec![];
+            for name in schema.defaulted.iter().filter(|name| map.get(name).is_none()) {
+                if let Some(default) = schema.property(name).and_then(|property| property.default.as_ref()) {
+                    added.add(default);
+                    added.text_bytes += name.len();
+                    absent.push((name.clone(), default.clone()));
                 }
             }
-            if let Additional::Of(inner) = &schema.additional {
-                for (name, member) in map.iter_mut() {
-                    if schema.properties.contains_key(name) {
-                        continue;
-                    }
-                    if *member == Node::Null
-                        && !inner.nullable
-                        && let Some(default) = &inner.default
-                    {
-                        *member = default.clone();
-                    }
-                    self::default(inner, member);
+            map.extend(absent);
+            for (name, member) in map.iter_mut() {
+                if let Some(inner) = schema.member(name) {
+                    default_member(inner, member, added);
                 }
             }
         }
         Node::List(items) => {
             let Some(inner) = schema.element() else { return };
-            for item in items {
-                if *item == Node::Null
-                    && !inner.nullable
-                    && let Some(default) = &inner.default
-                {
-                    *item = default.clone();
-                }
-                self::default(inner, item);
-            }
+            items.iter_mut().for_each(|item| default_member(inner, item, added));
         }
         _ => {}
     }
+}
+
+fn default_member(schema: &Structural, member: &mut Node, added: &mut Size) {
+    if let Some(default) = &schema.default
+        && *member == Node::Null
+        && !schema.nullable
+        && added.check().is_ok()
+    {
+        added.add(default);
+        *member = default.clone();
+    }
+    default_within(schema, member, added);
 }
 
 /// Takes out the properties that are null where that is not allowed: they count as absent. To be called after [`default`],

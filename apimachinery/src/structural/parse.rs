@@ -3,13 +3,19 @@
 use serde_json::Value;
 
 use super::formats::is_known_format;
-use super::pattern::Pattern;
+use super::pattern::Patterns;
 use super::schema::{Additional, JsonType, ListType, Rules, Structural};
 use crate::value::{Map, Node};
 
 impl Structural {
     /// Reads a schema.
     pub fn parse(schema: &Value) -> Self {
+        Self::parse_with(schema, &Patterns::default())
+    }
+
+    /// The same, with each distinct pattern compiled once.
+    pub(super) fn parse_with(schema: &Value, patterns: &Patterns) -> Self {
+        let parse = |inner: &Value| Self::parse_with(inner, patterns);
         let flag = |name: &str| schema[name].as_bool().unwrap_or(false);
         let mut parsed = Self {
             // What may be a number or a text is so whatever type stands beside it.
@@ -19,9 +25,13 @@ impl Structural {
                 .map_or(JsonType::Any, JsonType::parse),
             nullable: flag("nullable"),
             default: schema.get("default").filter(|default| !default.is_null()).map(node),
-            properties: members(schema, "properties").map(|(name, inner)| (name.into(), Self::parse(inner))).collect(),
-            additional: additional(schema),
-            items: schema.get("items").filter(|items| items.is_object()).map(|items| Box::new(Self::parse(items))),
+            properties: members(schema, "properties").map(|(name, inner)| (name.into(), parse(inner))).collect(),
+            defaulted: members(schema, "properties")
+                .filter(|(_, inner)| !inner["default"].is_null())
+                .map(|(name, _)| name.into())
+                .collect(),
+            additional: additional(schema, patterns),
+            items: schema.get("items").filter(|items| items.is_object()).map(|items| Box::new(parse(items))),
             preserve: flag("x-kubernetes-preserve-unknown-fields"),
             embedded: flag("x-kubernetes-embedded-resource"),
             int_or_string: flag("x-kubernetes-int-or-string"),
@@ -32,7 +42,7 @@ impl Structural {
             },
             list_map_keys: texts(schema, "x-kubernetes-list-map-keys").collect(),
             atomic: schema["x-kubernetes-map-type"] == "atomic",
-            rules: rules(schema),
+            rules: rules(schema, patterns),
             defaults_below: false,
         };
         parsed.defaults_below = parsed.default.is_some() || parsed.children().any(|child| child.defaults_below);
@@ -71,15 +81,15 @@ fn texts<'v>(schema: &'v Value, name: &str) -> impl Iterator<Item = Box<str>> + 
     schema.get(name).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str).map(Into::into)
 }
 
-fn additional(schema: &Value) -> Additional {
+fn additional(schema: &Value, patterns: &Patterns) -> Additional {
     match schema.get("additionalProperties") {
         Some(Value::Bool(true)) => Additional::Anything,
-        Some(inner) if inner.is_object() => Additional::Of(Box::new(Structural::parse(inner))),
+        Some(inner) if inner.is_object() => Additional::Of(Box::new(Structural::parse_with(inner, patterns))),
         _ => Additional::Nothing,
     }
 }
 
-fn rules(schema: &Value) -> Option<Box<Rules>> {
+fn rules(schema: &Value, patterns: &Patterns) -> Option<Box<Rules>> {
     const WORDS: [&str; 19] = [
         "enum",
         "format",
@@ -108,14 +118,19 @@ fn rules(schema: &Value) -> Option<Box<Rules>> {
     let bound = |name: &str, exclusive: &str| {
         schema[name].as_f64().map(|bound| (bound, schema[exclusive].as_bool().unwrap_or(false)))
     };
+    let parse = |inner: &Value| Structural::parse_with(inner, patterns);
     let nested = |name: &str| -> Vec<Structural> {
-        schema.get(name).and_then(Value::as_array).into_iter().flatten().map(Structural::parse).collect()
+        schema.get(name).and_then(Value::as_array).into_iter().flatten().map(parse).collect()
     };
     let ty = schema["type"].as_str().unwrap_or_default();
+    let variants: Vec<Node> = schema.get("enum").and_then(Value::as_array).into_iter().flatten().map(node).collect();
+    let mut size = crate::size::Size::default();
+    variants.iter().for_each(|variant| size.add(variant));
     Some(Box::new(Rules {
-        variants: schema.get("enum").and_then(Value::as_array).into_iter().flatten().map(node).collect(),
+        variants,
+        variants_cost: size.values + size.text_bytes / 64,
         format: schema["format"].as_str().filter(|format| is_known_format(ty, format)).unwrap_or_default().into(),
-        pattern: schema["pattern"].as_str().filter(|pattern| !pattern.is_empty()).map(Pattern::new),
+        pattern: schema["pattern"].as_str().filter(|pattern| !pattern.is_empty()).map(|pattern| patterns.get(pattern)),
         minimum: bound("minimum", "exclusiveMinimum"),
         maximum: bound("maximum", "exclusiveMaximum"),
         multiple_of: schema["multipleOf"].as_f64(),
@@ -126,7 +141,7 @@ fn rules(schema: &Value) -> Option<Box<Rules>> {
         all_of: nested("allOf"),
         any_of: nested("anyOf"),
         one_of: nested("oneOf"),
-        not: schema.get("not").filter(|not| not.is_object()).map(Structural::parse),
+        not: schema.get("not").filter(|not| not.is_object()).map(parse),
     }))
 }
 

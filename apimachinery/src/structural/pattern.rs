@@ -2,31 +2,110 @@
 //! themselves in Go: a brace that begins no repetition, a bracket within a class, an escaped `<` or `>`. And digits, words
 //! and spaces are those of ASCII.
 
-use std::sync::OnceLock;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 
-use regex::Regex;
+use regex::{Regex, RegexBuilder};
+
+use super::work::Work;
+
+/// The longest pattern.
+const TEXT_BYTES_MAX: usize = 16 * 1024;
+/// Sizes of the compiled form. They are tried in turn, and each try costs its size in work.
+const SIZES: [usize; 4] = [16 << 10, 128 << 10, 1 << 20, 10 << 20];
 
 /// A regular expression, compiled when first needed: most are never met by a value.
 #[derive(Debug)]
 pub(crate) struct Pattern {
     pub(crate) text: Box<str>,
-    compiled: OnceLock<Option<Regex>>,
+    /// How many characters it has with its repetitions written out. Matching takes at most so many steps a byte.
+    positions: usize,
+    compiled: OnceLock<Result<Regex, String>>,
+}
+
+/// The distinct patterns of some schemas.
+#[derive(Debug, Default)]
+pub(super) struct Patterns(RefCell<BTreeMap<Box<str>, Arc<Pattern>>>);
+
+impl Patterns {
+    pub(super) fn get(&self, text: &str) -> Arc<Pattern> {
+        let new = || Arc::new(Pattern { text: text.into(), positions: positions(text), compiled: OnceLock::new() });
+        self.0.borrow_mut().entry(text.into()).or_insert_with(new).clone()
+    }
 }
 
 impl Pattern {
-    pub(crate) fn new(text: &str) -> Self {
-        Self { text: text.into(), compiled: OnceLock::new() }
+    /// Whether the text has a match; one that cannot be compiled is matched by everything.
+    pub(super) fn matches(&self, text: &str, work: &Work) -> bool {
+        let Ok(regex) = self.compiled.get_or_init(|| compile_within(&self.text, &|_| true)) else { return true };
+        work.search(text.len().saturating_mul(self.positions), || regex.is_match(text)).unwrap_or(true)
     }
 
-    /// Whether the text has a match; one that cannot be compiled is matched by everything.
-    pub(crate) fn matches(&self, text: &str) -> bool {
-        let compiled = self.compiled.get_or_init(|| compile(&self.text).ok());
-        compiled.as_ref().is_none_or(|regex| regex.is_match(text))
+    /// Why it cannot be compiled, if it cannot.
+    pub(super) fn problem(&self, work: &Work) -> Option<&str> {
+        if self.text.len() > TEXT_BYTES_MAX {
+            return Some("the limit is 16384 bytes");
+        }
+        let compiled = self.compiled.get_or_init(|| compile_within(&self.text, &|steps| work.spend(steps)));
+        compiled.as_ref().err().map(String::as_str)
     }
 }
 
-/// Compiles a regular expression of Go's.
-pub(super) fn compile(pattern: &str) -> Result<Regex, regex::Error> {
+/// Compiles a pattern for as long as `spend` grants the work.
+fn compile_within(pattern: &str, spend: &dyn Fn(usize) -> bool) -> Result<Regex, String> {
+    // Unicode classes are large, and folding the case of one walks through all of it.
+    let classes = pattern.matches("\\p").count() + pattern.matches("\\P").count();
+    let folded = if pattern.contains("(?i") { pattern.matches(['[', '\\']).count() } else { 0 };
+    let parsing = pattern.len() * 100 + classes * 20_000 + folded * 100_000;
+    let translated = translate(pattern);
+    for size in SIZES.into_iter().take_while(|size| spend(parsing + size)) {
+        match RegexBuilder::new(&translated).size_limit(size).build() {
+            Err(regex::Error::CompiledTooBig(_)) => {}
+            compiled => {
+                return compiled
+                    .map_err(|error| error.to_string().lines().last().unwrap_or_default().trim().to_owned());
+            }
+        }
+    }
+    Err("it is too large when compiled: the limit is 10 MiB".to_owned())
+}
+
+/// Counts the characters and classes of a pattern, each as often as it can be repeated by a count.
+fn positions(pattern: &str) -> usize {
+    let (mut outer, mut sum, mut last, mut chars) = (Vec::new(), 0_usize, 0_usize, pattern.chars());
+    while let Some(first) = chars.next() {
+        match first {
+            '(' => outer.push(std::mem::take(&mut sum)),
+            ')' => (last, sum) = (sum, sum.saturating_add(outer.pop().unwrap_or(0))),
+            '{' => {
+                let bounds = chars.as_str().split(|c: char| !c.is_ascii_digit() && c != ',').next().unwrap_or_default();
+                let times = bounds.split(',').filter_map(|bound| bound.parse().ok()).max().unwrap_or(1_usize).max(1);
+                sum = sum.saturating_add(last.saturating_mul(times - 1));
+                last = last.saturating_mul(times);
+                chars.nth(bounds.len());
+            }
+            '*' | '+' | '?' | '|' | '^' | '$' => {}
+            _ => {
+                let mut in_class = first == '[';
+                if first == '\\' {
+                    chars.next();
+                }
+                while in_class && let Some(inner) = chars.next() {
+                    in_class = inner != ']';
+                    if inner == '\\' {
+                        chars.next();
+                    }
+                }
+                (last, sum) = (1, sum.saturating_add(1));
+            }
+        }
+    }
+    sum
+}
+
+/// A regular expression of Go's in the dialect at hand.
+fn translate(pattern: &str) -> String {
     let mut translated = String::with_capacity(pattern.len() + 8);
     let (mut rest, mut in_class) = (pattern, false);
     while let Some(first) = rest.chars().next() {
@@ -63,7 +142,7 @@ pub(super) fn compile(pattern: &str) -> Result<Regex, regex::Error> {
         translated.push_str(&rest[..taken]);
         rest = &rest[taken..];
     }
-    Regex::new(&translated)
+    translated
 }
 
 /// The characters that an escaped letter stands for, where it names a class.
@@ -96,6 +175,17 @@ fn is_repetition(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn compile(pattern: &str) -> Result<Regex, String> {
+        compile_within(pattern, &|_| true)
+    }
+
+    #[test]
+    fn repetitions_multiply_the_positions() {
+        for (pattern, expected) in [("^a[b-z(]*$", 2), (r"(a|\(){2,10}c", 21), ("((ab){3}){5}", 30), ("a{", 1)] {
+            assert_eq!(positions(pattern), expected, "{pattern}");
+        }
+    }
 
     #[test]
     fn patterns_mean_what_they_mean_in_go() {

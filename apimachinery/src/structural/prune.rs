@@ -2,7 +2,11 @@
 
 use super::schema::{Additional, Structural};
 use crate::schema::{FieldKind, Type, types};
+use crate::size::clip;
 use crate::value::{Map, Node};
+
+/// A path is made for every value, so only so much of it is copied.
+const PATH_BYTES: usize = 1024;
 
 /// What an embedded object has whatever its schema names.
 const ENVELOPE: [&str; 3] = ["apiVersion", "kind", "metadata"];
@@ -63,13 +67,14 @@ type Keep<'k> = &'k mut dyn FnMut(&str, &mut Node, &dyn Fn() -> String, &mut dyn
 fn retain(map: &mut Map, path: &str, dropped: &mut dyn FnMut(&str), keep: Keep<'_>) {
     let mut gone: Vec<Box<str>> = vec![];
     for (key, member) in map.iter_mut() {
-        let place = || if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") };
+        let (path, shown) = (clip(path, PATH_BYTES), clip(key, PATH_BYTES));
+        let place = || if path.is_empty() { shown.to_owned() } else { format!("{path}.{shown}") };
         if !keep(key, member, &place, dropped) {
             dropped(&place());
             gone.push(key.into());
         }
     }
-    gone.iter().for_each(|key| drop(map.remove(key)));
+    map.remove_sorted(&gone);
 }
 
 impl Structural {

@@ -1,6 +1,7 @@
 //! The shape of a value, as far as it matters at run time. Descriptions stay with the definition.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::pattern::Pattern;
 use crate::value::Node;
@@ -16,6 +17,8 @@ pub struct Structural {
     /// Whether this schema or one below has a default.
     pub(crate) defaults_below: bool,
     pub(crate) properties: BTreeMap<Box<str>, Self>,
+    /// The names of the properties that have a default.
+    pub(crate) defaulted: Box<[Box<str>]>,
     pub(crate) additional: Additional,
     pub(crate) items: Option<Box<Self>>,
     pub(crate) preserve: bool,
@@ -74,8 +77,10 @@ pub enum ListType {
 #[derive(Debug, Default)]
 pub(crate) struct Rules {
     pub(crate) variants: Vec<Node>,
+    /// The most work that comparing a value with all variants can take.
+    pub(crate) variants_cost: usize,
     pub(crate) format: Box<str>,
-    pub(crate) pattern: Option<Pattern>,
+    pub(crate) pattern: Option<Arc<Pattern>>,
     pub(crate) minimum: Option<(f64, bool)>,
     pub(crate) maximum: Option<(f64, bool)>,
     pub(crate) multiple_of: Option<f64>,

@@ -3,22 +3,44 @@
 //! On an update, a value that did not change is not looked at again (upstream's ratcheting): a schema that became
 //! stricter does not hold up changes of something else.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::formats;
 use super::schema::{JsonType, ListType, Rules, Structural};
+use super::work::Work;
 use crate::codec::json;
 use crate::meta::{self, shown};
 use crate::schema::{FieldKind, types};
 use crate::validation::{ErrorType, Errors, Path, Value, quoted};
 use crate::value::{Map, Node};
 
+/// The [`Work`] of looking at a value, of an error, and of a key in a list.
+const VALUE_STEPS: usize = 8;
+const ERROR_STEPS: usize = 100;
+const KEY_STEPS: usize = 30;
+
 /// Finds everything that is wrong with a value, unless it is what it was before.
 pub fn validate(schema: &Structural, value: &Node, old: Option<&Node>, path: &Path<'_>, errors: &mut Errors) {
-    if old == Some(value) {
+    let work = Work::default();
+    work.report(path, errors, |errors| check_value(schema, value, old, path, &work, errors));
+}
+
+pub(super) fn check_value(
+    schema: &Structural,
+    value: &Node,
+    old: Option<&Node>,
+    path: &Path<'_>,
+    work: &Work,
+    errors: &mut Errors,
+) {
+    if old == Some(value) || *value == Node::Null && schema.nullable {
         return;
     }
-    if *value == Node::Null && schema.nullable {
+    let members = value.as_map().map_or(value.items().len(), Map::len);
+    if errors.len() == Errors::MOST || !work.spend(VALUE_STEPS + members * 2) {
         return;
     }
+    let before = errors.len();
     // A value of another type is held against all the rest nevertheless.
     if !is_of_type(schema, value) {
         let (wanted, found) = (type_names(schema), json_type(value));
@@ -26,19 +48,23 @@ pub fn validate(schema: &Structural, value: &Node, old: Option<&Node>, path: &Pa
         errors.push(ErrorType::TypeInvalid, path, Some(found.into()), detail);
     }
     if let Node::List(items) = value {
-        check_items(schema, items, old.map_or(&[], Node::items), path, errors);
+        check_items(schema, items, old.map_or(&[], Node::items), path, work, errors);
     }
     if let Some(rules) = &schema.rules {
-        check_rules(rules, value, path, errors);
+        check_rules(rules, value, path, work, errors);
     }
     if let Node::Map(map) = value {
         check_embedded(schema, map, path, errors);
         let old = old.and_then(Node::as_map);
-        check_members(schema, map.iter(), &|name| old?.get(name), path, errors);
+        check_members(schema, map.iter(), &|name| old?.get(name), path, work, errors);
         if let Some(rules) = &schema.rules {
-            check_required(rules, &|name| map.get(name).is_some(), path, errors);
+            check_required(rules, &|name| map.get(name).is_some(), path, work, errors);
         }
     }
+    // Errors inside alternatives are made and dropped, so their number does not bound them.
+    work.spend(
+        errors.iter().skip(before).map(|error| ERROR_STEPS + (error.field.len() + error.detail.len()) / 4).sum(),
+    );
 }
 
 /// Finds everything that is wrong with a whole object, given its members. What every object has (metadata and the like)
@@ -49,18 +75,28 @@ pub fn validate_root<'n>(
     old: &dyn Fn(&str) -> Option<&'n Node>,
     errors: &mut Errors,
 ) {
+    let work = Work::default();
+    work.report(&Path::Root, errors, |errors| check_root(schema, members, old, &work, errors));
+}
+
+fn check_root<'n>(
+    schema: &Structural,
+    members: &[(&'n str, &'n Node)],
+    old: &dyn Fn(&str) -> Option<&'n Node>,
+    work: &Work,
+    errors: &mut Errors,
+) {
     if let Some(rules) = schema.rules.as_ref().filter(|rules| rules.are_more_than_required()) {
         let text = || Node::Str("".into());
         let known = [("apiVersion", text()), ("kind", text()), ("metadata", Node::Map(Map::default()))];
         let whole = members.iter().map(|(name, member)| (*name, (*member).clone())).chain(known).collect();
-        check_rules(rules, &Node::Map(whole), &Path::Root, errors);
+        check_rules(rules, &Node::Map(whole), &Path::Root, work, errors);
     }
-    check_members(schema, members.iter().copied(), old, &Path::Root, errors);
+    check_members(schema, members.iter().copied(), old, &Path::Root, work, errors);
     if let Some(rules) = &schema.rules {
-        let has = |name: &str| {
-            matches!(name, "apiVersion" | "kind" | "metadata") || members.iter().any(|(member, _)| *member == name)
-        };
-        check_required(rules, &has, &Path::Root, errors);
+        let names: BTreeSet<&str> = members.iter().map(|(name, _)| *name).collect();
+        let has = |name: &str| matches!(name, "apiVersion" | "kind" | "metadata") || names.contains(name);
+        check_required(rules, &has, &Path::Root, work, errors);
     }
 }
 
@@ -69,11 +105,12 @@ fn check_members<'n>(
     members: impl Iterator<Item = (&'n str, &'n Node)>,
     old: &dyn Fn(&str) -> Option<&'n Node>,
     path: &Path<'_>,
+    work: &Work,
     errors: &mut Errors,
 ) {
     for (name, member) in members {
         if let Some(inner) = schema.member(name) {
-            validate(inner, member, old(name), &path.field(name), errors);
+            check_value(inner, member, old(name), &path.field(name), work, errors);
         }
     }
 }
@@ -119,18 +156,23 @@ fn is_of_type(schema: &Structural, value: &Node) -> bool {
 }
 
 /// The rules that stand beside the type, but for which members there must be.
-fn check_rules(rules: &Rules, value: &Node, path: &Path<'_>, errors: &mut Errors) {
-    check_combinations(rules, value, path, errors);
+fn check_rules(rules: &Rules, value: &Node, path: &Path<'_>, work: &Work, errors: &mut Errors) {
+    check_combinations(rules, value, path, work, errors);
     match value {
-        Node::Str(text) => check_text(rules, text, path, errors),
+        Node::Str(text) => check_text(rules, text, path, work, errors),
         Node::Int(number) => check_number(rules, as_float(*number), value, path, errors),
         Node::Float(number) => check_number(rules, *number, value, path, errors),
         Node::List(items) => check_count(rules.items, items.len(), "items", path, errors),
         _ => {}
     }
-    if !rules.variants.is_empty() && !rules.variants.iter().any(|variant| same(variant, value)) {
+    if !rules.variants.is_empty()
+        && work.spend(rules.variants_cost)
+        && !rules.variants.iter().any(|variant| same(variant, value))
+    {
         let supported: Vec<String> = rules.variants.iter().map(shown_variant).collect();
         let detail = format!("supported values: {}", supported.join(", "));
+        let (Value::Str(text) | Value::Text(text)) = &shown(Some(value));
+        work.spend(text.len() + detail.len() + supported.len() * KEY_STEPS);
         errors.push(ErrorType::NotSupported, path, Some(shown(Some(value))), detail);
     }
     if let Node::Map(map) = value {
@@ -146,7 +188,8 @@ fn shown_variant(variant: &Node) -> String {
 }
 
 /// Members that have to be there.
-fn check_required(rules: &Rules, has: &dyn Fn(&str) -> bool, path: &Path<'_>, errors: &mut Errors) {
+fn check_required(rules: &Rules, has: &dyn Fn(&str) -> bool, path: &Path<'_>, work: &Work, errors: &mut Errors) {
+    work.spend(rules.required.len() * VALUE_STEPS);
     for name in rules.required.iter().filter(|name| !has(name)) {
         errors.required(&path.field(name), "");
     }
@@ -166,14 +209,15 @@ fn same(a: &Node, b: &Node) -> bool {
 }
 
 /// One problem of the length or the pattern is enough.
-fn check_text(rules: &Rules, text: &str, path: &Path<'_>, errors: &mut Errors) {
+fn check_text(rules: &Rules, text: &str, path: &Path<'_>, work: &Work, errors: &mut Errors) {
+    work.spend(text.len() / if rules.format.is_empty() { 16 } else { 1 });
     let length = text.chars().count();
     let (min, max) = rules.length;
     if let Some(max) = max.filter(|max| length > *max) {
         errors.too_long(path, max);
     } else if let Some(min) = min.filter(|min| length < *min) {
         errors.invalid(path, text, format!("{path} in body should be at least {min} chars long"));
-    } else if let Some(pattern) = rules.pattern.as_ref().filter(|pattern| !pattern.matches(text)) {
+    } else if let Some(pattern) = rules.pattern.as_ref().filter(|pattern| !pattern.matches(text, work)) {
         errors.invalid(path, text, format!("{path} in body should match '{}'", pattern.text));
     }
     if !formats::is_valid(&rules.format, text) {
@@ -234,37 +278,41 @@ fn check_count(
     }
 }
 
-fn check_combinations(rules: &Rules, value: &Node, path: &Path<'_>, errors: &mut Errors) {
+fn check_combinations(rules: &Rules, value: &Node, path: &Path<'_>, work: &Work, errors: &mut Errors) {
     let problems = |schema: &Structural| {
         let mut errors = Errors::new();
-        validate(schema, value, None, path, &mut errors);
+        check_value(schema, value, None, path, work, &mut errors);
         errors
     };
-    let mut choose = |schemas: &[Structural], detail: &dyn Fn(usize) -> Option<String>| {
-        let found: Vec<Errors> = schemas.iter().map(problems).collect();
-        let fitting = found.iter().filter(|errors| errors.is_empty()).count();
-        let Some(detail) = detail(fitting).filter(|_| !schemas.is_empty()) else { return };
-        errors.invalid(path, "", detail);
-        // Where none fits, it is told why the first one does not.
-        if fitting == 0 {
-            errors.extend(found.into_iter().next().unwrap_or_default());
+    // How many schemas fit, up to `enough`, and why the first one does not.
+    let try_each = |schemas: &[Structural], enough: usize| {
+        let (mut fitting, mut first) = (0, None);
+        for found in schemas.iter().map(problems) {
+            fitting += usize::from(found.is_empty());
+            first.get_or_insert(found);
+            if fitting == enough {
+                break;
+            }
         }
+        first.map(|first| (fitting, first))
     };
-    if !rules.any_of.iter().any(|schema| problems(schema).is_empty()) {
-        choose(&rules.any_of, &|_| Some(format!("\"{path}\" must validate at least one schema (anyOf)")));
+    if let Some((0, first)) = try_each(&rules.any_of, 1) {
+        errors.invalid(path, "", format!("\"{path}\" must validate at least one schema (anyOf)"));
+        errors.extend(first);
     }
-    choose(&rules.one_of, &|fitting| {
-        let found = match fitting {
-            0 => "Found none valid".to_owned(),
-            1 => return None,
-            several => format!("Found {several} valid alternatives"),
-        };
-        Some(format!("\"{path}\" must validate one and only one schema (oneOf). {found}"))
-    });
-    let all: Vec<Errors> = rules.all_of.iter().map(problems).collect();
-    if all.iter().any(|errors| !errors.is_empty()) {
-        let none = if all.iter().any(Errors::is_empty) { "" } else { ". None validated" };
-        errors.extend(all.into_iter().flatten());
+    if let Some((fitting, first)) = try_each(&rules.one_of, usize::MAX).filter(|(fitting, _)| *fitting != 1) {
+        let found =
+            if fitting == 0 { "Found none valid".to_owned() } else { format!("Found {fitting} valid alternatives") };
+        errors.invalid(path, "", format!("\"{path}\" must validate one and only one schema (oneOf). {found}"));
+        errors.extend(first.into_iter().filter(|_| fitting == 0));
+    }
+    let mut failing = 0;
+    for found in rules.all_of.iter().map(problems).filter(|found| !found.is_empty()) {
+        failing += 1;
+        errors.extend(found);
+    }
+    if failing > 0 {
+        let none = if failing < rules.all_of.len() { "" } else { ". None validated" };
         errors.invalid(path, "", format!("\"{path}\" must validate all the schemas (allOf){none}"));
     }
     if rules.not.as_ref().is_some_and(|schema| problems(schema).is_empty()) {
@@ -301,7 +349,7 @@ fn check_metadata(metadata: &Node, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_items(schema: &Structural, items: &[Node], old: &[Node], path: &Path<'_>, errors: &mut Errors) {
+fn check_items(schema: &Structural, items: &[Node], old: &[Node], path: &Path<'_>, work: &Work, errors: &mut Errors) {
     let key = |item: &Node| -> Option<Node> {
         match schema.list_type {
             ListType::Atomic => None,
@@ -313,19 +361,24 @@ fn check_items(schema: &Structural, items: &[Node], old: &[Node], path: &Path<'_
             }
         }
     };
-    let keys: Vec<Option<Node>> = items.iter().map(key).collect();
-    for (index, own) in keys.iter().enumerate() {
-        if let Some(own) = own
-            && keys[..index].iter().flatten().any(|other| other == own)
-        {
-            errors.duplicate(&path.index(index), shown(Some(own)));
+    let text = |key: &Node| {
+        let mut text = vec![];
+        json::write_node(&mut text, &FieldKind::Raw, key);
+        work.spend(KEY_STEPS + text.len());
+        text
+    };
+    let mut seen = BTreeSet::new();
+    for (index, own) in items.iter().enumerate().filter_map(|(index, item)| Some((index, key(item)?))) {
+        if !seen.insert(text(&own)) {
+            errors.duplicate(&path.index(index), shown(Some(&own)));
         }
     }
     let Some(inner) = schema.element() else { return };
     // Only elements with keys can be found again in the old list.
-    let keyed = schema.list_type == ListType::Map;
-    for (index, (item, own)) in items.iter().zip(&keys).enumerate() {
-        let before = if keyed && own.is_some() { old.iter().find(|item| key(item) == *own) } else { None };
-        validate(inner, item, before, &path.index(index), errors);
+    let old = if schema.list_type == ListType::Map { old } else { &[] };
+    let old: BTreeMap<Vec<u8>, &Node> = old.iter().rev().filter_map(|item| Some((text(&key(item)?), item))).collect();
+    for (index, item) in items.iter().enumerate() {
+        let before = if old.is_empty() { None } else { key(item).and_then(|own| old.get(&text(&own)).copied()) };
+        check_value(inner, item, before, &path.index(index), work, errors);
     }
 }

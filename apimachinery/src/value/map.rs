@@ -58,6 +58,13 @@ impl Map {
         Some(self.entries.remove(position).1)
     }
 
+    /// Removes these keys, which must be sorted, in one pass.
+    pub fn remove_sorted(&mut self, keys: &[Box<str>]) {
+        if !keys.is_empty() {
+            self.entries.retain(|(key, _)| keys.binary_search(key).is_err());
+        }
+    }
+
     /// Keeps the entries for which `keep` holds.
     pub fn retain(&mut self, mut keep: impl FnMut(&str, &Node) -> bool) {
         self.entries.retain(|(key, node)| keep(key, node));
@@ -94,9 +101,18 @@ impl Map {
 impl<K: Into<Box<str>>, V: Into<Node>> FromIterator<(K, V)> for Map {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
         let mut map = Self::default();
-        for (key, value) in entries {
-            map.insert(key, value);
-        }
+        map.extend(entries);
         map
+    }
+}
+
+/// Sorts once, where inserting one by one would move the entries each time. Of equal keys the last stays.
+impl<K: Into<Box<str>>, V: Into<Node>> Extend<(K, V)> for Map {
+    fn extend<I: IntoIterator<Item = (K, V)>>(&mut self, entries: I) {
+        let before = self.entries.len();
+        self.entries.extend(entries.into_iter().map(|(key, value)| (key.into(), value.into())));
+        if self.entries.len() > before {
+            self.settle();
+        }
     }
 }

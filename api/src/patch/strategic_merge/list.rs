@@ -1,40 +1,45 @@
 //! Merging and ordering of lists.
 
+use std::collections::{HashMap, HashSet};
+
 use serde_json::Value;
 
-use super::{DIRECTIVE, Error, Fields, Shape, merge_map};
+use super::{DIRECTIVE, Error, Fields, Shape, Visits, merge_map};
+
+/// Where in a list the first element with each key is.
+pub(super) type Positions = HashMap<Value, usize>;
 
 /// Merges `patch` into `original`; an empty merge key means a list of scalars.
 pub(super) fn merge(
     shape: Shape,
-    original: Vec<Value>,
+    mut original: Vec<Value>,
     patch: Vec<Value>,
     merge_key: &str,
+    visits: &mut Visits,
 ) -> Result<Vec<Value>, Error> {
+    let mut server = positions(&original, merge_key, visits)?;
     if merge_key.is_empty() {
-        let mut merged: Vec<Value> = original.clone();
-        for value in &patch {
-            if !merged.contains(value) {
-                merged.push(value.clone());
-            }
-        }
-        return Ok(arrange(merged, &patch, &original, merge_key));
+        let order = positions(&patch, merge_key, visits)?;
+        let is_new = |(at, value): &(usize, Value)| !server.contains_key(value) && order.get(value) == Some(at);
+        original.extend(patch.into_iter().enumerate().filter(is_new).map(|(_, value)| value));
+        return Ok(arrange(original, &order, &server, merge_key));
     }
-    let (mut kept, plain, replace) = directives(original.clone(), patch, merge_key)?;
+    let (mut kept, plain, replace) = directives(original, patch, merge_key)?;
     if replace {
         kept.clear();
+        server.clear();
     }
-    let order = plain.iter().map(|element| Value::Object(element.clone())).collect::<Vec<_>>();
-    for element in plain {
+    let (mut present, mut order) = (positions(&kept, merge_key, visits)?, Positions::new());
+    for (index, element) in plain.into_iter().enumerate() {
         let key = element.get(merge_key).cloned().ok_or_else(|| no_merge_key(&element, merge_key))?;
-        let present = kept.iter().position(|item| item.get(merge_key) == Some(&key));
-        match present.and_then(|at| kept[at].as_object_mut().map(std::mem::take).map(|item| (at, item))) {
-            Some((at, item)) => kept[at] = Value::Object(merge_map(shape, item, element)?),
+        order.entry(key.clone()).or_insert(index);
+        let at = *present.entry(key).or_insert(kept.len());
+        match kept.get_mut(at).and_then(Value::as_object_mut) {
+            Some(item) => *item = merge_map(shape, std::mem::take(item), element, visits)?,
             // Into an empty map, so that directives inside a new element take effect and vanish.
-            None => kept.push(Value::Object(merge_map(shape, Fields::new(), element)?)),
+            None => kept.push(Value::Object(merge_map(shape, Fields::new(), element, visits)?)),
         }
     }
-    let server = if replace { vec![] } else { original };
     Ok(arrange(kept, &order, &server, merge_key))
 }
 
@@ -49,7 +54,7 @@ fn directives(
     patch: Vec<Value>,
     merge_key: &str,
 ) -> Result<(Vec<Value>, Vec<Fields>, bool), Error> {
-    let (mut plain, mut replace) = (vec![], false);
+    let (mut plain, mut replace, mut deleted) = (vec![], false, HashSet::new());
     for element in patch {
         let Value::Object(element) = element else {
             return Err(Error::Malformed(format!("cannot merge {element} into a list of maps")));
@@ -58,7 +63,7 @@ fn directives(
             None => plain.push(element),
             Some(Some("delete")) => {
                 let key = element.get(merge_key).ok_or_else(|| no_merge_key(&element, merge_key))?;
-                original.retain(|item| item.get(merge_key) != Some(key));
+                deleted.insert(key.clone());
             }
             // The element may be the bare directive, or carry the directive beside its fields.
             Some(Some("replace")) => replace = true,
@@ -70,31 +75,43 @@ fn directives(
             }
         }
     }
+    original.retain(|item| item.get(merge_key).is_none_or(|key| !deleted.contains(key)));
     Ok((original, plain, replace))
 }
 
-/// Whether two elements are the same one.
-fn same(a: &Value, b: &Value, merge_key: &str) -> bool {
-    if merge_key.is_empty() { a == b } else { a.get(merge_key).is_some() && a.get(merge_key) == b.get(merge_key) }
+/// What tells an element from the others.
+fn key<'v>(item: &'v Value, merge_key: &str) -> Option<&'v Value> {
+    if merge_key.is_empty() { Some(item) } else { item.get(merge_key) }
+}
+
+pub(super) fn positions(items: &[Value], merge_key: &str, visits: &mut Visits) -> Result<Positions, Error> {
+    let mut positions = Positions::with_capacity(items.len());
+    for (at, key) in items.iter().enumerate().rev().filter_map(|(at, item)| Some((at, key(item, merge_key)?))) {
+        let bytes = key.as_str().map_or_else(|| key.to_string().len() * 16, str::len);
+        visits.add(bytes / 128)?;
+        positions.insert(key.clone(), at);
+    }
+    visits.add(items.len()).map(|()| positions)
 }
 
 /// Orders elements: those named by `order` in its order, and each other one in front of the named ones that it stood
 /// in front of on the server.
-pub(super) fn arrange(items: Vec<Value>, order: &[Value], server: &[Value], merge_key: &str) -> Vec<Value> {
-    let position = |list: &[Value], item: &Value| list.iter().position(|other| same(other, item, merge_key));
+pub(super) fn arrange(items: Vec<Value>, order: &Positions, server: &Positions, merge_key: &str) -> Vec<Value> {
+    let position = |list: &Positions, item: &Value| list.get(key(item, merge_key)?).copied();
     let (mut named, others): (Vec<Value>, Vec<Value>) =
         items.into_iter().partition(|item| position(order, item).is_some());
-    named.sort_by_key(|item| position(order, item));
+    named.sort_by_cached_key(|item| position(order, item));
     let mut arranged = Vec::with_capacity(named.len() + others.len());
-    let (mut named, mut others) = (named.into_iter().peekable(), others.into_iter().peekable());
+    let on_server = |item: Value| (position(server, &item), item);
+    let (mut named, mut others) =
+        (named.into_iter().map(on_server).peekable(), others.into_iter().map(on_server).peekable());
     while let (Some(next_named), Some(next_other)) = (named.peek(), others.peek()) {
-        let first = match (position(server, next_other), position(server, next_named)) {
+        let first = match (next_other.0, next_named.0) {
             (Some(other), Some(named)) if other < named => others.next(),
             _ => named.next(),
         };
-        arranged.extend(first);
+        arranged.extend(first.map(|(_, item)| item));
     }
-    arranged.extend(named);
-    arranged.extend(others);
+    arranged.extend(named.chain(others).map(|(_, item)| item));
     arranged
 }

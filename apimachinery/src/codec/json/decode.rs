@@ -15,6 +15,12 @@ mod open;
 const DEPTH_MAX: usize = 200;
 /// Upstream stops counting strict errors here as well.
 const PROBLEMS_MAX: usize = 100;
+/// Fields below this index are noted in a bit mask. Only a custom resource can have more.
+const LAST_BIT: u16 = 127;
+/// A problem that repeats counts once above, and each time here.
+const REPORTS_MAX: usize = 1000;
+/// The path of a problem shows so much of a key.
+const KEY_BYTES: usize = 512;
 
 /// How to read.
 #[derive(Clone, Copy, Debug, Default)]
@@ -155,6 +161,7 @@ struct Decoder<'a> {
     options: Options,
     path: Vec<Step>,
     problems: Vec<Problem>,
+    reports: usize,
 }
 
 pub(crate) fn value_name(first: u8) -> &'static str {
@@ -170,7 +177,7 @@ pub(crate) fn value_name(first: u8) -> &'static str {
 
 impl<'a> Decoder<'a> {
     fn new(text: &'a str, options: Options) -> Self {
-        Self { scan: Scanner::new(text), options, path: vec![], problems: vec![] }
+        Self { scan: Scanner::new(text), options, path: vec![], problems: vec![], reports: 0 }
     }
 
     fn demand_object(&mut self, ty: Type) -> Result<(), Error> {
@@ -184,16 +191,17 @@ impl<'a> Decoder<'a> {
     }
 
     fn fields(&mut self, ty: Type, mut meta: Option<&mut TypeMeta>) -> Result<Struct, Error> {
-        let mut fields: Vec<(u16, Node)> = Vec::with_capacity(ty.fields.len().min(8));
-        let (mut hint, mut seen, mut ordered) = (0, 0_u128, true);
         let mut more = self.scan.open(b'}')?;
+        let mut fields: Vec<(u16, Node)> = Vec::with_capacity(if more { ty.fields.len().min(8) } else { 0 });
+        let mut seen_late = std::collections::BTreeSet::new();
+        let (mut hint, mut seen, mut ordered, mut rest) = (0, 0_u128, true, vec![]);
         while more {
             let key = self.scan.key()?;
             match ty.field_near(&key, hint) {
                 Some((index, field)) => {
                     hint = index + 1;
-                    let bit = 1_u128 << index.min(127);
-                    let repeated = seen & bit != 0;
+                    let bit = 1_u128 << index.min(LAST_BIT);
+                    let repeated = if index < LAST_BIT { seen & bit != 0 } else { !seen_late.insert(index) };
                     seen |= bit;
                     if repeated {
                         self.problem(field.name, Problem::Duplicate);
@@ -205,7 +213,7 @@ impl<'a> Decoder<'a> {
                         more = self.scan.more(b'}')?;
                         continue;
                     };
-                    if repeated {
+                    if repeated && index < LAST_BIT {
                         fields.retain(|(present, _)| *present != index);
                     }
                     ordered &= fields.last().is_none_or(|(last, _)| *last < index);
@@ -215,7 +223,7 @@ impl<'a> Decoder<'a> {
                     self.envelope(&key, meta.as_deref_mut())?
                 }
                 None => match ty.rest() {
-                    Some(index) => self.rest(index, &key, &mut fields)?,
+                    Some(_) => rest.push(self.rest(&key)?),
                     None => {
                         self.problem(&key, Problem::Unknown);
                         self.scan.skip()?;
@@ -224,8 +232,16 @@ impl<'a> Decoder<'a> {
             }
             more = self.scan.more(b'}')?;
         }
+        if let Some(index) = ty.rest().filter(|_| !rest.is_empty()) {
+            self.report_repeated(&rest);
+            fields.push((index, Node::Map(Map::from_entries(rest))));
+            ordered = false;
+        }
         if !ordered {
-            fields.sort_unstable_by_key(|(index, _)| *index);
+            // Of repeated fields the last stays.
+            fields.reverse();
+            fields.sort_by_key(|(index, _)| *index);
+            fields.dedup_by_key(|(index, _)| *index);
         }
         Ok(Struct::from_fields(ty, fields))
     }
@@ -376,14 +392,15 @@ impl<'a> Decoder<'a> {
     }
 
     fn problem(&mut self, name: &str, make: fn(String) -> Problem) {
-        if !self.options.check || self.problems.len() >= PROBLEMS_MAX {
+        if !self.options.check || self.problems.len() >= PROBLEMS_MAX || self.reports >= REPORTS_MAX {
             return;
         }
+        self.reports += 1;
         let mut path = self.path_text();
         if !path.is_empty() {
             path.push('.');
         }
-        path.push_str(name);
+        path.push_str(crate::size::clip(name, KEY_BYTES));
         let problem = make(path);
         if !self.problems.contains(&problem) {
             self.problems.push(problem);
@@ -398,7 +415,7 @@ impl<'a> Decoder<'a> {
             }
             match step {
                 Step::Field(_, name) => text.push_str(name),
-                Step::Key(key) => text.push_str(key),
+                Step::Key(key) => text.push_str(crate::size::clip(key, KEY_BYTES)),
                 Step::Index(index) => text.push_str(&format!("[{index}]")),
             }
         }

@@ -9,7 +9,7 @@ use crate::schema::{FieldKind, Type, Wire};
 use crate::value::{Map, Node, Struct};
 
 /// Messages nest at most this deep; the deepest built-in type needs less than 30.
-const DEPTH_MAX: usize = 100;
+pub(super) const DEPTH_MAX: usize = 100;
 
 /// Reads a message.
 pub(super) fn message(ty: Type, bytes: &[u8]) -> Result<Struct, Error> {

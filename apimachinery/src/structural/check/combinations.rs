@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::Checker;
 use super::shape::check_pattern;
 use crate::validation::{Errors, Path};
 
@@ -44,17 +45,17 @@ fn is_either(schemas: &Value) -> bool {
 }
 
 /// Checks that the combinations of a schema say nothing of the shape.
-pub(super) fn check(schema: &Value, path: &Path<'_>, errors: &mut Errors) {
+pub(super) fn check(schema: &Value, path: &Path<'_>, checker: &Checker, errors: &mut Errors) {
     let first = &schema["allOf"][0];
     each(schema, path, &mut |word, inner, at| {
         if word != "anyOf" || !is_either(&schema["anyOf"]) {
-            check_rules(inner, std::ptr::eq(inner, first) && is_either(&first["anyOf"]), at, errors);
+            check_rules(inner, std::ptr::eq(inner, first) && is_either(&first["anyOf"]), at, checker, errors);
         }
     });
 }
 
 /// Checks one of them, and what is in it; `either` lets its `anyOf` be.
-fn check_rules(schema: &Value, either: bool, path: &Path<'_>, errors: &mut Errors) {
+fn check_rules(schema: &Value, either: bool, path: &Path<'_>, checker: &Checker, errors: &mut Errors) {
     for (word, wanted) in SHAPE {
         let given = match &schema[word] {
             Value::Null | Value::Bool(false) => false,
@@ -66,18 +67,18 @@ fn check_rules(schema: &Value, either: bool, path: &Path<'_>, errors: &mut Error
             errors.forbidden(&path.field(word), format!("must be {wanted} to be structural"));
         }
     }
-    check_pattern(schema, path, errors);
+    check_pattern(schema, path, checker, errors);
     each(schema, path, &mut |word, inner, at| {
         if word != "anyOf" || !either {
-            check_rules(inner, false, at, errors);
+            check_rules(inner, false, at, checker, errors);
         }
     });
     if schema["items"].is_object() {
-        check_rules(&schema["items"], false, &path.field("items"), errors);
+        check_rules(&schema["items"], false, &path.field("items"), checker, errors);
     }
     let properties = path.field("properties");
     for (name, inner) in schema["properties"].as_object().into_iter().flatten() {
-        check_rules(inner, false, &properties.key(name), errors);
+        check_rules(inner, false, &properties.key(name), checker, errors);
         if name == "metadata" {
             errors.forbidden(&properties.key(name), "must not be specified in a nested context");
         }
@@ -90,6 +91,9 @@ pub(super) fn check_described(schema: &Value, path: &Path<'_>, errors: &mut Erro
 }
 
 fn described(rules: &Value, shape: &Value, path: &Path<'_>, shape_path: &Path<'_>, errors: &mut Errors) {
+    if errors.len() == Errors::MOST {
+        return;
+    }
     if shape.is_null() {
         errors.required(shape_path, format!("because it is defined in {path}"));
         return;

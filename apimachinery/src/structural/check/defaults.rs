@@ -1,41 +1,37 @@
 //! Defaults have to be what the server would let in: of the right shape, with nothing in them that would be dropped.
 
-use serde_json::Value;
-
 use crate::meta::shown;
 use crate::structural::schema::Structural;
-use crate::structural::{parse, prune, validate};
+use crate::structural::{prune, validate::check_value, work::Work};
 use crate::validation::{ErrorType, Errors, FieldError, Path};
+use crate::value::Node;
 
 /// Checks the default of a schema and those below it. In the metadata of an object more may stand than its schema names.
-pub(super) fn check(schema: &Value, in_metadata: bool, path: &Path<'_>, errors: &mut Errors) {
-    let embedded = schema["x-kubernetes-embedded-resource"] == true;
-    let in_metadata = in_metadata && !embedded;
-    if !schema["default"].is_null() {
-        check_one(schema, in_metadata, &path.field("default"), errors);
+pub(super) fn check(schema: &Structural, in_metadata: bool, path: &Path<'_>, work: &Work, errors: &mut Errors) {
+    let in_metadata = in_metadata && !schema.embedded;
+    if let Some(default) = &schema.default {
+        check_one(schema, default, in_metadata, &path.field("default"), work, errors);
     }
-    if schema["items"].is_object() {
-        check(&schema["items"], in_metadata, &path.field("items"), errors);
+    if let Some(items) = schema.element() {
+        check(items, in_metadata, &path.field("items"), work, errors);
     }
     let properties = path.field("properties");
-    for (name, inner) in schema["properties"].as_object().into_iter().flatten() {
-        let in_metadata = in_metadata || embedded && name == "metadata";
-        check(inner, in_metadata, &properties.key(name), errors);
+    for (name, inner) in &schema.properties {
+        let in_metadata = in_metadata || schema.embedded && &**name == "metadata";
+        check(inner, in_metadata, &properties.key(name), work, errors);
     }
 }
 
-fn check_one(schema: &Value, in_metadata: bool, path: &Path<'_>, errors: &mut Errors) {
-    let parsed = Structural::parse(schema);
-    let value = parse::node(&schema["default"]);
+fn check_one(schema: &Structural, value: &Node, in_metadata: bool, path: &Path<'_>, work: &Work, errors: &mut Errors) {
     if !in_metadata {
         let mut pruned = value.clone();
-        prune(Some(&parsed), &mut pruned, "", &mut |_| {});
-        if pruned != value {
-            errors.invalid(path, shown(Some(&value)), "must not have unknown fields");
+        prune(Some(schema), &mut pruned, "", &mut |_| {});
+        if pruned != *value {
+            errors.invalid(path, shown(Some(value)), "must not have unknown fields");
         }
     }
     let mut found = Errors::new();
-    validate(&parsed, &value, None, &Path::Root, &mut found);
+    check_value(schema, value, None, &Path::Root, work, &mut found);
     // The texts name fields as they are called within the default. Whether elements differ is asked of objects alone.
     let found = found.into_iter().filter(|error| error.kind != ErrorType::Duplicate);
     errors.extend(found.map(|error| match &*error.field {

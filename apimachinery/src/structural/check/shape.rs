@@ -2,8 +2,7 @@
 
 use serde_json::Value;
 
-use super::{combinations, demand_type, text};
-use crate::structural::pattern;
+use super::{Checker, combinations, demand_type, text};
 use crate::validation::{Errors, Path};
 
 /// Where a schema stands, which decides how its type is demanded.
@@ -15,9 +14,9 @@ enum Place {
 }
 
 /// What is wrong with the shape, in the order of the messages.
-pub(super) fn check(schema: &Value, path: &Path<'_>) -> Errors {
+pub(super) fn check(schema: &Value, path: &Path<'_>, checker: &Checker) -> Errors {
     let mut errors = Errors::new();
-    level(schema, Place::Root, path, &mut errors);
+    level(schema, Place::Root, path, checker, &mut errors);
     combinations::check_described(schema, path, &mut errors);
     let mut sorted: Vec<_> = errors.into_iter().collect();
     sorted.sort_by_cached_key(ToString::to_string);
@@ -27,24 +26,24 @@ pub(super) fn check(schema: &Value, path: &Path<'_>) -> Errors {
 }
 
 /// One schema and all below it.
-fn level(schema: &Value, place: Place, path: &Path<'_>, errors: &mut Errors) {
+fn level(schema: &Value, place: Place, path: &Path<'_>, checker: &Checker, errors: &mut Errors) {
     check_type(schema, place, path, errors);
     check_either(schema, path, errors);
     check_object(schema, place, path, errors);
-    check_pattern(schema, path, errors);
-    combinations::check(schema, path, errors);
+    check_pattern(schema, path, checker, errors);
+    combinations::check(schema, path, checker, errors);
     if schema["items"].is_object() {
-        level(&schema["items"], Place::Items, &path.field("items"), errors);
+        level(&schema["items"], Place::Items, &path.field("items"), checker, errors);
     }
     for (name, inner) in schema["properties"].as_object().into_iter().flatten() {
-        level(inner, Place::Field, &path.field("properties").key(name), errors);
+        level(inner, Place::Field, &path.field("properties").key(name), checker, errors);
     }
     let additional = path.field("additionalProperties");
     if !schema["additionalProperties"].is_null() && place == Place::Root {
         errors.forbidden(&additional, "must not be used at the root");
     }
     if schema["additionalProperties"].is_object() {
-        level(&schema["additionalProperties"], Place::Field, &additional, errors);
+        level(&schema["additionalProperties"], Place::Field, &additional, checker, errors);
     }
 }
 
@@ -121,12 +120,10 @@ fn is_bare(metadata: &Value) -> bool {
     })
 }
 
-pub(super) fn check_pattern(schema: &Value, path: &Path<'_>, errors: &mut Errors) {
+pub(super) fn check_pattern(schema: &Value, path: &Path<'_>, checker: &Checker, errors: &mut Errors) {
     if let Some(pattern) = schema["pattern"].as_str()
-        && let Err(error) = pattern::compile(pattern)
+        && let Some(why) = checker.patterns.get(pattern).problem(&checker.work)
     {
-        let why = error.to_string();
-        let why = why.lines().last().unwrap_or_default().trim();
         let detail = format!("must be a valid regular expression, but isn't: {why}");
         errors.invalid(&path.field("pattern"), pattern, detail);
     }

@@ -140,11 +140,12 @@ fn roles(node: &Object) -> String {
             None if key == ROLE_LABEL => value.as_str().unwrap_or(""),
             None => "",
         };
-        if !role.is_empty() && !roles.contains(&role) {
+        if !role.is_empty() {
             roles.push(role);
         }
     }
     roles.sort_unstable();
+    roles.dedup();
     crate::table::list_or_none(roles)
 }
 

@@ -19,20 +19,12 @@ impl Decoder<'_> {
         Ok(value)
     }
 
-    /// Reads a member that the type has no field for, but a place: its field `index`.
-    pub(super) fn rest(&mut self, index: u16, key: &str, fields: &mut Vec<(u16, Node)>) -> Result<(), Error> {
+    /// Reads a member that the type has no field for, but a place.
+    pub(super) fn rest(&mut self, key: &str) -> Result<(Box<str>, Node), Error> {
         self.path.push(Step::Key(key.into()));
         let value = self.any()?;
         self.path.pop();
-        let position = fields.iter().position(|(present, _)| *present == index).unwrap_or_else(|| {
-            fields.push((index, Node::Map(Map::default())));
-            fields.len() - 1
-        });
-        let repeated = fields[position].1.as_map_mut().is_some_and(|map| map.insert(key, value).is_some());
-        if repeated {
-            self.problem(key, Problem::Duplicate);
-        }
-        Ok(())
+        Ok((key.into(), value))
     }
 
     fn any(&mut self) -> Result<Node, Error> {

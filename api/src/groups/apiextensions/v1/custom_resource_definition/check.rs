@@ -32,7 +32,14 @@ pub(super) fn check(definition: &Object, errors: &mut Errors) {
     check_names(definition, &spec.field("names"), errors);
     let versions = definition.body.items_at("spec.versions");
     if let Some(first) = versions.first() {
-        version::check_parts(first, &|part| is_shared(versions, part), &spec, "validation", errors);
+        version::check_parts(
+            first,
+            &|part| is_shared(versions, part),
+            &spec,
+            "validation",
+            &crate::structural::Checker::default(),
+            errors,
+        );
     }
     check_conversion(definition, &spec.field("conversion"), errors);
     check_stored(definition, &Path::Root.field("status").field("storedVersions"), errors);
@@ -183,11 +190,12 @@ fn check_versions(definition: &Object, spec: &Path<'_>, errors: &mut Errors) {
     {
         errors.required(&path.index(index).field("schema").field("openAPIV3Schema"), "");
     }
+    let checker = crate::structural::Checker::default();
     for (index, version) in versions.iter().enumerate() {
         let path = path.index(index);
         check_label(version.str_at("name"), version.str_at("name"), "", &path.field("name"), errors);
         version::check_warning(version, &path.field("deprecationWarning"), errors);
-        version::check_parts(version, &|part| !is_shared(versions, part), &path, "schema", errors);
+        version::check_parts(version, &|part| !is_shared(versions, part), &path, "schema", &checker, errors);
     }
     let name = |version: &Node| version.str_at("name").to_owned();
     if (1..versions.len()).any(|index| versions[..index].iter().any(|other| name(other) == name(&versions[index]))) {

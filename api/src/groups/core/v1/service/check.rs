@@ -140,7 +140,7 @@ fn check_policies(service: &Object, kind: &str, path: &Path<'_>, errors: &mut Er
 }
 
 fn check_ports(ports: &[Node], path: &Path<'_>, errors: &mut Errors) {
-    let mut port_names: Vec<&str> = Vec::new();
+    let mut port_names = HashSet::new();
     for (index, port) in ports.iter().enumerate() {
         let path = path.index(index);
         let name = port.str_at("name");
@@ -152,7 +152,7 @@ fn check_ports(ports: &[Node], path: &Path<'_>, errors: &mut Errors) {
             errors.duplicate(&path.field("name"), name);
         } else {
             errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
-            port_names.push(name);
+            port_names.insert(name);
         }
         let number = port.i64_at("port").unwrap_or(0);
         for problem in names::port_number(number) {

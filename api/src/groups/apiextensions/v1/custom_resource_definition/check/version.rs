@@ -38,13 +38,14 @@ pub(super) fn check_parts(
     wanted: &dyn Fn(&str) -> bool,
     path: &Path<'_>,
     schema_field: &str,
+    checker: &structural::Checker,
     errors: &mut Errors,
 ) {
     let schema = version.as_struct().map(|version| Version::new(version).schema()).unwrap_or_default();
     if wanted("schema") && schema.is_object() {
         let at = path.field(schema_field);
         let has_status = version.at("subresources.status").is_some();
-        structural::check(&schema, has_status, &at.field("openAPIV3Schema"), errors);
+        checker.check(&schema, has_status, &at.field("openAPIV3Schema"), errors);
     }
     if wanted("subresources") {
         check_scale(version, &path.field("subresources").field("scale"), errors);
@@ -99,6 +100,9 @@ fn check_columns(version: &Node, path: &Path<'_>, errors: &mut Errors) {
             errors.invalid(&path.field("format"), format, detail);
         }
         // Spelled as upstream spells it.
+        if column.str_at("jsonPath").len() > crate::json_path::BYTES_MAX {
+            errors.too_long(&path.field("JSONPath"), crate::json_path::BYTES_MAX);
+        }
         check_path(column.str_at("jsonPath"), &path.field("JSONPath"), errors);
     }
 }
