@@ -1,6 +1,6 @@
 //! A cluster role with an aggregation rule allows what the roles allow that the rule selects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use client::Key;
 use client::matching::label_selector;
@@ -36,16 +36,12 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     let Some(rule) = &view.role.aggregation_rule else { return plan };
     let name = view.role.metadata.name.clone().unwrap_or_default();
     let selectors = rule.cluster_role_selectors.iter().flatten();
-    let mut rules: Vec<PolicyRule> = Vec::new();
+    let mut others: Vec<&ClusterRole> =
+        view.roles.iter().filter(|other| other.metadata.name.as_ref() != Some(&name)).collect();
+    let (mut rules, mut seen) = (Vec::<PolicyRule>::new(), BTreeSet::new());
     for selector in selectors {
-        for other in view.roles.iter().filter(|other| other.metadata.name.as_ref() != Some(&name)) {
-            if selects(selector, other.metadata.labels.as_ref()) {
-                for rule in other.rules.iter().flatten() {
-                    if !rules.contains(rule) {
-                        rules.push(rule.clone());
-                    }
-                }
-            }
+        for other in others.extract_if(.., |other| selects(selector, other.metadata.labels.as_ref())) {
+            rules.extend(other.rules.iter().flatten().filter(|rule| seen.insert(json!(rule).to_string())).cloned());
         }
     }
     if view.role.rules.clone().unwrap_or_default() != rules {
