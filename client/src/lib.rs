@@ -12,6 +12,7 @@ mod connection;
 pub mod event_recorder;
 pub mod kube_client;
 pub mod kubeconfig;
+pub mod listener;
 pub mod masters;
 pub mod matching;
 pub mod proxy;

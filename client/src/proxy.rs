@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::listener::{Listener, Trust};
 use crate::masters::{Choice, Masters};
 
 /// kubectl gives up a handshake after 10 s.
@@ -21,28 +21,21 @@ const WAIT_FOR_MASTER: Duration = Duration::from_secs(8);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A TLS ClientHello, even with post-quantum key shares, has less than half of this.
 const FIRST_FLIGHT_BYTES_MAX: usize = 16 * 1024;
-/// A workstation's kubectl, dashboards and scripts; each costs two sockets and 16 KiB.
-const CONNECTIONS_MAX: usize = 1024;
+/// Until a master has responded. It is less than the master's limit for a handshake, so a client that stalls is not taken for a
+/// master that died.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(9);
+/// Connections that no master has responded to yet. Past this, a new one displaces the oldest.
+const PENDING_MAX: usize = 1024;
+/// More than a master keeps without authentication, so those cannot fill the proxy. Each costs two sockets and 16 KiB.
+const CONNECTIONS_MAX: usize = 8192;
 
 /// Serves `listener` until `shutdown`, or until no connection was open for `idle`.
 pub async fn run(listener: TcpListener, masters: Masters, idle: Option<Duration>, shutdown: CancellationToken) {
-    let mut connections = JoinSet::new();
-    let mut quiet_since = Instant::now();
+    let mut listener = Listener::new(listener, PENDING_MAX, CONNECTIONS_MAX);
     loop {
-        let ends = idle.filter(|_| connections.is_empty()).map(|idle| quiet_since + idle);
-        let full = connections.len() >= CONNECTIONS_MAX;
+        let ends = idle.filter(|_| listener.is_idle()).map(|idle| Instant::now() + idle);
         tokio::select! {
-            accepted = listener.accept(), if !full => match accepted {
-                Ok((client, _)) => {
-                    connections.spawn(serve(client, masters.clone()));
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "accepting a connection failed");
-                    // Out of file descriptors: wait for connections to end instead of spinning.
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                }
-            },
-            Some(_ended) = connections.join_next() => quiet_since = Instant::now(),
+            () = listener.step(|client, trust| serve(client, trust, masters.clone())) => {}
             () = until(ends) => return,
             () = shutdown.cancelled() => return,
         }
@@ -56,10 +49,7 @@ async fn until(deadline: Option<Instant>) {
     }
 }
 
-async fn serve(mut client: TcpStream, masters: Masters) {
-    if let Err(error) = client.set_nodelay(true) {
-        tracing::debug!(%error, "no TCP_NODELAY");
-    }
+async fn serve(mut client: TcpStream, trust: Trust, masters: Masters) {
     let mut first_flight = Vec::with_capacity(2048);
     let deadline = Instant::now() + WAIT_FOR_MASTER;
     loop {
@@ -67,8 +57,10 @@ async fn serve(mut client: TcpStream, masters: Masters) {
             tracing::debug!("a connection ended: no master answers");
             return;
         };
-        match begin(&mut client, &choice, &mut first_flight).await {
+        let begun = timeout(HANDSHAKE_TIMEOUT, begin(&mut client, &choice, &mut first_flight)).await;
+        match begun.unwrap_or(Begin::ClientGone) {
             Begin::Answered(mut server) => {
+                trust.grant();
                 tokio::select! {
                     _moved = copy_bidirectional(&mut client, &mut server) => {}
                     () = choice.life.cancelled() => {}

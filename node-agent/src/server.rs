@@ -11,17 +11,20 @@ mod tls;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::routing::get;
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use client::listener::{Listener, Trust};
+use hyper::service::{Service as _, service_fn};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use rustls::server::danger::ClientCertVerifier;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, ServerTls};
@@ -33,8 +36,17 @@ pub(crate) use log_reader::last_lines;
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 /// How long open requests may go on when the agent stops.
 const DRAIN_LIMIT: Duration = Duration::from_secs(2);
-/// Connections beyond this wait in the kernel's queue.
-const CONNECTIONS_MAX: usize = 512;
+/// For the first request of a connection, and with HTTP/1.1 for the headers of each request and the pause before them.
+const HEADER_LIMIT: Duration = Duration::from_secs(15);
+/// A caller without a certificate can only ask for `/healthz`.
+const ANONYMOUS_LIMIT: Duration = Duration::from_secs(30);
+/// An HTTP/2 connection is pinged after this time, and closed if no response comes in the same time.
+const PING: Duration = Duration::from_secs(30);
+const HEADER_BYTES_MAX: usize = 128 * 1024;
+/// Past this, a new connection displaces one of the address with the most.
+const UNTRUSTED_MAX: usize = 512;
+/// Connections of masters and administrators. Each master limits the streams that it opens for its users to fewer.
+const TRUSTED_MAX: usize = 16_384;
 
 /// What the handlers see.
 #[derive(Clone)]
@@ -86,42 +98,26 @@ impl Server {
     /// Serves until `shutdown`, then lets open requests end for a moment. `further` are routes beside its own.
     pub(crate) async fn run(self, api: Api, further: Router<Api>, shutdown: CancellationToken) {
         let router = router(api, further);
-        let serve = |stream| serve(stream, self.acceptor.clone(), router.clone(), shutdown.clone());
-        accept(self.listener, &shutdown, serve).await;
+        let serve = |stream, trust| serve(stream, trust, self.acceptor.clone(), router.clone(), shutdown.clone());
+        accept_with_trust(self.listener, &shutdown, serve).await;
     }
 }
 
-/// Serves connections, a limited number at a time, until `shutdown`; then lets them end for a moment.
+/// Serves the short connections of callers that are all alike, until `shutdown`; then lets them end for a moment.
 pub(crate) async fn accept<F>(listener: TcpListener, shutdown: &CancellationToken, serve: impl Fn(TcpStream) -> F)
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let mut connections = JoinSet::new();
-    loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => accepted,
-            Some(_) = connections.join_next() => continue,
-            () = shutdown.cancelled() => break,
-        };
-        match accepted {
-            Ok((stream, _)) => {
-                // What a program says bit by bit would wait for the client's acknowledgement otherwise: up to 40 ms each time.
-                if let Err(error) = stream.set_nodelay(true) {
-                    tracing::debug!(%error, "a client was gone at once");
-                    continue;
-                }
-                connections.spawn(serve(stream));
-            }
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-        }
-    }
-    let drained = async { while connections.join_next().await.is_some() {} };
-    if tokio::time::timeout(DRAIN_LIMIT, drained).await.is_err() {
-        connections.shutdown().await;
-    }
+    accept_with_trust(listener, shutdown, move |stream, _| serve(stream)).await;
+}
+
+async fn accept_with_trust<F>(port: TcpListener, shutdown: &CancellationToken, serve: impl Fn(TcpStream, Trust) -> F)
+where
+    F: Future<Output = ()> + Send + 'static,
+{
+    let mut listener = Listener::new(port, UNTRUSTED_MAX, TRUSTED_MAX);
+    while shutdown.run_until_cancelled(listener.step(&serve)).await.is_some() {}
+    listener.drain(DRAIN_LIMIT).await;
 }
 
 fn router(api: Api, further: Router<Api>) -> Router {
@@ -135,7 +131,13 @@ fn router(api: Api, further: Router<Api>) -> Router {
         .with_state(api)
 }
 
-async fn serve(stream: TcpStream, acceptor: tokio_rustls::TlsAcceptor, router: Router, shutdown: CancellationToken) {
+async fn serve(
+    stream: TcpStream,
+    trust: Trust,
+    acceptor: tokio_rustls::TlsAcceptor,
+    router: Router,
+    shutdown: CancellationToken,
+) {
     let stream = match tokio::time::timeout(HANDSHAKE_LIMIT, acceptor.accept(stream)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => return tracing::debug!(%error, "TLS handshake failed"),
@@ -143,15 +145,38 @@ async fn serve(stream: TcpStream, acceptor: tokio_rustls::TlsAcceptor, router: R
     };
     let certificates = stream.get_ref().1.peer_certificates();
     let identity = certificates.and_then(|chain| chain.first()).and_then(|first| Identity::of_certificate(first));
-    let service = match identity {
-        Some(identity) => router.layer(axum::Extension(identity)),
-        None => router,
+    if identity.as_ref().is_some_and(Identity::is_trusted) {
+        trust.grant();
+    }
+    match identity {
+        Some(identity) => requests(stream, router.layer(axum::Extension(identity)), shutdown).await,
+        None => drop(tokio::time::timeout(ANONYMOUS_LIMIT, requests(stream, router, shutdown)).await),
+    }
+}
+
+/// Serves the requests of one connection.
+async fn requests(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    router: Router,
+    shutdown: CancellationToken,
+) {
+    let (has_asked, router) = (AtomicBool::new(false), TowerToHyperService::new(router));
+    let service = service_fn(|request: http::Request<hyper::body::Incoming>| {
+        has_asked.store(true, Ordering::Relaxed);
+        router.call(request)
+    });
+    let mut builder = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_LIMIT).max_buf_size(HEADER_BYTES_MAX);
+    builder.http2().timer(TokioTimer::new()).keep_alive_interval(PING).keep_alive_timeout(PING);
+    let mut connection = std::pin::pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+    // hyper's own timer starts only when it knows the version of HTTP.
+    let silence = async {
+        tokio::time::sleep(HEADER_LIMIT).await;
+        !has_asked.load(Ordering::Relaxed)
     };
-    let builder = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
-    let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), TowerToHyperService::new(service));
-    let mut connection = std::pin::pin!(connection);
     let result = tokio::select! {
         result = connection.as_mut() => result,
+        true = silence => Err("no request in time".into()),
         () = shutdown.cancelled() => {
             connection.as_mut().graceful_shutdown();
             connection.await

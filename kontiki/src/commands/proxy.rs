@@ -26,6 +26,7 @@ pub(crate) async fn run(args: ProxyArgs) -> Result<()> {
         Err(error) => return Err(error).with_context(|| format!("cannot listen on {address}")),
     };
     save_own_process(dir)?;
+    crate::machine::use_all_descriptors();
     let stop = shutdown::on_signal();
     let masters = masters(&kubeconfig, stop.clone())?;
     let idle = (args.idle_minutes > 0).then(|| Duration::from_secs(u64::from(args.idle_minutes) * 60));

@@ -32,7 +32,7 @@ impl Identity {
         Some(Self { user, groups })
     }
 
-    fn is_trusted(&self) -> bool {
+    pub(super) fn is_trusted(&self) -> bool {
         self.user == MASTERS || self.groups.iter().any(|group| group == ADMINISTRATORS)
     }
 }

@@ -117,6 +117,11 @@ async fn certificates_decide_who_may_ask() {
     let further = Router::new().route("/exec/{namespace}/{pod}/{container}", get_route(|| async { "" }));
     let shutdown = CancellationToken::new();
     let serving = tokio::task::spawn(server.run(api, further, shutdown.clone()));
+    // More than the port keeps: they must displace each other, not the callers below.
+    let mut silent = Vec::new();
+    for _ in 0..UNTRUSTED_MAX + 8 {
+        silent.push(TcpStream::connect(address).await.unwrap());
+    }
     for (identity, path, status) in [
         (None, "/healthz", 200),
         (None, "/pods", 401),
@@ -132,8 +137,22 @@ async fn certificates_decide_who_may_ask() {
     ] {
         assert_eq!(get(address, &authority, identity, path).await, status, "{identity:?} {path}");
     }
+    let is_open = |stream: &TcpStream| stream.try_read(&mut [0]).is_err();
+    assert!(!is_open(&silent[0]) && is_open(&silent[UNTRUSTED_MAX]));
+    drop(silent);
     shutdown.cancel();
     serving.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_that_is_silent_or_stops_in_a_header_is_closed() {
+    use tokio::io::AsyncWriteExt;
+    for said in ["", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "GET / HTTP/1.1\r\nho", "GET / HTTP/1.1\r\n\r\nGET /"] {
+        let (mut client, server) = tokio::io::duplex(4096);
+        client.write_all(said.as_bytes()).await.unwrap();
+        let served = requests(server, Router::new(), CancellationToken::new());
+        tokio::time::timeout(HEADER_LIMIT * 2, served).await.expect(said);
+    }
 }
 
 #[test]

@@ -81,7 +81,7 @@ impl Relays {
         tcp.set_nonblocking(true)?;
         let mut tasks = JoinSet::new();
         tasks.spawn(relay_datagrams(Arc::new(UdpSocket::from_std(udp)?), server, self.pending.clone()));
-        tasks.spawn(relay_connections(TcpListener::from_std(tcp)?, server, self.pending.clone()));
+        tasks.spawn(relay_connections(TcpListener::from_std(tcp)?, server));
         Ok(tasks)
     }
 }
@@ -119,18 +119,14 @@ async fn relay_datagrams(socket: Arc<UdpSocket>, server: SocketAddr, pending: Ar
     }
 }
 
-async fn relay_connections(listener: TcpListener, server: SocketAddr, pending: Arc<Semaphore>) {
+async fn relay_connections(listener: TcpListener, server: SocketAddr) {
+    let mut listener = client::listener::Listener::new(listener, PENDING_MAX, PENDING_MAX);
+    let relay = move |mut client: TcpStream, _| async move {
+        let relay = async { tokio::io::copy_bidirectional(&mut client, &mut TcpStream::connect(server).await?).await };
+        drop(timeout(CONNECTION_TIMEOUT, relay).await);
+    };
     loop {
-        let Ok((mut client, _)) = listener.accept().await else {
-            tokio::time::sleep(PAUSE).await;
-            continue;
-        };
-        let Ok(permit) = pending.clone().try_acquire_owned() else { continue };
-        let relay = async move {
-            let _permit = permit;
-            tokio::io::copy_bidirectional(&mut client, &mut TcpStream::connect(server).await?).await
-        };
-        tokio::spawn(timeout(CONNECTION_TIMEOUT, relay));
+        listener.step(relay).await;
     }
 }
 
