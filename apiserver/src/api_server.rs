@@ -27,6 +27,7 @@ use crate::{
     config::Config,
     controllers::{bootstrap, crd, crd_registry},
     discovery::custom_resources::CustomResources,
+    flow_control::{FlowControl, ObjectKind},
     metrics::{ExternalCounter, Metrics},
     pipeline,
     quota::Turns,
@@ -34,7 +35,6 @@ use crate::{
         resource::Resources,
         storage::{Storage, encryption::Keyring, revocation::Certificate},
     },
-    request::max_in_flight::InFlight,
     server::{Readiness, Server},
     watch::{hubs::Hubs, quorum::Lifetime, source::SourceEvent},
 };
@@ -90,7 +90,7 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
         storage,
         keys,
         custom,
-        limits: InFlight::default(),
+        flow_control: FlowControl::new(&mut registry),
         turns: Turns::default(),
         metrics,
         registry: RwLock::new(registry),
@@ -107,6 +107,9 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
     }
     server.0.tasks.spawn(server.0.watches.clone().run(server.0.storage.store().clone()));
     server.0.tasks.spawn(follow_revocations(server.0.clone()));
+    for kind in ObjectKind::ALL {
+        server.0.tasks.spawn(crate::controllers::flow_control::follow(server.0.clone(), kind));
+    }
     server.0.tasks.spawn(bootstrap::run(server.0.clone()));
     server.0.tasks.spawn(crd_registry::follow(server.0.clone()));
     server.0.tasks.spawn(crd::run(server.0.clone()));

@@ -4,4 +4,5 @@ pub(crate) mod bootstrap;
 pub(crate) mod compaction;
 pub(crate) mod crd;
 pub(crate) mod crd_registry;
+pub(crate) mod flow_control;
 pub(crate) mod quota;

@@ -1,6 +1,7 @@
 //! One handler for each verb, subresource and non-resource path.
 
 pub(crate) mod component_statuses;
+pub(crate) mod cost;
 pub(crate) mod health;
 pub(crate) mod reviews;
 pub(crate) mod subresources;

@@ -16,6 +16,7 @@ mod config;
 mod controllers;
 mod discovery;
 mod error;
+mod flow_control;
 mod handlers;
 mod metrics;
 mod pipeline;

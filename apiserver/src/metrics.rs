@@ -13,11 +13,7 @@ use prometheus_client::{
     registry::Registry,
 };
 
-use crate::{
-    registry::storage::Storage,
-    request::{info::RequestInfo, max_in_flight::InFlight},
-    version,
-};
+use crate::{registry::storage::Storage, request::info::RequestInfo, version};
 
 mod external;
 mod text;
@@ -161,10 +157,9 @@ impl Metrics {
     }
 
     /// Takes down what is counted by looking.
-    pub(crate) fn look(&self, limits: &InFlight, storage: &Storage) {
-        let (reads, writes) = limits.taken();
+    pub(crate) fn look(&self, [reads, writes]: [usize; 2], storage: &Storage) {
         for (request_kind, taken) in [("readOnly", reads), ("mutating", writes)] {
-            self.in_flight.get_or_create(&Sort { request_kind }).set(taken);
+            self.in_flight.get_or_create(&Sort { request_kind }).set(i64::try_from(taken).unwrap_or(i64::MAX));
         }
         let view = storage.view();
         for resource in storage.resources().iter().filter(|resource| resource.kind.stored) {

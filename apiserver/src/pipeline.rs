@@ -1,13 +1,19 @@
-//! The path of every request, in this order: authentication, authorization, routing, the handler of its verb, the response
-//! headers. A write goes on in [`crate::rest::write`]. No verb names a kind.
+//! The path of every request, in this order: authentication, classification, authorization, routing, reading the body, waiting for
+//! seats ([`crate::flow_control`]), the handler of its verb, the response headers. A write goes on in [`crate::rest::write`]. No
+//! verb names a kind.
 
-use std::sync::Arc;
+use std::{
+    pin::{Pin, pin},
+    sync::Arc,
+    time::Duration,
+};
 
 use api::{kind::CREATE_ONLY, status::Status};
 use axum::{
     body::Body,
     response::{IntoResponse, Response},
 };
+use bytes::Bytes;
 use http::{Request, request::Parts};
 use tokio::time::{Instant, timeout};
 
@@ -15,19 +21,22 @@ use crate::{
     authentication::{self, impersonation},
     authorization::{Attributes, node::routes_view},
     error::Result,
-    handlers::verbs,
+    flow_control::{Cost, Ticket},
+    handlers::{cost, verbs},
     registry::resource::Resources,
     request::{
         info::RequestInfo,
         negotiation::{self, Encoding, Forms},
         route, timeout,
-        user::{Fence, MASTERS, UserInfo},
+        user::{Fence, UserInfo},
     },
     response::{headers, warnings::Warnings},
     rest::call::{Call, forbidden},
     server::Server,
 };
 
+/// As in Kubernetes, a request may spend a quarter of its time waiting for seats.
+const WAIT_FRACTION: u32 = 4;
 const REPRESENTATIONS: [&str; 5] = [
     "application/json",
     "application/yaml",
@@ -44,36 +53,86 @@ pub(crate) async fn handle(server: Arc<Server>, request: Request<Body>) -> Respo
     info.applies = negotiation::body_type(&parts.headers) == verbs::patch::APPLY;
     let known = server.storage.resources().served(&info.group, &info.version, &info.resource).is_some();
     let wishes = headers::Wishes::new(&parts, &server.config.surroundings);
-    let result = if info.is_long_running() {
-        serve(&server, info.clone(), parts, body).await
-    } else {
-        match timeout::of(parts.uri.query().unwrap_or_default()) {
-            Ok(time) => timeout(time, serve(&server, info.clone(), parts, body))
-                .await
-                .unwrap_or_else(|_| Err(timeout::exceeded())),
-            Err(error) => Err(error),
+    let stays_open = info.is_long_running();
+    let time = if stays_open { Ok(timeout::LONGEST) } else { timeout::of(parts.uri.query().unwrap_or_default()) };
+    let mut ticket = None;
+    let result = match time {
+        Ok(time) => {
+            let served = pin!(serve(&server, info.clone(), parts, body, time / WAIT_FRACTION, &mut ticket));
+            if stays_open {
+                served.await
+            } else {
+                timeout(time, served).await.unwrap_or_else(|_| Err(timeout::exceeded()))
+            }
         }
+        Err(error) => Err(error),
     };
     let response = wishes.fulfil(result.unwrap_or_else(IntoResponse::into_response));
     server.metrics.finished(&info, known || !info.is_resource, response.status().as_u16(), begin.elapsed());
-    response
+    match ticket {
+        Some(ticket) => ticket.finish(response),
+        None => response,
+    }
 }
 
-async fn serve(server: &Arc<Server>, info: RequestInfo, mut parts: Parts, body: Body) -> Result<Response> {
+/// Leaves the request's `ticket` with the caller, since it outlasts the handler and belongs to an error's response too.
+async fn serve<'a>(
+    server: &'a Arc<Server>,
+    info: RequestInfo,
+    mut parts: Parts,
+    body: Body,
+    wait: Duration,
+    ticket: &mut Option<Ticket<'a>>,
+) -> Result<Response> {
     let user = server.authenticator.authenticate(&mut parts)?;
     let user = impersonation::impersonate(&server.authorizer, user, &parts.headers)?;
-    let exempt = info.is_long_running() || user.in_group(MASTERS);
-    let place = if exempt { None } else { Some(server.limits.enter(info.verb)) };
-    if matches!(place, Some(None)) {
-        return Err(Status::too_many_requests("Too many requests, please try again later.", 1).into());
-    }
+    let ticket = ticket.insert(server.flow_control.classify(&user, &info, parts.extensions.get()));
+    ticket.open(&info)?;
     // Every node may have that view; the verbs narrow their response by the same test.
     if !routes_view::is_requested(&user, &info, &parts) {
         authorize(server, &user, &info)?;
     }
     if !info.is_resource {
-        return Ok(verbs::path(server, &info, &parts, &user).await);
+        drop(body);
+        let cost = cost::of_path(&info, authentication::is_health(&info));
+        let handler = pin!(async { Ok(verbs::path(server, &info, &parts, &user).await) });
+        return execute(ticket, &user, &info, cost, wait, handler).await;
     }
+    let Some(call) = route(server, info, parts, user)? else { return Ok(verbs::page_not_found()) };
+    let result = if call.info.is_long_running() && call.info.verb != "watch" {
+        // As in Kubernetes, a stream to a node takes no seat.
+        Box::pin(verbs::serve(&call, body)).await
+    } else {
+        let body = call.info.is_mutating().then_some(body);
+        let bytes = if let Some(body) = body { ticket.receive(body).await? } else { Bytes::new() };
+        let cost = cost::of(&call, &bytes);
+        execute(ticket, &call.user, &call.info, cost, wait, pin!(verbs::serve(&call, Body::from(bytes)))).await
+    };
+    let mut response = result.unwrap_or_else(IntoResponse::into_response);
+    call.warnings.write(response.headers_mut());
+    Ok(response)
+}
+
+/// Runs a handler once there are seats for it and memory for its response. The seats are free again when it returns.
+async fn execute(
+    ticket: &mut Ticket<'_>,
+    user: &UserInfo,
+    info: &RequestInfo,
+    cost: Cost,
+    wait: Duration,
+    handler: Pin<&mut impl Future<Output = Result<Response>>>,
+) -> Result<Response> {
+    let deadline = Instant::now() + wait;
+    ticket.reserve(cost, deadline).await?;
+    let response = {
+        let _seats = ticket.seats(user, info, cost, deadline).await?;
+        ticket.run(cost.load, handler).await.unwrap_or_else(IntoResponse::into_response)
+    };
+    ticket.measure(&response, info.is_mutating()).map(|()| response)
+}
+
+/// Finds the resource and the encoding; `None` when no such API group is served.
+fn route(server: &Arc<Server>, info: RequestInfo, parts: Parts, user: Arc<UserInfo>) -> Result<Option<Call>> {
     server.storage.store().check_sound()?;
     let resources = server.storage.resources();
     // The control plane's own writes, which alone are fenced, reach what is switched off for everybody else.
@@ -83,7 +142,7 @@ async fn serve(server: &Arc<Server>, info: RequestInfo, mut parts: Parts, body: 
         return if resources.has_group(&info.group, &info.version) {
             Err(Status::no_such_resource().into())
         } else {
-            Ok(verbs::page_not_found())
+            Ok(None)
         };
     };
     route::check(&info, resource.kind)?;
@@ -104,9 +163,7 @@ async fn serve(server: &Arc<Server>, info: RequestInfo, mut parts: Parts, body: 
     if !call.resource.kind.deprecation.is_empty() {
         call.warn(call.resource.kind.deprecation);
     }
-    let mut response = verbs::serve(&call, body).await.unwrap_or_else(IntoResponse::into_response);
-    call.warnings.write(response.headers_mut());
-    Ok(response)
+    Ok(Some(call))
 }
 
 fn authorize(server: &Server, user: &UserInfo, info: &RequestInfo) -> Result<()> {

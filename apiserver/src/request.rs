@@ -2,7 +2,6 @@
 
 pub(crate) mod body;
 pub(crate) mod info;
-pub(crate) mod max_in_flight;
 pub(crate) mod negotiation;
 pub(crate) mod options;
 pub(crate) mod route;

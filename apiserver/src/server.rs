@@ -15,10 +15,10 @@ use crate::{
     authorization::Authorizer,
     config::Config,
     discovery::custom_resources::CustomResources,
+    flow_control::FlowControl,
     metrics::Metrics,
     quota::Turns,
     registry::storage::Storage,
-    request::max_in_flight::InFlight,
     watch::{hubs::Hubs, quorum::Lifetime},
 };
 
@@ -29,7 +29,7 @@ pub(crate) struct Server {
     pub(crate) authorizer: Authorizer,
     pub(crate) keys: Arc<TokenKeys>,
     pub(crate) custom: CustomResources,
-    pub(crate) limits: InFlight,
+    pub(crate) flow_control: FlowControl,
     pub(crate) turns: Turns,
     pub(crate) metrics: Metrics,
     pub(crate) registry: RwLock<Registry>,

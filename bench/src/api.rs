@@ -107,6 +107,28 @@ impl Connection {
         }
     }
 
+    /// Sends any request, and returns the status and the body of the response.
+    ///
+    /// # Errors
+    /// When the connection breaks.
+    pub async fn send(&mut self, request: http::request::Builder, body: Bytes) -> Result<(StatusCode, Bytes)> {
+        let request = request.header(header::HOST, "kubernetes").body(Full::new(body))?;
+        let response = async {
+            self.sender.ready().await?;
+            let response = self.sender.send_request(request).await?;
+            Ok((response.status(), response.into_body().collect().await?.to_bytes()))
+        };
+        tokio::pin!(response);
+        tokio::select! {
+            biased;
+            response = &mut response => response,
+            ended = &mut self.wire => {
+                ended?;
+                response.await
+            }
+        }
+    }
+
     /// Opens a watch; its body goes on until it is dropped.
     ///
     /// # Errors

@@ -1,5 +1,7 @@
 //! Addresses and node ports of Services: chosen here, claimed in the transaction that writes the Service.
 
+use std::collections::BTreeSet;
+
 use api::{
     Node, Object,
     core::v1::service::{check_addresses, keep_allocated, needs_health_check},
@@ -101,8 +103,9 @@ fn ports(change: &Change<'_>, service: &mut Object, internal: bool) -> Result<()
     let wanted = internal && (kind == "NodePort" || (kind == "LoadBalancer" && allocate));
     let keeps = internal && matches!(kind.as_str(), "NodePort" | "LoadBalancer");
     let old = change.old.map_or(&[][..], |old| old.body.items_at("spec.ports"));
+    let old: BTreeSet<i64> = old.iter().filter_map(|port| port.i64_at("nodePort")).collect();
     let view = change.storage.view();
-    let mut used: Vec<i64> = Vec::new();
+    let mut used = BTreeSet::new();
     if service.body.items_at("spec.ports").is_empty() {
         return Ok(());
     }
@@ -111,17 +114,18 @@ fn ports(change: &Change<'_>, service: &mut Object, internal: bool) -> Result<()
     let list = list.field("ports");
     for (at, port) in service.body.list_at("spec.ports").iter_mut().enumerate() {
         let mut number = port.i64_at("nodePort").unwrap_or_default();
-        if !keeps && old.iter().any(|before| before.i64_at("nodePort") == Some(number)) {
+        if !keeps && old.contains(&number) {
             number = 0;
         }
         if wanted && number == 0 {
             let taken = |port: &i64| used.contains(port) || view.get(allocator::node_port(*port).as_bytes()).is_some();
-            number = free_port(change, taken).unwrap_or_default();
+            let full = || Status::internal("failed to allocate a nodePort: range is full");
+            number = free_port(change, taken).ok_or_else(full)?;
         }
         if keeps {
             check_port(change, number, &list.index(at).field("nodePort"), &mut errors);
         }
-        used.push(number);
+        used.insert(number);
         match number {
             0 => drop(port.remove("nodePort")),
             _ => port.set("nodePort", number),
@@ -142,11 +146,9 @@ fn health_check_port(change: &Change<'_>, service: &mut Object) -> Result<()> {
     }
     if number == 0 {
         let view = change.storage.view();
-        let own = service.body.items_at("spec.ports");
-        let taken = |port: &i64| {
-            own.iter().any(|own| own.i64_at("nodePort") == Some(*port))
-                || view.get(allocator::node_port(*port).as_bytes()).is_some()
-        };
+        let own: BTreeSet<i64> =
+            service.body.items_at("spec.ports").iter().filter_map(|own| own.i64_at("nodePort")).collect();
+        let taken = |port: &i64| own.contains(port) || view.get(allocator::node_port(*port).as_bytes()).is_some();
         number = free_port(change, taken).unwrap_or_default();
     }
     service.set("spec.healthCheckNodePort", number);

@@ -52,8 +52,11 @@ async fn act(server: Arc<Server>) {
             }
             tokio::join!(
                 masters::keep_endpoints(&writer, &server),
-                make_defaults(&writer, &server),
                 follow_client_authority(&writer, &server),
+                async {
+                    make_defaults(&writer, &server).await;
+                    flow_control::run(&writer, &server).await;
+                },
                 quota::run(&server, fence),
             );
         };

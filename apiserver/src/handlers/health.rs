@@ -30,7 +30,7 @@ pub(crate) fn path(server: &Arc<Server>, info: &RequestInfo, parts: &Parts) -> O
     let path = info.path.trim_end_matches('/');
     match path {
         "/metrics" => {
-            server.metrics.look(&server.limits, &server.storage);
+            server.metrics.look(server.flow_control.observe(), &server.storage);
             return Some(metrics::answer(&server.registry.read(), &parts.headers));
         }
         "/metrics/slis" => {
@@ -44,6 +44,11 @@ pub(crate) fn path(server: &Arc<Server>, info: &RequestInfo, parts: &Parts) -> O
         "/.well-known/openid-configuration" => {
             let uri = format!("https://{}:{}/openid/v1/jwks", server.config.advertise_address, server.config.port);
             return Some(json("application/json", &server.keys.discovery(&uri)));
+        }
+        _ if path.starts_with("/debug/") => {
+            let (query, now) = (parts.uri.query().unwrap_or_default(), server.config.surroundings.now());
+            let table = crate::flow_control::debug::dump(&server.flow_control, path, query, now)?;
+            return Some(plain(StatusCode::OK, table));
         }
         _ => {}
     }

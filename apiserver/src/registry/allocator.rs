@@ -57,7 +57,7 @@ pub(crate) fn taken(kind: &Kind, object: &Object, claims: &BTreeSet<String>, sto
     let view = storage.view();
     let mut errors = Errors::default();
     let spec = Path::Root.field("spec");
-    for claim in claims.iter().filter(|claim| view.get(claim.as_bytes()).is_some()) {
+    for claim in claims.iter().filter(|claim| view.get(claim.as_bytes()).is_some()).take(Errors::MOST) {
         let (what, value) = claim.strip_prefix(ROOT).and_then(|rest| rest.split_once('/')).unwrap_or_default();
         match what {
             "service-address" => {
@@ -66,8 +66,8 @@ pub(crate) fn taken(kind: &Kind, object: &Object, claims: &BTreeSet<String>, sto
             }
             "node-port" => {
                 let ports = object.body.items_at("spec.ports");
-                let index =
-                    ports.iter().position(|port| port.i64_at("nodePort").is_some_and(|own| own.to_string() == value));
+                let number = value.parse().ok();
+                let index = ports.iter().position(|port| number.is_some() && port.i64_at("nodePort") == number);
                 let list = spec.field("ports");
                 let port = list.index(index.unwrap_or_default());
                 let path = if index.is_some() { port.field("nodePort") } else { spec.field("healthCheckNodePort") };

@@ -11,7 +11,7 @@ use api::{
 use axum::body::Body;
 use bytes::Bytes;
 use http::HeaderMap;
-use http_body_util::{BodyExt, LengthLimitError, Limited};
+use http_body_util::{BodyExt, Limited};
 
 use crate::{
     config::MAX_BODY,
@@ -29,20 +29,42 @@ pub(crate) const ACCEPTED: [&str; 3] = ["application/json", "application/yaml", 
 const FORGOTTEN: usize = 64 * 1024 * 1024;
 
 /// Reads a body up to the limit.
-pub(crate) async fn read(mut body: Body) -> Result<Bytes> {
-    match Limited::new(&mut body, MAX_BODY).collect().await {
-        Ok(body) => Ok(body.to_bytes()),
-        Err(error) if error.is::<LengthLimitError>() => {
+pub(crate) async fn read(body: Body) -> Result<Bytes> {
+    read_counted(body, |_| Ok(())).await
+}
+
+/// The same, for as long as `count` accepts the number of bytes that have arrived.
+pub(crate) async fn read_counted(mut body: Body, mut count: impl FnMut(usize) -> Result<()>) -> Result<Bytes> {
+    // Most bodies are one piece. Several are copied together, since each may keep a whole read buffer alive.
+    let (mut only, mut joined) = (Bytes::new(), Vec::new());
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| Status::bad_request(format!("cannot read the body: {error}")))?;
+        let Some(piece) = frame.into_data().ok().filter(|piece| !piece.is_empty()) else { continue };
+        let length = only.len() + joined.len() + piece.len();
+        let counted = if length > MAX_BODY { Err(Status::too_large(MAX_BODY).into()) } else { count(length) };
+        if let Err(error) = counted {
+            drop((only, joined, piece));
             forget(body).await;
-            Err(Status::too_large(MAX_BODY).into())
+            return Err(error);
         }
-        Err(error) => Err(Status::bad_request(format!("cannot read the body: {error}")).into()),
+        if length == piece.len() {
+            only = piece;
+        } else {
+            joined.extend_from_slice(&std::mem::take(&mut only));
+            joined.extend_from_slice(&piece);
+        }
     }
+    Ok(if joined.is_empty() { only } else { joined.into() })
+}
+
+/// Refuses JSON with too many values, before any memory is spent on them.
+pub(crate) fn check_size(json: &[u8]) -> Result<()> {
+    api::size::check_json(json).map_err(|error| api::limits::too_large(&error).into())
 }
 
 /// Takes in the rest of a body. Most clients look for an answer only when they have sent everything: one whose connection ends
 /// before would never read why.
-async fn forget(body: Body) {
+pub(crate) async fn forget(body: Body) {
     let mut rest = Limited::new(body, FORGOTTEN);
     while let Some(Ok(_)) = rest.frame().await {}
 }
@@ -100,7 +122,8 @@ pub(crate) fn decode(
 /// The JSON of a YAML body.
 pub(crate) fn yaml(bytes: &[u8]) -> Result<Vec<u8>> {
     let text = std::str::from_utf8(bytes).map_err(|_| Status::bad_request("the body is not valid UTF-8"))?;
-    api::yaml::to_json(text).map_err(|error| Status::bad_request(error.to_string()).into())
+    let json = api::yaml::to_json(text).map_err(|error| Status::bad_request(error.to_string()))?;
+    check_size(&json).map(|()| json)
 }
 
 /// Decodes JSON; an absent kind or apiVersion is the expected one.
@@ -117,6 +140,7 @@ pub(crate) fn decode_json(
         ))
     })?;
     check_kind(&meta.api_version, &meta.kind, expected)?;
+    check_size(bytes)?;
     let options = json::Options { check: validation != FieldValidation::Ignore, keep_zeros: false };
     let mut decoded =
         json::decode(expected.ty, bytes, options).map_err(|error| unreadable(expected, &error.to_string()))?;
@@ -134,6 +158,7 @@ fn decode_protobuf(bytes: &[u8], expected: &Expected<'_>) -> Result<Object> {
         Status::bad_request(format!("the object provided is unrecognized (must be of type {kind}): {error}"))
     })?;
     check_kind(&meta.api_version, &meta.kind, expected)?;
+    protobuf::check_size(expected.ty, bytes).map_err(|error| api::limits::too_large(&error))?;
     let object = protobuf::decode_as(expected.ty, bytes).map_err(|error| unreadable(expected, &error.to_string()))?;
     Ok(named(object, expected))
 }

@@ -118,6 +118,11 @@ impl RequestInfo {
         })
     }
 
+    /// True for a write to a resource. Its body is read before its handler runs.
+    pub(crate) fn is_mutating(&self) -> bool {
+        self.is_resource && !matches!(self.verb, "get" | "list" | "watch") && !self.is_long_running()
+    }
+
     /// True for requests that may stay open as long as both sides like.
     pub(crate) fn is_long_running(&self) -> bool {
         self.is_resource

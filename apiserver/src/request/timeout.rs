@@ -9,7 +9,7 @@ use crate::{
     request::info::query_pairs,
 };
 
-const LONGEST: Duration = Duration::from_secs(60);
+pub(crate) const LONGEST: Duration = Duration::from_secs(60);
 
 /// The time the query allows. Zero, less than zero and too much all mean the usual time.
 pub(crate) fn of(query: &str) -> Result<Duration> {

@@ -75,7 +75,14 @@ pub(crate) fn whole(code: StatusCode, encoding: Encoding, body: Vec<u8>, request
     if body.len() < LARGE || !negotiation::accepts_gzip(request) {
         return respond(code, encoding, body.into());
     }
-    compressed(crate::response::headers::respond(code, encoding, encode::gzip(std::iter::once(body))))
+    let size = body.len();
+    sized(compressed(crate::response::headers::respond(code, encoding, encode::gzip(std::iter::once(body)))), size)
+}
+
+/// Tells flow control the size of a body that is made while it is sent.
+pub(crate) fn sized(mut response: Response, bytes: usize) -> Response {
+    response.extensions_mut().insert(crate::flow_control::ResponseSize(bytes));
+    response
 }
 
 /// Says that the body is compressed.

@@ -8,6 +8,8 @@ use parking_lot::Mutex;
 const TOTAL: usize = 4 * 1024;
 /// What is left of a text that is cut.
 const CUT: usize = 256;
+/// More texts than this have no room in the headers anyway.
+const TEXTS_MAX: usize = 1000;
 
 /// The warnings of one request.
 #[derive(Debug, Default)]
@@ -17,7 +19,7 @@ impl Warnings {
     /// Adds a text, unless it is there already.
     pub(crate) fn add(&self, text: impl Into<String>) {
         let (text, mut texts) = (text.into(), self.0.lock());
-        if !text.is_empty() && !texts.contains(&text) {
+        if !text.is_empty() && texts.len() < TEXTS_MAX && !texts.contains(&text) {
             texts.push(text);
         }
     }

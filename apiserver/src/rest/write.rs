@@ -143,12 +143,13 @@ async fn attempt(
     if live.as_ref().is_some_and(|live| revision.is_some_and(|revision| revision != live.revision)) && !overwrites {
         return Err(modified());
     }
+    let old = live.as_ref().map(|live| &live.object);
+    api::limits::check(kind.storage().grouped_kind(), &object, old).map_err(Error)?;
     prepare::distinct_owners(call, &mut object, "");
     // Ownership counts what the client sent, before the server adds anything of its own.
     if !owned {
         field_manager::update(call, live.as_ref(), &mut object, options);
     }
-    let old = live.as_ref().map(|live| &live.object);
     let operation = if old.is_some() { Operation::Update } else { Operation::Create };
     let change = call.change(name, operation, old);
     let within = within(call, old).await?;

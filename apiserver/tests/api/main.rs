@@ -14,6 +14,7 @@ mod deletion;
 mod dry_run;
 mod encryption_at_rest;
 mod field_validation;
+mod flow_control;
 mod generate_name;
 mod harness;
 mod health;

@@ -12,6 +12,7 @@ mod disk_errors;
 mod disk_full;
 mod drain;
 mod egress;
+mod expensive_bodies;
 mod failover;
 mod formats;
 mod kube_apiserver;

@@ -4,6 +4,7 @@ mod chaos_clock;
 mod chaos_cuts;
 mod chaos_limits;
 mod chaos_together;
+mod fairness;
 mod leader_losses;
 mod lost_nodes;
 mod rotation;

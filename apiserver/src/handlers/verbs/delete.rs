@@ -52,7 +52,7 @@ pub(crate) async fn options(call: &Call, body: Body) -> Result<DeleteOptions> {
     }
     let media = negotiation::body_media(&call.parts.headers);
     let json = match media.ok_or_else(|| Status::unsupported_media_type(&body::ACCEPTED))? {
-        MediaType::Json => bytes.to_vec(),
+        MediaType::Json => body::check_size(&bytes).map(|()| bytes.to_vec())?,
         MediaType::Yaml => body::yaml(&bytes)?,
         MediaType::Protobuf => {
             let object = api::protobuf::decode(&bytes).map_err(|error| Status::bad_request(error.to_string()))?;

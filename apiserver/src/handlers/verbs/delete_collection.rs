@@ -12,7 +12,7 @@ use crate::{
     request::options::{DeleteOptions, ListOptions},
     response::{
         encode::{self, Show},
-        headers::respond,
+        headers::{respond, sized},
     },
     rest::call::Call,
 };
@@ -27,8 +27,9 @@ pub(super) async fn delete_collection(call: &Call, body: Body) -> Result<Respons
     for some in page.objects.chunks(AT_ONCE) {
         try_join_all(some.iter().map(|object| one(call, object, &options))).await?;
     }
+    let size = page.bytes();
     let (body, _) = encode::list(&call.resource, page, call.encoding, Show::default(), false).await?;
-    Ok(respond(StatusCode::OK, call.encoding, body))
+    Ok(sized(respond(StatusCode::OK, call.encoding, body), size))
 }
 
 async fn one(call: &Call, object: &StoredObject, options: &DeleteOptions) -> Result<()> {

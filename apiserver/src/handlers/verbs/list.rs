@@ -20,9 +20,11 @@ pub(super) async fn list(call: &Call) -> Result<Response> {
     let selection = Selection::parse(&call.resource, &options)?;
     let (storage, resource) = (&call.server.storage, &call.resource);
     let gzip = negotiation::accepts_gzip(&call.parts.headers);
+    let size;
     let (body, compressed) =
         if selection.is_everything() && !resource.encrypted && encode::is_copied(resource, call.encoding) {
             let rows = storage.rows(resource, call.namespace(), &options).await?;
+            size = rows.rows.iter().map(|row| row.value.len()).sum();
             let raw = |row: &store::mvccpb::KeyValue| Raw::of(&row.value, row.mod_revision);
             match rows.rows.iter().map(raw).collect::<Option<Vec<_>>>() {
                 Some(items) => encode::copied(resource, &rows.about, items, call.encoding, gzip).await?,
@@ -30,8 +32,9 @@ pub(super) async fn list(call: &Call) -> Result<Response> {
             }
         } else {
             let page = storage.list(resource, call.namespace(), &options, &selection).await?;
+            size = page.bytes();
             encode::list(resource, page, call.encoding, show, gzip).await?
         };
-    let response = respond(StatusCode::OK, call.encoding, body);
+    let response = headers::sized(respond(StatusCode::OK, call.encoding, body), size);
     Ok(if compressed { headers::compressed(response) } else { response })
 }

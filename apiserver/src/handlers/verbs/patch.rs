@@ -72,6 +72,7 @@ pub(crate) fn apply_to(
     apply: Apply,
     options: &WriteOptions,
 ) -> Result<Object> {
+    body::check_size(bytes)?;
     let mut decoded = apply(object, bytes).map_err(|error| refused(&error, bytes))?;
     decoded.forgive(call.resource.kind.retired);
     let Decoded { object: mut patched, problems } = decoded;

@@ -12,7 +12,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     error::Result,
-    handlers::websocket,
+    flow_control::{Cost, Owner, Reader, connections::Connection},
+    handlers::{cost, websocket},
     metrics::Open,
     registry::{
         resource::Resource,
@@ -39,9 +40,11 @@ const SECONDS_MAX: u64 = 365 * 24 * 3600;
 const BOOKMARKS: Duration = Duration::from_secs(60);
 /// A last bookmark shortly before the end saves the client a list.
 const BEFORE_END: Duration = Duration::from_secs(2);
-/// Initial events leave in pieces of about this size.
-const PIECE: usize = 256 * 1024;
+/// About what an event adds to its object.
+const FRAMING: usize = 96;
 const INITIAL_PAGE: usize = 500;
+/// A page of large objects has fewer of them.
+const INITIAL_PAGE_BYTES: usize = 1 << 20;
 
 pub(super) async fn watch(call: &Call) -> Result<Response> {
     let mut options = ListOptions::parse(call.query(), true)?;
@@ -76,7 +79,11 @@ pub(super) async fn watch(call: &Call) -> Result<Response> {
         selection,
         encoding: call.encoding,
         show,
-        stage: if initial { Stage::Initial { start, next: String::new() } } else { Stage::Live },
+        stage: if initial {
+            Stage::Initial { start, next: String::new(), pages: Pages::of(call, options.clone()) }
+        } else {
+            Stage::Live
+        },
         // Who takes no bookmarks gets none at the end of what is there already either.
         streamed: streamed && options.bookmarks,
         bookmarks: options.bookmarks.then_some(bookmarks),
@@ -108,9 +115,27 @@ enum Stage {
     Initial {
         start: i64,
         next: String,
+        pages: Pages,
     },
     Live,
     Ended,
+}
+
+/// How the initial events are made.
+#[derive(Clone)]
+struct Pages {
+    objects: usize,
+    cost: Cost,
+    reader: Reader,
+}
+
+impl Pages {
+    fn of(call: &Call, options: ListOptions) -> Self {
+        let objects = (INITIAL_PAGE_BYTES / cost::collection(call).1.max(1)).clamp(1, INITIAL_PAGE);
+        let connection = call.parts.extensions.get::<Arc<Connection>>().cloned();
+        let cost = cost::of_list(call, &ListOptions { limit: objects, ..options });
+        Self { objects, cost, reader: Reader { owner: Owner::of(&call.user), connection } }
+    }
 }
 
 struct Watcher {
@@ -138,9 +163,10 @@ impl Watcher {
         loop {
             let bytes = match &mut self.stage {
                 Stage::Ended => return None,
-                Stage::Initial { start, next } => {
-                    let (start, next) = (*start, std::mem::take(next));
-                    self.initial(start, next).await
+                Stage::Initial { start, next, pages } => {
+                    let (start, next, pages) = (*start, std::mem::take(next), pages.clone());
+                    let (server, reader, cost) = (self.server.clone(), pages.reader.clone(), pages.cost);
+                    Box::pin(server.flow_control.initial_events(reader, cost, self.initial(start, next, pages))).await
                 }
                 Stage::Live => self.live().await,
             };
@@ -156,11 +182,11 @@ impl Watcher {
     }
 
     /// What is there already, page by page at one revision.
-    async fn initial(&mut self, start: i64, next: String) -> Result<Bytes> {
+    async fn initial(&mut self, start: i64, next: String, pages: Pages) -> Result<Bytes> {
         let token = ContinueToken { revision: Some(start), start: next };
-        let options = ListOptions { limit: INITIAL_PAGE, continue_token: token.encode(), ..ListOptions::default() };
+        let options = ListOptions { limit: pages.objects, continue_token: token.encode(), ..ListOptions::default() };
         let page = self.server.storage.list(&self.resource, &self.namespace, &options, &self.selection).await?;
-        let mut out = Vec::with_capacity(PIECE);
+        let mut out = Vec::with_capacity(page.bytes() + page.objects.len() * FRAMING);
         for object in &page.objects {
             let revision = object.revision();
             let frame = frame::frame(Meaning::Added, object, revision, &self.resource, self.encoding, self.show)?;
@@ -173,7 +199,7 @@ impl Watcher {
             }
         } else {
             let next = ContinueToken::decode(&page.about.next).map_err(Status::internal)?.start;
-            self.stage = Stage::Initial { start, next };
+            self.stage = Stage::Initial { start, next, pages };
         }
         Ok(out.into())
     }

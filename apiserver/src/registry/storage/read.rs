@@ -21,6 +21,9 @@ use crate::{
 /// How long a read waits for a revision that is not there yet.
 const FUTURE: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(50);
+/// A selector is tried on every object of a list, and on every event of a watch.
+const SELECTOR_TERMS_MAX: usize = 100;
+const SELECTOR_VALUES_MAX: usize = 2000;
 
 /// Which objects of a collection are meant.
 #[derive(Debug, Default)]
@@ -35,7 +38,14 @@ impl Selection {
     /// Reads the selectors of a request.
     pub(crate) fn parse(resource: &Resource, options: &ListOptions) -> Result<Self> {
         let bad = |error: api::selector::SelectorError| Error::from(Status::bad_request(error.to_string()));
+        let terms = |text: &str| text.matches(',').count() + 1;
+        if terms(&options.label_selector) > SELECTOR_VALUES_MAX || terms(&options.field_selector) > SELECTOR_TERMS_MAX {
+            return Err(selector_too_long());
+        }
         let labels = LabelSelector::parse(&options.label_selector).map_err(bad)?;
+        if labels.requirements().len() > SELECTOR_TERMS_MAX {
+            return Err(selector_too_long());
+        }
         let fields = FieldSelector::parse(&options.field_selector).map_err(bad)?;
         let filter = FieldFilter::new(resource.kind, &fields).map_err(bad)?;
         let text = if options.label_selector.is_empty() && options.field_selector.is_empty() {
@@ -68,6 +78,11 @@ impl Selection {
     }
 }
 
+fn selector_too_long() -> Error {
+    let limit = format!("the limit is {SELECTOR_TERMS_MAX} requirements and {SELECTOR_VALUES_MAX} values");
+    Status::bad_request(format!("the selector is too long: {limit}")).into()
+}
+
 /// What is to be said of a part of a collection.
 pub(crate) struct About {
     /// The revision the collection has.
@@ -84,6 +99,13 @@ pub(crate) struct Page {
     pub about: About,
     /// The objects that are meant, in the order of their keys.
     pub objects: Vec<StoredObject>,
+}
+
+impl Page {
+    /// The size of its objects.
+    pub(crate) fn bytes(&self) -> usize {
+        self.objects.iter().map(|object| object.json().len()).sum()
+    }
 }
 
 /// A part of a collection as it is stored.

@@ -28,6 +28,8 @@ const KEPT: usize = 64 * 1024;
 static ROOM: Semaphore = Semaphore::const_new(KEPT);
 /// Pieces of one list that are made at once. Whoever waits for a long list has nothing of it before all of it is made.
 const TOGETHER: usize = 4;
+/// Pieces of all long lists that wait for a request thread at once. Other requests wait behind no more than these.
+static MAKING: Semaphore = Semaphore::const_new(2 * TOGETHER);
 
 /// What an object is sent as.
 struct Form {
@@ -78,7 +80,14 @@ pub(super) async fn list<T: Element + Send + Sync + 'static>(
     let count = items.pieces.len();
     let make = |number| {
         let items = items.clone();
-        tokio::spawn(async move { items.piece(number) })
+        tokio::spawn(async move {
+            if count == 1 {
+                return items.piece(number);
+            }
+            let _turn = MAKING.acquire().await;
+            tokio::task::yield_now().await;
+            items.piece(number)
+        })
     };
     let mut made = futures_util::stream::iter(0..count).map(make).buffered(TOGETHER);
     let (mut size, mut kept, mut number) = (0, Vec::new(), 0);

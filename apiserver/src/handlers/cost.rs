@@ -1,0 +1,96 @@
+//! Estimates what a request will cost before it runs, for flow control.
+
+use crate::{
+    flow_control::{Cost, Load},
+    request::{
+        info::RequestInfo,
+        negotiation::{self, MediaType},
+        options::ListOptions,
+    },
+    response::encode,
+    rest::call::Call,
+};
+
+/// A write takes milliseconds from this size of its body or its object on.
+const HEAVY_WRITE: usize = 64 * 1024;
+/// So does a list that has to look into so many bytes.
+const HEAVY_LIST: usize = 512 * 1024;
+/// What an object counts as in a list that only copies it.
+const COPIED_OBJECT: usize = 64;
+/// The objects whose size stands for that of a collection's objects.
+const SAMPLE: usize = 8;
+const CHEAP: Cost = Cost { bytes: 0, response_bytes: 0, load: Load::Unknown };
+
+/// Of a path that is no resource.
+pub(crate) fn of_path(info: &RequestInfo, is_health: bool) -> Cost {
+    match is_health {
+        true => Cost { load: Load::Trivial, ..CHEAP },
+        false if info.path.starts_with("/openapi/") => Cost { load: Load::Heavy, ..CHEAP },
+        false => CHEAP,
+    }
+}
+
+/// Of a request for a resource with this body.
+pub(crate) fn of(call: &Call, body: &[u8]) -> Cost {
+    match call.info.verb {
+        "list" | "deletecollection" => {
+            ListOptions::parse(call.query(), false).map_or(CHEAP, |options| of_list(call, &options))
+        }
+        _ if call.info.is_mutating() => {
+            let bytes = body.len().max(stored_bytes(call));
+            let heavy = bytes > HEAVY_WRITE || may_have_aliases(call, body);
+            let load = match heavy {
+                true => Load::Heavy,
+                // The small writes of this master's own controllers.
+                false if call.fence().is_some() => Load::Trivial,
+                false => Load::Unknown,
+            };
+            Cost { bytes, response_bytes: 0, load }
+        }
+        _ => CHEAP,
+    }
+}
+
+/// Of one page of a list, or of a watch's initial events.
+pub(crate) fn of_list(call: &Call, options: &ListOptions) -> Cost {
+    let (count, average) = collection(call);
+    let selects = !options.label_selector.is_empty() || !options.field_selector.is_empty();
+    let returned = if options.limit == 0 { count } else { count.min(options.limit) };
+    let scanned = if selects { count } else { returned };
+    let copies = call.info.verb == "list"
+        && !selects
+        && !call.resource.encrypted
+        && encode::is_copied(&call.resource, call.encoding);
+    let work = scanned * if copies { COPIED_OBJECT } else { average };
+    let load = if work > HEAVY_LIST { Load::Heavy } else { Load::Unknown };
+    Cost { bytes: scanned * average, response_bytes: returned * average, load }
+}
+
+/// How many objects a list goes through, and their average size.
+pub(crate) fn collection(call: &Call) -> (usize, usize) {
+    let kind = call.resource.kind;
+    let is_one = !call.info.name.is_empty() && (!kind.is_namespaced() || !call.namespace().is_empty());
+    if is_one || !kind.stored {
+        return (0, 0);
+    }
+    let sample = call.server.storage.view().prefix(call.resource.prefix(call.namespace()).as_bytes(), b"", SAMPLE, 0);
+    sample.map_or((0, 0), |sample| {
+        let bytes: usize = sample.kvs.iter().map(|row| row.value.len()).sum();
+        (sample.kvs.len() + sample.remaining, bytes / sample.kvs.len().max(1))
+    })
+}
+
+/// A small patch of a large object costs as much as writing all of it.
+fn stored_bytes(call: &Call) -> usize {
+    if call.info.name.is_empty() || call.info.verb == "update" && call.subresource.is_none() {
+        return 0;
+    }
+    let key = call.resource.key(call.namespace(), &call.info.name);
+    call.server.storage.view().get(key.as_bytes()).map_or(0, |row| row.value.len())
+}
+
+fn may_have_aliases(call: &Call, body: &[u8]) -> bool {
+    body.contains(&b'&')
+        && body.contains(&b'*')
+        && (call.info.applies || negotiation::body_media(&call.parts.headers) == Some(MediaType::Yaml))
+}
