@@ -1,9 +1,10 @@
 //! Objects whose owners are gone go too.
 //!
 //! Background: an object all of whose owners are gone is deleted. Foreground: an object that waits for its dependents
-//! has them deleted first. Orphan: the dependents forget the owner. Owners are matched by uid, and that one is gone is
+//! has them deleted first. Orphan: the dependents forget the owner. A cycle of waiting owners is broken. Owners are matched by uid, and that one is gone is
 //! confirmed by the store before anything is deleted for it.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use apimachinery::stored::OwnerReference;
@@ -171,6 +172,13 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
         owners: &owners,
         dependents: &dependents,
     });
+    if finalizers.iter().any(|name| name == FOREGROUND) && waits_for_itself(caches, &header.uid) {
+        // Owners in a cycle would wait for each other for ever: this one stops holding up its own.
+        let unblocked =
+            header.owner_references.iter().map(|owner| OwnerReference { block_owner_deletion: false, ..owner.clone() });
+        plan = Plan::default();
+        plan.act(owners_patch(&item.resource, &object, unblocked.collect::<Vec<_>>().iter()));
+    }
     if !header.deleting && owners.iter().any(|(_, owner)| *owner == Owner::Unknown) {
         plan.wake(LOOK_AGAIN);
     }
@@ -191,6 +199,26 @@ fn owner(caches: &Caches, namespace: &str, reference: &OwnerReference) -> Owner 
         }
         Some(_) => Owner::Solid,
     }
+}
+
+/// Whether the object is among the Terminating dependents that block its foreground deletion, directly or through others.
+fn waits_for_itself(caches: &Caches, uid: &str) -> bool {
+    let (mut open, mut seen) = (vec![Box::<str>::from(uid)], BTreeSet::new());
+    while let Some(owner) = open.pop() {
+        for (_, dependent) in dependents(caches, &owner) {
+            let header = dependent.object.header();
+            if !header.deleting || !blocks(&dependent, &owner) {
+                continue;
+            }
+            if *header.uid == *uid {
+                return true;
+            }
+            if finalizers(&dependent).iter().any(|name| name == FOREGROUND) && seen.insert(header.uid.clone()) {
+                open.push(header.uid.clone());
+            }
+        }
+    }
+    false
 }
 
 fn dependents(caches: &Caches, uid: &str) -> Vec<(Resource, Cached)> {
@@ -237,14 +265,16 @@ fn woken(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
         None => true,
         Some(after) => after.object.header().deleting && changed,
     };
-    if !leaves {
-        return;
-    }
     for entry in occurrence.both() {
-        for (resource, dependent) in dependents(occurrence.caches, &entry.object.header().uid) {
-            wake(Item::new(resource, Key::of(&dependent.object)));
+        if leaves {
+            for (resource, dependent) in dependents(occurrence.caches, &entry.object.header().uid) {
+                wake(Item::new(resource, Key::of(&dependent.object)));
+            }
         }
-        if occurrence.after.is_some() {
+        // An owner that waits looks again when a dependent is gone, or may have stopped blocking it.
+        let same_owners =
+            |after: &Cached| after.object.header().owner_references == entry.object.header().owner_references;
+        if occurrence.after.is_some_and(same_owners) {
             continue;
         }
         for reference in &entry.object.header().owner_references {
@@ -348,6 +378,20 @@ metadata: {name: p, namespace: a, uid: p1, resourceVersion: '5', ownerReferences
             patch replicasets.apps a/r {"metadata":{"finalizers":[],"resourceVersion":"9"}}
         "#]],
         );
+    }
+
+    #[test]
+    fn a_cycle_of_waiting_owners_is_broken() {
+        let waiting = |name: &str, owner: &str| {
+            format!(
+                "\n---\n{{apiVersion: v1, kind: ConfigMap, metadata: {{name: {name}, namespace: a, uid: {name}, \
+                 deletionTimestamp: '2026-01-01T00:00:00Z', finalizers: [foregroundDeletion], ownerReferences: \
+                 [{{apiVersion: v1, kind: ConfigMap, name: {owner}, uid: {owner}, blockOwnerDeletion: true}}]}}}}"
+            )
+        };
+        let chain = waiting("two", "one") + &waiting("three", "two");
+        check(&CONTROLLER, "configmaps a/one", &(waiting("one", "three") + &chain), expect![[r#""#]]);
+        check(&CONTROLLER, "configmaps a/one", &(waiting("one", "other") + &chain), expect![[r#""#]]);
     }
 
     #[test]
