@@ -3,7 +3,7 @@
 //! Slices carry the name of their Service and of this controller in labels and go with the Service by their owner
 //! reference. A slice that need not change is not written, and an endpoint never moves from one slice to another.
 //! A Service without a selector, or with a name outside of the cluster, is left to whoever looks after it. Deliberately
-//! absent: hints for topology, and slices made from Endpoints that someone wrote by hand.
+//! absent: hints for topology. Slices for hand-written Endpoints are [`mirroring`]'s.
 
 use std::collections::BTreeMap;
 
@@ -20,6 +20,7 @@ use crate::runtime::plan::{Act, Action, Pace, Plan};
 use crate::runtime::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::shared::meta::{self, Names, Strings};
 
+pub mod mirroring;
 mod packing;
 mod planted;
 pub(crate) mod pods;
@@ -73,12 +74,19 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     }
     let mut names = Names::new(view.seed);
     let families = families(service);
+    let metadata = ObjectMeta {
+        generate_name: Some(format!("{}-", service.metadata.name.as_deref().unwrap_or_default())),
+        namespace: service.metadata.namespace.clone(),
+        labels: Some(labels(service)),
+        owner_references: Some(vec![meta::controller_reference("v1", "Service", &service.metadata)]),
+        ..ObjectMeta::default()
+    };
     let (mut writes, mut deletions) = (Vec::new(), Vec::new());
     for family in &families {
         let existing: Vec<&EndpointSlice> = view.slices.iter().filter(|slice| slice.address_type == *family).collect();
         let packed = pack(&existing, pods::groups(service, view.pods, view.zones, family));
         for slot in packed.slots {
-            writes.extend(write(service, family, slot, &mut names));
+            writes.extend(write(&metadata, family, slot, &mut names));
         }
         deletions.extend(packed.unused.into_iter().map(delete));
     }
@@ -90,28 +98,24 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     plan
 }
 
-/// What makes the slice as it should be; nothing when it is.
-fn write(service: &Service, family: &str, slot: Slot<'_>, names: &mut Names) -> Option<Act> {
-    let name = service.metadata.name.as_deref().unwrap_or_default();
-    let owner = meta::controller_reference("v1", "Service", &service.metadata);
-    let base = format!("{name}-");
+/// What makes the slice as it should be; nothing when it is. Its annotations are left alone unless `metadata` has a map of them.
+fn write(metadata: &ObjectMeta, family: &str, slot: Slot<'_>, names: &mut Names) -> Option<Act> {
     let mut slice = EndpointSlice {
-        metadata: ObjectMeta {
-            namespace: service.metadata.namespace.clone(),
-            labels: Some(labels(service)),
-            owner_references: Some(vec![owner]),
-            ..ObjectMeta::default()
-        },
+        metadata: metadata.clone(),
         address_type: family.to_owned(),
         endpoints: Some(slot.endpoints),
         ports: Some(slot.ports),
     };
     let Some(existing) = slot.existing else {
-        slice.metadata.name = Some(names.generate(&base));
-        slice.metadata.generate_name = Some(base);
+        slice.metadata.name = Some(names.generate(metadata.generate_name.as_deref().unwrap_or_default()));
         return Some(Action::Create { resource: ENDPOINT_SLICES, body: to_json(&slice) }.into());
     };
-    let patch = merge_diff(&kept(existing), &kept(&slice))?;
+    let (mut before, mut after) = (kept(existing), kept(&slice));
+    if let Some(annotations) = &metadata.annotations {
+        before["metadata"]["annotations"] = json!(existing.metadata.annotations.clone().unwrap_or_default());
+        after["metadata"]["annotations"] = json!(annotations);
+    }
+    let patch = merge_diff(&before, &after)?;
     let patch = meta::at_revision(patch, existing.metadata.resource_version.as_deref());
     Some(Action::Patch { resource: ENDPOINT_SLICES, key: key_of(existing), subresource: "", patch }.into())
 }

@@ -16,7 +16,7 @@ use crate::runtime::plan::{Action, Plan};
 use crate::runtime::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::shared::meta::{self, Strings};
 
-const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
+pub(crate) const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const MANAGER: &str = "endpoint-controller";
 /// The annotation that says that there are more.
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";

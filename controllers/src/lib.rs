@@ -11,6 +11,7 @@
 //! | [`deployment`] | deployments, their replica sets, pods | replica sets, deployment status |
 //! | [`disruption`] | disruption budgets, their pods, and how many of these were asked for | disruption budget status |
 //! | [`endpoint_slice`] | services, their pods, slices, the zones of nodes | endpoint slices |
+//! | [`endpoint_slice::mirroring`] | endpoints of services without a selector | endpoint slices |
 //! | [`endpoints`] | services, their pods, endpoints | endpoints |
 //! | [`garbage_collector`] | every object with an owner, every deletion | deletes dependents, takes off finalizers |
 //! | [`job`] | jobs, their pods | pods, job status |
@@ -21,6 +22,7 @@
 //! | [`pv_protection`] | volumes | the finalizer of those that are bound |
 //! | [`pvc_protection`] | claims, pods on their way out | the finalizer of those that pods use |
 //! | [`replica_set`] | replica sets, pods | pods, replica set status |
+//! | [`replication_controller`] | replication controllers, pods | pods, replication controller status |
 //! | [`root_ca_publisher`] | namespaces, config maps | `kube-root-ca.crt` |
 //! | [`service_account`] | namespaces, service accounts | `default` |
 //! | [`service_account_token`] | secrets for tokens, service accounts | these secrets, and what accounts say of them |
@@ -48,6 +50,7 @@ pub mod pod_gc;
 pub mod pv_protection;
 pub mod pvc_protection;
 pub mod replica_set;
+pub mod replication_controller;
 pub mod root_ca_publisher;
 pub mod runtime;
 pub mod service_account;
@@ -75,6 +78,7 @@ pub static ALL: &[&Controller] = &[
     &deployment::CONTROLLER,
     &disruption::CONTROLLER,
     &endpoint_slice::CONTROLLER,
+    &endpoint_slice::mirroring::CONTROLLER,
     &endpoints::CONTROLLER,
     &garbage_collector::CONTROLLER,
     &job::CONTROLLER,
@@ -85,6 +89,7 @@ pub static ALL: &[&Controller] = &[
     &pv_protection::CONTROLLER,
     &pvc_protection::CONTROLLER,
     &replica_set::CONTROLLER,
+    &replication_controller::CONTROLLER,
     &root_ca_publisher::CONTROLLER,
     &service_account::CONTROLLER,
     &service_account_token::CONTROLLER,

@@ -12,16 +12,14 @@ use client::matching::label_selector;
 use client::{Key, Resource};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::ReplicaSet;
-use k8s_openapi::api::core::v1::Pod;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
 use crate::runtime::caches::resources::{PODS, REPLICA_SETS};
 use crate::runtime::caches::{Cached, Caches, Digest, decode};
-use crate::runtime::plan::merge_diff::json as to_json;
-use crate::runtime::plan::{Act, Action, Pace, Plan, normal, warning};
+use crate::runtime::plan::{Act, Action, Pace, Plan};
 use crate::runtime::{Context, Controller, Failure, Item, Occurrence, Watch, controller_of, itself};
 use crate::shared::meta::{self, Names};
+use crate::shared::pod_control::{Claim, Owner};
 use crate::shared::pod_digest::PodDigest;
 
 pub(crate) mod ranking;
@@ -35,9 +33,34 @@ pub static CONTROLLER: Controller = Controller {
     name: "replica_set",
     component: "replicaset-controller",
     workers: 4,
-    watches: &[Watch { resource: Some(REPLICA_SETS), keys: itself }, Watch { resource: Some(PODS), keys: of_pod }],
-    reconcile: |context, item| gather(context, item).unwrap_or_default(),
+    watches: &[
+        Watch { resource: Some(REPLICA_SETS), keys: itself },
+        Watch { resource: Some(PODS), keys: |change, wake| of_pod(&REPLICA_SET, change, wake) },
+    ],
+    reconcile: |context, item| gather(&REPLICA_SET, context, item).unwrap_or_default(),
 };
+
+/// A kind that works as a ReplicaSet does.
+pub(crate) struct Kind {
+    pub(crate) api_version: &'static str,
+    pub(crate) name: &'static str,
+    pub(crate) resource: Resource,
+    /// An object of this kind as a ReplicaSet.
+    pub(crate) read: fn(&Cached) -> Option<ReplicaSet>,
+}
+
+static REPLICA_SET: Kind = Kind {
+    api_version: "apps/v1",
+    name: "ReplicaSet",
+    resource: REPLICA_SETS,
+    read: |entry| decode(&REPLICA_SETS, entry),
+};
+
+impl Kind {
+    fn owner<'a>(&self, replica_set: &'a ReplicaSet) -> Owner<'a> {
+        Owner { api_version: self.api_version, kind: self.name, metadata: &replica_set.metadata }
+    }
+}
 
 /// All that is looked at.
 pub struct View<'a> {
@@ -72,52 +95,40 @@ impl PodView<'_> {
 
 /// Decides.
 pub fn reconcile(view: &View<'_>) -> Plan {
+    reconcile_as(&REPLICA_SET, view)
+}
+
+fn reconcile_as(kind: &Kind, view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
     let replica_set = view.replica_set;
     let Some(selector) = label_selector(&replica_set.spec.selector) else {
         return plan;
     };
-    let (owned, claims) = claim(view, &selector);
+    let (owned, claims) = claim(kind.owner(replica_set), view, &selector);
     plan.step(Pace::Together, claims);
     let active: Vec<PodView<'_>> = owned.iter().copied().filter(|pod| pod.digest.is_active()).collect();
     if replica_set.metadata.deletion_timestamp.is_none() {
-        manage(&mut plan, view, &active);
+        manage(&mut plan, kind.owner(replica_set), view, &active);
     }
-    status::report(&mut plan, view, &owned, &active);
+    status::report(&mut plan, kind, view, &owned, &active);
     plan
 }
 
 /// The pods that are its own from now on, and the patches that make them so.
-fn claim<'a>(view: &View<'a>, selector: &LabelSelector) -> (Vec<PodView<'a>>, Vec<Act>) {
-    let metadata = &view.replica_set.metadata;
-    let uid = metadata.uid.as_deref().unwrap_or_default();
-    let leaving = metadata.deletion_timestamp.is_some();
+fn claim<'a>(owner: Owner<'_>, view: &View<'a>, selector: &LabelSelector) -> (Vec<PodView<'a>>, Vec<Act>) {
     let (mut owned, mut claims) = (Vec::new(), Vec::new());
     for pod in view.pods {
-        let matches = meta::selects(selector, pod.header());
-        match meta::controller_uid(pod.object) {
-            Some(owner) if owner == uid && matches => owned.push(*pod),
-            Some(owner) if owner == uid && !leaving => claims.push(release(pod, uid).into()),
-            None if matches && !leaving && pod.digest.is_active() => {
-                claims.push(adopt(pod, metadata).into());
+        match owner.claim(selector, pod.object) {
+            Claim::Owned => owned.push(*pod),
+            Claim::Release => claims.push(owners_patch(pod, owner.without_us(pod.object)).into()),
+            Claim::Adopt if pod.digest.is_active() => {
+                claims.push(owners_patch(pod, owner.with_us(pod.object)).into());
                 owned.push(*pod);
             }
-            _ => {}
+            Claim::Adopt | Claim::Foreign => {}
         }
     }
     (owned, claims)
-}
-
-fn adopt(pod: &PodView<'_>, metadata: &ObjectMeta) -> Action {
-    let ours = meta::controller_reference("apps/v1", "ReplicaSet", metadata);
-    let mut owners = owner_references(pod.object);
-    owners.push(to_json(&ours));
-    owners_patch(pod, owners)
-}
-
-fn release(pod: &PodView<'_>, uid: &str) -> Action {
-    let owners = owner_references(pod.object).into_iter().filter(|owner| owner["uid"] != uid).collect();
-    owners_patch(pod, owners)
 }
 
 /// Sets the owners of a pod, if it still is this one.
@@ -140,53 +151,24 @@ pub(crate) fn owner_references(object: &StoredObject) -> Vec<serde_json::Value> 
 }
 
 /// Creates what is missing, deletes what is too much.
-fn manage(plan: &mut Plan, view: &View<'_>, active: &[PodView<'_>]) {
+fn manage(plan: &mut Plan, owner: Owner<'_>, view: &View<'_>, active: &[PodView<'_>]) {
     let wanted = view.replica_set.spec.replicas.unwrap_or(1);
     let wanted = usize::try_from(wanted).unwrap_or(0);
     if active.len() < wanted {
         let missing = (wanted - active.len()).min(BURST);
         let mut names = Names::new(view.seed);
-        plan.step(Pace::SlowStart, (0..missing).map(|_| create(view.replica_set, &mut names)).collect());
+        plan.step(Pace::SlowStart, (0..missing).map(|_| create(owner, view.replica_set, &mut names)).collect());
     } else if active.len() > wanted {
         let surplus = (active.len() - wanted).min(BURST);
         let victims = ranking::first_to_go(active, view.related_nodes, view.now, surplus);
-        plan.step(Pace::Together, victims.iter().map(|pod| delete(view.replica_set, pod)).collect());
+        plan.step(Pace::Together, victims.iter().map(|pod| owner.delete(pod)).collect());
     }
 }
 
-fn create(replica_set: &ReplicaSet, names: &mut Names) -> Act {
-    let metadata = &replica_set.metadata;
-    let base = format!("{}-", metadata.name.as_deref().unwrap_or_default());
+fn create(owner: Owner<'_>, replica_set: &ReplicaSet, names: &mut Names) -> Act {
+    let base = format!("{}-", replica_set.metadata.name.as_deref().unwrap_or_default());
     let name = names.generate(&base);
-    let template = replica_set.spec.template.clone().unwrap_or_default();
-    let shape = template.metadata.unwrap_or_default();
-    let pod = Pod {
-        metadata: ObjectMeta {
-            name: Some(name.clone()),
-            generate_name: Some(base),
-            namespace: metadata.namespace.clone(),
-            labels: shape.labels,
-            annotations: shape.annotations,
-            finalizers: shape.finalizers,
-            owner_references: Some(vec![meta::controller_reference("apps/v1", "ReplicaSet", metadata)]),
-            ..ObjectMeta::default()
-        },
-        spec: template.spec,
-        status: None,
-    };
-    let about = meta::reference("apps/v1", "ReplicaSet", metadata);
-    Act::from(Action::Create { resource: PODS, body: to_json(&pod) })
-        .say(normal(&about, "SuccessfulCreate", format!("Created pod: {name}")))
-        .complain(warning(&about, "FailedCreate", "Error creating: "))
-}
-
-fn delete(replica_set: &ReplicaSet, pod: &PodView<'_>) -> Act {
-    let about = meta::reference("apps/v1", "ReplicaSet", &replica_set.metadata);
-    let header = pod.header();
-    let uid = header.uid.to_string();
-    Act::from(Action::Delete { resource: PODS, key: Key::of(pod.object), uid, grace_seconds: None, foreground: false })
-        .say(normal(&about, "SuccessfulDelete", format!("Deleted pod: {}", header.name)))
-        .complain(warning(&about, "FailedDelete", "Error deleting: "))
+    owner.create(&owner.pod(replica_set.spec.template.clone().unwrap_or_default(), base, name))
 }
 
 /// When a pod becomes available, or `None` when it already is; the outer `None`: it is not even ready.
@@ -197,9 +179,9 @@ pub(crate) fn available_in(digest: &PodDigest, min_ready_seconds: i32, now: Time
     Some(Duration::try_from(left).ok().filter(|left| min_ready_seconds > 0 && !left.is_zero()))
 }
 
-fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
+pub(crate) fn gather(kind: &Kind, context: &Context<'_>, item: &Item) -> Option<Plan> {
     let caches = context.caches;
-    let replica_set: ReplicaSet = caches.typed(&REPLICA_SETS, &item.key)?;
+    let replica_set = (kind.read)(&caches.get(&kind.resource, &item.key)?)?;
     let uid = replica_set.metadata.uid.as_deref()?;
     let mut entries = caches.of(&PODS).owned_by(uid);
     let orphans = caches.of(&PODS).in_namespace(&item.key.namespace).into_iter();
@@ -207,14 +189,17 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let pods = views(&entries);
     let related = related_pods(caches, &replica_set);
     let related_nodes: Vec<&str> = views(&related).iter().filter(|pod| pod.digest.is_active()).map(node).collect();
-    Some(reconcile(&View {
-        replica_set: &replica_set,
-        pods: &pods,
-        related_nodes: &related_nodes,
-        now: context.now,
-        seed: context.seed,
-        last_failure: context.last_failure.clone(),
-    }))
+    Some(reconcile_as(
+        kind,
+        &View {
+            replica_set: &replica_set,
+            pods: &pods,
+            related_nodes: &related_nodes,
+            now: context.now,
+            seed: context.seed,
+            last_failure: context.last_failure.clone(),
+        },
+    ))
 }
 
 fn node<'a>(pod: &PodView<'a>) -> &'a str {
@@ -242,8 +227,8 @@ fn related_pods(caches: &Caches, replica_set: &ReplicaSet) -> Vec<Cached> {
 }
 
 /// A pod wakes its replica set; an orphan that is new or was relabelled wakes those that may adopt it.
-fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    controller_of(occurrence, "ReplicaSet", &REPLICA_SETS, wake);
+pub(crate) fn of_pod(kind: &Kind, occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    controller_of(occurrence, kind.name, &kind.resource, wake);
     let Some(after) = occurrence.after.filter(|pod| meta::controller_uid(&pod.object).is_none()) else { return };
     let same = |before: &Cached| {
         before.object.header().labels == after.object.header().labels && meta::controller_uid(&before.object).is_none()
@@ -251,16 +236,15 @@ fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     if occurrence.before.is_some_and(same) {
         return;
     }
-    for entry in occurrence.caches.of(&REPLICA_SETS).in_namespace(&occurrence.key.namespace) {
-        if may_adopt(&REPLICA_SETS, &entry, after.object.header()) {
-            wake(Item::new(REPLICA_SETS, Key::of(&entry.object)));
+    for entry in occurrence.caches.of(&kind.resource).in_namespace(&occurrence.key.namespace) {
+        if may_adopt(kind, &entry, after.object.header()) {
+            wake(Item::new(kind.resource.clone(), Key::of(&entry.object)));
         }
     }
 }
 
-fn may_adopt(resource: &Resource, entry: &Cached, pod: &Header) -> bool {
-    let replica_set: Option<ReplicaSet> = decode(resource, entry);
-    let selector = replica_set.and_then(|replica_set| label_selector(&replica_set.spec.selector));
+fn may_adopt(kind: &Kind, entry: &Cached, pod: &Header) -> bool {
+    let selector = (kind.read)(entry).and_then(|replica_set| label_selector(&replica_set.spec.selector));
     selector.is_some_and(|selector| meta::selects(&selector, pod))
 }
 

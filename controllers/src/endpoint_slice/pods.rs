@@ -16,6 +16,11 @@ use crate::runtime::{Item, Occurrence};
 use crate::shared::meta::Strings;
 use crate::shared::pod_digest::condition;
 
+/// Whether a cached Service has a selector.
+pub(super) fn selects_pods(service: &Cached) -> bool {
+    matches!(&service.projection, Digest::Selector(selector) if !selector.is_empty())
+}
+
 /// The selector of a Service whose pods are looked after here; `None` for all others.
 pub(crate) fn selector(service: &Service) -> Option<&Strings> {
     let spec = service.spec.as_ref()?;

@@ -5,7 +5,7 @@ use k8s_openapi::api::apps::v1::{ReplicaSetCondition, ReplicaSetStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
 
-use super::{PodView, View, available_in};
+use super::{Kind, PodView, View, available_in};
 use crate::runtime::caches::resources::REPLICA_SETS;
 use crate::runtime::plan::merge_diff::between;
 use crate::runtime::plan::{Action, Plan};
@@ -13,13 +13,21 @@ use crate::runtime::plan::{Action, Plan};
 const FAILURE: &str = "ReplicaFailure";
 
 /// Adds the patch of the status when something differs, and the time at which it will.
-pub(super) fn report(plan: &mut Plan, view: &View<'_>, owned: &[PodView<'_>], active: &[PodView<'_>]) {
+pub(super) fn report(plan: &mut Plan, kind: &Kind, view: &View<'_>, owned: &[PodView<'_>], active: &[PodView<'_>]) {
     let before = view.replica_set.status.clone().unwrap_or_default();
-    let after = status(plan, view, owned, active);
+    let mut after = status(plan, view, owned, active);
+    if kind.resource != REPLICA_SETS {
+        after.terminating_replicas = None;
+    }
     let Some(patch) = between(&before, &after) else { return };
     let metadata = &view.replica_set.metadata;
     let key = Key::new(metadata.namespace.clone().unwrap_or_default(), metadata.name.clone().unwrap_or_default());
-    plan.always(Action::Patch { resource: REPLICA_SETS, key, subresource: "status", patch: json!({"status": patch}) });
+    plan.always(Action::Patch {
+        resource: kind.resource.clone(),
+        key,
+        subresource: "status",
+        patch: json!({"status": patch}),
+    });
 }
 
 fn status(plan: &mut Plan, view: &View<'_>, owned: &[PodView<'_>], active: &[PodView<'_>]) -> ReplicaSetStatus {

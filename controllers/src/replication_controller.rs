@@ -1,0 +1,72 @@
+//! ReplicationController: a [`crate::replica_set`] whose selector is a plain map of labels.
+
+use k8s_openapi::api::apps::v1::ReplicaSet;
+use serde_json::{Value, json};
+
+use crate::replica_set::{Kind, gather, of_pod};
+use crate::runtime::caches::resources::{PODS, REPLICATION_CONTROLLERS};
+use crate::runtime::caches::{Cached, decode};
+use crate::runtime::{Controller, Watch, itself};
+
+/// See the module's documentation.
+pub static CONTROLLER: Controller = Controller {
+    name: "replication_controller",
+    component: "replication-controller",
+    workers: 2,
+    watches: &[
+        Watch { resource: Some(REPLICATION_CONTROLLERS), keys: itself },
+        Watch { resource: Some(PODS), keys: |change, wake| of_pod(&KIND, change, wake) },
+    ],
+    reconcile: |context, item| gather(&KIND, context, item).unwrap_or_default(),
+};
+
+static KIND: Kind = Kind { api_version: "v1", name: "ReplicationController", resource: REPLICATION_CONTROLLERS, read };
+
+fn read(entry: &Cached) -> Option<ReplicaSet> {
+    let mut object: Value = decode(&REPLICATION_CONTROLLERS, entry)?;
+    let labels = object.pointer_mut("/spec/selector")?.take();
+    object["spec"]["selector"] = json!({"matchLabels": labels});
+    object["apiVersion"] = "apps/v1".into();
+    object["kind"] = "ReplicaSet".into();
+    serde_json::from_str(&object.to_string()).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect;
+
+    use super::CONTROLLER;
+    use crate::runtime::plan::Action;
+    use crate::testing::{caches, check, plan_for};
+
+    const ONE: &str = "
+apiVersion: v1
+kind: ReplicationController
+metadata: {name: web, namespace: a, uid: c1, generation: 1}
+spec: {replicas: 1, selector: {app: web}, template: {metadata: {labels: {app: web}}, spec: {containers: [{name: c}]}}}
+status: {replicas: 0}";
+
+    fn pod(name: &str, app: &str, owners: &str) -> String {
+        format!(
+            "\n---\n{{apiVersion: v1, kind: Pod, spec: {{containers: []}}, \
+             metadata: {{name: {name}, namespace: a, uid: {name}, labels: {{app: {app}}}, ownerReferences: [{owners}]}}}}"
+        )
+    }
+
+    #[test]
+    fn a_missing_pod_is_created_in_its_name() {
+        let plan = plan_for(&caches(ONE), &CONTROLLER, "replicationcontrollers a/web");
+        let Action::Create { body, .. } = &plan.steps[0].acts[0].action else { panic!("{plan}") };
+        let owner = &body["metadata"]["ownerReferences"][0];
+        assert_eq!((&owner["apiVersion"], &owner["kind"]), (&"v1".into(), &"ReplicationController".into()));
+        let status = r#"patch replicationcontrollers/status a/web {"status":{"observedGeneration":1}}"#;
+        assert!(plan.to_string().contains(status), "{plan}");
+    }
+
+    #[test]
+    fn it_adopts_what_matches_and_releases_what_does_not() {
+        let ours = "{apiVersion: v1, kind: ReplicationController, name: web, uid: c1, controller: true}";
+        let given = ONE.to_owned() + &pod("orphan", "web", "") + &pod("relabelled", "other", ours);
+        check(&CONTROLLER, "replicationcontrollers a/web", &given, expect![[r#""#]]);
+    }
+}
