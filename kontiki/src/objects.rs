@@ -30,11 +30,20 @@ pub(crate) async fn nodes(kube: &kube::Client) -> Result<Vec<Node>> {
 
 /// All pods.
 pub(crate) async fn pods(kube: &kube::Client) -> Result<Vec<Pod>> {
-    let pod = |pod: &Value| Pod {
+    Ok(list(kube, "/api/v1/pods").await?.iter().map(pod).collect())
+}
+
+/// The nodes and pods that some master last knew of. This needs no quorum.
+pub(crate) async fn last_known(kube: &kube::Client) -> Result<(Vec<Node>, Vec<Pod>)> {
+    let nodes = list(kube, "/api/v1/nodes?resourceVersion=0").await?.iter().map(node).collect();
+    Ok((nodes, list(kube, "/api/v1/pods?resourceVersion=0").await?.iter().map(pod).collect()))
+}
+
+fn pod(pod: &Value) -> Pod {
+    Pod {
         node: pod["spec"]["nodeName"].as_str().unwrap_or_default().to_owned(),
         running: pod["status"]["phase"] == "Running",
-    };
-    Ok(list(kube, "/api/v1/pods").await?.iter().map(pod).collect())
+    }
 }
 
 /// When each node last renewed its lease, as the lease says it.

@@ -31,6 +31,7 @@ mod delete_collection;
 mod get;
 mod list;
 pub(crate) mod patch;
+mod stale;
 pub(crate) mod update;
 mod watch;
 

@@ -126,6 +126,15 @@ pub(crate) enum Committed {
     Outdated,
 }
 
+/// Says which masters are missing and what to do.
+pub(crate) fn no_quorum(store: &Store) -> String {
+    format!(
+        "this master cannot reach a majority of the masters ({}). Use another master, or start or reconnect the missing ones; \
+         if they are lost for good, see `kontiki recover --help`",
+        store.quorum_status()
+    )
+}
+
 impl From<encryption::EncryptionError> for Error {
     fn from(error: encryption::EncryptionError) -> Self {
         api::status::Status::internal(error).into()
@@ -165,7 +174,17 @@ impl Storage {
 
     /// Waits until the local replica holds every write acknowledged before the call; returns its revision.
     pub(crate) async fn barrier(&self) -> Result<i64> {
-        Ok(self.0.store.read_index().await?)
+        self.0.store.read_index().await.map_err(|error| self.explain(error))
+    }
+
+    /// An error of the store; one that the loss of the quorum caused says so after etcd's own words.
+    fn explain(&self, error: store::Error) -> Error {
+        let waited = matches!(error, store::Error::Timeout | store::Error::NoLeader | store::Error::LeaderChanged);
+        let mut error = Error::from(error);
+        if waited && !self.0.store.has_quorum() {
+            error.0.message = format!("{}: {}", error.0.message, no_quorum(&self.0.store));
+        }
+        error
     }
 
     /// Reads a row of the store as an object.
@@ -236,7 +255,12 @@ impl Storage {
         let failure =
             vec![RequestOp { request: Some(Request::RequestRange(RangeRequest { key, ..RangeRequest::default() })) }];
         let proposal = Proposal { fence: commit.fence.map(|fence| fence.term), ..Proposal::default() };
-        let answer = self.0.store.txn(TxnRequest { compare, success, failure }, proposal).await?;
+        let answer = self
+            .0
+            .store
+            .txn(TxnRequest { compare, success, failure }, proposal)
+            .await
+            .map_err(|error| self.explain(error))?;
         if answer.succeeded {
             let revision = answer.header.map(|header| header.revision);
             return revision.map(Committed::Done).ok_or_else(|| missing("a revision"));
@@ -269,7 +293,7 @@ impl Storage {
             return Ok(id);
         }
         let request = LeaseGrantRequest { ttl: i64::from(seconds) + 60, id: 0 };
-        let id = self.0.store.lease_grant(request).await?.id;
+        let id = self.0.store.lease_grant(request).await.map_err(|error| self.explain(error))?.id;
         let mut leases = self.0.leases.lock();
         leases.retain(|(own, ..)| *own != seconds);
         leases.push((seconds, id, Instant::now()));

@@ -7,7 +7,7 @@ use store::Store;
 use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::error::Result;
+use crate::{error::Result, registry::storage::no_quorum};
 
 /// Watches outlast readiness by this long, because starting them again costs more than a failed probe.
 const END_AFTER: Duration = Duration::from_secs(1);
@@ -27,16 +27,21 @@ impl Lifetime {
     }
 
     /// The token that ends a new watch, at shutdown or when the quorum is lost. Fails if the quorum does not return in time.
-    pub(crate) async fn admit(&self) -> Result<CancellationToken> {
+    pub(crate) async fn admit(&self, store: &Store) -> Result<CancellationToken> {
         let mut tokens = self.tokens.subscribe();
         let usable = tokens.wait_for(|token| !token.is_cancelled() || self.shutdown.is_cancelled());
         match timeout(WAIT, usable).await {
             Ok(Ok(token)) => Ok(token.clone()),
-            Ok(Err(_)) | Err(_) => {
-                let message =
-                    "this master cannot reach a majority of the masters: use another one, or start the others";
-                Err(Status::unavailable(message).into())
-            }
+            Ok(Err(_)) | Err(_) => Err(Status::unavailable(no_quorum(store)).into()),
+        }
+    }
+
+    /// Returns once the quorum has been away for so long that watches end.
+    pub(crate) async fn quorum_lost(&self) {
+        let token = self.tokens.borrow().clone();
+        token.cancelled().await;
+        if self.shutdown.is_cancelled() {
+            std::future::pending::<()>().await;
         }
     }
 

@@ -7,7 +7,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chaos_tests::{Cluster, cluster::PATIENCE, command::succeed};
+use chaos_tests::{
+    Cluster,
+    cluster::PATIENCE,
+    command::{run, succeed},
+};
 use futures_util::{Stream, StreamExt as _};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::{
@@ -78,6 +82,7 @@ async fn no_survivor_of_a_lost_majority_is_ready_and_nodes_are_not_blamed() {
         loses_readiness(survivor).await;
     }
     eventually(PATIENCE, async || watch(&survivors[1]).await.err().ok_or("watches still start")).await;
+    only_people_get_old_data(&cluster, &survivors[1], &paused).await;
     while outage.elapsed() < LONGER_THAN_GRACE {
         assert_eq!(refusal(watch(&survivors[1]).await.map(drop)).code, 503);
     }
@@ -85,6 +90,7 @@ async fn no_survivor_of_a_lost_majority_is_ready_and_nodes_are_not_blamed() {
     let status = cluster.kontiki_said("status", &[]);
     assert_eq!(status.out.matches("silent").count(), paused.len(), "{status:?}");
     assert!(status.err.contains(&format!("these are silent: {}", paused.join(", "))), "{status:?}");
+    assert!(status.out.lines().any(|line| line.starts_with("w1 ")), "{status:?}");
 
     paused.iter().for_each(|master| cluster.signal(master, "server", Signal::SIGCONT));
     for survivor in &survivors {
@@ -93,6 +99,28 @@ async fn no_survivor_of_a_lost_majority_is_ready_and_nodes_are_not_blamed() {
     }
     write(&Api::namespaced(survivors[0].clone(), "default")).await;
     assert_eq!(ready_since(), before, "the node was taken for lost");
+}
+
+/// Without a quorum kubectl shows what is known, with a warning; a program's read or write fails, and names who is missing.
+async fn only_people_get_old_data(cluster: &Cluster, survivor: &Client, missing: &[String]) {
+    let names_the_missing = |text: &str| {
+        assert!(missing.iter().all(|name| text.contains(&format!("{name} ("))), "{text}");
+        assert!(text.contains("kontiki recover"), "{text}");
+    };
+    for command in ["get nodes", "get node w1", "describe node w1"] {
+        let said = run(&mut cluster.kubectl("kubectl").command(command));
+        assert!(said.out.contains("w1") && said.err.contains("Warning: this may be out of date"), "{said:?}");
+        names_the_missing(&said.err);
+    }
+    assert!(get(survivor, "/api/v1/nodes?resourceVersion=0").await.expect("a local read").contains("\"w1\""));
+    let config_maps: Api<ConfigMap> = Api::namespaced(survivor.clone(), "default");
+    let (parameters, new) = (PostParams::default(), object(json!({"metadata": {"name": "unwritten"}})));
+    let (list, one, write) = tokio::join!(
+        get(survivor, "/api/v1/nodes"),
+        get(survivor, "/api/v1/nodes/w1"),
+        config_maps.create(&parameters, &new)
+    );
+    [refusal(list), refusal(one), refusal(write)].iter().for_each(|status| names_the_missing(&status.message));
 }
 
 #[test]

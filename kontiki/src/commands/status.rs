@@ -1,14 +1,15 @@
 //! `kontiki status`: masters, nodes and pods in one table.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
 use client::Kubeconfig;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::{commands::proxy, etcd, objects, pki::authority_ends, up::cluster::Cluster};
 
-/// Prints the masters, and then the nodes, which fails without a quorum.
+/// Prints the masters and the nodes. Without a quorum it prints what is known, and then fails with what to do.
 pub(crate) async fn show(dir: &Path, say: &mut dyn FnMut(&str)) -> Result<()> {
     let missing = || format!("there is no cluster in {}: start one with `kontiki up`", dir.display());
     let cluster = Cluster::load(dir)?.with_context(missing)?;
@@ -47,32 +48,46 @@ pub(crate) async fn show(dir: &Path, say: &mut dyn FnMut(&str)) -> Result<()> {
         return Ok(());
     }
     let silent: Vec<&str> = statuses.iter().filter(|(_, it)| it.is_err()).map(|(host, _)| host.name.as_str()).collect();
-    match nodes(&cluster).await {
-        Ok(nodes) => say(&nodes),
-        Err(error) if silent.is_empty() => return Err(error),
-        Err(_) => bail!(
-            "nodes and pods are not known: a majority of the masters is needed, and these are silent: {}. \
-             `kontiki up` starts them again; if they are lost for good, see `kontiki recover --help`",
-            silent.join(", ")
-        ),
+    if silent.len() == statuses.len() {
+        bail!("no master responds: `kontiki up` starts them again");
     }
-    Ok(())
-}
-
-async fn nodes(cluster: &Cluster) -> Result<String> {
     let stop = CancellationToken::new();
     let _stop_probing = stop.clone().drop_guard();
     let kubeconfig = Kubeconfig::read(&cluster.dir.join("kubeconfig"))?;
     let balancer = client::Balancer::new(proxy::masters(&kubeconfig, stop)?);
     let kube = client::kube_client::over_balancer(balancer, "kontiki-status");
+    // Silent masters may have left the cluster, so only a read tells whether there is a quorum.
+    let patience = Duration::from_secs(if silent.len() * 2 < statuses.len() { 30 } else { 2 });
+    let current = async { tokio::try_join!(objects::nodes(&kube), objects::pods(&kube)) };
+    let error = match timeout(patience, current).await.context("the masters do not respond").flatten() {
+        Ok((nodes, pods)) => {
+            say(&node_table(nodes, pods));
+            return Ok(());
+        }
+        Err(error) => error,
+    };
+    if let Ok(Ok((nodes, pods))) = timeout(Duration::from_secs(5), objects::last_known(&kube)).await {
+        say(&format!("As last known:\n{}", node_table(nodes, pods)));
+    }
+    if silent.is_empty() {
+        return Err(error);
+    }
+    bail!(
+        "the current state is not known: a majority of the masters is needed, and these are silent: {}. \
+         `kontiki up` starts them again; if they are lost for good, see `kontiki recover --help`",
+        silent.join(", ")
+    )
+}
+
+fn node_table(nodes: Vec<objects::Node>, all_pods: Vec<objects::Pod>) -> String {
     let mut pods: BTreeMap<String, (usize, usize)> = BTreeMap::new();
-    for pod in objects::pods(&kube).await? {
+    for pod in all_pods {
         let (running, all) = pods.entry(pod.node).or_default();
         *running += usize::from(pod.running);
         *all += 1;
     }
     let mut rows = vec![["NODE", "STATUS", "PODS", "POD RANGE", "ADDRESS"].map(str::to_owned).to_vec()];
-    for node in objects::nodes(&kube).await? {
+    for node in nodes {
         let (running, all) = pods.get(&node.name).copied().unwrap_or_default();
         let status = if node.ready { "Ready" } else { "NotReady" };
         rows.push(vec![node.name, status.into(), format!("{running}/{all}"), node.pod_cidr, node.address]);
@@ -80,7 +95,7 @@ async fn nodes(cluster: &Cluster) -> Result<String> {
     if let Some((_, waiting)) = pods.get("") {
         rows.push(vec!["(none)".into(), "-".into(), format!("0/{waiting}"), String::new(), String::new()]);
     }
-    Ok(align(&rows))
+    align(&rows)
 }
 
 /// Text with its control characters escaped, so that it can neither steer a terminal nor begin a line.

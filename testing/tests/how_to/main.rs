@@ -58,7 +58,8 @@ fn with_lines(text: &str, block: &str) -> Result<String, String> {
 /// What the crate `api` needs, by name.
 fn sources() -> BTreeMap<String, String> {
     let read = |name: &str| fs::read_to_string(root().join(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
-    let listed = Command::new("git").args(["ls-files", "api", "apimachinery"]).current_dir(root()).output().expect("git runs");
+    let listed =
+        Command::new("git").args(["ls-files", "api", "apimachinery"]).current_dir(root()).output().expect("git runs");
     let listed = String::from_utf8(listed.stdout).expect("file names are UTF-8");
     // What compares with upstream's types would build for as long as everything else together.
     let names = listed.lines().filter(|name| !name.starts_with("api/tests/"));

@@ -3,6 +3,7 @@
 use axum::response::Response;
 use http::StatusCode;
 
+use super::stale::{self, Freshness};
 use crate::{
     error::Result,
     request::{info::query_pairs, options::parse_revision},
@@ -14,10 +15,15 @@ use crate::{
 };
 
 pub(super) async fn get(call: &Call) -> Result<Response> {
+    stale::or_local(call, |freshness| read(call, freshness)).await
+}
+
+async fn read(call: &Call, freshness: Freshness) -> Result<Response> {
     let asked = |option: &str| query_pairs(call.query()).find(|(key, _)| key == option).map(|(_, value)| value);
     let show = Show::parse(&asked("includeObject").unwrap_or_default(), call.encoding)?;
     let storage = &call.server.storage;
-    let view = storage.view_at_least(parse_revision(&asked("resourceVersion").unwrap_or_default())?).await?;
+    let revision = parse_revision(&asked("resourceVersion").unwrap_or_default())?;
+    let view = storage.view_at_least(revision.or((freshness == Freshness::Local).then_some(0))).await?;
     let resource = &call.resource;
     let row = view.get(resource.key(call.namespace(), &call.info.name).as_bytes());
     let row = row.ok_or_else(|| call.not_found())?;

@@ -3,6 +3,7 @@
 use axum::response::Response;
 use http::StatusCode;
 
+use super::stale::{self, Freshness};
 use crate::{
     error::Result,
     registry::storage::read::Selection,
@@ -15,7 +16,14 @@ use crate::{
 };
 
 pub(super) async fn list(call: &Call) -> Result<Response> {
-    let options = ListOptions::parse(call.query(), false)?;
+    stale::or_local(call, |freshness| read(call, freshness)).await
+}
+
+async fn read(call: &Call, freshness: Freshness) -> Result<Response> {
+    let mut options = ListOptions::parse(call.query(), false)?;
+    if freshness == Freshness::Local && options.resource_version.is_empty() {
+        "0".clone_into(&mut options.resource_version);
+    }
     let show = Show::parse(&options.include_object, call.encoding)?;
     let selection = Selection::parse(&call.resource, &options)?;
     let (storage, resource) = (&call.server.storage, &call.resource);

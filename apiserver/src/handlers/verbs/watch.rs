@@ -54,7 +54,7 @@ pub(super) async fn watch(call: &Call) -> Result<Response> {
     let asked = options.revision()?;
     let streamed = options.send_initial_events == Some(true);
     let initial = streamed || (options.send_initial_events.is_none() && asked.unwrap_or(0) == 0);
-    let ended = call.server.watches.admit().await?;
+    let ended = call.server.watches.admit(call.server.storage.store()).await?;
     let storage = &call.server.storage;
     let start = match asked {
         Some(revision) if revision > 0 && !initial => revision,

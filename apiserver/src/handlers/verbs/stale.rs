@@ -1,0 +1,37 @@
+//! Reads for people on a master without a quorum: from the local replica, with a warning (docs/decisions/0052).
+
+use axum::response::Response;
+
+use crate::{error::Result, registry::storage::no_quorum, request::negotiation::Target, rest::call::Call};
+
+/// How new a read has to be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Freshness {
+    /// As its `resourceVersion` says.
+    AsAsked,
+    /// Without a `resourceVersion`, what the local replica has will do.
+    Local,
+}
+
+/// Runs `read`; and again, locally, if the quorum is lost and only a person will see the response.
+pub(super) async fn or_local<F>(call: &Call, read: impl Fn(Freshness) -> F) -> Result<Response>
+where
+    F: Future<Output = Result<Response>>,
+{
+    if !is_for_display(call) {
+        return read(Freshness::AsAsked).await;
+    }
+    tokio::select! {
+        biased;
+        () = call.server.watches.quorum_lost() => {}
+        response = read(Freshness::AsAsked) => return response,
+    }
+    call.warn(format!("this may be out of date: {}", no_quorum(call.server.storage.store())));
+    read(Freshness::Local).await
+}
+
+/// A table is what `kubectl get` prints. `kubectl describe` reads whole objects, and names itself in a header.
+fn is_for_display(call: &Call) -> bool {
+    matches!(call.encoding.target, Target::Table(_))
+        || call.parts.headers.get("kubectl-command").is_some_and(|command| command == "kubectl describe")
+}
