@@ -19,7 +19,7 @@ pub(crate) async fn forget_compacted(replica: &Replica) -> Result<(), Error> {
     let compacted = replica.state.view().compacted();
     let is_left = |view: View| view.forgets() && view.state().mvcc.history_start() <= compacted;
     while is_left(replica.state.view()) {
-        // No session is older than the log: this changes nothing itreplica.
+        // No session is older than the log: this changes nothing itself.
         let nothing = || replica.propose(Body::SessionEnd(SessionEnd { idle_since: 0 }), Proposal::default());
         try_join_all((0..COMMANDS).map(|_| nothing())).await?;
     }
