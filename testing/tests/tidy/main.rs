@@ -1,5 +1,7 @@
 //! The rules of the tree that no compiler knows: who may depend on whom, how long a file may grow, what may not be written.
 
+mod layers;
+
 use std::{
     collections::BTreeSet,
     fs,
