@@ -56,7 +56,17 @@ impl Connection {
         name: ServerName<'static>,
         tls: Arc<ClientConfig>,
     ) -> Result<Self, Error> {
-        let stream = encrypted(dial(address).await?, name, tls).await?;
+        Self::over(dial(address).await?, address, name, tls).await
+    }
+
+    /// The same over a socket that is connected to `address`.
+    pub(crate) async fn over(
+        socket: Box<dyn Socket>,
+        address: SocketAddr,
+        name: ServerName<'static>,
+        tls: Arc<ClientConfig>,
+    ) -> Result<Self, Error> {
+        let stream = encrypted(socket, name, tls).await?;
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
         let driver = AbortOnDropHandle::new(tokio::spawn(async move {
             if let Err(error) = connection.await {

@@ -1,6 +1,7 @@
 //! The masters of a cluster, and which of them answers.
 //!
-//! Every master is asked `GET /readyz` over TLS each 200 ms. One that gives no answer twice is *dead*: everything that
+//! Every master is asked `GET /readyz` over TLS each 200 ms, with a timeout that follows its response time.
+//! One that gives no answer twice is *dead*: everything that
 //! hangs on it is cut ([`Choice::life`]) as soon as there is another to turn to; when none answers, it may be this machine
 //! that stands still, and cutting would help nobody. One that answers but is not ready gets nothing new while another is
 //! ready, and is cut only when that lasts, so that a graceful stop may finish what it holds; sooner when it has no quorum, and
@@ -11,6 +12,7 @@
 //! It does not retry requests and does not know what travels: see [`crate::balancer`] and [`crate::proxy`].
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,20 +21,21 @@ use parking_lot::{Mutex, RwLock};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::connection::{Connection, Dial, tcp};
+use crate::connection::{self, Connection, Dial, tcp};
 use crate::tls;
 
 mod learn;
+mod timeouts;
+
+use timeouts::Timeouts;
 
 /// The name every API server certificate carries.
 pub const SERVER_NAME: &str = "kubernetes";
 const PROBE_PERIOD: Duration = Duration::from_millis(200);
-/// A healthy master answers within a millisecond, on a crowded machine within some hundred.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(400);
 const FAILURES_UNTIL_DEAD: u32 = 2;
 /// After this long without readiness, and with another master ready, a master is cut off although it answers.
 const UNREADY_UNTIL_CUT: Duration = Duration::from_secs(2);
@@ -227,19 +230,10 @@ impl Masters {
     }
 
     async fn probe(&self, address: SocketAddr, probe_now: Arc<Notify>) {
-        let mut connection = None;
+        let (mut connection, mut timeouts) = (None, Timeouts::default());
         loop {
-            let health = match timeout(PROBE_TIMEOUT, self.ask(address, &mut connection)).await {
-                Ok(Ok(health)) => Some(health),
-                Ok(Err(error)) => {
-                    tracing::trace!(%address, %error, "probe failed");
-                    None
-                }
-                Err(_elapsed) => None,
-            };
-            if health.is_none() {
-                connection = None;
-            }
+            let asked = self.ask(address, &mut connection, &mut timeouts).await;
+            let health = asked.inspect_err(|error| tracing::trace!(%address, %error, "probe failed")).ok();
             let again_at_once = self.record(address, health);
             if again_at_once {
                 continue;
@@ -248,17 +242,31 @@ impl Masters {
         }
     }
 
+    /// One probe. The connection is kept only after a response.
     async fn ask(
         &self,
         address: SocketAddr,
         connection: &mut Option<Connection>,
-    ) -> Result<Health, crate::connection::Error> {
-        if connection.is_none() {
-            let tls = tls::speaking(&self.tls(), b"http/1.1");
-            *connection = Some(Connection::open(self.dial(), address, self.server_name(), tls).await?);
-        }
-        let open = connection.as_mut().expect("opened above");
-        let (status, report) = open.get(SERVER_NAME, "/readyz").await?;
+        timeouts: &mut Timeouts,
+    ) -> Result<Health, connection::Error> {
+        let is_first = connection.is_none();
+        let (mut open, deadline) = match connection.take() {
+            Some(open) => (open, Instant::now() + timeouts.request()),
+            None => {
+                let is_dead = self.list().contains(&(address, Health::Dead));
+                let begun = Instant::now();
+                let socket = timeout(timeouts.dial(is_dead), self.dial()(address)).await.map_err(io::Error::from)??;
+                let deadline = Instant::now() + timeouts.first_request(begun.elapsed(), is_dead);
+                let open =
+                    Connection::over(socket, address, self.server_name(), tls::speaking(&self.tls(), b"http/1.1"));
+                (timeout_at(deadline, open).await.map_err(io::Error::from)??, deadline)
+            }
+        };
+        let sent = Instant::now();
+        let (status, report) =
+            timeout_at(deadline, open.get(SERVER_NAME, "/readyz")).await.map_err(io::Error::from)??;
+        timeouts.record(sent.elapsed(), is_first);
+        *connection = Some(open);
         let is_leaderless = || report.split(|byte| *byte == b'\n').any(|line| line.starts_with(LEADERLESS));
         Ok(match status.is_success() {
             true => Health::Ready,

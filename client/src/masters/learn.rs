@@ -15,7 +15,8 @@ const PERIOD: Duration = Duration::from_secs(5);
 /// A cluster that has just been made grows: whoever joined it early must know the others before the first one is lost.
 const EARLY: Duration = Duration::from_secs(30);
 const EARLY_PERIOD: Duration = Duration::from_millis(500);
-const TIMEOUT: Duration = Duration::from_secs(2);
+/// For a new connection and a linearizable read: up to six round trips.
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(masters: Masters) {
     let started = Instant::now();
