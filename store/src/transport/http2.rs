@@ -1,11 +1,11 @@
 //! Serving the connections of a port. hyper does it without tonic's server around it, whose layers every call would pay for.
 
-use std::{convert::Infallible, pin::pin};
+use std::{convert::Infallible, pin::pin, time::Duration};
 
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use http::Request;
 use hyper::{body::Incoming, server::conn::http2::Builder, service::service_fn};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tonic::body::Body;
 
@@ -16,6 +16,9 @@ use crate::{
 
 /// Bytes in flight: a round trip of 10 ms at 10 Gbit/s.
 pub(super) const WINDOW_BYTES: u32 = 12 << 20;
+/// A silent connection is pinged after this time, and closed when the ping is not acknowledged.
+const PING_AFTER: Duration = Duration::from_secs(30);
+const PING_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns when there are no more connections, and those there were have ended. They take no more calls from the last one on.
 pub(super) async fn serve(connections: impl Stream<Item = Connection>, routes: Routes, last_call: CancellationToken) {
@@ -43,6 +46,9 @@ async fn serve_connection(connection: Connection, routes: Routes, last_call: Can
             // As in etcd: a client has one connection for all of its calls and watches.
             .max_concurrent_streams(None)
             .max_local_error_reset_streams(None)
+            .timer(TokioTimer::new())
+            .keep_alive_interval(PING_AFTER)
+            .keep_alive_timeout(PING_TIMEOUT)
             .auto_date_header(false)
             .serve_connection(TokioIo::new(connection), service)
     );
