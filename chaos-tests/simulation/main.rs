@@ -17,6 +17,7 @@ mod rng;
 mod run;
 mod seeds;
 mod table;
+mod timing;
 mod truth;
 mod watcher;
 mod whole_stack;

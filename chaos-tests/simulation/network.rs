@@ -86,6 +86,8 @@ struct State {
     /// Places that reach nobody, whatever else heals.
     severed: BTreeSet<Place>,
     slow: BTreeMap<(Place, Place), Duration>,
+    /// Of every link, one way: a fixed time, and a random one up to the second.
+    latency: (Duration, Duration),
     /// No stream of entries begins; votes and heartbeats pass.
     refuses_entries: bool,
     connections: BTreeMap<(Place, Place, Traffic), CancellationToken>,
@@ -211,6 +213,11 @@ impl Net {
 
     pub(crate) fn slow_down(&self, from: Place, to: Place, by: Duration) {
         self.state.lock().slow.insert((from, to), by);
+    }
+
+    /// Every message takes `fixed` and up to `jitter` longer. Healing does not change that.
+    pub(crate) fn set_latency(&self, fixed: Duration, jitter: Duration) {
+        self.state.lock().latency = (fixed, jitter);
     }
 
     /// Until it is healed, the network lets no stream of entries begin.
@@ -344,9 +351,10 @@ impl Net {
     /// How long the next message takes.
     fn delay(&self, from: Place, to: Place) -> Duration {
         let slow = self.state.lock().slow.get(&(from, to)).copied().unwrap_or_default();
-        let jitter = slow.mul_f64(self.rng.below(1000) as f64 / 1000.0);
+        let (fixed, jitter) = self.state.lock().latency;
+        let jitter = (slow + jitter).mul_f64(self.rng.below(1000) as f64 / 1000.0);
         // A millisecond now and then: half a millisecond on average.
-        self.rng.millis(0..2) + jitter
+        self.rng.millis(0..2) + fixed + jitter
     }
 
     fn port(&self, place: Place, door: Door) -> Option<Port> {

@@ -69,7 +69,7 @@ impl FormatTime for Simulated {
     }
 }
 
-fn show_logs() {
+pub(crate) fn show_logs() {
     let Ok(filter) = std::env::var("KONTIKI_LOG") else { return };
     let shown =
         tracing_subscriber::fmt().with_env_filter(EnvFilter::new(filter)).with_timer(Simulated).with_ansi(false);

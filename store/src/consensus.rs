@@ -2,6 +2,7 @@
 
 pub(crate) mod election;
 pub(crate) mod feature_level;
+pub(crate) mod latency_probe;
 pub(crate) mod leadership;
 pub(crate) mod lessor;
 pub(crate) mod peer_probe;

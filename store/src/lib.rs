@@ -54,7 +54,12 @@ pub use error::{
     storage::{Damage, DirError, StateError},
     wal::WalError,
 };
-pub use member::{removal::Departure, status::Status, store::Store};
+pub use member::{
+    quorum_status::{QuorumStatus, UnreachableVoter},
+    removal::Departure,
+    status::Status,
+    store::Store,
+};
 pub use membership::{JoinOptions, Member};
 pub use mvcc::{
     range::KeyRange,

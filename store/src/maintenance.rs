@@ -1,6 +1,7 @@
 //! Background work: lease expiry, alarms, hash checks, disk space and compaction.
 
 pub(crate) mod alarms;
+mod disk_handover;
 pub(crate) mod disk_space;
 pub(crate) mod hash_check;
 pub(crate) mod leader_tasks;

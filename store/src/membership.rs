@@ -193,7 +193,8 @@ impl Cluster {
     pub(crate) async fn ask_manage(&self, leader: u64, request: &Request) -> Option<Answer> {
         let mut client = self.replica.client(leader, Traffic::Control)?;
         let body = serde_json::to_vec(request).ok()?.into();
-        let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.manage(Frame { kind: 0, body })).await.ok()?;
+        let limit = self.replica.peers.latency.at_least(ANSWER_TIMEOUT);
+        let answer = tokio::time::timeout(limit, client.manage(Frame { kind: 0, body })).await.ok()?;
         match answer {
             Ok(answer) => serde_json::from_slice(&answer.into_inner().body).ok(),
             Err(status) => {
@@ -530,7 +531,7 @@ impl Cluster {
         self.replica.raft.trigger().transfer_leader(to).await.map_err(|_| Error::Stopped)?;
         let mut leadership = self.replica.leadership.clone();
         let moved = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != self.replica.id()));
-        let wait = self.replica.config.timing.election_max * 2;
+        let wait = self.replica.timing().election_max * 2;
         match tokio::time::timeout(wait, moved).await {
             Ok(_) => Ok(0),
             Err(_) => Err(Failure::Busy),

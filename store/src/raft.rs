@@ -5,10 +5,13 @@
 pub(crate) mod acknowledgements;
 pub(crate) mod applied;
 pub(crate) mod batch;
+pub(crate) mod clock;
 pub(crate) mod codec;
 pub(crate) mod commit_delay;
 pub(crate) mod forward;
 pub(crate) mod guards;
+mod heartbeat;
+pub(crate) mod latency;
 pub(crate) mod log_storage;
 pub(crate) mod network;
 pub(crate) mod peer_rtt;
@@ -37,7 +40,7 @@ pub(crate) fn config(cluster_id: u64, timing: Timing) -> Result<Config, ConfigEr
     Config {
         cluster_name: format!("{cluster_id:016x}"),
         heartbeat_interval: millis(timing.heartbeat),
-        // The shorter one is how long a vote may be on its way, the longer one the lease.
+        // The longer one is the lease. All of them grow with the measured latency: see `clock`.
         election_timeout_min: millis(timing.election_max).saturating_sub(1),
         election_timeout_max: millis(timing.election_max),
         // `election` decides when to stand.

@@ -9,6 +9,7 @@ use proto::raftpb::raft_server::RaftServer;
 use tokio::{
     runtime::Handle,
     sync::{mpsc, watch},
+    time::Instant,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -16,7 +17,7 @@ use crate::{
     command::Features,
     config::{Config, Owner},
     consensus::{
-        election,
+        election, latency_probe,
         leadership::{self, Leadership},
         peer_probe,
         proposals::Proposals,
@@ -151,6 +152,16 @@ async fn open_files(
     Ok((wal, state, Arc::new(persistence)))
 }
 
+/// Times one flush, so that the timeouts of the first election fit the disk. A disk that fails is reported by `open_files`.
+async fn time_a_flush(world: &World, dir: &DataDir) -> Duration {
+    let (disk, path) = (world.disk.clone(), dir.path().to_path_buf());
+    let flush = world.threads.run(move || {
+        let begun = Instant::now();
+        disk.flush_folder(&path).map_or(Duration::ZERO, |()| begun.elapsed() + disk.flush_time())
+    });
+    flush.await.unwrap_or_default()
+}
+
 async fn assemble(
     config: Config,
     world: World,
@@ -158,14 +169,16 @@ async fn assemble(
     dir: &DataDir,
 ) -> Result<(Inner, Channels), StartError> {
     let raft_config = Arc::new(raft::config(config.cluster_id, config.timing).map_err(StartError::Timing)?);
-    let (wal, state, persistence) = open_files(&config, &world, dir).await?;
+    let (first_flush, opened) = tokio::join!(biased; time_a_flush(&world, dir), open_files(&config, &world, dir));
+    let (wal, state, persistence) = opened?;
     state.set_feature_level(features.level);
     let machine = Machine::new(state.clone(), persistence.clone());
     let (applied, awaited) = (machine.applied(), machine.awaited());
     let peers = Peers::new(world.network.clone(), config.introduced.clone());
     let (id, log) = (config.member_id, LogStorage::new(wal.clone()));
     let network = Network::new(peers.clone(), world.threads);
-    let raft = Runtime::within(world.clone(), Raft::new(id, raft_config, network, log, machine));
+    let raft =
+        Runtime::within(world.clone(), peers.latency.clock.clone(), Raft::new(id, raft_config, network, log, machine));
     let raft = raft.await.map_err(did_not_start)?;
     let (reads, rounds) = read_index::queue();
     let (batcher, batches) = batch::queue();
@@ -177,6 +190,7 @@ async fn assemble(
         features,
         peers,
         wal,
+        first_flush,
         raft,
         state,
         applied,
@@ -219,10 +233,11 @@ fn spawn_tasks(
     replica.spawn(leader_tasks::run(Arc::downgrade(cluster)));
     replica.spawn(membership::announce(cluster.clone()));
     replica.spawn(feature_level::negotiate(Arc::downgrade(cluster)));
-    replica.spawn(replica.peers.transfers.clone().supervise(replica.raft.clone()));
+    replica.spawn(replica.peers.transfers.clone().supervise(replica.raft.clone(), replica.peers.latency.clone()));
     replica.spawn(removal::run(Arc::downgrade(inner)));
     replica.spawn(disk_space::run(Arc::downgrade(cluster)));
     replica.spawn(peer_probe::run(Arc::downgrade(replica)));
+    replica.spawn(latency_probe::run(Arc::downgrade(replica)));
     replica.spawn(log_compaction::check_snapshot_file(Arc::downgrade(compactor)));
     replica.spawn(log_compaction::tend_log(Arc::downgrade(compactor)));
     replica.spawn(log_compaction::run(Arc::downgrade(compactor)));

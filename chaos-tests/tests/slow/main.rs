@@ -5,6 +5,7 @@ mod chaos_cuts;
 mod chaos_limits;
 mod chaos_together;
 mod fairness;
+mod latency;
 mod leader_losses;
 mod lost_nodes;
 mod rotation;

@@ -35,6 +35,11 @@ const HEAD_START: Duration = Duration::from_millis(40);
 /// However little this member was awake, silence of this length on the clock counts.
 const SILENCE_ON_THE_CLOCK_MAX: Duration = Duration::from_secs(2);
 
+/// After a start, the first election waits so long at most for the latency to a quorum to be measured.
+const MEASURING_MAX: Duration = Duration::from_secs(3);
+/// How often the timeouts double while elections fail.
+const DOUBLINGS_MAX: u64 = 3;
+
 /// What this member has heard of a leader.
 #[derive(Debug)]
 struct Heard {
@@ -69,14 +74,15 @@ impl Heard {
 
     fn is_due(&self, timing: Timing, rank: u32, now: Instant) -> bool {
         self.silent > self.patience(timing, rank)
-            || now.saturating_duration_since(self.at) > SILENCE_ON_THE_CLOCK_MAX + HEAD_START * rank
+            || now.saturating_duration_since(self.at)
+                > SILENCE_ON_THE_CLOCK_MAX.max(timing.election_max * 4) + head_start(timing, rank)
     }
 
     /// How long silence must last before the member of this rank stands for election.
     fn patience(&self, timing: Timing, rank: u32) -> Duration {
-        let silence =
-            if self.lost { timing.election_max } else { (self.pause * PAUSES).clamp(timing.election_max, SILENCE_MAX) };
-        silence + HEAD_START * rank
+        let longest = SILENCE_MAX.max(timing.election_max * 5 / 2);
+        let silence = if self.lost { Duration::ZERO } else { self.pause * PAUSES };
+        silence.clamp(timing.election_max, longest) + head_start(timing, rank)
     }
 }
 
@@ -85,13 +91,15 @@ impl Heard {
 pub(crate) struct Election {
     heard: Mutex<Heard>,
     retired: AtomicBool,
+    /// When leadership was last transferred to this member.
+    transferred: Mutex<Option<Instant>>,
 }
 
 impl Default for Election {
     fn default() -> Self {
         let (at, zero) = (Instant::now(), Duration::ZERO);
         let heard = Heard { leader: None, at, silent: zero, pause: zero, lost: false };
-        Self { heard: Mutex::new(heard), retired: AtomicBool::new(false) }
+        Self { heard: Mutex::new(heard), retired: AtomicBool::new(false), transferred: Mutex::default() }
     }
 }
 
@@ -121,6 +129,16 @@ impl Election {
         self.retired.load(Ordering::Relaxed)
     }
 
+    /// Leadership is being transferred to this member.
+    pub(crate) fn transferred(&self) {
+        *self.transferred.lock() = Some(Instant::now());
+    }
+
+    /// The time since that last happened.
+    pub(crate) fn since_transfer(&self) -> Option<Duration> {
+        self.transferred.lock().map(|at| at.elapsed())
+    }
+
     /// A connection of this member was lost.
     fn lost(&self, member: u64) {
         let mut heard = self.heard.lock();
@@ -145,34 +163,90 @@ pub(crate) async fn watch_connections(election: Arc<Election>, mut closed: mpsc:
     }
 }
 
-/// Stands for election when it is time, and tracks contact with the quorum.
+/// Starts elections, and tracks contact with the quorum.
 pub(crate) async fn run(replica: Weak<Replica>) {
     let mut ticks = tokio::time::interval(TICK);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut not_before = Instant::now();
     let mut looked = Instant::now();
-    let mut quorum = Monitor::default();
+    let mut heartbeat_at = looked;
+    let (mut quorum, mut campaign) = (Monitor::default(), Campaign::new());
     loop {
         ticks.tick().await;
         let Some(replica) = replica.upgrade() else { return };
         let elapsed = std::mem::replace(&mut looked, Instant::now()).elapsed();
         replica.election.awake(elapsed);
-        let timing = replica.config.timing;
+        let timing = replica.timing();
         quorum.tick(&replica.raft, &replica.wal, &replica.peers.quorum, timing, elapsed);
-        let Some((rank, voters)) = standing(&replica) else { continue };
-        let alone = voters == 1;
-        if Instant::now() < not_before || !(alone || replica.election.is_due(timing, rank)) {
-            continue;
+        // openraft's heartbeat timer runs on the slowed clock, but a follower nearby expects the configured interval.
+        let is_slowed = timing != replica.config.timing;
+        if is_slowed && looked >= heartbeat_at && replica.leadership.borrow().leader == Some(replica.id()) {
+            heartbeat_at = looked + timing.heartbeat;
+            if replica.raft.trigger().heartbeat().await.is_err() {
+                return;
+            }
         }
-        tracing::info!(rank, voters, "stands for election");
-        // Whoever is alone has nobody to ask beforehand.
+        let Some(alone) = campaign.is_due(&replica, timing) else { continue };
+        // A single voter needs no pre-vote.
         if let Err(error) = replica.raft.trigger().elect(!alone).await {
-            tracing::debug!(%error, "cannot stand for election");
+            tracing::debug!(%error, "cannot start an election");
             return;
         }
-        not_before =
-            Instant::now() + random_between(replica.world.random.as_ref(), timing.election_min, timing.election_max);
     }
+}
+
+/// Paces this member's attempts to be elected.
+struct Campaign {
+    started: Instant,
+    not_before: Instant,
+    term: u64,
+    /// The last term that had a leader, or the term at start.
+    settled: Option<u64>,
+}
+
+impl Campaign {
+    fn new() -> Self {
+        let now = Instant::now();
+        Self { started: now, not_before: now, term: 0, settled: None }
+    }
+
+    /// `Some` when an attempt is due, with whether this member is the only voter.
+    fn is_due(&mut self, replica: &Replica, timing: Timing) -> Option<bool> {
+        let vote = replica.raft.server_metrics().borrow_watched().vote;
+        let (term, now) = (vote.leader_id.term, Instant::now());
+        let settled = *self.settled.insert(self.settled.filter(|_| !vote.committed).unwrap_or(term));
+        let timing = backed_off(timing, term.saturating_sub(settled));
+        let retry = || now + random_between(replica.world.random.as_ref(), timing.election_min, timing.election_max);
+        let is_new_term = std::mem::replace(&mut self.term, term) < term;
+        if is_new_term && term > settled && vote.leader_id.voted_for == replica.id() {
+            // The pre-vote passed. Another attempt would void the votes that are on their way.
+            self.not_before = retry();
+        }
+        let (rank, voters) = standing(replica)?;
+        let alone = voters == 1;
+        if now < self.not_before || !(alone || replica.election.is_due(timing, rank)) {
+            return None;
+        }
+        let is_measuring = now < self.started + MEASURING_MAX && !replica.has_measured_a_quorum();
+        // A candidate must flush its own vote first.
+        if is_measuring || replica.wal.fsync_pending() > timing.heartbeat {
+            return None;
+        }
+        tracing::info!(rank, voters, "starting an election");
+        self.not_before = retry();
+        Some(alone)
+    }
+}
+
+/// Doubles the timeouts for each term beyond the second that elected nobody: something is slower than was measured.
+fn backed_off(timing: Timing, terms_without_leader: u64) -> Timing {
+    let factor = 1 << terms_without_leader.saturating_sub(2).min(DOUBLINGS_MAX);
+    Timing { election_min: timing.election_min * factor, election_max: timing.election_max * factor, ..timing }
+}
+
+/// How long the member of this rank waits for those before it: two round trips and flushes, where those are slow.
+fn head_start(timing: Timing, rank: u32) -> Duration {
+    let slower = timing.election_max.saturating_sub(timing.heartbeat * 5);
+    (HEAD_START + slower / 2) * rank
 }
 
 fn random_between(random: &Random, from: Duration, to: Duration) -> Duration {
@@ -232,6 +306,18 @@ mod tests {
         let recovered = heard_every(&[&[150][..], &[40; 1000][..]].concat());
         assert_eq!(recovered.patience(timing, 0), ms(200));
         assert_eq!(heard_every(&[5000]).patience(timing, 0), SILENCE_MAX);
+    }
+
+    #[test]
+    fn long_timeouts_are_kept_and_failed_elections_lengthen_them() {
+        let ms = Duration::from_millis;
+        let slow = Timing { election_min: ms(1500), election_max: ms(3000), ..Timing::default() };
+        let heard = heard_every(&[40; 50]);
+        assert_eq!(heard.patience(slow, 0), ms(3000));
+        assert!(heard.patience(slow, 1) >= ms(3000 + 2 * 600), "two round trips for the first candidate");
+        assert!(!heard.is_due(slow, 0, heard.at + ms(2900)));
+        let timeouts = [0, 2, 3, 4, 99].map(|terms| backed_off(Timing::default(), terms).election_max);
+        assert_eq!(timeouts, [200, 200, 400, 800, 1600].map(ms));
     }
 
     #[test]

@@ -67,7 +67,8 @@ impl Lessor {
 
     async fn ask_keep_alive(&self, leader: u64, id: i64) -> Option<KeepAliveResponse> {
         let mut client = self.replica.client(leader, Traffic::Control)?;
-        let answer = tokio::time::timeout(LEADER_ANSWER_TIMEOUT, client.keep_alive(KeepAliveRequest { id })).await;
+        let limit = self.replica.peers.latency.at_least(LEADER_ANSWER_TIMEOUT);
+        let answer = tokio::time::timeout(limit, client.keep_alive(KeepAliveRequest { id })).await;
         Some(answer.ok()?.ok()?.into_inner())
     }
 }

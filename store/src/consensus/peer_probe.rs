@@ -36,12 +36,13 @@ pub(crate) async fn run(replica: Weak<Replica>) {
         let greetings = connections.map(|(id, traffic)| {
             let client = replica.client(id, traffic);
             let hello = Frame { kind: CallKind::Hello as u32, body: here.clone() };
+            let limit = replica.peers.latency.at_least(GREET_EVERY);
             let greetings = &replica.peers.greetings;
             async move {
                 let Some(mut client) = client else { return };
                 let begun = Instant::now();
                 // Who does not answer now is greeted again; who needs an answer asks by itself.
-                let answered = matches!(timeout(GREET_EVERY, client.call(hello)).await, Ok(Ok(_)));
+                let answered = matches!(timeout(limit, client.call(hello)).await, Ok(Ok(_)));
                 // The other connection may be busy with a megabyte.
                 if traffic == Traffic::Control {
                     greetings.note(id, answered.then(|| begun.elapsed()));

@@ -36,7 +36,7 @@ impl Replica {
 
     /// Whether the leader has heard of the member lately.
     pub(crate) fn is_alive(&self, id: u64) -> bool {
-        id == self.id() || self.silence(id).is_some_and(|silence| silence < ALIVE)
+        id == self.id() || self.silence(id).is_some_and(|silence| silence < self.peers.latency.at_least(ALIVE))
     }
 
     /// How long the leader has not heard of the member; `None` when it never has since it leads.
@@ -60,6 +60,6 @@ impl Replica {
             let acknowledged = metrics.borrow_watched().last_quorum_acked;
             acknowledged.map_or(unknown, |at| at.elapsed())
         };
-        silence > PATIENCE
+        silence > PATIENCE.max(self.timing().election_max * 3)
     }
 }

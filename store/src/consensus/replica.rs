@@ -24,7 +24,7 @@ use tonic::Status;
 
 use crate::{
     command::{Features, grows, validate},
-    config::Config,
+    config::{Config, Timing},
     consensus::{
         election::Election,
         leadership::Leadership,
@@ -60,6 +60,8 @@ pub(crate) struct Replica {
     pub(crate) world: World,
     pub(crate) peers: Peers,
     pub(crate) wal: Wal,
+    /// How long a flush took at start, before the log was written.
+    pub(crate) first_flush: Duration,
     pub(crate) raft: Raft,
     pub(crate) state: StateMachine,
     pub(crate) applied: Arc<Progress>,
@@ -81,6 +83,11 @@ pub(crate) struct Replica {
 impl Replica {
     pub(crate) fn id(&self) -> u64 {
         self.config.member_id
+    }
+
+    /// The configured timing, adjusted to the measured latency.
+    pub(crate) fn timing(&self) -> Timing {
+        self.peers.latency.timing(self.config.timing)
     }
 
     /// How the members are called and reached, voters and learners alike.
@@ -293,7 +300,8 @@ impl Replica {
             let mut client = self.client(leader, Traffic::Control)?;
             // The log knows of a term before this member has told anybody anything in it; `leadership` may not.
             let question = ReadIndexRequest { term: self.wal.vote().map_or(0, |vote| vote.term) };
-            tokio::time::timeout(LEADER_ANSWER_TIMEOUT, client.read_index(question)).await.ok()?.ok()?.into_inner()
+            let limit = self.peers.latency.at_least(LEADER_ANSWER_TIMEOUT);
+            tokio::time::timeout(limit, client.read_index(question)).await.ok()?.ok()?.into_inner()
         };
         (!answer.not_leader).then_some(answer.index)
     }

@@ -23,7 +23,8 @@ impl Replica {
         if !leads(leadership.borrow().leader) {
             return;
         }
-        let deadline = Instant::now() + HAND_OVER;
+        let per_successor = self.peers.latency.at_least(SUCCESSOR_PATIENCE);
+        let deadline = Instant::now() + HAND_OVER.max(per_successor * 2);
         let mut asked = BTreeSet::new();
         while let Some(successor) = self.best_successor_but(&asked).filter(|voter| self.is_alive(*voter)) {
             asked.insert(successor);
@@ -31,7 +32,7 @@ impl Replica {
                 return;
             }
             let moved = leadership.wait_for(|now| now.leader.is_some_and(|leader| !leads(Some(leader))));
-            let patience = deadline.min(Instant::now() + SUCCESSOR_PATIENCE);
+            let patience = deadline.min(Instant::now() + per_successor);
             if tokio::time::timeout_at(patience, moved).await.is_ok() {
                 tracing::info!(to = ?self.leadership.borrow().leader, "leadership is handed over");
                 return;
@@ -40,9 +41,13 @@ impl Replica {
         }
     }
 
-    /// Refuses leadership while this member stops.
+    /// Leadership is offered to this member, which refuses while it stops.
     pub(crate) fn accepts_leadership(&self) -> Result<(), Error> {
-        if self.election.is_retired() { Err(Error::Stopped) } else { Ok(()) }
+        if self.election.is_retired() {
+            return Err(Error::Stopped);
+        }
+        self.election.transferred();
+        Ok(())
     }
 
     /// The voter, other than this member, that has most of the log.

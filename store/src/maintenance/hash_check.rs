@@ -73,7 +73,10 @@ async fn ask(replica: &Replica, voters: &BTreeSet<u64>, ours: &HashCheck) -> Vec
         let question = Frame { kind: CallKind::HashCheck as u32, body: ours.encode_to_vec().into() };
         async move {
             let mut client = client?;
-            let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.call(question)).await.ok()?.ok()?;
+            let answer = tokio::time::timeout(replica.peers.latency.at_least(ANSWER_TIMEOUT), client.call(question))
+                .await
+                .ok()?
+                .ok()?;
             HashCheck::decode(answer.into_inner().body).ok()
         }
     });

@@ -11,7 +11,11 @@ use proto::{etcdserverpb::LeaseRevokeRequest, raftpb::command};
 use tokio::{task::JoinSet, time::Instant};
 
 use crate::{
-    consensus::proposals::Proposal, env::Planted, error::Error, maintenance::alarms::StateChecks, membership::Cluster,
+    consensus::proposals::Proposal,
+    env::Planted,
+    error::Error,
+    maintenance::{alarms::StateChecks, disk_handover::DiskHandover},
+    membership::Cluster,
     state_machine::lease::LeaseClock,
 };
 
@@ -25,10 +29,6 @@ const UNFINISHED_FOR: Duration = Duration::from_secs(1);
 const REVOKE_AGAIN: Duration = Duration::from_secs(2);
 /// A learner must have been in sync this long before it gets a vote.
 const IN_SYNC_FOR: Duration = Duration::from_secs(1);
-/// A flush that takes so many times longer than nearly all others stalls.
-const STALL_FACTOR: u32 = 4;
-/// Between two attempts to leave a disk: a transfer takes a few round trips.
-const HAND_OVER_AGAIN: Duration = Duration::from_millis(500);
 /// A leader that no quorum has acknowledged for this long has lost it.
 const QUORUM_SILENCE_MAX: Duration = Duration::from_secs(10);
 
@@ -41,7 +41,7 @@ pub(crate) async fn run(cluster: Weak<Cluster>) {
     let mut changing_since: Option<Instant> = None;
     let mut checks = StateChecks::default();
     let mut lost = LostVoters::default();
-    let mut handed_over_at: Option<Instant> = None;
+    let mut handover = DiskHandover::default();
     loop {
         ticks.tick().await;
         let Some(cluster) = cluster.upgrade() else { return };
@@ -62,7 +62,7 @@ pub(crate) async fn run(cluster: Weak<Cluster>) {
         promote_learners(&cluster, &mut in_sync_since).await;
         retire_former_selves(&cluster).await;
         lost.look(&cluster).await;
-        leave_the_disk(&cluster, &mut handed_over_at).await;
+        handover.look(&cluster).await;
     }
 }
 
@@ -107,7 +107,7 @@ async fn finish_change(cluster: &Cluster, since: &mut Option<Instant>) {
         *since = None;
         return;
     }
-    if since.get_or_insert_with(Instant::now).elapsed() > UNFINISHED_FOR {
+    if since.get_or_insert_with(Instant::now).elapsed() > cluster.replica.peers.latency.at_least(UNFINISHED_FOR) {
         *since = None;
         let finished = cluster.finish_change().await;
         tracing::info!(finished, "a change of the voters was left half done");
@@ -184,26 +184,5 @@ impl LostVoters {
             replaced,
             "a lost voter's place goes to a learner"
         );
-    }
-}
-
-/// Everybody waits for the leader's disk, but not for another one: leadership leaves a disk that stalls, and one that has
-/// little room for one that has more.
-async fn leave_the_disk(cluster: &Cluster, handed_over_at: &mut Option<Instant>) {
-    let pending = cluster.replica.wal.fsync_pending();
-    // Where every flush is slow, other disks are hardly better.
-    let stalled = (cluster.replica.config.timing.election_max / 2).max(cluster.replica.wal.fsync_p99() * STALL_FACTOR);
-    let (stalls, low) = (pending >= stalled, cluster.space.is_low());
-    if !(stalls || low) || handed_over_at.is_some_and(|at| at.elapsed() < HAND_OVER_AGAIN) {
-        return;
-    }
-    let room = cluster.space.reports();
-    let unfit = cluster.replica.raft.voter_ids().filter(|voter| !stalls && room.get(voter) != Some(&false)).collect();
-    let successor = cluster.replica.best_successor_but(&unfit).filter(|successor| cluster.replica.is_alive(*successor));
-    let Some(successor) = successor else { return };
-    *handed_over_at = Some(Instant::now());
-    tracing::warn!(?pending, low, successor, "the disk stalls or has little room; handing leadership over");
-    if let Err(error) = cluster.replica.raft.trigger().transfer_leader(successor).await {
-        tracing::debug!(%error, "cannot hand leadership over");
     }
 }

@@ -144,7 +144,10 @@ impl raft_server::Raft for Server {
                 if *question.to_node_id() == self.store.replica.id() {
                     self.store.replica.accepts_leadership()?;
                 }
-                encode(&raft.handle_transfer_leader(question).await.map_err(unavailable)?)?
+                // It waits for this member's disk, for as long as the member's clock allows.
+                let clock = self.store.replica.peers.latency.clock.clone();
+                let answer = clock.scope(raft.handle_transfer_leader(question)).await;
+                encode(&answer.map_err(unavailable)?)?
             }
             Some(CallKind::Append) => {
                 let question = decode_append(Ok(Frame { kind, body }), sender)?;
@@ -158,6 +161,7 @@ impl raft_server::Raft for Server {
                 raft.trigger().reset_backoff([sender]).await.map_err(unavailable)?;
                 Bytes::new()
             }
+            Some(CallKind::Probe) => encode(&self.store.replica.flushes())?,
             Some(CallKind::HashCheck) => {
                 let question = HashCheck::decode(body).map_err(invalid)?;
                 self.store.replica.state.noted_at(question.index).encode_to_vec().into()

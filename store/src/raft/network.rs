@@ -20,13 +20,12 @@ use openraft::{
 use parking_lot::Mutex;
 use proto::raftpb::{Frame, SnapshotChunk, raft_client::RaftClient};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Streaming};
 
 use super::{
     codec,
     commit_delay::Follower,
+    heartbeat::Heartbeats,
     snapshot::{SnapshotSource, blocks},
     state_machine::SnapshotData,
     type_config::{MemberInfo, SnapshotMeta, Types, Vote},
@@ -43,6 +42,10 @@ use crate::{
 
 /// A stream on which no answer comes for this long while requests are outstanding is given up.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The same for the stream of heartbeats. Like all timeouts here, it grows with the measured latency.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(500);
+/// For a vote or a leadership transfer.
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between attempts to reach a member that is not there.
 const BACKOFF_MS: [u64; 5] = [10, 20, 50, 100, 200];
 
@@ -66,6 +69,8 @@ pub(crate) enum CallKind {
     AppendWithoutQuorum = 9,
     /// The feature level of the member's program.
     FeatureLevel = 10,
+    /// Measures the round trip. The response has the member's recent flush times.
+    Probe = 20,
 }
 
 impl CallKind {
@@ -81,6 +86,7 @@ impl CallKind {
             Self::SnapshotProgress,
             Self::AppendWithoutQuorum,
             Self::FeatureLevel,
+            Self::Probe,
         ]
         .into_iter()
         .find(|kind| *kind as u32 == number)
@@ -108,11 +114,11 @@ impl SnapshotHeader {
     }
 }
 
-fn unreachable(error: &(impl std::error::Error + 'static)) -> RPCError<Types> {
+pub(super) fn unreachable(error: &(impl std::error::Error + 'static)) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::new(error))
 }
 
-fn broken(error: &(impl std::error::Error + 'static)) -> RPCError<Types> {
+pub(super) fn broken(error: &(impl std::error::Error + 'static)) -> RPCError<Types> {
     RPCError::Network(NetworkError::new(error))
 }
 
@@ -120,33 +126,6 @@ fn broken(error: &(impl std::error::Error + 'static)) -> RPCError<Types> {
 pub(crate) struct Network {
     peers: Peers,
     threads: Threads,
-}
-
-/// A stream on which one request at a time is answered: opening one for each heartbeat would cost more than the heartbeat.
-struct Exchange {
-    requests: mpsc::Sender<Frame>,
-    answers: Streaming<Frame>,
-}
-
-impl Exchange {
-    async fn open(mut client: RaftClient<PeerChannel>) -> Result<Self, RPCError<Types>> {
-        let (requests, queue) = mpsc::channel(1);
-        let opened = client.append(ReceiverStream::new(queue)).await.map_err(|status| unreachable(&status))?;
-        Ok(Self { requests, answers: opened.into_inner() })
-    }
-
-    async fn ask(
-        &mut self,
-        kind: CallKind,
-        request: &AppendEntriesRequest<Types>,
-    ) -> Result<StreamAppendResult<Types>, RPCError<Types>> {
-        let body = codec::encode_append(request).map_err(|error| broken(&error))?;
-        let frame = Frame { kind: kind as u32, body };
-        self.requests.send(frame).await.map_err(|closed| broken(&closed))?;
-        let answer = self.answers.message().await.map_err(|status| unreachable(&status))?;
-        let ended = || broken(&io::Error::new(io::ErrorKind::UnexpectedEof, "a stream of heartbeats ended"));
-        codec::decode_answer(answer.ok_or_else(ended)?.body).map_err(|error| broken(&error))
-    }
 }
 
 impl Network {
@@ -180,7 +159,7 @@ pub(crate) struct Peer {
     peers: Peers,
     threads: Threads,
     /// Boxed, like the calls: openraft has room for peers in the future of each of its commands, and copies that.
-    heartbeats: Option<Box<Exchange>>,
+    heartbeats: Option<Box<Heartbeats>>,
 }
 
 impl Peer {
@@ -190,8 +169,10 @@ impl Peer {
 
     async fn call(&self, kind: CallKind, body: Bytes, option: &RPCOption) -> Result<Bytes, RPCError<Types>> {
         let mut request = Request::new(Frame { kind: kind as u32, body });
-        request.set_timeout(option.hard_ttl());
-        let answer = Box::pin(self.client()?.call(request)).await.map_err(|status| unreachable(&status))?;
+        let limit = self.peers.latency.at_least(CALL_TIMEOUT).max(option.hard_ttl());
+        request.set_timeout(limit);
+        let answer = Box::pin(tokio::time::timeout(limit, self.client()?.call(request))).await;
+        let answer = answer.map_err(|elapsed| unreachable(&elapsed))?.map_err(|status| unreachable(&status))?;
         Ok(answer.into_inner().body)
     }
 
@@ -210,6 +191,7 @@ impl Peer {
     async fn heartbeat<'s, S>(
         &'s mut self,
         mut input: S,
+        interval: Duration,
     ) -> Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
@@ -218,10 +200,13 @@ impl Peer {
         // Taken out: one that is given up on the way, or fails, is not used again, since its next answer would be to this.
         let mut exchange = match self.heartbeats.take() {
             Some(exchange) => exchange,
-            None => Box::new(Box::pin(Exchange::open(self.client()?)).await?),
+            None => Box::new(Heartbeats::new(self.client()?)),
         };
         let sent = self.peers.acknowledgements.send(request.vote.leader_id.term);
-        let answer = exchange.ask(CallKind::of_append(&request, &self.peers.quorum), &request).await?;
+        let body = codec::encode_append(&request).map_err(|error| broken(&error))?;
+        let answer = exchange.send(|| CallKind::of_append(&request, &self.peers.quorum), body, interval);
+        let answer = tokio::time::timeout(self.peers.latency.at_least(HEARTBEAT_TIMEOUT), answer).await;
+        let answer = answer.map_err(|elapsed| unreachable(&elapsed))??;
         if matches!(answer, Ok(_) | Err(StreamAppendError::Conflict(_))) {
             self.peers.acknowledgements.answered(self.id, sent);
         }
@@ -322,7 +307,7 @@ fn answers(
     stream::unfold(Some((stream, outstanding, follower)), async |state| {
         let (mut stream, outstanding, follower) = state?;
         let answer = loop {
-            match tokio::time::timeout(IDLE_TIMEOUT, stream.message()).await {
+            match tokio::time::timeout(follower.latency().at_least(IDLE_TIMEOUT), stream.message()).await {
                 Ok(Ok(None)) => return None,
                 Ok(Ok(Some(frame))) => break codec::decode_answer(frame.body).map_err(|error| broken(&error)),
                 Ok(Err(status)) => break Err(unreachable(&status)),
@@ -354,13 +339,14 @@ impl RaftNetworkV2<Types> for Peer {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<Types>, RPCError<Types>>>, RPCError<Types>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
         if self.traffic == Traffic::Control {
-            return Box::pin(self.heartbeat(input));
+            // openraft gives the heartbeat interval as the time limit.
+            return Box::pin(self.heartbeat(input, option.hard_ttl()));
         }
         Box::pin(async move {
             let id = self.id;
@@ -368,7 +354,7 @@ impl RaftNetworkV2<Types> for Peer {
             let outstanding = Outstanding { member: id, requests: Arc::default(), acknowledgements };
             let asked = outstanding.clone();
             // The pause after a failure is in the input: it must be asked before the call, or a dead peer is dialled all the time.
-            let mut input = input.peekable();
+            let mut input = self.peers.latency.clock.clone().scope_stream(input).peekable();
             if Pin::new(&mut input).peek().await.is_none() {
                 return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
             }
@@ -388,7 +374,8 @@ impl RaftNetworkV2<Types> for Peer {
             });
             let mut client = self.client()?;
             let call = self.peers.open_calls.open(id);
-            let opened = call.run(tokio::time::timeout(IDLE_TIMEOUT, client.append(frames))).await;
+            let opened =
+                call.run(tokio::time::timeout(self.peers.latency.at_least(IDLE_TIMEOUT), client.append(frames))).await;
             let opened = opened.map_err(|reverted| broken(&reverted))?;
             let stream = opened.map_err(|elapsed| unreachable(&elapsed))?.map_err(|status| unreachable(&status))?;
             let responses = call.responses(answers(stream.into_inner(), outstanding, follower));

@@ -12,7 +12,10 @@ use tokio::{runtime::Handle, sync::Notify, time::Instant};
 use super::guards::{failed_transfer::Transfers, log_reversion::OpenCalls};
 use crate::{
     env::{BoxError, Network, PeerChannel, Traffic},
-    raft::{acknowledgements::Acknowledgements, peer_rtt::Greetings, quorum::Quorum, type_config::MemberInfo},
+    raft::{
+        acknowledgements::Acknowledgements, latency::Latency, peer_rtt::Greetings, quorum::Quorum,
+        type_config::MemberInfo,
+    },
 };
 
 /// One message: the largest is a batch of entries.
@@ -53,6 +56,7 @@ pub(crate) struct Peers {
     pub(crate) quorum: Quorum,
     pub(crate) open_calls: OpenCalls,
     pub(crate) transfers: Transfers,
+    pub(crate) latency: Latency,
 }
 
 impl Peers {
@@ -68,6 +72,7 @@ impl Peers {
             quorum: Quorum::default(),
             open_calls: OpenCalls::default(),
             transfers: Transfers::default(),
+            latency: Latency::default(),
         }
     }
 

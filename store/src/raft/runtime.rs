@@ -1,4 +1,4 @@
-//! tokio, as openraft runs on it, but in the member's world: that is where chance comes from, and what may hold a member up.
+//! The async runtime for openraft: tokio, with the member's own randomness and clock.
 
 use std::{io, time::Duration};
 
@@ -9,7 +9,12 @@ use openraft::{
 use openraft_rt_tokio::TokioRuntime;
 use rand::{SeedableRng, rngs::SmallRng};
 
+use super::clock::{Clock, Instant};
 use crate::env::World;
+
+/// openraft bounds its calls by the heartbeat interval or the election timeout, which may be less than a round trip. `network` sets
+/// the real timeouts; this only replaces openraft's.
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 tokio::task_local! {
     static WORLD: World;
@@ -20,9 +25,9 @@ tokio::task_local! {
 pub(crate) struct Runtime(TokioRuntime);
 
 impl Runtime {
-    /// Whatever the future starts runs in this world.
-    pub(crate) async fn within<F: Future>(world: World, future: F) -> F::Output {
-        WORLD.scope(world, future).await
+    /// Whatever the future starts runs in this world, by this clock.
+    pub(crate) async fn within<F: Future>(world: World, clock: Clock, future: F) -> F::Output {
+        WORLD.scope(world, clock.scope(future)).await
     }
 }
 
@@ -30,7 +35,7 @@ impl AsyncRuntime for Runtime {
     type JoinError = <TokioRuntime as AsyncRuntime>::JoinError;
     type JoinHandle<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::JoinHandle<T>;
     type Sleep = <TokioRuntime as AsyncRuntime>::Sleep;
-    type Instant = <TokioRuntime as AsyncRuntime>::Instant;
+    type Instant = Instant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = SmallRng;
@@ -46,10 +51,10 @@ impl AsyncRuntime for Runtime {
     {
         // Each wrapper would copy it, on the stack of the core, whose every command then pays for the room.
         let future = Box::pin(future);
-        match WORLD.try_with(World::clone) {
-            Ok(world) => TokioRuntime::spawn(world.part(WORLD.scope(world.clone(), future))),
+        match WORLD.try_with(World::clone).ok().zip(Clock::current()) {
+            Some((world, clock)) => TokioRuntime::spawn(world.part(WORLD.scope(world.clone(), clock.scope(future)))),
             // Started by a call from outside: nothing is left to chance in there.
-            Err(_) => TokioRuntime::spawn(future),
+            None => TokioRuntime::spawn(future),
         }
     }
 
@@ -62,15 +67,15 @@ impl AsyncRuntime for Runtime {
     }
 
     fn sleep_until(deadline: Self::Instant) -> Self::Sleep {
-        TokioRuntime::sleep_until(deadline)
+        tokio::time::sleep_until(deadline.as_deadline())
     }
 
     fn timeout<R, F: Future<Output = R> + OptionalSend>(duration: Duration, future: F) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration, future)
+        TokioRuntime::timeout(WORLD.try_with(|_| duration.max(CALL_TIMEOUT)).unwrap_or(duration), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(deadline: Self::Instant, future: F) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout_at(deadline, future)
+        tokio::time::timeout_at(deadline.as_deadline(), future)
     }
 
     fn select2<A, B>(a: A, b: B) -> impl Future<Output = Select2<A::Output, B::Output>> + OptionalSend

@@ -24,6 +24,7 @@ mod segment;
 mod writer;
 
 pub(crate) use crate::error::wal::WalError;
+pub(crate) use latency::Flushes;
 pub(crate) use record::{Entry, EntryKind, Position, Vote};
 pub(crate) use recovery::salvage::{Part, salvage};
 
@@ -221,6 +222,11 @@ impl Wal {
     /// The 99th percentile of the last flushes.
     pub(crate) fn fsync_p99(&self) -> Duration {
         self.shared.latency.p99()
+    }
+
+    /// Recent flush times; `assumed` stands for them before the first flush.
+    pub(crate) fn flushes(&self, assumed: Duration) -> Flushes {
+        self.shared.latency.flushes(assumed)
     }
 
     /// All flushes.

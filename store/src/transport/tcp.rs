@@ -28,7 +28,10 @@ use crate::{
     },
 };
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// For the TCP handshake: short, so that a member is found soon after a partition heals.
+const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// For the TCP and TLS handshakes together.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A peer that answers no ping this long is taken for gone, so that its streams end.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -137,7 +140,7 @@ async fn connect(
     connector: &TlsConnector,
     address: &str,
 ) -> std::io::Result<Gathering<TlsStream<Box<dyn Socket>>>> {
-    let stream = sockets.connect(address).await?;
+    let stream = tokio::time::timeout(DIAL_TIMEOUT, sockets.connect(address)).await??;
     // The name only fills the handshake's field: the verifier checks who answers, not where.
     let name = ServerName::try_from("member").map_err(std::io::Error::other)?;
     Ok(Gathering::new(connector.connect(name, stream).await?).counted(&BETWEEN_MEMBERS))

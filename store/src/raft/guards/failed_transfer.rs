@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use crate::raft::{
     Raft,
+    latency::Latency,
     type_config::{LogId, Vote},
 };
 
@@ -41,12 +42,14 @@ impl Transfers {
     }
 
     /// Steps down whenever a transfer times out.
-    pub(crate) async fn supervise(self, raft: Raft) {
+    pub(crate) async fn supervise(self, raft: Raft, latency: Latency) {
         let mut transfers = self.0.subscribe();
         loop {
             let transfer = *transfers.borrow_and_update();
             if let Some(transfer) = transfer {
-                if tokio::time::timeout(TRANSFER_TIMEOUT, transfers.changed()).await.is_ok() {
+                // A graceful shutdown gives each of two successors the time of one request.
+                let limit = TRANSFER_TIMEOUT.max(latency.at_least(Duration::ZERO) * 2);
+                if tokio::time::timeout(limit, transfers.changed()).await.is_ok() {
                     continue;
                 }
                 step_down(&raft, transfer).await;
