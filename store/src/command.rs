@@ -1,4 +1,4 @@
-//! What may be proposed, and what is refused before it reaches the log.
+//! Validation of commands before they reach the log.
 //!
 //! `validate` looks at the request alone; what depends on the state (leases, revisions, existing keys) is decided by
 //! `apply`, the same on every member.

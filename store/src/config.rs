@@ -1,4 +1,4 @@
-//! What a store needs to start.
+//! The configuration of a member.
 
 use std::{
     collections::BTreeMap,

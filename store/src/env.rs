@@ -1,4 +1,4 @@
-//! What a member touches outside of its own memory: disk, network, chance, threads. Time is tokio's.
+//! The environment of a member: disk, network, randomness and threads. Time comes from tokio.
 //!
 //! A member never reaches around these, so a simulation that gives others in their place decides everything that happens to
 //! it, and the same seed gives the same run. The real ones are what `Store::start` uses.

@@ -1,4 +1,4 @@
-//! Everything the store may refuse, in etcd's own words.
+//! Request errors, with etcd's messages.
 //!
 //! Go clients recognise an etcd error by its text alone, so every text that starts with `etcdserver:` is part of the
 //! protocol. The numbers travel between masters in `CommandError` and must stay what they are.
@@ -82,18 +82,18 @@ pub enum Error {
     #[error("etcdserver: rpc not supported for learner")]
     NotSupportedForLearner,
     /// The entry's term is not the writer's: a deposed leader's component wrote it, and nothing was changed.
-    #[error("kontiki: the term of the writer is over, the term is {term}")]
+    #[error("kontiki: the writer's term has ended; the current term is {term}")]
     Fenced { term: u64 },
     /// The command was applied before, and its answer is no longer kept.
-    #[error("kontiki: the request was answered before and its answer is forgotten")]
+    #[error("kontiki: the request was already applied, and its response is no longer stored")]
     AnswerForgotten,
     /// Nothing was changed.
     #[error(
-        "kontiki: the answer would be too long: ask for keys only, for fewer of them at once, or for no previous values"
+        "kontiki: the response would be too large: request keys only, fewer keys at once, or no previous values"
     )]
     AnswerTooLong,
     /// A second voter, or a fourth, only adds a way to lose the quorum.
-    #[error("kontiki: the number of voters stays odd: add one more member, and both get their votes by themselves")]
+    #[error("kontiki: the number of voters must stay odd: add one more member, and both are promoted automatically")]
     EvenVoters,
     #[error("kontiki: {0}")]
     Invalid(String),

@@ -1,4 +1,4 @@
-//! What arrives from a wire or a disk may be anything: it is refused or taken, but nothing panics, and little memory is
+//! Fuzz tests. Arbitrary input from the network or the disk is rejected or accepted, but nothing panics, and little memory is
 //! taken before it is known to be needed.
 //!
 //! Every run draws the same bytes. `KONTIKI_FUZZ_ROUNDS` looks further.

@@ -1,4 +1,4 @@
-//! Who belongs to the group, and how that changes. Any member takes a request; the leader carries it out.
+//! Membership changes. Any member accepts a request; the leader carries it out.
 
 pub(crate) mod disk_reports;
 pub(crate) mod feature_level;

@@ -1,4 +1,4 @@
-//! What dashboards and alerts made for etcd look for, read off the member when it is asked.
+//! Prometheus metrics under etcd's names, collected at scrape time.
 //!
 //! `docs/reference/etcd-api.md` says which of etcd's metrics there are, and why some are not.
 

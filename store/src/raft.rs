@@ -1,4 +1,4 @@
-//! Consensus: openraft over our log, our state machine and our connections.
+//! The openraft adapter: log storage, state machine and network.
 //!
 //! Nothing outside this folder and the handle's own modules knows openraft's types.
 

@@ -1,4 +1,4 @@
-//! A state outside of a running group: looked at, taken out of a stopped member, and made the beginning of a new group.
+//! Offline restore and recovery: inspects a snapshot, reads a stopped member's state, and starts a new cluster from it.
 //!
 //! The new group has an id of its own, so its members and those of the old one refuse each other. Its revisions begin far
 //! above the old ones, and everything before is compacted: whoever watched the old group is told to read anew.

@@ -1,4 +1,4 @@
-//! Putting a member together; `stop` takes it apart.
+//! Assembles and starts a member; `member/stop.rs` shuts it down.
 
 pub(crate) mod consensus_thread;
 

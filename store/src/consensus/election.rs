@@ -1,4 +1,4 @@
-//! When this member stands for election.
+//! The election timer.
 //!
 //! openraft's own timer waits for the leader's lease and a random time. This one knows more. The order of the members decides
 //! who goes first, so that two do not split the vote. How long silence must last follows from how regularly the leader was

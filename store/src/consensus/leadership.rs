@@ -1,4 +1,4 @@
-//! Who leads, as this member knows it.
+//! Tracks the current term and leader.
 
 use std::sync::{
     Arc,

@@ -1,4 +1,4 @@
-//! Connections that are there before they are needed.
+//! Keeps the connections to all peers open, and announces this member's address.
 //!
 //! Two followers have nothing to say to each other until their leader is gone; then votes, entries and proposals must not wait
 //! for handshakes. So every member greets every other one now and then. It says where it is, too: members that have moved are

@@ -1,4 +1,4 @@
-//! The stamps of the requests this member has accepted.
+//! Proposal options, and the session and sequence numbers of this member's requests in flight.
 //!
 //! A stamp is (session, sequence): the session is one run of this member. The state machine answers a repeated stamp with the
 //! first answer and refuses one below the mark, so that a request given up can never be applied later.

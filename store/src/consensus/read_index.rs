@@ -1,4 +1,4 @@
-//! One question to the leader answers every read that waits.
+//! Linearizable reads by ReadIndex: one request to the leader serves a batch of reads.
 //!
 //! A read may use an index only if the leader was confirmed after the read began. So reads that come while a question is out
 //! wait for the next one, which serves them all. The leader does the same with the questions of the members: one round of

@@ -1,4 +1,4 @@
-//! Files, as far as a member needs them.
+//! The file system interface.
 
 use std::{
     fmt, io,

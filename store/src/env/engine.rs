@@ -1,4 +1,4 @@
-//! Where a checkpoint's rows are kept: an ordered map of bytes with atomic batches.
+//! The storage engine interface for checkpoints: an ordered map of bytes with atomic batches.
 //!
 //! `sled` on a disk, `memory` in simulations (sled starts threads of its own).
 

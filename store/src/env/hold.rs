@@ -1,4 +1,4 @@
-//! A process that is stopped and goes on later (SIGSTOP, a machine that is suspended): nothing of it runs, and time goes on.
+//! Simulates a paused process (SIGSTOP, a suspended machine): none of its tasks run while time passes.
 //!
 //! In a simulation members share a process, so what runs for one of them is held up task by task.
 

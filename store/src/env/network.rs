@@ -1,4 +1,4 @@
-//! How members and clients reach a member.
+//! The network interface for peers and clients.
 //!
 //! Everything between members is gRPC, and a channel is anything that answers HTTP requests: over TCP it is tonic's, in a
 //! simulation a function call with delays and losses.

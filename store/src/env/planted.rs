@@ -1,4 +1,4 @@
-//! Bugs on purpose: a checker that finds none of these finds nothing.
+//! Planted bugs, which prove that the simulation's checks can fail.
 //!
 //! They exist only with the feature `planted-bugs`, which no build for users has.
 

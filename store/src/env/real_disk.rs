@@ -1,4 +1,4 @@
-//! The file system of the machine.
+//! The real file system.
 
 use std::{
     fs::{self, File, OpenOptions},

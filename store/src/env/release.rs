@@ -1,4 +1,4 @@
-//! Freeing a large state takes up to a second: nobody's turn may wait for that.
+//! Drops large values on another thread: freeing a large state takes up to a second.
 
 use std::ops::{Deref, DerefMut};
 

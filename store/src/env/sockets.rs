@@ -1,4 +1,4 @@
-//! What connections are made of: the machine's TCP, or that of a simulated network.
+//! The socket interface: real TCP, or a simulated network.
 
 use std::{io, net::SocketAddr};
 

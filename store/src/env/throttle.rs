@@ -1,4 +1,4 @@
-//! Work that nobody waits for is done a little at a time.
+//! Throttling of background work.
 //!
 //! A checkpoint or a snapshot file at full speed takes a core and the disk, and every write of that time waits longer for both. In
 //! short stretches with rests between them it costs the same in all, and no write notices much of it. PostgreSQL spreads its

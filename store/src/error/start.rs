@@ -55,7 +55,7 @@ impl StartError {
 
 /// Why the certificates cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[error("{what}: {why}; give the store's own authority, certificate and key as PEM")]
+#[error("{what}: {why}; give the store's CA, certificate and key as PEM")]
 pub struct TlsError {
     pub(crate) what: &'static str,
     pub(crate) why: String,

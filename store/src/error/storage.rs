@@ -10,7 +10,7 @@ pub enum DirError {
     /// The file system refused.
     #[error("{}", path.display())]
     Io {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         /// What the system said.
         source: io::Error,
@@ -51,7 +51,7 @@ pub enum DirError {
         found: u32,
     },
     /// Not what was written once, and no log beside it that says the same.
-    #[error("{} is damaged, and there is no log: whose directory this is cannot be told", path.display())]
+    #[error("{} is damaged, and there is no log: cannot identify the member that owns the directory", path.display())]
     Unreadable {
         /// The stamp.
         path: PathBuf,
@@ -64,7 +64,7 @@ pub enum StateError {
     /// The file system refused.
     #[error("{}", path.display())]
     Io {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         /// What the system said.
         source: io::Error,
@@ -117,8 +117,8 @@ pub enum CheckpointError {
     /// The rows are not those that were written: set it aside and rebuild.
     #[error(transparent)]
     Damaged(#[from] Damage),
-    /// The folder belongs to another member or cluster.
-    #[error("the data folder belongs to member {:016x} of cluster {:016x}", found.member_id, found.cluster_id)]
+    /// The directory belongs to another member or cluster.
+    #[error("the data directory belongs to member {:016x} of cluster {:016x}", found.member_id, found.cluster_id)]
     Foreign {
         /// Whose it is.
         found: Owner,

@@ -1,4 +1,4 @@
-//! Why a log cannot be opened, with what to do about it.
+//! Errors from opening the write-ahead log.
 
 use std::{
     io,
@@ -11,7 +11,7 @@ pub enum WalError {
     /// The file system refused.
     #[error("{}: {source}", path.display())]
     Io {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         /// What the system said.
         source: io::Error,

@@ -1,4 +1,4 @@
-//! The leader's eye on the state itself: does it fit, and is it the same everywhere?
+//! The leader raises and clears NOSPACE alarms, proposes hash checks and expires idle sessions.
 //!
 //! Above the quota an alarm stops what makes the state grow, on all members at the same point of the log; it is lifted
 //! when enough has been deleted and compacted. Once a minute all members compare their state hashes at one entry.

@@ -1,4 +1,4 @@
-//! Room on the members' disks.
+//! Monitors free disk space.
 //!
 //! Each member watches its own disk and tells the leader. As long as a majority of the voters has room the others hold nobody
 //! up: they do not lead, and one whose log is full is as good as lost until there is room. When those with room are no majority,

@@ -1,4 +1,4 @@
-//! Whose state is right when members differ.
+//! Corruption detection: a majority decides whose state is right when hashes differ.
 //!
 //! A hash check in the log tells every member what the leader held at the check before. One that held something else knows by
 //! that alone that somebody is wrong, not who. So it asks the voters what they held at the same entry, and the leader does so

@@ -1,4 +1,4 @@
-//! What the leader looks after, beyond the log: leases that ran out, learners that caught up, a disk that stalls or fills up.
+//! The leader's periodic tasks: lease expiry, learner promotion, replacing lost voters, leaving a bad disk.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,4 @@
-//! Keeps the log short and a restart quick, on every member.
+//! Checkpoints, snapshots and log compaction, on every member.
 
 use std::{
     io,

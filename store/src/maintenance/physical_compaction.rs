@@ -1,4 +1,4 @@
-//! Compacting for good: waiting until what was compacted is gone.
+//! Physical compaction: waits until compacted revisions are freed.
 //!
 //! Old versions go with the commands that follow a compaction. Who wants to see them gone sends such commands.
 

@@ -1,4 +1,4 @@
-//! What other members may ask of this one.
+//! The gRPC service for peers: Raft messages, forwarded proposals, ReadIndex and membership requests.
 
 use std::{collections::VecDeque, io, pin::Pin, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! When a member's time in its group is over, and how it learns of that.
+//! Detects that this member was removed, superseded or found corrupt, and stops it.
 //!
 //! A removed member gets no message: whoever removed it stops talking to it. So a member that hears of no leader, or does
 //! not find itself in its own log's membership, asks the others; a leader's word, confirmed by a quorum, counts. One that

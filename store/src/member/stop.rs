@@ -1,4 +1,4 @@
-//! Taking a member apart, so that nobody misses it.
+//! Graceful shutdown.
 //!
 //! ```text
 //! resign       another member leads; this one stands for election no more, and takes leadership from nobody

@@ -1,4 +1,4 @@
-//! The handle everybody uses.
+//! [`Store`], the public handle of a member.
 
 use std::{
     collections::BTreeMap,

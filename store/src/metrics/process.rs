@@ -1,4 +1,4 @@
-//! What the process uses, under the names Prometheus' own clients give it; read from `/proc` when somebody looks.
+//! The standard process metrics, read from `/proc` at scrape time.
 
 use std::{fmt, fs};
 

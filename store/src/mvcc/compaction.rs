@@ -1,4 +1,4 @@
-//! Forgetting the past.
+//! Compaction of old revisions.
 //!
 //! A compaction takes effect at once: reads and watches below its revision are refused. The old versions go away a few
 //! at a time, with the commands that follow, so no command pays for a long history. What goes with which command

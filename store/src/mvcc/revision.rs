@@ -1,4 +1,4 @@
-//! What one revision did: records, the events that brought them, and the batch they arrived in.
+//! The records and events of one revision.
 
 use std::{cmp::Ordering, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! Which appends the members have answered, in the order in which those left.
+//! Tracks which AppendEntries requests each follower has acknowledged, in send order.
 //!
 //! Only the answer to an append that left after a read began says anything about that read (Raft thesis, section 6.4). openraft
 //! 0.10.0-alpha.37 takes an answer for that of the last request that ends with the same entry, which may be a later notice of a

@@ -1,4 +1,4 @@
-//! How far this member has applied the log, and who waits for it to come further.
+//! The applied index, and waiting for it.
 //!
 //! Each waiter is woken once, when its own entry has been applied: waking everybody at every step would cost more than applying.
 

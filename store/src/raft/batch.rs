@@ -1,4 +1,4 @@
-//! Proposals on their way into the leader's log.
+//! Batches proposals into the leader's log.
 //!
 //! A proposal that finds nothing under way is written at once. While others are under way, proposals gather, and go in together
 //! when one of those is done: a write of many costs the group hardly more than a write of one (a flush on each member, a message

@@ -1,4 +1,4 @@
-//! Append requests and their answers in a compact form of our own: they are nearly all of the traffic between members.
+//! A compact encoding of AppendEntries requests and responses, which are nearly all peer traffic.
 //!
 //! ```text
 //! request   vote | previous? | commit? | count u32 | count x (term u64, index u64, kind u8, length u32, bytes)

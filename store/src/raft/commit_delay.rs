@@ -1,4 +1,4 @@
-//! What a follower need not hear at once while writes follow each other closely (docs/decisions/0037).
+//! Delays commit notifications to followers while writes are frequent (docs/decisions/0037).
 //!
 //! openraft sends an append without entries after each commit. That is a third of all messages, and each wakes a follower just
 //! before the next entries do, which say the same. So such a notice waits a moment for them. A follower that the commit did without

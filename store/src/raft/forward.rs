@@ -1,4 +1,4 @@
-//! Proposals on their way to the leader.
+//! Forwards proposals to the leader.
 //!
 //! One stream to the member that leads, with any number of proposals on it; what is at hand at one moment is one message. The
 //! leader only says when it refuses. What a command gave, this member finds when it applies it, which its client has to wait for

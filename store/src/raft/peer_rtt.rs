@@ -1,4 +1,4 @@
-//! How the other members answer: what alerts on slow or lost connections between members look at.
+//! Metrics of round trip times and failed requests to peers.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A whole state on its way to another member.
+//! Streams a snapshot to a peer.
 
 use std::io;
 

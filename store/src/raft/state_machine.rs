@@ -1,4 +1,4 @@
-//! openraft's state machine: a thin coat over ours.
+//! Adapts our state machine to openraft.
 //!
 //! A snapshot is a view, taken in O(1) and free to keep, together with the position and the membership it holds.
 

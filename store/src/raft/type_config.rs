@@ -1,4 +1,4 @@
-//! What openraft is made of here.
+//! The openraft type configuration.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! etcd's Auth service, of a cluster whose authentication is off and cannot be switched on.
+//! etcd's Auth service. Authentication is off and cannot be enabled.
 //!
 //! Who may connect is decided by certificates, and whoever may connect may do everything. So questions are answered as
 //! by an etcd without users; what would create users or roles, or rely on them, is refused with the reason.

@@ -1,4 +1,4 @@
-//! The calls of the client port, counted as etcd's gRPC library counts them, and ended at their `grpc-timeout`.
+//! gRPC metrics and `grpc-timeout` deadlines for the client port.
 //!
 //! The counters are the process's, as in every program that Prometheus looks at: so a call takes no lock and looks up no label,
 //! and costs one addition as it begins and two as it ends.

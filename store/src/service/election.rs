@@ -1,4 +1,4 @@
-//! etcd's Election service: of all who stand for a name, the one that came first leads, until its key or lease ends.
+//! etcd's Election service: the earliest candidate leads until its key or lease ends.
 
 use std::{collections::VecDeque, pin::Pin};
 

@@ -1,4 +1,4 @@
-//! Whether there is a leader, for clients that want to know.
+//! etcd's `hasleader` option: ends a stream when the member has no leader.
 //!
 //! A client on a member that lost the others would wait for news that cannot come; told so, it turns to another member.
 //! An election is no reason: it is over long before.

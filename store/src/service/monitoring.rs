@@ -1,4 +1,4 @@
-//! What monitoring asks of the client port: `/metrics` and `/health` over HTTP/2, and gRPC's own health check.
+//! `/metrics`, `/health` and the gRPC health check on the client port.
 
 use std::{convert::Infallible, pin::Pin, sync::Arc};
 

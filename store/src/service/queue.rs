@@ -1,4 +1,4 @@
-//! Waiting in line: what etcd's locks and elections have in common.
+//! The wait queue that etcd's locks and elections share.
 //!
 //! Everybody who wants something puts a key of its own below the name; the key that was created first has it, and each
 //! of the others waits for the one before it to go. A key hangs on its holder's lease, so it goes with its holder.

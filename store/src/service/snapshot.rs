@@ -1,4 +1,4 @@
-//! A snapshot for a client: the whole state, as the members send it to each other.
+//! Streams a snapshot to a client, in the format that peers exchange.
 
 use std::{future::ready, io, pin::Pin, time::Duration};
 

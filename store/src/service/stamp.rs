@@ -1,4 +1,4 @@
-//! The stamps that clients may give their writes themselves.
+//! Request IDs (stamps) that clients supply for deduplication.
 //!
 //! A client that gets no answer does not know whether its write was applied. One that stamps its writes sends the same again, to
 //! any member, and gets the first answer: `kontiki-session` is a number drawn at random once, `kontiki-sequence` counts its writes

@@ -1,4 +1,4 @@
-//! The thread on which a member takes part in consensus.
+//! The dedicated thread for consensus.
 //!
 //! A write passes through a dozen tasks: the connections between members, the log, openraft's own, applying. On one thread each
 //! wakes the next by a place in a queue; on several it takes calls to the kernel and another thread, which is a quarter of what a

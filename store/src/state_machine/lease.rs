@@ -1,4 +1,4 @@
-//! Leases: keys that go away together when their holder falls silent.
+//! Leases: keys that are deleted together when their lease expires.
 //!
 //! The state machine knows which leases exist and which keys hang on them; a lease ends there by a command only. Time
 //! is the leader's alone: its `LeaseClock` says which leases ran out, and starts over with full times on a new leader,

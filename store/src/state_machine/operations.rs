@@ -1,4 +1,4 @@
-//! What was asked of the state, counted as etcd counts it.
+//! Operation counters, as etcd counts them.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 

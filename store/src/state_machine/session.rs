@@ -1,4 +1,4 @@
-//! No command is applied twice.
+//! Request deduplication: no command is applied twice.
 //!
 //! The member that accepts a request stamps it with its session and a sequence number, and may propose it again until
 //! it knows the outcome. A repeated stamp gets the first answer. Answers are kept until the member says that it has

@@ -1,4 +1,4 @@
-//! What readers hold: the published state of one moment.
+//! An immutable view of the state, for readers.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The state on disk, a little behind the log.
+//! Checkpoints: the state on disk, slightly behind the log.
 //!
 //! A checkpoint compares the present view with the one of the last checkpoint and writes the rows that differ: new records
 //! first, then all else together with the applied position and the membership as one atomic batch, without which the

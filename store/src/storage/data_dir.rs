@@ -1,4 +1,4 @@
-//! The member's directory, and the stamp that says whose it is.
+//! The data directory, and the file that identifies its member.
 //!
 //! ```text
 //! <dir>/member.json   who the directory belongs to     <dir>/wal/   the log     the rest   see persistence

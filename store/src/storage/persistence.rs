@@ -1,4 +1,4 @@
-//! What of the state is on disk, and how a member gets it back.
+//! Writes checkpoints and snapshots, and loads the state at start.
 //!
 //! ```text
 //! <dir>/state/           the checkpoint in sled: a little behind, so that a restart replays little

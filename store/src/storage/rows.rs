@@ -1,4 +1,4 @@
-//! The state as rows: what a snapshot and a checkpoint hold, and how it becomes a state again.
+//! The row encoding of the state, shared by snapshots and checkpoints.
 //!
 //! Numbers are big-endian and fixed; a change of any layout here is a new `ROW_FORMAT`.
 

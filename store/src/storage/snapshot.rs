@@ -1,4 +1,4 @@
-//! A whole state as a stream of bytes: for a member that fell behind the log, for a backup, and for a restore.
+//! Snapshots: the whole state as a byte stream, for lagging followers, backups and restores.
 //!
 //! ```text
 //! header   "KONTIKI\0" | length u32 | meta (format version, owner, position, membership, revisions, hash) | crc32 u32

@@ -1,4 +1,4 @@
-//! The write-ahead log: what a member has promised, on its own disk.
+//! The write-ahead log (WAL).
 //!
 //! Promises: an append is reported complete only after its bytes are on the disk, in the order of submission; one thread
 //! writes, so everything that arrives during a flush shares the next one; a torn tail is cut at start, since nothing in it

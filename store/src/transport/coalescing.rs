@@ -1,4 +1,4 @@
-//! A stream that gathers what is written at one moment.
+//! Write coalescing: writes that are made together are sent together.
 //!
 //! A batch of the log becomes many small messages at once: entries, answers, proposals and what becomes of them. HTTP/2 would
 //! flush after each that has more than a few bytes: an encrypted record, a call of the kernel, a packet and a wake-up of the other

@@ -1,4 +1,4 @@
-//! Serving the connections of a port. hyper does it without tonic's server around it, whose layers every call would pay for.
+//! The HTTP/2 server. It uses hyper directly, because tonic's layers would slow down every call.
 
 use std::{convert::Infallible, pin::pin, time::Duration};
 

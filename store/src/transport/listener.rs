@@ -1,4 +1,4 @@
-//! Accepts TLS connections and tells the services whom each comes from.
+//! Accepts TLS connections and identifies the peer or client of each.
 
 use std::{
     collections::VecDeque,

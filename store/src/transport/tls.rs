@@ -1,4 +1,4 @@
-//! Who is on the other end: identity is a key certified by the store's own authority, never an address.
+//! TLS authentication: an identity is a certificate from the store's own CA, never an address.
 //!
 //! A member's certificate carries the URI `kontiki://<cluster>/member/<id>`, a client's `kontiki://<cluster>/client/<name>`,
 //! numbers as 16 hexadecimal digits; one that names no cluster is a client's, too. A certificate of another cluster is refused

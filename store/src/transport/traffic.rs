@@ -1,4 +1,4 @@
-//! Bytes that the connections of this process have carried, before encryption.
+//! Counters of bytes sent and received, before encryption.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 

@@ -1,4 +1,4 @@
-//! A follower's question is its own confirmation.
+//! ReadIndex without a heartbeat round: the requesting follower counts towards the quorum.
 //!
 //! A read index needs a quorum whose members were in no later term than the leader at some moment after the read began (Raft thesis,
 //! section 6.4): then no later leader had been elected when it began. Heartbeats find that out. But a follower that says its term with

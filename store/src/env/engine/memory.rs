@@ -1,4 +1,4 @@
-//! Rows in memory, for simulations and tests.
+//! An in-memory storage engine, for simulations and tests.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! Rows in sled: one tree, no timer.
+//! The sled storage engine: one tree, no background flush.
 //!
 //! sled's own flush writes its log without making it durable on Linux, so `sync` also syncs every file of the folder.
 

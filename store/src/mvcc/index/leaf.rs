@@ -1,4 +1,4 @@
-//! Finding a key in a leaf without going to every key on the way.
+//! Key search within a leaf.
 //!
 //! An item points to a record, and that to its key: each step of a binary search waits for memory twice, which was a fifth of what
 //! a put costs a member. So items carry a hash of their key, as in the FPTree (Oukid et al., SIGMOD 2016). It only says where to look

@@ -1,4 +1,4 @@
-//! Fetching the ways to many keys from memory at once.
+//! Prefetches the paths to many keys at once.
 //!
 //! A way down a large tree is a dozen loads, each of which needs the one before and is in no cache: that waiting is half of what
 //! applying a put takes. The ways to different keys do not need each other. Taken side by side, a step at a time, their loads are

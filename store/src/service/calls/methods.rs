@@ -1,4 +1,4 @@
-//! Every method of the client port; those that are called most stand first.
+//! The methods of the client port, the most frequent first.
 
 use super::{Method, UNARY};
 

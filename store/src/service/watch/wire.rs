@@ -1,4 +1,4 @@
-//! The answers of a watch stream as gRPC frames them ("gRPC over HTTP2": Length-Prefixed-Message, Trailers).
+//! gRPC framing of watch responses ("gRPC over HTTP2": Length-Prefixed-Message, Trailers).
 //!
 //! tonic would copy every answer into a buffer of its stream, which stays as large as the largest one was. Here the small answers of
 //! one look are one piece, and a large one is the same bytes on all streams.

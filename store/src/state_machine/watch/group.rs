@@ -1,4 +1,4 @@
-//! Watches that want the same are a group: its events are picked and encoded once, whichever streams they leave on.
+//! Groups identical watches, so that their events are filtered and encoded once.
 //!
 //! A group has no task and no queue. The first of its watches that comes to a revision leaves what it found for the others. One
 //! that is behind finds nothing left for it and reads on by itself, so it costs the others nothing.

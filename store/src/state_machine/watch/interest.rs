@@ -1,4 +1,4 @@
-//! Who waits for which keys.
+//! An index of watches by key range.
 //!
 //! A member has a watch for every kind of object that it serves, and one write concerns one of them. So a watch is woken by
 //! what it wants only, and what passed it by meanwhile it need not look at: it goes on where its first event stands.

@@ -1,4 +1,4 @@
-//! Rows that are gone with a checkpoint are deleted after it.
+//! Deletes obsolete rows after a checkpoint.
 //!
 //! sled takes the changes of a batch in any order, and reads a page of twenty rows to delete one. With thousands in one batch each page
 //! is read twenty times, for seconds on end. So the batch holds only lists of them; then each list goes together with its rows, which

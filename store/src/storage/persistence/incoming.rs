@@ -1,4 +1,4 @@
-//! A snapshot on its way in. What has arrived outlasts the connection that it came by, so that the sender can go on from there.
+//! Receives a snapshot. Received pieces survive a lost connection, so that the sender can resume.
 //!
 //! There is one at a time, in one file. Nothing of it counts before all of it is verified and on disk, and nothing of it outlasts
 //! the process.

@@ -1,4 +1,4 @@
-//! How long flushes take, over the last few hundred.
+//! WAL fsync latency, over the last few hundred flushes.
 
 use std::time::Duration;
 

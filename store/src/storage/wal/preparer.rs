@@ -1,4 +1,4 @@
-//! Makes the next segment before it is needed, so that the writer neither allocates nor zeroes while others wait for it.
+//! Preallocates the next segment, so that the writer need not allocate or zero it.
 //!
 //! A flush into blocks that were never written must also commit their allocation; into zero-filled ones it is one write.
 

@@ -1,4 +1,4 @@
-//! One record: a header that can be told from chance, and a payload.
+//! The format of a WAL record: a checksummed header and a payload.
 //!
 //! ```text
 //! header, 24 bytes   0 length u32 | 4 kind u8 | 5 flags u8 | 6 batch u48 | 12 crc of the record before u32

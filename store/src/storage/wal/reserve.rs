@@ -1,4 +1,4 @@
-//! Segments kept for the day on which the disk is full: what gives space back is written into them.
+//! Reserved segments, so that writes that free space still succeed on a full disk.
 //!
 //! ```text
 //! <dir>/1.reserve, 2.reserve   zeros, as long as the first segment

@@ -1,4 +1,4 @@
-//! The one thread that writes: it takes everything that waits, writes it at once and flushes once.
+//! The WAL writer thread. Group commit: one write and one flush for everything that is queued.
 
 use std::{
     collections::BTreeMap,
