@@ -30,6 +30,7 @@ use tower::util::BoxCloneSyncService;
 
 use crate::rng::Rng;
 use call::Caller;
+pub(crate) use stream::RETRANSMIT_FIRST;
 
 /// A member or a client on the network.
 pub(crate) type Place = u64;

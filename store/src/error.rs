@@ -88,9 +88,7 @@ pub enum Error {
     #[error("kontiki: the request was already applied, and its response is no longer stored")]
     AnswerForgotten,
     /// Nothing was changed.
-    #[error(
-        "kontiki: the response would be too large: request keys only, fewer keys at once, or no previous values"
-    )]
+    #[error("kontiki: the response would be too large: request keys only, fewer keys at once, or no previous values")]
     AnswerTooLong,
     /// A second voter, or a fourth, only adds a way to lose the quorum.
     #[error("kontiki: the number of voters must stay odd: add one more member, and both are promoted automatically")]

@@ -118,10 +118,12 @@ fn each_cut_exposes_a_planted_bug_to_the_oracles_that_must_catch_it() {
         (Bug::CutIsNotMade, Scope::EachMaster(&[Group::Masters]), &[TAKES_EFFECT]),
     ];
     for (at, (bug, scope, oracles)) in cases.into_iter().enumerate() {
-        let turn = at % DIRECTIONS.len();
+        let turn = (at + 1) % DIRECTIONS.len();
         for direction in if is_slow() { &DIRECTIONS[..] } else { &DIRECTIONS[turn..=turn] } {
             let violated = scenario::run(1, scope, &[*direction], Some(bug)).err().unwrap_or_default();
-            for oracle in oracles {
+            // An agent whose master can still send to it goes on hearing of Services.
+            let hears = bug == Bug::AgentSticks && *direction == Direction::In;
+            for oracle in oracles.iter().filter(|oracle| !(hears && **oracle == SERVICE)) {
                 let is_caught = violated.lines().any(|line| line.starts_with(oracle));
                 assert!(is_caught, "{bug:?}, {direction:?}: {oracle:?} is not among:\n{violated}");
             }

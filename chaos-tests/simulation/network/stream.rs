@@ -12,7 +12,7 @@ const WINDOW_BYTES: usize = 16 << 10;
 /// Constant, because the number of segments depends on TLS keys, which no seed decides.
 const LATENCY: Duration = Duration::from_millis(1);
 /// Linux's first and longest retransmission timeouts.
-const RETRANSMIT_FIRST: Duration = Duration::from_millis(200);
+pub(crate) const RETRANSMIT_FIRST: Duration = Duration::from_millis(200);
 const RETRANSMIT_MAX: Duration = Duration::from_secs(120);
 
 impl Net {

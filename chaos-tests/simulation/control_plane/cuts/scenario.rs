@@ -26,13 +26,16 @@ use crate::{
         until_ready,
         workload::{FIRST_USER, PORT, TARGET_PORT},
     },
-    network::Place,
+    network::{Place, RETRANSMIT_FIRST},
     rng::Rng,
     run::{in_simulated_time, within},
+    seeds::is_slow,
 };
 
 /// Longer than a node may be silent (8 s) and its pods tolerate that (4 s).
 const LASTS: Duration = Duration::from_secs(15);
+/// In `make test`, all cuts of a run but the first: long enough to show that the user and every agent were served during it.
+const LASTS_BRIEFLY: Duration = Duration::from_millis(3500);
 const SETTLE: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(50);
 /// Between two successful commands.
@@ -140,11 +143,18 @@ impl Scenario {
             let links: Vec<_> = links.collect();
             (group, net.held(&links), links)
         };
-        let cuts: Vec<_> = groups.into_iter().map(cut).collect();
+        let cuts: Vec<_> = groups.iter().copied().map(cut).collect();
         self.plant(victims[0]);
         let began = Instant::now();
-        let healed = began + LASTS;
+        let lasts = if number == 0 || is_slow() { LASTS } else { LASTS_BRIEFLY };
+        let healed = began + lasts;
         let heal = async {
+            // Messages between masters need no acknowledgement here. TCP does, so under a one-way cut it stops sending in the
+            // open direction too, at its first retransmission.
+            if groups.contains(&Group::Masters) && self.bug != Some(Bug::CutIsNotMade) {
+                sleep(RETRANSMIT_FIRST).await;
+                Direction::Both.cut(net, victims[0], &self.cluster.places());
+            }
             sleep_until(healed).await;
             self.evict_if_planted().await;
             net.heal();
@@ -153,7 +163,7 @@ impl Scenario {
         let ((), commands, service) = tokio::join!(heal, self.commands(healed), service);
         if self.scope == Scope::AllMasters(Group::Nodes) {
             // Nodes become Ready one by one, and the late ones must keep their pods.
-            sleep(LASTS).await;
+            sleep(lasts).await;
         }
         let untouched = cuts.iter().filter(|(_, held, links)| net.held(links) == *held).map(|(group, ..)| *group);
         let (untouched, service, after) = (untouched.collect(), service.ok(), self.objects().await);
