@@ -1,10 +1,9 @@
-//! Kinds that users define: a CustomResourceDefinition as [`Kind`]s, one for each version.
+//! Custom resources: compiles a CustomResourceDefinition into one [`Kind`] per version.
 //!
-//! Types and kinds of the tables are `'static`, and stay so for kinds made at run time: no object, path or handler has
-//! to count references. So what is made here is never given back, and it is kept small and made once: a [`Compiler`]
-//! remembers every kind by all that went into it, and a definition that comes again, or changes only in its schema,
-//! makes nothing new. Schemas, which are large and change often, are no part of a kind. They stand in a
-//! [`Slot`](crate::structural::Slot) and are replaced there.
+//! Types and kinds are `'static`, even when created at run time, so nothing has to count references. They are never
+//! freed, so they are kept small and interned: a [`Compiler`] creates nothing new for a CRD that is recreated or
+//! changes only its schema. Schemas are large and change often, so they are kept outside the kind, in a replaceable
+//! [`Slot`](crate::structural::Slot).
 
 use std::collections::{BTreeMap, BTreeSet};
 

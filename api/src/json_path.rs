@@ -1,6 +1,5 @@
-//! The part of JSONPath that definitions of custom resources use to point at a value: fields, elements, and elements
-//! that have a field of a given value or range, however deep. `.status.conditions[?(@.type=="Ready")].status` is about the
-//! longest there is.
+//! The subset of JSONPath that CRDs use: fields, indexes and filters by value or range, as in
+//! `.status.conditions[?(@.type=="Ready")].status`.
 
 use std::{borrow::Cow, cmp::Ordering};
 

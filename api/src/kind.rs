@@ -1,8 +1,8 @@
-//! What a kind is: names, scope, verbs, columns, selectable fields and the hooks that make it more than a shape.
+//! The definition of a kind: names, scope, verbs, columns, selectable fields, and hooks for defaults and validation.
 //!
-//! One [`Kind`] per file under `core/v1`, `apps/v1`, ...; all of them stand in [`KINDS`], sorted. The verbs of the API
-//! server never look at a kind's name: they call the methods here, which do what is common to all kinds and then what
-//! the kind's own hook adds. Order on a write: decode, [`Kind::default`], admission, `prepare_*`, `validate*`.
+//! Each [`Kind`] has one file, under `core/v1`, `apps/v1` and so on, and is listed in [`KINDS`]. The API server's verbs
+//! never look at a kind's name. They call these methods, which do the common work and then run the kind's hook. A write
+//! runs in this order: decode, [`Kind::default`], admission, `prepare_*`, `validate*`.
 
 use jiff::Timestamp;
 

@@ -1,4 +1,4 @@
-//! The table of all kinds that are served as resources of their own.
+//! The table of all built-in kinds that are served as resources.
 
 use crate::kind::Kind;
 use crate::{

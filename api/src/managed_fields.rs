@@ -1,10 +1,9 @@
-//! Field ownership: who set which field last, kept in `metadata.managedFields` and brought up to date on every write.
+//! Field management: maintains `metadata.managedFields` on every write.
 //!
-//! [`update`] is for create, update and the plain patches: the writer takes over what it changed. [`apply`] is
-//! server-side apply: the writer owns what it lists, removes what it no longer lists and nobody else owns, and is
-//! stopped by a conflict where another manager owns a field it wants to change. Lists and maps are seen as the schema
-//! says (atomic, set, by keys). Entries of another API version than the writer's are left as they are: Kontiki serves
-//! every resource's fields under the same names in all its versions.
+//! [`update`] handles create, update and plain patches: the writer takes ownership of what it changed. [`apply`] is
+//! server-side apply: the writer owns what it lists, removes what it stopped listing unless another manager owns it,
+//! and gets a conflict when it changes another manager's field. Lists and maps are atomic, sets or keyed, as the schema
+//! says. Entries of other API versions are left unchanged.
 
 use crate::json;
 use crate::object::Object;

@@ -1,4 +1,4 @@
-//! The rules of `metadata`, alike for all kinds.
+//! Validation of `metadata`, for all kinds.
 
 use apimachinery::meta::json;
 pub(crate) use apimachinery::meta::{annotations_fit, check_annotations, check_labels, shown};

@@ -1,9 +1,8 @@
-//! The three patches of the Kubernetes API: JSON patch (RFC 6902), JSON merge patch (RFC 7386) and strategic merge
-//! patch. Server-side apply is field ownership and lives in [`managed_fields`](crate::managed_fields).
+//! JSON patch (RFC 6902), JSON merge patch (RFC 7386) and strategic merge patch. Server-side apply is in
+//! [`managed_fields`](crate::managed_fields).
 //!
-//! Each is a pure function from an object and a patch to the patched object. The patch works on the object's JSON and
-//! the result passes through the decoder again, so a patch can neither produce a value of a wrong type nor smuggle in
-//! an unknown field unreported. The envelope may change as well: the caller refuses that.
+//! Each is a pure function. The patch is applied to the object's JSON and the result is decoded again, so a patch
+//! cannot introduce a wrong type or an unreported unknown field. The caller must reject a changed kind or API version.
 
 use serde_json::Value;
 
@@ -66,7 +65,7 @@ pub fn strategic_merge_patch(object: &Object, patch: &[u8]) -> Result<Decoded, E
     let Value::Object(patch) = document::parse(patch, &mut problems)? else {
         return Err(Error::Malformed("a strategic merge patch must be an object".into()));
     };
-    let Value::Object(document) = tree(object)? else { return Err(Error::Malformed("the object is no map".into())) };
+    let Value::Object(document) = tree(object)? else { return Err(Error::Malformed("the object is not a map".into())) };
     let merged = strategic_merge::apply(object.body.ty(), document, patch)?;
     let mut decoded = result(object, &Value::Object(merged), problems)?;
     // Upstream merges structures, in which a kind has no place, so what a patch says of it is not heard.

@@ -1,4 +1,4 @@
-//! Properties that hold for every object of the tables: what is written can be read, and means the same.
+//! Property tests: every built-in object survives a round trip through the codecs.
 
 use proptest::prelude::*;
 

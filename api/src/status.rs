@@ -1,4 +1,4 @@
-//! `metav1.Status`: how every failure, and a few successes, are told to clients.
+//! `metav1.Status`: the body of every error response, and of some successful ones.
 //!
 //! One constructor per situation, with the code, reason, message and details that a Kubernetes API server gives, so
 //! that clients which look into details (kubectl, client-go, controllers) find what they expect.

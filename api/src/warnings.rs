@@ -1,8 +1,7 @@
-//! What is accepted and still told to whoever writes it: old names, values that hide each other, texts that mean something
-//! else than they seem to. The words are Kubernetes', for people search for them.
+//! Warnings for accepted but suspicious input: deprecated names, shadowed values and ambiguous text. The messages are
+//! Kubernetes', because people search for them.
 //!
-//! Kinds say what is odd about their objects in [`Kind::warnings`](crate::kind::Kind::warnings); what several of them have
-//! stands here.
+//! Each kind produces its warnings in [`Kind::warnings`](crate::kind::Kind::warnings). Shared ones are here.
 
 use std::fmt;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! What a CustomResourceDefinition says, read field by field.
+//! Typed access to the fields of a CustomResourceDefinition.
 
 use serde_json::Value;
 

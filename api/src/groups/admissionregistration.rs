@@ -1,6 +1,6 @@
-//! The group `admissionregistration.k8s.io`: who else has a say in what is written.
+//! The group `admissionregistration.k8s.io`: admission webhooks and policies.
 //!
-//! CEL expressions are only required to be there: whether they can be read and how much they may cost is not checked.
+//! CEL expressions must be present, but are not compiled or cost-checked.
 
 pub mod v1;
 pub mod v1beta1;

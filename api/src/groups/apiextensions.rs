@@ -1,3 +1,3 @@
-//! The group `apiextensions.k8s.io`: kinds that users define.
+//! The group `apiextensions.k8s.io`: custom resource definitions.
 
 pub mod v1;

@@ -1,3 +1,3 @@
-//! The group `apiregistration.k8s.io`: who serves which group and version.
+//! The group `apiregistration.k8s.io`: API aggregation.
 
 pub mod v1;

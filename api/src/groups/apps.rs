@@ -1,4 +1,4 @@
-//! The group `apps`: controllers of pods.
+//! The group `apps`: workloads.
 
 pub mod v1;
 pub mod v1beta1;

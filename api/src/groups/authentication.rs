@@ -1,3 +1,3 @@
-//! The group `authentication.k8s.io`: who somebody is.
+//! The group `authentication.k8s.io`: token requests and reviews.
 
 pub mod v1;

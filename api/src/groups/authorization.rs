@@ -1,3 +1,3 @@
-//! The group `authorization.k8s.io`: whether somebody may do something.
+//! The group `authorization.k8s.io`: access reviews.
 
 pub mod v1;

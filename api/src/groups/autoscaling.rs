@@ -1,4 +1,4 @@
-//! The group `autoscaling`: how many there should be.
+//! The group `autoscaling`.
 
 pub mod v1;
 pub mod v2;

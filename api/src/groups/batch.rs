@@ -1,4 +1,4 @@
-//! The group `batch`: pods that end.
+//! The group `batch`: Jobs and CronJobs.
 
 pub mod v1;
 pub mod v1beta1;

@@ -1,4 +1,4 @@
-//! The group `certificates.k8s.io`: certificates that are asked for, and authorities that are trusted.
+//! The group `certificates.k8s.io`: certificate requests and trust bundles.
 
 pub mod v1;
 pub mod v1beta1;

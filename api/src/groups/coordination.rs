@@ -1,4 +1,4 @@
-//! The group `coordination.k8s.io`: who holds what, and who is alive.
+//! The group `coordination.k8s.io`: leases.
 
 pub mod v1;
 pub mod v1beta1;

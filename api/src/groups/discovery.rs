@@ -1,3 +1,3 @@
-//! The group `discovery.k8s.io`: what stands behind Services.
+//! The group `discovery.k8s.io`: EndpointSlices.
 
 pub mod v1;

@@ -1,3 +1,3 @@
-//! The group `events.k8s.io`: what happened to objects, in the newer words.
+//! The group `events.k8s.io`.
 
 pub mod v1;

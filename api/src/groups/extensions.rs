@@ -1,3 +1,3 @@
-//! The group `extensions`: what is left of the time before groups. Only what old manifests still use.
+//! The removed group `extensions`, as far as old manifests use it.
 
 pub mod v1beta1;

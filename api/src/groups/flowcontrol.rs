@@ -1,3 +1,3 @@
-//! The group `flowcontrol.apiserver.k8s.io`: whose requests come first when there are too many.
+//! The group `flowcontrol.apiserver.k8s.io`: API Priority and Fairness.
 
 pub mod v1;

@@ -1,3 +1,3 @@
-//! The group `networking.k8s.io`: the ways into the cluster and between pods.
+//! The group `networking.k8s.io`: ingresses, network policies and Service addresses.
 
 pub mod v1;

@@ -1,3 +1,3 @@
-//! The group `node.k8s.io`: how nodes run pods. (`node` is the tree that objects are made of.)
+//! The group `node.k8s.io`: runtime classes.
 
 pub mod v1;

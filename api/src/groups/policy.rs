@@ -1,3 +1,3 @@
-//! The group `policy`: what may be taken away.
+//! The group `policy`: evictions and disruption budgets.
 
 pub mod v1;

@@ -1,3 +1,3 @@
-//! The group `rbac.authorization.k8s.io`: who may do what.
+//! The group `rbac.authorization.k8s.io`: role-based access control.
 
 pub mod v1;

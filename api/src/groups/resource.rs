@@ -1,6 +1,6 @@
-//! The group `resource.k8s.io`: devices of nodes, and who uses them.
+//! The group `resource.k8s.io`: dynamic resource allocation (DRA).
 //!
-//! CEL expressions of selectors are only bounded in length: whether they can be read is not checked.
+//! CEL selectors are checked for length, but are not compiled.
 
 pub mod v1;
 pub mod v1beta1;

@@ -1,4 +1,4 @@
-//! The group `scheduling.k8s.io`: which pods come first.
+//! The group `scheduling.k8s.io`: priority classes and pod groups.
 
 pub mod v1;
 pub mod v1beta1;

@@ -1,4 +1,4 @@
-//! The group `storagemigration.k8s.io`: objects are written anew in the form in which they are stored now.
+//! The group `storagemigration.k8s.io`: rewriting objects in the current storage version.
 
 pub mod v1;
 pub mod v1beta1;

@@ -1,4 +1,4 @@
-//! Field selectors against the header of a stored object: nothing is decoded to select it.
+//! Evaluates field selectors on a stored object's header, without decoding the object.
 
 use super::Kind;
 use crate::selector::{FieldSelector, SelectorError};

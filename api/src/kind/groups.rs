@@ -1,4 +1,4 @@
-//! The groups of the table, and the order of their versions.
+//! The API groups, and the priority of their versions.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,4 @@
-//! What is wrong with an object of a kind: with a new one, and with a change.
+//! Create and update validation of any kind.
 
 use super::Kind;
 use crate::meta;

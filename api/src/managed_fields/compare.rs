@@ -1,7 +1,7 @@
 //! What a write changed: the paths added, modified and removed between two objects.
 //!
-//! A field that Go writes even when nothing was given counts as present, so that ownership does not depend on whether
-//! someone spelled out a zero.
+//! A field that Go always serializes counts as present, so ownership does not depend on whether a zero value was
+//! written explicitly.
 
 use super::Entry;
 use super::field_set::FieldSet;

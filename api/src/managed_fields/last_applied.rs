@@ -1,7 +1,7 @@
-//! From client-side apply to server-side apply and back: the annotation in which kubectl keeps what it applied last.
+//! Migration between client-side and server-side apply, through kubectl's last-applied annotation.
 //!
-//! An apply by kubectl is in no conflict with what client-side apply left behind, and it brings the annotation up to
-//! date, so that client-side apply can go on from there. Who wants neither names another field manager. KEP-555.
+//! An apply by kubectl does not conflict with fields set by client-side apply, and keeps the annotation current so that
+//! client-side apply still works. Other field managers get neither behaviour (KEP-555).
 
 use serde_json::Value;
 

@@ -1,8 +1,7 @@
-//! Ownership within values whose shape is known only at run time.
+//! Field management within custom resources, whose schema is known only at run time.
 //!
-//! A value says itself what it is; the schema adds which members are fields, which lists are sets or have keys, and
-//! which maps are one value. Where the schema says nothing, maps are granular and lists are atomic, which is what
-//! upstream deduces.
+//! The schema says which members are fields, which lists are sets or keyed, and which maps are atomic. By default maps
+//! are granular and lists are atomic, as in upstream's deduced types.
 
 use super::compare::{Changes, Own, leaf, list_changes, map_changes};
 use super::field_set::FieldSet;

@@ -1,4 +1,4 @@
-//! One step of a field path: a field, a list element by its keys, by its value, or by its place.
+//! One element of a field path: a field, or a list item by key, value or index.
 
 use std::borrow::Cow;
 use std::cmp::Ordering;

@@ -1,5 +1,5 @@
-//! RFC 6902 operations on a JSON tree, read as generously as Kubernetes reads them: negative numbers count a list's elements from
-//! its end, and a field that is not there can be replaced.
+//! JSON patch (RFC 6902), as lenient as Kubernetes: negative indexes count from the end of a list, and a missing field
+//! can be replaced.
 
 use serde_json::Value;
 

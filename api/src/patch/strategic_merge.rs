@@ -1,4 +1,4 @@
-//! Strategic merge: maps are merged, lists by the patch strategy of their field, and directives say the rest.
+//! Strategic merge patch: maps are merged, lists follow their field's patch strategy, and directives override both.
 //!
 //! `$patch` replaces or deletes a map or list element, `$retainKeys` names the keys of a map that stay,
 //! `$deleteFromPrimitiveList/x` takes scalars out of the list x and `$setElementOrder/x` gives the order of its

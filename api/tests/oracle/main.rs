@@ -1,6 +1,5 @@
-//! The codecs against two implementations that are not ours: `k8s-openapi` for JSON names and shapes, `k8s-pb` for
-//! protobuf tags. Both drop what they do not know, so a value that fills every field of our tables and survives the way
-//! through them has every name, tag and shape right.
+//! Tests the codecs against two independent implementations: `k8s-openapi` for JSON and `k8s-pb` for protobuf. Both
+//! drop unknown fields, so a fully populated object survives a round trip only if every name, tag and type is right.
 
 #![allow(clippy::unwrap_used, reason = "a helper of a test may fail the test")]
 

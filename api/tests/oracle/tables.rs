@@ -1,4 +1,4 @@
-//! The tables against the published schema: no field missing, none too many.
+//! Compares the schema tables with the published schema, for missing and extra fields.
 
 use std::collections::BTreeSet;
 

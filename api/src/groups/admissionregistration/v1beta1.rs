@@ -1,4 +1,4 @@
-//! Version 1, first beta of the group.
+//! Version v1beta1 of the group.
 
 pub mod mutating_admission_policy;
 pub mod mutating_admission_policy_binding;

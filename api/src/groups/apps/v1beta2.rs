@@ -1,4 +1,4 @@
-//! The second beta of version 1, as old manifests write it. Its defaults are those of version 1.
+//! Version v1beta2 of the group, for old manifests. It has the defaults of v1.
 
 pub mod daemon_set;
 pub mod deployment;

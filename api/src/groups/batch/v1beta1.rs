@@ -1,3 +1,3 @@
-//! The beta of version 1, as old manifests write it.
+//! Version v1beta1 of the group, for old manifests.
 
 pub mod cron_job;

@@ -1,3 +1,3 @@
-//! Version 1, first beta of the group.
+//! Version v1beta1 of the group.
 
 pub mod lease_candidate;

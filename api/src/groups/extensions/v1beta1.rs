@@ -1,4 +1,4 @@
-//! The beta of version 1, as old manifests write it.
+//! Version v1beta1 of the group, for old manifests.
 
 pub mod daemon_set;
 pub mod deployment;

@@ -1,4 +1,4 @@
-//! Version 1, first beta of the group.
+//! Version v1beta1 of the group.
 
 pub mod device_class;
 mod requests;

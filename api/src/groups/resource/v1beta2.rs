@@ -1,4 +1,4 @@
-//! Version 1, second beta of the group.
+//! Version v1beta2 of the group.
 
 pub mod device_class;
 pub mod device_taint_rule;

@@ -1,4 +1,4 @@
-//! What is accepted of each kind and told all the same, as tables of cases.
+//! Table tests of each kind's warnings.
 
 use crate::kind::Kind;
 use crate::kinds::testing::{advice, created, defaulted};

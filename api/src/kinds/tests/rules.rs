@@ -1,4 +1,4 @@
-//! Tables of cases for the kinds whose rules need no file of their own.
+//! Table tests of validation, for kinds without their own test file.
 
 use crate::autoscaling::v1::scale;
 use crate::kind::{FieldFilter, Kind};

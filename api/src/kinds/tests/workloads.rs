@@ -1,4 +1,4 @@
-//! Tables of cases for the kinds around workloads: what they mean, refuse, keep and show.
+//! Table tests of the workload kinds: defaults, validation, updates and columns.
 
 use crate::kind::Kind;
 use crate::kinds::testing::{defaulted, row, update_errors};

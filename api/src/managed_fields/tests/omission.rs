@@ -1,4 +1,4 @@
-//! What becomes of a field that an applier lists no longer, as Kubernetes decides it.
+//! Tests of fields that an applier stops listing.
 
 use serde_json::Value;
 

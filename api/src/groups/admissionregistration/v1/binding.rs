@@ -1,4 +1,4 @@
-//! What bindings of both kinds of policies have in common.
+//! Validation shared by both kinds of policy binding.
 
 use jiff::Timestamp;
 
@@ -15,7 +15,7 @@ use crate::value::{Node, Struct};
 pub(super) const BASE: Kind = Kind {
     columns: &[
         name_column(),
-        column("PolicyName", "The policy that is put in force."),
+        column("PolicyName", "The policy that this binding activates."),
         column("ParamRef", "The objects that the policy takes its parameters from."),
         age_column(),
     ],

@@ -1,4 +1,4 @@
-//! Where a webhook is: at a URL, or behind a Service.
+//! A webhook's client config: a URL or a Service.
 
 use crate::names;
 use crate::validation::{Errors, Path};

@@ -1,4 +1,4 @@
-//! Which requests are meant: operations, groups, versions, resources, and selectors.
+//! Validation of match rules: operations, groups, versions, resources and selectors.
 
 use crate::meta::shown;
 use crate::names;

@@ -1,4 +1,4 @@
-//! `MutatingAdmissionPolicy`: expressions that change what is written.
+//! `MutatingAdmissionPolicy`: CEL expressions that mutate objects.
 
 use jiff::Timestamp;
 
@@ -22,7 +22,7 @@ pub static KIND: Kind = Kind {
     ty: &types::ADMISSIONREGISTRATION_V1_MUTATING_ADMISSION_POLICY,
     columns: &[
         name_column(),
-        integer("Mutations", "How many changes there are."),
+        integer("Mutations", "The number of mutations."),
         column("ParamKind", "The kind of the policy's parameters."),
         age_column(),
     ],

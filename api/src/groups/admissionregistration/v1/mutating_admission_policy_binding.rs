@@ -1,4 +1,4 @@
-//! `MutatingAdmissionPolicyBinding`: puts a policy in force.
+//! `MutatingAdmissionPolicyBinding`: activates a mutating policy.
 
 use super::binding;
 use crate::kind::Kind;

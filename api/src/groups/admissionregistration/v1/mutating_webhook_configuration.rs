@@ -1,4 +1,4 @@
-//! `MutatingWebhookConfiguration`: programs that may change or refuse what is written.
+//! `MutatingWebhookConfiguration`: webhooks that may mutate or reject requests.
 
 use super::webhook;
 use crate::kind::Kind;

@@ -1,4 +1,4 @@
-//! What both kinds of policies have in common.
+//! Validation shared by both kinds of admission policy.
 
 use super::match_resources;
 use crate::kind::{Generation, Kind, Scope};

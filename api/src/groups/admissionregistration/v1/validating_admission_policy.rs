@@ -1,4 +1,4 @@
-//! `ValidatingAdmissionPolicy`: expressions that must be true of what is written.
+//! `ValidatingAdmissionPolicy`: CEL expressions that objects must satisfy.
 
 use jiff::Timestamp;
 
@@ -31,7 +31,7 @@ pub static KIND: Kind = Kind {
     ty: &types::ADMISSIONREGISTRATION_V1_VALIDATING_ADMISSION_POLICY,
     columns: &[
         name_column(),
-        integer("Validations", "How many expressions there are."),
+        integer("Validations", "The number of validations."),
         column("ParamKind", "The kind of the policy's parameters."),
         age_column(),
     ],

@@ -1,4 +1,4 @@
-//! `ValidatingAdmissionPolicyBinding`: puts a policy in force, and says what happens to what it finds.
+//! `ValidatingAdmissionPolicyBinding`: activates a validating policy, and sets its validation actions.
 
 use super::binding;
 use crate::kind::Kind;

@@ -1,4 +1,4 @@
-//! `ValidatingWebhookConfiguration`: programs that may refuse what is written.
+//! `ValidatingWebhookConfiguration`: webhooks that may reject requests.
 
 use super::webhook;
 use crate::kind::Kind;

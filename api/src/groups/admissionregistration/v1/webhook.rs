@@ -1,4 +1,4 @@
-//! What both kinds of webhooks have in common.
+//! Validation shared by both kinds of webhook.
 
 use jiff::Timestamp;
 
@@ -20,7 +20,7 @@ pub(super) const BASE: Kind = Kind {
     group: "admissionregistration.k8s.io",
     categories: &["api-extensions"],
     scope: Scope::Cluster,
-    columns: &[name_column(), integer("Webhooks", "How many webhooks there are."), age_column()],
+    columns: &[name_column(), integer("Webhooks", "The number of webhooks."), age_column()],
     row,
     generation: Generation::Body,
     unconditional_update: false,

@@ -1,4 +1,4 @@
-//! `MutatingAdmissionPolicy` as it was before it was stable: a view of the policies of `admissionregistration.k8s.io/v1`.
+//! `MutatingAdmissionPolicy` v1beta1: a view of `admissionregistration.k8s.io/v1`.
 
 use crate::admissionregistration::v1::mutating_admission_policy as present;
 use crate::kind::Kind;

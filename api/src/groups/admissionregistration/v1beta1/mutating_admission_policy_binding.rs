@@ -1,4 +1,4 @@
-//! `MutatingAdmissionPolicyBinding` as it was before it was stable: a view of the bindings of `admissionregistration.k8s.io/v1`.
+//! `MutatingAdmissionPolicyBinding` v1beta1: a view of `admissionregistration.k8s.io/v1`.
 
 use crate::admissionregistration::v1::mutating_admission_policy_binding as present;
 use crate::kind::Kind;

@@ -1,4 +1,4 @@
-//! `CustomResourceDefinition`: a kind that a user defines. What becomes of it is in [`crate::custom`].
+//! `CustomResourceDefinition` (CRD). [`crate::custom`] turns one into served kinds.
 
 use jiff::Timestamp;
 use serde_json::Value;

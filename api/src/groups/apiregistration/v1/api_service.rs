@@ -1,4 +1,4 @@
-//! `APIService`: who serves a group and version. Without a Service it is this API server.
+//! `APIService`: registers a group and version. Without a Service, this API server serves it.
 
 use jiff::Timestamp;
 
@@ -26,7 +26,7 @@ pub static KIND: Kind = Kind {
     columns: &[
         name_column(),
         column("Service", "The Service that serves the version, or Local."),
-        column("Available", "Whether the version can be used."),
+        column("Available", "Whether the API version is available."),
         age_column(),
     ],
     row,

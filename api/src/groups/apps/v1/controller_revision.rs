@@ -1,4 +1,4 @@
-//! `ControllerRevision`: what the template of a set was at one time, so that it can be gone back to.
+//! `ControllerRevision`: a saved template of a StatefulSet or DaemonSet, for rollbacks.
 
 use jiff::Timestamp;
 
@@ -21,7 +21,7 @@ pub static KIND: Kind = Kind {
     ty: &types::APPS_V1_CONTROLLER_REVISION,
     columns: &[
         name_column(),
-        column("Controller", "The object whose template this was."),
+        column("Controller", "The object that owns this revision."),
         column("Revision", "The number of the revision, counted from 1."),
         age_column(),
     ],

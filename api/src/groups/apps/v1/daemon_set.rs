@@ -1,4 +1,4 @@
-//! `DaemonSet`: one pod on every node that fits.
+//! `DaemonSet`: one pod on every eligible node.
 
 use jiff::Timestamp;
 
@@ -29,15 +29,15 @@ pub static KIND: Kind = Kind {
     columns: &[
         name_column(),
         integer("Desired", "Nodes that should run the pod."),
-        integer("Current", "Nodes that run the pod and should."),
+        integer("Current", "Nodes that should run the pod, and do."),
         integer("Ready", "Nodes on which the pod is ready."),
-        integer("Up-to-date", "Nodes that run a pod of the present template."),
-        integer("Available", "Nodes on which the pod has been ready for long enough."),
-        column("Node Selector", "Labels of the nodes that should run the pod."),
+        integer("Up-to-date", "Nodes that run a pod of the current template."),
+        integer("Available", "Nodes on which the pod is available."),
+        column("Node Selector", "The node selector of the pods."),
         age_column(),
         wide("Containers", "Names of the containers in the template."),
         wide("Images", "Images of the containers in the template."),
-        wide("Selector", "Labels by which pods are counted."),
+        wide("Selector", "The label selector for the pods."),
     ],
     row,
     generation: Generation::Spec,

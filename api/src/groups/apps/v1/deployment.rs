@@ -1,4 +1,4 @@
-//! `Deployment`: alike pods that are replaced step by step when their template changes.
+//! `Deployment`: identical pods with rolling updates.
 
 use jiff::Timestamp;
 
@@ -28,13 +28,13 @@ pub static KIND: Kind = Kind {
     ty: &types::APPS_V1_DEPLOYMENT,
     columns: &[
         name_column(),
-        column("Ready", "Pods that are ready, of all that should be there."),
-        column("Up-to-date", "Pods made from the present template."),
-        column("Available", "Pods that have been ready for long enough."),
+        column("Ready", "Ready pods, out of the desired number."),
+        column("Up-to-date", "Pods of the current template."),
+        column("Available", "Pods that are available."),
         age_column(),
         wide("Containers", "Names of the containers in the template."),
         wide("Images", "Images of the containers in the template."),
-        wide("Selector", "Labels by which pods are counted."),
+        wide("Selector", "The label selector for the pods."),
     ],
     row,
     generation: Generation::SpecOrAnnotations,

@@ -1,4 +1,4 @@
-//! `StatefulSet`: pods with names that stay and storage that stays with the name.
+//! `StatefulSet`: pods with stable names and storage.
 
 use std::collections::HashSet;
 
@@ -42,7 +42,7 @@ pub static KIND: Kind = Kind {
     ty: &types::APPS_V1_STATEFUL_SET,
     columns: &[
         name_column(),
-        column("Ready", "Pods that are ready, of all that should be there."),
+        column("Ready", "Ready pods, out of the desired number."),
         age_column(),
         wide("Containers", "Names of the containers in the template."),
         wide("Images", "Images of the containers in the template."),

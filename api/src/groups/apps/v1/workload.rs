@@ -1,4 +1,4 @@
-//! What the kinds that keep pods running have in common: selector, template, counts, columns.
+//! Code shared by the workload kinds: selector, template, replica counts and columns.
 
 use crate::core::v1::{pod_spec::check_not_negative, pod_template};
 use crate::kind::ScaleFields;

@@ -1,4 +1,4 @@
-//! `StatefulSet` as old manifests write it: a view of the StatefulSets of `apps/v1`, with other defaults.
+//! `StatefulSet` v1beta1: a view of `apps/v1`, with other defaults.
 
 use crate::apps::v1::{select_by_template, stateful_set as present};
 use crate::kind::Kind;

@@ -1,4 +1,4 @@
-//! `DaemonSet` as old manifests write it: a view of the DaemonSets of `apps/v1`, with the same defaults.
+//! `DaemonSet` v1beta2: a view of `apps/v1`, with the same defaults.
 
 use crate::apps::v1::daemon_set as present;
 use crate::kind::Kind;

@@ -1,4 +1,4 @@
-//! `Deployment` as old manifests write it: a view of the Deployments of `apps/v1`, with the same defaults.
+//! `Deployment` v1beta2: a view of `apps/v1`, with the same defaults.
 
 use crate::apps::v1::deployment as present;
 use crate::kind::Kind;

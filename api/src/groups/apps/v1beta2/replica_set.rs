@@ -1,4 +1,4 @@
-//! `ReplicaSet` as old manifests write it: a view of the ReplicaSets of `apps/v1`, with the same defaults.
+//! `ReplicaSet` v1beta2: a view of `apps/v1`, with the same defaults.
 
 use crate::apps::v1::replica_set as present;
 use crate::kind::Kind;

@@ -1,4 +1,4 @@
-//! `StatefulSet` as old manifests write it: a view of the StatefulSets of `apps/v1`, with the same defaults.
+//! `StatefulSet` v1beta2: a view of `apps/v1`, with the same defaults.
 
 use crate::apps::v1::stateful_set as present;
 use crate::kind::Kind;

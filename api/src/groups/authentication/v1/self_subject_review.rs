@@ -1,4 +1,4 @@
-//! `SelfSubjectReview`: who am I?
+//! `SelfSubjectReview`: returns the caller's user information.
 
 use crate::kind::Kind;
 use crate::schema::types;

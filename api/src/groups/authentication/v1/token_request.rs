@@ -1,5 +1,5 @@
-//! `TokenRequest`: a token for a service account. Posted to `serviceaccounts/<name>/token`, so it is in no table of
-//! resources; the rules are used by that subresource.
+//! `TokenRequest`: requests a service account token. It is posted to the subresource `serviceaccounts/<name>/token`,
+//! and is not a resource itself.
 
 use crate::kind::Kind;
 use crate::schema::types;

@@ -1,4 +1,4 @@
-//! `TokenReview`: whose token is this?
+//! `TokenReview`: authenticates a token.
 
 use crate::kind::Kind;
 use crate::schema::types;

@@ -1,4 +1,4 @@
-//! The rules that all access reviews share.
+//! Validation shared by all access reviews.
 
 use crate::meta::{shown, shown_in_full};
 use crate::names;

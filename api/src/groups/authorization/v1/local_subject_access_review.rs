@@ -1,4 +1,4 @@
-//! `LocalSubjectAccessReview`: may somebody do this in this namespace?
+//! `LocalSubjectAccessReview`: checks whether a user may perform an action in a namespace.
 
 use crate::kind::Kind;
 use crate::schema::types;

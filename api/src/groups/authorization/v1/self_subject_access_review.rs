@@ -1,4 +1,4 @@
-//! `SelfSubjectAccessReview`: may I do this?
+//! `SelfSubjectAccessReview`: checks whether the caller may perform an action.
 
 use crate::kind::Kind;
 use crate::schema::types;

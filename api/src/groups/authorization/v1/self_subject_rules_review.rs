@@ -1,4 +1,4 @@
-//! `SelfSubjectRulesReview`: what may I do in this namespace?
+//! `SelfSubjectRulesReview`: lists the caller's permissions in a namespace.
 
 use crate::kind::Kind;
 use crate::schema::types;

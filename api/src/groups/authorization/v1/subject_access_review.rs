@@ -1,4 +1,4 @@
-//! `SubjectAccessReview`: may somebody do this?
+//! `SubjectAccessReview`: checks whether a user may perform an action.
 
 use crate::kind::Kind;
 use crate::schema::types;

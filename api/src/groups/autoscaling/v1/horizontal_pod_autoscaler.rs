@@ -1,5 +1,5 @@
-//! `HorizontalPodAutoscaler` of version 1, which knows processors only: another shape of those of version 2. What it
-//! cannot say stands in annotations, under upstream's names and in upstream's forms.
+//! `HorizontalPodAutoscaler` v1, which supports only CPU: a view of v2. Other fields are kept in upstream's
+//! annotations.
 
 use crate::autoscaling::v2::horizontal_pod_autoscaler as present;
 use crate::kind::{Conversion, Kind};

@@ -1,4 +1,4 @@
-//! `Scale`: the number of pods of any kind that has one, behind the subresource `scale`.
+//! `Scale`: the body of the `scale` subresource.
 
 use crate::kind::{Kind, ScaleFields};
 use crate::meta;

@@ -1,4 +1,4 @@
-//! `HorizontalPodAutoscaler`: a number of pods that follows what they have to do.
+//! `HorizontalPodAutoscaler`: scales a workload by its metrics.
 
 use jiff::Timestamp;
 
@@ -44,11 +44,11 @@ pub(in crate::groups::autoscaling) const SUBRESOURCES: &[Subresource] =
 /// The columns, alike in all versions.
 pub(in crate::groups::autoscaling) const COLUMNS: &[Column] = &[
     name_column(),
-    column("Reference", "What is scaled."),
-    column("Targets", "What was measured, and what it should be."),
-    column("MinPods", "Pods there are at least."),
-    column("MaxPods", "Pods there are at most."),
-    column("Replicas", "Pods there are."),
+    column("Reference", "The workload that is scaled."),
+    column("Targets", "The current and target value of each metric."),
+    column("MinPods", "The minimum number of replicas."),
+    column("MaxPods", "The maximum number of replicas."),
+    column("Replicas", "The current number of replicas."),
     age_column(),
 ];
 

@@ -1,4 +1,4 @@
-//! `CronJob`: a Job again and again.
+//! `CronJob`: runs a Job on a schedule.
 
 use jiff::Timestamp;
 
@@ -30,15 +30,15 @@ pub static KIND: Kind = Kind {
     ty: &types::BATCH_V1_CRON_JOB,
     columns: &[
         name_column(),
-        column("Schedule", "When jobs are started."),
-        column("Timezone", "The zone in which the schedule is read."),
-        column("Suspend", "Whether no more jobs are started."),
-        integer("Active", "Jobs that run."),
+        column("Schedule", "The cron schedule."),
+        column("Timezone", "The time zone of the schedule."),
+        column("Suspend", "Whether the CronJob is suspended."),
+        integer("Active", "The number of running Jobs."),
         column("Last Schedule", "How long ago a job was last started."),
         age_column(),
         wide("Containers", "Names of the containers in the template."),
         wide("Images", "Images of the containers in the template."),
-        wide("Selector", "Labels by which pods are counted."),
+        wide("Selector", "The label selector for the pods."),
     ],
     row,
     generation: Generation::Spec,

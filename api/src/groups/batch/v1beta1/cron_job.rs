@@ -1,4 +1,4 @@
-//! `CronJob` as old manifests write it: a view of the CronJobs of `batch/v1`, with the same defaults.
+//! `CronJob` v1beta1: a view of `batch/v1`, with the same defaults.
 
 use crate::batch::v1::cron_job as present;
 use crate::kind::Kind;

@@ -1,7 +1,7 @@
-//! `CertificateSigningRequest`: a certificate is asked for, somebody approves, a signer signs.
+//! `CertificateSigningRequest` (CSR): a request for a certificate, which is approved and then signed.
 //!
-//! Who asks is written down by the API server, and whether the request is signed by its own key is checked there. Each
-//! part of the status has its own writer: `approval` changes `Approved` and `Denied`, `status` everything else.
+//! The API server records the requester and verifies the request's signature. The subresource `approval` sets
+//! `Approved` and `Denied`, and `status` sets the rest.
 
 use jiff::Timestamp;
 
@@ -69,10 +69,10 @@ pub static KIND: Kind = Kind {
     columns: &[
         name_column(),
         age_column(),
-        column("SignerName", "Who shall sign."),
-        column("Requestor", "Who asks."),
-        column("RequestedDuration", "For how long the certificate shall be valid."),
-        column("Condition", "What has been decided, and whether a certificate was issued."),
+        column("SignerName", "The requested signer."),
+        column("Requestor", "The user who made the request."),
+        column("RequestedDuration", "The requested validity period."),
+        column("Condition", "The approval status, and whether a certificate was issued."),
     ],
     row,
     name_rule: names::path_segment,

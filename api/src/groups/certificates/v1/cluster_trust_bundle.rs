@@ -1,4 +1,4 @@
-//! `ClusterTrustBundle`: authorities that pods may trust. That each is an authority, the API server checks.
+//! `ClusterTrustBundle`: CA certificates that pods can trust. The API server checks that each is a CA.
 
 use std::collections::HashSet;
 

@@ -1,4 +1,4 @@
-//! PEM: what stands between `BEGIN` and `END`. Nothing here understands what the blocks hold.
+//! Splits PEM into blocks, without parsing their content.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

@@ -1,4 +1,4 @@
-//! `PodCertificateRequest`: a node asks for a certificate for one of its pods, and a signer answers once.
+//! `PodCertificateRequest`: a node's request for a pod's certificate, which a signer resolves once.
 
 use jiff::Timestamp;
 
@@ -45,10 +45,10 @@ pub static KIND: Kind = Kind {
     columns: &[
         name_column(),
         column("PodName", "The pod the certificate is for."),
-        column("ServiceAccountName", "Who the pod is."),
+        column("ServiceAccountName", "The pod's service account."),
         column("NodeName", "The node the pod runs on."),
-        column("SignerName", "Who shall sign."),
-        column("State", "What the signer answered."),
+        column("SignerName", "The requested signer."),
+        column("State", "The signer's response."),
         age_column(),
     ],
     row,

@@ -1,4 +1,4 @@
-//! `ClusterTrustBundle` as it was before it was stable: a view of the bundles of `certificates.k8s.io/v1`.
+//! `ClusterTrustBundle` v1beta1: a view of `certificates.k8s.io/v1`.
 
 use crate::certificates::v1::cluster_trust_bundle as present;
 use crate::kind::Kind;

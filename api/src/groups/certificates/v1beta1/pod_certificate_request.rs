@@ -1,4 +1,4 @@
-//! `PodCertificateRequest` as it was before it was stable: a view of the requests of `certificates.k8s.io/v1`.
+//! `PodCertificateRequest` v1beta1: a view of `certificates.k8s.io/v1`.
 
 use crate::certificates::v1::pod_certificate_request as present;
 use crate::kind::Kind;

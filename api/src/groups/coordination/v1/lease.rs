@@ -1,4 +1,4 @@
-//! `Lease`: a claim that its holder renews as long as it lives.
+//! `Lease`: a lock or heartbeat that its holder renews.
 
 use jiff::Timestamp;
 
@@ -15,7 +15,7 @@ pub static KIND: Kind = Kind {
     singular: "lease",
     kind: "Lease",
     ty: &types::COORDINATION_V1_LEASE,
-    columns: &[name_column(), column("Holder", "Who holds the lease."), age_column()],
+    columns: &[name_column(), column("Holder", "The holder of the lease."), age_column()],
     row,
     create_on_update: true,
     unconditional_update: false,

@@ -1,4 +1,4 @@
-//! `LeaseCandidate`: somebody who would hold a lease, and with what version.
+//! `LeaseCandidate`: a candidate for coordinated leader election.
 
 use jiff::Timestamp;
 
@@ -23,9 +23,9 @@ pub static KIND: Kind = Kind {
     ty: &types::COORDINATION_V1BETA1_LEASE_CANDIDATE,
     columns: &[
         name_column(),
-        column("LeaseName", "The lease that is contended for."),
-        column("BinaryVersion", "What the candidate is."),
-        column("EmulationVersion", "What it behaves like."),
+        column("LeaseName", "The lease that the candidate competes for."),
+        column("BinaryVersion", "The candidate's binary version."),
+        column("EmulationVersion", "The candidate's emulation version."),
         age_column(),
     ],
     row,

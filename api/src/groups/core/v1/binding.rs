@@ -1,4 +1,4 @@
-//! `Binding`: puts a pod on a node. Posted to `pods/<name>/binding`, never stored.
+//! `Binding`: assigns a pod to a node. Posted to `pods/<name>/binding`, and never stored.
 
 use crate::kind::{CREATE_ONLY, Kind};
 use crate::object::Object;

@@ -1,5 +1,5 @@
-//! `ComponentStatus`: whether a part of the control plane works, as it was asked before there were health paths.
-//! Nothing is stored: the server says what it sees when it is asked.
+//! `ComponentStatus`: the deprecated health report of control plane components. It is computed on request and never
+//! stored.
 
 use jiff::Timestamp;
 
@@ -22,8 +22,8 @@ pub static KIND: Kind = Kind {
     columns: &[
         name_column(),
         column("Status", "Whether the component is healthy."),
-        column("Message", "What the component says of itself."),
-        column("Error", "Why it could not be asked."),
+        column("Message", "The component's health message."),
+        column("Error", "The error of the health check."),
     ],
     row,
     ..Kind::BASE

@@ -1,4 +1,4 @@
-//! `ConfigMap`: configuration as named texts and bytes.
+//! `ConfigMap`: configuration data by key.
 
 use jiff::Timestamp;
 
@@ -20,7 +20,7 @@ pub static KIND: Kind = Kind {
     kind: "ConfigMap",
     short_names: &["cm"],
     ty: &types::CORE_V1_CONFIG_MAP,
-    columns: &[name_column(), column("Data", "How many keys there are."), age_column()],
+    columns: &[name_column(), column("Data", "The number of keys."), age_column()],
     row,
     check,
     check_update,

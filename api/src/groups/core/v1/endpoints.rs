@@ -1,4 +1,4 @@
-//! `Endpoints`: the older form of EndpointSlice, kept for clients that read it.
+//! `Endpoints`: the legacy predecessor of EndpointSlice.
 
 use jiff::Timestamp;
 

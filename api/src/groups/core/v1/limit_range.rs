@@ -1,4 +1,4 @@
-//! `LimitRange`: what pods, containers and claims of a namespace may ask for, and what they get who do not ask.
+//! `LimitRange`: defaults and bounds for the resources of a namespace's pods, containers and claims.
 
 use jiff::Timestamp;
 

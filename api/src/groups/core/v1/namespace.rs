@@ -1,4 +1,4 @@
-//! `Namespace`: a room of names. Its deletion waits for everything in it, and for `spec.finalizers`.
+//! `Namespace`. Its deletion waits for its contents and for `spec.finalizers`.
 
 use jiff::Timestamp;
 
@@ -34,7 +34,7 @@ pub static KIND: Kind = Kind {
     ty: &types::CORE_V1_NAMESPACE,
     selectable: &FIELDS,
     field_paths: &field_paths(&FIELDS),
-    columns: &[name_column(), column("Status", "Whether the namespace is in use or going away."), age_column()],
+    columns: &[name_column(), column("Status", "Whether the namespace is Active or Terminating."), age_column()],
     row,
     name_rule: names::dns1123_label,
     defaults,

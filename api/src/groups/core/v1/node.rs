@@ -36,14 +36,14 @@ pub static KIND: Kind = Kind {
     columns: &[
         name_column(),
         column("Status", "Whether the node can take pods."),
-        column("Roles", "What the node is for, from its labels."),
+        column("Roles", "The node's roles, from its labels."),
         age_column(),
         column("Version", "The version of the node's agent."),
-        wide("Internal-IP", "The node's address within the cluster."),
-        wide("External-IP", "The node's address for the world."),
+        wide("Internal-IP", "The node's internal IP address."),
+        wide("External-IP", "The node's external IP address."),
         wide("OS-Image", "The operating system of the node."),
         wide("Kernel-Version", "The kernel of the node."),
-        wide("Container-Runtime", "What runs the containers, and its version."),
+        wide("Container-Runtime", "The container runtime and its version."),
     ],
     row,
     // An agent registers its node with what it knows of it.

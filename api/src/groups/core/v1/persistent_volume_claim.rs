@@ -1,4 +1,4 @@
-//! `PersistentVolumeClaim`: a wish for storage, and the volume that fulfils it.
+//! `PersistentVolumeClaim`: a request for storage, and the volume bound to it.
 
 use jiff::Timestamp;
 
@@ -48,12 +48,12 @@ pub static KIND: Kind = Kind {
         name_column(),
         column("Status", "Whether a volume is bound to the claim."),
         column("Volume", "The volume that is bound to the claim."),
-        column("Capacity", "How much the volume holds."),
-        column("Access Modes", "From how many nodes the volume can be used, and how."),
-        column("StorageClass", "The class the volume shall belong to."),
+        column("Capacity", "The capacity of the bound volume."),
+        column("Access Modes", "The access modes of the bound volume."),
+        column("StorageClass", "The requested storage class."),
         column("VolumeAttributesClass", "The class of the volume's attributes."),
         age_column(),
-        wide("VolumeMode", "Whether a file system or a bare device is wanted."),
+        wide("VolumeMode", "Whether a file system or a block device is requested."),
     ],
     row,
     defaults,

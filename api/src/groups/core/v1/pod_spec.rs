@@ -1,4 +1,4 @@
-//! `PodSpec`: defaults and rules, for pods and for templates of pods.
+//! `PodSpec` defaults and validation, for pods and pod templates.
 
 use crate::meta;
 use crate::names;

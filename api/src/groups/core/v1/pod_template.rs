@@ -1,4 +1,4 @@
-//! `PodTemplate`, and `PodTemplateSpec` in it: the pods that a Deployment, a ReplicaSet and their like make.
+//! `PodTemplate`, and the `PodTemplateSpec` that workloads embed.
 
 use jiff::Timestamp;
 

@@ -1,4 +1,4 @@
-//! `ReplicationController`: a number of alike pods, as it was done before there were ReplicaSets.
+//! `ReplicationController`: the predecessor of ReplicaSet.
 
 use jiff::Timestamp;
 
@@ -29,13 +29,13 @@ pub static KIND: Kind = Kind {
     field_paths: &field_paths(&FIELDS),
     columns: &[
         name_column(),
-        integer("Desired", "Pods that should be there."),
-        integer("Current", "Pods that are there."),
-        integer("Ready", "Pods that are there and ready."),
+        integer("Desired", "The desired number of pods."),
+        integer("Current", "The current number of pods."),
+        integer("Ready", "The number of ready pods."),
         age_column(),
         wide("Containers", "Names of the containers in the template."),
         wide("Images", "Images of the containers in the template."),
-        wide("Selector", "Labels by which pods are counted."),
+        wide("Selector", "The label selector for the pods."),
     ],
     row,
     generation: Generation::Spec,

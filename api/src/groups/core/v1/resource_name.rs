@@ -1,4 +1,4 @@
-//! Names of resources that can be asked for, limited and counted: which are known, and what may be said of them.
+//! Validation of resource names in requests, limits and quotas.
 
 use crate::names;
 use crate::quantity::{ParseError, Quantity};

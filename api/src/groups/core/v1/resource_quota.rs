@@ -1,4 +1,4 @@
-//! `ResourceQuota`: how much a namespace may use in all.
+//! `ResourceQuota`: limits a namespace's total resource usage.
 
 use jiff::Timestamp;
 
@@ -34,8 +34,8 @@ pub static KIND: Kind = Kind {
     columns: &[
         name_column(),
         age_column(),
-        column("Request", "What is used of what may be asked for or counted."),
-        column("Limit", "What is used of what may be promised at most."),
+        column("Request", "Usage and hard limits of requests and object counts."),
+        column("Limit", "Usage and hard limits of resource limits."),
     ],
     row,
     check,

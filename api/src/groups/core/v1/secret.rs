@@ -1,4 +1,4 @@
-//! `Secret`: named bytes that are encrypted at rest and shown to few.
+//! `Secret`: sensitive data by key, encrypted at rest.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -44,8 +44,8 @@ pub static KIND: Kind = Kind {
     field_paths: &field_paths(&FIELDS),
     columns: &[
         name_column(),
-        column("Type", "What the secret is for."),
-        column("Data", "How many keys there are."),
+        column("Type", "The type of the secret."),
+        column("Data", "The number of keys."),
         age_column(),
     ],
     row,

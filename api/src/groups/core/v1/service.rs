@@ -1,5 +1,5 @@
-//! `Service`: one address for the pods that a selector selects. Addresses and node ports are given out by the API
-//! server's allocator, after defaults and before validation.
+//! `Service`: a stable address for a set of pods. The API server allocates ClusterIPs and node ports after defaulting
+//! and before validation.
 
 use jiff::Timestamp;
 
@@ -37,9 +37,9 @@ pub static KIND: Kind = Kind {
     field_paths: &field_paths(&FIELDS),
     columns: &[
         name_column(),
-        column("Type", "How the service can be reached."),
-        column("Cluster-IP", "The service's address within the cluster."),
-        column("External-IP", "The service's address for the world."),
+        column("Type", "The type of the service."),
+        column("Cluster-IP", "The service's cluster IP."),
+        column("External-IP", "The service's external IP addresses."),
         column("Port(s)", "Ports and protocols, with the port on every node if there is one."),
         age_column(),
         wide("Selector", "Labels of the pods behind the service."),

@@ -1,4 +1,4 @@
-//! `EndpointSlice`: some of the addresses behind a Service.
+//! `EndpointSlice`: a subset of a Service's endpoints.
 
 use jiff::Timestamp;
 
@@ -30,7 +30,7 @@ pub static KIND: Kind = Kind {
     ty: &types::DISCOVERY_V1_ENDPOINT_SLICE,
     columns: &[
         name_column(),
-        column("AddressType", "What the addresses are."),
+        column("AddressType", "The address type."),
         column("Ports", "The first ports at every address."),
         column("Endpoints", "The first addresses."),
         age_column(),

@@ -1,4 +1,4 @@
-//! `Event` in its newer form. It is stored as the Event of the core group, and is seen in both groups.
+//! `Event` of `events.k8s.io`. It is stored as a core Event, and is visible in both groups.
 
 use jiff::Timestamp;
 

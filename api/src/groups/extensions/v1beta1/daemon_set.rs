@@ -1,4 +1,4 @@
-//! `DaemonSet` as old manifests write it: a view of the DaemonSets of `apps/v1`, with other defaults.
+//! `DaemonSet` v1beta1: a view of `apps/v1`, with other defaults.
 
 use crate::apps::v1::{daemon_set as present, select_by_template};
 use crate::kind::Kind;

@@ -1,4 +1,4 @@
-//! `Deployment` as old manifests write it: a view of the Deployments of `apps/v1`, with other defaults.
+//! `Deployment` v1beta1: a view of `apps/v1`, with other defaults.
 
 use crate::apps::v1::{deployment as present, select_by_template};
 use crate::kind::Kind;

@@ -1,5 +1,5 @@
-//! `Ingress` as old manifests write it: a view of the Ingresses of `networking.k8s.io/v1`, in another shape. A backend is
-//! a service's name and port side by side, and the one for the rest is simply `backend`.
+//! `Ingress` v1beta1: a view of `networking.k8s.io/v1` with another schema. A backend is a flat service name and port,
+//! and the default backend is `backend`.
 
 use crate::kind::{Conversion, Kind, copy_field};
 use crate::networking::v1::ingress as present;

@@ -1,4 +1,4 @@
-//! `ReplicaSet` as old manifests write it: a view of the ReplicaSets of `apps/v1`, with other defaults.
+//! `ReplicaSet` v1beta1: a view of `apps/v1`, with other defaults.
 
 use crate::apps::v1::{replica_set as present, select_by_template};
 use crate::kind::Kind;

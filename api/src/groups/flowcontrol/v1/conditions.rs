@@ -1,4 +1,4 @@
-//! Conditions of both kinds: one of each type.
+//! Validation of both kinds' conditions: one per type.
 
 use crate::object::Object;
 use crate::validation::{Errors, Path};

@@ -1,5 +1,5 @@
-//! What the objects say that every cluster has: they say it always, so that some requests are never held up and no request
-//! is without a level.
+//! The mandatory flow schemas and priority levels. Their specs are fixed, so that some requests are always exempt and
+//! every request has a level.
 
 use crate::json::{self, Options};
 use crate::object::Object;

@@ -1,4 +1,4 @@
-//! `FlowSchema`: which requests belong together, and which priority level they have.
+//! `FlowSchema`: classifies requests into flows, and assigns their priority level.
 
 use jiff::Timestamp;
 
@@ -32,8 +32,8 @@ pub static KIND: Kind = Kind {
     columns: &[
         name_column(),
         column("PriorityLevel", "The priority level of the requests."),
-        column("MatchingPrecedence", "Of all schemas that match, the one with the lowest number counts."),
-        column("DistinguisherMethod", "What tells the flows of the schema apart."),
+        column("MatchingPrecedence", "The matching precedence; the lowest number wins."),
+        column("DistinguisherMethod", "The distinguisher method of the schema's flows."),
         age_column(),
         column("MissingPL", "Whether the priority level does not exist."),
     ],

@@ -1,4 +1,4 @@
-//! `PriorityLevelConfiguration`: how many requests of a level run at a time, and what happens to the others.
+//! `PriorityLevelConfiguration`: a priority level's concurrency share and queuing.
 
 use jiff::Timestamp;
 
@@ -33,9 +33,9 @@ pub static KIND: Kind = Kind {
     columns: &[
         name_column(),
         column("Type", "Whether the level is limited."),
-        column("NominalConcurrencyShares", "The level's part of all requests that run at a time."),
-        column("Queues", "How many queues there are."),
-        column("HandSize", "Between how many queues a flow chooses."),
+        column("NominalConcurrencyShares", "The level's nominal concurrency shares."),
+        column("Queues", "The number of queues."),
+        column("HandSize", "The hand size for shuffle sharding."),
         column("QueueLengthLimit", "How many requests can wait in a queue."),
         age_column(),
     ],

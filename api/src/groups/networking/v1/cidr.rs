@@ -1,4 +1,4 @@
-//! Ranges of addresses.
+//! CIDR parsing and validation.
 
 pub(crate) use apimachinery::cidr::Cidr;
 

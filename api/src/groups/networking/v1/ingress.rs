@@ -1,4 +1,4 @@
-//! `Ingress`: which Service answers requests from outside, by host and path.
+//! `Ingress`: routes external HTTP requests to Services by host and path.
 
 use jiff::Timestamp;
 
@@ -29,10 +29,10 @@ pub static KIND: Kind = Kind {
     ty: &types::NETWORKING_V1_INGRESS,
     columns: &[
         name_column(),
-        column("Class", "The class that says who serves the Ingress."),
+        column("Class", "The ingress class."),
         column("Hosts", "Host names that are served."),
-        column("Address", "Where requests from outside arrive."),
-        column("Ports", "Ports at which they arrive."),
+        column("Address", "The load balancer's addresses."),
+        column("Ports", "The ports that are served."),
         age_column(),
     ],
     row,

@@ -23,8 +23,8 @@ pub static KIND: Kind = Kind {
     ty: &types::NETWORKING_V1_INGRESS_CLASS,
     columns: &[
         name_column(),
-        column("Controller", "Who serves Ingresses of the class."),
-        column("Parameters", "The object that says more about the class."),
+        column("Controller", "The controller that implements the class."),
+        column("Parameters", "The object that holds the class's parameters."),
         age_column(),
     ],
     row,

@@ -1,4 +1,4 @@
-//! `IPAddress`: that an address is taken, and by what. The address is the object's name.
+//! `IPAddress`: records the allocation of the address that is its name.
 
 use std::net::{IpAddr, Ipv4Addr};
 

@@ -1,4 +1,4 @@
-//! `NetworkPolicy`: who may talk to the pods it selects, and to whom they may talk.
+//! `NetworkPolicy`: the allowed ingress and egress traffic of the selected pods.
 
 use jiff::Timestamp;
 

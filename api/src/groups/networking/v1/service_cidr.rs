@@ -1,4 +1,4 @@
-//! `ServiceCIDR`: a range of addresses for Services. A second one of the other family can be added, nothing else changes.
+//! `ServiceCIDR`: a range of Service addresses. The only allowed change is adding a range of the other IP family.
 
 use jiff::Timestamp;
 

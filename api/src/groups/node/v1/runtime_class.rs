@@ -1,4 +1,4 @@
-//! `RuntimeClass`: a way in which nodes can run pods, with what it costs and where it is to be had.
+//! `RuntimeClass`: a container runtime configuration, with its overhead and scheduling constraints.
 
 use jiff::Timestamp;
 
@@ -20,7 +20,7 @@ pub static KIND: Kind = Kind {
     kind: "RuntimeClass",
     scope: Scope::Cluster,
     ty: &types::NODE_V1_RUNTIME_CLASS,
-    columns: &[name_column(), column("Handler", "What the nodes call the way of running pods."), age_column()],
+    columns: &[name_column(), column("Handler", "The runtime handler."), age_column()],
     row,
     create_on_update: true,
     unconditional_update: false,

@@ -1,5 +1,4 @@
-//! `Eviction`: a polite deletion of a pod. Posted to `pods/<name>/eviction`, never stored and in no table of
-//! resources.
+//! `Eviction`: a pod deletion that respects disruption budgets. Posted to `pods/<name>/eviction`, and never stored.
 
 use crate::kind::{Kind, Scope};
 use crate::schema::types;

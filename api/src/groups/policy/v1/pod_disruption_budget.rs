@@ -1,4 +1,4 @@
-//! `PodDisruptionBudget`: how many pods of a group may be taken away at a time on purpose.
+//! `PodDisruptionBudget`: limits the voluntary disruptions of a group of pods.
 
 use jiff::Timestamp;
 
@@ -31,9 +31,9 @@ pub static KIND: Kind = Kind {
     ty: &types::POLICY_V1_POD_DISRUPTION_BUDGET,
     columns: &[
         name_column(),
-        column("Min Available", "Pods that must stay, as a number or a share."),
-        column("Max Unavailable", "Pods that may be missing, as a number or a share."),
-        integer("Allowed Disruptions", "Pods that may be taken away now."),
+        column("Min Available", "Pods that must stay available, as a number or a percentage."),
+        column("Max Unavailable", "Pods that may be unavailable, as a number or a percentage."),
+        integer("Allowed Disruptions", "The number of disruptions that are allowed now."),
         age_column(),
     ],
     row,

@@ -1,4 +1,4 @@
-//! `ClusterRole`: what may be done in every namespace, outside of namespaces, and at URLs that are no resources.
+//! `ClusterRole`: permissions in all namespaces, on cluster-scoped resources and on non-resource URLs.
 
 use super::rules::{self, Reach};
 use crate::kind::{Kind, Scope};

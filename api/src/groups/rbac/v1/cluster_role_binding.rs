@@ -1,4 +1,4 @@
-//! `ClusterRoleBinding`: gives a role to somebody, everywhere.
+//! `ClusterRoleBinding`: grants a role cluster-wide.
 
 use super::rules;
 use crate::kind::{Kind, Scope};

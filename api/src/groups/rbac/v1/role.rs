@@ -1,4 +1,4 @@
-//! `Role`: what may be done in one namespace.
+//! `Role`: permissions in one namespace.
 
 use super::rules::{self, Reach};
 use crate::kind::Kind;

@@ -1,4 +1,4 @@
-//! `RoleBinding`: gives a role to somebody, in one namespace.
+//! `RoleBinding`: grants a role in one namespace.
 
 use super::rules;
 use crate::kind::Kind;

@@ -1,4 +1,4 @@
-//! What roles and bindings have in common: rules, subjects, references.
+//! Validation shared by roles and bindings: rules, subjects and role references.
 
 use jiff::Timestamp;
 
@@ -23,11 +23,11 @@ pub(super) const ROLE_COLUMNS: &[Column] =
 /// Columns of bindings.
 pub(super) const BINDING_COLUMNS: &[Column] = &[
     name_column(),
-    column("Role", "The role that is given."),
+    column("Role", "The role that is granted."),
     age_column(),
-    wide("Users", "Users who are given it."),
-    wide("Groups", "Groups who are given it."),
-    wide("ServiceAccounts", "Service accounts that are given it."),
+    wide("Users", "The users that it is granted to."),
+    wide("Groups", "The groups that it is granted to."),
+    wide("ServiceAccounts", "The service accounts that it is granted to."),
 ];
 
 pub(super) fn role_row(role: &Object, _: Timestamp) -> Row {

@@ -1,4 +1,4 @@
-//! What claims and classes have in common: selectors of devices, and configurations that only a driver understands.
+//! Validation shared by claims and classes: device selectors and opaque driver configuration.
 
 use crate::names;
 use crate::validation::{Errors, Path};

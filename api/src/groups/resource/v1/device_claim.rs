@@ -1,4 +1,4 @@
-//! `DeviceClaim`: the devices that a claim asks for, in the claim itself and in templates of claims.
+//! `DeviceClaim`: the device requests of a claim or a claim template.
 
 use super::{configuration, device};
 use crate::names;

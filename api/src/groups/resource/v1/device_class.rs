@@ -1,4 +1,4 @@
-//! `DeviceClass`: a sort of devices that claims ask for by name.
+//! `DeviceClass`: a category of devices that claims request by name.
 
 use super::configuration;
 use crate::kind::{Generation, Kind, Scope};

@@ -1,4 +1,4 @@
-//! `ResourceClaim`: devices for pods. What is asked for never changes; what was given is given once.
+//! `ResourceClaim`: a request for devices. Its spec is immutable, and so is an allocation.
 
 use jiff::Timestamp;
 
@@ -27,7 +27,7 @@ pub static KIND: Kind = Kind {
         verbs: READ_AND_CHANGE,
     }],
     ty: &types::RESOURCE_V1_RESOURCE_CLAIM,
-    columns: &[name_column(), column("State", "Whether devices were given, and are in use."), age_column()],
+    columns: &[name_column(), column("State", "Whether devices are allocated and reserved."), age_column()],
     row,
     defaults: |claim: &mut Struct| {
         if let Some(spec) = claim.get_mut("spec").and_then(Node::as_struct_mut) {

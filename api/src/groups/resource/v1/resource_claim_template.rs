@@ -1,4 +1,4 @@
-//! `ResourceClaimTemplate`: claims that are made for each pod anew.
+//! `ResourceClaimTemplate`: the template of a claim that is created for each pod.
 
 use super::device_claim;
 use crate::kind::Kind;

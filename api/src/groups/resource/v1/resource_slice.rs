@@ -1,4 +1,4 @@
-//! `ResourceSlice`: some of the devices of a driver, and from where they can be used.
+//! `ResourceSlice`: some of a driver's devices, and the nodes that can use them.
 
 use jiff::Timestamp;
 
@@ -35,7 +35,7 @@ pub static KIND: Kind = Kind {
     columns: &[
         name_column(),
         column("Node", "The node that has the devices."),
-        column("Driver", "The driver that speaks for the devices."),
+        column("Driver", "The driver that manages the devices."),
         column("Pool", "The pool the devices are in."),
         age_column(),
     ],

@@ -1,5 +1,4 @@
-//! What devices have to do with others: counters that several of them draw on, nodes that differ from device to device,
-//! and conditions that have to hold before a pod gets one.
+//! Validation of shared counters, per-device node selection and binding conditions.
 
 use crate::core::v1::pod_spec::check_node_selector;
 use crate::meta::shown;

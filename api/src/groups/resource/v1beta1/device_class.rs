@@ -1,4 +1,4 @@
-//! `DeviceClass` as it was before it was stable: a view of the classes of `resource.k8s.io/v1`.
+//! `DeviceClass` v1beta1: a view of `resource.k8s.io/v1`.
 
 use crate::kind::Kind;
 use crate::resource::v1::device_class as present;

@@ -1,5 +1,4 @@
-//! Requests for devices as the first beta had them, in claims and in templates of claims: what is asked for stood beside
-//! the request's name, not below `exactly`.
+//! Converts v1beta1 device requests, whose fields are next to the request's name instead of under `exactly`.
 
 use crate::kind::copy_field;
 use crate::resource::v1::device_claim;

@@ -1,5 +1,4 @@
-//! `ResourceClaimTemplate` as the first beta had it: a view of the templates of `resource.k8s.io/v1`, whose requests have
-//! one level more.
+//! `ResourceClaimTemplate` v1beta1: a view of `resource.k8s.io/v1`, where requests are nested one level deeper.
 
 use super::requests;
 use crate::kind::{Conversion, Kind, copy_field};

@@ -1,5 +1,4 @@
-//! `ResourceSlice` as the first beta had it: a view of the slices of `resource.k8s.io/v1`. What a device is stood below
-//! `basic`.
+//! `ResourceSlice` v1beta1: a view of `resource.k8s.io/v1`, with a device's fields under `basic`.
 
 use crate::kind::{Conversion, Kind, copy_field};
 use crate::resource::v1::resource_slice as present;

@@ -1,4 +1,4 @@
-//! `DeviceTaintRule` as it was before it was stable: a view of the rules of `resource.k8s.io/v1`.
+//! `DeviceTaintRule` v1beta2: a view of `resource.k8s.io/v1`.
 
 use crate::kind::Kind;
 use crate::resource::v1::device_taint_rule as present;

@@ -1,4 +1,4 @@
-//! `ResourceClaim` as it was before it was stable: a view of the claims of `resource.k8s.io/v1`.
+//! `ResourceClaim` v1beta2: a view of `resource.k8s.io/v1`.
 
 use crate::kind::Kind;
 use crate::resource::v1::resource_claim as present;

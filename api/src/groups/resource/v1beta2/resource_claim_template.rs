@@ -1,4 +1,4 @@
-//! `ResourceClaimTemplate` as it was before it was stable: a view of the templates of `resource.k8s.io/v1`.
+//! `ResourceClaimTemplate` v1beta2: a view of `resource.k8s.io/v1`.
 
 use crate::kind::Kind;
 use crate::resource::v1::resource_claim_template as present;

@@ -1,4 +1,4 @@
-//! `ResourceSlice` as it was before it was stable: a view of the slices of `resource.k8s.io/v1`.
+//! `ResourceSlice` v1beta2: a view of `resource.k8s.io/v1`.
 
 use crate::kind::Kind;
 use crate::resource::v1::resource_slice as present;

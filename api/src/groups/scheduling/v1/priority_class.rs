@@ -1,4 +1,4 @@
-//! `PriorityClass`: a name for a priority of pods. The two above all others belong to the system.
+//! `PriorityClass`: a named pod priority. The two highest are reserved for the system.
 
 use jiff::Timestamp;
 
@@ -30,9 +30,9 @@ pub static KIND: Kind = Kind {
     columns: &[
         name_column(),
         integer("Value", "The priority of pods of the class."),
-        boolean("Global-Default", "Whether pods that name no class are of this one."),
+        boolean("Global-Default", "Whether this is the default class."),
         age_column(),
-        column("PreemptionPolicy", "Whether pods of the class drive away others of lower priority."),
+        column("PreemptionPolicy", "Whether pods of the class preempt pods of lower priority."),
     ],
     row,
     generation: Generation::Constant,

@@ -1,4 +1,4 @@
-//! What a group of pods and the template of one have in common.
+//! Validation shared by pod groups and their templates.
 
 use crate::core::v1::pod_spec::check_choice;
 use crate::names;

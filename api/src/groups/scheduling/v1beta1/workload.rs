@@ -1,4 +1,4 @@
-//! `Workload`: templates of the groups of pods that something big consists of.
+//! `Workload`: the pod group templates of one workload.
 
 use super::template;
 use crate::kind::{Generation, Kind};

@@ -1,4 +1,4 @@
-//! `CSIDriver`: what a storage driver can do, and what it wants to know of pods.
+//! `CSIDriver`: a CSI driver's capabilities and requirements.
 
 use jiff::Timestamp;
 
@@ -26,11 +26,11 @@ pub static KIND: Kind = Kind {
     columns: &[
         name_column(),
         boolean("AttachRequired", "Whether a volume is attached to a node before it is mounted."),
-        boolean("PodInfoOnMount", "Whether the driver is told for which pod it mounts."),
-        boolean("StorageCapacity", "Whether the scheduler heeds the driver's capacities."),
-        column("TokenRequests", "Audiences of the tokens of service accounts the driver gets."),
-        boolean("RequiresRepublish", "Whether volumes are published again from time to time."),
-        column("Modes", "How long volumes can live: as long as a pod, or longer."),
+        boolean("PodInfoOnMount", "Whether the driver gets pod information on mount."),
+        boolean("StorageCapacity", "Whether the scheduler considers the driver's storage capacity."),
+        column("TokenRequests", "The audiences of the service account tokens that the driver gets."),
+        boolean("RequiresRepublish", "Whether volumes are republished periodically."),
+        column("Modes", "The supported volume lifecycle modes."),
         age_column(),
     ],
     row,

@@ -1,4 +1,4 @@
-//! `CSINode`: the storage drivers of a node. A driver's entry comes and goes; only what it can take changes.
+//! `CSINode`: a node's CSI drivers. Entries can be added and removed, but only their allocatable count can change.
 
 use jiff::Timestamp;
 

@@ -1,4 +1,4 @@
-//! `CSIStorageCapacity`: how much a driver can still make of a class of volumes in some part of the cluster.
+//! `CSIStorageCapacity`: the capacity left for a storage class in one topology segment.
 
 use jiff::Timestamp;
 
@@ -22,8 +22,8 @@ pub static KIND: Kind = Kind {
     ty: &types::STORAGE_V1_CSI_STORAGE_CAPACITY,
     columns: &[
         name_column(),
-        column("StorageClassName", "The class of volumes."),
-        column("Capacity", "How much can be made of it."),
+        column("StorageClassName", "The storage class."),
+        column("Capacity", "The remaining capacity."),
     ],
     row,
     unconditional_update: false,

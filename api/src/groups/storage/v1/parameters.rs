@@ -1,4 +1,4 @@
-//! What is handed to a driver as it is: bounded, but not understood.
+//! Size limits of opaque driver parameters.
 
 use crate::validation::{Errors, Path};
 use crate::value::Map;

@@ -1,4 +1,4 @@
-//! `StorageClass`: how volumes of a sort are made. Only what does not touch volumes already made can change.
+//! `StorageClass`: how volumes of a class are provisioned. Fields that affect existing volumes are immutable.
 
 use jiff::Timestamp;
 
@@ -29,9 +29,9 @@ pub static KIND: Kind = Kind {
     returns_deleted: true,
     columns: &[
         name_column(),
-        column("Provisioner", "Who makes the volumes."),
-        column("ReclaimPolicy", "What happens to a volume that is no longer claimed."),
-        column("VolumeBindingMode", "When a volume is made and bound."),
+        column("Provisioner", "The provisioner of the volumes."),
+        column("ReclaimPolicy", "The reclaim policy of the volumes."),
+        column("VolumeBindingMode", "When a volume is provisioned and bound."),
         column("AllowVolumeExpansion", "Whether volumes can grow."),
         age_column(),
     ],

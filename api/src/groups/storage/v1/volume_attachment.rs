@@ -1,4 +1,4 @@
-//! `VolumeAttachment`: that a volume shall be attached to a node. What shall be never changes; what is, its driver says.
+//! `VolumeAttachment`: a request to attach a volume to a node. Its spec is immutable, and the driver sets its status.
 
 use jiff::Timestamp;
 

@@ -21,7 +21,7 @@ pub static KIND: Kind = Kind {
     scope: Scope::Cluster,
     ty: &types::STORAGE_V1_VOLUME_ATTRIBUTES_CLASS,
     returns_deleted: true,
-    columns: &[name_column(), column("DriverName", "The driver that knows the attributes."), age_column()],
+    columns: &[name_column(), column("DriverName", "The driver that the attributes apply to."), age_column()],
     row,
     check,
     check_update,

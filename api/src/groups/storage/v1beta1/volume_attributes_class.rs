@@ -1,4 +1,4 @@
-//! `VolumeAttributesClass` as it was before it was stable: a view of the classes of `storage.k8s.io/v1`.
+//! `VolumeAttributesClass` v1beta1: a view of `storage.k8s.io/v1`.
 
 use crate::kind::Kind;
 use crate::storage::v1::volume_attributes_class as present;

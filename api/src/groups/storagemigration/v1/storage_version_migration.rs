@@ -1,4 +1,4 @@
-//! `StorageVersionMigration`: that all objects of a resource shall be written anew. It is asked once and answered once.
+//! `StorageVersionMigration`: a one-time request to rewrite all objects of a resource.
 
 use crate::kind::{Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::meta::check_immutable;

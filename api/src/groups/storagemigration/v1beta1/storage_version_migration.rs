@@ -1,4 +1,4 @@
-//! `StorageVersionMigration` as it was before it was stable: a view of the migrations of `storagemigration.k8s.io/v1`.
+//! `StorageVersionMigration` v1beta1: a view of `storagemigration.k8s.io/v1`.
 
 use crate::kind::Kind;
 use crate::storagemigration::v1::storage_version_migration as present;

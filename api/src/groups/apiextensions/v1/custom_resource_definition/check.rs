@@ -1,7 +1,7 @@
-//! What is wrong with a definition: its names, its versions, their schemas.
+//! CRD validation: names, versions and schemas.
 //!
-//! What all versions have in common stood beside them in older definitions, and Kubernetes still checks it there: errors
-//! name `spec.validation` and the like, and come last.
+//! Kubernetes validates fields that all versions share at their v1beta1 location, so those errors have paths such as
+//! `spec.validation`, and come last.
 
 use crate::custom::{Definition, Version};
 use crate::meta::{check_immutable, shown};

@@ -1,6 +1,6 @@
-//! Whether a definition gets its names, and with that, whether it is served: `NamesAccepted` and `Established`.
+//! CRD name conflicts, and the conditions `NamesAccepted` and `Established`.
 //!
-//! Who has a name keeps it. A definition without one of its names is not served until it has once had all of them.
+//! A CRD keeps the names that it has. It is first served when all its names are accepted.
 
 use crate::object::Object;
 use crate::schema::types;

@@ -1,4 +1,4 @@
-//! Version 2 to version 1, and back.
+//! Conversion between v2 and v1.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! Metrics in the two forms: nested as version 2 has them, flat as annotations of version 1 have them.
+//! Converts metrics between the nested form of v2 and the flat form of the v1 annotations.
 
 use serde_json::{Map, Value};
 

@@ -1,4 +1,4 @@
-//! What a HorizontalPodAutoscaler may say.
+//! HorizontalPodAutoscaler validation.
 
 use crate::core::v1::pod_spec::check_container_resource_name;
 use crate::meta::shown;

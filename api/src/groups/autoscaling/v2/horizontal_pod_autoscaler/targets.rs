@@ -1,4 +1,4 @@
-//! The TARGETS cell: for each metric what was measured, and what it should be.
+//! The TARGETS column: the current and target value of each metric.
 
 use crate::object::Object;
 use crate::value::Node;

@@ -1,4 +1,4 @@
-//! What a Job's specification may say.
+//! Job spec validation.
 
 use super::{CONTROLLER_UID, JOB_NAME, LEGACY_CONTROLLER_UID, LEGACY_JOB_NAME, indexes};
 use crate::core::v1::{pod_spec::check_not_negative, pod_template};

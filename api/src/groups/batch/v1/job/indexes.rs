@@ -1,4 +1,4 @@
-//! Sets of indexes as Jobs write them: `1,3-5,7`.
+//! Sets of completion indexes: `1,3-5,7`.
 
 use crate::validation::quoted;
 

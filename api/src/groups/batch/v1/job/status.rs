@@ -1,4 +1,4 @@
-//! What the status of a Job may say: a job that has ended says so once, completely and for good.
+//! Job status validation: a terminal status must be complete, and cannot be reverted.
 
 use super::{indexes, is_true};
 use crate::core::v1::pod_spec::check_not_negative;

@@ -1,4 +1,4 @@
-//! What may change in a Job.
+//! Job update validation.
 
 use crate::meta::{check_immutable, shown};
 use crate::object::Object;

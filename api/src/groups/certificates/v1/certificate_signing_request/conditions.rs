@@ -1,4 +1,4 @@
-//! What has been decided about a request: each decision is made once, by whom it belongs to, and stays.
+//! CSR conditions: each is set once, through its own subresource, and cannot be removed.
 
 use crate::object::Object;
 use crate::validation::{Errors, Path};

@@ -1,4 +1,4 @@
-//! `pods/ephemeralcontainers`: containers that join a running pod to look into it. They come, and never change or go.
+//! `pods/ephemeralcontainers`: debug containers. They can be added to a running pod, but not changed or removed.
 
 use crate::object::Object;
 use crate::validation::{Errors, Path};

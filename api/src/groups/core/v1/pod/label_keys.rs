@@ -1,7 +1,6 @@
 //! `matchLabelKeys` and `mismatchLabelKeys`: selectors that follow the pod's own labels.
 //!
-//! What they mean is written into the selector when the pod is created, so that whoever reads the selector alone sees
-//! what it selects.
+//! They are merged into the label selector when the pod is created.
 
 use crate::object::Object;
 use crate::value::{Map, Node, Struct};

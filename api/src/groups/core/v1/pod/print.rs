@@ -1,4 +1,4 @@
-//! The row of a pod: its phase, or the most telling thing that any of its containers says.
+//! A pod's row in `kubectl get`, including the STATUS column.
 
 use jiff::Timestamp;
 

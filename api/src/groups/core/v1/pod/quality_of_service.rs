@@ -1,4 +1,4 @@
-//! The quality-of-service class of a pod: how willingly a node kills it when resources run out.
+//! A pod's QoS class.
 
 use crate::object::Object;
 use crate::pod_resources::Qos;

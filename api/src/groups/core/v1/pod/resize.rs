@@ -1,4 +1,4 @@
-//! `pods/resize`: what containers that run ask for and may use of cpu and memory.
+//! `pods/resize`: in-place changes of CPU and memory requests and limits.
 
 use crate::kind::copy_field;
 use crate::object::Object;

@@ -1,5 +1,5 @@
-//! What may change in a pod after its creation: images, the active deadline, more tolerations, fewer scheduling gates; and,
-//! while gates hold it back, where it may go: to fewer nodes, never to others.
+//! Pod update validation. Images and the active deadline may change, tolerations may be added and scheduling gates
+//! removed. While a pod is gated, its choice of nodes may be narrowed.
 
 use crate::meta::shown;
 use crate::object::Object;

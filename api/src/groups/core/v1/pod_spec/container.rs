@@ -1,4 +1,4 @@
-//! Rules for containers: names, images, ports, policies.
+//! Container validation: names, images, ports and policies.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! What a pod's specification means where it says nothing.
+//! `PodSpec` defaults.
 
 use crate::value::{Node, Struct};
 

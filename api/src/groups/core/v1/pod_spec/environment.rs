@@ -1,4 +1,4 @@
-//! Rules for environment variables and the fields of a pod that they and downward volumes can show.
+//! Validation of environment variables and downward API field references.
 
 use crate::names;
 use crate::quantity::Quantity;

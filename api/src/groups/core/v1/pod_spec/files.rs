@@ -1,4 +1,4 @@
-//! Rules for volumes of files that are made: of the data of objects, of the pod's own fields, of tokens.
+//! Validation of ConfigMap, Secret, downward API and projected volumes.
 
 use super::container::check_relative;
 use super::environment::{FILE_FIELDS, check_field, check_resource};

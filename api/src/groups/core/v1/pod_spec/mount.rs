@@ -1,4 +1,4 @@
-//! Rules for what a container sees of its pod's volumes: files that are mounted, and bare devices.
+//! Validation of volume mounts and volume devices.
 
 use super::container::{Pod, check_relative, goes_up};
 use super::{check_choice, check_listed};

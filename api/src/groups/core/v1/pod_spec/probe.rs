@@ -1,4 +1,4 @@
-//! Rules for probes and for what runs after a container's start and before its end.
+//! Validation of probes and lifecycle hooks.
 
 use super::{check_choice, check_listed, check_not_negative, container};
 use crate::names;

@@ -1,4 +1,4 @@
-//! Rules for resource requests and limits, and for the devices that a pod claims.
+//! Validation of resource requests, limits and claims.
 
 use crate::core::v1::resource_name::is_overcommit_allowed;
 use crate::meta::shown_in_full;

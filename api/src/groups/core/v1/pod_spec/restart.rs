@@ -1,4 +1,4 @@
-//! Rules for when a container begins anew: when it has ended, after certain exits, for other resources.
+//! Validation of container restart policies, restart rules and resize policies.
 
 use super::check_choice;
 use crate::validation::{Errors, Path};

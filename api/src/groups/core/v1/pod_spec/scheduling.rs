@@ -1,4 +1,4 @@
-//! Rules for where a pod may run: node selectors, affinity, tolerations, spreading.
+//! Validation of node selectors, affinity, tolerations and topology spread constraints.
 
 use std::collections::HashMap;
 

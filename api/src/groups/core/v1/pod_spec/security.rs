@@ -1,5 +1,4 @@
-//! Rules for what a pod and its containers may do on their node: users, profiles, kernel parameters, namespaces that are
-//! the node's own, and which of all that an operating system knows.
+//! Validation of security contexts, sysctls, host namespaces and OS-specific fields.
 
 use super::container::check_relative;
 use super::{check_choice, check_listed};

@@ -1,4 +1,4 @@
-//! Rules for volumes. Of sources that no node can mount yet, only what they cannot do without is checked.
+//! Volume validation. For sources that nodes cannot mount yet, only required fields are checked.
 
 use super::container::{check_no_parent, check_relative};
 use super::{check_choice, check_listed, files};

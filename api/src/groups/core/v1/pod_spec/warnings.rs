@@ -1,4 +1,4 @@
-//! What is odd in a pod and accepted all the same, for pods and for templates of pods.
+//! Warnings for pods and pod templates.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! A Service's own addresses: two fields, of which older clients know only the first, and the families they are of.
+//! A Service's `clusterIP`, `clusterIPs` and IP families.
 
 use crate::kind::copy_field;
 use crate::meta::shown;

@@ -1,4 +1,4 @@
-//! Rules for Services.
+//! Service validation.
 
 use std::collections::HashSet;
 

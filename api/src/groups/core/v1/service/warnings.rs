@@ -1,4 +1,4 @@
-//! What a Service says in vain, or not as others would.
+//! Warnings for Services.
 
 use crate::object::Object;
 use crate::validation::Path;

@@ -1,4 +1,4 @@
-//! Rules for endpoints: where they are, and for whom they are meant.
+//! Validation of endpoints: addresses, topology and hints.
 
 use std::net::IpAddr;
 

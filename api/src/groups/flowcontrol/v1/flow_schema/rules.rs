@@ -1,4 +1,4 @@
-//! Which requests a schema is for: who asks, and for what.
+//! Validation of a flow schema's rules: subjects and resources.
 
 use crate::meta::shown;
 use crate::names;

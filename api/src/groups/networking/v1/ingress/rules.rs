@@ -1,4 +1,4 @@
-//! Rules for hosts, paths and what is behind them.
+//! Validation of an Ingress's hosts, paths and backends.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! What is wrong with one version of a definition, or with what all of them have in common.
+//! Validation of one CRD version, or of the fields that all versions share.
 
 use serde_json::Value;
 

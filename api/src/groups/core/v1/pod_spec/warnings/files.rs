@@ -1,4 +1,4 @@
-//! Files of one volume that get into each other's way: two of the same path, or one where another needs a folder.
+//! Warnings for overlapping paths in one volume.
 
 use super::BEFORE_MAX;
 use crate::validation::quoted;

@@ -1,4 +1,4 @@
-//! Ports of a pod's containers that get into each other's way. All of them share one address.
+//! Warnings for conflicting ports of a pod's containers.
 
 use super::{BEFORE_MAX, for_each_container};
 use crate::validation::{Path, quoted};
