@@ -1,10 +1,9 @@
 //! Compiles `schema/*.tsv` into the static tables of `schema.rs`.
 //!
-//! Each table names a package of upstream types. A row is one field: type, JSON name, kind, protobuf tag, presence,
-//! list or map topology, patch strategy, default, the values that a text (or each of a list) may have. A row whose field is
-//! `-` opens a type. Where whole objects stand within an object, the presence also says as what they are written: `as v1`.
-//! The output is one `static TypeDef` per type with inlined structs flattened, so that nothing is resolved, allocated or
-//! parsed at run time.
+//! Each table describes one package of upstream types. A row is one field: type, JSON name, kind, protobuf tag,
+//! presence, list or map type, patch strategy, default and enum values. A row with the field `-` starts a type. For
+//! embedded objects, the presence also gives their version: `as v1`. The output is one `static TypeDef` per type, with
+//! inline structs flattened, so nothing is resolved, allocated or parsed at run time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -17,7 +17,7 @@ pub struct Cidr(IpNet);
 
 /// The text is not an address range.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[error("{0:?} is no address range such as 10.96.0.0/12 or fd00::/108")]
+#[error("{0:?} is not an address range such as 10.96.0.0/12 or fd00::/108")]
 pub struct BadCidr(String);
 
 impl FromStr for Cidr {

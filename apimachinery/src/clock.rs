@@ -1,8 +1,7 @@
-//! The time of day, as this process takes it: the machine's, moved by what a test of failover says.
+//! The process's wall clock: the system time plus an offset for fault tests.
 //!
-//! Whoever writes a time down, or asks whether a certificate or a token is still good, asks here; so a test that moves the
-//! clock of one process ([`shift`]) moves all of it. Nothing else ever does. What passes while something is waited for is
-//! no matter of the time of day: that is measured on the monotonic clock, which no test moves and no administrator.
+//! All timestamps and all validity checks of certificates and tokens use it, so [`shift`] moves the whole process's
+//! clock. Only tests shift it. Timeouts use the monotonic clock instead.
 
 use std::{
     sync::atomic::{AtomicI64, Ordering},

@@ -1,7 +1,6 @@
-//! Schedules as CronJobs write them: five fields, a `@name`, or `@every` and a duration.
+//! Parses cron schedules: five fields, a `@name`, or `@every` and a duration.
 //!
-//! Grammar and error texts are those of `robfig/cron` version 3's standard parser, with whose words Kubernetes refuses
-//! a schedule.
+//! The grammar and error messages are those of the standard parser of `robfig/cron` v3, which Kubernetes uses.
 
 /// The minutes at which something is to happen: one set of numbers a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
-//! What a component takes from outside of its own memory: the time of day and chance.
+//! A component's environment: wall-clock time and randomness.
 //!
-//! No component asks the system itself, so that a simulation which gives others decides what a component sees, and the same
-//! seed gives the same run. What passes while something is waited for is tokio's time, which a simulation has as well.
+//! Components never get these from the system, so a simulation can control them and reproduce a run from its seed.
+//! Timeouts use tokio's clock, which a simulation also controls.
 
 mod planted;
 

@@ -1,4 +1,4 @@
-//! The rules of `metadata` that need no kind: labels, annotations, and how a field error shows a value.
+//! Kind-independent validation of `metadata`: labels, annotations, and the formatting of values in field errors.
 
 use crate::names;
 use crate::validation::{Errors, Path, Value, quoted};

@@ -1,7 +1,7 @@
-//! The forms of names: labels, subdomains, qualified names, keys, ports, and the suffix of `generateName`.
+//! Name validation: DNS labels and subdomains, qualified names, keys, ports, and the suffix of `generateName`.
 //!
-//! Every check answers with the list of things that are wrong, in the words of apimachinery's `util/validation`; an
-//! empty list means the name is good. The regular expressions appear in messages only: the checks read bytes.
+//! Every check returns a list of errors with the messages of Kubernetes' `util/validation`; an empty list means valid.
+//! The regular expressions appear only in messages, and the checks scan bytes.
 
 use std::net::IpAddr;
 

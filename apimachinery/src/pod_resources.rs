@@ -1,4 +1,4 @@
-//! What a pod needs as a whole: its containers do not all run at the same time.
+//! A pod's effective resource requests and limits, taking init containers and sidecars into account.
 
 /// The most that a pod needs at any moment: all containers that run beside each other once it is initialized, or an init container
 /// beside the sidecars before it, whatever is more (KEP-753). Of each init container `init` also says whether it is a sidecar.

@@ -1,5 +1,5 @@
-//! What is known of every type the API server serves: JSON names, kinds, protobuf tags, presence rules, list and map
-//! topology, patch strategy and defaults.
+//! The schema of every built-in type: JSON names, kinds, protobuf tags, presence rules, list and map types, patch
+//! strategies and defaults.
 //!
 //! The tables are compiled from `apimachinery/schema/*.tsv` and are plain `static` data: looking a type or a field up neither
 //! allocates nor locks. The kind and apiVersion of an object are not fields here; they stay in the envelope

@@ -1,4 +1,4 @@
-//! Selectors: which labels or which fields an object must have.
+//! Label and field selectors.
 //!
 //! The label grammar and its error texts are those of `k8s.io/apimachinery/pkg/labels`, the field grammar that of
 //! `pkg/fields`. Which fields a kind offers is said in its `Kind`; a [`FieldSelector`] knows names only.

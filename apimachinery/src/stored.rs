@@ -1,9 +1,9 @@
-//! How an object rests in the store, and how it is read back without decoding it.
+//! The storage format of objects, and how to read it without decoding.
 //!
-//! A value is a format byte and canonical JSON without `metadata.resourceVersion`: the revision of the store is the
-//! version, and is spliced in on the way out. One scan of the text yields the [`Header`], all that selecting, listing
-//! and watching look at. A `k8s\0` protobuf value written by a stock API server is understood as well; it becomes JSON
-//! with the next update. Encryption at rest lies below this module, not in it.
+//! A value is a format byte and canonical JSON without `metadata.resourceVersion`, which is the store's revision and is
+//! spliced in on reading. One scan yields the [`Header`], which is all that selectors, lists and watches need. Protobuf
+//! values (`k8s\0`) written by kube-apiserver are also readable, and become JSON at their next update. Encryption at
+//! rest is a lower layer.
 
 use bytes::Bytes;
 
@@ -21,16 +21,16 @@ pub const FORMAT_JSON: u8 = b'J';
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The first byte names no known format.
-    #[error("stored value has unknown format byte {0:#04x}; it was written by a newer version or is no object")]
+    #[error("stored value has unknown format byte {0:#04x}; it was written by a newer version or is not an object")]
     Format(u8),
     /// There is no byte at all.
     #[error("stored value is empty")]
     Empty,
     /// The JSON is broken.
-    #[error("stored value is no valid JSON object")]
+    #[error("stored value is not a valid JSON object")]
     Json(#[from] json::Error),
     /// The protobuf is broken.
-    #[error("stored value is no valid protobuf object")]
+    #[error("stored value is not a valid protobuf object")]
     Protobuf(#[from] protobuf::Error),
 }
 

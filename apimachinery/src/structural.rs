@@ -1,15 +1,14 @@
-//! Structural schemas: what a CustomResourceDefinition says of its objects, and what is done with it.
+//! Structural schemas of CRDs: parsing, pruning, defaulting and validation.
 //!
-//! A [`Structural`] is read from `openAPIV3Schema` once ([`parse`](Structural::parse)); whether it may be used at all
-//! says [`check`]. Then it is a table like those of built-in kinds: [`prune`] drops what it does not name, [`default`]
-//! fills in what it promises, [`validate`] finds what it forbids, and field ownership asks it for the topology of lists
-//! and maps. All of them are total: a value of a shape that the schema does not foresee, as an older schema may have let
-//! in, is passed over by all but validation.
+//! A [`Structural`] is parsed once from `openAPIV3Schema` ([`parse`](Structural::parse)), and [`check`] validates the
+//! schema itself. [`prune`] drops unknown fields, [`default`] applies defaults, [`validate`] checks values, and field
+//! management reads the list and map types. A value that does not match the schema, perhaps because an older schema
+//! allowed it, is skipped by all but validation.
 //!
 //! Values are plain JSON in [`Node`](crate::Node)s: maps, lists, scalars and null. The schema hangs in a [`Slot`] that
 //! outlives it, so that a type of the tables can refer to it and it can still be replaced.
 //!
-//! Not here: rules in CEL (`x-kubernetes-validations`). They are kept with the definition and not evaluated.
+//! CEL rules (`x-kubernetes-validations`) are stored with the CRD and not evaluated.
 
 mod check;
 mod defaulting;

@@ -1,4 +1,4 @@
-//! Field errors: what is wrong with which field, in Kubernetes' words.
+//! Field validation errors, with Kubernetes' messages.
 //!
 //! Kinds collect every problem of an object in [`Errors`] and never stop at the first. A [`Path`] is a chain of
 //! borrowed steps on the stack, so that a valid object costs no allocation. Turning a list into a `metav1.Status`

@@ -1,9 +1,9 @@
-//! A value of a schema type: the form in which every hook, patch and codec sees an object.
+//! A typed value: the in-memory form of an object for all hooks, patches and codecs.
 //!
-//! A [`Struct`] knows its type and holds only the fields that are present, in the type's order, so encoding is one
-//! pass and comparing is structural. Go's rule holds throughout: for a field that is no pointer, the zero value and
-//! absence are the same thing; decoding keeps only absence. Accessors take JSON names; a dotted path descends through
-//! structs, maps and (by number) lists. Names are checked against the schema, never silently invented.
+//! A [`Struct`] knows its type and holds only the fields that are present, in the type's order, so encoding is one pass
+//! and comparison is structural. As in Go, the zero value of a non-pointer field is the same as absence, and decoding
+//! keeps only absence. Accessors take JSON names, which are checked against the schema. A dotted path descends through
+//! structs, maps and (by index) lists.
 
 use crate::codec::json::same_as_absent;
 use crate::quantity;

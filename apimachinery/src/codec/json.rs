@@ -1,9 +1,8 @@
-//! Kubernetes JSON to nodes and back.
+//! The JSON codec for Kubernetes objects.
 //!
-//! Reading checks every name against the schema and reports unknown and duplicate fields with their full paths, as the
-//! API's field validation words them; type errors read as Go's. Keys are case-sensitive, null is absence, and zero
-//! values of fields that are no pointers become absence. Writing reproduces upstream's bytes: field order, omission
-//! rules and escapes, so that equal objects have equal text.
+//! Decoding checks every name against the schema, and reports unknown and duplicate fields with their full paths. Type
+//! errors have Go's messages. Keys are case-sensitive, and null and the zero values of non-pointer fields mean absent.
+//! Encoding reproduces upstream's field order, omission rules and escapes, so equal objects have equal bytes.
 
 mod decode;
 mod encode;

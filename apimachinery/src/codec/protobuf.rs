@@ -1,10 +1,9 @@
-//! Kubernetes protobuf to nodes, and from JSON text.
+//! The Kubernetes protobuf codec: decodes to typed values, and encodes from JSON text.
 //!
-//! An object travels as `k8s\0` and a `runtime.Unknown` message that names its kind and holds its bytes. Writing
-//! reproduces upstream's bytes (fields by tag, zero values written unless the field is a pointer). It begins with JSON,
-//! the form in which objects are stored, so that what is stored needs no nodes to be sent. Reading takes any input:
-//! unknown tags are skipped, everything else that is wrong is an error, nothing panics. Protobuf has no unknown or
-//! duplicate fields to report.
+//! An object is `k8s\0` followed by a `runtime.Unknown` message with its kind and bytes. Encoding reproduces upstream's
+//! bytes: fields in tag order, with zero values of non-pointer fields. It starts from the stored JSON, so sending an
+//! object needs no decoding. Decoding accepts any input without panicking, and skips unknown tags. Protobuf has no
+//! unknown or duplicate fields to report.
 
 use crate::codec::json::{self, TypeMeta};
 use crate::object::Object;

@@ -1,5 +1,4 @@
-//! YAML bodies (`application/yaml`, server-side apply): read into JSON text, then decoded like any JSON; and written from
-//! JSON text, for who asks for YAML.
+//! The YAML codec. It converts YAML to and from JSON text, and leaves the rest to the JSON codec.
 //!
 //! Only the form matters here; names, types and repeated keys are checked by the one decoder in [`json`](crate::codec::json).
 //! Aliases can make a small document huge, so the limits are on what it expands to.

@@ -1,6 +1,6 @@
-//! Bugs on purpose: a checker that finds none of these finds nothing.
+//! Planted bugs, which prove that the simulation's invariants detect violations.
 //!
-//! They exist only with the feature `planted-bugs`, which no build for users has.
+//! They are compiled only with the feature `planted-bugs`, which released builds do not have.
 
 /// A bug that API server, controllers and scheduler can be given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,4 +1,4 @@
-//! Whether a schema is structural, and every other rule a CustomResourceDefinition's schema has to follow.
+//! Validates a CRD's schema, including that it is structural.
 //!
 //! Structural means: the shape (types, properties, elements) stands in one place, outside of `allOf`, `anyOf`, `oneOf`
 //! and `not`; those only add rules to it.

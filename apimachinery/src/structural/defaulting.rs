@@ -1,4 +1,4 @@
-//! Filling in what a schema promises.
+//! Applies a schema's defaults.
 
 use super::schema::Structural;
 use crate::size::Size;

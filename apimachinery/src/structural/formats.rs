@@ -1,4 +1,4 @@
-//! Formats. Those that are not known are not checked, as upstream has it.
+//! String formats. As in Kubernetes, unknown formats are not checked.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

@@ -1,4 +1,4 @@
-//! From the JSON of `openAPIV3Schema`. What is malformed is passed over: [`check`](super::check) reports it.
+//! Parses `openAPIV3Schema`. Malformed parts are skipped here, and reported by [`check`](super::check).
 
 use serde_json::Value;
 

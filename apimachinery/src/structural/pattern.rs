@@ -1,6 +1,5 @@
-//! Regular expressions as schemas write them: in Go's dialect. The one at hand is the same but for characters that mean
-//! themselves in Go: a brace that begins no repetition, a bracket within a class, an escaped `<` or `>`. And digits, words
-//! and spaces are those of ASCII.
+//! Translates Go regular expressions for the `regex` crate. In Go, a brace that starts no repetition, a bracket inside
+//! a class, and an escaped `<` or `>` are literals, and the digit, word and space classes are ASCII.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

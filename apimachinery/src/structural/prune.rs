@@ -1,4 +1,4 @@
-//! Dropping what a schema does not name.
+//! Prunes fields that are not in the schema.
 
 use super::schema::{Additional, Structural};
 use crate::schema::{FieldKind, Type, types};

@@ -1,4 +1,4 @@
-//! The shape of a value, as far as it matters at run time. Descriptions stay with the definition.
+//! The run-time form of a schema, without descriptions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The place of a schema: it stays where it is while the schema in it is replaced.
+//! A stable slot that holds a replaceable schema.
 
 use std::fmt;
 use std::sync::Arc;

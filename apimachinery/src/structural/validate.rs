@@ -1,7 +1,7 @@
-//! What a schema forbids, in Kubernetes' words.
+//! Validates a value against a schema, with Kubernetes' messages.
 //!
-//! On an update, a value that did not change is not looked at again (upstream's ratcheting): a schema that became
-//! stricter does not hold up changes of something else.
+//! Validation ratchets: an update does not revalidate unchanged values, so a stricter schema does not block unrelated
+//! changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Plain values to nodes.
+//! Conversions from Rust values.
 
 use super::{Map, Node, Struct};
 

@@ -1,4 +1,4 @@
-//! Maps by text.
+//! Maps with string keys.
 
 use super::Node;
 

@@ -1,4 +1,4 @@
-//! Access by dotted path, for structs and nodes alike.
+//! Access by dotted path.
 
 use super::{Node, Struct};
 use crate::schema::FieldKind;

@@ -1,4 +1,4 @@
-//! JSON text to nodes.
+//! The JSON decoder.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Nodes to JSON text, byte for byte as Go's encoder writes it.
+//! The JSON encoder, byte for byte compatible with Go's.
 
 use super::words;
 use crate::object::Object;

@@ -1,4 +1,4 @@
-//! Text with a meaning: times, durations, quantities and base64, checked and brought to Go's form.
+//! Validates and normalises string-encoded scalars: times, durations, quantities and base64.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! The lexical side of JSON: strings, numbers, literals and whole values to be skipped.
+//! The JSON lexer: strings, numbers, literals and skipping of values.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! Looking for characters eight at a time.
+//! Searches for characters eight bytes at a time.
 
 const ONES: u64 = 0x0101_0101_0101_0101;
 const HIGHEST: u64 = ONES << 7;

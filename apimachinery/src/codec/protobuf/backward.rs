@@ -1,4 +1,4 @@
-//! Messages written from their end: every length is known when it is its turn, and nothing is moved to make room for it.
+//! A buffer that is written backwards, so every length prefix is known when it is needed and nothing is moved.
 
 /// A message being written.
 pub(super) struct Backward {

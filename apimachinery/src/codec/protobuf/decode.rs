@@ -1,4 +1,4 @@
-//! Messages to nodes.
+//! The protobuf decoder.
 
 use base64::Engine as _;
 

@@ -1,4 +1,4 @@
-//! JSON text to messages.
+//! Transcodes JSON text to protobuf.
 
 use base64::Engine as _;
 

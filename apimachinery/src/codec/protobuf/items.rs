@@ -1,5 +1,5 @@
-//! The items of a list. Neighbours are mostly replicas, which differ in little more than their names: what an item has in common
-//! with the one before it is copied from that one's message, and not read again.
+//! Encodes list items. Adjacent items are often replicas, so the parts that an item shares with the previous one are
+//! copied from that one's message.
 
 use std::{ops::Range, ptr};
 

@@ -1,5 +1,5 @@
-//! What a JSON text holds by its schema, found in one pass. Every value is linked to the one before it on the wire, since
-//! messages are written from their end; nothing is copied but text with escapes.
+//! A one-pass index of a JSON text by its schema. Values are linked in reverse wire order, because messages are written
+//! backwards. Only strings with escapes are copied.
 
 use std::{borrow::Cow, ops::Range};
 

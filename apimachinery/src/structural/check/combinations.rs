@@ -1,4 +1,4 @@
-//! What stands in `allOf`, `anyOf`, `oneOf` and `not`: rules for a shape that is described outside, nothing else.
+//! Checks that `allOf`, `anyOf`, `oneOf` and `not` contain only value validations.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Defaults have to be what the server would let in: of the right shape, with nothing in them that would be dropped.
+//! Checks that defaults are valid and would not be pruned.
 
 use crate::meta::shown;
 use crate::structural::schema::Structural;

@@ -1,4 +1,4 @@
-//! Rules in CEL: that there is one, and how it is told that it was broken. The expressions themselves are not read.
+//! Checks that CEL rules are present and have valid messages. The expressions are not compiled.
 
 use serde_json::Value;
 

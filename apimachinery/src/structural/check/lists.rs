@@ -1,4 +1,4 @@
-//! What `x-kubernetes-list-type` asks of a list and its elements.
+//! Checks the requirements of `x-kubernetes-list-type`.
 
 use std::collections::HashSet;
 

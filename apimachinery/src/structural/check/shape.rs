@@ -1,4 +1,4 @@
-//! The shape that a schema describes: whether it says of everything what it is.
+//! Checks that the schema gives every value a type.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! The words of a schema: which of them may be used, where, and together with what.
+//! Checks which schema keywords are allowed, where, and in which combinations.
 
 use serde_json::Value;
 

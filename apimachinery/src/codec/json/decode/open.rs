@@ -1,4 +1,4 @@
-//! Values whose shape is known only at run time: plain JSON, cut down to what their schema has.
+//! Decodes custom resource values: plain JSON, pruned to their schema.
 
 use super::{DEPTH_MAX, Decoder, PROBLEMS_MAX, Problem, Step};
 use crate::codec::json::Error;
