@@ -1,7 +1,7 @@
-//! What the server adds to objects on their way in, and what it refuses although it is valid.
+//! The admission chain: mutating and validating plugins.
 //!
-//! One file a plugin, under upstream's name; the order of [`mutate`] and [`validate`] is upstream's. Plugins look at
-//! the local replica, and ask for a barrier only before they refuse.
+//! Each plugin is one file with upstream's name, and [`mutate`] and [`validate`] run them in upstream's order. Plugins
+//! read the local replica, and use a read barrier only before they reject.
 
 use std::sync::Arc;
 

@@ -128,7 +128,7 @@ impl ApiServer {
             let server = server.clone();
             async move { pipeline::handle(server, request).await.into_response() }
         };
-        // Until it is given its state, a router puts its layers together anew for each request.
+        // Until it is given its state, a router puts its layers together again for each request.
         Router::new().fallback(answer).layer(tower_http::catch_panic::CatchPanicLayer::new()).with_state(())
     }
 
@@ -218,7 +218,7 @@ impl ApiServer {
         self.begin_shutdown();
         self.0.tasks.close();
         if tokio::time::timeout(Duration::from_secs(10), self.0.tasks.wait()).await.is_err() {
-            tracing::warn!(tasks = self.0.tasks.len(), "tasks did not end in time");
+            tracing::warn!(tasks = self.0.tasks.len(), "tasks did not stop in time");
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Who is calling: a caller of this process, a client certificate, a bearer token, or nobody.
+//! Authentication: in-process callers, client certificates, bearer tokens and anonymous requests.
 //!
-//! Nobody has a name, too, and may do what roles allow it: from the beginning that is to ask for health and version. A token that
-//! does not hold is a refusal, never nobody.
+//! Anonymous requests are subject to RBAC, which by default allows only health and version. An invalid token is
+//! rejected, never treated as anonymous.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 

@@ -1,4 +1,4 @@
-//! May this caller do this? The first authorizer that says yes decides; nobody says no for the others.
+//! The authorizer chain: the first authorizer that allows a request decides, and none can deny for the others.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What the server has to be told. Everything else stands in the store.
+//! The API server's configuration. All other state is in the store.
 
 use std::{net::IpAddr, ops::RangeInclusive, sync::Arc, time::Duration};
 

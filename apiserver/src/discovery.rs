@@ -1,7 +1,7 @@
-//! Which groups, versions and resources there are: one document an API path, or all in two aggregated ones.
+//! API discovery, both per path and aggregated.
 //!
-//! Everything is made from a [`Catalog`] once and kept with it. Clients that ask for the aggregated form get it with an entity tag;
-//! anyone else gets the plain form in JSON, whatever else they accept: clients fall back to JSON here.
+//! The documents are generated once per [`Catalog`]. The aggregated form has an ETag. The plain form is always JSON,
+//! which clients accept as a fallback.
 
 pub(crate) mod catalog;
 pub(crate) mod custom_resources;

@@ -1,4 +1,4 @@
-//! The one place where a failure becomes a `metav1.Status`, and a Status an answer.
+//! Maps every error to a `metav1.Status`, and a Status to a response.
 
 use api::status::{Reason, Status};
 use axum::{

@@ -1,12 +1,12 @@
-//! The Kubernetes API over a store.
+//! The Kubernetes API server.
 //!
 //! Every master runs one over its own replica. A request takes one path, which [`pipeline`] shows from end to end; what
 //! differs between resources is data in [`api::kind`], so no verb names a kind. Reading order: `pipeline`, `handlers`,
 //! `rest`, `admission`, `watch`, `registry`. Each module imports only from those below it (`testing/tests/tidy/layers.rs`).
 //!
-//! [`router`] starts a server, [`ApiServer::router`] is its tower service for callers in this process, [`serve`] puts
-//! that behind TLS. Callers in this process say who they are by the request extension `Arc<UserInfo>`, and may fence
-//! their writes by the extension [`Fence`]; no client over the network can set either.
+//! [`router`] starts a server, [`ApiServer::router`] is its tower service for in-process callers, and [`serve`] puts
+//! that behind TLS. In-process callers identify themselves with the request extension `Arc<UserInfo>`, and may fence
+//! their writes with the extension [`Fence`]. Network clients cannot set either.
 
 mod admission;
 mod api_server;

@@ -1,4 +1,4 @@
-//! What the server counts, under the names and with the labels that Kubernetes gives it.
+//! API server metrics, with Kubernetes' names and labels.
 
 use std::time::Duration;
 
@@ -119,17 +119,17 @@ impl Metrics {
             healthy: Family::default(),
             build: Family::default(),
         };
-        registry.register("apiserver_request", "Requests that have come to their end", metrics.requests.clone());
-        let help = "Time a request took, in seconds, those that stay open aside";
+        registry.register("apiserver_request", "Completed requests", metrics.requests.clone());
+        let help = "Request latency in seconds, excluding long-running requests";
         registry.register("apiserver_request_duration_seconds", help, metrics.durations.clone());
-        let help = "Requests that the server ended to protect itself";
+        let help = "Requests that the server terminated to protect itself";
         registry.register("apiserver_request_terminations", help, metrics.terminations.clone());
-        let help = "Requests that stay open, such as watches";
+        let help = "Long-running requests, such as watches";
         registry.register("apiserver_longrunning_requests", help, metrics.long_running.clone());
-        let help = "Requests being served, those that stay open aside";
+        let help = "Requests in flight, excluding long-running requests";
         registry.register("apiserver_current_inflight_requests", help, metrics.in_flight.clone());
         registry.register("apiserver_storage_objects", "Objects in the store", metrics.objects.clone());
-        registry.register("kubernetes_build_info", "Always 1; the version stands in the labels", metrics.build.clone());
+        registry.register("kubernetes_build_info", "Always 1; the version is in the labels", metrics.build.clone());
         metrics.build.get_or_create(&Build { git_version: version::git_version() }).set(1);
         let help = "Whether a health check passes";
         indicators.register("kubernetes_healthcheck", help, metrics.healthy.clone());

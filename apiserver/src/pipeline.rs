@@ -1,6 +1,6 @@
-//! The path of every request, in this order: authentication, classification, authorization, routing, reading the body, waiting for
-//! seats ([`crate::flow_control`]), the handler of its verb, the response headers. A write goes on in [`crate::rest::write`]. No
-//! verb names a kind.
+//! The request pipeline: authentication, classification, authorization, routing, reading the body, waiting for seats
+//! ([`crate::flow_control`]), the verb's handler and the response headers. A write continues in [`crate::rest::write`].
+//! No verb names a kind.
 
 use std::{
     pin::{Pin, pin},

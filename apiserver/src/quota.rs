@@ -1,9 +1,9 @@
-//! ResourceQuota: what a namespace uses of what it may use.
+//! ResourceQuota accounting.
 //!
-//! The books are kept in the quotas' own status, and in the very transaction that writes an object which uses more: the
-//! new sums go along with the object, on the condition that the quotas are what they were. So a quota is never exceeded,
-//! however many masters write at once. What frees something is booked a moment later by [`keeper`], which counts anew in
-//! a snapshot of the store and writes on the same condition.
+//! Usage is kept in each quota's status, and is updated in the transaction that writes the object, conditional on the
+//! quotas being unchanged. A quota is therefore never exceeded, even with concurrent writes on several masters. Shortly
+//! after something is freed, the quota controller recomputes usage from a snapshot of the store and writes it under the
+//! same condition.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -93,7 +93,7 @@ pub(crate) fn all(storage: &Storage, view: &View, namespace: &str) -> Result<Vec
     rows.kvs.iter().map(read).collect()
 }
 
-/// Counts anew what is used of what a quota limits, in a view.
+/// Counts again what is used of what a quota limits, in a view.
 pub(crate) fn count(storage: &Storage, view: &View, namespace: &str, quota: &Quota) -> Result<Amounts> {
     let mut used: Amounts = quota.hard().into_keys().map(|name| (name, resource_list::nothing())).collect();
     for resource in storage.resources().iter() {

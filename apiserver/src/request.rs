@@ -1,4 +1,4 @@
-//! What a request says: its user, route, options, body and accepted media types.
+//! The parts of a request: its user, route, options, body and accepted media types.
 
 pub(crate) mod body;
 pub(crate) mod info;

@@ -115,7 +115,7 @@ pub async fn serve(
     drop(port);
     connections.close();
     if timeout(DRAIN, connections.wait()).await.is_err() {
-        tracing::warn!(open = connections.len(), "connections did not end in time");
+        tracing::warn!(open = connections.len(), "connections did not drain in time");
     }
     Ok(())
 }
@@ -150,7 +150,7 @@ async fn connection(
     let tls = match accepted {
         Ok(Ok(tls)) => tls,
         Ok(Err(error)) => return tracing::debug!(%error, "TLS handshake failed"),
-        Err(_) => return tracing::debug!("TLS handshake took too long"),
+        Err(_) => return tracing::debug!("TLS handshake timed out"),
     };
     let certificate = tls.get_ref().1.peer_certificates().and_then(|chain| chain.first());
     let identity = certificate.and_then(|der| x509::identity(der).zip(Peer::new(der)));
@@ -215,7 +215,7 @@ async fn requests(
             tokio::select! {
                 biased;
                 ended = connection => ended,
-                _ = grace => Err("no request in time".into()),
+                _ = grace => Err("timed out waiting for the first request".into()),
             }
         }
     };

@@ -1,4 +1,4 @@
-//! `/version`: the Kubernetes version whose API is served, and ours behind the plus sign.
+//! `/version`: the Kubernetes API version, with Kontiki's version after the plus sign.
 
 use axum::body::Body;
 use axum::response::Response;

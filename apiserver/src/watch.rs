@@ -1,7 +1,7 @@
-//! Changes of a resource, as they happen: made once, shared by everyone who looks.
+//! The watch cache: each event is built once and shared by all watchers.
 //!
-//! [`hub`] turns the store's rows into events, [`audience`] tells them to those whom they concern, [`frame`] turns them into bytes, [`source`] hands them to caches
-//! inside this process. [`quorum`] ends the watches of clients when this master can no longer learn of changes.
+//! [`hub`] turns store changes into events, [`audience`] filters them by selector, [`frame`] encodes them, and
+//! [`source`] feeds in-process caches. [`quorum`] ends client watches when this master loses the quorum.
 
 pub(crate) mod audience;
 pub(crate) mod frame;

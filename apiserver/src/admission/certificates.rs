@@ -1,4 +1,4 @@
-//! Certificates: a request says who makes it, and only those may approve, sign or vouch who were given the signer.
+//! Certificate admission: records the requesting user, and checks permission on the signer to approve, sign or attest.
 //!
 //! Upstream's plugins CertificateApproval, CertificateSigning, CertificateSubjectRestriction and ClusterTrustBundleAttest.
 

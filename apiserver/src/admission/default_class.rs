@@ -1,4 +1,4 @@
-//! The class that objects get which name none: of the marked ones the newest, and of those the first by name.
+//! Finds the default class: the newest one marked as default, with ties broken by name.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! Access to devices that others use, as who administers them needs it: only in namespaces that are labelled for it.
+//! Allows admin access to devices only in namespaces that are labelled for it.
 
 use api::{
     Node, Object,

@@ -1,4 +1,4 @@
-//! Device taints: one that does not say since when it is there, is there from now on.
+//! Defaults a device taint's `timeAdded` to the current time.
 
 use api::{Node, Object, Struct};
 

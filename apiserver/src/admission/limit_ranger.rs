@@ -1,5 +1,4 @@
-//! LimitRanger: what a pod asks for lies between the limits of its namespace, and a pod that does not ask gets what the
-//! namespace gives. The same for the storage of claims, within limits alone.
+//! LimitRanger: applies a namespace's default requests and limits to pods, and enforces its ranges on pods and claims.
 
 use api::{
     Node, Object, Struct,

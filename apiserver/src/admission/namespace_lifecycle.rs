@@ -1,4 +1,4 @@
-//! NamespaceLifecycle: nothing is made in a namespace that is not there or is going; the system's namespaces stay.
+//! NamespaceLifecycle: rejects creation in a missing or Terminating namespace, and deletion of system namespaces.
 
 use api::status::{Grouped, Status};
 

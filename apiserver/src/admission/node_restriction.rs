@@ -1,5 +1,5 @@
-//! NodeRestriction: an agent changes its own node, its own lease and the pods bound to it, and nothing of others; and of
-//! its own node it changes nothing by which it could draw pods to itself.
+//! NodeRestriction: a node may change only its own Node, Lease and pods, and no field that could attract other pods to
+//! it.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! PersistentVolumeClaimResize: a claim grows only if its class says that volumes can.
+//! PersistentVolumeClaimResize: a claim can grow only if its storage class allows expansion.
 
 use api::{
     Object,

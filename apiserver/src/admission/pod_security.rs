@@ -1,5 +1,5 @@
-//! PodSecurity: a namespace says by labels how much its pods may dare, and what happens if they dare more: refusal, or a
-//! warning. Nobody is held to anything where no label says so.
+//! PodSecurity: enforces, or warns about, the Pod Security Standards level in a namespace's labels. An unlabelled
+//! namespace is unrestricted.
 
 use api::{
     Object,

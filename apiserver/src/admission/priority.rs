@@ -1,4 +1,4 @@
-//! Priority: a pod's priority is that of its class; at most one class is everybody's.
+//! Priority: sets a pod's priority from its class, and allows at most one global default class.
 
 use api::{
     Node, Object,

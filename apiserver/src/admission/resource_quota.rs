@@ -1,4 +1,4 @@
-//! ResourceQuota: nobody uses more of a namespace than its quotas allow. See [`crate::quota`].
+//! ResourceQuota: rejects writes that would exceed a namespace's quota. See [`crate::quota`].
 
 use api::{
     Object,

@@ -1,6 +1,5 @@
-//! Nobody gives what they do not hold: writers of roles and bindings need every permission in them, or the verb
-//! `escalate` (for roles) or `bind` (for bindings) on the role. A role that selects others by their labels can come to
-//! allow anything: whoever has a hand in one needs every permission there is.
+//! RBAC escalation prevention: writing a role or binding needs every permission in it, or the verb `escalate` (roles)
+//! or `bind` (bindings). An aggregated role can come to allow anything, so writing one needs all permissions.
 
 use api::{
     Object,

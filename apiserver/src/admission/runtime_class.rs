@@ -1,4 +1,4 @@
-//! RuntimeClass: a pod that names one is charged what the class costs, and goes where the class can run.
+//! RuntimeClass: adds the class's overhead and scheduling constraints to a pod.
 
 use api::{
     Map, Node, Object,

@@ -1,4 +1,4 @@
-//! ServiceAccount: every pod runs as an account of its namespace, whose token and root certificate are mounted.
+//! ServiceAccount: gives every pod a service account, and mounts its token and the CA certificate.
 
 use api::{
     Node, Object, Struct,

@@ -1,6 +1,6 @@
-//! A secret for the token of a service account gets the token in the write that names the account by its uid.
+//! Signs the token of a service account token Secret, in the write that annotates it with the account's UID.
 //!
-//! Which secrets do, the controller of that name decides. It cannot sign, and need not see what it asks for.
+//! The token controller chooses the Secrets, but has no signing key.
 
 use api::{Object, status::Status};
 use base64::{Engine, engine::general_purpose::STANDARD};

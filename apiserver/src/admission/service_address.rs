@@ -1,4 +1,4 @@
-//! Addresses and node ports of Services: chosen here, claimed in the transaction that writes the Service.
+//! Chooses the ClusterIPs and node ports of Services. They are allocated in the transaction that writes the Service.
 
 use std::collections::BTreeSet;
 

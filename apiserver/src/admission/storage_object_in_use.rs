@@ -1,5 +1,5 @@
-//! StorageObjectInUseProtection: a volume, a claim or a class of volume attributes begins with the finalizer that keeps it while
-//! it is used. Controllers take it off.
+//! StorageObjectInUseProtection: adds the protection finalizer to new volumes, claims and volume attribute classes.
+//! Controllers remove it.
 
 use api::{Node, Object};
 

@@ -1,4 +1,4 @@
-//! TaintNodesByCondition: a new node takes no pods until the node controller has seen it ready.
+//! TaintNodesByCondition: taints a new node as not ready until the node lifecycle controller sees it Ready.
 
 use api::{Node, Object};
 

@@ -1,4 +1,4 @@
-//! Acting as somebody else: the headers by which a caller who may `impersonate` makes a request in another's name.
+//! User impersonation through the `Impersonate-*` headers.
 
 use std::{collections::BTreeMap, sync::Arc};
 

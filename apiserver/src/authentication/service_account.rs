@@ -1,7 +1,7 @@
 //! Service account tokens: JSON Web Tokens signed with ES256 by this cluster's own keys.
 //!
-//! Only what Kubernetes needs of RFC 7519 is here: compact form, one algorithm, a key chosen by its id. A token names
-//! any other algorithm in vain, so confusion between algorithms is impossible.
+//! Only the subset of RFC 7519 that Kubernetes needs is implemented: compact form, one algorithm, and a key chosen by
+//! ID. Any other algorithm is rejected, which rules out algorithm confusion.
 
 use arc_swap::ArcSwap;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};

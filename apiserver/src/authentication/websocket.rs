@@ -1,4 +1,4 @@
-//! A bearer token among the protocols that a WebSocket's client offers: browsers can send it in no other way.
+//! Extracts a bearer token from the WebSocket subprotocol list, the only place where browsers can send one.
 
 use api::status::Status;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};

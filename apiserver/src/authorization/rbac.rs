@@ -1,7 +1,7 @@
-//! Role-based access control: rules, who holds them, and whether they allow a request.
+//! RBAC: roles, bindings, and whether they allow a request.
 //!
-//! Pure: [`RoleIndex`] is fed with the role and binding objects of the store, and answers from memory. A binding
-//! counts only while its role exists.
+//! [`RoleIndex`] is fed the store's roles and bindings, and decides from memory without I/O. A binding has an effect
+//! only while its role exists.
 
 mod coverage;
 

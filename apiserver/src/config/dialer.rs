@@ -1,4 +1,4 @@
-//! The way from a master to the agent of a node.
+//! Opens connections from a master to a node agent.
 
 use std::{io, net::IpAddr, sync::Arc, time::Duration};
 

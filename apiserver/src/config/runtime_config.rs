@@ -1,7 +1,7 @@
-//! Which of the built-in kinds are served: `--runtime-config`, in kube-apiserver's words.
+//! `--runtime-config`: enables and disables built-in API versions, with kube-apiserver's syntax.
 //!
-//! Everything stable is served unless it is switched off, and betas that have become stable, or not yet, are when they are switched
-//! on. What is said of one resource counts more than what is said of its version, and that more than what is said of many.
+//! Stable versions are on by default, and optional betas are off. A setting for a resource overrides one for its
+//! version, which overrides one for many versions.
 
 use std::{collections::BTreeSet, sync::Arc};
 

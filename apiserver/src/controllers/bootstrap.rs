@@ -1,6 +1,6 @@
-//! What a cluster needs before anybody asks: system namespaces, roles, and the `kubernetes` Service with the addresses
-//! of all ready masters. The acting leader sees to it, through the same pipeline as everybody's requests and fenced by
-//! its term. Every master says where it is.
+//! Bootstraps the cluster: system namespaces, default roles, and the `kubernetes` Service with the addresses of all
+//! ready masters. The leader writes these through the normal pipeline, fenced by its term. Every master publishes its
+//! own address.
 
 use std::{
     sync::{Arc, atomic::Ordering},

@@ -1,4 +1,5 @@
-//! Old revisions are forgotten after a while, by the master that acts; so watches and paged lists can lag this long.
+//! Periodic compaction of old revisions, by the leader. The retention limits how far watches and paginated lists can
+//! lag.
 
 use std::{collections::VecDeque, time::Duration};
 

@@ -1,7 +1,7 @@
-//! The acting leader's part: who gets which names, and the end of a definition.
+//! The CRD controller on the leader: accepts names, establishes CRDs and finalizes their deletion.
 //!
-//! Both are worked out from the local replica and written through the pipeline, fenced by the leader's term and bound to
-//! the revision they were worked out from. So a leader that was deposed, or looked at something old, changes nothing.
+//! Decisions come from the local replica. Writes go through the pipeline, fenced by the term and conditional on the
+//! revision that was read, so a deposed or stale leader changes nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

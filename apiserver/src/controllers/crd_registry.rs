@@ -1,8 +1,8 @@
-//! Kinds that users define: from the CustomResourceDefinitions in the store to what this server serves.
+//! Custom resources: serves the kinds that the store's CustomResourceDefinitions define.
 //!
-//! Every master reads them from its own replica ([`follow`]) and serves what is established, a moment after the write
-//! has reached it. The acting leader decides on names and sees to it that objects go before their definition
-//! ([`super::crd`]); everything else about a custom resource is the one path that all resources take.
+//! Every master reads the CRDs from its replica ([`follow`]) and serves the established ones. The leader accepts names
+//! and deletes a CRD's objects before the CRD ([`super::crd`]). Otherwise, custom resources take the same pipeline as
+//! built-in ones.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, atomic::Ordering};

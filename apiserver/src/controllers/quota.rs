@@ -1,5 +1,5 @@
-//! Books what has become free, and opens the books of new quotas: the acting leader looks at every change of the store
-//! and counts anew in the namespaces that have quotas.
+//! The quota controller: on the leader, watches the store and recomputes usage, for new quotas and after resources are
+//! freed.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -26,7 +26,7 @@ pub(crate) async fn run(server: &Arc<Server>, fence: Fence) {
     loop {
         let (mut rows, mut dirty) = match start(server) {
             Ok(started) => started,
-            Err(error) => return tracing::error!(%error, "cannot look at quotas"),
+            Err(error) => return tracing::error!(%error, "cannot read quotas"),
         };
         loop {
             keep(server, fence, &mut dirty).await;
@@ -34,7 +34,7 @@ pub(crate) async fn run(server: &Arc<Server>, fence: Fence) {
                 Ok(()) => {}
                 // The history is gone: look at everything again.
                 Err(store::Error::Compacted { .. }) => break,
-                Err(error) => return tracing::debug!(%error, "the changes of the store ended"),
+                Err(error) => return tracing::debug!(%error, "the watch of the store ended"),
             }
         }
     }
@@ -100,7 +100,7 @@ async fn keep(server: &Arc<Server>, fence: Fence, dirty: &mut BTreeSet<String>) 
             Ok(true) => {}
             Ok(false) => drop(again.insert(namespace)),
             Err(error) => {
-                tracing::debug!(%error, namespace, "cannot keep the books of a namespace");
+                tracing::debug!(%error, namespace, "cannot recompute the quota usage of a namespace");
                 again.insert(namespace);
             }
         }

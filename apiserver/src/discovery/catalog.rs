@@ -1,7 +1,7 @@
-//! What is served, as documents tell it: the kinds that are built in and those that users defined.
+//! The catalog of served kinds, built-in and custom, from which discovery and OpenAPI are generated.
 //!
-//! A catalog never changes; when a definition does, the server gets another one. Its documents are made when they are
-//! first asked for, and what does not differ from the former catalog's is taken over from there.
+//! A catalog is immutable, and a CRD change replaces it. Its documents are generated on first use, and unchanged ones
+//! are reused from the previous catalog.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeMap;

@@ -1,9 +1,8 @@
-//! The shapes of all objects and operations, as OpenAPI documents: what `kubectl explain` shows and what `kubectl
-//! apply` checks and merges with.
+//! The OpenAPI documents, which `kubectl explain` shows and `kubectl apply` uses for validation and merging.
 //!
-//! Shapes come from the schema tables and from users' definitions, operations from the kinds, sentences from `k8s-openapi`. Version 3 is one
-//! document a group version behind an index of hashes; version 2 is one document, as JSON or as protobuf. All are made
-//! at the first request for their version and kept.
+//! Schemas come from the schema tables and CRDs, operations from the kinds, and descriptions from `k8s-openapi`.
+//! Version 3 has one document per group version, behind an index of hashes. Version 2 is one document, in JSON or
+//! protobuf. Each is generated on first use and cached.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! The priority levels and FlowSchemas that every cluster starts with, as Kubernetes has them.
 //!
-//! Lists are written as words with blanks between them.
+//! Lists are written as space-separated words.
 
 use serde_json::{Value, json};
 

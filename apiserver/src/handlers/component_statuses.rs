@@ -1,4 +1,4 @@
-//! `componentstatuses`: the health of the control plane's parts, as this server sees it when it is asked.
+//! `componentstatuses`: the health of the control plane's components, computed on request.
 
 use api::{Object, status::Status, stored::StoredObject};
 use axum::response::Response;

@@ -1,4 +1,4 @@
-//! Health, metrics and token keys: the paths that tell how the server is.
+//! The health, metrics and JWKS endpoints.
 
 use std::{
     collections::BTreeSet,
@@ -110,7 +110,7 @@ impl Server {
             let status = self.storage.store().status();
             let near = status.committed_index.saturating_sub(status.applied_index) <= MAX_LAG;
             let flushed =
-                pass(status.fsync_pending < STALLED, "the local disk stalls: a flush of the log does not end");
+                pass(status.fsync_pending < STALLED, "the local disk stalls: an fsync of the log has not completed");
             let replica = flushed.and(quorum).and(pass(near, "the local replica is far behind"));
             let opens = pass(self.storage.opens_secrets(), "master.key does not open the cluster's Secrets");
             let keys_pending = self.readiness.keys_pending.load(Ordering::Acquire);
@@ -119,7 +119,7 @@ impl Server {
             let roles = pass(self.readiness.roles_loaded(), "roles and bindings have not been read yet");
             checks.push(("poststarthook/rbac/bootstrap-roles", roles));
             let system_objects = self.readiness.system_objects.load(Ordering::Acquire);
-            let system_objects = pass(system_objects, "system objects are not there yet");
+            let system_objects = pass(system_objects, "system objects have not been created yet");
             checks.push(("poststarthook/start-system-namespaces-controller", system_objects));
             let definitions = self.readiness.definitions.load(Ordering::Acquire);
             let definitions = pass(definitions, "custom resource definitions have not been read yet");

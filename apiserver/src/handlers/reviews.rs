@@ -1,4 +1,4 @@
-//! Questions: objects that are created, answered and forgotten.
+//! Token and access reviews. They are evaluated on creation and never stored.
 
 use std::collections::BTreeMap;
 

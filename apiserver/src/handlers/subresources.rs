@@ -1,4 +1,4 @@
-//! Parts of an object with an address of their own.
+//! Subresources.
 
 use api::{kind::Subresource, status::Status};
 use axum::{body::Body, response::Response};

@@ -1,4 +1,4 @@
-//! What each verb wants, told to the [`crate::pipeline`]. One file a verb; none of them names a kind.
+//! The API verbs, one file each. They describe a change to the [`crate::pipeline`], and never name a kind.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
-//! WebSockets (RFC 6455) to clients that only listen, which is how browsers watch.
+//! One-way WebSockets (RFC 6455), which browsers use for watches.
 //!
-//! Those with channels in both directions are the agents' matter: see `subresources/streaming.rs`.
+//! Agents handle bidirectional channels: see `subresources/streaming.rs`.
 
 use std::{io, pin::pin};
 

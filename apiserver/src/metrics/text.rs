@@ -1,4 +1,4 @@
-//! Metrics as text: OpenMetrics for who asks for it, the older form of Prometheus for everybody else.
+//! Encodes metrics as OpenMetrics if the client accepts it, and otherwise in the Prometheus text format.
 
 use axum::{body::Body, response::Response};
 use http::{HeaderMap, HeaderValue, header};

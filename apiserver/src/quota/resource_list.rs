@@ -1,4 +1,4 @@
-//! Amounts by resource name, and what a pod asks for in all.
+//! Resource lists, and the total requests of a pod.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Which objects a quota is about: all that use what it limits, or only pods of a certain sort.
+//! Quota scopes: which objects a quota applies to.
 
 use api::{Object, core::v1::pod::quality_of_service_class};
 use serde_json::Value;

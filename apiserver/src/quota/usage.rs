@@ -1,4 +1,4 @@
-//! What one object uses of which resources, under the names quotas know them by (upstream's evaluators).
+//! Quota evaluators: the resources that one object uses.
 
 use api::{Node, Object, kind::Kind};
 use jiff::{SignedDuration, Timestamp};

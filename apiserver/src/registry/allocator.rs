@@ -1,7 +1,7 @@
-//! Names that only one object may hold: addresses and ports of Services, address ranges of Nodes.
+//! The allocator of exclusive values: ClusterIPs and node ports of Services, and pod CIDRs of Nodes.
 //!
-//! What an object claims follows from the object alone, so a claim is taken and given back in the very transaction that
-//! writes the object, and nothing has to be repaired afterwards.
+//! An object's allocations follow from the object alone, so they are made and released in the transaction that writes
+//! it, and need no repair loop.
 
 use std::collections::BTreeSet;
 

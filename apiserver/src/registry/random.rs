@@ -1,4 +1,4 @@
-//! Names and identities nobody can guess to be taken.
+//! Random names and UIDs.
 
 use api::env::Surroundings;
 

@@ -1,4 +1,4 @@
-//! A kind as this server serves it: where its objects lie, and what their headers hold.
+//! A served resource: its storage keys, and the fields in its objects' headers.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -25,7 +25,7 @@ pub(crate) struct Resource {
     pub encrypted: bool,
     /// False for what is switched off: no client reaches it, while the control plane itself goes on with it.
     pub(crate) served: bool,
-    /// Cancelled when the resource is served no longer, or as another kind: what watches it has to begin anew.
+    /// Cancelled when the resource is served no longer, or as another kind: what watches it has to begin again.
     pub(crate) gone: CancellationToken,
 }
 

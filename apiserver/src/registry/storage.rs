@@ -1,7 +1,7 @@
-//! Objects in the store: keys, revisions, compare-and-swap. The only module that proposes changes.
+//! Object storage: keys, revisions and compare-and-swap. This is the only module that proposes changes to the store.
 //!
-//! The local replica is the cache. Reads are taken from its view, after a barrier where they have to be the latest;
-//! a write compares the revision it was made from, so it may start from what the replica has at hand.
+//! The local replica serves as the cache. Reads use its view, after a read barrier if they must be linearizable. A
+//! write is conditional on the revision that it read, so it can start from a stale view.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -361,7 +361,7 @@ fn unreadable(row: &KeyValue, error: &api::stored::Error) -> Error {
 }
 
 fn missing(what: &str) -> Error {
-    Status::internal(format!("the store answered without {what}")).into()
+    Status::internal(format!("the store's response lacks {what}")).into()
 }
 
 fn compare(key: &str, target: CompareTarget, union: TargetUnion) -> Compare {

@@ -1,4 +1,4 @@
-//! Request bodies: bounded, and decoded from whichever form they came in.
+//! Reads request bodies with a size limit, and decodes them by content type.
 
 use api::{
     Object,

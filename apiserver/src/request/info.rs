@@ -1,7 +1,7 @@
-//! What a request asks for, read from its method, path and query alone (upstream's `RequestInfo`).
+//! Parses a request's verb and resource from its method, path and query (upstream's `RequestInfo`).
 //!
-//! Authorization and routing both work on this value, so a path can never mean one thing to one and another to the
-//! other. It does not know which resources exist.
+//! Authorization and routing both use this value, so they cannot interpret a path differently. It does not know which
+//! resources exist.
 
 use http::{Method, Uri};
 

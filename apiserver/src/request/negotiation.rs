@@ -1,4 +1,4 @@
-//! Which form a body has and which form the answer takes: media types, `as=Table`, pretty printing.
+//! Content negotiation for requests and responses: media types, `as=Table`, pretty printing.
 
 use http::{HeaderMap, header};
 

@@ -1,4 +1,4 @@
-//! The options of a request, from its query and, for deletions, from its body.
+//! Request options, from the query string and, for deletions, the body.
 
 use api::{
     Object,

@@ -1,5 +1,5 @@
-//! Whether an address has the form that the resource's addresses have. Upstream knows one path for each scope; here one
-//! parser reads them all, so what it reads too generously is refused before anything is done.
+//! Checks that a path is valid for its resource's scope. One parser reads all paths, so this rejects those that
+//! upstream would have no route for.
 
 use api::{kind::Kind, status::Status};
 

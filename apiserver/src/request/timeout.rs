@@ -1,4 +1,4 @@
-//! How long a request may take that does not stay open: a minute, or less if the client says so by `?timeout=`.
+//! The timeout of requests that are not long-running: one minute, or a shorter `?timeout=`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Who makes a request, and what only a caller inside this process can say.
+//! The authenticated user, and request extensions that only in-process callers can set.
 
 use std::{collections::BTreeMap, sync::Arc};
 

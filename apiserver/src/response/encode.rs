@@ -1,5 +1,5 @@
-//! Objects as answers: plain JSON by copying stored bytes, protobuf from these bytes, every other form by way of the
-//! object.
+//! Encodes objects for responses. JSON copies the stored bytes, protobuf is transcoded from them, and other encodings
+//! decode the object.
 
 use std::io::Write;
 

@@ -1,4 +1,4 @@
-//! What every answer gets on its way out: the headers that all have, and a Status in the form the client asked for.
+//! Response post-processing: the common headers, and errors as a Status in the negotiated encoding.
 
 use api::{env::Surroundings, status::Status};
 use axum::{body::Body, response::Response};

@@ -1,5 +1,4 @@
-//! What a client is told beside the answer, as `Warning` headers: every text once, in order, and never more than a
-//! block of headers can bear. The bounds are upstream's.
+//! `Warning` response headers: deduplicated, in order, and within upstream's size limits.
 
 use http::{HeaderMap, HeaderValue, header};
 use parking_lot::Mutex;

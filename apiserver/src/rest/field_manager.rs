@@ -1,4 +1,4 @@
-//! Field ownership of a write: who the manager is, and what `metadata.managedFields` says afterwards.
+//! The field manager: names the manager of a write, and updates `metadata.managedFields`.
 
 use api::{
     Object,

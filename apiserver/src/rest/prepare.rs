@@ -1,4 +1,4 @@
-//! What the server itself sets on an object before it is stored, and whether the result may be stored.
+//! Sets server-managed fields on an object, and validates it before it is stored.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! The steps of every create and update, in this order: field ownership, mutating admission, validation, validating
-//! admission, quota, compare-and-swap. Verbs say what is wanted; only this file says in which order it happens.
+//! The steps of every create and update: field management, mutating admission, validation, validating admission, quota,
+//! compare-and-swap. Verbs describe a change, and only this file defines the order of the steps.
 
 use api::{Object, env::Planted, status::Status};
 
@@ -87,7 +87,7 @@ pub(crate) async fn write(
                 return Err(Status::modified(call.resource.kind.resource(), name).into());
             }
             Ok(Attempt::Done(written)) => return Ok(written),
-            // A name that is taken stays taken. An address that was picked and is taken by now is picked anew.
+            // A name that is taken stays taken. An address that was picked and is taken by now is picked again.
             Ok(Attempt::Overtaken(error))
                 if round >= ATTEMPTS || (presence == Presence::Absent && is_taken(&error)) =>
             {

@@ -1,4 +1,5 @@
-//! Those who watch the same objects: an event is looked at once for all of them, and wakes none whom it does not concern.
+//! Groups watchers with the same selectors, so that an event is matched once per group and wakes only the watchers that
+//! it concerns.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 

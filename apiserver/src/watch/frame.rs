@@ -1,4 +1,4 @@
-//! Watch events as bytes. What many watchers want alike is encoded once.
+//! Encodes watch events, once for all watchers that use the same encoding.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
-//! One hub per watched resource: rows become objects once, however many watch.
+//! One hub per watched resource, which decodes each change once for all watchers.
 //!
-//! A watcher is a cursor, not a queue: it reads the hub's ring of recent events, or, when it began before the ring or
-//! fell out of it, the store's own history until it has caught up. So a slow watcher holds no memory and loses nothing.
-//! Who watches the same shares an [`Audience`]: what does not concern it costs its watchers nothing.
+//! A watcher is a cursor, not a queue. It reads the hub's ring buffer of recent events, or the store's history if it is
+//! further behind, so a slow watcher uses no extra memory and loses nothing. Watchers with the same selectors share an
+//! [`Audience`], so unrelated events cost them nothing.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -147,7 +147,7 @@ impl Hub {
         self.ring.lock().push(events, reached);
     }
 
-    /// Begins anew after a snapshot replaced the history; cursors behind it find that out by themselves.
+    /// Begins again after a snapshot replaced the history; cursors behind it find that out by themselves.
     fn restart(&self) -> WatchStream {
         let reached = self.storage.view().revision();
         let audiences = self.audiences.lock();

@@ -1,4 +1,4 @@
-//! Watches end on a master without a quorum: they would stay silent while the cluster changes elsewhere.
+//! Ends watches on a master without a quorum, which would otherwise miss the cluster's changes silently.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Objects for caches inside this process: the same bytes and headers the API serves, without a codec in between.
+//! Feeds in-process caches with the stored bytes and headers, without any encoding.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -33,7 +33,7 @@ pub(crate) enum Target {
     Custom(String, String, String),
 }
 
-/// All objects of a resource, and then every change. After a gap it begins anew, and so it does when a resource that
+/// All objects of a resource, and then every change. After a gap it begins again, and so it does when a resource that
 /// users define comes, changes or goes; it ends when the store stops.
 pub(crate) fn stream(hubs: Arc<Hubs>, target: Target) -> impl Stream<Item = SourceEvent> + Send {
     let changes = hubs.storage.resources().changes();
@@ -89,7 +89,7 @@ impl State {
         }
     }
 
-    /// Begins anew; `None` when it is known already that there is nothing.
+    /// Begins again; `None` when it is known already that there is nothing.
     async fn begin(&mut self) -> Result<Option<SourceEvent>> {
         self.changes.borrow_and_update();
         let storage = &self.hubs.storage;

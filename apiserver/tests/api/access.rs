@@ -1,4 +1,4 @@
-//! Who may do what: certificates and tokens say who, roles in the store say what.
+//! Authentication and authorization.
 
 use std::sync::Arc;
 

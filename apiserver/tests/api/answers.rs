@@ -1,4 +1,4 @@
-//! Every answer has the headers and the form that clients know.
+//! Response headers and encodings.
 
 use std::io::Read;
 

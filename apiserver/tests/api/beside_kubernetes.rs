@@ -1,10 +1,10 @@
-//! The same requests to this API server and to a real kube-apiserver: their answers must be the same.
+//! Sends the same requests to this API server and to a real kube-apiserver, and compares the responses.
 //!
-//! Every object of `objects.yaml` is created as a dry run, as it is and with one field at a time gone, empty, too long, out of
-//! range or of another type; then come the requests of `requests.txt`, as they are. Code, message, causes and warnings of a
-//! refusal count, and every field of an object. The cases whose answers are known to differ are in `differences.txt`, which
-//! `UPDATE_EXPECT=1` writes anew: most are rules that changed after the version that is compared with, CEL expressions that are
-//! not compiled yet, and what Go prints of its own structures.
+//! Every object in `objects.yaml` is created as a dry run: unchanged, and with each field in turn missing, empty, too
+//! long, out of range or of the wrong type. The requests in `requests.txt` follow. The comparison covers the code,
+//! message, causes and warnings of an error, and every field of an object. Known differences are in `differences.txt`,
+//! which `UPDATE_EXPECT=1` regenerates. Most are rules that changed after the compared version, CEL expressions, and
+//! Go's formatting of its own structs.
 
 use std::{
     borrow::Cow,

@@ -1,4 +1,4 @@
-//! A cluster is complete by itself.
+//! A new cluster has its default objects.
 
 use http::Method;
 

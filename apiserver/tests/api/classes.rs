@@ -1,4 +1,4 @@
-//! Objects that name a class get what the class says, and those that name none get the default one.
+//! Priority, storage, ingress and runtime classes, and their defaults.
 
 use serde_json::{Value, json};
 

@@ -1,5 +1,4 @@
-//! The kinds of the cluster's own groups: created, defaulted, shown, refused with Kubernetes' words; and all of them
-//! served.
+//! Creation, defaults, tables and validation of the cluster-level API groups.
 
 use http::Method;
 use rcgen::{CertificateParams, DnType, KeyPair};

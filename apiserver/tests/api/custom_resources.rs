@@ -1,4 +1,4 @@
-//! Kinds that users define are served like those that are built in.
+//! Custom resources are served like built-in ones.
 
 use apiserver::UserInfo;
 use http::{Method, StatusCode};

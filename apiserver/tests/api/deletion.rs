@@ -1,4 +1,4 @@
-//! What is deleted goes at once, unless something holds it.
+//! Deletion, grace periods and finalizers.
 
 use http::Method;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! A dry run answers as the real thing does, and nothing of it lasts.
+//! A dry run returns the same response as the real request, and stores nothing.
 
 use http::Method;
 use serde_json::{Value, json};

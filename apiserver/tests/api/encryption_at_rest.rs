@@ -1,4 +1,4 @@
-//! A secret's content is nowhere on the disk.
+//! A Secret's plaintext is never on disk.
 
 use std::{fs, path::Path};
 

@@ -1,4 +1,4 @@
-//! What the schema does not know is dropped, told or refused, as the client likes.
+//! Unknown fields are dropped, warned about or rejected, according to `fieldValidation`.
 
 use http::Method;
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! A name that the client only begins is finished by the server, and is new.
+//! `generateName` produces unique names.
 
 use std::collections::BTreeSet;
 

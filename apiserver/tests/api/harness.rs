@@ -1,4 +1,4 @@
-//! One API server over a single-member store, and two ways to talk to it.
+//! An API server on a single-member store, with two ways to call it.
 
 use std::{collections::BTreeMap, io, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 

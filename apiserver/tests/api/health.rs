@@ -1,4 +1,4 @@
-//! The server tells how it is, in the form that probes and dashboards read.
+//! The health and metrics endpoints.
 
 use http::Method;
 use proto::raftpb::{HashCheck, command::Body};

@@ -1,4 +1,4 @@
-//! Who may act as another does, and is that other in everything.
+//! User impersonation.
 
 use std::sync::Arc;
 

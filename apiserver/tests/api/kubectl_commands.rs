@@ -1,4 +1,4 @@
-//! Every kubectl on the machine, unmodified, through the commands that users run: `kubectl/commands.txt`.
+//! Runs `kubectl/commands.txt` with every installed kubectl version.
 
 use std::{
     path::{Path, PathBuf},

@@ -1,7 +1,7 @@
-//! What kubectl shows of one object of each kind that users meet, to the letter: get, describe, explain.
+//! Golden output of kubectl get, describe and explain for the common kinds.
 //!
-//! Whatever differs from run to run is masked. `UPDATE_EXPECT=1` writes the goldens anew; `NAME.1.20.txt` is for that minor,
-//! where what it shows differs from `NAME.txt`.
+//! Values that vary between runs are masked. `UPDATE_EXPECT=1` regenerates the files. `NAME.1.20.txt` is the output of
+//! that minor version, where it differs from `NAME.txt`.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! A namespace gives its pods what they do not ask for, and refuses what is too little or too much.
+//! LimitRange defaults and bounds.
 
 use serde_json::{Value, json};
 

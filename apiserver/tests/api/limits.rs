@@ -1,4 +1,4 @@
-//! What is too large is refused, whole and early.
+//! Oversized requests are rejected early.
 
 use apiserver::UserInfo;
 use http::Method;

@@ -1,4 +1,4 @@
-//! Logs come from the agent of the pod's node, whichever master is asked.
+//! Any master serves logs from the agent of the pod's node.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};

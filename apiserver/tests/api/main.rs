@@ -1,5 +1,4 @@
-//! The API as its users see it: a real store on a real disk, requests through the router, and real kubectl over TLS.
-//! One file a promise.
+//! API tests with a real store on disk: requests through the router, and real kubectl over TLS. One file per feature.
 
 #![allow(clippy::unwrap_used, reason = "what fails in a helper fails its test")]
 

@@ -1,4 +1,4 @@
-//! Who set a field last stands in the object.
+//! `managedFields` records the last manager of each field.
 
 use http::{Method, Request, header};
 use serde_json::{Value, json};

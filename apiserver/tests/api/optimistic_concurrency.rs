@@ -1,4 +1,4 @@
-//! Nobody overwrites what they have not seen.
+//! Optimistic concurrency: a write with a stale resource version conflicts.
 
 use serde_json::json;
 

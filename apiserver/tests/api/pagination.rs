@@ -1,4 +1,4 @@
-//! A list in pages is a list of one moment.
+//! The pages of a list are a consistent snapshot.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! The patches of the API, on objects as they are.
+//! JSON, merge and strategic merge patches.
 
 use http::Method;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! Parts of a pod that can be changed while it runs, each through its own address and nothing else through it.
+//! Pod subresources change only their own part of a running pod.
 
 use http::Method;
 use serde_json::{Value, json};

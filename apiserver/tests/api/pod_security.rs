@@ -1,4 +1,4 @@
-//! A namespace says how much its pods may dare.
+//! Pod Security admission.
 
 use serde_json::{Value, json};
 

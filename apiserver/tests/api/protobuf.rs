@@ -1,4 +1,4 @@
-//! Protobuf in and out, as typed clients speak it.
+//! Protobuf requests and responses.
 
 use axum::body::Body;
 use http::{Request, header};

@@ -1,4 +1,4 @@
-//! What is refused is refused in Kubernetes' words.
+//! Error responses have Kubernetes' messages.
 
 use http::Method;
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! Nobody uses more of a namespace than its quotas allow, however many write at once.
+//! A ResourceQuota is never exceeded, even by concurrent writes.
 
 use futures_util::future::join_all;
 use http::Method;

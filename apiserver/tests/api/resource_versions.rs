@@ -1,4 +1,4 @@
-//! How new an answer has to be, and how exactly: the table of Kubernetes' documentation.
+//! The semantics of `resourceVersion` and `resourceVersionMatch`, as in Kubernetes' documentation.
 
 use serde_json::{Value, json};
 

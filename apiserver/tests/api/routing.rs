@@ -1,4 +1,4 @@
-//! An address means one thing, and one that means nothing is told so.
+//! Routing of valid and invalid paths.
 
 use http::Method;
 

@@ -1,4 +1,4 @@
-//! What differs between resources although no verb names one: these tables are Kubernetes'.
+//! Per-resource behaviour, compared with tables of Kubernetes' behaviour.
 
 use std::collections::BTreeSet;
 

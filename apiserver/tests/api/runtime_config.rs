@@ -1,4 +1,4 @@
-//! `--runtime-config`: betas that are switched on, and what is switched off.
+//! `--runtime-config` enables and disables API versions.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Everybody owns what they apply.
+//! Server-side apply.
 
 use http::Method;
 use serde_json::{Value, json};

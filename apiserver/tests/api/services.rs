@@ -1,4 +1,4 @@
-//! A Service's addresses are its own.
+//! Allocation of ClusterIPs and node ports.
 
 use serde_json::{Value, json};
 

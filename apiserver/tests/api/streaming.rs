@@ -1,4 +1,4 @@
-//! exec, attach, port-forward and proxies: who may, what is refused here, and what goes to the node.
+//! exec, attach, port-forward and proxy: authorization, validation and forwarding to the node.
 
 use apiserver::UserInfo;
 use http::Method;

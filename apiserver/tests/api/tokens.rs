@@ -1,4 +1,4 @@
-//! A service account's token says who it is, for whom, how long, and bound to what.
+//! Service account tokens: subject, audience, expiry and binding.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use http::{Request, header};

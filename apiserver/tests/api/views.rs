@@ -1,4 +1,4 @@
-//! Objects of an old group version are those of the present one in another envelope.
+//! Old API versions are views of the current one.
 
 use http::Method;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! A watch tells every change, once and in order, from any revision that is still known.
+//! A watch delivers every change once and in order, from any uncompacted revision.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Browsers watch through WebSockets, and send their token in the only place they have for it.
+//! Watches over WebSockets, with the token in the subprotocol list.
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde_json::{Value, json};

@@ -1,5 +1,4 @@
-//! The kinds around workloads: created as kubectl creates them, defaulted, shown as tables, their status written by
-//! itself, and refused in Kubernetes' words.
+//! Creation, defaults, tables, status and validation of the workload kinds.
 
 use http::{Method, Request, header};
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! What a pod dares: the checks of the Pod Security Standards, in their words.
+//! The checks of the Pod Security Standards, with upstream's messages.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! Which families of addresses a Service has: what it asks for, as far as the cluster has ranges of them.
+//! Chooses a Service's IP families from its request and the cluster's service CIDRs.
 
 use api::{
     Node, Object,

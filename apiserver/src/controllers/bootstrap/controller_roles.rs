@@ -1,7 +1,7 @@
 //! The roles of Kubernetes' own controllers, each bound to its service account in kube-system.
 //!
-//! Our controllers act as one user. These are for parts of a controller manager that someone runs beside them, and for what
-//! binds itself to such a role.
+//! Kontiki's controllers run as one user. These roles are for an external kube-controller-manager, and for bindings
+//! that refer to them.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Objects every cluster begins with, besides its roles: made if they are missing, and never set back.
+//! Default objects other than roles. They are created if missing, and never reset.
 
 use api::scheduling::v1::priority_class;
 use serde_json::{Value, json};

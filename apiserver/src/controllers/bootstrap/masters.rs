@@ -1,5 +1,5 @@
-//! Where the masters are: each says so under a lease, and the acting leader keeps the endpoints of the `kubernetes`
-//! Service equal to that.
+//! The endpoint reconciler: each master publishes its address under a lease, and the leader copies the addresses to the
+//! `kubernetes` Service.
 
 use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
@@ -36,7 +36,7 @@ pub(super) async fn publish(server: &Server) {
             if server.failing_checks().is_empty() {
                 match renew(server, lease).await {
                     Ok(id) => lease = Some(id),
-                    Err(error) => tracing::warn!(%error, "cannot tell the cluster where this master is"),
+                    Err(error) => tracing::warn!(%error, "cannot publish this master's address"),
                 }
                 sleep(RENEW).await;
             } else {
@@ -51,7 +51,7 @@ pub(super) async fn publish(server: &Server) {
     if let Some(lease) = lease
         && let Err(error) = server.storage.store().lease_revoke(lease).await
     {
-        tracing::debug!(%error, "cannot take this master's address back");
+        tracing::debug!(%error, "cannot withdraw this master's address");
     }
 }
 

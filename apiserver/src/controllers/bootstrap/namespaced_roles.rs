@@ -1,7 +1,7 @@
-//! The roles that hold in one system namespace, each bound to whom it is for.
+//! The default roles and bindings in the system namespaces.
 //!
-//! Nothing in a master needs them: they are for a scheduler, a controller manager or a cloud's controllers that somebody runs
-//! beside the masters, under the identities that those have everywhere.
+//! Kontiki does not use them. They are for an external scheduler, controller manager or cloud controller, under its
+//! usual identity.
 
 use serde_json::{Value, json};
 

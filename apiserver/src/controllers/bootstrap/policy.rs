@@ -1,8 +1,7 @@
-//! The roles and bindings every cluster begins with, under Kubernetes' names.
+//! The default cluster roles and bindings, with Kubernetes' names.
 //!
-//! Lists are written as words with blanks between them; `core` stands for the group without a name. `admin`, `edit` and
-//! `view` begin with rules, and get from then on what the roles say that they select by label: those of this file, and those
-//! that others bring.
+//! Lists are written as space-separated words, and `core` is the unnamed group. `admin`, `edit` and `view` start with
+//! rules, and are then aggregated from labelled roles in this file and elsewhere.
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! Writes objects as the API server itself: through the pipeline, fenced.
+//! Writes objects as the API server itself, through the pipeline and with the leader fence.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Definitions of kinds that users defined: their own schema, with what every object has.
+//! OpenAPI definitions of custom resources: the CRD's schema plus the common object fields.
 
 use api::kind::Kind;
 use serde_json::{Map, Value, json};
@@ -59,7 +59,7 @@ pub(super) fn list(name: &str, kind: &Kind, dialect: Dialect) -> Value {
             "kind": { "type": "string", "description": of_pod("kind") },
             "metadata": described(
                 dialect.reference(LIST_META),
-                "The revision of the list, and how to go on if it is not complete.".into(),
+                "The list's resource version, and the continue token if it is incomplete.".into(),
                 dialect,
             ),
         },

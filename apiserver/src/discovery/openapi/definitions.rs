@@ -1,4 +1,4 @@
-//! One definition a type, from the schema tables.
+//! OpenAPI definitions of built-in types, from the schema tables.
 
 use std::collections::BTreeMap;
 
@@ -212,7 +212,7 @@ fn envelope(field: &str) -> &'static Value {
 fn list_field(field: &str, kind: &str) -> Value {
     match field {
         "items" => format!("The objects of the kind {kind}.").into(),
-        _ => "The revision of the list, and how to go on if it is not complete.".into(),
+        _ => "The list's resource version, and the continue token if it is incomplete.".into(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The sentences of the documents, and which fields are required, from `k8s-openapi`.
+//! Field descriptions and required fields, from `k8s-openapi`.
 
 use std::sync::LazyLock;
 

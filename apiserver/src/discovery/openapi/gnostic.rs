@@ -1,6 +1,6 @@
-//! Version 2 as protobuf: the message `openapi.v2.Document` of google/gnostic, which kubectl up to 1.28 insists on.
+//! OpenAPI v2 as protobuf: the message `openapi.v2.Document` of google/gnostic, which kubectl up to 1.28 requires.
 //!
-//! Only what our documents hold is written; the numbers are those of OpenAPIv2.proto.
+//! Only the fields that our documents use are written, with the numbers of OpenAPIv2.proto.
 
 use serde_json::{Map, Value};
 

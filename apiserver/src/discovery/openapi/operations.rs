@@ -1,4 +1,4 @@
-//! One operation a verb, from the kinds.
+//! OpenAPI operations, one per kind and verb.
 
 use api::kind::{Kind, Subresource};
 use api::schema::{self, Type, types};
@@ -21,30 +21,30 @@ const PATCH_TYPES: [&str; 4] = [
 type Parameter = (&'static str, &'static str, &'static str);
 
 const LIST: &[Parameter] = &[
-    ("allowWatchBookmarks", "boolean", "Whether a watch may tell from time to time how far it has come."),
-    ("continue", "string", "The token from an incomplete list, to go on with it."),
-    ("fieldSelector", "string", "Only objects whose fields are as given here."),
-    ("labelSelector", "string", "Only objects whose labels are as given here."),
-    ("limit", "integer", "At most so many objects in one answer."),
-    ("resourceVersion", "string", "How recent the answer must be, or where the watch starts."),
-    ("resourceVersionMatch", "string", "How resourceVersion is meant: Exact or NotOlderThan."),
-    ("sendInitialEvents", "boolean", "Whether a watch begins with what is there already."),
-    ("timeoutSeconds", "integer", "How long the call or the watch may take."),
-    ("watch", "boolean", "Whether to go on telling what changes, instead of a list."),
+    ("allowWatchBookmarks", "boolean", "Whether a watch may send bookmark events."),
+    ("continue", "string", "The continue token of the previous page."),
+    ("fieldSelector", "string", "Selects objects by their fields."),
+    ("labelSelector", "string", "Selects objects by their labels."),
+    ("limit", "integer", "The maximum number of objects in one response."),
+    ("resourceVersion", "string", "How recent the response must be, or where the watch starts."),
+    ("resourceVersionMatch", "string", "How resourceVersion is matched: Exact or NotOlderThan."),
+    ("sendInitialEvents", "boolean", "Whether a watch starts with events for the existing objects."),
+    ("timeoutSeconds", "integer", "The timeout of the list or watch, in seconds."),
+    ("watch", "boolean", "Whether to stream changes instead of returning a list."),
 ];
 const WRITE: &[Parameter] = &[
     ("dryRun", "string", "With All, everything is done but the write itself."),
-    ("fieldManager", "string", "The name under which the caller's fields are noted."),
-    ("fieldValidation", "string", "What happens to unknown and repeated fields: Ignore, Warn or Strict."),
+    ("fieldManager", "string", "The field manager that owns the changed fields."),
+    ("fieldValidation", "string", "How unknown and duplicate fields are handled: Ignore, Warn or Strict."),
 ];
 const FORCE: Parameter = ("force", "boolean", "Whether an apply takes over fields that belong to others.");
 const DELETE: &[Parameter] = &[
     ("dryRun", "string", "With All, everything is done but the deletion itself."),
-    ("gracePeriodSeconds", "integer", "How long the object may take to end."),
+    ("gracePeriodSeconds", "integer", "The grace period before the object is deleted, in seconds."),
     ("orphanDependents", "boolean", "Deprecated: use propagationPolicy."),
     ("propagationPolicy", "string", "What happens to dependents: Orphan, Background or Foreground."),
 ];
-const PRETTY: Parameter = ("pretty", "string", "Whether the answer is indented.");
+const PRETTY: Parameter = ("pretty", "string", "Whether the response is indented.");
 const NAME: Parameter = ("name", "string", "The name of the object.");
 const NAMESPACE: Parameter = ("namespace", "string", "The namespace of the object.");
 
@@ -149,7 +149,7 @@ fn operation<'a>(kind: &'a Kind, verb: &str) -> Operation<'a> {
         "deletecollection" => ("delete", "deletecollection", "delete", "Collection", format!("Deletes {many}.")),
         "delete" => ("delete", "delete", "delete", "", format!("Deletes {one}.")),
         "update" => ("put", "put", "replace", "", format!("Replaces {one}.")),
-        "patch" => ("patch", "patch", "patch", "", format!("Changes parts of {one}.")),
+        "patch" => ("patch", "patch", "patch", "", format!("Patches {one}.")),
         _ => ("get", "get", "read", "", format!("Reads {one}.")),
     };
     let parameters: Vec<Parameter> = match verb {

@@ -1,4 +1,4 @@
-//! The agent of a node: where it is, and how it is asked.
+//! Finds a node's agent and sends requests to it.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! `binding`: a pod gets its node, once.
+//! `binding`: assigns a pod to a node, once.
 
 use api::{Node, Object, env::Planted, status::Status};
 use axum::{body::Body, response::Response};

@@ -1,4 +1,4 @@
-//! `eviction`: a deletion that asks first. The disruption budget of the pod may object.
+//! `eviction`: deletes a pod if its PodDisruptionBudget allows it.
 
 use api::{Object, status::Status};
 use axum::{body::Body, response::Response};

@@ -1,4 +1,4 @@
-//! Reading a part that has the form of the object.
+//! GET of a subresource that returns the whole object.
 
 use axum::response::Response;
 use http::StatusCode;

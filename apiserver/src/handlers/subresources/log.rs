@@ -1,4 +1,4 @@
-//! `log`: what a container has written, straight from the agent of its node.
+//! `log`: streams a container's log from its node agent.
 
 use api::{
     status::{Grouped, Reason, Status},

@@ -1,6 +1,6 @@
-//! `proxy`: HTTP through this server to a pod, a service or a node.
+//! `proxy`: proxies HTTP to a pod, service or node.
 //!
-//! Masters need no way into the pod network: the agent of the pod's node makes the connection.
+//! The agent on the pod's node opens the connection, so masters need no route to the pod network.
 
 use std::net::IpAddr;
 
@@ -61,7 +61,7 @@ fn rest(path: &str, namespaced: bool) -> &str {
     rest
 }
 
-/// Relative links only work below a folder.
+/// Relative links only work below a directory.
 fn redirect(uri: &Uri) -> Result<Response> {
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     let location = HeaderValue::from_str(&format!("{}/{query}", uri.path()));

@@ -1,4 +1,4 @@
-//! Passing on another server's answer, be it a body or a change of protocol.
+//! Relays a backend's response, either a body or a protocol upgrade.
 
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ pub(super) async fn text(answer: http::Response<Incoming>) -> String {
 async fn tie(client: OnUpgrade, node: OnUpgrade) {
     match tokio::try_join!(client, node) {
         Ok((client, node)) => relay(client, node).await,
-        Err(error) => tracing::debug!(%error, "a connection ended before it changed its protocol"),
+        Err(error) => tracing::debug!(%error, "a connection closed before its protocol upgrade"),
     }
 }
 

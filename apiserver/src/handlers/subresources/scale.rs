@@ -1,4 +1,4 @@
-//! `scale`: how many, whatever the kind calls its fields.
+//! `scale`: reads and writes the replica count of any scalable kind.
 
 use api::{
     Map, Node, Object,

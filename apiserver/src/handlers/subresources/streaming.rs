@@ -1,7 +1,7 @@
-//! `exec`, `attach` and `portforward`: the client's connection and the agent's, tied together.
+//! `exec`, `attach` and `portforward`: splices the client's connection to the agent's.
 //!
-//! Nothing is translated: the agent speaks whatever protocol the client asked for. This server checks who may, finds the
-//! container and its node, and moves bytes.
+//! Nothing is translated, because the agent supports every client protocol. The API server only authorizes the request,
+//! finds the container's node and copies bytes.
 
 use api::{Object, status::Status};
 use axum::{body::Body, response::Response};

@@ -1,4 +1,4 @@
-//! `token`: a token for a service account, perhaps bound to a pod.
+//! `token`: issues a service account token (TokenRequest), optionally bound to an object.
 
 use api::{
     Node, Object,

@@ -1,4 +1,4 @@
-//! POST: a new object, under its own name or a generated one.
+//! POST: creates an object, with a given or generated name.
 
 use api::status::{Reason, Status};
 use axum::{body::Body, response::Response};

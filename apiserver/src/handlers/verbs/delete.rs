@@ -1,4 +1,4 @@
-//! DELETE: at once, gracefully, or when the last finalizer is gone.
+//! DELETE: immediately, gracefully, or when the last finalizer is removed.
 
 use api::{Node, Object, status::Status};
 use axum::{body::Body, response::Response};

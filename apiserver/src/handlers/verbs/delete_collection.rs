@@ -1,4 +1,4 @@
-//! DELETE of a collection: every object that is selected, each by itself.
+//! DELETE of a collection: deletes each selected object separately.
 
 use api::{status::Reason, stored::StoredObject};
 use axum::{body::Body, response::Response};

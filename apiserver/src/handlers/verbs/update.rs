@@ -1,4 +1,4 @@
-//! PUT: an object becomes what the client says; the part of it that the URL names.
+//! PUT: replaces an object or its subresource.
 
 use api::{
     Object,

@@ -1,4 +1,4 @@
-//! GET of a collection's changes, for as long as client and server like.
+//! Watch: streams a collection's changes.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,5 +1,4 @@
-//! The token that continues a list: base64url JSON with upstream's field names, so that tools that look inside see
-//! what they expect.
+//! The `continue` token of paginated lists: base64url JSON with upstream's field names, for tools that decode it.
 
 use base64::{
     Engine, alphabet,

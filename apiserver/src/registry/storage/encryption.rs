@@ -1,7 +1,7 @@
 //! Encryption at rest, once, before the proposal: log, checkpoint, snapshots and backups hold ciphertext only.
 //!
-//! AES-256-GCM-SIV under a data key, with the storage key as associated data, so that a value moved to another key does
-//! not open. Data keys are rows of the store, wrapped by the master key, which never is.
+//! Values are encrypted with AES-256-GCM-SIV under a data key. The storage key is the associated data, so a value moved
+//! to another key fails to decrypt. Data keys are kept in the store, wrapped by the master key, which is not.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -35,13 +35,13 @@ pub enum EncryptionError {
     #[error("data key {0} is unknown")]
     UnknownKey(u32),
     /// The value is not what was sealed under this storage key.
-    #[error("encrypted value at {0} does not open: it was changed, moved, or sealed with another master key")]
+    #[error("encrypted value at {0} cannot be decrypted: it was changed, moved, or encrypted with another master key")]
     Broken(String),
     /// A later release wrote the value.
     #[error("encrypted value at {0} has format version {1}, and this kontiki knows {VERSION}: upgrade it")]
     UnknownVersion(String, u8),
     /// The system's random numbers failed.
-    #[error("no random numbers")]
+    #[error("the system's random source failed")]
     Random,
 }
 

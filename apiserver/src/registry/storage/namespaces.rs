@@ -1,5 +1,5 @@
-//! Namespaces as the local replica has them. Everything that is made in one asks how it is, so each revision of a
-//! namespace is read once. The revision is the version: one that was deleted and made again has another.
+//! A cache of namespace state from the local replica. Every create checks its namespace, so each revision of a
+//! namespace is decoded only once.
 
 use std::{collections::HashMap, sync::Arc};
 

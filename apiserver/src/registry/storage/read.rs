@@ -1,4 +1,4 @@
-//! Reads by revision: which view answers a get or a list, and the pages of a list.
+//! Resource version semantics for get and list, and pagination.
 
 use std::time::Duration;
 

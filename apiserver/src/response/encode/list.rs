@@ -1,4 +1,4 @@
-//! Lists: JSON by copying what is stored while it is sent, protobuf from the same text, every other form by way of the
+//! Encodes lists. JSON streams the stored bytes, protobuf is transcoded from them, and other encodings decode the
 //! objects.
 
 use api::{Object, stored::StoredObject};

@@ -1,8 +1,7 @@
-//! Protobuf, made from the JSON that is stored.
+//! Transcodes stored JSON to protobuf.
 //!
-//! A list says how long it is before its first item comes, so that all of it has to be made to be measured. It is kept
-//! until it is sent, as far as there is room; the rest is made once more when it is its turn. So lists take no more
-//! memory than this room, however many and long they are.
+//! A protobuf list starts with its length, so all items are encoded first. They are buffered up to a budget shared by
+//! all lists, and the rest is encoded again while sending. That bounds the memory of any number of lists.
 
 use std::{ops::Range, sync::Arc};
 

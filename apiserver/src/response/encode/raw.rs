@@ -1,4 +1,4 @@
-//! Stored objects of which no more is read than where their metadata begin: enough to send them as they are.
+//! Stored objects that are parsed only up to their metadata, which is enough to send them unchanged.
 
 use api::stored::FORMAT_JSON;
 use bytes::Bytes;

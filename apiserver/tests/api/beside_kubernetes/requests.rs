@@ -1,4 +1,4 @@
-//! Requests of every kind, one after the other: `requests.txt`, a line each. What they change, they change on both servers.
+//! Replays `requests.txt`, one request per line, on both servers.
 
 use bytes::Bytes;
 use http::{Method, Request, header};

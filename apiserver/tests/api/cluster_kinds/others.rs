@@ -1,4 +1,4 @@
-//! The groups of one kind each.
+//! The groups that have a single kind.
 
 use super::Case;
 

@@ -1,5 +1,5 @@
-//! What disruption budgets say to an eviction: a disruption is taken from the budget before the pod is deleted, so that
-//! two evictions never take the same one. The disruption controller gives it back if the pod stays.
+//! Charges an eviction to the PodDisruptionBudget before the pod is deleted, so that two evictions cannot use the same
+//! allowance. The disruption controller refunds it if the pod is not deleted.
 
 use api::{
     Object,

@@ -1,4 +1,4 @@
-//! Whom a proxy request is for: `name`, `name:port` or `scheme:name:port`.
+//! Parses a proxy target: `name`, `name:port` or `scheme:name:port`.
 
 use std::net::IpAddr;
 
@@ -62,7 +62,7 @@ impl<'a> Name<'a> {
     /// What is not a pod is reached from here, and this server takes no certificate that nobody vouches for.
     pub(super) fn check_direct(&self) -> Result<()> {
         if self.tls {
-            return Err(Status::bad_request("this server makes proxy requests by https to pods alone").into());
+            return Err(Status::bad_request("this server proxies https requests only to pods").into());
         }
         Ok(())
     }
