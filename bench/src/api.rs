@@ -1,7 +1,6 @@
-//! Loads on the Kubernetes API: ConfigMaps of 1 KiB, as kubectl and controllers read and write them.
+//! Kubernetes API loads on 1 KiB ConfigMaps.
 //!
-//! Every client has a connection of its own and waits for an answer before it asks again. HTTP/1.1 over mutual TLS, since
-//! that is what the figures of kube-apiserver were measured with.
+//! Each client has its own HTTP/1.1 connection with mutual TLS, and one request in flight.
 
 use std::{
     net::SocketAddr,
@@ -92,7 +91,7 @@ impl Connection {
             while let Some(frame) = body.frame().await {
                 read += frame?.data_ref().map_or(0, Bytes::len);
             }
-            anyhow::ensure!(status.is_success(), "{path} was answered with {status}");
+            anyhow::ensure!(status.is_success(), "{path} returned {status}");
             Ok(read)
         };
         tokio::pin!(answer);
@@ -136,7 +135,7 @@ impl Connection {
     pub async fn watch(mut self, path: &str) -> Result<hyper::body::Incoming> {
         drop(tokio::spawn(self.wire));
         let response = self.sender.send_request(request(JSON, Method::GET, path, Bytes::new())?).await?;
-        anyhow::ensure!(response.status() == StatusCode::OK, "{path} was answered with {}", response.status());
+        anyhow::ensure!(response.status() == StatusCode::OK, "{path} returned {}", response.status());
         Ok(response.into_body())
     }
 }

@@ -1,4 +1,4 @@
-//! A server that answers the API's loads without work: what is left is TLS, HTTP and copying the answer.
+//! The API's ceiling: a server that responds without doing work, leaving only TLS, HTTP and copying.
 
 use std::{convert::Infallible, net::SocketAddr, path::Path, sync::Arc};
 

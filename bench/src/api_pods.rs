@@ -1,4 +1,4 @@
-//! The pods of a large cluster on one master: how they are made, and how fast a long list of them leaves.
+//! The large-cluster benchmark: creates many pods on one master, and times long lists.
 
 use std::time::{Duration, Instant};
 
@@ -76,7 +76,7 @@ pub async fn fill(endpoint: &Endpoint) -> Result<()> {
         writers.spawn(async move {
             for number in (writer..PODS).step_by(CONNECTIONS) {
                 let body = pod(&format!("pod-{number:06}"), note);
-                connection.ask(Method::POST, &collection(number / LISTED), body).await.context("making pods")?;
+                connection.ask(Method::POST, &collection(number / LISTED), body).await.context("creating pods")?;
             }
             Ok::<_, anyhow::Error>(())
         });

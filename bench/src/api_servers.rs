@@ -1,4 +1,4 @@
-//! An API server that answers without work, and how one that starts is waited for.
+//! Starts the ceiling API server, and waits for an API server to become ready.
 
 use std::{
     path::Path,

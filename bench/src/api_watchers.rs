@@ -1,4 +1,4 @@
-//! How soon many watchers have seen many changes.
+//! Watch fan-out latency on the Kubernetes API.
 
 use std::{
     io::BufRead as _,

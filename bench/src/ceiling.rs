@@ -1,4 +1,4 @@
-//! A server of etcd's KV and Watch services that answers without work: what is left is TLS, HTTP/2 and protobuf.
+//! The store's ceiling: a KV and Watch server that responds without doing work, leaving only TLS, HTTP/2 and protobuf.
 
 use std::{net::SocketAddr, path::Path, sync::LazyLock};
 

@@ -1,4 +1,4 @@
-//! The disk's own ceiling: an append of 512 bytes and an fdatasync, one after the other.
+//! The disk's ceiling: sequential 512-byte appends, each with an fdatasync.
 
 use std::{
     fs::File,
@@ -12,7 +12,7 @@ use anyhow::Result;
 /// Appends a second, in `folder`, measured for `duration`.
 ///
 /// # Errors
-/// When the folder cannot be written.
+/// When the directory cannot be written.
 pub fn appends(folder: &Path, duration: Duration) -> Result<f64> {
     let mut file = File::create(folder.join("appends"))?;
     let (start, mut count) = (Instant::now(), 0_u32);

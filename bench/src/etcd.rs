@@ -52,7 +52,7 @@ fn spawn(arguments: &[String], log: &Path) -> Result<Child> {
 /// Writes an authority, a server's and a client's certificate for the loopback into `folder`.
 ///
 /// # Errors
-/// When the folder cannot be written.
+/// When the directory cannot be written.
 pub fn certificates(folder: &Path) -> Result<()> {
     let authority = Authority::generate("bench")?;
     let leaf = Leaf {

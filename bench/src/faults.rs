@@ -1,4 +1,4 @@
-//! Members that end and start again: under writers that never pause, and while their answer is waited for.
+//! Measures write gaps and restart times when members stop and start.
 
 use std::{
     sync::{Arc, Mutex},
@@ -93,9 +93,9 @@ pub async fn restart(members: &mut dyn Members) -> Result<Duration> {
         }
     });
     members.start()?;
-    let served = timeout(PATIENCE, looking).await.context("a member that was started again does not serve")??;
+    let served = timeout(PATIENCE, looking).await.context("a restarted member does not serve")??;
     let new = members.pid(member)?;
-    anyhow::ensure!(new != old, "the member was not started again");
+    anyhow::ensure!(new != old, "the member was not restarted");
     let (age, since) = (processes::age(new)?, served.elapsed());
     serves(members, member).await?;
     Ok(age.saturating_sub(since))

@@ -1,4 +1,4 @@
-//! The peer: kube-apiserver with one member of etcd, both with their own defaults.
+//! The baseline: kube-apiserver with one etcd member, both with their defaults.
 
 use std::{
     fs,

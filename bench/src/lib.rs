@@ -1,9 +1,8 @@
-//! `make bench`: Kontiki's store beside etcd and beside the ceiling, in one run, on one disk, with one load generator; then
-//! the Kubernetes API beside kube-apiserver and beside a ceiling of its own.
+//! `make bench`: compares the store with etcd, and the Kubernetes API with kube-apiserver, on one machine with one load
+//! generator.
 //!
-//! Absolute figures of a small shared machine mean little; ratios within one run do, and so does the processor time that an
-//! operation costs. The ceiling is a server of the same stack (tonic, mutual TLS) that answers without work, and the disk's is
-//! one append and one fdatasync after the other.
+//! On a small shared machine, ratios within a run and CPU time per operation mean more than absolute figures. The
+//! *ceiling* is a server on the same stack that does no work; the disk's ceiling is sequential appends with fdatasync.
 
 pub mod api;
 pub mod api_ceiling;

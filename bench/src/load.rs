@@ -1,4 +1,4 @@
-//! One load generator for every server of etcd's API: ours, etcd, and one that answers without work.
+//! One load generator for every server of etcd's API: Kontiki, etcd and the ceiling.
 
 use std::{
     sync::{

@@ -1,4 +1,4 @@
-//! Kontiki: whole masters, on the loopback as their peers are.
+//! Runs complete Kontiki masters on loopback.
 
 use std::{
     path::{Path, PathBuf},
@@ -21,7 +21,7 @@ const BIRTH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Running masters of one cluster; dropping them ends them.
 pub struct Masters {
-    /// They end before their folder goes.
+    /// They end before their directory goes.
     masters: Vec<Master>,
     folder: tempfile::TempDir,
     program: PathBuf,

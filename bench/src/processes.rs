@@ -1,4 +1,4 @@
-//! What processes have cost, as the kernel counts it, and their end.
+//! Reads processes' CPU time and memory from the kernel, and stops them.
 
 use std::time::{Duration, Instant};
 
@@ -8,7 +8,7 @@ use nix::{
     unistd::Pid,
 };
 
-/// The kernel's unit of processor time towards users: a hundredth of a second on every Linux.
+/// The kernel's unit of CPU time towards users: a hundredth of a second on every Linux.
 const TICK: Duration = Duration::from_millis(10);
 
 /// How long a process may take to end in order.
@@ -28,7 +28,7 @@ fn ticks(pid: i32, field: usize) -> Result<u32> {
     Ok(stat(pid)?.get(field).context("a short stat file")?.parse()?)
 }
 
-/// Processor time of these processes so far, user's and system's. One that is gone counts nothing.
+/// CPU time of these processes so far, user's and system's. One that is gone counts nothing.
 pub fn processor_time(pids: &[i32]) -> Duration {
     // proc(5): utime and stime are fields 14 and 15; the first after the name is field 3.
     pids.iter().flat_map(|pid| [ticks(*pid, 11), ticks(*pid, 12)]).flatten().map(|ticks| TICK * ticks).sum()

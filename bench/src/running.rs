@@ -1,8 +1,8 @@
-//! Members that somebody else started: a folder says where they are.
+//! Benchmarks members that are already running, described by a directory.
 //!
 //! ```text
-//! <folder>/ca.crt, client.crt, client.key   what a client shows and trusts
-//! <folder>/urls, <folder>/pids              one line for each member
+//! <dir>/ca.crt, client.crt, client.key   what a client shows and trusts
+//! <dir>/urls, <dir>/pids                 one line for each member
 //! ```
 
 use std::{fs, path::Path};
@@ -21,7 +21,7 @@ pub struct Running {
 }
 
 impl Running {
-    /// Reads the folder.
+    /// Reads the directory.
     ///
     /// # Errors
     /// When a file is missing.
@@ -47,7 +47,7 @@ impl Members for Running {
     }
 
     fn end(&mut self, _member: usize, _signal: Signal) -> Result<()> {
-        bail!("members that the bench has not started are not ended by it: leave the faults out")
+        bail!("the bench cannot stop members that it did not start: leave the faults out")
     }
 
     fn start(&mut self) -> Result<()> {

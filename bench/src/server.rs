@@ -1,4 +1,4 @@
-//! What the bench asks of every server that it measures.
+//! The interface of a benchmarked server.
 
 use std::time::{Duration, Instant};
 
@@ -69,7 +69,7 @@ pub async fn leader(members: &dyn Members) -> Result<usize> {
                 return Ok(member);
             }
         }
-        anyhow::ensure!(start.elapsed() < START_TIMEOUT, "nobody leads");
+        anyhow::ensure!(start.elapsed() < START_TIMEOUT, "there is no leader");
         tokio::time::sleep(LOOK).await;
     }
     Ok(0)

@@ -9,14 +9,14 @@ use crate::load::Figures;
 pub struct Run {
     /// What its clients saw.
     pub figures: Figures,
-    /// Processor time of all servers, for one operation.
+    /// CPU time of all servers, for one operation.
     pub servers: Duration,
     /// The same of the load generator.
     pub generator: Duration,
 }
 
 impl Run {
-    /// Divides the processor time by the operations.
+    /// Divides the CPU time by the operations.
     pub fn new(figures: Figures, servers: Duration, generator: Duration) -> Self {
         let each = |time: Duration| Duration::from_secs_f64(time.as_secs_f64() / figures.count.max(1) as f64);
         Self { servers: each(servers), generator: each(generator), figures }
@@ -31,8 +31,8 @@ pub fn median(mut runs: Vec<Run>) -> Option<Run> {
 }
 
 /// The first table's head.
-pub const HEAD: &str = "| load | Kontiki, 3 masters | etcd, 3 members | ceiling | ours / etcd | ours / ceiling | \
-    processor time an operation: ours, etcd, ceiling, generator |\n|---|---|---|---|---|---|---|";
+pub const HEAD: &str = "| load | Kontiki, 3 masters | etcd, 3 members | ceiling | ours / etcd | ours / ceiling | CPU time per operation: \
+ ours, etcd, ceiling, generator |\n|---|---|---|---|---|---|---|";
 
 /// One row: the load, each server's figures, the ratios of the rates, and what an operation cost.
 pub fn row(load: &str, ours: Option<&Run>, etcd: Option<&Run>, ceiling: Option<&Run>) -> String {

@@ -1,8 +1,8 @@
-//! Two builds in short turns, to tell a change of a few per cent.
+//! Compares two builds in alternating time slices, to resolve differences of a few per cent.
 //!
-//! On a shared machine runs of seconds differ by a fifth. What slows it down lasts for seconds, so it meets two builds alike that take
-//! turns several times a second. What a build puts off (checkpoints) runs in the turns of both: it shows in its processor time, and
-//! not in the rates.
+//! Separate runs on a shared machine differ by about 20%. Interference lasts for seconds, so it affects both builds
+//! equally when they alternate several times a second. Deferred work (checkpoints) runs in both builds' slices, so it
+//! shows in CPU time but not in throughput.
 
 use std::time::{Duration, Instant};
 

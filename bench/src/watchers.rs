@@ -1,4 +1,4 @@
-//! Many watchers of the same keys, and how long a put takes to reach each of them.
+//! Watch fan-out latency on the store.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,4 @@
-//! The second half of `make bench`: the Kubernetes API of one master and of three, beside kube-apiserver and
-//! beside a server that answers without work.
+//! The API part of `make bench`: one and three masters, compared with kube-apiserver and a server that does no work.
 
 use std::{
     path::PathBuf,
@@ -29,22 +28,22 @@ const LISTS: usize = 5;
 /// How long a cluster rests before its memory is looked at.
 const REST: Duration = Duration::from_secs(60);
 
-/// Measures the Kubernetes API beside kube-apiserver and the ceiling.
+/// Benchmarks the Kubernetes API against kube-apiserver and the ceiling.
 #[derive(Parser)]
 struct Arguments {
-    /// Seconds of each run; a shorter one may lie between two of Kontiki's checkpoints
+    /// Seconds per run; a shorter run may miss Kontiki's checkpoints
     #[arg(long, default_value_t = 5)]
     seconds: u64,
     /// The kontiki program
     #[arg(long, default_value = "target/release/kontiki")]
     kontiki: PathBuf,
-    /// Measure only what has one of these words in its name
+    /// Run only the benchmarks whose names contain one of these words
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// Serve as the ceiling on this port instead (used by the bench itself)
     #[arg(long, hide = true, requires = "pki")]
     ceiling: Option<u16>,
-    /// Folder of the ceiling's certificates
+    /// The directory of the ceiling's certificates
     #[arg(long, hide = true)]
     pki: Option<PathBuf>,
 }
@@ -214,13 +213,12 @@ const FAN_OUT: &str = "watch: 500 updates delivered to 100 watchers";
 const READY: &str = "ready after its start";
 const MEMORY: &str = "memory of a master (PSS), idle for a minute, two nodes";
 const UNWANTED: &str =
-    "an update that 1,000 watchers with 100 different selectors do not want: processor time more for each selector";
+    "extra CPU time per selector for an update that matches none of 1,000 watchers with 100 selectors";
 const LARGE: &str = "100,000 pods of 7 KiB";
 
 const HEAD: &str = "| load, 1 KiB ConfigMaps, 16 connections | 1 master | 3 masters | kube-apiserver and etcd, one each | ceiling | \
-    1 master, 3 masters / kube-apiserver | 1 master / ceiling | \
-    processor time an operation: 1 master, 3 masters, kube-apiserver and etcd, ceiling, generator |\n\
-    |---|---|---|---|---|---|---|---|";
+ 1 master, 3 masters / kube-apiserver | 1 master / ceiling | CPU time per operation: 1 master, 3 masters, \
+ kube-apiserver and etcd, ceiling, generator |\n|---|---|---|---|---|---|---|---|";
 const FACTS_HEAD: &str = "| what | 1 master | 3 masters | kube-apiserver and etcd, one each |\n|---|---|---|---|";
 
 /// Runs a load on each side in turn, and prints its row.

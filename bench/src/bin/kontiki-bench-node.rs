@@ -16,7 +16,7 @@ use test_cluster::{offline, stock::Stock};
 
 const API_PORT: u16 = 6443;
 
-/// Measures a node beside a stock one. Both take at most 110 pods.
+/// Benchmarks a node against the kubelet. Both take at most 110 pods.
 #[derive(Parser)]
 struct Arguments {
     /// The kontiki program
@@ -28,7 +28,7 @@ struct Arguments {
     /// Pods that are then started at once, by a Deployment
     #[arg(long, default_value_t = 90, value_parser = clap::value_parser!(u32).range(1..110))]
     burst: u32,
-    /// Seconds that the node rests with all these pods before its memory is read
+    /// Seconds that the node idles with all these pods before its memory is measured
     #[arg(long, default_value_t = 10)]
     rest: u64,
 }

@@ -1,4 +1,4 @@
-//! `make bench`: prints the store's figures beside etcd's and beside the ceilings.
+//! The store part of `make bench`: Kontiki compared with etcd and the ceilings.
 
 use std::{
     path::{Path, PathBuf},
@@ -45,10 +45,10 @@ const LOADS: [(&str, Operation, usize); 5] = [
     ("compare-and-swap (get, then txn) 256 B, 64 clients", Operation::CompareAndSwap { bytes: 256 }, 64),
 ];
 
-/// Measures Kontiki's store beside etcd and beside the ceilings.
+/// Benchmarks Kontiki's store against etcd and the ceilings.
 #[derive(Parser)]
 struct Arguments {
-    /// Seconds of each run; a shorter one may lie between two of Kontiki's checkpoints
+    /// Seconds per run; a shorter run may miss Kontiki's checkpoints
     #[arg(long, default_value_t = 5)]
     seconds: u64,
     /// The kontiki program
@@ -57,19 +57,20 @@ struct Arguments {
     /// Measure these servers only
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Kind::Kontiki, Kind::Etcd, Kind::Ceiling])]
     servers: Vec<Kind>,
-    /// Measure only what has one of these words in its name
+    /// Run only the benchmarks whose names contain one of these words
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// Instead of starting Kontiki, measure the members that a folder describes: ca.crt, client.crt, client.key, urls, pids
+    /// Measure running members instead of starting Kontiki; the directory holds ca.crt, client.crt, client.key, urls,
+    /// pids
     #[arg(long)]
     running: Option<PathBuf>,
-    /// Instead of all that, compare puts, gets and transactions with those of another kontiki program, in short turns
+    /// Only compare puts, gets and transactions with another kontiki binary, in alternating time slices
     #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["servers", "running"])]
     against: Option<PathBuf>,
     /// Serve as the ceiling on this port instead (used by the bench itself)
     #[arg(long, hide = true, requires = "pki")]
     ceiling: Option<u16>,
-    /// Folder of the ceiling's certificates
+    /// The directory of the ceiling's certificates
     #[arg(long, hide = true)]
     pki: Option<PathBuf>,
 }
@@ -122,7 +123,7 @@ impl Bench<'_> {
         self.arguments.only.is_empty() || self.arguments.only.iter().any(|word| name.contains(word.as_str()))
     }
 
-    /// Starts a server with empty folders.
+    /// Starts a server with empty directories.
     async fn start(&mut self, kind: Kind) -> Result<Box<dyn Members>> {
         self.starts += 1;
         Ok(match (kind, &self.arguments.running) {
@@ -262,7 +263,7 @@ async fn watched(load: Watchers, members: &dyn Members) -> Result<String> {
     let (cell, micros) = (table::cell(Some(figures)), servers.as_secs_f64() * 1e6);
     // The slowest two puts make the 99th percentile, and a few stolen milliseconds make a slow put.
     let stolen = processes::stolen_time()?.saturating_sub(stolen_before).as_millis();
-    Ok(format!("{cell}, {micros:.1} µs of processor time an event, {stolen} ms stolen"))
+    Ok(format!("{cell}, {micros:.1} µs of CPU time per event, {stolen} ms stolen"))
 }
 
 /// Runs a load on each server in turn, and prints its row.
@@ -338,7 +339,7 @@ async fn measure_filled(bench: &mut Bench<'_>, facts: &mut Facts) -> Result<()> 
 
 /// Leaders that go away.
 async fn measure_faults(bench: &mut Bench<'_>, facts: &mut Facts) -> Result<()> {
-    let stopped = "leader stopped in order under 64 writers, longest gap";
+    let stopped = "graceful leader shutdown under 64 writers, longest gap";
     let killed = "leader killed under 64 writers, longest gap";
     let kinds: Vec<Kind> = bench.kinds().filter(|kind| *kind != Kind::Ceiling).collect();
     for kind in kinds {
