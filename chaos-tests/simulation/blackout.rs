@@ -1,4 +1,4 @@
-//! A story that random faults tell too seldom: all machines lose their power at the moment a write is acknowledged.
+//! A scenario that random faults rarely produce: all machines lose power just as a write is acknowledged.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Members that are started, crash and come back, as a machine and its service manager would have it. `cluster/members` has them
-//! join and leave.
+//! Starts, crashes and restarts members, as a machine and its service manager would. Membership changes are in
+//! `cluster/members`.
 
 mod members;
 

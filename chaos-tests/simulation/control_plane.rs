@@ -1,4 +1,5 @@
-//! The whole control plane: stores, API servers, controllers and scheduler of three masters or more, nodes and users around them.
+//! The control plane simulation: stores, API servers, controllers and scheduler on three or more masters, with modelled
+//! nodes and users.
 //!
 //! One run: faults for a while; then everything heals, must reach the state that a cluster without faults reaches, serve users
 //! with nothing wrong any more, reach that state again and stay there; then the evidence is looked at.

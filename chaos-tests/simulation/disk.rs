@@ -1,9 +1,8 @@
-//! A disk in memory that forgets what was not flushed when the power goes.
+//! An in-memory disk that loses unsynced data on power loss.
 //!
-//! The bytes of a file change at once, as in the page cache; each write remembers what it replaced until the file is flushed.
-//! When the power goes, every unflushed write is kept, lost or torn at a sector, and of the names that were changed since
-//! their folder was flushed only the first few stay changed. A process that merely dies loses nothing. It can also fail to
-//! write or to flush, be full, and change bits at rest.
+//! Writes are visible immediately, as in the page cache, and are reversible until the file is synced. On power loss,
+//! each unsynced write is kept, lost or torn at a sector, and only a prefix of a directory's unsynced changes survives.
+//! A process crash loses nothing. The disk can also fail writes or fsyncs, fill up, and flip bits.
 
 mod content;
 mod rows;

@@ -1,4 +1,4 @@
-//! What all runs together came to.
+//! Statistics over all store runs.
 
 use std::{fmt, time::Duration};
 
@@ -78,7 +78,7 @@ impl Totals {
         let rows: [Row; 12] = [
             table::extent(self.runs, self.simulated, took),
             (
-                "three members: simulated seconds in a second of one core".to_owned(),
+                "three members: simulated seconds per CPU second".to_owned(),
                 format!("{:.0}", self.of_three.0 / self.of_three.1),
             ),
             row(
@@ -86,20 +86,20 @@ impl Totals {
                 [self.operations, self.acknowledged, self.unknown],
             ),
             row(
-                "fewest operations and faults of a run",
+                "fewest operations and faults in a run",
                 [self.fewest_operations.unwrap_or(0), self.fewest_faults.unwrap_or(0)],
             ),
-            row("faults; of them while another one lasted", [self.injected.values().sum(), self.overlaps]),
-            row("terms; restarts; watch streams begun", [self.terms, self.restarts, self.resumed]),
+            row("faults; overlapping another", [self.injected.values().sum(), self.overlaps]),
+            row("terms; restarts; watch streams opened", [self.terms, self.restarts, self.resumed]),
             row("members joined; left", [self.joined, self.left]),
-            row("messages; held by a cut", [messages, held_by_a_cut]),
+            row("messages; held by a partition", [messages, held_by_a_cut]),
             row(
-                "connections broken; refused; calls that came twice",
+                "connections broken; refused; calls duplicated",
                 [connections_broken, connections_refused, calls_repeated],
             ),
             row("flushes; failed; slow", [flushes, failed_flushes, slow_flushes]),
-            row("unflushed writes lost; torn; names lost", [writes_lost, writes_torn, names_lost]),
-            row("disk errors; full disks met; bits changed at rest", [errors, full, rotten_bits]),
+            row("unflushed writes lost; torn; directory entries lost", [writes_lost, writes_torn, names_lost]),
+            row("disk errors; full disks; bits flipped", [errors, full, rotten_bits]),
         ];
         table::keep("store", ["what", "count"], rows);
         table::keep("store-faults", ["fault", "injected"], table::kinds(&self.injected));

@@ -1,4 +1,4 @@
-//! What is done to the cluster, drawn by seed.
+//! The seeded faults of the store.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -1,4 +1,4 @@
-//! What clients asked, when, and what they were told.
+//! The history of client requests and their responses.
 
 use std::time::Duration;
 

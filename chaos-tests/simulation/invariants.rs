@@ -1,4 +1,4 @@
-//! What must hold of every run, whatever was done to it. One file each.
+//! The invariants of every store run, one per file.
 
 mod acknowledged_writes;
 mod agreement;

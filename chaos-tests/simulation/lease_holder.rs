@@ -1,6 +1,6 @@
-//! A client that holds a lease, as whoever has a lock does, and renews it wherever it can.
+//! A client that holds a lease, like a lock holder, and renews it through any member.
 //!
-//! It counts on the lease until its time to live has passed since it asked for the last renewal that was granted.
+//! It relies on the lease for one TTL from when it sent the last successful renewal.
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
-//! The store under faults, and the whole control plane on top of it, by seed: one process, simulated network and disk, time that
-//! jumps to the next event.
+//! Deterministic simulation of the store and the control plane: one process, with a simulated network, disk and clock.
 
 mod blackout;
 mod cluster;

@@ -1,4 +1,4 @@
-//! Stories that random faults tell too seldom: a leader has less of a majority behind it than it seems.
+//! Scenarios that random faults rarely produce: a leader that has lost its majority without knowing it.
 
 use std::{pin::pin, time::Duration};
 

@@ -1,7 +1,7 @@
 //! A network of function calls: ordered within a stream, as TCP is, with delays, partitions and broken connections.
 //!
-//! A gRPC call is a task at the callee; its messages wait out their delay one behind the other. While a link is cut they wait
-//! for it to heal; a connection that was cut for long, or whose other end has died, breaks with everything on it.
+//! A gRPC call is a task on the callee, and its messages are delayed in order. During a partition they wait. A
+//! connection breaks after a long partition, or when its peer dies.
 
 mod call;
 mod pump;

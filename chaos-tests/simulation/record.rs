@@ -1,4 +1,4 @@
-//! What is noted in a run, in its order, by any number of tasks.
+//! An ordered log of a run, shared by all its tasks.
 
 use std::sync::Arc;
 

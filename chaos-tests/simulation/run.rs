@@ -1,5 +1,4 @@
-//! One run: a cluster, clients, watchers and faults for a minute; then everything heals and must work; then the evidence is
-//! looked at.
+//! One store run: a minute of clients, watchers and faults, then healing, then the invariant checks.
 
 use std::{
     cell::Cell,

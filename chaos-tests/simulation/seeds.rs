@@ -1,4 +1,4 @@
-//! Which seeds are run, and what becomes of one that fails.
+//! Selects the seeds to run, and reports and shrinks a failing one.
 //!
 //! `KONTIKI_SEED` runs one seed, `KONTIKI_SEEDS` so many, `KONTIKI_HOURS` as many as there is time for, from a fresh one on.
 //! `KONTIKI_SLOW=1` runs the longer series of `make test-slow`.

@@ -1,4 +1,4 @@
-//! Tables of what runs came to, for `docs/explanation/evidence.md`: `make evidence` names the folder they are written to.
+//! Writes the tables of `docs/explanation/evidence.md` to the directory that `make evidence` names.
 
 use std::{fmt::Debug, fs, path::PathBuf, time::Duration};
 
@@ -23,7 +23,7 @@ pub(crate) fn extent(seeds: u64, simulated: f64, took: Duration) -> Row {
     let seconds = |time: Duration| format!("{} s", thousands(time.as_secs()));
     let simulated = Duration::from_secs_f64(simulated);
     let count = [thousands(seeds), seconds(simulated), seconds(took)].join("; ");
-    ("seeds; simulated time; time it took".to_owned(), count)
+    ("seeds; simulated time; real time".to_owned(), count)
 }
 
 /// The kinds of something, with how often each happened: `KillLeader` is written `kill leader`.

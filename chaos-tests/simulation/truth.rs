@@ -1,7 +1,7 @@
-//! What really happened: every event that any member applied, as the members themselves tell it.
+//! The ground truth: every event that any member applied.
 //!
-//! Each member is listened to inside its own process, beyond the reach of all faults. What one member has applied is committed
-//! for ever, so two members that tell different stories of one revision are a violation by themselves.
+//! Each member is observed in process, unaffected by faults. An applied event is committed, so two members that
+//! disagree about a revision are a violation.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -16,7 +16,7 @@ pub(crate) enum Heard {
     Events(Vec<Event>),
     /// Everything up to this revision was told.
     Progress(i64),
-    /// The stream began anew, asking for everything from this revision on.
+    /// The stream began again, asking for everything from this revision on.
     Resumed(i64),
     /// The revision asked for was compacted; everything from this one on can be had.
     Compacted(i64),
@@ -52,7 +52,7 @@ pub(crate) async fn watch(cluster: Cluster, rng: Rng, place: Place, log: Log, st
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            // Why the stream ended does not matter: it is begun anew.
+            // Why the stream ended does not matter: it is begun again.
             _ended = stream => {}
         }
         tokio::time::sleep(rng.millis(20..200)).await;

@@ -1,5 +1,5 @@
-//! The whole stack, over simulated TCP: what the other simulations leave out, since they carry messages and requests. Frames of HTTP/2,
-//! TLS, connections that break or are held up, balancers that probe and choose, and everything above.
+//! The whole-stack simulation over simulated TCP. It covers what the others leave out: HTTP/2, TLS, broken and stalled
+//! connections, and client failover.
 //!
 //! turmoil runs every host by a tick of a millisecond, so this is slow, and few runs must do. TLS draws its keys from the system's
 //! randomness, so the same seed gives the same faults, not the same bytes.

@@ -1,4 +1,4 @@
-//! Clients that read and write a few keys, and take no answer for granted.
+//! Clients that read and write a few keys, and record every response.
 
 use std::time::Duration;
 

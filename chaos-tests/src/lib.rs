@@ -1,4 +1,4 @@
-//! The cluster under faults, as its users see it: real processes, real kubectl, real sockets and disks.
+//! Support for end-to-end tests with real processes, kubectl, sockets and disks.
 //!
 //! The tests are in `tests/`. The faults, clients and oracles that they use are [`kontiki::chaos`]'s, which users run on their
 //! own clusters. This library re-exports the test clusters and the benchmarks.

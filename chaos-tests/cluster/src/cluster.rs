@@ -45,7 +45,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// `kontiki up` with these flags, in a new folder. `program` is the binary under test.
+    /// `kontiki up` with these flags, in a new directory. `program` is the binary under test.
     ///
     /// # Panics
     /// When the cluster does not start.
@@ -58,7 +58,7 @@ impl Cluster {
         cluster
     }
 
-    /// The cluster's folder.
+    /// The cluster's directory.
     pub fn dir(&self) -> PathBuf {
         self.folder.path().join("cluster")
     }
@@ -116,7 +116,7 @@ impl Cluster {
         serde_json::from_slice(&text).expect("cluster.json is JSON")
     }
 
-    /// The suffix of everything this cluster made outside its folder.
+    /// The suffix of everything this cluster made outside its directory.
     pub fn tag(&self) -> String {
         self.record()["tag"].as_str().expect("a tag").to_owned()
     }
@@ -148,7 +148,7 @@ impl Cluster {
         Pid::from_raw(i32::try_from(record["pid"].as_i64().expect("a number")).expect("a process id"))
     }
 
-    /// A host's folder of this kind of process.
+    /// A host's directory of this kind of process.
     pub fn host_dir(&self, host: &str, role: &str) -> PathBuf {
         self.dir().join("hosts").join(host).join(role)
     }
@@ -345,7 +345,7 @@ impl Kubectl {
     pub fn command(&self, words: &str) -> Command {
         let mut command = Command::new(&self.program);
         command.env("KUBECONFIG", &self.kubeconfig);
-        // Each program and cluster discovers anew: no cache of another cluster may answer.
+        // Each program and cluster discovers again: no cache of another cluster may answer.
         let home = self.kubeconfig.with_file_name("home");
         command.env("HOME", &home).env("KUBECACHEDIR", home.join("cache"));
         if let Some(context) = &self.context {

@@ -1,4 +1,4 @@
-//! Running a program and asserting on what it says.
+//! Runs a program and asserts on its output.
 
 use std::process::{Command, Output};
 

@@ -1,4 +1,4 @@
-//! Members that join, leave, and come back as others because their disk has lost what it held.
+//! Members that join, leave, or rejoin with a new ID after losing their disk.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! How users and nodes reach the masters: over the network, one at a time, and another one when that fails.
+//! The client of users and nodes: calls one master over the simulated network, and fails over to another.
 
 use std::{sync::Arc, time::Duration};
 

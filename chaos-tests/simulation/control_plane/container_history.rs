@@ -1,4 +1,4 @@
-//! Which pods' containers lived on which node, when, and at which address: what the nodes did, whatever the store says.
+//! Which containers ran on which node, when, and at which address, according to the nodes.
 
 use std::{collections::BTreeMap, net::Ipv4Addr, sync::Arc};
 

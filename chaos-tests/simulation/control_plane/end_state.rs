@@ -1,4 +1,4 @@
-//! What a cluster comes to when nothing disturbs it: every wish is fulfilled, and nothing is left of what went.
+//! The converged state: every workload has its desired state, and nothing deleted remains.
 
 mod services;
 

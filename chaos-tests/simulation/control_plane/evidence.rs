@@ -1,4 +1,4 @@
-//! What all runs of the control plane together came to.
+//! Statistics over all control plane runs.
 
 use std::{fmt, time::Duration};
 
@@ -67,28 +67,25 @@ impl Totals {
         let rows: [Row; 9] = [
             table::extent(self.runs, self.simulated, took),
             row(
-                "requests of users; acknowledged; refused; outcomes unknown",
+                "user requests; acknowledged; refused; outcomes unknown",
                 [self.calls, self.acknowledged, self.refused, self.unknown],
             ),
-            row("fewest requests of a run", [self.fewest_calls.unwrap_or(0)]),
+            row("fewest requests in a run", [self.fewest_calls.unwrap_or(0)]),
             row(
                 "faults; of them while a store or the network still suffered",
                 [self.injected.values().sum(), self.overlaps],
             ),
             row(
-                "revisions; pods made; terms; restarts; watches begun",
+                "revisions; pods created; terms; restarts; watches opened",
                 [self.revisions, self.pods, self.terms, self.restarts, self.resumed],
             ),
-            row("times that a node's proxy led elsewhere; with nothing wrong any more", [self.routed.0, self.routed.1]),
-            row("messages; held by a cut", [messages, held_by_a_cut]),
+            row("changes of a node's Service routes; after healing", [self.routed.0, self.routed.1]),
+            row("messages; held by a partition", [messages, held_by_a_cut]),
             row(
-                "connections broken; refused; calls that came twice",
+                "connections broken; refused; calls duplicated",
                 [connections_broken, connections_refused, calls_repeated],
             ),
-            (
-                "the end state was reached after everything healed, at the latest within".to_owned(),
-                format!("{:.1} s", self.slowest.as_secs_f64()),
-            ),
+            ("longest time from healing to convergence".to_owned(), format!("{:.1} s", self.slowest.as_secs_f64())),
         ];
         table::keep("control-plane", ["what", "count"], rows);
         table::keep("control-plane-faults", ["fault", "made"], table::kinds(&self.injected));

@@ -1,4 +1,4 @@
-//! What is done to a control plane, drawn by seed: what is done to stores, and what only what stands on them can suffer.
+//! The seeded faults of the control plane: those of the store, and those of nodes, caches and clocks.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What must hold of every run of the control plane, whatever was done to it. One file each.
+//! The invariants of every control plane run, one per file.
 
 mod acknowledged_writes;
 mod bound_once;

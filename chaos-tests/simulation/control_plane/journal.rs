@@ -1,4 +1,4 @@
-//! What users asked the Kubernetes API for, when, and what they were told.
+//! The journal of users' API requests and their responses.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! A master above its store: API server, controllers and scheduler, put together as the product does it.
+//! A simulated master: API server, controllers and scheduler, assembled as in the product.
 //!
-//! Controllers and scheduler call their own master's API server by function, under the term that it leads under; what they see
-//! comes from its replica, later than it was there if a fault says so.
+//! Controllers and scheduler call their own API server in process, fenced by its term. Their caches read its replica,
+//! with a delay during some faults.
 
 use std::{
     collections::BTreeMap,

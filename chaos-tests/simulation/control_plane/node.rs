@@ -1,4 +1,4 @@
-//! Simulated nodes: what an agent does through the API, without containers. Their proxies are the product's, up to the packet filter.
+//! Simulated nodes: an agent's API calls, without containers. They run the real service proxy up to the packet filter.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

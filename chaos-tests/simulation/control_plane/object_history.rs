@@ -1,4 +1,4 @@
-//! What became of every object: the store's history, read as objects.
+//! The history of every object, decoded from the store's history.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! Where the connections of each node's clients would go, and since when: what the nodes' proxies would have programmed.
+//! The history of each node's Service routes.
 
 use std::{
     collections::BTreeMap,

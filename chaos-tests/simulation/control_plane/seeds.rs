@@ -1,4 +1,4 @@
-//! Seeds of the control plane: run, repeated, and with bugs planted.
+//! Runs control plane seeds: normally, repeatedly, and with planted bugs.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! A client that lists a kind and watches it from there on, through one master after the other.
+//! A client that lists and watches a kind, moving between masters.
 
 use http_body_util::BodyExt;
 use serde_json::Value;
@@ -22,7 +22,7 @@ pub(crate) enum Heard {
     Event { kind: String, name: String, revision: i64 },
     /// Everything up to this revision was told.
     Bookmark(i64),
-    /// The stream began anew.
+    /// The stream began again.
     Resumed,
 }
 

@@ -1,4 +1,4 @@
-//! Users who create, change and delete things through any master, and try again as kubectl would.
+//! Users who create, update and delete objects through any master, and retry as kubectl would.
 
 mod services;
 

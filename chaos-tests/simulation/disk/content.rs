@@ -1,4 +1,4 @@
-//! The bytes of one file: as every process sees them, and what of them a loss of power would take back.
+//! One file's content, and the unsynced writes that a power loss could undo.
 
 use crate::rng::Rng;
 

@@ -21,7 +21,7 @@ struct State {
     size: u64,
 }
 
-/// A folder of rows. Clones are the same folder.
+/// A directory of rows. Clones are the same directory.
 #[derive(Clone, Debug)]
 pub(super) struct Rows {
     state: Arc<Mutex<State>>,

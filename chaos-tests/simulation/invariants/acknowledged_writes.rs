@@ -1,4 +1,4 @@
-//! A write that was acknowledged is in the story, at the revision that was told, with what was written.
+//! An acknowledged write is in the committed history, at the reported revision and with its value.
 
 use super::Evidence;
 use crate::history::{Ask, Told};

@@ -1,4 +1,4 @@
-//! Members agree: on every event, on the state in the end, and on who led in which term.
+//! All members agree on every event, on the final state, and on the leader of each term.
 
 use super::Evidence;
 

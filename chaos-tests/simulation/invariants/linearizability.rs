@@ -1,4 +1,4 @@
-//! There is one order of the operations of a key in which each takes effect between its beginning and its end.
+//! The history of every key is linearizable.
 //!
 //! It looks at values only, so it holds even if the store's revisions were wrong.
 

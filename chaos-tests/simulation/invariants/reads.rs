@@ -1,4 +1,4 @@
-//! Every answer shows the keys as they were at the revision it names, and conditions were judged by that.
+//! Every response, and every transaction's comparison, matches the state at its revision.
 
 use bytes::Bytes;
 use store::mvccpb::KeyValue;

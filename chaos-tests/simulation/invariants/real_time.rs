@@ -1,4 +1,4 @@
-//! What was told before a request began is visible to it, and nothing is visible before it was asked for.
+//! A request sees everything acknowledged before it started, and nothing is visible before it was requested.
 //!
 //! Revisions order all operations of the store; this compares that order with the clock.
 

@@ -1,5 +1,5 @@
-//! A watch tells every event once, in order, a revision whole, with what was there before; it says how far it is without
-//! ever being ahead; and it can be resumed where it broke.
+//! A watch delivers every event once, in order, in whole revisions and with previous values. Its progress notifications
+//! are never ahead, and it can be resumed.
 
 use store::mvccpb::{Event, KeyValue};
 

@@ -1,5 +1,4 @@
-//! A master as it is in the product, down to the bytes of its connections: the store between members over gRPC and mutual TLS, the
-//! API server over HTTP and TLS, controllers and scheduler.
+//! A complete master: the store over gRPC and mutual TLS, the API server over HTTP and TLS, controllers and scheduler.
 
 use std::{
     collections::BTreeMap,

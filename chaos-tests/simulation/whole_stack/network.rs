@@ -1,4 +1,4 @@
-//! turmoil's network, as the store, the API server and the clients take connections.
+//! Connects the store, the API server and the clients to turmoil's network.
 
 use std::{io, net::SocketAddr};
 

@@ -1,4 +1,4 @@
-//! Clients of the cluster, as programs outside of it have them: over TLS to whichever master answers.
+//! External clients, which connect over TLS to any healthy master.
 
 use std::{
     collections::BTreeMap,
@@ -44,7 +44,7 @@ pub(crate) struct Seen {
     pub(crate) unknown: Arc<Mutex<u64>>,
     /// What watchers hold: by watcher, name and revision.
     mirrors: Arc<Mutex<BTreeMap<u64, BTreeMap<String, i64>>>>,
-    /// Lists that began a watch anew.
+    /// Lists that began a watch again.
     pub(crate) lists: Arc<Mutex<u64>>,
     violations: Arc<Mutex<Vec<String>>>,
 }

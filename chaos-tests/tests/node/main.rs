@@ -1,4 +1,4 @@
-//! What a node does for pods, as seen through kubectl: one table of cases that runs on Kontiki and on a stock kubelet.
+//! Node behaviour as seen through kubectl: one table of cases that runs on Kontiki and on the real kubelet.
 //!
 //! README.md in this directory describes the table and the variables that choose cases and cluster.
 

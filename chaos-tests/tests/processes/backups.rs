@@ -1,4 +1,4 @@
-//! Backups: what was saved comes back, in a new cluster, and what cannot be restored is refused before anything happens.
+//! Snapshots restore into a new cluster, and invalid restores are rejected before any change.
 
 use std::{
     fs,
@@ -72,7 +72,7 @@ fn a_backup_brings_everything_back_when_the_whole_cluster_is_gone() {
     assert_eq!(restored.etcdctl(&["get", "/mine/key"]), "/mine/key\ntwo\n");
     assert_eq!(restored.etcdctl(&["get", "/late/key"]), "");
     assert!(revision(&restored) > before + 1_000_000_000 - 1, "revisions go on far above the old ones");
-    // Whoever watched the old cluster learns that it must read anew.
+    // Whoever watched the old cluster learns that it must read again.
     for revision in [before, before + 1, before + 1000] {
         let watch = run(&mut restored.etcdctl_command(&["watch", "/mine/key", "--rev", &revision.to_string()]));
         assert!(watch.all().contains("required revision has been compacted"), "{}", watch.all());
@@ -124,7 +124,7 @@ fn what_cannot_be_restored_is_refused_with_the_reason() {
     };
     let refused = |said: Said, why: &str| assert!(!said.success && said.err.contains(why), "{why}: {}", said.all());
 
-    // One that fails on its way can be done again in the same folder.
+    // One that fails on its way can be done again in the same directory.
     let second = folder.path().join("second");
     let flags = ["--name", "m1", "--advertise-address", "10.0.0.1", "--skip-revisions", "9223372036854775807"];
     let arguments = ["snapshot", "restore", text(&file), "--keys-from", text(&keys), "--dir", text(&second)];

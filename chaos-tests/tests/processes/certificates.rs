@@ -1,4 +1,4 @@
-//! A cluster lives longer than its certificates, which end after a year, and than the keys that sign its tokens.
+//! Certificate renewal and rotation of the service account key.
 
 use std::fs;
 
@@ -53,7 +53,7 @@ fn a_cluster_outlives_its_certificates() {
         move_clock(&cluster, host, days(400));
     }
     eventually_blocking(PATIENCE, || if cluster.runs("m3", "server") { Err("m3 runs") } else { Ok(()) });
-    // An agent that begins anew makes every connection anew.
+    // An agent that begins again makes every connection again.
     cluster.signal("w1", "agent", Signal::SIGKILL);
     cluster.kontiki("up", &[]);
     is_whole(&cluster);

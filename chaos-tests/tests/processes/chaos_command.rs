@@ -1,4 +1,4 @@
-//! `kontiki chaos`, as its users run it: it says what held, it is not deceived, and it heals whatever happens to it.
+//! `kontiki chaos` reports its verdict, detects violations, and heals however it is stopped.
 
 use std::{fs, process::Command};
 

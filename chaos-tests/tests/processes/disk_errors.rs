@@ -1,5 +1,5 @@
-//! A disk that fails: its member ends itself and acknowledges nothing more, and comes back on a new disk as a new member. A disk
-//! that stalls: its master says that it is not ready, the others go on, and nothing is lost when the disk goes on.
+//! A member with a failing disk stops without acknowledging more writes, and rejoins on a new disk. A master with a
+//! stalled disk becomes unready, and loses nothing when the disk resumes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,7 +24,7 @@ const DISK_BYTES: u64 = 256 << 20;
 const BROKEN_BYTES: u64 = 64 << 10;
 const WRITES: usize = 50;
 
-/// A file system on a loop device over a folder; gone when dropped.
+/// A file system on a loop device over a directory; gone when dropped.
 struct Disk {
     device: String,
     at: PathBuf,
@@ -33,7 +33,7 @@ struct Disk {
 }
 
 impl Disk {
-    /// Puts an empty one over a folder.
+    /// Puts an empty one over a directory.
     fn over(folder: PathBuf) -> Self {
         let backing = tempfile::NamedTempFile::new().expect("a file");
         backing.as_file().set_len(DISK_BYTES).expect("its size");
@@ -148,7 +148,7 @@ fn a_master_whose_disk_stalls_is_not_ready_and_the_others_go_on() {
     drop((m3, disk));
 }
 
-/// A master, started anew, whose folder is a file system of its own.
+/// A master, started again, whose directory is a file system of its own.
 fn with_m3_on_its_own_disk(cluster: &Cluster) -> (Disk, Server) {
     let folder = cluster.host_dir("m3", "server");
     cluster.signal("m3", "server", Signal::SIGTERM);

@@ -1,4 +1,4 @@
-//! A full disk: what gives space back goes on, what needs more is refused, and nobody has to do anything afterwards.
+//! On a full disk, deletions work, other writes are rejected, and recovery is automatic.
 
 use std::{
     fs,
@@ -30,7 +30,7 @@ struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Puts it in place of a folder, with what that holds.
+    /// Puts it in place of a directory, with what that holds.
     fn over(folder: &Path) -> Self {
         let before = folder.with_extension("before");
         fs::rename(folder, &before).expect("the folder moves");

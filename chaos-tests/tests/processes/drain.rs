@@ -1,4 +1,4 @@
-//! A worker is drained, by kubectl: its pods go one by one, as their disruption budget allows.
+//! `kubectl drain` evicts a worker's pods one by one, within their disruption budget.
 
 use chaos_tests::Cluster;
 

@@ -102,7 +102,7 @@ async fn a_write_of_unknown_outcome_is_not_refused_for_what_it_did() {
     all_serve(&cluster);
 }
 
-/// A leader that dies, is paused or is cut off takes nothing from the workers: not a container is started anew.
+/// A leader that dies, is paused or is cut off takes nothing from the workers: not a container is started again.
 #[test]
 fn pods_do_not_notice_that_leaders_are_lost() {
     let cluster = Cluster::up(program(), &[]);

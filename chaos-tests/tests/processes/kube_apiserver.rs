@@ -1,4 +1,4 @@
-//! Kubernetes' own API server, which knows nothing but etcd, keeps its objects in the store.
+//! kube-apiserver uses the store as its etcd.
 
 use chaos_tests::{
     Cluster,

@@ -1,4 +1,4 @@
-//! A controller of a user's own, as `kube` has its users write one: a kind by derivation, and a reconciler of it.
+//! A user's controller, written with `kube`: a derived custom resource and its reconciler.
 
 use std::{sync::Arc, time::Duration};
 
@@ -258,7 +258,7 @@ async fn the_controller_reconciles(greetings: &Api<Greeting>, client: &Client) {
         let deleted = await_condition(greetings.clone(), "brief", conditions::is_deleted(&uid));
         soon("the end of the greeting", deleted).await.expect("a watch");
         maps.get("farewell-brief").await.expect("what the finalizer left");
-        // A reconciliation that had begun before the deletion may have made the map anew, after it was taken.
+        // A reconciliation that had begun before the deletion may have made the map again, after it was taken.
         eventually(PATIENCE, async || match maps.get_opt("brief").await.expect("an answer") {
             None => Ok(()),
             Some(map) => Err(format!("still there: {:?}", map.metadata)),

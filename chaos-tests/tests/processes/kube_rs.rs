@@ -1,4 +1,4 @@
-//! A foreign client in Rust: `kube`, typed and dynamic, with the kubeconfig that a user gets.
+//! The Rust client `kube`, typed and dynamic, with the generated kubeconfig.
 
 use std::{collections::BTreeMap, future::Future};
 

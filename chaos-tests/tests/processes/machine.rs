@@ -1,10 +1,10 @@
-//! What a cluster may leave behind on a machine, looked for from outside.
+//! Detects anything that a cluster left behind on the machine.
 
 use std::{fs, path::Path};
 
 use chaos_tests::command::succeed;
 
-/// Every trace of the cluster with this tag and folder: empty when all is gone.
+/// Every trace of the cluster with this tag and directory: empty when all is gone.
 pub(crate) fn traces(tag: &str, dir: &Path) -> Vec<String> {
     let mut found = Vec::new();
     let mut note = |what: &str, list: String, word: &str| {
@@ -40,7 +40,7 @@ fn processes() -> String {
     pids.filter(|pid| pid.bytes().all(|b| b.is_ascii_digit()) && *pid != own).filter_map(line).collect()
 }
 
-/// What a host's agent holds for pods: namespaces, shims' folders and cgroups.
+/// What a host's agent holds for pods: namespaces, shims' directories and cgroups.
 pub(crate) fn pods_on(cluster: &chaos_tests::Cluster, host: &str) -> Vec<String> {
     let run = cluster.dir().join("hosts").join(host).join("agent/run");
     let mut found: Vec<String> = ["netns", "pods"].iter().flat_map(|folder| entries(&run.join(folder))).collect();

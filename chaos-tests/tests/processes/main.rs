@@ -1,6 +1,6 @@
-//! Stories of the built program, as a user lives them: real processes, real kubectl, hosts in network namespaces.
+//! End-to-end tests of the binary: real processes, real kubectl, and hosts in network namespaces.
 //!
-//! They need root. Each story has a cluster of its own in a temporary folder and removes every trace of it.
+//! They need root. Each test has its own cluster in a temporary directory, and removes it completely.
 
 mod availability;
 mod backups;

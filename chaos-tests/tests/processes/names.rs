@@ -1,4 +1,4 @@
-//! Names lead to Services and pods, from inside every container and without a pod that serves them.
+//! Cluster DNS resolves Services and pods from every container.
 
 use chaos_tests::{
     cluster::{Kubectl, PATIENCE},

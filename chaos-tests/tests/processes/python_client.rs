@@ -1,4 +1,4 @@
-//! A foreign client in Python: the package `kubernetes`, with the kubeconfig that a user gets.
+//! The Python client `kubernetes`, with the generated kubeconfig.
 
 use std::{path::Path, process::Command};
 

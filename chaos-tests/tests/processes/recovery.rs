@@ -1,4 +1,4 @@
-//! A quorum lost for good, masters that leave, and masters that come back.
+//! Recovery from quorum loss, and masters that leave and rejoin.
 
 use std::{fs, path::Path, process::Command};
 
@@ -29,7 +29,7 @@ fn until_silent(cluster: &Cluster, host: &str) {
     });
 }
 
-/// Members of the store and how many of them vote, as the master in this folder knows.
+/// Members of the store and how many of them vote, as the master in this directory knows.
 fn members(dir: &Path) -> (usize, usize) {
     let said = run(Command::new(program()).args(["store", "status", "--dir"]).arg(dir));
     let rows: Vec<&str> = said.out.lines().skip(1).filter(|row| !row.is_empty()).collect();

@@ -1,4 +1,4 @@
-//! A cluster is upgraded process by process, under writers and watchers, and nobody loses anything by it.
+//! A rolling upgrade under writers and watchers loses nothing.
 
 use std::{
     fs,

@@ -1,4 +1,4 @@
-//! Services carry traffic: from pods, nodes and from outside, to the pods that are ready and to no others.
+//! Services route traffic from pods, nodes and outside to ready pods only.
 
 use std::{
     collections::BTreeSet,

@@ -1,4 +1,4 @@
-//! The main story: a Deployment from a real image, through everything a cluster lives through.
+//! The smoke test: a Deployment from a real image, through a cluster's whole lifecycle.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! A StatefulSet, by kubectl: names that stay, pods that come and go in order, and never a second one of a name.
+//! StatefulSets have stable names, ordered scaling, and at most one pod per name.
 
 use std::{
     collections::BTreeMap,

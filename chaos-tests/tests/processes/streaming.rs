@@ -1,4 +1,4 @@
-//! Streams into containers, by every kubectl on the machine: exec, attach, cp, port-forward, and proxies.
+//! exec, attach, cp, port-forward and proxy, with every installed kubectl version.
 
 use std::{
     fs,

@@ -1,4 +1,4 @@
-//! `kontiki up` and `kontiki down`: what they promise whoever tries Kontiki first.
+//! `kontiki up` and `kontiki down`.
 
 use std::{os::unix::fs::PermissionsExt, process::Command};
 
@@ -90,7 +90,7 @@ fn mistakes_get_a_message_that_names_the_fix_and_nothing_is_made() {
     assert!(!said.success && said.err.contains("--dir"), "{}", said.all());
     let said = up(&["--single", "--workers", "3"]);
     assert!(!said.success && said.err.contains("cannot be used with"), "{}", said.all());
-    // The build may lie in a folder that only root can enter.
+    // The build may lie in a directory that only root can enter.
     let anyones =
         tempfile::Builder::new().permissions(std::fs::Permissions::from_mode(0o755)).tempdir().expect("a folder");
     let copy = anyones.path().join("kontiki");

@@ -1,4 +1,4 @@
-//! Jobs, DaemonSets and CronJobs, by kubectl: what should end ends, what should run everywhere does, and each at its time.
+//! Jobs, DaemonSets and CronJobs, through kubectl.
 
 use std::{collections::BTreeSet, fs};
 

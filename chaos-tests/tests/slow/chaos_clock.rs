@@ -1,4 +1,4 @@
-//! Clocks that jump, differ and tremble: nothing of the cluster depends on what time it is where.
+//! Clock jumps, skew and strobing do not affect the cluster.
 
 use std::{path::PathBuf, process::Stdio};
 

@@ -1,4 +1,4 @@
-//! A master that is short of descriptors, of memory, or of writes to its disk: the cluster goes on, and so does it, afterwards.
+//! A master survives exhaustion of file descriptors, memory or disk bandwidth, and the cluster keeps running.
 
 use std::{fs, path::PathBuf, process::Command};
 

@@ -1,4 +1,4 @@
-//! Two faults at once, and a Service that is asked all the time: what holds, and that it would be told if it did not.
+//! Two faults at once, and the Service oracle.
 
 use std::fs;
 

@@ -1,7 +1,7 @@
-//! The leader goes away, in three ways and again and again, under clients that write without pause.
+//! The leader is repeatedly killed, paused or partitioned under continuous writes.
 //!
-//! What must hold: no acknowledged write is lost, the others go on soon, and whoever comes back catches up. The gaps are
-//! printed, not asserted to be short (a busy machine is slow): only that they end.
+//! No acknowledged write may be lost, writes must resume, and the old leader must catch up. Gaps are printed but their
+//! length is not asserted, because a busy machine is slow.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! The endpoints of a Service are its ready pods, in both forms, and there every node leads connections.
+//! A Service's EndpointSlices, Endpoints and node routes match its ready pods.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,4 @@
-//! What was acknowledged happened at the revision that was told, and was made from what the user saw.
+//! An acknowledged write took effect at the reported revision, and was based on what the user had read.
 
 use std::collections::{BTreeMap, BTreeSet};
 

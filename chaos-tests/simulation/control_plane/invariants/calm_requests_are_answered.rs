@@ -1,4 +1,4 @@
-//! Once everything has healed, users learn of every request what became of it.
+//! After healing, every request gets a definite response.
 
 use super::Evidence;
 use crate::control_plane::journal::Told;

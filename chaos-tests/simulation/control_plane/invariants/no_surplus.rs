@@ -1,4 +1,5 @@
-//! A replica set, and a stateful set, never gets more pods than it asked for, give or take requests whose outcome its controller could not know.
+//! A ReplicaSet or StatefulSet never has more pods than desired, apart from creates whose outcome its controller could
+//! not know.
 
 use std::{collections::BTreeMap, time::Duration};
 

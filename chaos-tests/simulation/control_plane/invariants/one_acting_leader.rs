@@ -1,6 +1,6 @@
-//! Once a leader's components have written, nothing that those of an earlier one wrote takes effect.
+//! Once a leader's components have written, no write of an earlier leader's components takes effect.
 //!
-//! Controllers and scheduler name the term they act under as the manager of what they write.
+//! Controllers and scheduler put their term in the field manager's name.
 
 use serde_json::Value;
 

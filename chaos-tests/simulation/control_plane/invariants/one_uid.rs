@@ -1,4 +1,4 @@
-//! An identity belongs to one object only, from its beginning to its end, and no object changes its identity.
+//! A UID belongs to exactly one object, and an object's UID never changes.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! A user who is told "no" can rely on it: nothing of the request was done.
+//! A rejected request has no effect.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! What a client is told later is not older, whichever master tells it; and what anybody was told before a request began is not
-//! newer than its answer.
+//! Resource versions never go backwards for a client, on any master, and a response is at least as new as anything
+//! returned before its request.
 
 use std::collections::BTreeMap;
 

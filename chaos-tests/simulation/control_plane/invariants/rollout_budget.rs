@@ -1,7 +1,6 @@
-//! A rolling update never asks for more pods than the surge allows, and never takes a ready pod away when too few would be left.
+//! A rolling update respects `maxSurge` and `maxUnavailable`.
 //!
-//! Users change their minds and nodes die while an update goes on; what a controller does is held against what was so within
-//! the last while.
+//! Specs change and nodes die during an update, so a controller's actions are compared with the recent past.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

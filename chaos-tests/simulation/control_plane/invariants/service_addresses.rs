@@ -1,4 +1,4 @@
-//! An address of the cluster, and a node port, belong to one Service at a time.
+//! A ClusterIP or node port belongs to one Service at a time.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! Once nothing is wrong any more, the proxy of every node leads a Service's connections to all pods of it that run, and to none
-//! that is gone, within [`LAG`] of every change.
+//! After healing, every node's proxy routes a Service to all its running pods and to no deleted one, within [`LAG`] of
+//! each change.
 //!
-//! What runs is what the nodes say that they did, not what the store says of it.
+//! The nodes, not the store, say which pods are running.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

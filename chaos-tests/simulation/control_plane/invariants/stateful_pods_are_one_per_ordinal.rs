@@ -1,5 +1,5 @@
-//! Of a pod's name at most one container lives, on all nodes together: a StatefulSet's next pod of an ordinal begins after the last
-//! one has ended, whatever masters believe of a node that they do not hear.
+//! At most one container runs per pod name across all nodes: a StatefulSet's replacement pod starts only after its
+//! predecessor has stopped, even on an unreachable node.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! A watch of the Kubernetes API tells every event once, in order; a bookmark is never ahead; and it can be resumed anywhere.
+//! A Kubernetes watch delivers every event once and in order, its bookmarks are never ahead, and it can resume on any
+//! master.
 
 use super::Evidence;
 use crate::control_plane::{object_history::Event, watcher::Heard};

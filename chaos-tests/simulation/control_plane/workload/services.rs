@@ -1,4 +1,4 @@
-//! What users do with Services: some select what one owner made, one selects all pods, one has no address, some have a node port.
+//! The Service workload: Services that select one owner's pods or all pods, a headless one, and some with node ports.
 
 use serde_json::json;
 
