@@ -1,10 +1,10 @@
-//! A `tower::Service` over all masters.
+//! A client-side load balancer: a `tower::Service` that fails over between masters.
 //!
-//! One HTTP/2 connection per master in use; requests go to one ready master until it fails. A request that was never
-//! sent goes to the next master whatever its verb; one that was sent is repeated only when it is a read. A write whose
-//! connection broke ends with [`Error::Broken`]: its outcome is unknown and only the caller can look.
-//! Streams to a dead master end with an error at once, so that a watch resumes elsewhere.
-//! Does not do upgrades (exec, attach, port-forward): they need a connection of their own.
+//! It keeps one HTTP/2 connection per master in use, and sends requests to one ready master until that fails. An unsent
+//! request is retried on the next master; a sent one is retried only if it is a read. A write whose connection broke
+//! fails with [`Error::Broken`]: its outcome is unknown, and the caller has to check. Streams to a dead master fail
+//! immediately, so that a watch resumes elsewhere. Upgrades (exec, attach, port-forward) are not supported: they need a
+//! dedicated connection.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,8 +1,8 @@
-//! A mirror of one resource: key -> object and a small projection.
+//! An informer cache for one resource: maps each key to the object and a small projection of it.
 //!
-//! The object is the very `Arc` of the source (on a master: of the API server), so a cache costs a map entry and the
-//! projection `P`. Changes are announced to listeners after they are visible; a listener only marks keys dirty. Reading
-//! is level-triggered: whoever wakes reads what is there now.
+//! The object is the source's own `Arc` (on a master, the API server's), so a cache costs one map entry and the
+//! projection `P` per object. Listeners are notified after a change is visible, and only mark keys dirty. Reads are
+//! level-triggered: they see the current state.
 
 use std::collections::btree_map::Entry as MapEntry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -167,7 +167,7 @@ impl<P: Send + Sync + 'static> Cache<P> {
         }
     }
 
-    /// Lists anew and waits for it. Afterwards everything is visible that was in the source before the call: a new
+    /// Lists again and waits for it. Afterwards everything is visible that was in the source before the call: a new
     /// leader must not decide by what it had heard of so far. Objects that did not change are not announced.
     pub async fn relist(&self) {
         let mut relists = self.inner.relists.subscribe();

@@ -1,5 +1,5 @@
-//! One TLS connection to one master for small questions: the prober's and the learner's.
-//! HTTP/1.1, one request at a time; dropping it closes the socket.
+//! A TLS connection to one master, for health probes and master discovery. It uses HTTP/1.1, one request at a time;
+//! dropping it closes the socket.
 
 use std::io;
 use std::net::SocketAddr;
@@ -40,7 +40,7 @@ pub(crate) enum Error {
     Http(#[from] hyper::Error),
     #[error("the request could not be built")]
     Request(#[from] http::Error),
-    #[error("reading the answer failed")]
+    #[error("reading the response failed")]
     Answer(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 

@@ -1,7 +1,7 @@
-//! Writes core/v1 Events: what a component wants an operator to read.
+//! Records core/v1 Events.
 //!
-//! Recording never waits and never fails: Events are hints. The same Event again raises the count of the first one; an
-//! object that complains endlessly is held to a burst and then one Event in five minutes, as upstream does.
+//! Recording never blocks and never fails, because Events are best-effort. A repeated Event increments the count of the
+//! first. As in Kubernetes, each object is rate-limited to a burst and then one Event every five minutes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -149,7 +149,7 @@ impl EventWriter {
             let patch = json!({"count": known.count, "lastTimestamp": Time(self.surroundings.now())});
             match events.patch(&known.name, &PatchParams::default(), &Patch::Merge(patch)).await {
                 Ok(_) => return,
-                // It expired, or its namespace went: begin anew.
+                // It expired, or its namespace went: begin again.
                 Err(kube::Error::Api(status)) if status.code == 404 => {}
                 Err(error) => return tracing::debug!(%error, "an event was not counted"),
             }

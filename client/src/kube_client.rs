@@ -1,4 +1,4 @@
-//! One [`kube::Client`], many transports: the seam is `tower::Service`.
+//! Builds a [`kube::Client`] on any transport that implements `tower::Service`.
 
 use http::{HeaderValue, Request, Response, header};
 use kube::client::Body;

@@ -1,4 +1,4 @@
-//! kubectl's configuration file, typed: read, write, and the shape Kontiki writes.
+//! A typed kubeconfig: reading, writing, and the layout that Kontiki generates.
 
 use std::io::Write;
 use std::path::{Path, PathBuf};

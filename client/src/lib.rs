@@ -1,10 +1,11 @@
-//! How a component talks to the Kubernetes API.
+//! The Kubernetes API client that Kontiki's components use.
 //!
-//! One [`kube::Client`] over any transport ([`kube_client`]): the in-process router of a master, or the [`Balancer`] over
+//! One [`kube::Client`] runs on any transport ([`kube_client`]): a master's in-process router, or the [`Balancer`] over
 //! all masters. [`Cache`] mirrors a resource from a [`Source`], [`WorkQueue`] hands out keys, [`EventRecorder`] writes
-//! Events, [`readable`] decodes objects. [`proxy`] and [`kubeconfig`] serve kubectl, which knows one URL only.
+//! Events and [`readable`] decodes objects. [`proxy`] and [`kubeconfig`] give failover to kubectl, which supports only
+//! one URL.
 //!
-//! It knows nothing of the store and nothing of the API server's insides.
+//! This crate does not depend on the store or on the API server's internals.
 
 pub mod balancer;
 pub mod cache;

@@ -89,7 +89,7 @@ impl Listener {
         }
         // Otherwise small writes wait up to 40 ms for the client's acknowledgement.
         if let Err(error) = stream.set_nodelay(true) {
-            return tracing::debug!(%error, "a client was gone at once");
+            return tracing::debug!(%error, "a client disconnected immediately");
         }
         let trust = Trust::default();
         let task = self.tasks.spawn(serve(stream, trust.clone()));

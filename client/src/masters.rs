@@ -1,15 +1,14 @@
-//! The masters of a cluster, and which of them answers.
+//! Tracks a cluster's masters and their health.
 //!
-//! Every master is asked `GET /readyz` over TLS each 200 ms, with a timeout that follows its response time.
-//! One that gives no answer twice is *dead*: everything that
-//! hangs on it is cut ([`Choice::life`]) as soon as there is another to turn to; when none answers, it may be this machine
-//! that stands still, and cutting would help nobody. One that answers but is not ready gets nothing new while another is
-//! ready, and is cut only when that lasts, so that a graceful stop may finish what it holds; sooner when it has no quorum, and
-//! so can finish nothing.
-//! The set is learned from the EndpointSlice `default/kubernetes`; the addresses given at the start are kept forever, so
-//! that a cluster that shrank and grew again is found.
+//! Each master is probed with `GET /readyz` over TLS every 200 ms, with a timeout that follows its response time. One
+//! that misses two probes is *dead*: its connections are closed ([`Choice::life`]) as soon as another master is
+//! available. If none responds, this machine may be the one that is stalled, so nothing is closed. A master that
+//! responds but is not ready gets no new requests while another is ready. Its connections are closed only if that
+//! persists, so that a graceful shutdown can drain them, or sooner if it has no quorum. Masters are discovered from the
+//! EndpointSlice `default/kubernetes`. The initial addresses are kept forever, so that a cluster that shrank and grew
+//! again is still found.
 //!
-//! It does not retry requests and does not know what travels: see [`crate::balancer`] and [`crate::proxy`].
+//! This module neither sends nor retries requests: see [`crate::balancer`] and [`crate::proxy`].
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,9 +1,9 @@
-//! A TCP proxy on the loopback that moves bytes between kubectl and a ready master.
+//! A loopback TCP proxy from kubectl to a ready master.
 //!
-//! TLS passes through untouched: the proxy sees neither certificates nor requests. It answers for one thing only: that
-//! a connection made at any moment reaches a living master. Until the master's first byte arrives, the client's bytes
-//! are kept, so that a handshake with a master that dies is repeated with the next one. Connections to a dead master are
-//! cut, which makes kubectl fail or retry at once instead of hanging.
+//! TLS passes through, so the proxy sees neither certificates nor requests. It guarantees only that a new connection
+//! reaches a live master. The client's bytes are buffered until the master's first byte arrives, so that an interrupted
+//! handshake can be replayed to the next master. Connections to a dead master are closed, so that kubectl fails or
+//! retries immediately instead of hanging.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -54,7 +54,7 @@ async fn serve(mut client: TcpStream, trust: Trust, masters: Masters) {
     let deadline = Instant::now() + WAIT_FOR_MASTER;
     loop {
         let Ok(choice) = masters.pick(deadline).await else {
-            tracing::debug!("a connection ended: no master answers");
+            tracing::debug!("closed a connection: no master responds");
             return;
         };
         let begun = timeout(HANDSHAKE_TIMEOUT, begin(&mut client, &choice, &mut first_flight)).await;

@@ -1,4 +1,4 @@
-//! Reads objects of the API into their typed form.
+//! Decodes API objects into their Rust types.
 //!
 //! The API accepts what Kubernetes accepts, which is more than the typed forms can hold. Such an object is repaired for reading
 //! (`repair.rs` lists how); the stored object does not change. An object that still cannot be read is logged, counted in

@@ -1,8 +1,8 @@
-//! Where the objects of a cache come from: an endless list-and-watch.
+//! List-and-watch: the source of a cache's objects, like client-go's reflector.
 //!
-//! Two transports: [`HttpSource`] here, and the local replica of a master, which hands over the very `Arc` the API server
-//! holds. A source never ends and never fails: it resumes at the last revision, lists again when that is compacted, and
-//! backs off while nobody answers.
+//! There are two transports: [`HttpSource`], and a master's local replica, which shares the API server's `Arc`. A
+//! source never ends or fails: it resumes from the last revision, relists when that is compacted, and backs off while
+//! no master responds.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -169,17 +169,17 @@ enum Error {
     Request(#[from] kube::Error),
     #[error("the request could not be built")]
     Build(#[from] http::Error),
-    #[error("the answer could not be read")]
+    #[error("the response could not be read")]
     Body(#[source] kube::Error),
-    #[error("the answer is not what a list or watch looks like")]
+    #[error("the response is not a valid list or watch")]
     Syntax(#[from] serde_json::Error),
-    #[error("an object could not be understood")]
+    #[error("an object could not be decoded")]
     Object(#[from] wire::Error),
-    #[error("the server answered {code} {message}")]
+    #[error("the server responded with {code} {message}")]
     Status { code: u16, message: String },
     #[error("a line of the watch is longer than {LINE_BYTES_MAX} bytes")]
     LineTooLong,
-    #[error("the watch was silent")]
+    #[error("the watch timed out without data")]
     Silent,
 }
 

@@ -1,4 +1,4 @@
-//! TLS configurations from PEM, with `ring` named explicitly: nothing here depends on a process-wide default.
+//! Builds TLS configurations from PEM. `ring` is selected explicitly, so nothing depends on a process-wide default.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ pub enum Error {
     #[error("the certificate authority file holds no certificate")]
     NoAuthority,
     /// rustls refused the material.
-    #[error("the TLS material was refused")]
+    #[error("the TLS certificate or key was rejected")]
     Tls(#[from] rustls::Error),
 }
 

@@ -1,8 +1,7 @@
-//! A queue of keys to look at: each at most once in the queue, never handed to two workers at a time.
+//! A deduplicating work queue: a key is queued at most once and is never processed by two workers at a time.
 //!
-//! A key added while a worker holds it comes back when the worker is done. Delays and the back-off of failing keys live
-//! here too. Since a key carries no payload and stands in the queue once, the queue is never longer than the number of
-//! objects there are: that is its bound.
+//! A key added during processing is requeued when the worker is done. The queue also implements delays and back-off.
+//! Keys carry no payload, so its length is bounded by the number of objects.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

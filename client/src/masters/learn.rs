@@ -1,4 +1,4 @@
-//! Learns the masters from the EndpointSlice `default/kubernetes`.
+//! Discovers masters from the EndpointSlice `default/kubernetes`.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -35,7 +35,7 @@ async fn ask(masters: &Masters) -> Option<Vec<SocketAddr>> {
     let mut connection = Connection::open(masters.dial(), master.address, masters.server_name(), tls).await.ok()?;
     let (status, body) = connection.get(SERVER_NAME, PATH).await.ok()?;
     if !status.is_success() {
-        tracing::debug!(%status, "the masters could not be learned: no permission, or no slice yet");
+        tracing::debug!(%status, "could not discover the masters: no permission, or no EndpointSlice yet");
         return None;
     }
     let slice: EndpointSlice = crate::readable::decode(&body).ok()?;

@@ -1,4 +1,4 @@
-//! Rewrites JSON that the API serves and the typed forms refuse, in one pass.
+//! Rewrites, in one pass, JSON that the API serves but the Rust types reject.
 //!
 //! | in the object | is read as |
 //! |---|---|

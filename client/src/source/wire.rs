@@ -1,4 +1,4 @@
-//! From an object as the server sends it to a [`StoredObject`], which holds its revision apart.
+//! Converts an object from its wire form to a [`StoredObject`], which keeps the resource version separately.
 
 use std::borrow::Cow;
 

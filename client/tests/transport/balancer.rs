@@ -1,4 +1,5 @@
-//! The balancer over real TLS: requests stick to a master, move when it dies, and streams to a frozen one are cut.
+//! The balancer over real TLS: requests stick to a master, fail over when it dies, and streams to a frozen one are
+//! closed.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! The client against servers on the loopback: balancer, proxy and source.
+//! Tests of balancer, proxy and source against servers on loopback.
 //!
-//! The servers are small axum routers behind real TLS. "Killed" drops listener and connections, "frozen" keeps them open
-//! and answers nothing, as a paused process does.
+//! The servers are small axum routers behind real TLS. A "killed" server drops its listener and connections; a "frozen"
+//! one keeps them open without responding, like a paused process.
 
 #[cfg(test)]
 mod balancer;

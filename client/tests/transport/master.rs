@@ -1,4 +1,4 @@
-//! A server that looks like a master.
+//! A mock master.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

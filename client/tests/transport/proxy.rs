@@ -1,4 +1,4 @@
-//! The byte-moving proxy: a connection reaches a living master, and is cut when its master dies.
+//! The TCP proxy: a connection reaches a live master, and is closed when that master dies.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! List and watch through a client: pages, resuming, and beginning anew after 410.
+//! List-and-watch through a client: pagination, resuming, and relisting after 410.
 
 use std::sync::Arc;
 use std::time::Duration;
