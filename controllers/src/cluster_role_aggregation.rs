@@ -1,4 +1,4 @@
-//! A cluster role with an aggregation rule allows what the roles allow that the rule selects.
+//! The ClusterRole aggregation controller: a role with an aggregation rule gets the rules of the roles that it selects.
 
 use std::collections::{BTreeMap, BTreeSet};
 

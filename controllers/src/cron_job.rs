@@ -1,9 +1,9 @@
-//! CronJob: a Job at each time of a schedule.
+//! The CronJob controller: creates a Job at each scheduled time.
 //!
-//! **A time of the schedule begins at most one Job, whoever leads:** the Job is named by its minute, and the name is taken.
-//! Each reconcile makes one move: what became of the Jobs goes to the status, or else the time that is due begins its
-//! Job. Then it sleeps until the next time, to the millisecond. Rules and sentences are upstream's. A zone is read from
-//! the database in this program, so that all masters agree on it; without one a schedule is read in UTC.
+//! **A scheduled time starts at most one Job, even across leader changes,** because the Job is named after its minute.
+//! Each reconcile takes one step: it updates the status from the Jobs, or starts the Job that is due. It then sleeps
+//! until the next scheduled time. Rules and messages are upstream's. Time zones come from the database built into the
+//! binary, so that all masters agree; the default is UTC.
 
 use std::time::Duration;
 

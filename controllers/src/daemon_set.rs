@@ -1,9 +1,9 @@
-//! DaemonSet: one pod on every node that fits.
+//! The DaemonSet controller: runs one pod on every eligible node.
 //!
-//! Which nodes fit is decided here; a pod is tied to its node by an affinity to the node's name, and the scheduler binds
-//! it. Templates are kept as ControllerRevisions, which `kubectl rollout history` and `undo` read, and a pod's label
-//! tells of which it is. Rules, numbers and sentences are upstream's. How often the pod of a node has failed in a row is
-//! in an annotation of the pod, so that the wait before the next one survives a change of leaders.
+//! The controller chooses the nodes and pins each pod with a node affinity; the scheduler binds it. Templates are kept
+//! as ControllerRevisions for `kubectl rollout history` and `undo`, and a pod's label names its revision. Rules,
+//! numbers and messages are upstream's. A node's count of consecutive failures is kept in a pod annotation, so the
+//! back-off survives a leader change.
 
 use client::Key;
 use client::matching::label_selector;

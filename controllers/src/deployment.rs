@@ -1,8 +1,9 @@
-//! Deployment: leads its pods from one template to the next, through ReplicaSets.
+//! The Deployment controller: rolls pods from one template to the next through ReplicaSets.
 //!
-//! One reconcile makes one move: adopt, create the new ReplicaSet, scale one side, clean up. The next move follows when
-//! the cache shows the last one. The order of moves and all numbers, reasons and sentences are upstream's, because
-//! `kubectl rollout` reads them. Rollback is kubectl's: it patches the template, and an equal old ReplicaSet becomes new.
+//! Each reconcile takes one step: adopt, create the new ReplicaSet, scale one side, or clean up. The next step follows
+//! when the cache shows the previous one. The order of steps and all numbers, reasons and messages are upstream's,
+//! because `kubectl rollout` reads them. kubectl does rollbacks by patching the template, which makes the matching old
+//! ReplicaSet the new one.
 
 use apimachinery::env::Planted;
 use client::matching::label_selector;

@@ -1,9 +1,9 @@
-//! Disruption: says in the status of each PodDisruptionBudget how many of its pods may be taken away now.
+//! The disruption controller: computes how many disruptions each PodDisruptionBudget allows.
 //!
-//! An eviction takes from what stands there and notes its pod, in the API server and before the pod is deleted. Here is counted
-//! anew whenever a pod comes, goes or is ready, and what was taken for a pod that stayed is given back. A status is written on the
-//! condition that the budget is as it was read: what somebody takes meanwhile stays taken. Deliberately absent: taking the condition
-//! DisruptionTarget back from pods that stay, since here it is written with their deletion.
+//! The API server charges an eviction to the status, and records the pod there, before deleting it. This controller
+//! recounts whenever a pod changes, and refunds the charge for a pod that was not deleted. The status write is
+//! conditional on the budget being unchanged, so a concurrent charge is not lost. Unlike upstream it never clears a
+//! stale DisruptionTarget condition, because that is written together with the deletion.
 
 use std::time::Duration;
 
@@ -83,7 +83,7 @@ fn required(view: &View<'_>) -> Result<Required, String> {
     let part = |limit: &IntOrString, of: i32| {
         let limit = meta::int_or_string(limit);
         let part = limit.scaled(i64::from(of), Rounding::Up).and_then(|part| i32::try_from(part).ok());
-        part.ok_or_else(|| format!("{limit} is no number of pods"))
+        part.ok_or_else(|| format!("{limit} is not a valid number of pods"))
     };
     match (&spec.max_unavailable, &spec.min_available) {
         (Some(limit), _) => {

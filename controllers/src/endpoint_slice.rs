@@ -1,9 +1,8 @@
-//! EndpointSlice: where the pods of a Service are, and in what state, in slices of at most a hundred endpoints.
+//! The EndpointSlice controller: records the addresses and conditions of a Service's pods, at most 100 per slice.
 //!
-//! Slices carry the name of their Service and of this controller in labels and go with the Service by their owner
-//! reference. A slice that need not change is not written, and an endpoint never moves from one slice to another.
-//! A Service without a selector, or with a name outside of the cluster, is left to whoever looks after it. Deliberately
-//! absent: hints for topology. Slices for hand-written Endpoints are [`mirroring`]'s.
+//! Slices are labelled with their Service and this controller, and are owned by the Service. An unchanged slice is not
+//! written, and an endpoint never moves between slices. Services without a selector and ExternalName Services are
+//! ignored. Topology hints are not implemented. [`mirroring`] creates the slices for hand-written Endpoints.
 
 use std::collections::BTreeMap;
 

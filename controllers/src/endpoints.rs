@@ -1,7 +1,7 @@
-//! Endpoints: the older form of EndpointSlices, one object of the Service's name, kept for clients that read it.
+//! The Endpoints controller: maintains the legacy Endpoints object of each Service.
 //!
-//! It tells less: one family, no pods on their way out, a thousand addresses at most. It goes with its Service, unless
-//! someone else made it.
+//! It has one address family, no terminating pods and at most 1,000 addresses. It is deleted with its Service, unless
+//! someone else created it.
 
 use client::Key;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Pod, Service};

@@ -1,4 +1,4 @@
-//! Objects whose owners are gone go too.
+//! The garbage collector: deletes objects whose owners no longer exist.
 //!
 //! Background: an object all of whose owners are gone is deleted. Foreground: an object that waits for its dependents
 //! has them deleted first. Orphan: the dependents forget the owner. A cycle of waiting owners is broken. Owners are matched by uid, and that one is gone is

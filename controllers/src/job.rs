@@ -1,13 +1,13 @@
-//! Job: runs pods until enough of them have succeeded, or too many have failed.
+//! The Job controller: runs pods until enough have succeeded or too many have failed.
 //!
-//! **No pod is counted twice and none is lost.** Each carries a finalizer until its end is in the Job's status. Counting
-//! takes three writes, and each reconcile makes those that are due: the identities of pods that ended go to
-//! `status.uncountedTerminatedPods`, then their finalizers go, then those without finalizer become numbers. Whoever goes
-//! on after a crash finds out from these two places what is done. The status is only written at the revision it was read.
+//! **Every pod is counted exactly once.** It has a finalizer until its result is in the Job's status. Counting takes
+//! three writes: the UIDs of finished pods are added to `status.uncountedTerminatedPods`, then their finalizers are
+//! removed, then the UIDs are turned into counts. After a crash, the list and the finalizers show which writes are
+//! left. The status is written only at the revision that was read.
 //!
-//! How a Job ends is announced (`SuccessCriteriaMet`, `FailureTarget`) before its pods are let go, and declared
-//! (`Complete`, `Failed`) when the last of them is gone and counted. Rules, numbers and sentences are upstream's, with one
-//! difference: the waits after failures ([`backoff`]) are read off the pods and survive a change of leaders.
+//! A Job's outcome is announced (`SuccessCriteriaMet`, `FailureTarget`) before its pods are deleted, and becomes final
+//! (`Complete`, `Failed`) when the last one is gone and counted. Rules, numbers and messages are upstream's, except
+//! that the failure [`backoff`] is derived from the pods and survives a leader change.
 
 use client::Key;
 use client::matching::label_selector;

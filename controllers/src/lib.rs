@@ -1,7 +1,7 @@
-//! Controllers: one module per upstream controller.
+//! The built-in controllers, one module per upstream controller.
 //!
-//! **`reconcile` is synchronous and pure: a view goes in, a [`plan::Plan`] comes out. Only [`runtime`] awaits.**
-//! Names, numbers and reasons are all in the plan, and so is the word on why nothing happens (conditions, Events).
+//! **`reconcile` is synchronous and pure: it takes a view and returns a [`plan::Plan`]. Only [`runtime`] awaits.** The
+//! plan contains all names, numbers and reasons, including the conditions and Events that explain inaction.
 //!
 //! | controller | wakes on | writes |
 //! |---|---|---|
@@ -20,7 +20,7 @@
 //! | [`node_lifecycle`] | nodes, their leases, their pods | conditions, taints, evictions; removes fenced pods |
 //! | [`pod_gc`] | nodes, pods | deletes pods of nodes that are gone or out of service |
 //! | [`pv_protection`] | volumes | the finalizer of those that are bound |
-//! | [`pvc_protection`] | claims, pods on their way out | the finalizer of those that pods use |
+//! | [`pvc_protection`] | claims, Terminating pods | the finalizer of those that pods use |
 //! | [`replica_set`] | replica sets, pods | pods, replica set status |
 //! | [`replication_controller`] | replication controllers, pods | pods, replication controller status |
 //! | [`root_ca_publisher`] | namespaces, config maps | `kube-root-ca.crt` |
@@ -30,8 +30,8 @@
 //! | [`ttl_after_finished`] | jobs | deletes those that ended long enough ago |
 //! | [`vac_protection`] | classes of volume attributes, claims, volumes | the finalizer of those that are used |
 //!
-//! They act only on the master that leads, and every write carries the term it acts under; a deposed leader's writes are
-//! refused by the store. There is no lock, no lease and no clock in that.
+//! Controllers run only on the leader. Every write is fenced by the Raft term, so the store rejects a deposed leader's
+//! writes, without any lock, lease or clock.
 
 pub mod cidr;
 pub mod cluster_role_aggregation;

@@ -1,7 +1,7 @@
-//! Namespace deletion: everything in it goes, then the namespace.
+//! The namespace controller: deletes a Terminating namespace's contents, then the namespace.
 //!
-//! Contents are seen in the caches; before the finalizer is taken off, the store itself confirms of every resource that
-//! it is empty. What holds the deletion up is said in the conditions.
+//! Contents are found in the caches, but the store confirms that every resource is empty before the finalizer is
+//! removed. Conditions report what blocks the deletion.
 
 use client::{Key, Resource};
 use jiff::Timestamp;

@@ -1,7 +1,7 @@
-//! Every node gets its own part of the cluster's pod address ranges.
+//! The node IPAM controller: assigns each node a pod CIDR from the cluster's ranges.
 //!
-//! The lowest free part by the cache; then the store confirms that no other node has it, since a cache may lag behind
-//! what the last leader wrote. One worker and the fence make that exact: nobody else can write a claim in between.
+//! It picks the lowest CIDR that is free in the cache, then confirms with the store, because the cache may lag behind
+//! the previous leader's writes. A single worker and the leader fence rule out a concurrent allocation.
 
 use client::Key;
 use k8s_openapi::api::core::v1::Node;

@@ -1,13 +1,12 @@
-//! Node lifecycle: notices nodes that fell silent, taints them, and moves their pods elsewhere.
+//! The node lifecycle controller: detects unreachable nodes, taints them and evicts their pods.
 //!
-//! A node is silent when this process has not *received* a renewal of its lease for the grace period. Timestamps in the
-//! lease are not looked at, so clocks may differ. A process that began to watch late, stood still or had no quorum gives
-//! everybody a whole grace period first.
-//! Each node's conditions and NoSchedule taints are decided by itself; the NoExecute taints by all nodes together (`disruption.rs`).
-//! Eviction follows the NoExecute taints and the pods' tolerations. On an unreachable node nobody confirms the end of a
-//! pod: when its grace is over it is removed by force, so that its replacement is no longer counted beside it. Pods of a
-//! StatefulSet are not: another one would be made of the same name while the first may still run, so they stay Terminating.
-//! A pod that asks for a fence is removed only when that has killed it (`fence.rs`).
+//! A node is unreachable when this process has not *received* a lease renewal for the grace period. Timestamps in the
+//! lease are ignored, so clock skew does not matter. After a late start, a stall or a loss of quorum, every node gets a
+//! full grace period. Conditions and NoSchedule taints are decided per node, and NoExecute taints for all nodes
+//! together (`disruption.rs`). Eviction follows the NoExecute taints and the pods' tolerations. An unreachable node
+//! cannot confirm that a pod has terminated, so the pod is force-deleted after its grace period. StatefulSet pods stay
+//! Terminating instead, because a replacement with the same name could run next to the original. A fenced pod is
+//! removed only after its fence has killed it (`fence.rs`).
 
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
 //! Pod GC: removes the pods of deleted nodes and the Terminating pods of out-of-service nodes. No agent will finish their deletion.
 //!
-//! Whether the node is gone is confirmed by the store: the pod may have been bound to a node so new that the cache of
-//! nodes does not show it yet.
+//! The store confirms that the node is gone, because the cache may not show a new node yet.
 
 use client::Key;
 use k8s_openapi::api::core::v1::{Node, Pod};

@@ -1,4 +1,4 @@
-//! A volume that is bound to a claim stays.
+//! PV protection: a bound PersistentVolume is not deleted.
 
 use crate::runtime::caches::resources::PERSISTENT_VOLUMES;
 use crate::runtime::{Controller, Watch, itself};

@@ -1,4 +1,4 @@
-//! A claim that a pod uses stays until the pod is gone, whatever the pod's phase; a pod without a node uses nothing yet.
+//! PVC protection: a claim is not deleted while a scheduled pod, in any phase, uses it.
 
 use client::Key;
 use serde_json::Value;

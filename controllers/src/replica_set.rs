@@ -1,8 +1,8 @@
-//! ReplicaSet: keeps as many pods of a template as asked for.
+//! The ReplicaSet controller: maintains the requested number of pods.
 //!
-//! Takes in orphans its selector matches and lets go what it matches no longer; creates in growing batches; deletes by
-//! upstream's ranking (`ActivePodsWithRanks`); reports in status and conditions. It does not touch running pods when the
-//! template changes: that is [`crate::deployment`]'s work.
+//! It adopts matching orphans, releases pods that no longer match, creates pods in growing batches (slow start), and
+//! deletes by upstream's ranking (`ActivePodsWithRanks`). A template change does not affect running pods: that is the
+//! job of [`crate::deployment`].
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Every living namespace has the config map `kube-root-ca.crt`: what its pods trust when they talk to the API.
+//! The root CA publisher: maintains the ConfigMap `kube-root-ca.crt` in every active namespace.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,9 @@
-//! Runs the controllers: thin, and the only place that waits.
+//! The controller runtime: queues, workers and all I/O.
 //!
-//! Caches are fed on every master. While this one acts, each controller has a queue of keys and a few workers; a key is
-//! held by one worker at a time, comes back with back-off when its plan failed, and is not reconciled again before its
-//! own writes are visible in the cache ([`expectations`]). When the leadership changes, everything is dropped at once
-//! and begun anew under the new term: all state that matters is in the cluster.
+//! Caches are kept warm on every master. On the leader, each controller has a work queue and a few workers. A key is
+//! processed by one worker at a time, is retried with back-off when its plan fails, and is not reconciled again until
+//! its writes are visible in the cache ([`expectations`]). On a leader change everything is dropped and restarted in
+//! the new term, since all important state is in the cluster.
 
 use std::borrow::Cow;
 use std::pin::Pin;
@@ -224,7 +224,7 @@ async fn act(config: &Config, options: &Options, caches: &Caches, term: u64) {
     if !config.surroundings.has(Planted::ActByOldCaches) {
         catch_up(caches).await;
     }
-    tracing::info!(term, "controllers begin to act");
+    tracing::info!(term, "controllers started on this leader");
     let client = (config.client_for)(term);
     let watching_since = Mutex::new(Instant::now());
     let settings = config.settings.clone();
@@ -248,7 +248,7 @@ async fn act(config: &Config, options: &Options, caches: &Caches, term: u64) {
     }
     tasks.spawn(route(caches.clone(), queues));
     if let Some(Err(error)) = tasks.join_next().await {
-        tracing::error!(%error, "a controller broke; all are started again");
+        tracing::error!(%error, "a controller failed; restarting all controllers");
     }
 }
 
@@ -257,7 +257,7 @@ async fn catch_up(caches: &Caches) {
     let relists = caches.all().into_iter().map(|(resource, cache)| async move {
         // A resource that is not served is never listed; a controller that needs it waits by itself.
         if cache.has_synced() && timeout(CATCH_UP, cache.relist()).await.is_err() {
-            tracing::warn!(%resource, "could not be listed anew in time");
+            tracing::warn!(%resource, "could not be relisted in time");
         }
     });
     futures_util::future::join_all(relists).await;
@@ -320,7 +320,7 @@ async fn watch_the_clock(acting: Arc<Acting>, mut quorum: Option<watch::Receiver
         tokio::time::sleep(TICK).await;
         let now = Instant::now();
         if now.duration_since(last) > STOOD_STILL {
-            tracing::warn!(gap = ?now.duration_since(last), "this process stood still");
+            tracing::warn!(gap = ?now.duration_since(last), "this process was stalled");
             *acting.watching_since.lock() = now;
         }
         let was_cut_off = quorum.as_mut().is_some_and(|quorum| {

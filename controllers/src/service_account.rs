@@ -1,4 +1,4 @@
-//! Every living namespace has the service account `default`.
+//! The service account controller: creates the account `default` in every active namespace.
 
 use client::Key;
 use k8s_openapi::api::core::v1::{Namespace, ServiceAccount};

@@ -1,7 +1,7 @@
-//! Secrets for the tokens of service accounts: each says whose it is and what to trust, and goes with its account.
+//! The token controller: fills in service account token Secrets, and deletes them with their account.
 //!
-//! The token itself is put in by the API server, which alone can sign: in the write that names the account by its uid. What an
-//! account says of a secret that is gone is struck out. Deliberately absent: secrets that nobody asked for; pods have tokens without.
+//! The API server signs the token, in the write that annotates the Secret with the account's UID. References to deleted
+//! Secrets are removed from the account. Secrets are never created automatically, because pods use projected tokens.
 
 use std::collections::BTreeMap;
 

@@ -1,13 +1,11 @@
-//! StatefulSet: pods with names that stay, made and taken away in order.
+//! The StatefulSet controller: pods with stable names, created and deleted in order.
 //!
-//! There is at most one pod of an ordinal, whatever this controller believes: the name is the identity, the store has one
-//! object of a name, and a pod on its way out has its name until its node confirmed that it has ended. What a stale cache does
-//! not show can only be created, and that is refused. Pods of others are not touched, and a name that one of them has is waited
-//! for.
-//! An ordered set makes one move and waits until it is done, a parallel one makes all at once; moves and their order are
-//! upstream's (`stateful_set_control`), and so it is that a broken pod stops an ordered rollout until it is deleted by hand. What
-//! cannot be changed of a pod, its volumes, is not: it is as it was made.
-//! Rollback is kubectl's: it patches the template, and an equal old ControllerRevision becomes the newest.
+//! There is at most one pod per ordinal, even with a stale cache: the store holds one object per name, and a
+//! Terminating pod keeps its name until its node confirms the termination. Pods of other owners are not touched; if one
+//! has a needed name, the controller waits. An ordered set takes one step at a time, and a parallel set takes all at
+//! once. The steps and their order are upstream's (`stateful_set_control`), so a broken pod blocks an ordered rollout
+//! until it is deleted manually. A pod's volumes are immutable and are not updated. kubectl does rollbacks by patching
+//! the template, which makes the matching old ControllerRevision the newest.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! A Job that ended goes `ttlSecondsAfterFinished` later, and its pods before it.
+//! The TTL-after-finished controller: deletes a finished Job, pods first, after `ttlSecondsAfterFinished`.
 
 use std::time::Duration;
 

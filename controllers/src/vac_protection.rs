@@ -1,4 +1,4 @@
-//! A class of volume attributes stays while a volume or a claim has it, gets it, or wishes for it.
+//! VolumeAttributesClass protection: a class is not deleted while a volume or claim uses or requests it.
 
 use client::Key;
 use serde_json::Value;

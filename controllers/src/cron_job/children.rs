@@ -1,4 +1,4 @@
-//! What became of the Jobs of a CronJob.
+//! Updates a CronJob's status from its Jobs.
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{CronJobStatus, Job};

@@ -1,4 +1,4 @@
-//! Which time of the schedule is due, and when the next one is.
+//! Computes the scheduled time that is due, and the next one.
 
 use jiff::{SignedDuration, Timestamp};
 

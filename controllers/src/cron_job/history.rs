@@ -1,4 +1,4 @@
-//! Jobs that ended are kept for people to look at, up to a limit.
+//! Deletes finished Jobs beyond the history limits.
 
 use client::Key;
 use k8s_openapi::api::batch::v1::Job;

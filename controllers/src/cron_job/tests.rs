@@ -1,4 +1,4 @@
-//! It is ten minutes past midnight. Jobs in, the plan out.
+//! Tests of the CronJob controller. The time is 00:10.
 
 use expect_test::{Expect, expect};
 

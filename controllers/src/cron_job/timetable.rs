@@ -1,6 +1,6 @@
-//! When a schedule is due, in its zone.
+//! Evaluates a schedule in its time zone.
 //!
-//! As upstream's library has it: a time that the clock skips is not made up for, and one that it shows twice is due twice.
+//! As in upstream's library, a time that daylight saving skips does not run, and one that repeats runs twice.
 
 use apimachinery::cron::{Fields, Schedule};
 use jiff::tz::TimeZone;

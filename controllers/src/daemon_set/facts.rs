@@ -1,4 +1,4 @@
-//! What one reconcile knows of a DaemonSet, its nodes and its pods.
+//! The inputs of one reconcile: a DaemonSet, its nodes and its pods.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The templates that a DaemonSet has had, as ControllerRevisions.
+//! A DaemonSet's revision history, as ControllerRevisions.
 
 use apimachinery::stored::StoredObject;
 use client::Key;

@@ -1,4 +1,4 @@
-//! Which nodes should run the pod, and on which it may stay.
+//! Decides which nodes should run a daemon pod, and which may keep one.
 
 use client::matching::{is_tolerated, selects_node};
 use k8s_openapi::api::core::v1::{NodeSpec, PodSpec, Taint, Toleration};

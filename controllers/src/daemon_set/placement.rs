@@ -1,4 +1,4 @@
-//! A pod on every node that should have one, and none elsewhere.
+//! Creates a pod on every eligible node, and deletes the others.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What a DaemonSet's controller sees of a pod.
+//! The DaemonSet controller's view of a pod.
 
 use k8s_openapi::api::core::v1::Affinity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;

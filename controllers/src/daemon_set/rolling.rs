@@ -1,4 +1,4 @@
-//! From pods of old templates to pods of the present one: by taking away first, or by adding first.
+//! Rolling updates, with `maxUnavailable` or `maxSurge`.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! What a DaemonSet reports.
+//! Computes a DaemonSet's status.
 
 use k8s_openapi::api::apps::v1::DaemonSetStatus;
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! The pod of a node.
+//! Builds the daemon pod for a node.
 
 use k8s_openapi::api::apps::v1::DaemonSet;
 use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorRequirement, NodeSelectorTerm, Pod, PodSpec};

@@ -1,4 +1,4 @@
-//! Nodes and pods in, the plan out.
+//! Tests of the DaemonSet controller.
 
 use expect_test::{Expect, expect};
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! What a Deployment writes on its ReplicaSets.
+//! The annotations that a Deployment sets on its ReplicaSets.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! How many pods may be too many or too few during a rollout.
+//! Resolves `maxSurge` and `maxUnavailable`.
 
 use apimachinery::int_or_string::{IntOrString, Rounding};
 use k8s_openapi::api::apps::v1::DeploymentSpec;

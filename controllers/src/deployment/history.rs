@@ -1,4 +1,4 @@
-//! Old ReplicaSets are kept for `kubectl rollout undo`, up to a limit.
+//! Deletes old ReplicaSets beyond `revisionHistoryLimit`.
 
 use super::{Sets, View, actual, annotations, asked, by_creation, key};
 use crate::runtime::caches::resources::REPLICA_SETS;

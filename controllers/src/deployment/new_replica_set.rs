@@ -1,4 +1,4 @@
-//! The ReplicaSet that has the Deployment's template: found, brought up to date, or created.
+//! Finds, updates or creates the ReplicaSet for the Deployment's current template.
 
 use k8s_openapi::api::apps::v1::{DeploymentSpec, ReplicaSet, ReplicaSetSpec};
 use k8s_openapi::api::core::v1::PodTemplateSpec;

@@ -1,4 +1,4 @@
-//! Recreate: all old pods end before the first new one starts.
+//! The Recreate strategy: all old pods terminate before the first new one starts.
 
 use super::new_replica_set::{Ensured, Sync, ensure, sync};
 use super::status::Reason;

@@ -1,4 +1,5 @@
-//! RollingUpdate: up with the new as far as the surge allows, down with the old as far as availability allows.
+//! The RollingUpdate strategy: scales the new ReplicaSet up within `maxSurge`, and old ones down within
+//! `maxUnavailable`.
 
 use k8s_openapi::api::apps::v1::{DeploymentSpec, ReplicaSet};
 

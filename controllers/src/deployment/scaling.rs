@@ -1,4 +1,4 @@
-//! `spec.replicas` changed: every active ReplicaSet gets its share, so that a paused or running rollout keeps its ratio.
+//! Proportional scaling: when `spec.replicas` changes during a rollout, active ReplicaSets keep their ratio.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,4 @@
-//! What a Deployment reports: counts, and whether it is available and makes progress.
+//! Computes a Deployment's status: replica counts and the Available and Progressing conditions.
 
 use std::time::Duration;
 
@@ -166,7 +166,7 @@ fn moved(before: &DeploymentStatus, after: &DeploymentStatus) -> bool {
         || count(after.available_replicas) > count(before.available_replicas)
 }
 
-/// A paused rollout does not run into its deadline, and a resumed one begins to count anew.
+/// A paused rollout does not run into its deadline, and a resumed one begins to count again.
 fn pausing(conditions: &mut Conditions, view: &View<'_>) {
     let paused = view.deployment.spec.paused == Some(true);
     let reason = conditions.get(PROGRESSING).and_then(|condition| condition.reason.clone());

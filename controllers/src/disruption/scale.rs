@@ -1,4 +1,4 @@
-//! How many pods were asked for by whatever controls some of them.
+//! Finds the expected number of pods from their controllers' scale.
 
 use std::collections::{BTreeMap, BTreeSet};
 

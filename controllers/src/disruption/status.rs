@@ -1,4 +1,4 @@
-//! What a PodDisruptionBudget reports, and what is said when it changes.
+//! Computes a PodDisruptionBudget's status and its Events.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Which endpoints stand in which slice: those that are there stay where they are, and new ones fill what has room.
+//! Assigns endpoints to slices: existing ones stay in place, and new ones fill free space.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Bugs on purpose.
+//! Planted bugs, for the simulation to detect.
 
 use std::collections::BTreeSet;
 

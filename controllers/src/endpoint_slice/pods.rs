@@ -1,4 +1,4 @@
-//! What the pods of a Service are to it: which they are, where their ports are, and whether they take traffic.
+//! Selects a Service's pods, and resolves their ports and readiness.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
-//! How long a Job waits after its pods failed: 10 s, doubled with every failure since the last success, at most 10 min.
+//! A Job's failure back-off: 10 s, doubled for each failure since the last success, up to 10 minutes.
 //!
-//! The count is read off the pods that are there. A failed pod that someone has removed is not waited for.
+//! Failures are counted from existing pods, so a failed pod that was deleted causes no back-off.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What one reconcile knows of a Job and its pods, counted once.
+//! The inputs of one reconcile: a Job and its pod counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

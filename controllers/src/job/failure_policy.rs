@@ -1,4 +1,4 @@
-//! `spec.podFailurePolicy`: what the way in which a pod failed means for the Job.
+//! Evaluates `spec.podFailurePolicy`.
 
 use k8s_openapi::api::batch::v1::{
     Job, PodFailurePolicyOnExitCodesRequirement, PodFailurePolicyOnPodConditionsPattern, PodFailurePolicyRule,

@@ -1,4 +1,4 @@
-//! Sets of completion indexes, as a Job's status and its success policy write them: `1,3-5,7`.
+//! Sets of completion indexes, in the format of a Job's status and success policy: `1,3-5,7`.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The names by which Jobs and their pods speak of each other.
+//! The labels, annotations and finalizer that link Jobs and their pods.
 
 /// The finalizer that keeps a pod until it is counted.
 pub(crate) const TRACKING: &str = "batch.kubernetes.io/job-tracking";

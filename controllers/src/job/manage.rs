@@ -1,4 +1,4 @@
-//! How many pods run: which are too many, which are missing.
+//! Creates missing pods and deletes excess ones.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Pods whose Job is gone: nobody will count them, so nothing keeps them.
+//! Removes the tracking finalizer from pods whose Job no longer exists.
 
 use client::Key;
 use client::matching::label_selector;

@@ -1,4 +1,4 @@
-//! How a Job ends, as soon as that is certain.
+//! Decides whether a Job has succeeded or failed.
 
 use k8s_openapi::api::batch::v1::JobStatus;
 

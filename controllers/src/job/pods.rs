@@ -1,4 +1,4 @@
-//! What a Job's controller sees of a pod.
+//! The Job controller's view of a pod.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;

@@ -1,4 +1,4 @@
-//! What a Job reports.
+//! Computes a Job's status.
 
 use client::event_recorder::Note;
 use jiff::Timestamp;

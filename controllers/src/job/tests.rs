@@ -1,4 +1,4 @@
-//! Pods in, the plan out. A pod is a line: its name, whether it is tracked, and its state.
+//! Tests of the Job controller. Each pod is one line: its name, whether it is tracked, and its state.
 
 use expect_test::{Expect, expect};
 

@@ -1,4 +1,4 @@
-//! From pods that ended to numbers in the status.
+//! Counts finished pods into the status.
 
 use std::collections::BTreeSet;
 

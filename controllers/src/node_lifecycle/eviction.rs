@@ -1,4 +1,4 @@
-//! What happens to the pods of a node that is not well.
+//! Evicts the pods of an unhealthy node.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The taints that say what is wrong with a node.
+//! Derives a node's taints from its conditions.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Taint};

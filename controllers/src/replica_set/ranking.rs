@@ -1,4 +1,4 @@
-//! Which pods go first when there are too many.
+//! Ranks pods for deletion when scaling down.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

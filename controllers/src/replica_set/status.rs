@@ -1,4 +1,4 @@
-//! What a ReplicaSet reports.
+//! Computes a ReplicaSet's status.
 
 use client::Key;
 use k8s_openapi::api::apps::v1::{ReplicaSetCondition, ReplicaSetStatus};

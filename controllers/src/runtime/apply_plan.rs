@@ -1,4 +1,4 @@
-//! Sends a plan, and decides nothing.
+//! Executes a plan, without making any decision.
 
 use std::time::Duration;
 
@@ -225,7 +225,7 @@ async fn request(
         .map_err(kube::Error::HttpError)?;
     match timeout(REQUEST_TIMEOUT, client.request(request)).await {
         Ok(outcome) => outcome,
-        Err(_elapsed) => Err(kube::Error::Service("no answer in time".into())),
+        Err(_elapsed) => Err(kube::Error::Service("the request timed out".into())),
     }
 }
 

@@ -1,4 +1,4 @@
-//! One cache per resource, warm on every master whether it acts or not.
+//! One cache per resource, kept warm on every master, leader or not.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! Do not look again before you can see what you did.
+//! Expectations: a key is not reconciled again until the cache shows its writes.
 //!
-//! A cache lags behind the writes made through it. A controller that looked too early would create the pod it just
-//! created again. So each write leaves an expectation, and a key waits until all of its are met, or too old.
+//! A cache lags behind writes, so an early reconcile would create the same pod twice. Each write records an
+//! expectation, and the key waits until all are met or have expired.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! What a reconcile decided: every name, number and reason is in here; the runtime only sends it.
+//! The result of a reconcile: all writes with their names, numbers and reasons. The runtime only executes it.
 //!
-//! The text form is what tests compare and reviewers read.
+//! Tests compare its text form.
 
 use std::fmt;
 use std::time::Duration;

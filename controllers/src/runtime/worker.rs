@@ -1,4 +1,4 @@
-//! One controller at work.
+//! The worker loop of one controller.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -56,7 +56,7 @@ impl Runner {
             tasks.spawn(async move { runner.work().await });
         }
         if let Some(Err(error)) = tasks.join_next().await {
-            tracing::error!(controller = runner.controller.name, %error, "a worker broke");
+            tracing::error!(controller = runner.controller.name, %error, "a worker failed");
         }
     }
 

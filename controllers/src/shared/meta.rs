@@ -1,4 +1,4 @@
-//! Small facts about objects that several controllers need.
+//! Helpers for object metadata.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What controllers of workloads do to pods: take in, let go, create, delete; with upstream's words for it.
+//! Adopts, releases, creates and deletes pods, with upstream's Events.
 
 use apimachinery::selector::LabelSelector;
 use apimachinery::stored::StoredObject;

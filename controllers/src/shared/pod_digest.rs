@@ -1,4 +1,4 @@
-//! What controllers look at in a pod, without decoding it again: some 150 bytes instead of 47 KB.
+//! A digest of the pod fields that controllers read: about 150 bytes instead of a decoded 47 KB.
 
 use apimachinery::stored::StoredObject;
 use jiff::Timestamp;

@@ -1,7 +1,7 @@
-//! Objects that others use go last: a finalizer keeps each until nothing uses it any more.
+//! Protection finalizers, which keep an object while others use it.
 //!
-//! The API server puts the finalizer on new objects (StorageObjectInUseProtection); where it is missing, as on objects that are
-//! older than that, it is added here.
+//! The API server adds the finalizer to new objects (StorageObjectInUseProtection). This module adds it to older
+//! objects that lack it.
 
 use client::{Key, Resource};
 use serde_json::{Value, json};

@@ -1,5 +1,4 @@
-//! The storage of a set's pods: a claim of each template for each ordinal, which stays unless its retention policy says
-//! otherwise.
+//! PersistentVolumeClaims of a StatefulSet: one per template and ordinal, kept according to the retention policy.
 
 use k8s_openapi::api::apps::v1::StatefulSetSpec;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimVolumeSource, Volume};

@@ -1,4 +1,4 @@
-//! What a pod of a set is called, how it is made, and how it is taken away.
+//! The name and identity of a StatefulSet's pod, and its creation and deletion.
 
 use apimachinery::stored::StoredObject;
 use client::Key;
@@ -116,7 +116,7 @@ pub(super) fn delete(set: &Set<'_>, pod: &PodView<'_>) -> Act {
         .complain(warning(&about, "FailedDelete", format!("{what} failed error: ")))
 }
 
-/// Says that a pod which ended is made anew.
+/// Says that a pod which ended is made again.
 pub(super) fn recreating(set: &Set<'_>, pod: &PodView<'_>) -> Note {
     let header = pod.object.header();
     let set_name = name(set.view.stateful_set);

@@ -1,4 +1,4 @@
-//! Which pods and revisions are a set's own.
+//! Finds the pods and revisions that a StatefulSet owns.
 
 use apimachinery::selector::LabelSelector;
 use k8s_openapi::api::apps::v1::ControllerRevision;

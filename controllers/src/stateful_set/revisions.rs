@@ -1,4 +1,4 @@
-//! The templates that a set has had, as ControllerRevisions: what `kubectl rollout history` and `undo` read.
+//! A StatefulSet's revision history, as ControllerRevisions for `kubectl rollout history` and `undo`.
 
 use k8s_openapi::api::apps::v1::ControllerRevision;
 use k8s_openapi::api::core::v1::PodTemplateSpec;

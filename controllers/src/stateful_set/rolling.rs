@@ -1,4 +1,4 @@
-//! Pods of old templates are deleted, from the highest ordinal down to the partition; [`super::scaling`] makes them anew.
+//! Rolling updates: deletes old pods from the highest ordinal down to the partition. [`super::scaling`] recreates them.
 
 use apimachinery::int_or_string::{IntOrString, Rounding};
 

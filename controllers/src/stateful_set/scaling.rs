@@ -1,4 +1,4 @@
-//! Pods that are missing come, those that ended come anew, those that are too many go.
+//! Creates missing pods, replaces finished ones and deletes excess ones.
 
 use client::event_recorder::Note;
 

@@ -1,4 +1,4 @@
-//! What a StatefulSet reports.
+//! Computes a StatefulSet's status.
 
 use std::time::Duration;
 

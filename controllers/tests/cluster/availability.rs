@@ -1,4 +1,4 @@
-//! Faults that must not cost workloads.
+//! Faults that must not evict workloads.
 
 use std::time::Duration;
 

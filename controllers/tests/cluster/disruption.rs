@@ -1,4 +1,4 @@
-//! A node is drained: its pods go one by one, as their disruption budget allows.
+//! Draining a node evicts its pods one by one, within their disruption budget.
 
 use std::time::Duration;
 

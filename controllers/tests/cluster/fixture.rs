@@ -1,4 +1,4 @@
-//! See the crate's documentation.
+//! The in-process cluster of these tests.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,6 +1,6 @@
 //! Controllers and scheduler together on a real API server over a real store, in one process.
 //!
-//! Only the nodes are played: objects, leases, and a kubelet that starts every pod at once and ends those it is told to.
+//! Only the nodes are simulated: their objects, their leases, and a kubelet that starts and stops pods instantly.
 
 #[cfg(test)]
 mod availability;

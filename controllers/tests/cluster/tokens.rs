@@ -1,4 +1,4 @@
-//! A secret for the token of a service account is filled in, and goes with the account.
+//! A service account token Secret is filled in, and is deleted with its account.
 
 use std::time::Duration;
 

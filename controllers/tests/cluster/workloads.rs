@@ -1,4 +1,4 @@
-//! Jobs, DaemonSets and CronJobs, and that all of them come to rest.
+//! Jobs, DaemonSets and CronJobs run and converge.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

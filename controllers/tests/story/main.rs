@@ -1,8 +1,8 @@
-//! Stories of the controllers as scripts with golden output.
+//! Controller scenarios: scripts with golden output.
 //!
-//! A line with `>` is a command, everything below it is what came of it. `UPDATE_EXPECT=1 cargo test -p controllers`
-//! writes the files anew; reviewers read the difference. The world below stands for API server and kubelet: it applies
-//! plans at once and starts or ends pods when the script says so. No time passes unless the script says so.
+//! A line with `>` is a command, and the lines below it are its output. `UPDATE_EXPECT=1 cargo test -p controllers`
+//! regenerates the files. A model of the API server and the kubelet applies plans immediately. Pods start and stop, and
+//! time passes, only when the script says so.
 
 #[cfg(test)]
 mod world;

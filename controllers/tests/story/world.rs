@@ -1,4 +1,4 @@
-//! What plans act upon.
+//! The model of the API server and the kubelet that plans are applied to.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

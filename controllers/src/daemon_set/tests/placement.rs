@@ -1,4 +1,4 @@
-//! Which nodes have a pod.
+//! Tests of pod placement.
 
 use expect_test::expect;
 

@@ -1,4 +1,4 @@
-//! From one template to the next.
+//! Tests of rolling updates.
 
 use expect_test::{Expect, expect};
 

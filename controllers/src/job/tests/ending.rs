@@ -1,4 +1,4 @@
-//! How Jobs end.
+//! Tests of Job completion and failure.
 
 use expect_test::expect;
 

@@ -1,4 +1,4 @@
-//! Jobs whose pods have an index each.
+//! Tests of indexed Jobs.
 
 use expect_test::{Expect, expect};
 use serde_json::Value;

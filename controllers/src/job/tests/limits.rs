@@ -1,4 +1,4 @@
-//! When pods are replaced.
+//! Tests of pod replacement.
 
 use expect_test::expect;
 

@@ -1,4 +1,4 @@
-//! The JSON merge patch (RFC 7386) that leads from one object to another.
+//! Computes the JSON merge patch (RFC 7386) between two objects.
 
 use serde::Serialize;
 use serde_json::{Map, Value};

@@ -1,4 +1,4 @@
-//! Templates of the past.
+//! Tests of the revision history.
 
 use expect_test::expect;
 

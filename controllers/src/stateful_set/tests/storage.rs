@@ -1,4 +1,4 @@
-//! Claims of pods.
+//! Tests of volume claims.
 
 use expect_test::expect;
 use k8s_openapi::api::apps::v1::{ControllerRevision, StatefulSet};

@@ -1,4 +1,4 @@
-//! A new template, brought to the pods.
+//! Tests of rolling updates.
 
 use expect_test::expect;
 
