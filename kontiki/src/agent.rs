@@ -1,4 +1,4 @@
-//! `kontiki agent`: joins once with a token, and from then on needs nothing but its folder.
+//! `kontiki agent`: joins once with a token, and then starts from its directory alone.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -62,5 +62,5 @@ pub(crate) async fn run(args: AgentArgs) -> Result<()> {
     let mut options = args.options;
     options.client_verifier = Some(verifier.clone());
     renewal.spawn(certificates.keep(link, serving, verifier));
-    node_agent::run_with(config, options, stop).await.context("the agent ended")
+    node_agent::run_with(config, options, stop).await.context("the agent stopped")
 }

@@ -1,11 +1,11 @@
-//! `kontiki chaos`: faults by seed, under clients that notice everything, and a verdict.
+//! `kontiki chaos`: injects seeded faults under checking clients, and gives a verdict.
 //!
-//! A run works on a cluster that `kontiki up` started, from outside: it kills and stops processes, drops packets and pulls
-//! cables of the hosts, while writers and watchers use both APIs as users do and probes check the user's
-//! workload ([`clients`]). In the end the [`oracles`] judge what the clients saw.
+//! A run acts from outside on a cluster from `kontiki up`: it kills and pauses processes, drops packets and takes links
+//! down. Meanwhile, writers and watchers use both APIs, and probes check the user's workload ([`clients`]). At the end,
+//! the [`oracles`] check what the clients saw.
 //!
-//! **Heals always.** How to undo a fault is on disk before the fault is made ([`record`]), a [`guard`] that outlives the
-//! run undoes it however the run ends, and the kernel itself forgets packet filters after a while.
+//! **Faults are always healed.** The undo action is on disk before a fault is injected ([`record`]), a [`guard`]
+//! process applies it however the run ends, and packet filters expire in the kernel.
 //!
 //! Reading order: [`faults`], [`run`], [`clients`], [`oracles`], [`report`].
 
@@ -63,12 +63,12 @@ pub(crate) fn heal_leftovers(cluster: &Cluster, say: &mut dyn FnMut(&str)) -> Re
                 say(&format!("Healed what `kontiki chaos` left: {}", undone.describe()));
             }
         }
-        None => say("A run of `kontiki chaos` is under way: its faults are left to it"),
+        None => say("A `kontiki chaos` run is in progress and will heal its own faults"),
     }
     Ok(())
 }
 
-/// The cluster of a folder, for somebody who may hurt it.
+/// The cluster of a directory, for somebody who may hurt it.
 fn cluster(dir: &Path) -> Result<Cluster> {
     let missing = || format!("there is no cluster in {}: start one with `kontiki up`", dir.display());
     let cluster = Cluster::load(dir)?.with_context(missing)?;

@@ -1,4 +1,4 @@
-//! The command line: flags, and which module does the work. The only place that prints.
+//! The command line: flags and dispatch. This is the only module that prints.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -43,9 +43,9 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Start a cluster on this machine: each host is a network namespace with processes of its own
+    /// Start a cluster on this machine, with a network namespace for each host
     Up(up::UpArgs),
-    /// End the cluster of this folder; nothing is left behind
+    /// Stop the local cluster and remove everything it created
     Down(FolderArgs),
     /// Show masters, nodes and pods
     Status(FolderArgs),
@@ -59,40 +59,40 @@ enum Command {
     Token(TokenArgs),
     /// Print a kubeconfig with a new client certificate; run it on a master
     Kubeconfig(KubeconfigArgs),
-    /// End certificates on every master; run it on a master
+    /// Revoke certificates on every master; run it on a master
     Revoke(RevokeArgs),
     /// Replace a key of the running cluster; run it on a master
     Rotate(RotateArgs),
-    /// Save, check and restore backups of the store
+    /// Save, verify and restore snapshots of the store
     Snapshot(store::SnapshotArgs),
-    /// Look at the store
+    /// Inspect the store
     Store(store::StoreArgs),
-    /// Make a new group from one surviving master, when the others are lost for good
+    /// Form a new cluster from one surviving master after permanent quorum loss
     Recover(RecoverArgs),
-    /// Inject faults into the cluster of this folder, and see what its promises are worth
+    /// Inject faults into the local cluster and check its guarantees
     Chaos(ChaosArgs),
-    /// Take a master out of its cluster; run it there
+    /// Remove this master from its cluster and stop it
     Leave {
-        /// The master's folder
+        /// The master's directory
         #[arg(long, default_value = "/var/lib/kontiki/server", env = "KONTIKI_SERVER_DIR")]
         dir: PathBuf,
     },
-    /// Make the certificates of the cluster's authorities good for another ten years; run it on a master
+    /// Extend the cluster's CA certificates by ten years; run it on a master
     RenewAuthorities {
-        /// The master's folder
+        /// The master's directory
         #[arg(long, default_value = "/var/lib/kontiki/server", env = "KONTIKI_SERVER_DIR")]
         dir: PathBuf,
     },
-    /// Run the local proxy that leads kubectl to a master that is alive
+    /// Run the local proxy that forwards kubectl to a healthy master
     Proxy(ProxyArgs),
-    /// Print the client certificate for kubectl, and start the proxy where it does not run
+    /// Print the client certificate for kubectl, and start the proxy if it is not running
     Credential(FolderArgs),
 }
 
-/// The cluster's folder.
+/// The cluster directory.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct FolderArgs {
-    /// The cluster's folder
+    /// The cluster directory
     #[arg(long, default_value = ".kontiki", env = "KONTIKI_DIR")]
     pub(crate) dir: PathBuf,
 }
@@ -100,56 +100,56 @@ pub(crate) struct FolderArgs {
 /// Flags of `kontiki server`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ServerArgs {
-    /// Where this master keeps everything
+    /// The directory for this master's data, keys and certificates
     #[arg(long, default_value = "/var/lib/kontiki/server", env = "KONTIKI_SERVER_DIR")]
     pub(crate) dir: PathBuf,
-    /// Create a cluster; only in an empty folder
+    /// Create a cluster; the directory must be empty
     #[arg(long, conflicts_with = "join")]
     pub(crate) init: bool,
     /// Join the cluster of this master, https://<address>:6443
     #[arg(long, requires = "token", env = "KONTIKI_JOIN")]
     pub(crate) join: Option<String>,
-    /// The join token, or @FILE that holds it
+    /// The join token, or @FILE to read it from a file
     #[arg(long, env = "KONTIKI_TOKEN", hide_env_values = true)]
     pub(crate) token: Option<String>,
     #[command(flatten)]
     pub(crate) master: MasterArgs,
-    /// Where another master is now, if all of them have moved since they last ran: its name and address, one flag for each
+    /// Another master's name and new address, if all masters have moved; repeatable
     #[arg(long = "peer", value_name = "NAME=ADDRESS", value_parser = peer)]
     pub(crate) peers: Vec<(String, SocketAddr)>,
     #[command(flatten)]
     pub(crate) backups: BackupArgs,
-    /// Services get their addresses from here; counts at --init
+    /// The range of Service addresses; used only with --init
     #[arg(long, default_value = "10.96.0.0/16")]
     pub(crate) service_cidr: String,
-    /// Nodes get their pods' ranges from here; counts at --init
+    /// The range from which nodes get their pod CIDRs; used only with --init
     #[arg(long, default_value = "10.244.0.0/16")]
     pub(crate) cluster_cidr: String,
-    /// The cluster's DNS suffix; counts at --init
+    /// The cluster's DNS domain; used only with --init
     #[arg(long, default_value = "cluster.local")]
     pub(crate) cluster_domain: String,
-    /// Which API versions are served, as for kube-apiserver: api/beta=true, batch/v1/cronjobs=false
+    /// Enable or disable API versions, as with kube-apiserver: api/beta=true, batch/v1/cronjobs=false
     #[arg(long, value_name = "API=BOOL", value_delimiter = ',', env = "KONTIKI_RUNTIME_CONFIG")]
     pub(crate) runtime_config: Vec<String>,
     /// A KubeSchedulerConfiguration with the scheduler's profiles; give every master the same
     #[arg(long, value_name = "FILE", env = "KONTIKI_SCHEDULER_CONFIG", value_parser = SchedulerConfig::read)]
     pub(crate) scheduler_config: Option<SchedulerConfig>,
-    /// The most that the store may hold, old versions included; all of it is in memory
+    /// The maximum size of the in-memory store, including old versions
     #[arg(long, value_name = "BYTES", env = "KONTIKI_QUOTA_BACKEND_BYTES", value_parser = clap::value_parser!(u64).range(16 << 20..))]
     #[arg(default_value_t = ::store::Limits::default().quota_bytes)]
     pub(crate) quota_backend_bytes: u64,
-    /// How long old revisions stay for watches and lists that lag; 500,000 of them at most
+    /// How long old revisions are kept before compaction; at most 500,000 are kept
     #[arg(long, value_name = "DURATION", env = "KONTIKI_AUTO_COMPACTION_RETENTION", default_value = "5m", value_parser = chaos::duration)]
     pub(crate) auto_compaction_retention: Duration,
-    /// For tests of failover: a file that says by how many milliseconds this process's clock is ahead
+    /// For fault tests: a file with this process's clock offset in milliseconds
     #[arg(long, value_name = "FILE", env = clock_offset::VARIABLE, hide = true)]
     pub(crate) clock_ahead: Option<PathBuf>,
 }
 
-/// What a master is called and where it is reached; written down at its creation.
+/// A master's name, address and ports; stored when it is created.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct MasterArgs {
-    /// This master's name; the host's by default
+    /// This master's name; defaults to the host name
     #[arg(long, env = "KONTIKI_NAME")]
     pub(crate) name: Option<String>,
     /// The address where others reach this master
@@ -158,10 +158,10 @@ pub(crate) struct MasterArgs {
     /// Port of the Kubernetes API
     #[arg(long, default_value_t = API_PORT)]
     pub(crate) api_port: u16,
-    /// Port of etcd's API
+    /// Port of the etcd API
     #[arg(long, default_value_t = CLIENT_PORT)]
     pub(crate) client_port: u16,
-    /// Port between masters
+    /// Port for Raft traffic between masters
     #[arg(long, default_value_t = PEER_PORT)]
     pub(crate) peer_port: u16,
 }
@@ -175,33 +175,33 @@ impl Default for MasterArgs {
 /// Flags of `kontiki agent`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct AgentArgs {
-    /// Where this node keeps everything
+    /// The directory for this node's certificates, images, volumes and logs
     #[arg(long, default_value = "/var/lib/kontiki/agent", env = "KONTIKI_AGENT_DIR")]
     pub(crate) dir: PathBuf,
     /// Join the cluster of this master, https://<address>:6443
     #[arg(long, requires = "token", env = "KONTIKI_JOIN")]
     pub(crate) join: Option<String>,
-    /// The join token, or @FILE that holds it
+    /// The join token, or @FILE to read it from a file
     #[arg(long, env = "KONTIKI_TOKEN", hide_env_values = true)]
     pub(crate) token: Option<String>,
-    /// The node's name; the host's by default
+    /// The node's name; defaults to the host name
     #[arg(long, env = "KONTIKI_NAME")]
     pub(crate) name: Option<String>,
     /// The node's address
     #[arg(long, env = "KONTIKI_NODE_ADDRESS")]
     pub(crate) node_address: Option<IpAddr>,
-    /// Where masters are now, if all of them have moved since this node last ran; it is written down
+    /// The masters' new addresses, if all of them have moved; remembered for later starts
     #[arg(long = "master", value_name = "ADDRESS", value_parser = api_address)]
     pub(crate) masters: Vec<SocketAddr>,
-    /// Image archives that are imported; <dir>/images by default
+    /// The directory of image archives to import; defaults to <dir>/images
     #[arg(long)]
     pub(crate) images: Option<PathBuf>,
-    /// The parent of all cgroups of this node's pods
+    /// The parent cgroup of this node's pods
     #[arg(long, default_value = "kontiki")]
     pub(crate) cgroup_root: String,
     #[command(flatten)]
     pub(crate) options: node_agent::Options,
-    /// For tests of failover: a file that says by how many milliseconds this process's clock is ahead
+    /// For fault tests: a file with this process's clock offset in milliseconds
     #[arg(long, value_name = "FILE", env = clock_offset::VARIABLE, hide = true)]
     pub(crate) clock_ahead: Option<PathBuf>,
 }
@@ -211,7 +211,7 @@ pub(crate) struct AgentArgs {
 pub(crate) struct ProxyArgs {
     #[command(flatten)]
     pub(crate) folder: FolderArgs,
-    /// End after this many minutes without a connection; 0 is never
+    /// Exit after this many minutes without a connection; 0 means never
     #[arg(long, default_value_t = 10)]
     pub(crate) idle_minutes: u32,
 }
@@ -228,7 +228,7 @@ fn api_address(text: &str) -> Result<SocketAddr, String> {
 /// An address, with this port where it names none.
 fn with_port(text: &str, port: u16) -> Result<SocketAddr, String> {
     let alone = text.parse::<IpAddr>().map(|address| SocketAddr::new(address, port));
-    alone.or_else(|_| text.parse()).map_err(|_| format!("{text} is no address"))
+    alone.or_else(|_| text.parse()).map_err(|_| format!("{text} is not an address"))
 }
 
 /// Runs the command line; returns the process's exit code.

@@ -1,7 +1,7 @@
-//! A process whose clock a test of failover moves: a file says how far, and is read again and again.
+//! A wall-clock offset for fault tests, read periodically from a file.
 //!
-//! The kernel has no namespace for the time of day, so the program itself takes another ([`api::clock`]). `kontiki up` names the
-//! file, each host's own; where nobody names one, nothing here runs.
+//! Linux has no namespace for wall-clock time, so the program applies the offset itself. `kontiki up` gives each host
+//! its own file; without one, this module does nothing.
 
 use std::{
     fs, io,
@@ -41,7 +41,7 @@ fn look(file: &Path) {
     // A process that may open nothing more keeps the clock that it has.
     let Ok(ahead) = read(file) else { return };
     if ahead != api::clock::shifted() {
-        tracing::warn!(%ahead, "this process's clock is moved by a test");
+        tracing::warn!(%ahead, "this process's clock is offset by a test");
         api::clock::shift(ahead);
     }
 }

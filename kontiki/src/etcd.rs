@@ -1,4 +1,4 @@
-//! A client of the masters' etcd port, for the commands that look at the store itself.
+//! A client for the masters' etcd port, used by the store's maintenance commands.
 
 use std::{path::Path, time::Duration};
 
@@ -44,7 +44,7 @@ impl Access {
     /// Writes what [`Access::load`] reads.
     ///
     /// # Errors
-    /// When the folder cannot be written.
+    /// When the directory cannot be written.
     pub fn save(&self, folder: &Path) -> Result<()> {
         crate::files::private_folder(folder)?;
         crate::files::write_durably(&folder.join("ca.crt"), self.authority.as_bytes(), 0o644)?;

@@ -1,4 +1,4 @@
-//! Small files that must survive a crash: written beside, synced, renamed.
+//! Atomic, crash-safe writes of small files: write a temporary file, fsync, rename.
 
 use std::{
     fs,
@@ -73,8 +73,8 @@ impl TryFrom<u32> for Format {
     }
 }
 
-/// Holds a folder for this process: no other master may run in it, and no command may change it meanwhile. The kernel lets
-/// go of it when the process ends, however it ends.
+/// Holds a directory for this process: no other master may run in it, and no command may change it meanwhile. The
+/// kernel lets go of it when the process ends, however it ends.
 pub(crate) fn lock(dir: &Path) -> Result<Flock<fs::File>> {
     let path = dir.join("lock");
     let open = fs::OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path);
@@ -97,11 +97,11 @@ pub(crate) async fn lock_patiently(dir: &Path) -> Result<Flock<fs::File>> {
     }
 }
 
-/// Makes a folder that only its owner may enter.
+/// Makes a directory that only its owner may enter.
 pub(crate) fn private_folder(path: &Path) -> Result<()> {
     fs::create_dir_all(path)
         .and_then(|()| fs::set_permissions(path, fs::Permissions::from_mode(0o700)))
-        .with_context(|| format!("cannot make the folder {}", path.display()))
+        .with_context(|| format!("cannot create the directory {}", path.display()))
 }
 
 #[cfg(test)]

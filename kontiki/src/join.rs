@@ -1,9 +1,8 @@
-//! How machines join: one request over TLS, with a token.
+//! The join protocol: one request over TLS, authenticated by a token.
 //!
-//! The joining machine trusts nobody before it has seen, in the server's certificate chain, the authority whose hash its
-//! token carries. The master trusts nobody whose token is not in the store. A master receives the authorities' keys and
-//! everything else that makes it equal to the others; a node receives two certificates for its own keys, and shows them when
-//! it asks for the next ones.
+//! The joining machine trusts a server only if its certificate chain contains the CA whose hash is in the token. The
+//! master accepts only tokens that are in the store. A new master receives the CA keys and the other shared secrets. A
+//! node receives two certificates for its own keys, and presents them to renew.
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,11 @@
-//! The one binary: composes every crate, and builds clusters on one machine.
+//! The `kontiki` binary: composes all crates, and runs local clusters.
 //!
-//! `server` and `agent` are what runs on real machines; `up`, `down` and `status` make a cluster of hosts that are network
-//! namespaces, by starting the very same `server` and `agent`. This is the only crate that prints, and the only one that
-//! knows all others.
+//! `server` and `agent` run on real machines. `up`, `down` and `status` manage a local cluster, which runs the same
+//! `server` and `agent` in network namespaces. This is the only crate that prints, and the only one that depends on all
+//! others.
 
 /// A master allocates for every request, and its versions of the key space live long: the system's allocator took a sixth of the
-/// store's processor time.
+/// store's CPU time.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 

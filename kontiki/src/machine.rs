@@ -1,4 +1,4 @@
-//! What a machine knows of itself when nobody said it: its name and its address; and how many files it lets a process open.
+//! The machine's default name and address, and the open file limit.
 
 use std::net::{IpAddr, UdpSocket};
 
@@ -24,14 +24,14 @@ pub(crate) fn check_name(name: &str) -> Result<()> {
     let letters = name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b"-.".contains(&b));
     ensure!(
         letters && name.len() <= 253 && name.split('.').all(label),
-        "{name:?} is no host name: use lower-case letters, digits, '-' and '.', at most 253 (--name)"
+        "{name:?} is not a host name: use lower-case letters, digits, '-' and '.', at most 253 (--name)"
     );
     Ok(())
 }
 
 /// The address that packets to elsewhere would carry. No packet is sent: the kernel only looks at its routes.
 pub(crate) fn address() -> Result<IpAddr> {
-    let hint = "this machine has no route to elsewhere: say its address with --advertise-address or --node-address";
+    let hint = "this machine has no default route: give its address with --advertise-address or --node-address";
     let socket = UdpSocket::bind(("0.0.0.0", 0)).context(hint)?;
     // An address for documentation (RFC 5737) stands for "elsewhere".
     socket.connect(("192.0.2.1", 9)).context(hint)?;
@@ -54,7 +54,7 @@ pub(crate) fn use_descriptors(wanted: u64) {
         return;
     }
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }) {
-        tracing::warn!(%error, limit = current, "the limit of open files stays as it is");
+        tracing::warn!(%error, limit = current, "cannot raise the open file limit");
     }
 }
 

@@ -1,4 +1,4 @@
-//! The few facts about nodes and pods that the commands show, read through the Kubernetes API.
+//! Reads the node and pod fields that commands display, through the Kubernetes API.
 
 use std::collections::BTreeMap;
 
@@ -91,7 +91,7 @@ async fn list(kube: &kube::Client, path: &str) -> Result<Vec<Value>> {
     match found["items"].take() {
         Value::Array(items) => Ok(items),
         Value::Null => Ok(Vec::new()),
-        other => anyhow::bail!("{path} has items that are no list: {other}"),
+        other => anyhow::bail!("the items of {path} are not a list: {other}"),
     }
 }
 

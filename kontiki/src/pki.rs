@@ -1,11 +1,11 @@
-//! Certificates: three authorities, and everything they sign.
+//! The PKI: three CAs and the certificates that they issue.
 //!
-//! `store` signs masters (as Raft peers and as etcd servers) and etcd clients; `cluster` signs the API server, nodes and
-//! users; `front-proxy` signs aggregation front ends. A certificate of one authority means nothing to another, so a node or
-//! an API user gets nothing from the store's ports.
+//! The `store` CA signs masters (as Raft peers and etcd servers) and etcd clients. The `cluster` CA signs the API
+//! server, nodes and users. The `front-proxy` CA signs aggregation front ends. The CAs do not trust each other, so a
+//! node or API user has no access to the store's ports.
 //!
-//! A master's identity on the store's ports is the URI `kontiki://<cluster id>/member/<member id>`, both ids as 16 hex
-//! digits: identity by key, never by address.
+//! A master's identity on the store's ports is the URI `kontiki://<cluster id>/member/<member id>`, with both IDs as 16
+//! hex digits. It does not depend on the address.
 
 use std::{
     net::IpAddr,
@@ -69,7 +69,7 @@ impl Pair {
     /// Where this authority did not sign it, or not for this key.
     pub fn validity(&self, authority: &str) -> Result<Validity> {
         let signed = Signed::read(&self.cert, authority)?;
-        ensure!(KeyPair::from_pem(&self.key)?.der_bytes() == signed.key, "certificate and key do not fit together");
+        ensure!(KeyPair::from_pem(&self.key)?.der_bytes() == signed.key, "the certificate and the key do not match");
         Ok(signed.validity)
     }
 
@@ -136,9 +136,9 @@ impl Authority {
 
     /// An authority read back. Its certificate is copied by hand after a renewal, so it may be another's.
     pub fn from_pair(pair: Pair) -> Result<Self> {
-        let key = KeyPair::from_pem(&pair.key).context("the authority's key is not a PEM private key")?;
-        let issuer = Issuer::from_ca_cert_pem(&pair.cert, key).context("the authority's certificate is not PEM")?;
-        pair.validity(&pair.cert).context("the authority's certificate is another's")?;
+        let key = KeyPair::from_pem(&pair.key).context("the CA key is not a PEM private key")?;
+        let issuer = Issuer::from_ca_cert_pem(&pair.cert, key).context("the CA certificate is not PEM")?;
+        pair.validity(&pair.cert).context("the CA certificate does not match the CA key")?;
         Ok(Self { pair, issuer })
     }
 

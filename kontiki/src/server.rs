@@ -1,10 +1,10 @@
-//! `kontiki server`: one master: the store, the API server over it, controllers and scheduler beside it.
+//! `kontiki server`: runs a master, with store, API server, controllers and scheduler.
 //!
-//! A first start creates a cluster (`--init`) or joins one (`--join`); every later start needs nothing but the folder:
+//! The first start creates a cluster (`--init`) or joins one (`--join`). Later starts need only the directory:
 //!
 //! ```text
-//! <dir>/master.json   who this master is (written last: a folder with it is a whole master)
-//! <dir>/pki/          authorities, and this master's own certificates
+//! <dir>/master.json   who this master is (written last: a directory with it is complete)
+//! <dir>/pki/          the CAs, and this master's own certificates
 //! <dir>/master.key    wraps the keys that encrypt Secrets; never in the store
 //! <dir>/tokens/       on the first master: a token for masters and one for nodes
 //! <dir>/data/         the store's
@@ -118,7 +118,7 @@ fn end_for_good(dir: &Path, loss: Loss, was_to_leave: bool) -> Result<()> {
             "the store did not start, and this master was told to leave its cluster: if it is to stay, remove {dir}/left"
         ))),
         Loss::Succeeded(_) | Loss::Differs => {
-            bail!("the master in {dir} was told to leave its cluster, and has no place in it: to join again, empty {dir}")
+            bail!("the master in {dir} was told to leave its cluster, and is no longer a member: to join again, empty {dir}")
         }
     }
 }
@@ -130,7 +130,7 @@ fn no_master(dir: &Path) -> anyhow::Error {
     )
 }
 
-/// The master that the folder holds, or that this one becomes now.
+/// The master that the directory holds, or that this one becomes now.
 async fn own_master(args: &ServerArgs) -> Result<Master> {
     match (Master::load(&args.dir)?, args.init, &args.join) {
         (Some(_), true, _) => bail!(
@@ -194,7 +194,7 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, s
     tracing::info!(name = master.name, url = master.url(master.ports.api), "serving");
     if master.first && !dir.join("tokens/node").exists() {
         // A later master might have a wrong master.key, and shut all others out if it was the one to make this.
-        api.make_data_key().await.context("the key of Secrets cannot be made")?;
+        api.make_data_key().await.context("cannot create the encryption key for Secrets")?;
         first_tokens(dir, &join_service).await?;
     }
     let ended = tokio::select! {
@@ -206,7 +206,7 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, s
     parts.cancel();
     while let Some(task) = tasks.join_next().await {
         if let Ok(Err(error)) = task {
-            tracing::warn!(error = format!("{error:#}"), "a part of the master did not end well");
+            tracing::warn!(error = format!("{error:#}"), "a component of the master did not shut down cleanly");
         }
     }
     store.shutdown().await;
@@ -230,7 +230,7 @@ async fn start_store(args: &ServerArgs, master: &Master, keys: &Keys) -> Result<
     store.look_for(args.peers.iter().map(|(name, address)| (name.clone(), format!("https://{address}"))).collect());
     if let Err(error) = rejoin::remember_start(dir, master) {
         // On a full disk, say: deleting must be possible then. The next start notes it.
-        tracing::warn!(error = format!("{error:#}"), "it is not noted that this master has data");
+        tracing::warn!(error = format!("{error:#}"), "cannot record that this master has data");
     }
     Ok(Ok(store))
 }
@@ -251,7 +251,7 @@ async fn step_aside(store: &Store, api: &ApiServer) {
 async fn listen(master: &Master) -> Result<TcpListener> {
     let port = master.ports.api;
     let listener = TcpListener::bind((listen_address(master.address), port)).await;
-    listener.with_context(|| format!("port {port} is taken: say another with --api-port"))
+    listener.with_context(|| format!("port {port} is taken: choose another with --api-port"))
 }
 
 /// All addresses of the family that others reach this master at.

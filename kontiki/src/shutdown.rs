@@ -1,4 +1,4 @@
-//! From a signal to an orderly end.
+//! Graceful shutdown on a signal.
 
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -10,14 +10,14 @@ pub(crate) fn on_signal() -> CancellationToken {
     let wait = async move {
         let (Ok(mut terminate), Ok(mut interrupt)) = (signal(SignalKind::terminate()), signal(SignalKind::interrupt()))
         else {
-            tracing::warn!("signals cannot be received: this process ends only when killed");
+            tracing::warn!("cannot receive signals: this process can only be killed");
             return;
         };
         tokio::select! {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
-        tracing::info!("ending in order");
+        tracing::info!("shutting down gracefully");
         cancelled.cancel();
     };
     // It lives as long as the process: there is nothing to wait for.

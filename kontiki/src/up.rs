@@ -1,7 +1,7 @@
-//! `kontiki up`: a cluster on this machine, every host a network namespace with real processes of this binary.
+//! `kontiki up`: runs a local cluster, in which each host is a network namespace with real processes.
 //!
-//! Hosts join with tokens exactly as real machines do; nothing here knows a shortcut. What is made outside the cluster's
-//! folder carries the folder's tag, and `cluster.json` is written first, so that [`down`] finds everything after any crash.
+//! Hosts join with tokens, exactly like real machines. Everything created outside the cluster directory carries that
+//! directory's tag, and `cluster.json` is written first, so that [`down`] finds everything after any crash.
 
 use std::{
     collections::BTreeMap,
@@ -64,7 +64,7 @@ pub(crate) async fn run(args: UpArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         rejoin::forget(cluster)?;
     }
     if known.is_some() && args.restore.is_some() {
-        bail!("there is a cluster in {}: restore into another folder with --dir", dir.display());
+        bail!("there is a cluster in {}: restore into another directory with --dir", dir.display());
     }
     if let Some(cluster) = &known {
         settings.save(&dir)?;
@@ -85,7 +85,7 @@ pub(crate) async fn run(args: UpArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let prepared = if fresh { prepared_files(&dir)? } else { Vec::new() };
     let cluster = match known {
         Some(mut cluster) => {
-            say("Starting again what does not run");
+            say("Restarting stopped processes");
             if !args.runtime_config.is_empty() {
                 cluster.runtime_config.clone_from(&args.runtime_config);
                 cluster.save()?;
@@ -111,7 +111,7 @@ pub(crate) async fn run(args: UpArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     }
 }
 
-/// Ends the cluster of a folder.
+/// Ends the cluster of a directory.
 pub(crate) fn down(dir: &Path, say: &mut dyn FnMut(&str)) -> Result<()> {
     anyhow::ensure!(
         nix::unistd::geteuid().is_root(),
@@ -151,7 +151,7 @@ fn prepared_files(dir: &Path) -> Result<Vec<OsString>> {
         _ => has_registries && is_certificate(name),
     };
     if !names.iter().all(is_expected) {
-        bail!("{} is not empty and holds no cluster: name another folder with --dir, or empty it", dir.display());
+        bail!("{} is not empty and holds no cluster: name another directory with --dir, or empty it", dir.display());
     }
     Ok(names)
 }
@@ -181,7 +181,7 @@ fn plan(args: &UpArgs, dir: PathBuf, settings: &Settings, prepared: &[OsString])
     drop(lock);
     if let Err(error) = built {
         let removed = down::remove_except(&cluster, prepared);
-        removed.context(format!("{error:#}; and the half-made network could not be removed"))?;
+        removed.context(format!("{error:#}; and the partly created network could not be removed"))?;
         return Err(error);
     }
     Ok(cluster)
@@ -267,7 +267,7 @@ impl Up {
     fn find_ended(&mut self) -> Result<()> {
         for ((host, role), child) in &mut self.children {
             if let Some(status) = child.try_wait()? {
-                bail!("{role} on {host} ended ({status})");
+                bail!("{role} on {host} exited ({status})");
             }
         }
         Ok(())
@@ -310,7 +310,7 @@ impl Up {
             let tail = fs::read_to_string(&log).unwrap_or_default();
             let tail: Vec<&str> = tail.lines().rev().take(5).collect();
             let tail: Vec<&str> = tail.into_iter().rev().collect();
-            text.push_str(&format!("\n{role} on {host} ended ({status}); it said last:\n  {}", tail.join("\n  ")));
+            text.push_str(&format!("\n{role} on {host} exited ({status}); its last output:\n  {}", tail.join("\n  ")));
         }
         anyhow::anyhow!(text)
     }

@@ -228,7 +228,8 @@ impl Certificates {
         let client = Pair { cert: response.client_cert, key: self.client.key.clone() };
         let serving = Pair { cert: response.serving_cert, key: self.serving.key.clone() };
         for (pair, stem) in [(&client, "client"), (&serving, "serving")] {
-            pair.validity(&self.trust.authorities).context("a master signed what this node cannot use")?;
+            pair.validity(&self.trust.authorities)
+                .context("a master issued a certificate that this node cannot use")?;
             pair.save(&self.pki, stem)?;
         }
         (self.client, self.serving) = (client, serving);
@@ -248,6 +249,6 @@ fn warn(valid: Validity, error: &anyhow::Error) {
     if until.duration_since(clock::now()) < MONTH {
         tracing::warn!(%until, error, "this node's certificates expire soon, and no master renews them");
     } else {
-        tracing::debug!(%until, error, "no master renews this node's certificates yet");
+        tracing::debug!(%until, error, "could not renew this node's certificates yet");
     }
 }

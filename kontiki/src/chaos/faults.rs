@@ -1,8 +1,8 @@
-//! The faults: what each does to whom, how long, and what must be seen of it.
+//! The table of faults: each one's action, victim, duration and expected effect.
 //!
-//! A fault that left no trace proves nothing: each names the observation that shows that it bit, and a run in which one
-//! did not bite fails. How a fault is made is in the modules below, and where they are put together in
-//! [`injection`]; how it is undone is data ([`record::Undo`]), written down before it is made.
+//! Each fault names an observation that proves its effect, and a run fails if that is missing. The submodules implement
+//! the faults, and [`injection`] combines them. A fault's undo action is data ([`record::Undo`]), recorded before the
+//! injection.
 
 use std::time::Duration;
 
@@ -187,33 +187,33 @@ const fn fault(
 /// The faults of `--faults all`, by name. The [`cuts`] take minutes and are asked for separately.
 #[rustfmt::skip]
 pub(crate) const ALL: &[Fault] = &[
-    fault("agent-kill", "kill -9 the agent of a worker; its pods must run on", Target::Worker, Action::Kill, 2500, false),
-    fault("agent-pause", "stop the agent of a worker for a moment (SIGSTOP); its pods must run on", Target::Worker, Action::Pause, 3000, false),
+    fault("agent-kill", "kill -9 the agent of a worker; its pods must keep running", Target::Worker, Action::Kill, 2500, false),
+    fault("agent-pause", "pause the agent of a worker briefly (SIGSTOP); its pods must keep running", Target::Worker, Action::Pause, 3000, false),
     fault("clock-jump", "set the clock of the leader ahead by up to an hour, then behind by as much", Target::Leader, Action::Clock(Moved::Jumps), 5000, false),
     fault("clock-jump-worker", "set the clock of a worker ahead by up to an hour, then behind by as much", Target::Worker, Action::Clock(Moved::Jumps), 10_000, false),
-    fault("clock-skew", "set the clocks of all hosts apart, by up to an hour between any two", Target::Every, Action::Clock(Moved::Apart), 6000, false),
-    fault("clock-strobe", "set the clock of a master to and fro, each half second", Target::Master, Action::Clock(Moved::Strobes), 4000, false),
-    fault("flap", "take the network link of a master down and up again, each half second", Target::Master, Action::Flap, 4000, false),
-    fault("kill-all", "kill -9 all masters at once, and start them again", Target::Masters, Action::Kill, 1000, false),
-    fault("kill-follower", "kill -9 a master that does not lead", Target::Follower, Action::Kill, 2500, false),
-    fault("kill-leader", "kill -9 the master that leads", Target::Leader, Action::Kill, 2500, true),
+    fault("clock-skew", "skew the clocks of all hosts, by up to an hour between any two", Target::Every, Action::Clock(Moved::Apart), 6000, false),
+    fault("clock-strobe", "move the clock of a master back and forth every half second", Target::Master, Action::Clock(Moved::Strobes), 4000, false),
+    fault("flap", "take the network link of a master down and up every half second", Target::Master, Action::Flap, 4000, false),
+    fault("kill-all", "kill -9 all masters at once, and restart them", Target::Masters, Action::Kill, 1000, false),
+    fault("kill-follower", "kill -9 a follower", Target::Follower, Action::Kill, 2500, false),
+    fault("kill-leader", "kill -9 the leader", Target::Leader, Action::Kill, 2500, true),
     fault("kill-majority", "kill -9 the leader and as many others as make a majority", Target::Majority, Action::Kill, 1500, false),
-    fault("limit-descriptors", "let a master open no more files and connections for a moment", Target::Master, Action::LimitDescriptors, 3000, false),
-    fault("limit-memory", "give the leader no more memory, so that the kernel ends it (OOM)", Target::Leader, Action::LimitMemory, 2500, true),
+    fault("limit-descriptors", "exhaust the file descriptors of a master briefly", Target::Master, Action::LimitDescriptors, 3000, false),
+    fault("limit-memory", "limit the leader's memory, so that the kernel kills it (OOM)", Target::Leader, Action::LimitMemory, 2500, true),
     fault("lossy-link", "drop one packet in five of a master, both ways", Target::Master, Action::Filter(Lost::Some(20)), 4000, false),
-    fault("one-way", "the leader is heard and hears nobody", Target::Leader, Action::Filter(Lost::Incoming), 3000, false),
-    fault("partial-partition", "the leader and one follower lose each other; the others see both", Target::Leader, Action::Filter(Lost::WithOneMaster), 3000, false),
-    fault("partition", "cut a master that does not lead off the network", Target::Follower, Action::Filter(Lost::All), 3000, false),
-    fault("partition-leader", "cut the leader off the network", Target::Leader, Action::Filter(Lost::All), 3000, true),
-    fault("partition-worker", "cut a worker off the network for a moment; its pods must run on", Target::Worker, Action::Filter(Lost::All), 3000, false),
-    fault("pause", "stop a master for longer than its lease (SIGSTOP)", Target::Master, Action::Pause, 3000, false),
-    fault("pause-leader", "stop the leader for longer than its lease (SIGSTOP)", Target::Leader, Action::Pause, 3000, true),
-    fault("reboot-worker", "cut the power of a worker; it comes back, and its pods run again", Target::Worker, Action::PowerOff, 2500, false),
-    fault("rolling-upgrade", "start every process with another file, one after the other, the leader last", Target::Each, Action::Upgrade, 5000, true),
-    fault("slow-disk", "let the disk of the leader carry four writes a second", Target::Leader, Action::SlowDisk, 5000, false),
-    fault("slow-link", "let the link of a master carry 1 Mbit/s, with up to 300 ms of queue", Target::Master, Action::Slow, 4000, false),
-    fault("stop-leader", "end the leader in order (SIGTERM); it hands over first", Target::Leader, Action::Stop, 2500, true),
-    fault("transfer-leader", "ask the leader to hand over to another master", Target::Leader, Action::Transfer, 1000, true),
+    fault("one-way", "drop all packets to the leader, but none from it", Target::Leader, Action::Filter(Lost::Incoming), 3000, false),
+    fault("partial-partition", "partition the leader from one follower; the others reach both", Target::Leader, Action::Filter(Lost::WithOneMaster), 3000, false),
+    fault("partition", "partition a follower from the network", Target::Follower, Action::Filter(Lost::All), 3000, false),
+    fault("partition-leader", "partition the leader from the network", Target::Leader, Action::Filter(Lost::All), 3000, true),
+    fault("partition-worker", "partition a worker from the network briefly; its pods must keep running", Target::Worker, Action::Filter(Lost::All), 3000, false),
+    fault("pause", "pause a master for longer than the leader lease (SIGSTOP)", Target::Master, Action::Pause, 3000, false),
+    fault("pause-leader", "pause the leader for longer than its lease (SIGSTOP)", Target::Leader, Action::Pause, 3000, true),
+    fault("reboot-worker", "cut the power of a worker; it restarts, and its pods run again", Target::Worker, Action::PowerOff, 2500, false),
+    fault("rolling-upgrade", "restart every process with another binary, one at a time, the leader after the other masters", Target::Each, Action::Upgrade, 5000, true),
+    fault("slow-disk", "limit the leader's disk to four writes a second", Target::Leader, Action::SlowDisk, 5000, false),
+    fault("slow-link", "limit the link of a master to 1 Mbit/s, with up to 300 ms of queue", Target::Master, Action::Slow, 4000, false),
+    fault("stop-leader", "shut the leader down gracefully (SIGTERM); it transfers leadership first", Target::Leader, Action::Stop, 2500, true),
+    fault("transfer-leader", "ask the leader to transfer leadership to another master", Target::Leader, Action::Transfer, 1000, true),
 ];
 
 /// What a run injects when nothing else is said.

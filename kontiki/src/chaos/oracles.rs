@@ -1,4 +1,4 @@
-//! What must hold of every run: one file each, judged from the evidence alone.
+//! The oracles: invariants of a run, one per file, checked from the evidence alone.
 
 use self::evidence::Evidence;
 

@@ -1,4 +1,4 @@
-//! What a run tells: a verdict line, a JUnit file, a summary in Markdown, and one HTML page.
+//! The reports of a run: a verdict line, JUnit XML, a Markdown summary and an HTML page.
 
 use std::{path::Path, time::Duration};
 

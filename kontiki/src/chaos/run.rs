@@ -1,4 +1,4 @@
-//! One run from its beginning to its verdict: prepare, inject, heal, collect, judge, report.
+//! One chaos run: prepare, inject, heal, collect, check and report.
 
 use std::time::{Duration, Instant};
 
@@ -101,7 +101,7 @@ pub(crate) async fn run(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<boo
     let injected = std::mem::take(&mut driver.done.lock().injected);
     let collected = collect(&session, &observer, clients, injected, (epoch, length), &plan).await;
     let cleaned = session.clean_up().await;
-    let mut evidence = collected.context("the cluster was healed, but the run cannot be judged")?;
+    let mut evidence = collected.context("the cluster was healed, but the run cannot be evaluated")?;
     errors.extend(cleaned.err().map(|error| format!("cannot remove what it wrote: {error:#}")));
     (evidence.containers.0, evidence.live_pods.0, evidence.nodes.0) = before;
     evidence.errors = errors;
@@ -154,7 +154,7 @@ impl Clients {
         }
         preflight::probes_succeed(&clients.probers).await?;
         if let Some(service) = &clients.service {
-            preflight::probes_succeed(service.clients()).await.context("the run's own Service does not answer")?;
+            preflight::probes_succeed(service.clients()).await.context("the run's own Service does not respond")?;
         }
         Ok(clients)
     }

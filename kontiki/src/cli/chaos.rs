@@ -14,27 +14,27 @@ pub(crate) struct ChaosArgs {
     pub(crate) command: ChaosCommand,
 }
 
-/// What can be done to a cluster.
+/// Subcommands of `kontiki chaos`.
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum ChaosCommand {
-    /// Inject faults for some time under writers and watchers, heal, and judge what was promised
+    /// Inject faults under writers and watchers, heal them, and check the cluster's guarantees
     Run(Box<RunArgs>),
     /// List the faults, one line each
     List,
-    /// Kill the server of a master, or the agent of a worker (kill -9); `heal` starts it again
+    /// Kill a master's server or a worker's agent (SIGKILL); `heal` restarts it
     Kill(VictimArgs),
-    /// Stop the process of a host (SIGSTOP); `heal` lets it go on
+    /// Pause a host's process (SIGSTOP); `heal` resumes it
     Pause(VictimArgs),
-    /// Pull the network cable of a host; `heal` plugs it in
+    /// Disconnect a host from the network; `heal` reconnects it
     Cut(VictimArgs),
-    /// Undo every fault: of the commands above, and of a run that was killed
+    /// Undo all faults from the commands above and from killed runs
     Heal(FolderArgs),
-    /// Heal when the process at the other end of standard input is gone
+    /// Heal when standard input is closed
     #[command(hide = true)]
     Guard(FolderArgs),
 }
 
-/// Whom a single fault hits.
+/// The victim of a manual fault.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct VictimArgs {
     /// `leader`, `follower`, or a host like m1 or w2
@@ -49,43 +49,43 @@ pub(crate) struct RunArgs {
     /// Which faults, by name (`kontiki chaos list`), `cuts` for all cuts between clients, nodes and masters, or `all` for the others that this cluster can take
     #[arg(long, value_delimiter = ',', default_value = chaos::DEFAULT_FAULTS)]
     pub(crate) faults: Vec<String>,
-    /// How long to go on
+    /// The duration of the run
     #[arg(long = "for", value_name = "DURATION", default_value = "60s", value_parser = duration)]
     pub(crate) length: Duration,
-    /// The longest quiet time before each fault
+    /// The longest pause before each fault
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration)]
     pub(crate) interval: Duration,
-    /// How many faults, of different kinds and on different hosts, are under way at once: 1 or 2
+    /// How many faults overlap, of different kinds and on different hosts: 1 or 2
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=2))]
     pub(crate) at_once: u8,
-    /// The same seed is the same schedule; one is drawn and printed when none is given
+    /// Repeat the schedule of this seed; by default a random seed is chosen and printed
     #[arg(long)]
     pub(crate) seed: Option<u64>,
     /// For the cuts of one master: hit only `leader`, `follower` or a master like m2, not each in turn
     #[arg(long, value_name = "MASTER")]
     pub(crate) victim: Option<String>,
-    /// For rolling-upgrade: the file to upgrade to; this program's own one when none is named
+    /// The binary that rolling-upgrade upgrades to; defaults to this one
     #[arg(long, value_name = "FILE")]
     pub(crate) upgrade_to: Option<PathBuf>,
-    /// Look at this each 200 ms: name=http://..., name=COMMAND, or name@HOST=... from a host's network; can be repeated
+    /// Check this every 200 ms: name=http://..., name=COMMAND, or name@HOST=... from a host's network; repeatable
     #[arg(long, value_name = "NAME=WHAT")]
     pub(crate) probe: Vec<String>,
-    /// Run this shell command meanwhile; it must not fail
+    /// Run this shell command during the faults; it must not fail
     #[arg(long, value_name = "COMMAND")]
     pub(crate) workload: Option<String>,
     /// The longest time that a writer may wait for an acknowledgement
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
     pub(crate) max_gap: Duration,
-    /// The longest time that a probe may fail at a stretch
+    /// The longest time that a probe may fail continuously
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     pub(crate) max_outage: Duration,
-    /// Write a JUnit file
+    /// Write a JUnit XML report
     #[arg(long, value_name = "FILE")]
     pub(crate) junit: Option<PathBuf>,
-    /// Write a summary in Markdown, as CI systems show it
+    /// Write a Markdown summary, for CI systems
     #[arg(long, value_name = "FILE")]
     pub(crate) summary: Option<PathBuf>,
-    /// Write an HTML report, one file with everything in it
+    /// Write a self-contained HTML report
     #[arg(long, value_name = "FILE")]
     pub(crate) report: Option<PathBuf>,
     #[command(flatten)]
@@ -97,7 +97,7 @@ pub(super) fn duration(given: &str) -> Result<Duration, String> {
     let parsed: jiff::SignedDuration = given.parse().map_err(|_| "write it like 500ms, 90s or 2m".to_owned())?;
     match Duration::try_from(parsed) {
         Ok(duration) if !duration.is_zero() => Ok(duration),
-        _ => Err("it must be more than nothing".to_owned()),
+        _ => Err("it must be greater than zero".to_owned()),
     }
 }
 

@@ -23,12 +23,12 @@ pub(crate) struct TokenArgs {
     pub(crate) command: TokenCommand,
 }
 
-/// What can be done with tokens.
+/// Subcommands of `kontiki token`.
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum TokenCommand {
     /// Create a token; run it on a master
     Create {
-        /// What may join with it
+        /// The role of the machines that may join with it
         #[arg(long, value_enum, default_value_t = Role::Node)]
         role: Role,
         /// Hours until it expires

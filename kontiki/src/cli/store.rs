@@ -1,4 +1,4 @@
-//! Flags of the commands that look after the store: its backups and its state.
+//! Flags of the store's maintenance commands: snapshots and status.
 
 use std::{
     path::{Path, PathBuf},
@@ -17,7 +17,7 @@ const INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// Which cluster a command talks to.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct TargetArgs {
-    /// A cluster's folder, or a master's [default: .kontiki, or else /var/lib/kontiki/server]
+    /// A local cluster's or a master's directory [default: .kontiki, or else /var/lib/kontiki/server]
     #[arg(long, env = "KONTIKI_DIR")]
     pub(crate) dir: Option<PathBuf>,
 }
@@ -29,10 +29,10 @@ pub(crate) struct StoreArgs {
     pub(crate) command: StoreCommand,
 }
 
-/// What can be asked of the store.
+/// Subcommands of `kontiki store`.
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum StoreCommand {
-    /// Show every member: leader, learner, log, lag, size, disk, alarms
+    /// Show each member's role, log position, lag, size, fsync latency and alarms
     Status(TargetArgs),
 }
 
@@ -43,17 +43,17 @@ pub(crate) struct SnapshotArgs {
     pub(crate) command: SnapshotCommand,
 }
 
-/// What can be done with snapshots.
+/// Subcommands of `kontiki snapshot`.
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum SnapshotCommand {
     /// Save the state of a running cluster to a file
     Save(SaveArgs),
-    /// Read a file to its end, check all of it, and say what it holds
+    /// Verify a snapshot file and summarize its contents
     Verify {
-        /// The backup
+        /// The snapshot file
         file: PathBuf,
     },
-    /// Make a new master that begins with a backup
+    /// Create a new master from a snapshot
     Restore(RestoreArgs),
 }
 
@@ -69,15 +69,16 @@ pub(crate) struct SaveArgs {
 /// Flags of `kontiki snapshot restore`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RestoreArgs {
-    /// The backup
+    /// The snapshot file
     pub(crate) file: PathBuf,
-    /// The new master's folder, empty
+    /// The new master's directory, which must be empty
     #[arg(long, default_value = "/var/lib/kontiki/server", env = "KONTIKI_SERVER_DIR")]
     pub(crate) dir: PathBuf,
-    /// A folder of a master of the cluster that was saved, or a copy of its master.json, master.key and pki/
+    /// A master directory of the saved cluster, or a copy of its master.json, master.key and pki/
     #[arg(long)]
     pub(crate) keys_from: PathBuf,
-    /// Revisions to skip, so that whoever watched the old cluster reads anew; 0 skips none [default: up to the microseconds since 1970]
+    /// Bump the revision by this much, so that watchers of the old cluster relist [default: up to the Unix time in
+    /// microseconds]
     #[arg(long, value_parser = clap::value_parser!(i64).range(0..))]
     pub(crate) skip_revisions: Option<i64>,
     #[command(flatten)]
@@ -87,24 +88,24 @@ pub(crate) struct RestoreArgs {
 /// Flags of `kontiki recover`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RecoverArgs {
-    /// The surviving master's folder; the master must be stopped
+    /// The surviving master's directory; the master must be stopped
     #[arg(long, default_value = "/var/lib/kontiki/server", env = "KONTIKI_SERVER_DIR")]
     pub(crate) dir: PathBuf,
-    /// Do it; without this, only show what would be done
+    /// Perform the recovery; without this, only show what would happen
     #[arg(long)]
     pub(crate) yes: bool,
 }
 
-/// Backups that a master makes by itself.
+/// Scheduled snapshots.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct BackupArgs {
-    /// Save a backup this often, like 6h or 30m
+    /// Save a snapshot at this interval, such as 6h or 30m
     #[arg(long, env = "KONTIKI_SNAPSHOT_EVERY")]
     pub(crate) snapshot_every: Option<String>,
-    /// Where to keep them; <dir>/snapshots by default
+    /// The directory for scheduled snapshots; defaults to <dir>/snapshots
     #[arg(long, env = "KONTIKI_SNAPSHOT_DIR", requires = "snapshot_every")]
     pub(crate) snapshot_dir: Option<PathBuf>,
-    /// How many to keep
+    /// How many scheduled snapshots to keep
     #[arg(long, env = "KONTIKI_SNAPSHOT_KEEP", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) snapshot_keep: u32,
 }
@@ -115,7 +116,7 @@ impl BackupArgs {
         let Some(every) = &self.snapshot_every else { return Ok(None) };
         let parsed: jiff::SignedDuration = every
             .parse()
-            .with_context(|| format!("--snapshot-every {every} is no duration: write it like 6h or 30m"))?;
+            .with_context(|| format!("--snapshot-every {every} is not a duration: write it like 6h or 30m"))?;
         let every: Duration = parsed.try_into().with_context(|| format!("--snapshot-every {every} is negative"))?;
         ensure!(every >= INTERVAL_MIN, "--snapshot-every must be at least {} s", INTERVAL_MIN.as_secs());
         let dir = self.snapshot_dir.clone().unwrap_or_else(|| dir.join("snapshots"));

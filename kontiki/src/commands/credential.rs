@@ -1,4 +1,4 @@
-//! `kontiki credential`: what kubectl runs before a request. It starts the proxy where none answers, and prints the client
+//! `kontiki credential`: kubectl's exec credential plugin. It starts the proxy if necessary, and prints the client
 //! certificate as an `ExecCredential` (client.authentication.k8s.io/v1beta1).
 
 use std::{
@@ -28,7 +28,7 @@ pub(crate) async fn exec_credential(dir: &Path) -> Result<String> {
     ensure_proxy(dir, proxy::local_address(&kubeconfig)?).await?;
     let accesses = kubeconfig.masters();
     let identity = accesses.into_iter().next().and_then(|access| access.identity);
-    let (cert, key) = identity.context("the kubeconfig holds no client certificate: make it anew with `kontiki up`")?;
+    let (cert, key) = identity.context("the kubeconfig has no client certificate: regenerate it with `kontiki up`")?;
     let status = json!({
         "clientCertificateData": String::from_utf8(cert)?,
         "clientKeyData": String::from_utf8(key)?,
@@ -47,7 +47,7 @@ pub(crate) async fn ensure_proxy(dir: &Path, address: SocketAddr) -> Result<()> 
         return Ok(());
     }
     let log = std::fs::OpenOptions::new().create(true).append(true).open(dir.join("proxy.log"))?;
-    let program = std::env::current_exe().context("cannot find this program's own file")?;
+    let program = std::env::current_exe().context("cannot find this program's executable")?;
     Command::new(program)
         .args(["proxy", "--dir"])
         .arg(dir)
@@ -60,7 +60,7 @@ pub(crate) async fn ensure_proxy(dir: &Path, address: SocketAddr) -> Result<()> 
     let deadline = Instant::now() + PROXY_START_TIMEOUT;
     while TcpStream::connect(address).await.is_err() {
         if Instant::now() > deadline {
-            bail!("the proxy does not answer at {address}: see {}", dir.join("proxy.log").display());
+            bail!("the proxy does not respond at {address}: see {}", dir.join("proxy.log").display());
         }
         tokio::time::sleep(PAUSE).await;
     }

@@ -28,9 +28,9 @@ pub(crate) struct ImageArgs {
 
 #[derive(Subcommand, Clone, Debug)]
 enum ImageCommand {
-    /// Add the images of archives from `docker save` or in OCI layout; the next container that names one gets it
+    /// Import image archives from `docker save` or in OCI layout; containers that start afterwards use them
     Import {
-        /// Tar files, plain or compressed with gzip or zstd; - or nothing is the standard input
+        /// Tar files, plain or compressed with gzip or zstd; - or no file reads standard input
         #[arg(value_name = "FILE", default_value = "-")]
         files: Vec<PathBuf>,
     },

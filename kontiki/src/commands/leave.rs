@@ -1,8 +1,8 @@
-//! `kontiki leave`: a master gives up its place, and its process ends.
+//! `kontiki leave`: removes a master from its cluster and stops it.
 //!
-//! The folder is marked first: so the process that notices its removal knows that it was meant, and neither it nor a later
-//! start comes back by itself. The mark says what was asked for, not that it was done: whether the master belongs to its
-//! cluster only the cluster knows, and where two are left, its data may be all there is.
+//! The directory is marked first, so that the process knows that its removal is intentional and does not rejoin, now or
+//! at a later start. The mark records the request, not its success: only the cluster knows its membership, and with two
+//! masters this data may be the only copy.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use crate::{commands::target::Target, files, pki::identity::Master, shutdown};
 
 const MARK: &str = "left";
 
-/// Removes the master of this folder from its cluster.
+/// Removes the master of this directory from its cluster.
 pub(crate) async fn run(dir: &Path) -> Result<String> {
     let stop = shutdown::on_signal();
     let master = Master::load(dir)?
@@ -20,23 +20,27 @@ pub(crate) async fn run(dir: &Path) -> Result<String> {
     let target = Target::of_master(dir, &master)?;
     let (_, url) = target.masters.first().context("a master has a URL")?;
     let members = target.access.members(url, true).await;
-    let members = members.with_context(|| format!("the master does not answer at {url}: is it running?"))?;
-    ensure!(members.len() > 1, "{} is the only master: to end the cluster, stop it and remove its folder", master.name);
+    let members = members.with_context(|| format!("the master does not respond at {url}: is it running?"))?;
+    ensure!(
+        members.len() > 1,
+        "{} is the only master: to delete the cluster, stop it and remove its directory",
+        master.name
+    );
     files::write_durably(&dir.join(MARK), b"this master was told to leave its cluster\n", 0o600)?;
     let removed = stop.run_until_cancelled(target.access.remove_member(url, master.member_id)).await;
-    if let Err(error) = removed.unwrap_or_else(|| bail!("interrupted before the answer came")) {
-        std::fs::remove_file(dir.join(MARK)).context("the mark of leaving cannot be removed")?;
-        return Err(error).context("the cluster did not let this master go");
+    if let Err(error) = removed.unwrap_or_else(|| bail!("interrupted before the response arrived")) {
+        std::fs::remove_file(dir.join(MARK)).context("cannot remove the marker file `left`")?;
+        return Err(error).context("the cluster did not remove this master");
     }
     Ok(format!(
-        "{} has left; {} masters remain. Its process ends by itself; {} is not needed any more.",
+        "{} has left; {} masters remain. Its process exits by itself; {} is not needed any more.",
         master.name,
         members.len() - 1,
         dir.display()
     ))
 }
 
-/// Whether the master of this folder was told to leave.
+/// Whether the master of this directory was told to leave.
 pub(crate) fn is_meant(dir: &Path) -> bool {
     dir.join(MARK).exists()
 }

@@ -1,4 +1,4 @@
-//! `kontiki proxy`: the local port that the kubeconfig points at, leading to a master that is alive.
+//! `kontiki proxy`: forwards the local port in the kubeconfig to a healthy master.
 
 use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
@@ -20,7 +20,7 @@ pub(crate) async fn run(args: ProxyArgs) -> Result<()> {
     let listener = match TcpListener::bind(address).await {
         Ok(listener) => listener,
         Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
-            tracing::info!(%address, "a proxy runs already");
+            tracing::info!(%address, "a proxy is already running");
             return Ok(());
         }
         Err(error) => return Err(error).with_context(|| format!("cannot listen on {address}")),
@@ -30,7 +30,7 @@ pub(crate) async fn run(args: ProxyArgs) -> Result<()> {
     let stop = shutdown::on_signal();
     let masters = masters(&kubeconfig, stop.clone())?;
     let idle = (args.idle_minutes > 0).then(|| Duration::from_secs(u64::from(args.idle_minutes) * 60));
-    tracing::info!(%address, "leading to the masters");
+    tracing::info!(%address, "proxying to the masters");
     tokio::select! {
         () = client::proxy::run(listener, masters.clone(), idle, stop) => {}
         () = follow(dir, kubeconfig, &masters) => {}

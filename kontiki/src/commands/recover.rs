@@ -1,9 +1,8 @@
-//! `kontiki recover`: a new group from one surviving master, when too many of the others are lost for good.
+//! `kontiki recover`: forms a new Raft group from one surviving master after permanent quorum loss.
 //!
-//! What only the lost masters had is lost; so it is refused as long as a quorum could still come together, it shows what it
-//! would do before it does it, and it takes over everything in the survivor's log. The group it makes is a new one in the
-//! old cluster: same authorities, keys and objects, another cluster id. A lost master that turns up again meets that in the
-//! survivor's certificate, and stops.
+//! Writes that only the lost masters had are lost. The command therefore refuses while a quorum could still form, shows
+//! a dry run first, and keeps the survivor's whole log. The new group has the same CAs, keys and objects, but a new
+//! cluster ID. A lost master that returns sees that ID in the survivor's certificate, and stops.
 //!
 //! ```text
 //! <dir>/data.recovered          the new group's data, whole
@@ -39,7 +38,7 @@ const BEFORE: &str = "data.before-recovery";
 /// Shows what a recovery would do, and does it with `--yes`.
 pub(crate) async fn run(args: &RecoverArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let dir = &args.dir;
-    let _lock = files::lock(dir).context("a recovery needs the master stopped")?;
+    let _lock = files::lock(dir).context("stop the master before a recovery")?;
     finish(dir)?;
     let master = Master::load(dir)?.with_context(|| format!("{} holds no master", dir.display()))?;
     let owner = Owner { cluster_id: master.settings.cluster_id, member_id: master.member_id };
@@ -123,17 +122,17 @@ impl<'a> Survey<'a> {
         for Other { member, log_end, has_quorum } in &self.others {
             let role = if member.learner { "learner" } else { "voter" };
             let state = match log_end {
-                None => "does not answer".to_owned(),
+                None => "does not respond".to_owned(),
                 Some(Position { term, index }) => {
                     let with = if *has_quorum { "with" } else { "without" };
-                    format!("answers {with} a quorum, at term {term}, index {index}")
+                    format!("responds {with} a quorum, at term {term}, index {index}")
                 }
             };
             text.push_str(&format!("{} ({role}, {}) {state}.\n", member.name, member.client_urls.join(", ")));
         }
         text.push_str(&format!(
-            "A recovery makes {} the only master of a new group. Writes that it does not have are lost for good; the other \
-             masters are refused, and join anew with a token.",
+            "A recovery makes {} the only master of a new group. Writes that it does not have are lost \
+             permanently; the other masters are refused, and must rejoin with a token.",
             self.master.name
         ));
         text
@@ -152,7 +151,7 @@ impl<'a> Survey<'a> {
         let reachable = answering + usize::from(own);
         ensure!(
             reachable < voters / 2 + 1,
-            "{reachable} of {voters} voters are there, which is a quorum: start this master instead"
+            "{reachable} of {voters} voters are reachable, which is a quorum: start this master instead"
         );
         // As in an election: a longer log of an earlier term ends with entries that were never committed.
         let has_more = |other: &&Other<'_>| other.log_end > Some(contents.position);
@@ -168,9 +167,9 @@ fn left_out(contents: &Contents, LeftOut { entries, first, last }: LeftOut) -> S
     let (index, revision) = (contents.position.index, contents.revision);
     let newest = revision.saturating_add_unsigned(last.saturating_sub(index));
     format!(
-        "Left out: {entries} entries that can be read, from index {first} to {last}. What stands between index {index} and them \
-         cannot, and no entry may be skipped. With all of them the revision would be {newest} at most: if another master has more \
-         than index {index}, recover there.\n"
+        "Left out: {entries} entries that can be read, from index {first} to {last}. The entries between index \
+         {index} and them are unreadable, and no entry may be skipped. With all of them the revision would be \
+         {newest} at most: if another master has more than index {index}, recover there.\n"
     )
 }
 

@@ -1,4 +1,4 @@
-//! `kontiki revoke`: ends certificates on every master, and lists what was revoked.
+//! `kontiki revoke`: revokes certificates on every master, and lists revocations.
 
 use std::{fs, path::Path};
 
@@ -74,7 +74,8 @@ async fn certificate(admin: &Admin, file: &Path) -> Result<String> {
     let shown = file.display();
     let pem = read_certificate(file)?;
     let trusted = admin.keys().cluster_bundle() + &admin.keys().store_bundle();
-    let signed = Signed::read(&pem, &trusted).with_context(|| format!("{shown} is no certificate of this cluster"))?;
+    let signed =
+        Signed::read(&pem, &trusted).with_context(|| format!("{shown} is not a certificate of this cluster"))?;
     let certificate = pki::certificate(&pem)?;
     ensure!(
         signed.is_client || certificate.node().is_some(),

@@ -1,4 +1,4 @@
-//! `kontiki snapshot`: backups of the store, in the format in which masters send each other their state.
+//! `kontiki snapshot`: backups of the store, in the format of Raft snapshots.
 //!
 //! A backup holds everything that the store holds, Secrets encrypted as they are there. It does not hold the master key, nor
 //! the CAs' keys and the service account key unless they were rotated: a restore takes those from a master's directory or a copy
@@ -40,7 +40,8 @@ pub(crate) async fn run(command: SnapshotCommand, say: &mut dyn FnMut(&str)) -> 
         SnapshotCommand::Restore(args) => {
             let master = restore(&args, say).await?;
             say(&format!(
-                "{} holds the new master {}. Start it with `kontiki server --dir {}`; further masters join it with a token, as always.",
+                "{} holds the new master {}. Start it with `kontiki server --dir {}`; further masters join it \
+                 with a token.",
                 args.dir.display(),
                 master.name,
                 args.dir.display()
@@ -68,7 +69,8 @@ async fn save(args: &SaveArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
                 say(&describe(file, &contents)?);
                 if !up_to_date {
                     say(&format!(
-                        "No quorum answered: this is what {name} has. Writes that only the other masters have are not in it."
+                        "No quorum responded: this is the state of {name}. Writes that only the other masters \
+                         have are not in it."
                     ));
                 }
                 return Ok(());
@@ -152,7 +154,7 @@ fn describe(file: &Path, contents: &Contents) -> Result<String> {
     ))
 }
 
-/// The keys of a cluster, from the folder of one of its masters.
+/// The keys of a cluster, from the directory of one of its masters.
 struct Keys {
     master: Master,
     shared: keys::Keys,
@@ -170,8 +172,8 @@ impl Keys {
             })
         };
         load().context(
-            "a restore needs the cluster's keys, which no backup holds: name with --keys-from the folder of one of its masters, \
-             or a copy of master.json, master.key and pki/ from there",
+            "a restore needs the cluster's keys, which no backup holds: name with --keys-from the directory of \
+             one of its masters, or a copy of master.json, master.key and pki/ from there",
         )
     }
 
@@ -180,11 +182,12 @@ impl Keys {
         let (ours, theirs) = (&self.master.settings, contents.owner.cluster_id);
         ensure!(
             ours.cluster_id == theirs || ours.predecessors.contains(&theirs) || self.are_trusted_in(view),
-            "the backup is of cluster {theirs:016x}, the keys are of cluster {:016x}: name the folder of one of its masters",
+            "the backup is of cluster {theirs:016x}, the keys are of cluster {:016x}: name the directory of one \
+             of its masters",
             ours.cluster_id
         );
         let unopened = server::master_key::unopened(&self.master_key, view);
-        if let Some(name) = unopened.context("the keys of Secrets cannot be read from the backup")? {
+        if let Some(name) = unopened.context("the encryption keys of Secrets cannot be read from the backup")? {
             bail!(
                 "this master.key does not open {name} of the backup, so its Secrets would be lost: name the folder of a master \
                  with the master key of that time"
@@ -205,7 +208,7 @@ impl Keys {
     }
 }
 
-/// Makes the folder of a new master that begins with a backup.
+/// Makes the directory of a new master that begins with a backup.
 pub(crate) async fn restore(args: &RestoreArgs, say: &mut dyn FnMut(&str)) -> Result<Master> {
     server::ensure_empty(&args.dir)?;
     let mut keys = Keys::load(&args.keys_from)?;

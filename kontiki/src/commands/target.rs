@@ -1,4 +1,4 @@
-//! Which masters a command talks to, and with what certificate: a cluster's folder or one master's says so.
+//! Finds the masters and the client certificate for a command, from a local cluster's or a master's directory.
 
 use std::path::{Path, PathBuf};
 
@@ -37,7 +37,7 @@ impl Target {
             }
         }
         let folders: Vec<_> = folders.iter().map(|dir| dir.display().to_string()).collect();
-        bail!("there is no cluster and no master in {}: name its folder with --dir", folders.join(" or "))
+        bail!("there is no cluster and no master in {}: name its directory with --dir", folders.join(" or "))
     }
 
     /// The cluster of this master, as it knows itself.
@@ -57,6 +57,6 @@ impl Target {
                 Err(error) => failures.push(format!("{name} ({url}): {error:#}")),
             }
         }
-        bail!("no master answers: {}", failures.join("; "))
+        bail!("no master responds: {}", failures.join("; "))
     }
 }

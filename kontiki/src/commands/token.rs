@@ -20,7 +20,7 @@ pub(crate) async fn run(args: TokenArgs) -> Result<String> {
 }
 
 pub(crate) async fn create(admin: &Admin, role: Role, hours: u32, uses: u32) -> Result<Token> {
-    ensure!(hours > 0 && uses > 0, "a token is good for at least one hour and one use");
+    ensure!(hours > 0 && uses > 0, "a token must be valid for at least one hour and one use");
     let (token, put) = Token::create(admin.keys(), role, hours, uses)?;
     admin.write(vec![put]).await?;
     Ok(token)

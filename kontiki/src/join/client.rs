@@ -1,4 +1,4 @@
-//! The joining side: one POST to a master that proves, by its certificate chain, to be of the token's cluster.
+//! The join client: one POST to a master whose certificate chain matches the token.
 
 use std::{sync::Arc, time::Duration};
 
@@ -48,7 +48,7 @@ pub(crate) async fn post<T: DeserializeOwned>(
         if Instant::now() > deadline {
             return Err(error);
         }
-        tracing::debug!(error = format!("{error:#}"), "trying again to join");
+        tracing::debug!(error = format!("{error:#}"), "retrying the join");
         tokio::time::sleep(PAUSE).await;
     }
 }
@@ -74,10 +74,10 @@ async fn attempt<T: DeserializeOwned>(
 ) -> Result<Answer<T>> {
     let attempt = async {
         let (host, address) = authority(url)?;
-        let tcp = TcpStream::connect(&address).await.with_context(|| format!("no master answers at {address}"))?;
+        let tcp = TcpStream::connect(&address).await.with_context(|| format!("no master responds at {address}"))?;
         tcp.set_nodelay(true)?;
         let connector = tokio_rustls::TlsConnector::from(Arc::new(tls(token)?));
-        let name = ServerName::try_from(host.clone()).with_context(|| format!("{host} is no host name"))?;
+        let name = ServerName::try_from(host.clone()).with_context(|| format!("{host} is not a host name"))?;
         let stream = connector.connect(name, tcp).await.with_context(|| {
             format!("{url} is not a master of the token's cluster: check the address, and the token's second part")
         })?;
@@ -98,20 +98,21 @@ async fn attempt<T: DeserializeOwned>(
             return Ok(Answer::Refused(text()));
         }
         ensure!(status.is_success(), "{url} answers {status}: {}", text());
-        let response =
-            serde_json::from_slice(&body).context("the master's answer is not understood: is it of another version?");
+        let response = serde_json::from_slice(&body)
+            .context("the master's response is not understood: does it run another version?");
         Ok(Answer::Admitted(response?))
     };
     tokio::time::timeout(ATTEMPT_TIMEOUT, attempt)
         .await
-        .with_context(|| format!("{url} did not answer within {ATTEMPT_TIMEOUT:?}"))?
+        .with_context(|| format!("{url} did not respond within {ATTEMPT_TIMEOUT:?}"))?
 }
 
 /// Host and address of an `https` URL.
 fn authority(url: &str) -> Result<(String, String)> {
-    let uri: http::Uri = url.parse().with_context(|| format!("{url} is no URL: it reads https://<master>:6443"))?;
+    let uri: http::Uri =
+        url.parse().with_context(|| format!("{url} is not a URL: the format is https://<master>:6443"))?;
     let host = uri.host().filter(|_| uri.scheme_str() == Some("https"));
-    let host = host.with_context(|| format!("{url} is no https URL: it reads https://<master>:6443"))?;
+    let host = host.with_context(|| format!("{url} is not an https URL: the format is https://<master>:6443"))?;
     Ok((host.trim_matches(['[', ']']).to_owned(), format!("{host}:{}", uri.port_u16().unwrap_or(6443))))
 }
 

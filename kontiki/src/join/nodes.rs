@@ -111,7 +111,7 @@ impl JoinService {
             let txn = records::txn(vec![records::unchanged(&key, None)], vec![records::put(&key, own.encode())]);
             ensure!(self.store.txn(txn, Proposal::default()).await?.succeeded, "node {name} has changed: try again");
         }
-        tracing::info!(name, "a node's certificates renewed");
+        tracing::info!(name, "renewed a node's certificates");
         self.sign(
             &keys,
             name,
@@ -175,7 +175,7 @@ impl JoinService {
 
 /// The node's name and its present serving certificate.
 fn check_renewal<'a>(keys: &Keys, caller: &'a Certificate, request: &RenewalRequest) -> Result<(&'a str, Signed)> {
-    let name = caller.node().context("only a node that shows its certificate gets another")?;
+    let name = caller.node().context("renewing a node's certificates requires its current certificate")?;
     let serving = Signed::read(&request.serving_cert, &keys.cluster_bundle())?;
     ensure!(serving.common_name == caller.name, "the serving certificate is not that of {name}");
     let requested = [pki::requested_key(&request.client_request)?, pki::requested_key(&request.serving_request)?];

@@ -1,4 +1,5 @@
-//! The admitting side: checks a token against its record in the store, uses it up, and answers with what the role needs.
+//! The join server: checks a token against its record in the store, consumes one use, and returns the credentials for
+//! the role.
 
 use std::{
     collections::BTreeSet,
@@ -38,7 +39,7 @@ use crate::{
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 /// How often a use of a token is tried again when another machine used it at the same moment.
 pub(super) const RACES_MAX: usize = 32;
-/// The folder of the masters' API addresses in the store.
+/// The directory of the masters' API addresses in the store.
 pub(crate) const MASTERS: &str = "/kontiki/masters/";
 
 /// Of what a master says about itself in the store, the part that nodes need.
@@ -161,7 +162,7 @@ impl JoinService {
         let mut options = JoinOptions::default();
         (options.replaces, options.feature_level) = (replaces, request.feature_level);
         let added = self.store.member_join_with(member, options).await;
-        added.context("the store did not take the new member")?;
+        added.context("the store did not accept the new member")?;
         tracing::info!(name = request.name, member = format!("{:016x}", request.member_id), "master admitted");
         let Keys { rotation, authorities, service_account_key } = Keys::clone(&self.keys());
         Ok(MasterResponse {

@@ -1,7 +1,7 @@
-//! Join tokens: `kontiki1.<hash of the cluster authority>.<id>.<secret>`.
+//! Join tokens: `kontiki1.<hash of the cluster CA>.<id>.<secret>`.
 //!
-//! The hash lets a joining machine know the cluster before it trusts any answer; the id finds the record in the store; the
-//! secret is never stored, only its hash. A token has a role, an expiry and a number of uses.
+//! The hash lets a joining machine authenticate the cluster, and the ID finds the token's record in the store, which
+//! holds only a hash of the secret. A token has a role, an expiry time and a number of uses.
 
 use std::{fmt, str::FromStr};
 
@@ -29,11 +29,11 @@ use crate::pki::{
 /// Prefix and version of the format.
 const PREFIX: &str = "kontiki1";
 
-/// What a token lets its holder join as.
+/// The role that a join token grants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Role {
-    /// A master: receives the authorities' keys.
+    /// A master: receives the CA keys.
     Master,
     /// A node: receives a certificate for `system:node:<name>`.
     Node,
@@ -65,7 +65,7 @@ pub(crate) struct Record {
 impl Token {
     /// A new token for the cluster with this authority, and its record.
     pub(crate) fn generate(authority_pem: &str, role: Role, expires: u64, uses: u32) -> Result<(Self, Record)> {
-        let (_, pem) = parse_x509_pem(authority_pem.as_bytes()).context("the authority is not PEM")?;
+        let (_, pem) = parse_x509_pem(authority_pem.as_bytes()).context("the CA certificate is not PEM")?;
         let authority_hash = authority_hash(&pem.contents)?;
         let token = Self { authority_hash, id: random_text(6)?, secret: random_text(24)? };
         let record = Record { secret_hash: hash(token.secret.as_bytes()), role, expires, uses_left: uses };
@@ -89,7 +89,7 @@ impl Token {
     /// Checks it against its record, and returns the compare-and-swap that takes `uses` (0 or 1) from it.
     pub(crate) fn spend(&self, view: &View, role: Role, uses: u32) -> Result<TxnRequest> {
         let key = format!("{TOKENS}{}", self.id);
-        let unknown = "the token is not known here: make a new one with `kontiki token create` on a master";
+        let unknown = "the token is not known here: create a new one with `kontiki token create` on a master";
         let row = view.get(key.as_bytes()).context(unknown)?;
         let mut record: Record = serde_json::from_slice(&row.value).context("the token's record is damaged")?;
         let uses_left = if uses == 0 { 1 } else { record.uses_left };
@@ -105,10 +105,13 @@ impl Token {
     pub(crate) fn check(&self, record: &Record, role: Role, now: u64) -> Result<()> {
         // Hashes are compared, so how long it takes tells nothing about the secret.
         let same = hash(self.secret.as_bytes()) == record.secret_hash;
-        ensure!(same, "the token is not known here: make a new one with `kontiki token create` on a master");
+        ensure!(same, "the token is not known here: create a new one with `kontiki token create` on a master");
         ensure!(record.role == role, "the token is for a {:?}, not for a {role:?}", record.role);
-        ensure!(now < record.expires, "the token has expired: make a new one with `kontiki token create` on a master");
-        ensure!(record.uses_left > 0, "the token is used up: make a new one with `kontiki token create` on a master");
+        ensure!(
+            now < record.expires,
+            "the token has expired: create a new one with `kontiki token create` on a master"
+        );
+        ensure!(record.uses_left > 0, "the token is used up: create a new one with `kontiki token create` on a master");
         Ok(())
     }
 }
@@ -132,14 +135,14 @@ impl FromStr for Token {
         let parts: Vec<&str> = text.trim().split('.').collect();
         let [PREFIX, authority_hash, id, secret] = parts[..] else {
             anyhow::bail!(
-                "not a join token: it reads {PREFIX}.<hash>.<id>.<secret>, as `kontiki token create` prints it"
+                "not a join token: the format is {PREFIX}.<hash>.<id>.<secret>, as `kontiki token create` prints it"
             );
         };
         let well_formed =
             |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b));
         ensure!(
             [authority_hash, id, secret].iter().all(|p| well_formed(p)),
-            "the join token is damaged: copy it again, whole"
+            "the join token is damaged: copy all of it again"
         );
         Ok(Self { authority_hash: authority_hash.into(), id: id.into(), secret: secret.into() })
     }
@@ -147,7 +150,7 @@ impl FromStr for Token {
 
 /// SHA-256 of an authority's public key (DER), base64url: it stays when the certificate is renewed.
 pub(crate) fn authority_hash(certificate: &[u8]) -> Result<String> {
-    let (_, certificate) = parse_x509_certificate(certificate).context("the authority is damaged")?;
+    let (_, certificate) = parse_x509_certificate(certificate).context("the CA certificate is corrupt")?;
     Ok(hash(certificate.public_key().raw))
 }
 

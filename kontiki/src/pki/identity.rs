@@ -1,4 +1,5 @@
-//! What a master and a node are: written once at creation, read at every start, so that a restart needs no flag and no peer.
+//! The identity of a master or node. It is written at creation and read at every start, so a restart needs no flag and
+//! no peer.
 
 use std::{collections::BTreeMap, fs, net::IpAddr, path::Path};
 
@@ -215,7 +216,7 @@ fn load<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
         Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
     };
     let damaged =
-        || format!("{} is damaged: restore it from a backup, or join anew in an empty folder", path.display());
+        || format!("{} is damaged: restore it from a backup, or join again in an empty directory", path.display());
     let Format { format } = serde_json::from_slice(&text).with_context(damaged)?;
     if format != FORMAT {
         bail!("{} has format {format}, this kontiki knows {FORMAT}: use the kontiki that wrote it", path.display());

@@ -1,4 +1,4 @@
-//! Certificates read back: whom one is for, and how long it is good.
+//! Parses a certificate's subject and validity period.
 
 use std::net::IpAddr;
 
@@ -23,7 +23,7 @@ pub fn authority_ends(authority: &str, now: Timestamp) -> Option<String> {
     let until = Signed::read(authority, authority).ok()?.validity.until;
     let advice = "renew them with `kontiki renew-authorities` on a master";
     (until.duration_since(now) < AUTHORITY_RESERVE)
-        .then(|| format!("The cluster's authorities end on {}: {advice}.", until.strftime("%Y-%m-%d")))
+        .then(|| format!("The cluster's CA certificates expire on {}: {advice}.", until.strftime("%Y-%m-%d")))
 }
 
 /// From when until when something is good.
@@ -85,7 +85,7 @@ impl Signed {
             certificate.verify_signature(Some(authority.public_key())).ok()?;
             Some(key_id(&authority.public_key().subject_public_key.data))
         });
-        let issuer = issuer.context("it is not of this authority")?;
+        let issuer = issuer.context("it is not issued by this CA")?;
         let moment = |time: x509_parser::time::ASN1Time| Timestamp::from_second(time.timestamp());
         let validity = certificate.validity();
         let names = certificate.subject_alternative_name()?;

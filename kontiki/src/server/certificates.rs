@@ -1,5 +1,5 @@
-//! A master signs its own certificates again long before they end: it holds the authorities' keys, so it asks nobody. One that
-//! was off for longer than they last does so at its start.
+//! Renews a master's certificates well before they expire, or at start-up if they have expired. A master holds the CA
+//! keys, so it signs them itself.
 
 use std::path::Path;
 
@@ -21,8 +21,8 @@ pub(crate) fn renew_authorities(dir: &Path) -> Result<String> {
     renewed.save(&pki)?;
     let until = Signed::read(renewed.cluster.cert(), renewed.cluster.cert())?.validity.until;
     Ok(format!(
-        "The authorities are good until {}. Copy {pki}/*-ca.crt to the same place on every other master, and start all masters again, \
-         one after the other.",
+        "The CA certificates are valid until {}. Copy {pki}/*-ca.crt to the same place on every other master, and \
+         restart all masters, one at a time.",
         until.strftime("%Y-%m-%d"),
         pki = pki.display()
     ))

@@ -1,7 +1,7 @@
-//! How a master's parts are put together: the API server over the store, controllers and scheduler over the API server.
+//! Assembles a master: the API server on the store, and controllers and scheduler on the API server.
 //!
-//! Controllers and scheduler reach the API by function call, as users with roles of their own; every write carries the term
-//! that this master leads under, and the store refuses it under any other.
+//! Controllers and scheduler call the API in process, as users with their own roles. Every write is fenced by this
+//! master's term as leader, and the store rejects it in any other term.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -157,7 +157,7 @@ async fn tell_the_acting_term(
         };
         term.send_if_modified(|known| std::mem::replace(known, now) != now);
         tokio::select! {
-            changed = leadership.changed() => changed.context("the store has ended")?,
+            changed = leadership.changed() => changed.context("the store has stopped")?,
             () = stop.cancelled() => return Ok(()),
         }
     }

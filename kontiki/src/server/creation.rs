@@ -1,4 +1,4 @@
-//! How a folder becomes a master's: by creating a cluster, or by joining one.
+//! Initialises a master's directory, by creating or joining a cluster.
 
 use std::{net::IpAddr, path::Path};
 
@@ -88,7 +88,7 @@ pub(super) fn at_address(args: &ServerArgs, mut master: Master) -> Result<Master
     let Some(address) = args.master.advertise_address.filter(|address| *address != master.address) else {
         return Ok(master);
     };
-    tracing::info!(former = %master.address, now = %address, "this master has another address");
+    tracing::info!(former = %master.address, now = %address, "this master's address has changed");
     master.address = address;
     let pki = args.dir.join("pki");
     issue_all(&master, &Keys::open(&pki)?, &pki)?;
@@ -115,10 +115,10 @@ pub(crate) fn save(dir: &Path, master: &Master, keys: &Keys, master_key: &[u8; 3
     master.save(dir)
 }
 
-/// Refuses a folder that holds a master, or a part of one.
+/// Refuses a directory that holds a master, or a part of one.
 pub(crate) fn ensure_empty(dir: &Path) -> Result<()> {
     let in_use = dir.join("data").exists() || dir.join("master.json").exists();
-    ensure!(!in_use, "{} is in use: name an empty folder with --dir", dir.display());
+    ensure!(!in_use, "{} is in use: name an empty directory with --dir", dir.display());
     Ok(())
 }
 

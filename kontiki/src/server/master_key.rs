@@ -1,4 +1,4 @@
-//! The key that wraps the keys of Secrets: the same on all masters, and never in the store.
+//! The key encryption key for Secrets. All masters share it, and it is never in the store.
 
 use std::{
     fs,
@@ -17,7 +17,7 @@ fn path(dir: &Path) -> PathBuf {
     dir.join("master.key")
 }
 
-/// Reads it from a master's folder.
+/// Reads it from a master's directory.
 pub(crate) fn read(dir: &Path) -> Result<[u8; 32]> {
     let path = path(dir);
     let key =
@@ -46,7 +46,7 @@ pub(super) async fn check(store: Store, dir: PathBuf, key: [u8; 32], stop: Cance
     };
     loop {
         let Some(is_known) = stop.run_until_cancelled(ask()).await else { return Ok(()) };
-        if let Some(name) = unopened(&key, &store.view()).context("the keys of Secrets cannot be read")? {
+        if let Some(name) = unopened(&key, &store.view()).context("the encryption keys of Secrets cannot be read")? {
             let path = path(&dir);
             bail!("{} is not this cluster's: it does not open {name}. Copy it from another master", path.display());
         }

@@ -1,11 +1,11 @@
-//! How a master comes back whose place in the cluster is gone, or whose data is damaged.
+//! Rejoins a master as a new member after it was removed or its data was corrupted.
 //!
-//! A member that was removed, or that misses something it once promised, must never go on as the member it was. It joins as a
-//! new member, which learns everything from the others. Where its data is damaged it does so by itself, with the certificates it
-//! has; where somebody removed it, only if a token was given at its start.
+//! A member that was removed, or has lost acknowledged data, must not continue under its old ID. It joins as a new
+//! member and copies the state from the others. After corruption it does so automatically, with its existing
+//! certificates; after a removal, only if it was started with a token.
 //!
-//! Its data may be the best that is left: the others may be damaged as well, or lost. So it stays where it is until the cluster
-//! has admitted the new member, which takes a quorum, however long that is away.
+//! Its data may be the best remaining copy, so it is left untouched until a quorum has admitted the new member, however
+//! long that takes.
 //!
 //! ```text
 //! <dir>/started         the member whose data was here once: where it is missing, it is lost
@@ -118,7 +118,8 @@ fn data_is_gone(dir: &Path, master: &Master) -> Result<Option<Loss>> {
     let was_there = fs::read_to_string(dir.join(STARTED)).is_ok_and(|known| known == started(master));
     let data = dir.join("data");
     let log = data.join("wal");
-    let has_log = store::has_log(&RealDisk, &data).with_context(|| format!("cannot look into {}", log.display()))?;
+    let has_log =
+        store::has_log(&RealDisk, &data).with_context(|| format!("cannot read the directory {}", log.display()))?;
     let loss = || Loss::Damaged(anyhow::anyhow!("{} is gone", if data.exists() { log } else { data }.display()));
     Ok((was_there && !has_log).then(loss))
 }
@@ -153,7 +154,7 @@ async fn keep_peers(dir: &Path, service: &JoinService) -> Result<()> {
         if whole && found != known {
             match files::write_durably(&dir.join(PEERS), &serde_json::to_vec_pretty(&found)?, 0o600) {
                 Ok(()) => known = found,
-                Err(error) => tracing::warn!(error = format!("{error:#}"), "the other masters' addresses are not kept"),
+                Err(error) => tracing::warn!(error = format!("{error:#}"), "cannot save the other masters' addresses"),
             }
         }
     }
@@ -213,7 +214,7 @@ impl Rejoining {
             let error = match self.ask(args, by_itself).await {
                 Ok(admission) => return Ok(admission),
                 Err(error) if !by_itself => {
-                    return Err(error).context("this master was not admitted; its data is as it was");
+                    return Err(error).context("this master was not admitted; its data is unchanged");
                 }
                 Err(error) => error,
             };
@@ -222,9 +223,9 @@ impl Rejoining {
                 let dir = args.dir.display();
                 tracing::error!(
                     error = format!("{error:#}"),
-                    "this master waits until a majority of the others admits it as a new member; its data is as it was. Start the \
-                     others; if too many are lost for good or damaged as well, stop this one and look at what it has with \
-                     `kontiki recover --dir {dir}`"
+                    "this master waits until a majority of the others admits it as a new member; its data is \
+                     unchanged. Start the others; if too many are permanently lost or damaged as well, stop this \
+                     one and inspect its data with `kontiki recover --dir {dir}`"
                 );
             }
             tokio::time::sleep(pause).await;
@@ -267,7 +268,7 @@ async fn token_through(dir: &Path, url: &str) -> Result<Token> {
     let (token, put) = Token::create(&keys, Role::Master, 1, 1)?;
     let access = etcd::Access { authority: keys.store_bundle(), identity: Pair::load(&pki, "etcd-client")? };
     let stored = access.kv(url)?.txn(records::txn(Vec::new(), vec![put])).await;
-    stored.with_context(|| format!("the master does not answer at {url}: is it running?"))?;
+    stored.with_context(|| format!("the master does not respond at {url}: is it running?"))?;
     Ok(token)
 }
 
@@ -299,8 +300,9 @@ fn what_to_do(dir: &Path, loss: Loss) -> anyhow::Error {
     let dir = dir.display();
     match loss {
         Loss::Damaged(error) => error.context(format!(
-            "the store did not start, and no other master is known. Keep {dir}: `kontiki recover --dir {dir}` shows what can be \
-             read of it and begins anew with that. Where other masters have the data, start this one with --join and --token"
+            "the store did not start, and no other master is known. Keep {dir}: `kontiki recover --dir {dir}` \
+             shows what can be read of it and starts a new cluster from that. If other masters have the data, \
+             start this one with --join and --token"
         )),
         Loss::Differs => anyhow::anyhow!(
             "this master's state differs from the leader's: to come back as a new member, start it with --join and --token"
@@ -335,7 +337,7 @@ pub(super) fn finish(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Forgets a rejoining: it is done, or this master begins anew with the data it has.
+/// Forgets a rejoining: it is done, or this master begins again with the data it has.
 pub(crate) fn give_up(dir: &Path) -> Result<()> {
     let path = dir.join(REJOINING);
     if !path.exists() {
@@ -380,7 +382,7 @@ mod tests {
     use super::*;
     use crate::pki::Authorities;
 
-    /// A master's folder with data, and a rejoining that has begun.
+    /// A master's directory with data, and a rejoining that has begun.
     fn begun() -> (tempfile::TempDir, Rejoining) {
         let dir = tempfile::tempdir().unwrap();
         Master::sample().save(dir.path()).unwrap();

@@ -11,35 +11,35 @@ use crate::{cli::FolderArgs, scheduler_config::SchedulerConfig};
 pub(crate) struct UpArgs {
     #[command(flatten)]
     pub(crate) folder: FolderArgs,
-    /// How many masters
+    /// The number of masters
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
     pub(crate) masters: u8,
-    /// How many workers; 0 is a control plane alone
+    /// The number of workers; 0 starts only the control plane
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(0..=100))]
     pub(crate) workers: u8,
     /// One master that also runs pods
     #[arg(long, conflicts_with_all = ["masters", "workers"])]
     pub(crate) single: bool,
-    /// Begin with this backup, see `kontiki snapshot`
+    /// Start from this snapshot; see `kontiki snapshot`
     #[arg(long, requires = "keys_from")]
     pub(crate) restore: Option<PathBuf>,
-    /// With --restore: a folder of a master of the cluster that was saved, for its keys
+    /// With --restore: a master directory of the saved cluster, for its keys
     #[arg(long, requires = "restore")]
     pub(crate) keys_from: Option<PathBuf>,
-    /// Which API versions are served, as for kube-apiserver: api/beta=true, batch/v1/cronjobs=false
+    /// Enable or disable API versions, as with kube-apiserver: api/beta=true, batch/v1/cronjobs=false
     #[arg(long, value_name = "API=BOOL", value_delimiter = ',')]
     pub(crate) runtime_config: Vec<String>,
     /// A KubeSchedulerConfiguration for every master. Kept until another is given; an empty name clears it
     #[arg(long, value_name = "FILE", value_parser = SchedulerConfig::read)]
     pub(crate) scheduler_config: Option<SchedulerConfig>,
-    /// A flag for every `kontiki agent`, repeatable. Kept until others are given; an empty one clears them
+    /// A flag for every `kontiki agent`; repeatable. Remembered until others are given; an empty one clears them
     #[arg(long = "agent-arg", value_name = "--FLAG=VALUE", allow_hyphen_values = true)]
     pub(crate) agent_args: Vec<String>,
-    /// Give the hosts no way beyond this machine, and leave its firewall alone. Kept until --offline=false
+    /// Keep the hosts off other networks, and leave this machine's firewall alone. Remembered until --offline=false
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(env = "KONTIKI_OFFLINE", value_parser = clap::builder::BoolishValueParser::new())]
     pub(crate) offline: Option<bool>,
-    /// Be the process that relays the hosts' DNS queries; `kontiki up` starts it
+    /// Run the hosts' DNS relay; `kontiki up` starts it
     #[arg(long, hide = true)]
     pub(crate) run_gateway: bool,
 }

@@ -1,4 +1,5 @@
-//! What `kontiki up` made: written before anything is created, so that `kontiki down` finds it after any crash.
+//! `cluster.json`: the description of a local cluster. It is written before anything is created, so that `kontiki down`
+//! works after any crash.
 
 use std::{
     fs,
@@ -21,9 +22,9 @@ const FORMAT: u32 = 1;
 #[serde(deny_unknown_fields)]
 pub(crate) struct Cluster {
     format: u32,
-    /// The folder of the cluster, absolute.
+    /// The directory of the cluster, absolute.
     pub(crate) dir: PathBuf,
-    /// Eight hex digits of the folder's hash: the suffix of every name outside the folder.
+    /// Eight hex digits of the directory's hash: the suffix of every name outside the directory.
     pub(crate) tag: String,
     /// The hosts' network: `10.213.<subnet>.0/24`.
     pub(crate) subnet: u8,
@@ -72,7 +73,7 @@ impl Cluster {
         let format: Format = serde_json::from_slice(&text).with_context(|| format!("{} is damaged", path.display()))?;
         if format.format != FORMAT {
             bail!(
-                "{} has format {}, this kontiki knows {FORMAT}: use the kontiki that made it",
+                "{} has format {}, this kontiki knows {FORMAT}: use the kontiki that created it",
                 path.display(),
                 format.format
             );
@@ -130,7 +131,7 @@ impl Cluster {
         format!("kontiki-{}", self.tag)
     }
 
-    /// A host's folder.
+    /// A host's directory.
     pub(crate) fn host_dir(&self, host: &str) -> PathBuf {
         self.dir.join("hosts").join(host)
     }
@@ -168,7 +169,7 @@ struct Format {
     format: u32,
 }
 
-/// Eight hex digits that name a folder.
+/// Eight hex digits that name a directory.
 fn tag(dir: &Path) -> String {
     let hash = digest(&SHA256, dir.as_os_str().as_encoded_bytes());
     hash.as_ref()[..4].iter().map(|byte| format!("{byte:02x}")).collect()

@@ -1,9 +1,9 @@
 //! `kontiki down`: leaves no process, namespace, mount, cgroup, firewall rule or file behind.
 //!
-//! The same for one host is a power cut: [`power_off`].
+//! [`power_off`] does the same for one host, to simulate a power loss.
 //!
-//! It trusts no process's goodwill and no record but `cluster.json`: processes are found by the network namespaces and the
-//! cgroups that they are in, mounts by the folder that they lie under. So it works after any crash, and twice.
+//! It relies only on `cluster.json`: processes are found by network namespace and cgroup, and mounts by path. It is
+//! therefore idempotent, and works after any crash.
 
 use std::{
     collections::BTreeSet,
@@ -103,7 +103,7 @@ pub(super) fn kill_all(find: impl Fn() -> Vec<Process>) -> Result<usize> {
         }
         if start.elapsed() > KILL_DEADLINE {
             let ids: Vec<String> = found.iter().map(|p| p.pid().to_string()).collect();
-            bail!("processes {} do not end: they may hang in the kernel; try again later", ids.join(", "));
+            bail!("processes {} do not exit: they may hang in the kernel; try again later", ids.join(", "));
         }
         pause();
     }
@@ -114,7 +114,7 @@ fn pause() {
     std::thread::sleep(PAUSE);
 }
 
-/// The inodes of these network namespaces and of every namespace mounted below a folder.
+/// The inodes of these network namespaces and of every namespace mounted below a directory.
 fn namespaces(paths: impl Iterator<Item = PathBuf>, dir: &Path) -> BTreeSet<u64> {
     let mut paths: Vec<PathBuf> = paths.collect();
     paths.extend(mounts_below(dir).into_iter().filter(|(_, kind)| kind == "nsfs").map(|(path, _)| path));
@@ -178,7 +178,7 @@ pub(crate) fn remove_cgroup(folder: &Path) -> Result<()> {
     }
 }
 
-/// Mount points below a folder with their filesystem types, the deepest and latest first.
+/// Mount points below a directory with their filesystem types, the deepest and latest first.
 fn mounts_below(dir: &Path) -> Vec<(PathBuf, String)> {
     let text = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let parse = |line: &str| {

@@ -1,4 +1,4 @@
-//! The hosts' way to other networks: this machine is their NAT router, and a process relays their DNS queries.
+//! The hosts' gateway: this machine is their NAT router, and a process relays their DNS queries.
 //!
 //! Hosts read this machine's `/etc/resolv.conf`. A server that it names on the loopback interface, such as
 //! systemd-resolved's 127.0.0.53, does not exist in their network namespaces, so that process listens there in its

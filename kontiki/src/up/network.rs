@@ -1,4 +1,4 @@
-//! The hosts' network: one namespace a host, joined by a bridge in a namespace of its own.
+//! The hosts' network: one namespace per host, connected by a bridge in a separate namespace.
 //!
 //! ```text
 //!  this machine          fabric namespace         host namespaces
@@ -79,7 +79,7 @@ pub(crate) fn free_subnet(first: u8) -> Result<u8> {
     let candidates = (0..=u8::MAX).map(|n| first.wrapping_add(n));
     match candidates.into_iter().find(|n| !taken.contains(n)) {
         Some(subnet) => Ok(subnet),
-        None => bail!("every network 10.213.0.0/24 to 10.213.255.0/24 is in use: end a cluster with `kontiki down`"),
+        None => bail!("every network 10.213.0.0/24 to 10.213.255.0/24 is in use: remove a cluster with `kontiki down`"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a started cluster leaves for its user: the kubeconfig, the variables for etcdctl, and what to try next.
+//! The outputs of `kontiki up`: the kubeconfig, the environment for etcdctl, and suggested next steps.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -123,8 +123,8 @@ fn write_etcd(cluster: &Cluster, access: &etcd::Access) -> Result<()> {
     hand_over(cluster)
 }
 
-/// Gives the files that are for the user to whoever called `sudo`: kubectl and etcdctl need no root. The hosts' folders stay
-/// root's own.
+/// Gives the files that are for the user to whoever called `sudo`: kubectl and etcdctl need no root. The hosts'
+/// directories stay root's own.
 pub(super) fn hand_over(cluster: &Cluster) -> Result<()> {
     let id = |name: &str| std::env::var(name).ok()?.parse::<u32>().ok();
     let (Some(user), Some(group)) = (id("SUDO_UID"), id("SUDO_GID")) else { return Ok(()) };
@@ -135,7 +135,7 @@ pub(super) fn hand_over(cluster: &Cluster) -> Result<()> {
     }
     for path in paths {
         let done = std::os::unix::fs::lchown(&path, Some(user), Some(group));
-        done.with_context(|| format!("cannot give {} to its user", path.display()))?;
+        done.with_context(|| format!("cannot change the owner of {} to the user", path.display()))?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What a machine needs before a cluster is started on it: every complaint names its fix, and nothing was made yet.
+//! Preflight checks of the machine, before anything is created. Every error names its fix.
 
 use std::{fs, net::TcpListener, path::Path};
 
@@ -13,7 +13,7 @@ const CONTROLLERS: &[&str] = &["cpu", "memory", "pids"];
 pub(crate) fn check(pods: bool) -> Result<()> {
     ensure!(
         nix::unistd::geteuid().is_root(),
-        "kontiki up makes network namespaces, which needs root: run it with `sudo`"
+        "kontiki up creates network namespaces, which needs root: run it with `sudo`"
     );
     ensure!(
         Path::new("/proc/self/ns/net").exists(),
@@ -28,7 +28,8 @@ pub(crate) fn check(pods: bool) -> Result<()> {
 
 /// A free port of the loopback interface, kept for the proxy by nothing but its number.
 pub(crate) fn free_port() -> Result<u16> {
-    let listener = TcpListener::bind(("127.0.0.1", 0)).context("no port is free on 127.0.0.1: end what uses them")?;
+    let listener =
+        TcpListener::bind(("127.0.0.1", 0)).context("no port is free on 127.0.0.1: stop the programs that use them")?;
     Ok(listener.local_addr()?.port())
 }
 

@@ -1,4 +1,4 @@
-//! Processes that outlive the command that started them, found again by process id and start time.
+//! Daemon processes that outlive their command, identified by PID and start time.
 
 use std::{
     fs::{self, File, OpenOptions},

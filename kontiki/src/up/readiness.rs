@@ -1,4 +1,4 @@
-//! Waiting for a cluster to be what was asked for: masters that serve and vote, nodes that are Ready.
+//! Waits until all masters serve and vote, and all nodes are Ready.
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
@@ -81,7 +81,7 @@ impl Watcher {
                     anyhow::ensure!(health.get(address) == Some(&Health::Ready), "{address} is not ready");
                 }
                 let found = self.etcd.voters_and_learners(&self.etcd_url).await?;
-                anyhow::ensure!(found == (voters, learners), "{} vote and {} learn", found.0, found.1);
+                anyhow::ensure!(found == (voters, learners), "{} voters and {} learners", found.0, found.1);
                 Ok(())
             },
         )
@@ -96,8 +96,10 @@ impl Watcher {
             async || {
                 let found = objects::nodes(&self.kube).await?;
                 for name in &self.nodes {
-                    let node =
-                        found.iter().find(|node| node.name == *name).with_context(|| format!("{name} is not there"))?;
+                    let node = found
+                        .iter()
+                        .find(|node| node.name == *name)
+                        .with_context(|| format!("{name} is not registered"))?;
                     anyhow::ensure!(node.ready, "{name} is not Ready: {}", node.reason);
                 }
                 Ok(())

@@ -41,7 +41,7 @@ impl Settings {
         };
         ensure!(
             settings.format == FORMAT,
-            "{} has format {}: use the kontiki that made it",
+            "{} has format {}: use the kontiki that created it",
             path.display(),
             settings.format
         );

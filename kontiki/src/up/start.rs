@@ -1,4 +1,4 @@
-//! Starting a host's server or agent: with a token the first time, with nothing but its folder from then on.
+//! Starts a host's server or agent: with a token the first time, and from its directory afterwards.
 
 use std::{
     fs,
@@ -52,7 +52,7 @@ fn program_file(cluster: &Cluster, host: &str, role: &str) -> PathBuf {
 }
 
 fn own_file() -> Result<PathBuf> {
-    std::env::current_exe().context("cannot find this program's own file")
+    std::env::current_exe().context("cannot find this program's executable")
 }
 
 fn spawn(cluster: &Cluster, host: &Host, role: &str, creates: bool, program: &Path) -> Result<Child> {
@@ -100,7 +100,7 @@ fn server_arguments(cluster: &Cluster, host: &Host, dir: &Path, creates: bool) -
         arguments.push(format!("--runtime-config={}", cluster.runtime_config.join(",")));
     }
     let again = rejoin::arguments(cluster, host, "server");
-    // A restart reads everything from the folder.
+    // A restart reads everything from the directory.
     if !dir.join("master.json").exists() {
         arguments.push(format!("--name={}", host.name));
         arguments.push(format!("--advertise-address={}", host.address));

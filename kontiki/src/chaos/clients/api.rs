@@ -1,6 +1,6 @@
-//! One client of the Kubernetes API at one address: HTTP/1.1, one request at a time, nothing retried.
+//! A minimal Kubernetes API client for one address: HTTP/1.1, one request at a time, no retries.
 //!
-//! The harness judges what a client sees, so its clients do nothing by themselves that would hide it.
+//! The harness checks what a client sees, so its clients must not mask failures.
 
 use std::{net::SocketAddr, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! Who leads, asked of every master all the time through its own etcd port.
+//! Polls every master's etcd port for the current leader.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

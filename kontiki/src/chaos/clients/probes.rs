@@ -1,7 +1,7 @@
-//! What users watch of their own workload: a URL or a command, asked each 200 ms while faults come and go.
+//! User-defined probes: a URL or a command, checked every 200 ms during the run.
 //!
-//! A probe has a thread of its own, so that nothing of the harness delays its clock, and so that it can stand in the
-//! network namespace of a host: `name@w1=URL` asks as a client on that host would.
+//! Each probe has its own thread, so that the harness cannot delay it, and so that it can enter a host's network
+//! namespace (`name@w1=URL`).
 
 use std::{
     fs::File,
@@ -97,7 +97,8 @@ impl Probe {
         }
         if what.starts_with("https://") {
             return Err(Usage(format!(
-                "--probe {given:?}: whom to trust is not known; use a command: '{name}=curl -fsS --cacert FILE {what}'"
+                "--probe {given:?}: the CA to trust is not known; use a command: '{name}=curl -fsS --cacert FILE \
+                 {what}'"
             )));
         }
         let ask = match what.strip_prefix("http://") {
@@ -221,7 +222,7 @@ impl Probed {
 
 /// A GET whose status must be below 400.
 fn get(authority: &str, path: &str) -> Result<()> {
-    let address = authority.to_socket_addrs().with_context(|| format!("{authority} is no address"))?.next();
+    let address = authority.to_socket_addrs().with_context(|| format!("{authority} is not an address"))?.next();
     let address = address.with_context(|| format!("{authority} has no address"))?;
     let mut stream =
         TcpStream::connect_timeout(&address, URL_TIMEOUT).with_context(|| format!("cannot connect to {address}"))?;
@@ -234,7 +235,7 @@ fn get(authority: &str, path: &str) -> Result<()> {
     let mut head = [0; 64];
     let mut length = 0;
     while length < head.len() && !head[..length].contains(&b'\n') {
-        match stream.read(&mut head[length..]).context("no answer")? {
+        match stream.read(&mut head[length..]).context("no response")? {
             0 => break,
             more => length += more,
         }
@@ -244,7 +245,7 @@ fn get(authority: &str, path: &str) -> Result<()> {
     match status {
         Some(status) if status < 400 => Ok(()),
         Some(status) => Err(anyhow!("status {status}")),
-        None => Err(anyhow!("no HTTP answer: {}", line.lines().next().unwrap_or_default())),
+        None => Err(anyhow!("not an HTTP response: {}", line.lines().next().unwrap_or_default())),
     }
 }
 

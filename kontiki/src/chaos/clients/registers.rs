@@ -1,8 +1,8 @@
 //! Clients that read, set and swap a few shared keys through different masters: a history for the search of
 //! [`crate::chaos::linearizability`].
 //!
-//! Every value is written once only, so that what is read tells who wrote it. An answer that never came leaves a write
-//! unknown: it may take effect later, or never.
+//! Every written value is unique, so a read identifies its writer. A write without a response has an unknown outcome:
+//! it may take effect later, or never.
 
 use std::{
     sync::Arc,

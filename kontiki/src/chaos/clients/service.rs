@@ -1,6 +1,6 @@
-//! The run's own Service: a few pods, and an address that is asked from every worker all the time, each time by a new connection.
+//! The run's test Service: a few pods, probed continuously from every worker with a new connection each time.
 //!
-//! Masters without an agent have no service proxy, so nobody asks from there.
+//! Masters without an agent have no service proxy, so they do not probe.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ impl Service {
         if hosts.is_empty() {
             return Ok(None);
         }
-        let address = make(session, hosts.len().clamp(2, 4)).await.context("cannot make the run's own Service")?;
+        let address = make(session, hosts.len().clamp(2, 4)).await.context("cannot create the run's own Service")?;
         let probe = |host: &&str| Prober::start(Probe::of_address(host, address.clone(), PERIOD), cluster);
         Ok(Some(Self { clients: hosts.iter().map(probe).collect::<Result<_>>()? }))
     }

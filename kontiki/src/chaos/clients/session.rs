@@ -1,4 +1,4 @@
-//! What a run does through the cluster's own APIs: its place to write, what is there in the end, and leaving nothing.
+//! The run's own API usage: creating its namespace, reading the final state and cleaning up.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -92,10 +92,10 @@ impl Session {
     pub(crate) async fn watch(&self) -> Result<Watchers> {
         let namespace =
             format!(r#"{{"apiVersion":"v1","kind":"Namespace","metadata":{{"name":"{}"}}}}"#, self.place.namespace);
-        self.ask(Method::POST, "/api/v1/namespaces", namespace).await.context("cannot make a namespace")?;
+        self.ask(Method::POST, "/api/v1/namespaces", namespace).await.context("cannot create a namespace")?;
         let list: List = self.list_objects().await?;
         let version = list.metadata.resource_version.parse().context("a list's resourceVersion")?;
-        let revision = self.list_keys().await?.header.context("an answer without header")?.revision;
+        let revision = self.list_keys().await?.header.context("a response without a header")?.revision;
         Ok(Watchers::start(
             (&self.access, &self.urls, &self.place.prefix, revision),
             (api::certificate(&self.kubeconfig)?, &self.addresses, &self.place.namespace, version),
@@ -106,7 +106,7 @@ impl Session {
     pub(crate) async fn end_marks(&self) -> Result<Last> {
         let put = PutRequest { key: format!("{}end", self.place.prefix).into(), ..PutRequest::default() };
         let answer = self.any_master(async |mut client| Ok(client.put(put.clone()).await?.into_inner())).await?;
-        let key = answer.header.context("an answer without header")?.revision;
+        let key = answer.header.context("a response without a header")?.revision;
         let path = format!("/api/v1/namespaces/{}/configmaps", self.place.namespace);
         let body = r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"end"}}"#;
         let (status, answer) = self.ask(Method::POST, &path, body.to_owned()).await?;
@@ -125,7 +125,7 @@ impl Session {
         let name =
             |key: &[u8]| String::from_utf8_lossy(key.get(self.place.prefix.len()..).unwrap_or_default()).into_owned();
         let found = answer.kvs.iter().map(|kv| (name(&kv.key), kv.mod_revision)).collect();
-        Ok((found, answer.header.context("an answer without header")?.revision))
+        Ok((found, answer.header.context("a response without a header")?.revision))
     }
 
     /// Every object that is there, with its revision.
@@ -241,7 +241,7 @@ impl Session {
     async fn list_objects(&self) -> Result<List> {
         let path = format!("/api/v1/namespaces/{}/configmaps", self.place.namespace);
         let (_, list) = self.ask(Method::GET, &path, String::new()).await?;
-        serde_json::from_slice(&list).context("a list that is none")
+        serde_json::from_slice(&list).context("the response is not a list")
     }
 
     /// Asks one master after the other until one answers.

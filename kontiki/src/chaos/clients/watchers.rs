@@ -1,7 +1,6 @@
-//! Watchers on both APIs, one through each master: they write down every event, and resume where they were when a stream
-//! breaks or falls silent.
+//! Watchers on both APIs, one per master. They record every event, and resume when a stream breaks or stalls.
 //!
-//! What must hold of what they heard is in [`crate::chaos::oracles`].
+//! [`crate::chaos::oracles`] checks their events.
 
 use std::{sync::Arc, time::Duration};
 

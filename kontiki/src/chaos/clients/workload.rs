@@ -1,4 +1,4 @@
-//! The user's own workload: a command that runs while faults come and go.
+//! The user's `--workload` command, which runs during the faults.
 
 use std::{
     fs::File,
@@ -94,7 +94,7 @@ impl Drop for Workload {
         if matches!(self.child.try_wait(), Ok(None))
             && let Err(error) = self.end()
         {
-            tracing::warn!(%error, "the workload could not be ended");
+            tracing::warn!(%error, "the workload could not be stopped");
         }
     }
 }
@@ -102,7 +102,7 @@ impl Drop for Workload {
 fn signal(group: Pid, signal: Signal) -> Result<()> {
     match killpg(group, signal) {
         Ok(()) | Err(Errno::ESRCH) => Ok(()),
-        Err(error) => Err(error).context("the workload cannot be ended"),
+        Err(error) => Err(error).context("the workload cannot be stopped"),
     }
 }
 

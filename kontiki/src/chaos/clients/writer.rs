@@ -1,6 +1,6 @@
-//! Clients that write without pause and remember what was acknowledged, and when.
+//! Clients that write continuously, and record what was acknowledged and when.
 //!
-//! A write whose answer never came is *unknown*: it may or may not be there. Only acknowledged ones must be.
+//! A write without a response is *unknown* and may or may not exist. Only acknowledged writes must.
 
 use std::{
     path::Path,
@@ -124,7 +124,7 @@ impl Writer {
             runtime.block_on(async move {
                 match target() {
                     Ok(mut target) => write_on(&mut target, pace, &shared, &stopped).await,
-                    Err(error) => tracing::error!(%error, "a writer cannot begin"),
+                    Err(error) => tracing::error!(%error, "a writer cannot start"),
                 }
             });
         });

@@ -1,7 +1,7 @@
-//! Faults by control groups: a process is put into one that has next to no memory, or whose writes to its disk are counted out.
+//! Cgroup faults: moves a process into a cgroup with almost no memory, or with throttled disk writes.
 //!
-//! A group is `<hierarchy>/<the cluster's root>/chaos/<host>`, in the hierarchy of the controller: of version 1, or the one of
-//! version 2. So `kontiki down` finds it, too.
+//! The cgroup is `<hierarchy>/<the cluster's root>/chaos/<host>`, on cgroup v1 or v2, so that `kontiki down` finds it
+//! too.
 
 use std::{
     fs,
@@ -20,7 +20,7 @@ use crate::up::{cluster::Cluster, down, process::Process};
 const MEMORY_BYTES: &str = "65536";
 /// Writes a second that a slow disk carries. A flush of the log is a few.
 const WRITES: u32 = 4;
-/// The folder of all groups of one cluster.
+/// The directory of all groups of one cluster.
 const FOLDER: &str = "chaos";
 
 /// What a group is short of.
@@ -124,7 +124,7 @@ pub(crate) fn lacks(cluster: &Cluster, short: Short) -> Option<String> {
 pub(crate) fn make(cluster: &Cluster, host: &str, short: Short) -> Result<()> {
     let Hierarchy { mount, version } = short.hierarchy()?;
     let group = group(&mount, cluster, host);
-    fs::create_dir_all(&group).with_context(|| format!("cannot make the control group {}", group.display()))?;
+    fs::create_dir_all(&group).with_context(|| format!("cannot create the cgroup {}", group.display()))?;
     if version == Version::V2 {
         // From the top: each lets those below it have the controller.
         let above: Vec<&Path> = group.ancestors().skip(1).take_while(|folder| folder.starts_with(&mount)).collect();
@@ -182,12 +182,13 @@ pub(crate) fn remove(cluster: &Cluster, host: &str, short: Short, back: &Path) -
             _ => {}
         }
     }
-    down::remove_cgroup(&group).with_context(|| format!("cannot remove the control group {}", group.display()))?;
+    down::remove_cgroup(&group).with_context(|| format!("cannot remove the cgroup {}", group.display()))?;
     remove_above(&group, &mount);
     Ok(())
 }
 
-/// Removes the folders above a group that have no others in them. Whoever made them may have ended before it came to the lowest.
+/// Removes the directories above a group that have no others in them. Whoever made them may have ended before it came
+/// to the lowest.
 fn remove_above(group: &Path, mount: &Path) {
     for folder in group.ancestors().skip(1).take_while(|folder| *folder != mount) {
         match fs::remove_dir(folder) {
@@ -219,7 +220,7 @@ fn data(cluster: &Cluster, host: &str) -> PathBuf {
     cluster.host_dir(host).join("server")
 }
 
-/// The number of the disk that a folder is on, as controllers want it: of the whole disk, not of a part of it.
+/// The number of the disk that a directory is on, as controllers want it: of the whole disk, not of a part of it.
 fn disk_of(folder: &Path) -> Result<String> {
     let device = fs::metadata(folder).with_context(|| format!("cannot read {}", folder.display()))?.dev();
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));

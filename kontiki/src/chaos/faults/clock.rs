@@ -1,7 +1,7 @@
-//! Faults of a host's clock: its processes take another time of day than the machine's, as [`crate::clock_offset`] lets them.
+//! Clock faults: offsets the wall-clock time of a host's processes through [`crate::clock_offset`].
 //!
-//! What was done to a clock is asked of the process itself: what time a master would write into an object that it makes, and what
-//! time an agent wrote into its node's lease.
+//! The effect is verified through the process itself: by the timestamp that a master puts in a new object, or an agent
+//! in its node's lease.
 
 use std::{collections::BTreeMap, fs, time::Duration};
 

@@ -1,4 +1,4 @@
-//! Faults of a process's descriptors: it may open none beyond those that it has, and connections wait at its ports in vain.
+//! File descriptor exhaustion: a process cannot open more descriptors, and connections queue at its ports.
 //!
 //! Only the soft limit is lowered, so that it can be raised again.
 

@@ -1,6 +1,6 @@
-//! Faults of packets: a table of nf_tables in the host's own network namespace drops them and counts what it dropped.
+//! Packet faults: an nftables table in the host's network namespace drops and counts packets.
 //!
-//! The addresses stand in sets whose elements expire: should nobody be left to heal, the kernel forgets them by itself.
+//! The addresses are set elements with a timeout, so the kernel removes them even if nothing heals the fault.
 
 use std::{
     io::Write as _,

@@ -1,4 +1,4 @@
-//! How many flushes of a master's log took long, by its own metrics.
+//! Counts the slow fsyncs of a master's log, from its metrics.
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
@@ -19,7 +19,7 @@ pub(crate) async fn long(cluster: &Cluster, host: &Host) -> Result<u64> {
     let kubeconfig = Kubeconfig::read(&cluster.dir.join("kubeconfig"))?;
     let mut api = Api::new((host.address, 6443).into(), api::certificate(&kubeconfig)?);
     let (status, text) = api.ask(Method::GET, "/metrics", Bytes::new()).await?;
-    ensure!(status.is_success(), "{} answers {status} when asked for its metrics", host.name);
+    ensure!(status.is_success(), "{} responded to a metrics request with {status}", host.name);
     count(&String::from_utf8_lossy(&text)).with_context(|| format!("{} does not count its flushes", host.name))
 }
 

@@ -1,7 +1,7 @@
-//! A process that outlives the run and heals when the run is gone, however it went: even by kill -9.
+//! A guard process that heals the cluster when the run ends for any reason, including SIGKILL.
 //!
-//! It waits on a pipe whose other end only the run holds. It is of a process group of its own, so that Ctrl-C does not
-//! reach it. When the run has healed by itself, the record is empty and there is nothing to do.
+//! It waits on a pipe that only the run holds open, and has its own process group, so Ctrl-C does not reach it. If the
+//! run healed everything, the record is empty and the guard does nothing.
 
 use std::{
     io::Read as _,
@@ -24,7 +24,7 @@ pub(crate) struct Guard {
 impl Guard {
     /// Starts one; from now on nothing that is recorded stays injected.
     pub(crate) fn start(cluster: &Cluster) -> Result<Self> {
-        let program = std::env::current_exe().context("cannot find this program's own file")?;
+        let program = std::env::current_exe().context("cannot find this program's executable")?;
         let mut child = Command::new(program)
             .args(["chaos", "guard", "--dir"])
             .arg(&cluster.dir)

@@ -1,4 +1,4 @@
-//! A fault on its way: whom it hits, how it is undone, made, and what shows that it bit.
+//! One injection of a fault: its victims, undo action, execution and evidence of effect.
 
 use std::{path::PathBuf, process::Child, time::Duration};
 
@@ -228,8 +228,9 @@ impl Injection {
     }
 
     async fn transfer(&self, cluster: &Cluster, access: &Access) -> Result<()> {
-        let leader = self.hosts.first().context("nobody leads")?;
-        let host = cluster.masters().find(|host| host.name == *leader).context("the leader is no host")?;
+        let leader = self.hosts.first().context("there is no leader")?;
+        let host =
+            cluster.masters().find(|host| host.name == *leader).context("the leader is not a host of this cluster")?;
         let url = format!("https://{}:2379", host.address);
         let members = access.members(&url, true).await?;
         let others: Vec<u64> = members.iter().filter(|m| m.name != *leader && !m.is_learner).map(|m| m.id).collect();
@@ -292,7 +293,7 @@ impl Injection {
         let mut all = 0;
         for host in &self.hosts {
             let told = timeout(METRICS_PATIENCE, flushes::long(cluster, known(cluster, host)?)).await;
-            all += told.with_context(|| format!("{host} tells no metrics"))??;
+            all += told.with_context(|| format!("{host} serves no metrics"))??;
         }
         Ok(all)
     }
@@ -311,7 +312,7 @@ impl Injection {
             }
             Action::Pause => {
                 ensure!(self.processes.iter().all(process::is_stopped), "a process was not stopped");
-                Ok(format!("{} stood still", listed(&self.processes)))
+                Ok(format!("{} was paused", listed(&self.processes)))
             }
             Action::Filter(_) => count("packets dropped", self.sum(|host| filter::dropped(cluster, host))?),
             Action::Cut(cut) => self.proof_of_cut(cluster, cut),
@@ -320,7 +321,7 @@ impl Injection {
                 let changes = self.sum(|host| link::changes(cluster, host))?;
                 count("changes of the link", changes.saturating_sub(self.before.link_changes))
             }
-            Action::Transfer => Ok("the leader agreed to hand over".into()),
+            Action::Transfer => Ok("the leader agreed to transfer leadership".into()),
             Action::LimitDescriptors => {
                 let proofs = self.processes.iter().map(|process| self.crowd.proof(process));
                 Ok(proofs.collect::<Result<Vec<_>>>()?.join("; "))
@@ -328,7 +329,7 @@ impl Injection {
             Action::LimitMemory => {
                 ensure!(self.processes.iter().all(|process| !process.is_alive()), "a process survived");
                 let kills = self.sum(|host| cgroup::kills(cluster, host))?;
-                ensure!(kills > 0, "the kernel ended nothing for want of memory");
+                ensure!(kills > 0, "there was no OOM kill");
                 Ok(format!("{} was ended by the kernel for want of memory", listed(&self.processes)))
             }
             Action::Upgrade => bail!("nothing was upgraded"),

@@ -1,6 +1,7 @@
-//! Faults of a host's cable: unplugged at the far end, or made slow.
+//! Link faults: takes a host's link down, or limits its bandwidth.
 //!
-//! The far end is in the fabric's namespace, so that the host keeps its address and routes, as with a pulled plug.
+//! They act on the veth peer in the bridge's namespace, so the host keeps its address and routes, as with an unplugged
+//! cable.
 
 use std::{os::unix::process::CommandExt as _, process::Command};
 
@@ -21,7 +22,7 @@ pub(crate) fn set(cluster: &Cluster, host: &str, up: bool) -> Result<()> {
 pub(crate) fn changes(cluster: &Cluster, host: &str) -> Result<u64> {
     let netns = cluster.netns(host);
     let text = run("ip", &["netns", "exec", &netns, "cat", "/sys/class/net/eth0/carrier_changes"])?;
-    text.trim().parse().context("carrier_changes is no number")
+    text.trim().parse().context("carrier_changes is not a number")
 }
 
 /// Lets the link carry little, both ways.

@@ -1,4 +1,4 @@
-//! Faults of a process: killed, ended, stopped.
+//! Process faults: kill, graceful shutdown and pause.
 
 use std::{path::Path, time::Duration};
 
@@ -22,12 +22,12 @@ pub(crate) fn of(cluster: &Cluster, host: &str, role: &str) -> Result<Process> {
 /// Sends the signal and waits until the process has obeyed: it has ended, or stands still.
 pub(crate) async fn signal(process: &Process, signal: Signal) -> Result<()> {
     process.signal(signal)?;
-    until(|| obeyed(process, signal), || format!("process {} does not obey {signal}", process.pid())).await
+    until(|| obeyed(process, signal), || format!("process {} did not react to {signal}", process.pid())).await
 }
 
 /// Waits until the process has ended.
 pub(crate) async fn ended(process: &Process) -> Result<()> {
-    until(|| !process.is_alive(), || format!("process {} does not end", process.pid())).await
+    until(|| !process.is_alive(), || format!("process {} did not exit", process.pid())).await
 }
 
 async fn until(is_so: impl Fn() -> bool, what: impl Fn() -> String) -> Result<()> {

@@ -1,7 +1,7 @@
-//! What was injected and not yet healed, as data in the cluster's folder.
+//! The record of unhealed faults, in the cluster directory.
 //!
-//! A line of it is written, durably, before the fault is made. So whoever comes after a run that was killed (its guard,
-//! `kontiki chaos heal`, the next run, `kontiki up`) can undo it; undoing what was never done, or twice, changes nothing.
+//! An entry is synced to disk before its fault is injected, so the guard, `kontiki chaos heal`, the next run or
+//! `kontiki up` can undo it after a killed run. Undo actions are idempotent.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -84,7 +84,7 @@ impl Undo {
             Self::PlugIn(host) => format!("{host} is plugged in"),
             Self::Unslow(host) => format!("the link of {host} is fast again"),
             Self::SetClock(host) => format!("the clock of {host} is right again"),
-            Self::Continue(process) => format!("process {} goes on", process.pid()),
+            Self::Continue(process) => format!("process {} is resumed", process.pid()),
             Self::Descriptors(process, limit) => format!("process {} may open {limit} files", process.pid()),
             Self::Release(host, short, _) => format!("the {} of {host} are its own again", short.of()),
             Self::Start(host, role) | Self::Restart(host, role, _) => format!("{role} on {host} runs"),
@@ -106,7 +106,7 @@ fn kill(process: &Process) -> Result<()> {
     process.signal(Signal::SIGKILL)?;
     let deadline = Instant::now() + KILL_PATIENCE;
     while process.is_alive() {
-        ensure!(Instant::now() < deadline, "process {} does not end", process.pid());
+        ensure!(Instant::now() < deadline, "process {} did not exit", process.pid());
         pause();
     }
     Ok(())
@@ -117,7 +117,7 @@ fn pause() {
     std::thread::sleep(PAUSE);
 }
 
-/// The folder of everything that `kontiki chaos` keeps in a cluster's folder.
+/// The directory of everything that `kontiki chaos` keeps in a cluster's directory.
 pub(crate) fn folder(cluster: &Cluster) -> Result<PathBuf> {
     let folder = cluster.dir.join("chaos");
     files::private_folder(&folder)?;

@@ -1,7 +1,8 @@
-//! A rolling upgrade: one process after the other is ended in order and started with another file, the leader's last.
+//! A rolling upgrade: gracefully restarts one process at a time with another binary, the leader after the other
+//! masters.
 //!
-//! The next one waits until this one does its work again. One that does not is started with its old file, and the rest stays
-//! as it is. What was upgraded stays upgraded, also where it is killed and started again later.
+//! Each process must be ready before the next is restarted. One that fails is rolled back, and the upgrade stops.
+//! Upgraded processes keep the new binary across later faults.
 
 use std::{
     fs,
@@ -40,7 +41,7 @@ const VERSION_PATIENCE: Duration = Duration::from_secs(10);
 /// The file that a cluster is upgraded to: this program's own one, if none is named. It must be a kontiki.
 pub(crate) async fn program(named: Option<&Path>) -> Result<PathBuf> {
     let Some(named) = named else {
-        return std::env::current_exe().context("cannot find this program's own file");
+        return std::env::current_exe().context("cannot find this program's executable");
     };
     let path = fs::canonicalize(named).with_context(|| format!("there is no file {}", named.display()))?;
     let hint = || format!("{} is no kontiki that runs here: name another file with --upgrade-to", path.display());
@@ -83,7 +84,7 @@ impl Upgrade<'_> {
         process::signal(&old, Signal::SIGTERM).await?;
         let before = Before { renewed: self.renewed(host, role).await?, at: Instant::now() };
         started.push(start::with(self.cluster, host, role, self.program)?);
-        let new = process::of(self.cluster, &host.name, role).context("it ended at once: its log says why")?;
+        let new = process::of(self.cluster, &host.name, role).context("it exited immediately: its log says why")?;
         undo.push(restart(new));
         record::add(self.cluster, &undo)?;
         self.works_again(host, role, &new, &before).await?;
@@ -98,10 +99,10 @@ impl Upgrade<'_> {
         let masters: Vec<String> = self.cluster.masters().map(|host| host.name.clone()).collect();
         let deadline = Instant::now() + PATIENCE;
         loop {
-            ensure!(process.is_alive(), "it has ended: its log says why");
+            ensure!(process.is_alive(), "it has exited: its log says why");
             let why = if role == "server" {
                 let silent = !self.observer.has_answered_since(&host.name, before.at);
-                let silent = silent.then(|| "it does not answer".to_owned());
+                let silent = silent.then(|| "it does not respond".to_owned());
                 silent.or_else(|| self.observer.problem(&masters))
             } else {
                 let renewed = self.renewed(host, role).await;

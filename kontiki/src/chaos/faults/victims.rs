@@ -1,4 +1,4 @@
-//! Whom a fault hits, now that this master leads.
+//! Chooses a fault's victims, given the current leader.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Whatever a writer was told is written is there in the end.
+//! Every acknowledged write is present at the end.
 
 use super::{Evidence, some};
 

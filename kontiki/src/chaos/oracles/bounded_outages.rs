@@ -1,6 +1,6 @@
-//! No writer waits for longer than allowed, and no probe fails for longer than allowed, nor in the end.
+//! No write gap or probe outage exceeds its limit, and all probes succeed at the end.
 //!
-//! While too many masters are hit for a majority nothing is promised: that time does not count for writers.
+//! Time in which the faults leave no quorum does not count for writers.
 
 use super::{Evidence, evidence::inside, some};
 
@@ -15,7 +15,7 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
             let from = evidence.seconds(from);
             let (gap, limit) = (gap.as_secs_f64(), evidence.limits.gap.as_secs_f64());
             broken.push(format!(
-                "no write through the {} for {gap:.2} s from {from:.1} s on (limit {limit} s)",
+                "no write through the {} for {gap:.2} s, starting at {from:.1} s (limit {limit} s)",
                 writer.name
             ));
         }
@@ -37,7 +37,7 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
             }
         }
         if probe.samples.is_empty() {
-            broken.push(format!("the probe {} never looked", probe.name));
+            broken.push(format!("the probe {} never ran", probe.name));
         }
     }
     if !broken.is_empty() {

@@ -1,4 +1,4 @@
-//! Everything that a run saw: what the oracles judge and the report shows.
+//! The observations of a run: the input of the oracles and the report.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,4 @@
-//! Every fault left the trace that shows that it was one; a fault that did nothing proves nothing.
+//! Every fault had an observable effect.
 
 use super::{Evidence, some};
 

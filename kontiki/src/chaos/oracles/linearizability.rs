@@ -1,9 +1,8 @@
-//! Whether one order of a register's operations explains all answers, each operation taking effect at one moment between
-//! its beginning and its end.
+//! A linearizability checker for the history of one register.
 //!
-//! The search of Wing and Gong (Testing and verifying concurrent objects, 1993) with Lowe's memory of configurations that
-//! were tried (Testing for linearizability, 2017). It looks at values only, so it holds even if revisions were wrong. An
-//! operation of unknown outcome has no end: it may take effect at any later time, or never.
+//! It uses the search of Wing and Gong (Testing and verifying concurrent objects, 1993) with Lowe's memoization
+//! (Testing for linearizability, 2017). It checks values only, so it does not rely on revisions. An operation with an
+//! unknown outcome may take effect at any later time, or never.
 
 use std::{collections::HashSet, hash::Hash, time::Duration};
 

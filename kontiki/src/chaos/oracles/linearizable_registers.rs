@@ -1,4 +1,4 @@
-//! Of every register, one order of its operations explains all answers.
+//! The history of every register is linearizable.
 
 use std::{
     collections::BTreeMap,
@@ -24,11 +24,11 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
         match linearizability::check(steps.clone()) {
             Verdict::Linearizable => {}
             Verdict::NotLinearizable => {
-                return Err(format!("no order of the {} operations of {register} explains its answers", steps.len()));
+                return Err(format!("no order of the {} operations of {register} explains its responses", steps.len()));
             }
             Verdict::Undecided => {
                 return Err(format!(
-                    "the search for an order of the {} operations of {register} was given up",
+                    "the search for an order of the {} operations of {register} was abandoned",
                     steps.len()
                 ));
             }

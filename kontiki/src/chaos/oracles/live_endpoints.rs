@@ -1,7 +1,7 @@
-//! A Service leads to pods that live: every new connection to its address is answered.
+//! A Service routes only to live pods: every new connection gets a response.
 //!
-//! A worker that is cut off or ended takes its pods with it, and for a while nobody can know: until its node is taken for lost or
-//! is heard of again. Beyond that bound, and at faults of masters or agents alone at any time, no connection may fail.
+//! Failures are excused while a worker is partitioned or down, until its node is marked unreachable or it returns. No
+//! other connection may fail, in particular during faults of masters or agents.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ const LOST: Duration = Duration::from_secs(15);
 const BACK: Duration = Duration::from_secs(8);
 
 pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
-    let Some(asked) = &evidence.service else { return Ok("there is no worker, so none was asked".into()) };
+    let Some(asked) = &evidence.service else { return Ok("there is no worker, so the Service was not probed".into()) };
     let excused: Vec<(Instant, Instant)> = evidence.injected.iter().filter_map(|one| excused(evidence, one)).collect();
     let (mut connections, mut failed, mut broken) = (0_usize, 0_usize, Vec::new());
     for client in &asked.clients {

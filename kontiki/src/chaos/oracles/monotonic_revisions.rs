@@ -1,5 +1,5 @@
-//! An operation that began after another had ended has a later revision, whichever masters and APIs they went through: a
-//! write a strictly later one, a read at least the same.
+//! Revisions respect real-time order across all masters and both APIs: a later write has a higher revision, and a later
+//! read at least the same.
 //!
 //! Kubernetes' resource versions are the store's revisions, so both APIs are in one order.
 

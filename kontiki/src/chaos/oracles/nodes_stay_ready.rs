@@ -1,5 +1,5 @@
-//! No node stops being Ready: no fault cuts one off for as long as it takes to be taken for lost, an agent that is started again
-//! says nothing before it knows, and a clock that is wrong is no reason.
+//! Every node stays Ready: no partition outlasts the node grace period, and agent restarts and clock faults must not
+//! affect readiness.
 
 use super::{Evidence, some};
 

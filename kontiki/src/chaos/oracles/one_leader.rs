@@ -1,4 +1,4 @@
-//! No term has two leaders, by what any member says.
+//! No term has two leaders, according to any member.
 
 use super::Evidence;
 
@@ -12,7 +12,7 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
         }
     }
     let (first, last) = (evidence.claims.keys().next(), evidence.claims.keys().next_back());
-    let (Some(first), Some(last)) = (first, last) else { return Err("nobody ever led".into()) };
+    let (Some(first), Some(last)) = (first, last) else { return Err("there was never a leader".into()) };
     Ok(format!("terms {first} to {last}"))
 }
 

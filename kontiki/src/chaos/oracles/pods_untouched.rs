@@ -1,5 +1,5 @@
-//! Pods that ran before run on, in the same containers: no fault takes a node away for long enough to move its pods. Those of a
-//! worker whose power was cut run again when it is back.
+//! Running pods keep their containers, since no fault lasts long enough for an eviction. Pods of a worker that lost
+//! power restart when it returns.
 
 use super::{Evidence, evidence::rebooted, some};
 

@@ -1,4 +1,4 @@
-//! After every fault, once healed, all masters follow one leader again.
+//! After each fault is healed, all masters follow one leader again.
 
 use super::{Evidence, some};
 

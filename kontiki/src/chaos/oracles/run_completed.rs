@@ -1,4 +1,4 @@
-//! Nothing went wrong with the harness itself, and nobody interrupted it.
+//! The run completed, without a harness error or an interruption.
 
 use super::{Evidence, some};
 

@@ -1,4 +1,4 @@
-//! The command that the user named did not fail.
+//! The user's `--workload` command did not fail.
 
 use super::Evidence;
 use crate::chaos::clients::workload::Ended;
@@ -6,8 +6,8 @@ use crate::chaos::clients::workload::Ended;
 pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
     match &evidence.workload {
         None => Ok("none was named".into()),
-        Some(Ended::Asked) => Ok("it ran until it was told to end".into()),
-        Some(Ended::Done) => Ok("it ended with success".into()),
+        Some(Ended::Asked) => Ok("it ran until it was stopped".into()),
+        Some(Ended::Done) => Ok("it exited successfully".into()),
         Some(Ended::Failed(why)) => Err(why.clone()),
     }
 }

@@ -1,7 +1,7 @@
-//! A watch tells every change once and in order, also across its resumptions.
+//! A watch delivers every change once and in order, including across resumptions.
 //!
-//! Ordered: revisions only rise. Unique: no change is told twice. Complete: every acknowledged write and every key that is
-//! there in the end was told at its revision, and all watches of one kind tell the same. Resumed: none is stuck.
+//! Ordered: revisions only increase. Unique: no change is delivered twice. Complete: every acknowledged write and every
+//! final key was delivered at its revision, and all watches of one kind agree. Resumed: no watch is stuck.
 
 use std::collections::BTreeSet;
 
@@ -65,7 +65,7 @@ fn one(heard: &Heard, happened: &BTreeSet<Event>, wrongs: &mut Wrongs) {
     let due = happened.iter().filter(|event| event.revision > heard.after);
     let lost = due.filter(|event| !told.contains(event));
     wrongs.lost.extend(lost.map(|event| format!("{name} never told {} at {}", event.key, event.revision)));
-    wrongs.other.extend(heard.stuck.iter().map(|why| format!("{name} could not go on: {why}")));
+    wrongs.other.extend(heard.stuck.iter().map(|why| format!("{name} could not resume: {why}")));
 }
 
 #[cfg(test)]

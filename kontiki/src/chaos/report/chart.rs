@@ -1,4 +1,4 @@
-//! Shapes of a chart, as SVG text.
+//! SVG chart primitives.
 
 use super::escape;
 

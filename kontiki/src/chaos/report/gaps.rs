@@ -1,4 +1,4 @@
-//! How long writes stood still at each fault, as a histogram and by kind of fault.
+//! Write gaps, as a histogram and by kind of fault.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -47,12 +47,7 @@ pub(super) fn histogram(evidence: &Evidence) -> String {
         chart.text((left + column / 2.0, bottom + 16.0), "middle", "soft", &label(at));
     }
     chart.line((40.0, bottom), (WIDTH - 20.0, bottom), "axis");
-    chart.text(
-        (WIDTH / 2.0, bottom + 34.0),
-        "middle",
-        "soft",
-        "longest time without an acknowledged write, at one fault",
-    );
+    chart.text((WIDTH / 2.0, bottom + 34.0), "middle", "soft", "longest time without an acknowledged write, per fault");
     chart.svg("Histogram of write gaps")
 }
 

@@ -1,4 +1,4 @@
-//! The page: one file without anything from elsewhere, no script.
+//! The HTML report: one self-contained file without scripts.
 
 use super::{Report, escape, gaps, shown, style, thousands, timeline, verdict};
 use crate::chaos::oracles::{evidence::Injected, watches};
@@ -76,7 +76,7 @@ fn pictures(report: &Report<'_>) -> String {
         "<h2>What happened</h2>\n<p class=\"note\">Time runs to the right. A fault is there while its band is; below it, what clients saw at that moment. \
          Latency is on a logarithmic scale. Red: no write was acknowledged, or a probe or a connection to the run's own Service failed. Point at a shape for its numbers.</p>\n\
          <figure>{}</figure>\n\
-         <h2>How long writes stood still</h2>\n<p class=\"note\">For each fault, or two at once, the longest time without an acknowledged write, from its injection until the cluster was whole again. \
+         <h2>Write gaps</h2>\n<p class=\"note\">For each fault, or two at once, the longest time without an acknowledged write, from its injection until the cluster was whole again. \
          Writers write about every 10 ms, so that is the least.</p>\n\
          <figure><div class=\"legend\"><span><i style=\"background:var(--etcd)\"></i>through the etcd port</span>\
          <span><i style=\"background:var(--api)\"></i>through the Kubernetes API</span></div>{}</figure>\n",
@@ -121,7 +121,7 @@ fn schedule(report: &Report<'_>) -> String {
         };
         let others: Vec<&str> = evidence.beside(one).map(|other| other.planned.fault.name).collect();
         let beside = if others.is_empty() { String::new() } else { format!(" beside {}", others.join(", ")) };
-        let by_design = if one.planned.fault.stops_writes() { " (writes stand still by design)" } else { "" };
+        let by_design = if one.planned.fault.stops_writes() { " (no quorum, so writes stop by design)" } else { "" };
         format!(
             "<tr><td class=\"n\">{:.1} s</td><td class=\"w\">{}</td><td>{}</td><td class=\"n\">{}</td><td{class}>{}{by_design}</td>\
              <td class=\"w\">{}</td>{gaps}<td class=\"n\">{}</td></tr>\n",
@@ -165,7 +165,7 @@ fn kinds(report: &Report<'_>) -> String {
 fn repeat(report: &Report<'_>) -> String {
     let limits = report.evidence.limits;
     format!(
-        "<h2>The same again</h2>\n<p class=\"note\">The seed decides which fault comes when, for how long, and which host is hit among those that may be. \
+        "<h2>Repeat this run</h2>\n<p class=\"note\">The seed decides which fault comes when, for how long, and which host is hit among those that may be. \
          Who leads at that moment is up to the cluster.</p>\n<pre>{}</pre>\n\
          <footer>Limits of this run: a write gap of {}, an outage of a probe of {}.</footer>\n",
         escape(report.repeat),

@@ -1,4 +1,4 @@
-//! The JUnit file: one test case for each promise, and one for each probe.
+//! The JUnit report: one test case per oracle and per probe.
 
 use super::{Report, escape, shown, verdict};
 use crate::chaos::oracles::evidence::Injected;

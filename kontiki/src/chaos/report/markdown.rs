@@ -1,4 +1,4 @@
-//! The summary in Markdown, as CI systems show it beside a run.
+//! The Markdown summary, for CI systems.
 
 use super::{Report, gaps, verdict};
 

@@ -1,4 +1,4 @@
-//! The page's style sheet: one file with everything in it, legible in light and in dark.
+//! The HTML report's style sheet, for light and dark themes.
 
 /// All of it.
 pub(super) const SHEET: &str = r#"

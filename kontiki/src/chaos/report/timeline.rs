@@ -1,4 +1,4 @@
-//! Faults over who leads, over what writers, watches and probes saw: one picture of the whole run.
+//! The timeline chart: faults, leaders, and what writers, watches and probes observed.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -112,7 +112,7 @@ fn leaders(lanes: &mut Chart, evidence: &Evidence, scale: Scale) {
                     lanes.text(((from + to) / 2.0, y + 13.0), "middle", "onbar", &short);
                 }
             }
-            None => lanes.bar((from, y + 7.0, to - from, 4.0), "var(--bad)", "no master says that it leads"),
+            None => lanes.bar((from, y + 7.0, to - from, 4.0), "var(--bad)", "no master reports being the leader"),
         }
     }
     lanes.height = y + 18.0 + PAD;

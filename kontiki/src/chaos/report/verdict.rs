@@ -1,4 +1,4 @@
-//! The verdict in a line, after a line for each broken promise.
+//! The verdict line, preceded by a line for each violation.
 
 use super::{Report, shown, thousands};
 use crate::chaos::oracles::{faults_took_effect, watches};

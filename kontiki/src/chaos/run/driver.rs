@@ -1,4 +1,4 @@
-//! Injects a schedule round by round: one fault, or two at once; all of a round is healed before the next.
+//! Injects a schedule in rounds of one or two faults. Each round is healed before the next.
 
 use std::{
     cell::RefCell,
@@ -140,7 +140,7 @@ impl Driver<'_> {
         };
         tokio::select! {
             chosen = timeout(VICTIM_PATIENCE, choice) => {
-                let none = || format!("there is nobody whom {} could hit: {}", fault.name, fault.about);
+                let none = || format!("there is no victim for {}: {}", fault.name, fault.about);
                 chosen.map(Some).with_context(none)
             }
             () = self.stop.cancelled() => Ok(None),
@@ -234,7 +234,7 @@ impl Driver<'_> {
             }
         };
         let found = timeout(UNSEAT_PATIENCE, another).await;
-        found.map(Some).map_err(|_| anyhow::anyhow!("{leader} is still the last one that led"))
+        found.map(Some).map_err(|_| anyhow::anyhow!("{leader} is still the most recent leader"))
     }
 
     fn keep(&self, started: Vec<Child>) {
@@ -263,7 +263,7 @@ fn outcome(proof: &Result<String, String>, recovery: Option<Duration>) -> String
         Err(why) => format!("DID NOT BITE: {why}"),
     };
     match recovery {
-        Some(took) => format!("{proof}; whole again {:.2} s after healing", took.as_secs_f64()),
-        None => format!("{proof}; NOT WHOLE AGAIN within {} s of healing", RECOVERY_PATIENCE.as_secs()),
+        Some(took) => format!("{proof}; recovered {:.2} s after healing", took.as_secs_f64()),
+        None => format!("{proof}; NOT RECOVERED within {} s of healing", RECOVERY_PATIENCE.as_secs()),
     }
 }

@@ -1,4 +1,4 @@
-//! One fault by hand: it stays until it is healed.
+//! Manual faults, which last until `kontiki chaos heal`.
 
 use std::{path::Path, time::Duration};
 
@@ -47,7 +47,7 @@ pub(crate) async fn pause(args: &VictimArgs, say: &mut dyn FnMut(&str)) -> Resul
     let running = process::of(&victim.cluster, &victim.host.name, victim.role)?;
     record::add(&victim.cluster, &[Undo::Continue(running)])?;
     process::signal(&running, Signal::SIGSTOP).await?;
-    victim.tell("stands still", "let it go on", say).await;
+    victim.tell("is paused", "resume it", say).await;
     Ok(())
 }
 
@@ -56,7 +56,7 @@ pub(crate) async fn cut(args: &VictimArgs, say: &mut dyn FnMut(&str)) -> Result<
     let victim = Victim::find(args).await?;
     record::add(&victim.cluster, &[Undo::PlugIn(victim.host.name.clone())])?;
     link::set(&victim.cluster, &victim.host.name, false)?;
-    victim.tell("is cut off", "plug it in", say).await;
+    victim.tell("is cut off", "reconnect it", say).await;
     Ok(())
 }
 
@@ -65,7 +65,7 @@ pub(crate) async fn heal(dir: &Path, say: &mut dyn FnMut(&str)) -> Result<()> {
     let cluster = cluster(dir)?;
     let held = record::hold_patiently(&cluster)?;
     let Some(_held) = held else {
-        bail!("a run of `kontiki chaos` is under way: it heals by itself; end it with Ctrl-C");
+        bail!("a `kontiki chaos` run is in progress and heals its own faults; stop it with Ctrl-C");
     };
     let (undone, _) = record::heal(&cluster)?;
     if undone.is_empty() {
@@ -91,7 +91,7 @@ impl Victim {
     async fn find(args: &VictimArgs) -> Result<Self> {
         let cluster = cluster(&args.folder.dir)?;
         let Some(held) = record::hold_patiently(&cluster)? else {
-            bail!("another `kontiki chaos` is at work on this cluster: wait until it ends");
+            bail!("another `kontiki chaos` is running on this cluster: wait until it finishes");
         };
         let observer = Observer::start(&cluster, &Access::load(&cluster.dir.join("etcd"))?);
         let leader = until(async || observer.leader()).await;
@@ -101,7 +101,7 @@ impl Victim {
                 let (leader, _) = leader.as_ref().context("no master leads: `kontiki status` shows more")?;
                 let runs = |host: &&Host| process::of(&cluster, &host.name, "server").is_ok();
                 let mut followers = cluster.masters().filter(|host| host.name != *leader).filter(runs);
-                followers.next().context("there is no follower that runs")?.name.clone()
+                followers.next().context("there is no running follower")?.name.clone()
             }
             host => host.to_owned(),
         };
@@ -130,7 +130,7 @@ impl Victim {
                     Some((other, term)) => {
                         say(&format!("{other} leads term {term} after {:.2} s.", began.elapsed().as_secs_f64()));
                     }
-                    None => say(&format!("Nobody else leads after {} s.", PATIENCE.as_secs())),
+                    None => say(&format!("No other master leads after {} s.", PATIENCE.as_secs())),
                 }
             }
             _ => say(&format!("{} of {name} {what}.", self.role)),

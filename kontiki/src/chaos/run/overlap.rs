@@ -1,4 +1,4 @@
-//! Which two faults may be under way at once (`--at-once 2`), and what that takes from the cluster.
+//! Decides which two faults may overlap (`--at-once 2`), and whether they leave a quorum.
 //!
 //! Each fault of a pair has to be possible, to show by itself that it bit, and to be healed by itself: so the two are of
 //! different kinds and hit different hosts. Two masters may be hit of three. Nothing is promised of writes then, and nothing is

@@ -1,4 +1,4 @@
-//! What a run is asked to do, checked before anything is looked at: every complaint names its fix.
+//! The options of a run, validated before the cluster is contacted. Every error names its fix.
 
 use std::time::Duration;
 
@@ -131,7 +131,7 @@ fn check_victim(victim: &str, faults: &[&'static Fault], cluster: Option<&Cluste
     if ["leader", "follower"].contains(&victim) || masters.contains(&victim) {
         return Ok(());
     }
-    Err(Usage(format!("--victim {victim:?} is no master: name leader, follower, or one of {}", masters.join(", "))))
+    Err(Usage(format!("--victim {victim:?} is not a master: name leader, follower, or one of {}", masters.join(", "))))
 }
 
 /// The hosts of a cluster.
@@ -160,7 +160,7 @@ fn fits(cluster: &Cluster, probes: &[Probe]) -> Result<(), Usage> {
         if let Some(host) = probe.unknown_host(cluster) {
             let known: Vec<&str> = cluster.hosts.iter().map(|host| host.name.as_str()).collect();
             return Err(Usage(format!(
-                "the probe {} looks from {host}: the hosts are {}",
+                "the probe {} runs from {host}: the hosts are {}",
                 probe.name,
                 known.join(", ")
             )));

@@ -1,4 +1,4 @@
-//! What must be so before the first fault: every complaint names its fix, and nothing was injected yet.
+//! Preflight checks before the first fault. Every error names its fix.
 
 use std::{collections::BTreeSet, fs::OpenOptions, path::PathBuf, time::Duration};
 
@@ -46,7 +46,7 @@ pub(crate) fn writable<'a>(files: impl Iterator<Item = &'a PathBuf>) -> Result<(
 /// Takes hold of the cluster and heals what a killed run left.
 pub(crate) fn take(cluster: &Cluster, say: &mut dyn FnMut(&str)) -> Result<record::Hold> {
     let Some(held) = record::hold_patiently(cluster)? else {
-        bail!("another `kontiki chaos` is at work on this cluster: wait until it ends");
+        bail!("another `kontiki chaos` is running on this cluster: wait until it finishes");
     };
     // The processes that this starts are this machine's from now on, as those of `kontiki up` are.
     for undone in record::heal(cluster)?.0 {
@@ -64,7 +64,7 @@ pub(crate) async fn healthy(cluster: &Cluster, observer: &Observer, kube: &kube:
     };
     why.map_err(|why| {
         why.context(
-            "the cluster is not healthy, so nothing was injected: `kontiki up` starts what does not run, \
+            "the cluster is not healthy, so nothing was injected: `kontiki up` restarts stopped processes, \
              `kontiki status` shows more",
         )
     })

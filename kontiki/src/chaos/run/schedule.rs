@@ -1,7 +1,7 @@
-//! What is injected when: drawn from a seed before the run begins, so that the same seed is the same schedule.
+//! The fault schedule, generated from a seed before the run starts.
 //!
-//! Faults come one after the other, or two at once, with quiet before each. They are dealt like cards: each is drawn once before
-//! any is drawn again. Which host is hit is decided when the time comes (only then is it known who leads), by a number drawn here.
+//! Faults run singly or in pairs, each after a pause. Every fault is drawn once before any is repeated. The victim is
+//! chosen at injection time, when the leader is known, using a number drawn here.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! Backups that a master makes by itself: every so often, the newest few are kept.
+//! Scheduled snapshots, with a retention count.
 //!
-//! Each master saves what it has, with no quorum needed, so that the newest backup of any master is never older than the
-//! interval. The interval goes on from the newest backup there is: a master that starts over and over would otherwise put its
-//! last minutes in the place of days. A backup that fails is told and tried again at the next turn; the older ones stay.
+//! Each master saves its own state, without needing a quorum. The interval is measured from the newest existing
+//! snapshot, so that a crash-looping master does not replace days of snapshots with minutes. A failure is logged and
+//! retried at the next interval, and older snapshots are kept.
 
 use std::{
     fs, io,
@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::files;
 
-/// Backups are called after their time, in UTC; other files of the folder are somebody else's.
+/// Backups are called after their time, in UTC; other files of the directory are somebody else's.
 const NAME: &str = "%Y-%m-%dT%H-%M-%SZ.snapshot";
 /// Until there is something to save, it is looked for this often.
 const SOON: Duration = Duration::from_secs(1);
@@ -49,12 +49,14 @@ pub(crate) async fn run(store: Store, schedule: Schedule, stop: CancellationToke
         let (store, schedule) = (store.clone(), schedule.clone());
         match tokio::task::spawn_blocking(move || save(&store, &schedule)).await? {
             Ok(file) => tracing::info!(file = %file.display(), "saved a backup"),
-            Err(error) => tracing::error!(error = format!("{error:#}"), "a backup failed; the next turn tries again"),
+            Err(error) => {
+                tracing::error!(error = format!("{error:#}"), "a backup failed; retrying at the next interval")
+            }
         }
     }
 }
 
-/// How long the newest backup is still new enough. Where the folder cannot be read, the first turn says so.
+/// How long the newest backup is still new enough. Where the directory cannot be read, the first turn says so.
 fn due_in(schedule: &Schedule, now: Timestamp) -> Duration {
     let backups = newest_first(&schedule.dir, now).unwrap_or_default();
     let newest = backups.first().filter(|newest| newest.made <= now);
@@ -71,14 +73,14 @@ fn save(store: &Store, schedule: &Schedule) -> Result<PathBuf> {
 fn rotate(schedule: &Schedule, now: Timestamp, mut write: impl FnMut(&Path) -> io::Result<()>) -> Result<PathBuf> {
     let Schedule { dir, keep, every } = schedule;
     if let Err(error) = remove_unfinished(dir) {
-        tracing::warn!(error = format!("{error:#}"), "what is left of an unfinished backup stays");
+        tracing::warn!(error = format!("{error:#}"), "cannot remove an unfinished backup");
     }
     let file = dir.join(now.strftime(NAME).to_string());
     let mut written = write(&file);
     if written.as_ref().is_err_and(is_full)
         && let Some(spare) = take_least_needed(&mut newest_first(dir, now)?, *every)
     {
-        tracing::warn!(file = %spare.display(), "no room for a backup: an old one is removed");
+        tracing::warn!(file = %spare.display(), "no disk space for a backup: removing an old one");
         remove(&spare)?;
         written = write(&file);
     }

@@ -1,4 +1,4 @@
-//! Watches of keys, by etcd's Watch service.
+//! Watches keys through etcd's Watch service.
 
 use anyhow::{Context as _, Result, bail};
 use parking_lot::Mutex;

@@ -1,4 +1,4 @@
-//! Watches of objects, by `?watch=true` of the Kubernetes API.
+//! Watches objects through the Kubernetes API.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -69,7 +69,7 @@ struct Line<'a> {
 
 /// An event; nothing for a bookmark.
 fn read(line: &[u8]) -> Result<Option<Event>, String> {
-    let damaged = |_| format!("a line that is no event: {}", String::from_utf8_lossy(line));
+    let damaged = |_| format!("a line that is not an event: {}", String::from_utf8_lossy(line));
     let line: Line<'_> = serde_json::from_slice(line).map_err(damaged)?;
     match line.r#type {
         "BOOKMARK" => Ok(None),
