@@ -1,7 +1,7 @@
-//! Builds the two static programs that the agent carries: the shim and the demo image's program.
+//! Builds the two static programs that are embedded in the agent: the shim and the demo image's server.
 //!
-//! They are packages of their own with their own lock files, since they want another target feature (a static C
-//! library) and another profile than the workspace, and Cargo has no stable way to say that in one build.
+//! They are separate packages with their own lock files, because they need a static C library and another profile than
+//! the workspace, which stable Cargo cannot express in one build.
 
 use std::{
     env,

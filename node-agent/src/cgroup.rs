@@ -1,9 +1,8 @@
-//! Control groups of pods and containers.
+//! Cgroups of pods and containers.
 //!
-//! One tree, `<root>/kubepods[/burstable|/besteffort]/pod<uid>/<container>`, the same below every hierarchy of the node.
-//! On cgroup v2 that is one hierarchy. On v1 the limits are set in the old hierarchies, and where a v2 mount stands
-//! beside them (hybrid) its tree is used to kill a group at once. Groups hold no state of ours: what is asked for is
-//! written down, and removal takes away whatever is found.
+//! Every hierarchy has the same tree, `<root>/kubepods[/burstable|/besteffort]/pod<uid>/<container>`. Cgroup v2 has one
+//! hierarchy. On v1, limits are set in the legacy hierarchies, and a hybrid v2 mount is used to kill a whole cgroup.
+//! The agent keeps no state in cgroups: it writes the desired values, and removes whatever it finds.
 
 mod cpu;
 mod cpuset;
@@ -27,9 +26,9 @@ use mounts::Mounts;
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(20);
 const REMOVE_RETRY: Duration = Duration::from_millis(10);
 
-/// A control group could not be made, changed or removed.
+/// A cgroup could not be made, changed or removed.
 #[derive(Debug, thiserror::Error)]
-#[error("control group {}: {source}", path.display())]
+#[error("cgroup {}: {source}", path.display())]
 pub struct Error {
     /// The file or directory.
     pub path: PathBuf,
@@ -55,7 +54,7 @@ enum Version {
 /// A file of a group and what to write into it.
 type Setting = (&'static str, String);
 
-/// The control groups of one agent.
+/// The cgroups of one agent.
 #[derive(Debug, Clone)]
 pub struct Cgroups {
     mounts: Mounts,
@@ -66,7 +65,7 @@ pub struct Cgroups {
 /// What a new process must do, or have done to it, to become a member of a group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Placement {
-    /// Folder of a v2 group it can be born in.
+    /// Directory of a v2 group it can be born in.
     pub(crate) cgroup2: Option<PathBuf>,
     /// Files that take its process id.
     pub(crate) procs: Vec<PathBuf>,
@@ -81,7 +80,7 @@ impl Cgroups {
         let plain = relative.components().all(|part| matches!(part, std::path::Component::Normal(_)));
         if !plain {
             let wrong =
-                io::Error::new(io::ErrorKind::InvalidInput, "the root group must be a relative path without \"..\"");
+                io::Error::new(io::ErrorKind::InvalidInput, "the root cgroup must be a relative path without \"..\"");
             return Err(Error { path: relative.to_owned(), source: wrong });
         }
         let mounts = Mounts::read().map_err(Error::at("/proc/self/mountinfo"))?;
@@ -339,7 +338,7 @@ fn each_group(folder: &Path, action: &mut dyn FnMut(&Path) -> io::Result<()>) ->
     action(folder)
 }
 
-/// Only folders can be removed from a control group file system; the files in them are not ours.
+/// Only directories can be removed from a cgroup file system; the files in them are not ours.
 fn remove_tree(folder: &Path) -> io::Result<()> {
     let gone = |result: io::Result<()>| match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

@@ -1,4 +1,4 @@
-//! What the agent is told at its start. Everything is passed in; the agent reads no environment and no default paths.
+//! The agent's configuration. Everything is passed in: the agent reads no environment variables or default paths.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -21,7 +21,7 @@ pub struct Config {
     pub run_dir: PathBuf,
     /// Container logs stand in `<log_dir>/pods`.
     pub log_dir: PathBuf,
-    /// Archives in this folder are imported at start.
+    /// Archives in this directory are imported at start.
     pub images_dir: PathBuf,
     /// Registries (`host[:port]`) that are asked over plain HTTP.
     pub insecure_registries: Vec<String>,
@@ -53,7 +53,7 @@ pub struct ServerTls {
 }
 
 impl Config {
-    /// The folder of one pod's volumes and files.
+    /// The directory of one pod's volumes and files.
     pub(crate) fn pod_dir(&self, uid: &str) -> PathBuf {
         self.pods_dir().join(uid)
     }
@@ -62,7 +62,7 @@ impl Config {
         self.dir.join("pods")
     }
 
-    /// The folder of one pod's logs.
+    /// The directory of one pod's logs.
     pub(crate) fn pod_log_dir(&self, namespace: &str, name: &str, uid: &str) -> PathBuf {
         self.log_dir.join("pods").join(format!("{namespace}_{name}_{uid}"))
     }

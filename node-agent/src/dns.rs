@@ -1,8 +1,7 @@
-//! Cluster DNS: every agent answers the pods of its own node.
+//! Cluster DNS: each agent serves the pods on its node.
 //!
-//! The Service `kube-system/kube-dns` leads to the agent of the node on which a question is asked, so names need neither a pod nor
-//! another node. Names of the cluster's domain are read from Services and their slices; all others are passed on, byte for byte,
-//! to the resolvers that the node itself uses.
+//! The Service `kube-system/kube-dns` routes to the local agent, so DNS needs no pod and no other node. Cluster names
+//! are resolved from Services and EndpointSlices. Other queries are forwarded unchanged to the node's resolvers.
 
 mod upstream;
 mod zone;
@@ -139,7 +138,7 @@ async fn answer_datagrams(resolver: &Arc<Resolver>, socket: Arc<UdpSocket>, is_n
             Ok(received) => received,
             // As a rule it is about an answer sent before, whose client is gone.
             Err(error) => {
-                tracing::debug!(%error, "no question could be read");
+                tracing::debug!(%error, "cannot receive a DNS query");
                 tokio::task::yield_now().await;
                 continue;
             }
@@ -152,7 +151,7 @@ async fn answer_datagrams(resolver: &Arc<Resolver>, socket: Arc<UdpSocket>, is_n
             Begun::Answer(answer) => send(&socket, client, &answer, question).await,
             Begun::Ask(asked) => {
                 let Ok(permit) = waiting.clone().try_acquire_owned() else {
-                    tracing::debug!(%client, "too many names are being asked for; one question was dropped");
+                    tracing::debug!(%client, "too many DNS queries in flight; dropped one");
                     continue;
                 };
                 let (resolver, socket, question) = (resolver.clone(), socket.clone(), question.to_vec());
@@ -178,10 +177,10 @@ async fn send(socket: &UdpSocket, client: SocketAddr, answer: &Answer, question:
     match bytes {
         Ok(bytes) => {
             if let Err(error) = socket.send_to(&bytes, client).await {
-                tracing::debug!(%error, %client, "a name's answer did not reach its client");
+                tracing::debug!(%error, %client, "cannot send a DNS response");
             }
         }
-        Err(error) => tracing::warn!(%error, "a name's answer cannot be written"),
+        Err(error) => tracing::warn!(%error, "cannot encode a DNS response"),
     }
 }
 
@@ -222,7 +221,7 @@ async fn answer_connection(resolver: &Resolver, mut stream: TcpStream) {
         }
     };
     if let Err(error) = serve.await {
-        tracing::debug!(%error, "a connection with questions for names ended");
+        tracing::debug!(%error, "a DNS connection closed");
     }
 }
 
@@ -325,7 +324,7 @@ impl Resolver {
             }
         };
         if let Err(error) = result {
-            tracing::debug!(%error, "nobody answers for a name");
+            tracing::debug!(%error, "no upstream DNS server responds");
             answer.metadata.response_code = ResponseCode::ServFail;
         }
         Answer::Own(answer)

@@ -1,4 +1,4 @@
-//! Small file operations that several modules need: whole-file replacement that a reader never sees half done.
+//! File helpers, such as atomic replacement.
 
 use std::ffi::CString;
 use std::io::{Read, Seek, SeekFrom, Write};

@@ -1,12 +1,12 @@
-//! Images: names, the store on disk, and the ways into it.
+//! Images: references, the on-disk store, pulls and imports.
 //!
-//! An image is known by its reference (`docker.io/library/nginx:1.27`) and identified by the digest of its
-//! configuration. [`Images`] promises that an image it hands out is complete, verified and unpacked, and stays so
-//! until [`Images::collect`] is called without it: after a crash everything half-written is gone and everything
-//! announced is there. It does not mount anything; the runtime stacks [`Image::layers`] itself.
+//! An image is named by its reference (`docker.io/library/nginx:1.27`) and identified by its config digest. An image
+//! returned by [`Images`] is complete, verified and unpacked, and stays so until [`Images::collect`] is called without
+//! it. After a crash, partial images are removed and completed ones remain. Nothing is mounted here: the runtime stacks
+//! [`Image::layers`] itself.
 //!
-//! Ways in: the built-in demo image, archives in a directory (`docker save` or OCI layout; plain, gzip or zstd), and
-//! registries. Layers are unpacked while they are verified and then not kept in packed form.
+//! Images come from the built-in demo image, archives in a directory (`docker save` or OCI layout; plain, gzip or
+//! zstd), and registries. Layers are verified while they are unpacked, and the compressed form is not kept.
 
 mod archive;
 mod attributes;
@@ -66,7 +66,7 @@ pub struct Image {
     pub size: u64,
     /// How its author meant it to run.
     pub config: ImageConfig,
-    /// Folders of its unpacked layers, lowest first.
+    /// Directories of its unpacked layers, lowest first.
     pub layers: Vec<PathBuf>,
 }
 
@@ -121,9 +121,9 @@ impl std::fmt::Debug for Credential {
 /// Where images are kept and come from.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The store's folder.
+    /// The store's directory.
     pub dir: PathBuf,
-    /// A folder with archives to import.
+    /// A directory with archives to import.
     pub archives: Option<PathBuf>,
     /// Registries (`host[:port]`) that are asked over plain HTTP. Registries on this node always are.
     pub insecure_registries: Vec<String>,

@@ -1,4 +1,4 @@
-//! Removes images that no pod of this node uses: all when the disk is nearly full, else those that lost their tag.
+//! Image garbage collection: removes untagged unused images, and all unused ones when the disk is nearly full.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -1,11 +1,10 @@
 //! The node agent: kubelet, container runtime, pod network, service proxy.
 //!
-//! [`run`] is one agent: it registers a Node, keeps its Lease, follows the pods that are bound to it and makes the
-//! machine match them; [`clean_up`] takes everything of it off the machine. `pod/plan.rs` decides, [`runtime`] obeys.
+//! [`run`] registers a Node, renews its Lease, and runs the pods that are bound to it. [`clean_up`] removes everything
+//! that the agent created on the machine. `pod/plan.rs` decides, and [`runtime`] executes.
 //!
-//! Promises: pods outlive the agent, and the next one adopts them; a node says Ready only after it has run a container;
-//! an image or a volume that is missing is said in an Event, never hidden. Absent so far: volumes that need a
-//! driver.
+//! Pods outlive the agent, and the next agent adopts them. A node is Ready only after it has run a container. A missing
+//! image or volume is reported in an Event. Volumes that need a driver are not supported.
 
 mod api_errors;
 pub mod cgroup;

@@ -1,9 +1,9 @@
 //! The pod network: a network namespace per pod, a routed veth pair, an address of the node's pod CIDRs, and direct
 //! routes to the pods of the other nodes.
 //!
-//! Everything is idempotent and derived from the pod uid, so a restarted agent finds what it made, and what belongs to
-//! no pod is removed by [`PodNetwork::retain`]. Masquerading, host ports and the check of source addresses are in
-//! the module `firewall`. Deliberately absent: bridges and tunnels; nodes must reach each other on one link.
+//! Everything is idempotent and derived from the pod UID, so a restarted agent finds its earlier work.
+//! [`PodNetwork::retain`] removes what belongs to no pod. Masquerading, host ports and source address checks are in
+//! `firewall`. There are no bridges or tunnels, so nodes must share a link.
 
 pub(crate) mod address_pool;
 pub mod cidr;

@@ -1,5 +1,4 @@
-//! The Node object: registered at start, its status patched when something of it changes, and every five minutes so
-//! that its age shows that someone looks.
+//! Registers the Node, and patches its status on every change and every five minutes.
 
 mod system;
 

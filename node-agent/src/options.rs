@@ -19,16 +19,16 @@ pub struct Options {
     /// Sysctls beyond the safe set that pods may set; names, or prefixes that end in `*`
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub allowed_unsafe_sysctls: Vec<String>,
-    /// Where images come from.
+    /// Images and registries.
     #[command(flatten)]
     pub images: ImageOptions,
-    /// How pods reach and name other hosts.
+    /// Pod DNS and egress.
     #[command(flatten)]
     pub network: NetworkOptions,
-    /// What the node keeps for itself.
+    /// Reserved resources, eviction and log rotation.
     #[command(flatten)]
     pub protection: ProtectionOptions,
-    /// How containers are confined.
+    /// Container isolation.
     #[command(flatten)]
     pub security: SecurityOptions,
     /// Verifies the client certificates of the kubelet API in place of [`crate::ServerTls::client_ca`], for an owner that rotates CAs

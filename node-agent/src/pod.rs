@@ -1,4 +1,4 @@
-//! Pods on this node: one task per pod that compares what should be with what is.
+//! Pods on this node: one worker task per pod reconciles the desired and the actual state.
 //!
 //! ```text
 //! changes   ─┐                       ┌─ plan     what to do (pure)
@@ -6,9 +6,8 @@
 //! probes   ──┘                       └─ executes: network, volumes, images, runtime, API
 //! ```
 //!
-//! Everything is level-triggered: a worker looks at the whole pod and the whole sandbox each time it is woken, so a
-//! missed event or a restart of the agent changes nothing. What a worker remembers between rounds (back-offs, signals
-//! sent) may be lost without harm.
+//! Workers are level-triggered: each wake-up examines the whole pod and sandbox, so a missed event or an agent restart
+//! is harmless. A worker's in-memory state (back-offs, signals sent) can be lost safely.
 
 pub(crate) mod admission;
 pub(crate) mod context;

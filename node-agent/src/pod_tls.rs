@@ -1,4 +1,4 @@
-//! TLS to pods, whose certificates nobody here vouches for: probes and proxied requests take any, as Kubernetes' do.
+//! TLS to pods for probes and proxying. As in Kubernetes, the certificate is not verified.
 
 use std::io;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! The node protects itself: reserved resources, pressure conditions, eviction, log rotation.
+//! Node protection: reserved resources, pressure conditions, eviction and log rotation.
 //!
 //! [`run`] is several independent loops, so that a slow disk scan never delays an eviction for memory.
 

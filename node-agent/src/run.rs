@@ -1,4 +1,4 @@
-//! The agent as a whole: what is opened in which order, which tasks there are, and how they end.
+//! The agent's start-up order, tasks and shutdown.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ pub enum RunError {
     #[error("cannot prepare the pod network")]
     Network(#[from] NetworkError),
     /// Names cannot be answered.
-    #[error("cannot open the sockets for names")]
+    #[error("cannot open the cluster DNS sockets")]
     Names(#[source] std::io::Error),
     /// What Services need cannot be taken out of the packet filter.
     #[error("cannot remove the services from the packet filter")]
@@ -62,7 +62,7 @@ pub enum RunError {
         source: std::io::Error,
     },
     /// A task of the agent has ended by itself.
-    #[error("the agent's task {0:?} has ended by itself")]
+    #[error("the agent's task {0:?} stopped unexpectedly")]
     TaskEnded(&'static str),
 }
 

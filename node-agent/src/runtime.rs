@@ -1,12 +1,12 @@
 //! The container runtime: pods as sets of namespaces, containers as processes in them.
 //!
-//! One small static program per pod, the shim, is the parent of the pod's containers, writes their logs and records
-//! how they end; so an agent may stop, crash or be upgraded, and pods do not notice. [`Runtime`] decides how a container
-//! is set up and keeps the states; it does not know the API, pull images, make networks or restart anything.
+//! A small static shim per pod is the parent of its containers, writes their logs and records their exit status. Pods
+//! therefore survive a stop, crash or upgrade of the agent. [`Runtime`] configures containers and tracks their state.
+//! It does not use the API, pull images, create networks or restart containers.
 //!
-//! On disk: `<run_dir>/pods/<uid>/` with the pod's record, its socket and one folder per container, gone after a reboot
-//! or in doubt then; `<state_dir>/containers/<id>/` with what a container wrote. What is found in the second without
-//! the first is removed at start.
+//! `<run_dir>/pods/<uid>/` holds the pod's record, its socket and one directory per container, and is not valid after a
+//! reboot. `<state_dir>/containers/<id>/` holds a container's writable layer, and is removed at start-up if it has no
+//! entry in the former.
 
 pub(crate) mod apparmor;
 mod capabilities;
@@ -176,7 +176,7 @@ impl Runtime {
     async fn kill(&self, pod: &Pod, id: &str) -> Result<Exit, Error> {
         self.send(pod, id, SIGKILL).await?;
         self.inner.cgroups.kill(&pod.group.join(id))?;
-        let still = || Error::Invalid(format!("container {id} does not end although it was killed"));
+        let still = || Error::Invalid(format!("container {id} did not exit after SIGKILL"));
         ended(pod, id, KILL_TIMEOUT).await?.ok_or_else(still)
     }
 

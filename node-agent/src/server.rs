@@ -1,7 +1,7 @@
-//! The kubelet API on port 10250: logs, pods, health, a few metrics and what [`crate::streaming`] adds, over mutual TLS.
+//! The kubelet API on port 10250, over mutual TLS: logs, pods, health, metrics and [`crate::streaming`].
 //!
-//! Who calls is known by certificate only. Masters and cluster administrators may do everything; anyone else needs
-//! `nodes/proxy` in the API's eyes.
+//! Callers are authenticated by certificate only. Masters and cluster administrators have full access; others need the
+//! permission `nodes/proxy`.
 
 mod authorization;
 mod container_logs;
@@ -176,7 +176,7 @@ async fn requests(
     };
     let result = tokio::select! {
         result = connection.as_mut() => result,
-        true = silence => Err("no request in time".into()),
+        true = silence => Err("timed out waiting for the first request".into()),
         () = shutdown.cancelled() => {
             connection.as_mut().graceful_shutdown();
             connection.await

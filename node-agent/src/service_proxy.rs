@@ -1,13 +1,12 @@
-//! The service proxy: what Services promise, in the packet filter of this node's network namespace.
+//! The service proxy: implements Services with nftables, in place of kube-proxy.
 //!
-//! A connection to an address and port of a Service goes to one of its endpoints, be it from a pod of this node, from the
-//! node itself or, at node ports and external addresses, from elsewhere; where nobody is ready it is refused at once.
-//! All of it stands in one table of nf_tables of the agent's own, and each change is one transaction of a few elements:
-//! no connection sees a half of it, and none that is established is touched, not by a restart of the agent either.
+//! A connection to a Service is translated to one of its endpoints, whether it comes from a local pod, the node, or
+//! (for node ports and external IPs) elsewhere. Without a ready endpoint it is refused immediately. The agent owns one
+//! nftables table, and each update is one atomic transaction of a few elements. Established connections survive updates
+//! and agent restarts.
 //!
-//! Deliberately absent: Services of IPv6, as long as pods have no such addresses; node ports at loopback addresses;
-//! `loadBalancerSourceRanges`; and choices by zone. The node itself needs some route to a Service's address, as every
-//! node with a default route has.
+//! IPv6 Services, node ports on loopback addresses, `loadBalancerSourceRanges` and topology-aware routing are not
+//! supported. The node needs some route to a Service's address; a default route is enough.
 
 mod claims;
 mod frontends;
@@ -300,7 +299,7 @@ fn is_stale(flow: &Flow, changed: &Datagrams) -> bool {
 struct Kernel {
     table: String,
     socket: Option<Socket>,
-    /// `None`: nobody knows, and all of it is made anew.
+    /// `None`: nobody knows, and all of it is made again.
     present: Option<Ruleset>,
     datagrams: Datagrams,
 }
@@ -338,13 +337,13 @@ impl Filter for Kernel {
                 self.socket = Some(socket);
                 self.datagrams = datagrams;
             }
-            Err(error) => tracing::warn!(%error, "flows to endpoints that are gone cannot be ended"),
+            Err(error) => tracing::warn!(%error, "cannot delete the conntrack entries of removed endpoints"),
         }
         Ok(())
     }
 }
 
-/// One transaction, if anything is to be done; whether that made the table anew.
+/// One transaction, if anything is to be done; whether that made the table again.
 fn program(
     socket: &mut Socket,
     table: &str,

@@ -1,4 +1,4 @@
-//! Streams into containers: exec, attach and port-forward, as kubectl of any age and other clients speak them.
+//! Streaming: exec, attach and port-forward, in the protocols of all kubectl versions.
 //!
 //! ```text
 //! request ─> upgrade ─┬─ WebSocket: channels ──────┬─> remote_command ─> exec, attach ─> runtime
@@ -6,8 +6,8 @@
 //!                     └─ SPDY/3.1 in a WebSocket ──┴─> port_forward ─> the pod's network namespace
 //! ```
 //!
-//! Every queue is bounded, so a slow side slows the other one down. A client that goes away hangs up on its program: the
-//! input ends, the output pipes break, a terminal is lost; a program that does not mind lives as long as its container.
+//! Every queue is bounded, so a slow side applies back-pressure. When a client disconnects, its process sees end of
+//! input, broken pipes or a hang-up. A process that ignores that runs until its container stops.
 
 mod exec;
 mod pod_connect;
@@ -115,7 +115,7 @@ impl Streaming {
         let entry = self.pods.by_name(namespace, pod).ok_or_else(no_pod)?;
         let pod_uid = crate::pod::uid(&entry.pod).to_owned();
         let missing =
-            || Refusal(StatusCode::INTERNAL_SERVER_ERROR, format!("pod \"{pod}\" in \"{namespace}\" does not run"));
+            || Refusal(StatusCode::INTERNAL_SERVER_ERROR, format!("pod \"{pod}\" in \"{namespace}\" is not running"));
         let sandbox = self.runtime.pod(&pod_uid).ok_or_else(missing)?;
         Ok(Network { pod_uid, namespace: sandbox.spec.netns })
     }

@@ -1,4 +1,4 @@
-//! The system calls that no safe wrapper offers: the only `unsafe` code of the agent.
+//! System calls that have no safe wrapper. This is the agent's only `unsafe` code.
 
 pub(crate) mod bpf;
 pub(crate) mod clock;

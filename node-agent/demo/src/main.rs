@@ -1,5 +1,5 @@
-//! The demo image's program: a small HTTP server that says which pod answered, and a few helpers that a container
-//! without a shell needs for looking around (`demo cat PATH...`, `demo ls PATH...`, `demo sleep SECONDS`, ...).
+//! The demo image's program: a small HTTP server that reports which pod responded, and a few tools for a container
+//! without a shell (`demo cat PATH...`, `demo ls PATH...`, `demo sleep SECONDS`, ...).
 
 use std::{
     env, fs, hint,

@@ -1,4 +1,4 @@
-//! The time of day, as numbers and as text.
+//! Wall-clock time, as numbers and as text.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -1,4 +1,4 @@
-//! One container, from its start to the record of its end.
+//! One container's lifecycle, from its start to its exit record.
 
 use std::{
     fs,
@@ -55,7 +55,7 @@ pub(crate) struct Container {
 
 /// Where the processes of a container belong.
 pub(crate) struct Placement {
-    /// Folder of a cgroup2 group in which a process is born.
+    /// Directory of a cgroup2 group in which a process is born.
     pub(crate) cgroup2: Option<PathBuf>,
     /// Further `cgroup.procs` files.
     pub(crate) cgroup_procs: Vec<PathBuf>,
@@ -89,7 +89,7 @@ impl Container {
         let plan = Plan::new(setup, users)?;
         let log = LogFile::open(&setup.log_path)
             .map_err(|error| Refusal::create(format!("log file {}: {error}", setup.log_path.display())))?;
-        let io = |error: io::Error| Refusal::create(format!("making a process: {error}"));
+        let io = |error: io::Error| Refusal::create(format!("creating a process: {error}"));
         let (ends, reins, mut streams) = pipes(setup).map_err(|error| io(error.into()))?;
         for end in &ends.stdio {
             own(end, plan.bounds.uid_on_node()).map_err(|error| io(error.into()))?;
@@ -137,7 +137,7 @@ impl Container {
     pub(crate) fn attach(&mut self, pipes: [Option<OwnedFd>; 2]) -> Result<(Option<OwnedFd>, bool), Refusal> {
         let refused = |message: String| Refusal { failure: Failure::Refused, message };
         if !self.runs() {
-            let message = format!("container {} has ended", self.id);
+            let message = format!("container {} has exited", self.id);
             return Err(Refusal { failure: Failure::NotFound, message });
         }
         for (stream, pipe) in self.streams.iter_mut().zip(pipes) {
@@ -175,7 +175,7 @@ impl Container {
     }
 
     pub(crate) fn signal(&self, number: i32) -> Result<(), Refusal> {
-        let gone = || Refusal { failure: Failure::NotFound, message: format!("container {} has ended", self.id) };
+        let gone = || Refusal { failure: Failure::NotFound, message: format!("container {} has exited", self.id) };
         if !self.runs() {
             return Err(gone());
         }
@@ -296,7 +296,7 @@ pub(crate) fn release(
     let mut wait = [PollFd::new(&reins.fault, PollFlags::IN)];
     loop {
         match rustix::event::poll(&mut wait, Some(&START_TIMEOUT)) {
-            Ok(0) => return Err(failed("it hangs before its program is executed")),
+            Ok(0) => return Err(failed("it hangs before exec")),
             Ok(_) => break,
             Err(rustix::io::Errno::INTR) => {}
             Err(error) => return Err(failed(&error.to_string())),
@@ -318,29 +318,30 @@ fn words(fault: Fault, setup: &ContainerSetup) -> Refusal {
     let create = |what: String| Refusal::create(format!("{what}: {}", text(error)));
     let pick = |list: &[String]| list.get(index).cloned().unwrap_or_default();
     match fault.step {
-        Step::Wait => create("waiting for the control groups".to_owned()),
+        Step::Wait => create("waiting for the cgroups".to_owned()),
         Step::AppArmor => create(format!("applying AppArmor profile {:?}", setup.apparmor.as_deref().unwrap_or(""))),
-        Step::Namespaces => create("making namespaces".to_owned()),
+        Step::Namespaces => create("creating namespaces".to_owned()),
         Step::Root => create("preparing the root file system".to_owned()),
         Step::Filesystem => {
             let at = setup.filesystems.get(index).map_or("", |filesystem| &filesystem.target);
             create(format!("mounting {at}"))
         }
-        Step::Device => {
-            create(format!("making device {}", setup.devices.get(index).map_or("links", |device| device.path.as_str())))
-        }
+        Step::Device => create(format!(
+            "creating device {}",
+            setup.devices.get(index).map_or("links", |device| device.path.as_str())
+        )),
         Step::Mask => create(format!("masking {}", pick(&setup.masked_paths))),
         Step::ReadOnly => create(format!("making {} read-only", pick(&setup.read_only_paths))),
         Step::Bind => create(setup.binds.get(index).map_or_else(String::new, |bind| {
             format!("mounting {} at {}", bind.source.display(), bind.target.display())
         })),
         Step::Pivot => create("changing the root file system".to_owned()),
-        Step::Terminal => create("making a terminal".to_owned()),
+        Step::Terminal => create("creating a terminal".to_owned()),
         Step::Streams => create("connecting the standard streams".to_owned()),
         Step::Session => create("taking the terminal".to_owned()),
         Step::Privileges => create("limiting privileges".to_owned()),
         Step::User => create("changing the user".to_owned()),
-        Step::Filter => create("installing the system call filter".to_owned()),
+        Step::Filter => create("installing the seccomp filter".to_owned()),
         Step::WorkingDirectory => {
             Refusal { failure: Failure::Run, message: format!("chdir to cwd ({:?}): {}", setup.cwd, text(error)) }
         }

@@ -1,4 +1,4 @@
-//! A further program in a container that runs: within the container's bounds, with streams that the agent brings.
+//! Exec: runs another process in a running container, with the container's confinement and streams from the agent.
 
 use std::os::fd::{AsFd, OwnedFd};
 
@@ -27,7 +27,7 @@ impl Exec {
         stdio: [OwnedFd; 3],
     ) -> Result<Self, Refusal> {
         let program = container.bounds.program(&setup.args, &setup.env)?;
-        let io = |error: std::io::Error| Refusal::create(format!("making a process: {error}"));
+        let io = |error: std::io::Error| Refusal::create(format!("creating a process: {error}"));
         let uid = container.bounds.uid_on_node();
         match setup.terminal {
             true => rustix::fs::fchown(&stdio[0], Some(rustix::fs::Uid::from_raw(uid)), None),

@@ -1,7 +1,7 @@
-//! The container's side of a start: from the clone to the exec. So too for a further program in a container that runs.
+//! The child's side of starting a container or an exec process, from clone to exec.
 //!
-//! Only system calls on data that [`Plan`] and [`Bounds`] prepared: no allocation, no lock, no formatting. A failure is sent to the shim
-//! as eight bytes, and the shim finds the words.
+//! It only makes system calls on data that [`Plan`] and [`Bounds`] prepared: no allocation, locking or formatting. A
+//! failure is sent to the shim as eight bytes, which the shim turns into a message.
 
 use std::{
     convert::Infallible,
@@ -98,7 +98,7 @@ impl Fault {
 
 /// The descriptors a new process begins with.
 pub(crate) struct Ends {
-    /// Readable when the shim has put the process into its control groups.
+    /// Readable when the shim has put the process into its cgroups.
     pub(crate) go: OwnedFd,
     /// Takes a [`Fault`]; closed by a successful exec.
     pub(crate) fault: OwnedFd,
@@ -145,7 +145,7 @@ fn at(step: Step, index: usize) -> impl Fn(Errno) -> Fault {
     move |errno| Fault { step, index, errno: errno.raw_os_error() }
 }
 
-/// Waits until the shim has put the process into its control groups.
+/// Waits until the shim has put the process into its cgroups.
 fn wait(ends: &Ends) -> Result<(), Fault> {
     let mut byte = [0_u8; 1];
     match rustix::io::read(&ends.go, &mut byte) {

@@ -1,5 +1,5 @@
-//! Container output in the log format of the container runtime interface:
-//! `2026-11-23T04:30:00.123456789Z stdout F the line`, with `P` for a line that is not complete yet.
+//! Writes container output in the CRI log format: `2026-11-23T04:30:00.123456789Z stdout F the line`, with `P` for a
+//! partial line.
 
 use std::{
     fs::{self, File, OpenOptions},

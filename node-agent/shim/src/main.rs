@@ -1,8 +1,8 @@
-//! The shim: the parent of one pod's containers.
+//! The shim: the parent process of one pod's containers.
 //!
-//! It holds the pod's namespaces, starts containers, writes their logs, reaps them and records how they end. It decides
-//! nothing: every policy comes from the agent, which may go and come back while the shim lives. It is one thread and one
-//! static program without a runtime, because there is one per pod. It deliberately knows no pods, images or networks.
+//! It holds the pod's namespaces, starts containers, writes their logs, reaps them and records their exit status. All
+//! policy comes from the agent, which may restart while the shim runs. There is one shim per pod, so it is a
+//! single-threaded static program without an async runtime. It knows nothing of the API, images or networks.
 
 mod clock;
 mod container;
@@ -95,7 +95,7 @@ fn prepare() -> Result<Server, String> {
     rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable).map_err(during("hiding the memory"))?;
     let directory = CString::new(setup.pod_dir.as_os_str().as_bytes()).map_err(during("the pod's directory"))?;
     let pause = setup.shared_pid.then(|| Pause::start(&directory, setup.first_id.unwrap_or(0)));
-    let pause = pause.transpose().map_err(during("making the shared PID namespace"))?;
+    let pause = pause.transpose().map_err(during("creating the shared PID namespace"))?;
     let child_signals = sys::child_signals().map_err(during("signals"))?;
     fs::create_dir_all(setup.pod_dir.join(CONTAINERS)).map_err(during(setup.pod_dir.display()))?;
     let listener = listen(&setup.pod_dir)?;

@@ -1,5 +1,4 @@
-//! A container's root file system: its layers as an overlay that is attached nowhere, so a crash leaves nothing to
-//! unmount.
+//! A container's root file system: a detached overlay mount of its layers, so a crash leaves nothing to unmount.
 
 use std::{
     ffi::CString,
@@ -61,7 +60,7 @@ fn map_in_place(layer: &Path, users: &UserNamespace) -> Result<(), Failed> {
 fn in_scratch_namespace(work: impl FnOnce() -> Result<OwnedFd, Failed>) -> Result<OwnedFd, Failed> {
     let home = rustix::fs::open("/proc/thread-self/ns/mnt", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
     let home = home.map_err(during("opening the mount namespace"))?;
-    sys::unshare(UnshareFlags::NEWNS).map_err(during("making a mount namespace"))?;
+    sys::unshare(UnshareFlags::NEWNS).map_err(during("creating a mount namespace"))?;
     let private = sys::mount_setattr(CWD, c"/", 0, libc::MS_PRIVATE, true).map_err(during("making mounts private"));
     let result = private.and_then(|()| work());
     rustix::thread::move_into_link_name_space(home.as_fd(), Some(LinkNameSpaceType::Mount))

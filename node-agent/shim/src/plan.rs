@@ -1,4 +1,4 @@
-//! Everything a new container needs, made ready before the clone: after it only system calls are allowed.
+//! Prepares everything that a new container needs before the clone, after which only system calls are allowed.
 
 use std::{
     ffi::CString,
@@ -224,7 +224,7 @@ fn settle(root: BorrowedFd<'_>, path: &Path, folder: bool) -> Result<(), Refusal
     if ["/dev", "/proc", "/sys"].iter().any(|made| path.starts_with(made)) {
         return Ok(());
     }
-    let failed = |error| Refusal::create(format!("making {} in the container: {error}", path.display()));
+    let failed = |error| Refusal::create(format!("creating {} in the container: {error}", path.display()));
     root::settle(root, path, folder).map_err(failed)
 }
 

@@ -1,9 +1,8 @@
-//! What the agent and a pod's shim say to each other; compiled into both.
+//! The protocol between the agent and a pod's shim; compiled into both.
 //!
-//! A message is one packet of JSON on a `SOCK_SEQPACKET` socket in the pod's directory. What does not fit a packet (the
-//! specification of a container, with its environment) travels as a sealed memory file beside it. Unknown fields are
-//! ignored, so a field may be added at any time; a new request needs a new [`VERSION`], and the agent must go on
-//! speaking the versions of shims that may still run.
+//! A message is one JSON packet on a `SOCK_SEQPACKET` socket in the pod's directory. Larger data, such as a container's
+//! spec, is passed as a sealed memfd. Unknown fields are ignored, so fields can be added at any time. A new request
+//! needs a new [`VERSION`], and the agent must keep supporting the versions of shims that may still be running.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -24,9 +23,9 @@ pub(crate) const SPEC_MAX: usize = 16 * 1024 * 1024;
 pub(crate) const FILES_MAX: usize = 4;
 /// Name of the socket in the pod's directory.
 pub(crate) const SOCKET: &str = "shim.sock";
-/// Name of the folder with one folder per container in the pod's directory.
+/// Name of the directory with one directory per container in the pod's directory.
 pub(crate) const CONTAINERS: &str = "containers";
-/// Name of the file in a container's folder that says how it ended: an [`ExitRecord`].
+/// Name of the file in a container's directory that says how it ended: an [`ExitRecord`].
 pub(crate) const EXIT_FILE: &str = "exit.json";
 /// Name of the file in the pod's directory that says that the fence has killed the pod.
 pub(crate) const FENCED_FILE: &str = "fenced";
@@ -262,9 +261,9 @@ pub(crate) struct ContainerSetup {
     pub(crate) lower: Vec<PathBuf>,
     /// Where writes go.
     pub(crate) upper: PathBuf,
-    /// The overlay's work folder, on the same file system as `upper`.
+    /// The overlay's work directory, on the same file system as `upper`.
     pub(crate) work: PathBuf,
-    /// An empty folder over which the root file system is mounted, in the container's own mount namespace.
+    /// An empty directory over which the root file system is mounted, in the container's own mount namespace.
     pub(crate) attach_at: PathBuf,
     /// Mount the root file system read-only.
     pub(crate) read_only_root: bool,
@@ -280,7 +279,7 @@ pub(crate) struct ContainerSetup {
     pub(crate) filesystems: Vec<FilesystemSetup>,
     /// Nodes in `/dev`.
     pub(crate) devices: Vec<DeviceSetup>,
-    /// Hidden: files by `/dev/null`, folders by an empty tmpfs. Missing ones are skipped.
+    /// Hidden: files by `/dev/null`, directories by an empty tmpfs. Missing ones are skipped.
     pub(crate) masked_paths: Vec<String>,
     /// Mounted read-only. Missing ones are skipped.
     pub(crate) read_only_paths: Vec<String>,
@@ -296,7 +295,7 @@ pub(crate) struct ContainerSetup {
     pub(crate) private_pid: bool,
     /// Written to `/proc/<pid>/oom_score_adj`, best effort.
     pub(crate) oom_score_adj: Option<i32>,
-    /// Folder of a cgroup2 group in which the process is born.
+    /// Directory of a cgroup2 group in which the process is born.
     pub(crate) cgroup2: Option<PathBuf>,
     /// Further `cgroup.procs` files to write its process id into.
     pub(crate) cgroup_procs: Vec<PathBuf>,
@@ -381,7 +380,7 @@ pub(crate) struct DeviceSetup {
     pub(crate) group: Option<u32>,
 }
 
-/// A file or folder of the node in the container.
+/// A file or directory of the node in the container.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct BindSetup {
     /// Path on the node.

@@ -1,8 +1,8 @@
-//! Paths inside a container's root file system.
+//! Safe path resolution inside a container's root file system.
 //!
-//! The image decides what its symbolic links point to, so no path is ever looked up from the node's root: the kernel
-//! resolves each one inside the container's root, and what was found is then used by descriptor only. [`Target::ensure`]
-//! runs between clone and exec, so it allocates nothing; [`settle`] runs before.
+//! The image controls its symbolic links, so no path is resolved from the node's root. The kernel resolves each one
+//! inside the container's root, and the result is used only by descriptor. [`Target::ensure`] runs between clone and
+//! exec, so it does not allocate; [`settle`] runs earlier.
 
 use std::{
     collections::VecDeque,
@@ -29,14 +29,14 @@ pub(crate) struct Target {
     pub(crate) path: CString,
     /// For each part: the path up to it, its parent, its name.
     steps: Vec<(CString, CString, CString)>,
-    /// Make a folder at the end, not a file.
+    /// Make a directory at the end, not a file.
     folder: bool,
 }
 
 impl Target {
     /// Refuses paths with `..` and paths that no C string can hold.
     pub(crate) fn new(path: &Path, folder: bool) -> std::result::Result<Self, String> {
-        let bad = || format!("{} is no absolute path without \"..\"", path.display());
+        let bad = || format!("{} is not an absolute path without \"..\"", path.display());
         let mut so_far = PathBuf::from("/");
         let mut steps = Vec::new();
         for component in path.components() {
@@ -81,7 +81,7 @@ impl Target {
 /// a `/run` that small images do not have. Nothing else may change the root meanwhile, so before it is the container's.
 pub(crate) fn settle(root: BorrowedFd<'_>, path: &Path, folder: bool) -> Result<()> {
     let mut left: VecDeque<OsString> = parts(path).collect();
-    // Without links, as is the folder that it names.
+    // Without links, as is the directory that it names.
     let mut so_far = PathBuf::from("/");
     let mut links = 0;
     while let Some(part) = left.pop_front() {

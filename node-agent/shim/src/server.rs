@@ -1,4 +1,4 @@
-//! The shim's loop: agents' requests, containers' output, ended processes.
+//! The shim's event loop: agent requests, container output and process exits.
 
 use std::{
     fs::File,
@@ -257,11 +257,11 @@ impl Server {
             Request::Signal { id, signal } => self.find(&id)?.signal(signal)?,
             Request::ReopenLog { id } => {
                 let log = &mut self.find(&id)?.log;
-                log.reopen().map_err(|error| refused(format!("opening the log again: {error}")))?;
+                log.reopen().map_err(|error| refused(format!("reopening the log: {error}")))?;
             }
             Request::Forget { id } => {
                 if self.find(&id)?.runs() {
-                    return Err(refused(format!("container {id} runs")));
+                    return Err(refused(format!("container {id} is running")));
                 }
                 self.containers.retain(|container| container.id != id);
             }
@@ -274,7 +274,7 @@ impl Server {
             }
             Request::Shutdown => {
                 if self.containers.iter().any(Container::runs) {
-                    return Err(refused("containers run".to_owned()));
+                    return Err(refused("containers are running".to_owned()));
                 }
                 self.fence.disarm().map_err(of_fence)?;
                 *flow = Flow::End;
@@ -290,13 +290,13 @@ impl Server {
 
     fn start(&mut self, id: &str, file: Option<OwnedFd>) -> Result<Reply, Refusal> {
         if id.is_empty() || !id.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
-            return Err(refused(format!("{id:?} is no container id")));
+            return Err(refused(format!("{id:?} is not a container ID")));
         }
         if self.find(id).is_ok() {
             return Err(refused(format!("container {id} exists")));
         }
         if self.containers.len() == CONTAINERS_MAX {
-            return Err(refused(format!("the pod has {CONTAINERS_MAX} containers: remove ended ones")));
+            return Err(refused(format!("the pod has {CONTAINERS_MAX} containers: remove exited ones")));
         }
         let setup: ContainerSetup = specification(file)?;
         let pid_namespace = match &setup.pid_namespace_of {
@@ -315,7 +315,7 @@ impl Server {
 
     fn exec(&mut self, id: &str, number: u64, mut files: Files) -> Result<Reply, Refusal> {
         if self.execs.len() == EXECS_MAX {
-            return Err(refused(format!("{EXECS_MAX} programs run in the pod's containers already")));
+            return Err(refused(format!("{EXECS_MAX} exec processes are already running in the pod's containers")));
         }
         if self.execs.iter().any(|exec| exec.number == number) {
             return Err(refused(format!("process {number} exists")));
@@ -326,7 +326,7 @@ impl Server {
         };
         let container = self.find(id)?;
         if !container.runs() {
-            return Err(Refusal { failure: Failure::NotFound, message: format!("container {id} has ended") });
+            return Err(Refusal { failure: Failure::NotFound, message: format!("container {id} has exited") });
         }
         let exec = Exec::start(number, container, &setup, [stdin, stdout, stderr])?;
         let reply = Reply::Started { pid: exec.pid, started_nanos: clock::now_nanos() };

@@ -1,4 +1,4 @@
-//! The system calls that no safe wrapper offers. The only `unsafe` code of the shim.
+//! System calls that have no safe wrapper.
 #![allow(unsafe_code, reason = "the one place for it; each block says why it is sound")]
 
 use std::{

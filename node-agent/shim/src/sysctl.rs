@@ -1,4 +1,4 @@
-//! A pod's sysctls. Whatever the agent allows, only those of a namespace that is the pod's own are written.
+//! Applies a pod's sysctls. Only those in the pod's own namespaces are written, whatever the agent allows.
 
 use std::{fs, io, path::Path};
 

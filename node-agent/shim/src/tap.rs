@@ -1,6 +1,6 @@
-//! Copies of a container's output for clients that are attached to it.
+//! Copies a container's output to attached clients.
 //!
-//! A client that does not keep up slows the container down, as a full terminal does: nothing is dropped and nothing grows.
+//! A slow client applies back-pressure to the container, so nothing is dropped or buffered without bound.
 
 use std::os::fd::OwnedFd;
 

@@ -1,5 +1,4 @@
-//! The terminal of a container's first process, made by the process itself inside its own `/dev/pts`, so that its name
-//! there is right; the near end travels to the shim.
+//! Allocates the terminal of a container's main process in its own `/dev/pts`, and sends the master end to the shim.
 
 use std::{
     io::IoSlice,

@@ -1,7 +1,7 @@
 //! A pod's user namespace.
 //!
-//! The shim stays in the node's user namespace and builds each container from there, so that devices and mounts are
-//! made as for any other pod. A container enters the namespace as its last step, which locks its mounts.
+//! The shim stays in the node's user namespace and sets up each container from there, so devices and mounts are created
+//! as for any other pod. A container enters the namespace last, which locks its mounts.
 
 use std::{
     fs,
@@ -31,7 +31,7 @@ pub(crate) struct UserNamespace {
 /// Makes a user namespace and a network namespace that it owns, and holds them until the standard input ends.
 /// Meanwhile the agent writes the ID maps and mounts the network namespace.
 pub(crate) fn hold() -> Result<(), String> {
-    sys::unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNET).map_err(crate::during("making a user namespace"))?;
+    sys::unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNET).map_err(crate::during("creating a user namespace"))?;
     crate::report(&SetupResult::Ready).map_err(crate::during("reporting"))?;
     io::stdin().read(&mut [0]).map(drop).map_err(crate::during("waiting for the agent"))
 }

@@ -1,4 +1,4 @@
-//! Who runs a container: names are looked up in the image's own account files, never in the node's.
+//! Resolves a container's user and groups from the image's account files, never the node's.
 
 use crate::protocol::UserSetup;
 

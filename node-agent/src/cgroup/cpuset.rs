@@ -1,4 +1,4 @@
-//! Which CPUs a group may use.
+//! The cpuset controller.
 
 use std::{fs, path::Path};
 

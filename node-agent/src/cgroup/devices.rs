@@ -1,4 +1,4 @@
-//! Which devices a container may use: a list on v1, a small program on v2.
+//! Device access control: an allow list on cgroup v1, a BPF program on v2.
 
 use std::{fs, io, os::fd::AsFd, path::Path};
 

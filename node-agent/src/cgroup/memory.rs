@@ -1,4 +1,4 @@
-//! Memory: the limit, what is in use, and whether the kernel had to kill.
+//! The memory controller: limit, usage and OOM kills.
 
 use std::{fs, io, path::Path};
 

@@ -1,4 +1,4 @@
-//! Which control group hierarchies a node has.
+//! Detects the node's cgroup hierarchies.
 
 use std::{
     collections::BTreeSet,
@@ -35,7 +35,7 @@ impl Hierarchy {
 pub(crate) struct ControllerView {
     /// Controllers of a v1 hierarchy; `None` is v2.
     pub(crate) controllers: Option<Vec<String>>,
-    /// Name of its folder, when there are several.
+    /// Name of its directory, when there are several.
     pub(crate) folder: String,
 }
 
@@ -105,7 +105,7 @@ impl Mounts {
         })
     }
 
-    /// The group's folder in the hierarchy with `controller`.
+    /// The group's directory in the hierarchy with `controller`.
     pub(super) fn folder_of(&self, controller: &str, group: &Path) -> Option<PathBuf> {
         self.hierarchies.iter().find(|hierarchy| hierarchy.has(controller)).map(|hierarchy| hierarchy.mount.join(group))
     }

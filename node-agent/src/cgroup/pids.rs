@@ -1,4 +1,4 @@
-//! The number of processes and threads; both versions have the same file.
+//! The pids controller, which has the same file on cgroup v1 and v2.
 
 use super::Setting;
 use crate::runtime::Resources;

@@ -1,4 +1,4 @@
-//! The resolvers of the node, for every name that is not the cluster's.
+//! Forwards queries for external names to the node's resolvers.
 
 use std::collections::VecDeque;
 use std::io;

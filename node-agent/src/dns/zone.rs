@@ -1,4 +1,4 @@
-//! The names of the cluster: what Kubernetes' DNS specification (version 1.1.0) says of Services and pods.
+//! The cluster's DNS records for Services and pods, following Kubernetes' DNS specification 1.1.0.
 //!
 //! ```text
 //! web.shop.svc.cluster.local              A    the Service's address, or those of its ready pods when it is headless

@@ -1,7 +1,7 @@
-//! Image archives: what `docker save` and `skopeo copy ... docker-archive:` write, and OCI layouts in a tar file; plain
-//! or compressed with gzip or zstd.
+//! Reads image archives: the output of `docker save` or `skopeo copy ... docker-archive:`, and OCI layouts in a tar
+//! file, plain or compressed with gzip or zstd.
 //!
-//! A tar file names its contents at the end, so it is read by offsets; a compressed one is decompressed to disk first.
+//! The manifest may come last, so an archive is read by offset. A compressed one is decompressed to disk first.
 
 use std::{
     collections::HashMap,
@@ -175,7 +175,8 @@ impl Contents {
                 return Err(tar_reader::invalid(format!("more than {FILES_MAX} files")));
             }
             // The library's own message quotes the header's bytes.
-            let entry = entry.map_err(|_| tar_reader::invalid("invalid tar header; make it with \"docker save\""))?;
+            let entry = entry
+                .map_err(|_| tar_reader::invalid("invalid tar header; create the archive with \"docker save\""))?;
             let (path, kind) = (normal(&entry.path()?), entry.header().entry_type());
             let extent = Extent { offset: entry.raw_file_position(), length: entry.size() };
             if extent.offset.saturating_add(extent.length) > length {

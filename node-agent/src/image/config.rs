@@ -1,4 +1,4 @@
-//! The configuration of an image: how it runs, and of which layers it consists.
+//! An image's config: its run settings and its layers.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! The demo image, `kontiki.io/demo:1` and `:2`: one static program, there on every node without a network.
+//! The built-in demo image, `kontiki.io/demo:1` and `:2`: one static program, available on every node without a
+//! network.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! SHA-256 digests as images write them: `sha256:<hex>`.
+//! SHA-256 digests in the form `sha256:<hex>`.
 
 use std::{
     fmt,
@@ -48,7 +48,7 @@ impl FromStr for Digest {
         if hex.len() == 64 && hex.bytes().all(digits) {
             Ok(Self(hex.to_owned()))
         } else {
-            Err(format!("{text:?} is no sha256 digest"))
+            Err(format!("{text:?} is not a sha256 digest"))
         }
     }
 }

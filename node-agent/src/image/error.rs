@@ -1,4 +1,4 @@
-//! Why an image is not there.
+//! Image pull and import errors.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! Keeps the store in step with the directory of archives. All functions block.
+//! Imports the archive directory into the image store. All functions block.
 
 use std::{
     collections::BTreeMap,
@@ -56,7 +56,7 @@ impl Importer {
                 Step::Restore(_) => {}
                 Step::Forget(path) => {
                     if let Err(error) = store.change(|index| drop(index.archives.remove(&path))) {
-                        tracing::warn!(archive = %path.display(), %error, "cannot forget a removed archive");
+                        tracing::warn!(archive = %path.display(), %error, "cannot remove a deleted archive from the index");
                     }
                 }
             }

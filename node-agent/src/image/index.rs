@@ -1,4 +1,4 @@
-//! The store's index: which images there are, where they came from, and who may use them.
+//! The image store's index: its images, their origins, and the credentials that may use them.
 //!
 //! Version 1 had only `images` and `archives`, and no `inode` in an archive's stamp.
 

@@ -1,4 +1,4 @@
-//! A node's images as another process sees and adds to them, whether or not the agent runs. All functions block.
+//! Lists and adds a node's images from another process, whether or not the agent is running. All functions block.
 //!
 //! Only the agent writes to its store. An image is added by putting its archive where the agent looks before it starts
 //! a container.

@@ -1,4 +1,4 @@
-//! Which of a pod's credentials apply to an image, by the rules of the kubelet's keyring.
+//! Matches a pod's registry credentials to an image, with the rules of the kubelet's keyring.
 
 use super::{Credential, digest::Digest, reference::Reference};
 

@@ -68,7 +68,7 @@ impl Pull<'_> {
             match self.try_endpoint(endpoint).await {
                 Ok(image) => return Ok(image),
                 Err(Failure { message, .. }) if several || is_mirror => {
-                    tracing::info!(image = %self.reference, endpoint = origin, message, "an endpoint did not deliver");
+                    tracing::info!(image = %self.reference, endpoint = origin, message, "a registry endpoint failed");
                     messages.push(format!("{origin}: {message}"));
                 }
                 Err(Failure { message, .. }) => messages.push(message),

@@ -1,4 +1,4 @@
-//! Unpacked layers seen as the one tree that overlayfs would make of them, without a mount.
+//! Reads unpacked layers as one merged tree, as overlayfs would show them, without a mount.
 //!
 //! Nothing but the agent writes to layers, so paths can be resolved here one component at a time.
 

@@ -104,7 +104,7 @@ impl Store {
         index.retain(|reference, entry| {
             let whole = store.is_whole(entry);
             if !whole {
-                tracing::warn!(image = reference, "parts of the image are missing: forgotten");
+                tracing::warn!(image = reference, "parts of the image are missing: removed from the index");
             }
             whole
         });

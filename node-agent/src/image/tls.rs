@@ -1,4 +1,4 @@
-//! TLS towards a registry: the system's CAs, a private CA, a client certificate.
+//! TLS for registry connections: system CAs, a private CA and a client certificate.
 
 use std::{
     path::{Path, PathBuf},

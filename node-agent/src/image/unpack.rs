@@ -1,4 +1,4 @@
-//! Layers become directories that overlayfs can stack, as containerd's overlay snapshotter makes them.
+//! Unpacks layers into directories for overlayfs, like containerd's overlay snapshotter.
 //!
 //! Symbolic links are resolved inside the layer, and the kernel confirms that the directory of each entry lies there
 //! before anything is written to it. A whiteout becomes a character device 0:0 and an opaque directory gets the

@@ -1,4 +1,4 @@
-//! Directories that are filled from an image: those for its `VOLUME`s, and volumes of type `image`. All functions block.
+//! Populates directories from an image, for its `VOLUME`s and for volumes of type `image`. All functions block.
 
 use std::{
     fs, io,

@@ -1,7 +1,7 @@
-//! Which pod holds which address of this node's pod CIDRs.
+//! IPAM: allocates pod addresses from this node's pod CIDRs.
 //!
-//! An allocation is on disk before it is used, so a restarted agent never gives a living pod's address away. Addresses
-//! are handed out in rotation: a freed address comes back as late as possible, since clients may still hold it.
+//! An allocation is on disk before it is used, so a restarted agent never reuses a running pod's address. Addresses are
+//! allocated round-robin, so that a freed one, which clients may still use, is reused as late as possible.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -38,7 +38,7 @@ pub enum AllocateError {
     #[error("this node has no pod CIDR yet: the node-ipam controller sets Node.spec.podCIDRs")]
     NoRange,
     /// The record cannot be read or written.
-    #[error("cannot keep the address record {path}")]
+    #[error("cannot write the address record {path}")]
     Record {
         /// The record's file.
         path: PathBuf,

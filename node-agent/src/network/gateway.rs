@@ -1,4 +1,4 @@
-//! This machine as the NAT router of a private network behind one of its interfaces.
+//! Makes this machine the NAT router of a private network on one of its interfaces.
 
 mod forwarding;
 

@@ -1,4 +1,4 @@
-//! Which ports of the node lead to which pod.
+//! Maps the node's host ports to pods.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,8 +1,8 @@
 //! Exceptions from a FORWARD policy of DROP, which Docker and ufw set.
 //!
-//! A packet that one table drops is lost whatever another table accepts, so the exceptions have to be in iptables' own
-//! chain. They are appended: they override its policy, but no rule of the administrator's. Where the host has no filter
-//! table, no program is started and no table is created.
+//! A packet that one table drops is lost even if another accepts it, so the exceptions must be in iptables' own chain.
+//! They are appended, so they override its policy but not the administrator's rules. If the host has no filter table,
+//! nothing is run or created.
 
 use std::io;
 use std::path::{Path, PathBuf};

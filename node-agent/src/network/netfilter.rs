@@ -1,7 +1,7 @@
-//! The kernel's packet filter over netlink: whole transactions to nf_tables, and the table of connections.
+//! A netlink client for nf_tables transactions and conntrack.
 //!
-//! Only the wire format of the few requests that are needed is written down here (`nfnetlink`, `nf_tables`, `ctnetlink`):
-//! no program is started, and a change costs what it changes.
+//! It implements only the few requests that are needed (`nfnetlink`, `nf_tables`, `ctnetlink`). No external program is
+//! run, and the cost of an update is proportional to its size.
 
 pub(crate) mod conntrack;
 mod message;
@@ -53,7 +53,7 @@ impl Socket {
         }
         let sent = socket::send(self.fd.as_raw_fd(), &datagram, MsgFlags::empty())?;
         if sent != datagram.len() {
-            return Err(io::Error::new(io::ErrorKind::WriteZero, "the kernel took a part of a request"));
+            return Err(io::Error::new(io::ErrorKind::WriteZero, "the kernel accepted only part of a request"));
         }
         let mut part = vec![0; PART_BYTES_MAX];
         loop {

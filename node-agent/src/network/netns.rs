@@ -1,7 +1,6 @@
 //! Named network namespaces: a namespace is kept alive by a bind mount of it on a file.
 //!
-//! Namespace switches happen on a thread of their own that ends with the switch, so no thread of the runtime ever
-//! stands in a wrong namespace.
+//! Each namespace switch happens on a short-lived thread, so no runtime thread is ever in the wrong namespace.
 
 use std::fs::File;
 use std::io;

@@ -1,5 +1,5 @@
-//! What the Node objects mean for this node's network: its own pod CIDRs, the routes to the others' pods, and
-//! which destinations need no masquerading.
+//! Derives this node's network from the Node objects: its pod CIDRs, routes to other nodes' pods, and destinations that
+//! are not masqueraded.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

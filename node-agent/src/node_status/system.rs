@@ -1,4 +1,4 @@
-//! What the machine is and has, read from the kernel.
+//! Reads the machine's capacity and system information from the kernel.
 
 use std::path::Path;
 

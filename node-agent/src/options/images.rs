@@ -1,4 +1,4 @@
-//! Where images come from.
+//! Flags for images and registries.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,11 +13,11 @@ const PARALLEL_PULLS: usize = 4;
 const NEVER_VERIFY: &str = "NeverVerify";
 const VERIFY_PULLED: &str = "NeverVerifyPreloadedImages";
 
-/// Where images come from.
+/// Images and registries.
 #[derive(Debug, Clone, Args)]
 #[non_exhaustive]
 pub struct ImageOptions {
-    /// Mirrors, CAs and credentials of registries, in the form of k3s' registries.yaml; by default registries.yaml in
+    /// Registry mirrors, CAs and credentials, in the format of k3s' registries.yaml; defaults to registries.yaml in
     /// --dir, if it exists
     #[arg(long, value_name = "FILE")]
     pub private_registry: Option<PathBuf>,

@@ -1,4 +1,4 @@
-//! How pods reach and name other hosts.
+//! Flags for pod DNS and egress.
 
 use std::path::{Path, PathBuf};
 
@@ -6,14 +6,14 @@ use clap::Args;
 
 use crate::network::cidr::Cidr;
 
-/// How pods reach and name other hosts.
+/// Pod DNS and egress.
 #[derive(Debug, Clone, Args)]
 #[non_exhaustive]
 pub struct NetworkOptions {
     /// The resolver configuration for pods and for names outside the cluster, in place of /etc/resolv.conf
     #[arg(long, value_name = "FILE", value_parser = readable_file)]
     pub resolv_conf: Option<PathBuf>,
-    /// Networks that have a route to pods, and so see a pod's own address rather than its node's
+    /// Networks that have a route to pods, and should see pod addresses instead of the node's
     #[arg(long, value_name = "CIDR,...", value_delimiter = ',')]
     pub non_masquerade_cidrs: Vec<Cidr>,
 }

@@ -1,8 +1,8 @@
-//! What the node keeps for itself.
+//! Flags for reserved resources, eviction and log rotation.
 
 use clap::Args;
 
-/// What the node keeps for itself. The values have the syntax of the kubelet's flags.
+/// Reserved resources, eviction and log rotation. The values have the syntax of the kubelet's flags.
 #[derive(Debug, Clone, Args)]
 #[non_exhaustive]
 pub struct ProtectionOptions {
@@ -12,7 +12,7 @@ pub struct ProtectionOptions {
     /// Log files kept for each run of a container, at least 2
     #[arg(long, value_name = "N", default_value_t = 5)]
     pub container_log_max_files: usize,
-    /// Thresholds at which pods are evicted at once; they replace all defaults, and "" turns them off [default:
+    /// Thresholds at which pods are evicted immediately; they replace all defaults, and "" turns them off [default:
     /// memory.available<100Mi, nodefs.available<10% but at most 5Gi, nodefs.inodesFree<5%, pid.available<10%]
     #[arg(long, value_name = "SIGNAL<AMOUNT,...")]
     pub eviction_hard: Option<String>,
@@ -37,7 +37,7 @@ pub struct ProtectionOptions {
     /// Resources reserved for the operating system: cpu, memory, ephemeral-storage, pid
     #[arg(long, value_name = "RESOURCE=QUANTITY,...")]
     pub system_reserved: Option<String>,
-    /// Most processes and threads in one pod; -1 means no limit
+    /// The maximum number of processes and threads in one pod; -1 means no limit
     #[arg(long, value_name = "N", default_value_t = -1, allow_negative_numbers = true)]
     pub pod_max_pids: i64,
 }

@@ -1,14 +1,14 @@
-//! How containers are confined.
+//! Flags for container isolation.
 
 use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
 
-/// How containers are confined.
+/// Container isolation.
 #[derive(Debug, Clone, Args)]
 #[non_exhaustive]
 pub struct SecurityOptions {
-    /// Give containers that name no seccomp profile the RuntimeDefault one; with false they are Unconfined
+    /// Use RuntimeDefault for containers without a seccomp profile; with false they are Unconfined
     #[arg(long, value_name = "BOOL", default_value_t = true, action = ArgAction::Set)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub seccomp_default: bool,

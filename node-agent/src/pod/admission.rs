@@ -1,4 +1,5 @@
-//! Node admission, as the kubelet's: a pod that does not fit, does not match or asks for too much trust fails at once.
+//! Node admission, as in the kubelet: a pod fails immediately if it does not fit, does not match the node, or asks for
+//! forbidden privileges.
 //!
 //! A pod that asks for something which this node does not implement is not rejected here but held Pending
 //! ([`fields`]): its controller would replace a failed pod without end.

@@ -1,4 +1,4 @@
-//! What all workers share: the parts of the node they act through.
+//! The node services that all pod workers share.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -1,4 +1,4 @@
-//! What people read about a pod: Events with the kubelet's reasons.
+//! Pod Events, with the kubelet's reasons.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The downward API: what a container may learn of its own pod through variables and files.
+//! The downward API: pod fields exposed through environment variables and files.
 
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceFieldSelector};

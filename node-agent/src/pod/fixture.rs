@@ -1,4 +1,4 @@
-//! Pods and sandboxes for the tables of this module's tests.
+//! Pod and sandbox fixtures for this module's tests.
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};

@@ -1,4 +1,4 @@
-//! The files a pod's containers share about who and where they are: `/etc/hosts`, `/etc/hostname`, `/etc/resolv.conf`.
+//! A pod's `/etc/hosts`, `/etc/hostname` and `/etc/resolv.conf`.
 
 mod resolver;
 

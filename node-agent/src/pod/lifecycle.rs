@@ -1,4 +1,4 @@
-//! `postStart` and `preStop`: what is done in or to a container right after its start and right before its end.
+//! The `postStart` and `preStop` lifecycle hooks.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -71,7 +71,7 @@ impl Place {
             }
             Err("invalid handler: it is none of exec, httpGet and sleep".to_owned())
         };
-        let timed_out = || Err(format!("lifecycle hook did not end within {}s", limit.as_secs()));
+        let timed_out = || Err(format!("lifecycle hook did not finish within {}s", limit.as_secs()));
         tokio::time::timeout(limit, work).await.unwrap_or_else(|_| timed_out())
     }
 

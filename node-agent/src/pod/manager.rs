@@ -1,4 +1,4 @@
-//! Gives every pod its worker, and what the API, the runtime or nobody knows a worker too, until it is gone.
+//! The pod manager: runs a worker for every pod known to the API or the runtime, until the pod is gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,6 @@
-//! A worker's own clock, which nobody sets: the time of day when the worker began, and what has passed since.
+//! A pod worker's monotonic clock: the wall-clock time at its start plus the elapsed time.
 //!
-//! Grace periods, back-offs and deadlines are waited for by it. A node whose clock is set back by an hour must not kill a
-//! container an hour late, and one whose clock is set forward must not kill it at once.
+//! Grace periods, back-offs and deadlines use it, so that setting the node's clock neither delays nor hastens a kill.
 
 use jiff::{SignedDuration, Timestamp};
 use tokio::time::Instant;

@@ -1,4 +1,4 @@
-//! What to do for a pod now. Pure: the same view always gives the same plan, and time is part of the view.
+//! Decides the next actions for a pod. It is a pure function of the view, which includes the time.
 
 mod restart;
 mod stop;

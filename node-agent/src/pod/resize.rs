@@ -1,7 +1,7 @@
-//! Resizing a pod in place: what its spec wants, what the node has granted, and what its cgroups have.
+//! In-place pod resize: desired, allocated and actual resources.
 //!
-//! Nothing is stored on the node. An agent that starts takes the last two from the pod's status, and repeats what
-//! its predecessor had not reported.
+//! Nothing is stored on the node. A restarted agent reads the allocated and actual values from the pod's status, and
+//! repeats any unreported change.
 
 use std::collections::BTreeMap;
 

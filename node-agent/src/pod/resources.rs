@@ -1,4 +1,4 @@
-//! Requests and limits as the runtime's numbers, and the pod's quality-of-service class.
+//! Converts requests and limits to the runtime's values, according to the pod's QoS class.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! How long a container that keeps ending, or an image that cannot be had, waits for the next try.
+//! The back-off for crashing containers and failed image pulls.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The history of one container: from the runtime as long as it remembers, else from the status last reported.
+//! A container's previous runs: from the runtime's records, or else from the last reported status.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStatus as Reported, PodStatus};

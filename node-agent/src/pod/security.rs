@@ -1,4 +1,4 @@
-//! The security contexts of pod and container as the runtime's settings.
+//! Converts pod and container security contexts to runtime settings.
 
 use std::path::{Component, Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! Variables that describe Services, in the form Docker links had: `<NAME>_SERVICE_HOST` and its companions.
+//! Service environment variables in the style of Docker links, such as `<NAME>_SERVICE_HOST`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

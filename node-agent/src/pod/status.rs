@@ -1,4 +1,4 @@
-//! What to say about a pod: phase, conditions, container statuses. Pure.
+//! Computes a pod's status: phase, conditions and container statuses. It does no I/O.
 
 mod conditions;
 mod containers;

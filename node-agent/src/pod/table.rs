@@ -1,4 +1,4 @@
-//! What this node knows of its pods, for those who only look: the kubelet API and the node's own status.
+//! A read-only table of this node's pods, for the kubelet API and the node status.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! One pod's task: look, say, act, wait; until nothing of the pod is left.
+//! The pod worker: observes, reports, acts and waits until the pod is gone.
 
 mod admission;
 mod credentials;
@@ -416,7 +416,7 @@ impl Worker {
         match self.context.runtime.remove_container(&self.uid, id).await {
             Ok(()) => true,
             Err(error) => {
-                tracing::warn!(%error, pod = self.uid, container = id, "cannot forget a container");
+                tracing::warn!(%error, pod = self.uid, container = id, "cannot remove a container's record");
                 false
             }
         }

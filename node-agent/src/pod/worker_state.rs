@@ -1,5 +1,4 @@
-//! What a worker remembers of its pod between two rounds. Losing it (a restart of the agent) costs a repeated signal or
-//! a shorter back-off, nothing else.
+//! A pod worker's in-memory state. Losing it in an agent restart only repeats a signal or shortens a back-off.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Watches the node's resources, publishes its pressure conditions, and evicts one pod at a time while it is short.
+//! Node-pressure eviction: monitors resources, publishes pressure conditions and evicts one pod at a time.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

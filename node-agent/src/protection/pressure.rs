@@ -1,4 +1,4 @@
-//! From what the node has left to its pressure conditions and to the threshold that calls for an eviction. No I/O.
+//! Computes pressure conditions and exceeded eviction thresholds from the available resources. It does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Capabilities: names, the default set, and what this node can give at all.
+//! Linux capabilities: names, the default set, and those available on this node.
 
 use super::{Error, Security};
 

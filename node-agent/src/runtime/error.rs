@@ -1,4 +1,4 @@
-//! Why the runtime could not do what was asked.
+//! Container runtime errors.
 
 use std::io;
 
@@ -24,9 +24,9 @@ pub enum Error {
     #[error(transparent)]
     Start(#[from] StartError),
     /// The pod's shim does not answer.
-    #[error("the shim of pod {0} is gone: remove the sandbox and make a new one")]
+    #[error("the shim of pod {0} is gone: remove the sandbox and create a new one")]
     ShimLost(String),
-    /// A control group could not be made, changed or removed.
+    /// A cgroup could not be made, changed or removed.
     #[error(transparent)]
     Cgroup(#[from] crate::cgroup::Error),
     /// The operating system refused.
@@ -77,7 +77,7 @@ pub struct StartError {
 pub enum StartReason {
     /// The specification contradicts the image: `CreateContainerConfigError`.
     Config,
-    /// Mounts, namespaces, control groups: `CreateContainerError`.
+    /// Mounts, namespaces, cgroups: `CreateContainerError`.
     Create,
     /// The program cannot be executed: `RunContainerError`.
     Run,

@@ -1,8 +1,7 @@
-//! Further programs in containers, and clients at a container's own streams.
+//! Exec and attach.
 //!
-//! The bytes do not pass the shim: it gets the far ends of pipes or of a terminal, and the agent keeps the near ones.
-//! Whoever drops them hangs up: a program then reads the end of its input, writes into a broken pipe, or loses its
-//! terminal, as when a terminal window is closed.
+//! Stream data bypasses the shim: it gets the far ends of the pipes or terminal, and the agent keeps the near ends.
+//! Dropping them hangs up on the process, which sees end of input, a broken pipe or the loss of its terminal.
 
 use std::{
     os::fd::OwnedFd,
@@ -108,7 +107,7 @@ impl Runtime {
             Ok((Reply::Failed { failure, message }, _)) => {
                 Err(StartError { reason: start::reason(failure), message }.into())
             }
-            Ok(_) => Err(Error::Invalid("the shim misunderstood an exec".to_owned())),
+            Ok(_) => Err(Error::Invalid("unexpected response from the shim to an exec".to_owned())),
             Err(error) => Err(error),
         };
         if let Err(error) = result {
@@ -159,7 +158,7 @@ impl Runtime {
         stderr: bool,
     ) -> Result<Attached, Error> {
         let pod = self.find(pod_uid)?;
-        let failed = || Error::io("making pipes");
+        let failed = || Error::io("creating pipes");
         let mut files = Vec::new();
         let mut pipe = |wanted: bool| {
             let stream = if wanted { Some(reading(&mut files).map_err(failed())?) } else { None };
@@ -174,7 +173,7 @@ impl Runtime {
             }
             (Reply::Failed { failure: Failure::NotFound, .. }, _) => Err(Error::ContainerNotFound(id.to_owned())),
             (Reply::Failed { message, .. }, _) => Err(Error::Invalid(message)),
-            _ => Err(Error::Invalid("the shim misunderstood an attach".to_owned())),
+            _ => Err(Error::Invalid("unexpected response from the shim to an attach".to_owned())),
         }
     }
 
@@ -201,8 +200,8 @@ impl Ends {
         let ContainerState::Running { pid, .. } = state else { return Err(Error::ContainerNotFound(id.to_owned())) };
         match spec.terminal {
             // Should the process have ended meanwhile, and its number belong to another: then the shim, which knows, refuses.
-            true => Self::terminal(pid, spec).map_err(Error::io("making a terminal")),
-            false => Self::pipes(spec).map_err(Error::io("making pipes")),
+            true => Self::terminal(pid, spec).map_err(Error::io("creating a terminal")),
+            false => Self::pipes(spec).map_err(Error::io("creating pipes")),
         }
     }
 

@@ -1,4 +1,4 @@
-//! One pod in the agent's memory: its containers' states, kept up to date by what its shim says.
+//! The in-memory state of one pod's containers, updated from its shim.
 
 use std::{
     collections::BTreeMap,
@@ -24,7 +24,7 @@ use super::{
 pub(super) struct Pod {
     pub(super) record: SandboxRecord,
     pub(super) dir: PathBuf,
-    /// The pod's control group.
+    /// The pod's cgroup.
     pub(super) group: PathBuf,
     /// The pod's limits since its last resize.
     pub(super) resources: Mutex<Resources>,
@@ -226,7 +226,7 @@ impl Pod {
         if record.shares_pid
             && let Err(error) = cgroups.kill(&self.group.join(&record.id))
         {
-            tracing::warn!(pod = self.uid(), container = record.id, %error, "processes of an ended container may run on");
+            tracing::warn!(pod = self.uid(), container = record.id, %error, "processes of an exited container may still be running");
         }
     }
 
@@ -277,7 +277,7 @@ impl Listener for PodListener {
         let Some(pod) = self.pod.upgrade() else { return };
         // Containers die with their shim; this is for processes that gave up that tie.
         if let Err(error) = self.cgroups.kill(&pod.group) {
-            tracing::warn!(pod = pod.uid(), %error, "processes of a pod without shim may run on");
+            tracing::warn!(pod = pod.uid(), %error, "processes of a pod without a shim may still be running");
         }
         let mut state = pod.state.lock();
         state.shim = None;

@@ -1,4 +1,4 @@
-//! The shim's program, carried inside the agent.
+//! The shim binary, embedded in the agent.
 
 use std::{
     fs::File,

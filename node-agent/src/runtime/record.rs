@@ -1,6 +1,5 @@
-//! What is kept about a pod in its directory, for an agent that starts again:
-//! `<run_dir>/pods/<uid>/sandbox.json`, and below it `containers/<id>/container.json`, beside which the shim puts
-//! `exit.json`.
+//! On-disk records from which a restarted agent recovers a pod: `<run_dir>/pods/<uid>/sandbox.json`, and below it
+//! `containers/<id>/container.json` and the shim's `exit.json`.
 
 use std::{
     collections::BTreeMap,
@@ -77,7 +76,7 @@ impl ContainerRecord {
         write(&folder(pod_dir, &self.id).join(CONTAINER_FILE), self)
     }
 
-    /// All containers of a pod; folders without a record were never complete.
+    /// All containers of a pod; directories without a record were never complete.
     pub(super) fn read_all(pod_dir: &Path) -> io::Result<Vec<Self>> {
         let entries = match fs::read_dir(pod_dir.join(CONTAINERS)) {
             Ok(entries) => entries,
@@ -97,7 +96,7 @@ impl ContainerRecord {
     }
 }
 
-/// The folder of one container in its pod's directory.
+/// The directory of one container in its pod's directory.
 pub(super) fn folder(pod_dir: &Path, id: &str) -> PathBuf {
     pod_dir.join(CONTAINERS).join(id)
 }

@@ -1,4 +1,4 @@
-//! Limits that change while pods run: of one pod and its containers, of a QoS class, and of all pods together.
+//! Updates the cgroup limits of running pods, containers, QoS classes and all pods together.
 
 use std::{
     collections::BTreeMap,

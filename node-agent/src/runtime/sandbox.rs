@@ -1,4 +1,4 @@
-//! Making, finding again and removing pods.
+//! Creates, recovers and removes pod sandboxes.
 
 use std::{
     collections::HashSet,
@@ -29,7 +29,7 @@ pub(super) fn shm(pod_dir: &Path, spec: &SandboxSpec) -> PathBuf {
 }
 
 impl Runtime {
-    /// Makes a pod: control group, shim, namespaces. A failure leaves nothing behind.
+    /// Makes a pod: cgroup, shim, namespaces. A failure leaves nothing behind.
     pub async fn run_pod_sandbox(&self, spec: SandboxSpec) -> Result<(), Error> {
         self.run_pod_sandbox_with(spec, SandboxOptions::default()).await
     }
@@ -61,7 +61,7 @@ impl Runtime {
         if result.is_err() {
             pod.begin_removal();
             if let Err(error) = self.clear(&pod).await {
-                tracing::warn!(pod = uid, %error, "leftovers of a pod that could not be made");
+                tracing::warn!(pod = uid, %error, "leftovers of a pod that could not be created");
             }
             self.inner.pods.write().remove(&uid);
         }
@@ -134,7 +134,7 @@ impl Runtime {
         pod.call(Request::Shutdown, None).await.ok();
         self.clear(&pod).await?;
         let mut pods = self.inner.pods.write();
-        // While this waited another may have removed the pod, and a third have made it anew.
+        // While this waited another may have removed the pod, and a third have made it again.
         if pods.get(uid).is_some_and(|current| Arc::ptr_eq(current, &pod)) {
             pods.remove(uid);
         }
@@ -250,13 +250,13 @@ fn folders(dir: &Path) -> Result<Vec<PathBuf>, Error> {
     entries.map(|entry| entry.map(|entry| entry.path()).map_err(failed())).collect()
 }
 
-/// The uid names folders and groups.
+/// The uid names directories and groups.
 pub(super) fn check_uid(uid: &str) -> Result<(), Error> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
     if (1..=128).contains(&uid.len()) && !uid.starts_with('.') && uid.bytes().all(plain) {
         return Ok(());
     }
-    Err(Error::Invalid(format!("{uid:?} is no pod uid: 1 to 128 letters, digits, dashes, dots")))
+    Err(Error::Invalid(format!("{uid:?} is not a pod UID: use 1 to 128 letters, digits, dashes and dots")))
 }
 
 fn mount_shm(pod_dir: &Path, bytes: u64, owner: u32) -> io::Result<()> {

@@ -1,6 +1,6 @@
-//! The system calls a container may make by default: the list that other runtimes allow, so that images that run there
-//! run here. Calls that need a capability are allowed with it. What is not listed gets EPERM; calls newer than the list
-//! get ENOSYS, so that programs fall back. Calls of another architecture end the process.
+//! The default seccomp profile, which allows the same system calls as other runtimes. Calls that need a capability are
+//! allowed with it. Unlisted calls get EPERM, and newer ones get ENOSYS so that programs fall back. A call for another
+//! architecture kills the process.
 
 mod emit;
 mod lists;

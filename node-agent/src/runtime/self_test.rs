@@ -1,4 +1,4 @@
-//! Proof that this node can run containers: one is started and has to end well, before the node calls itself ready.
+//! The runtime's self-test: a container must run successfully before the node becomes Ready.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,7 +67,7 @@ async fn start_and_stop(context: &Context) -> Result<(), String> {
         name: UID.to_owned(),
         ..SandboxSpec::default()
     };
-    context.runtime.run_pod_sandbox(sandbox).await.map_err(|error| format!("cannot make a sandbox: {error}"))?;
+    context.runtime.run_pod_sandbox(sandbox).await.map_err(|error| format!("cannot create a sandbox: {error}"))?;
     let log = context.config.run_dir.join("readiness-probe.log");
     let spec = ContainerSpec {
         args: vec!["exit".to_owned(), "0".to_owned()],
@@ -82,7 +82,7 @@ async fn start_and_stop(context: &Context) -> Result<(), String> {
         let sandbox = context.runtime.pod(UID).ok_or("the probe's sandbox vanished")?;
         match sandbox.containers.first().map(|container| &container.state) {
             Some(ContainerState::Exited(exit)) if exit.code == 0 => return Ok(()),
-            Some(ContainerState::Exited(exit)) => return Err(format!("the probe container ended with {}", exit.code)),
+            Some(ContainerState::Exited(exit)) => return Err(format!("the probe container exited with {}", exit.code)),
             Some(ContainerState::Created | ContainerState::Running { .. }) => tokio::time::sleep(PAUSE).await,
             None => return Err("the probe container vanished".to_owned()),
         }

@@ -1,4 +1,4 @@
-//! From what a pod asks for to what a shim does: the whole policy of a container's start, without any I/O but a look at
+//! Translates a container spec into the shim's instructions. All start-up policy is here, and its only I/O is listing
 //! the node's devices for privileged containers.
 
 use std::{
@@ -178,7 +178,7 @@ fn environment(sandbox: &SandboxSpec, spec: &ContainerSpec, config: &ImageConfig
     }
     for (name, value) in &spec.env {
         if name.is_empty() || name.contains('=') {
-            return Err(Error::Invalid(format!("{name:?} is no name for an environment variable")));
+            return Err(Error::Invalid(format!("{name:?} is not a valid environment variable name")));
         }
         set(name, value);
     }

@@ -1,8 +1,8 @@
-//! The agent's side of a shim: starting one, and talking to it.
+//! Starts a shim and communicates with it.
 //!
-//! One task owns the connection. Requests wait in a bounded queue, answers find their request by serial number, and what
-//! the shim says by itself goes to the pod's [`Listener`]. When the connection ends, every waiting request fails and the
-//! listener hears of it once.
+//! One task owns the connection. Requests wait in a bounded queue, responses are matched by serial number, and the
+//! shim's notifications go to the pod's [`Listener`]. When the connection closes, pending requests fail and the
+//! listener is notified once.
 
 use std::{
     collections::HashMap,
@@ -96,7 +96,7 @@ pub(super) async fn spawn(program: &ShimProgram, setup: &Setup, tasks: &TaskTrac
     };
     let result = tokio::time::timeout(START_TIMEOUT, handshake)
         .await
-        .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "the shim does not get ready")));
+        .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "the shim did not become ready")));
     if result.is_err() {
         child.start_kill()?;
     }
@@ -141,7 +141,7 @@ fn version(request: &Request) -> u32 {
     }
 }
 
-/// Goes through a descriptor of the folder, since socket addresses are short.
+/// Goes through a descriptor of the directory, since socket addresses are short.
 fn open(pod_dir: &Path) -> io::Result<OwnedFd> {
     let folder = File::open(pod_dir)?;
     let address = SocketAddrUnix::new(format!("/proc/self/fd/{}/{SOCKET}", folder.as_raw_fd()))?;

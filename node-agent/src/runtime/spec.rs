@@ -1,4 +1,4 @@
-//! What the pod workers ask of the runtime: plain data, complete, with no reference to the API.
+//! The specs that pod workers pass to the runtime: self-contained data, without API types.
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! Making and removing containers.
+//! Creates and removes containers.
 
 use std::{
     fs,
@@ -100,12 +100,12 @@ impl Runtime {
         let owner = pod.record.first_id;
         let pod_dir = pod.dir.clone();
         let file = blocking(move || {
-            let io = |error| Error::io("making the container's folders")(error);
+            let io = |error| Error::io("creating the container's directories")(error);
             fs::create_dir_all(&setup.attach_at).map_err(io)?;
             fs::DirBuilder::new().recursive(true).mode(0o700).create(&layer).map_err(io)?;
             for dir in [&setup.upper, &setup.work] {
                 fs::create_dir(dir).map_err(io)?;
-                // The upper folder's permissions are those of the container's root folder.
+                // The upper directory's permissions are those of the container's root directory.
                 fs::set_permissions(dir, fs::Permissions::from_mode(0o755)).map_err(io)?;
             }
             if owner.is_some() {
@@ -127,7 +127,7 @@ impl Runtime {
             }
             Reply::Failed { failure, message } => Err(StartError { reason: reason(failure), message }.into()),
             Reply::Done | Reply::Attached { .. } | Reply::State { .. } => {
-                Err(Error::Invalid("the shim misunderstood a start".to_owned()))
+                Err(Error::Invalid("unexpected response from the shim to a start".to_owned()))
             }
         }
     }
@@ -181,7 +181,7 @@ fn check_name(name: &str) -> Result<(), Error> {
     if !name.is_empty() && name.len() <= 253 && name.bytes().all(plain) {
         return Ok(());
     }
-    Err(Error::Invalid(format!("{name:?} is no container name")))
+    Err(Error::Invalid(format!("{name:?} is not a valid container name")))
 }
 
 /// The same start has the same id, so that an agent that crashed in the middle of one finds it again.

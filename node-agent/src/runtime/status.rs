@@ -1,4 +1,4 @@
-//! What the runtime knows about pods and containers, as snapshots and events.
+//! The runtime's pod and container status, as snapshots and events.
 
 use std::{collections::BTreeMap, path::PathBuf};
 

@@ -1,4 +1,4 @@
-//! Ends of pipes and terminals, read and written without blocking a thread.
+//! Asynchronous I/O on pipes and terminals.
 
 use std::{
     io,

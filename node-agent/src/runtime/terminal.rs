@@ -1,5 +1,4 @@
-//! A terminal for a program that is run in a container: of the container's own `/dev/pts`, so that its name means the same
-//! inside.
+//! Allocates a terminal for an exec process in the container's own `/dev/pts`, so that its name is valid inside.
 
 use std::{io, os::fd::OwnedFd};
 
@@ -24,7 +23,7 @@ pub(super) fn open(pid: u32) -> io::Result<(OwnedFd, OwnedFd)> {
     let status = rustix::fs::fstat(&near)?;
     let is_device = FileType::from_raw_mode(status.st_mode) == FileType::CharacterDevice;
     if !is_device || status.st_rdev != rustix::fs::makedev(5, 2) || rustix::fs::fstatfs(&near)?.f_type != DEVPTS {
-        return Err(io::Error::other("the container's /dev/pts/ptmx makes no terminals"));
+        return Err(io::Error::other("cannot allocate a terminal from the container's /dev/pts/ptmx"));
     }
     rustix::pty::unlockpt(&near)?;
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;

@@ -71,7 +71,7 @@ impl Runtime {
             tokio::time::timeout(TIMEOUT, self.unshare(&record)).await??;
             io::Result::Ok(record.first_id)
         };
-        create.await.map_err(Error::io("making the pod's user namespace"))
+        create.await.map_err(Error::io("creating the pod's user namespace"))
     }
 
     /// Frees the IDs of a pod whose processes and network namespace are gone. Freeing twice is fine.

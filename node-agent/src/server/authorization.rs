@@ -1,4 +1,4 @@
-//! Who may use the kubelet API.
+//! Authorization for the kubelet API.
 
 use axum::extract::{Request, State};
 use axum::http::{Method, StatusCode};
@@ -57,7 +57,7 @@ pub(super) async fn authorize(State(api): State<Api>, request: Request, next: Ne
             (StatusCode::FORBIDDEN, text).into_response()
         }
         Err(error) => {
-            tracing::warn!(%error, user = identity.user, "cannot ask the API who may use the kubelet API");
+            tracing::warn!(%error, user = identity.user, "cannot check access to the kubelet API with the API server");
             (StatusCode::INTERNAL_SERVER_ERROR, "Authorization error").into_response()
         }
     }

@@ -1,5 +1,4 @@
-//! Lines of the CRI log format: `<RFC 3339 time> <stdout|stderr> <F|P> <content>`. `P` marks a piece of a line whose
-//! rest follows.
+//! Parses the CRI log format: `<RFC 3339 time> <stdout|stderr> <F|P> <content>`. `P` marks a partial line.
 
 use jiff::Timestamp;
 

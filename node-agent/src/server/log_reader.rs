@@ -1,5 +1,4 @@
-//! Reading a log file piece by piece: from its end backwards to find the last lines, then forward, also while it grows
-//! and when it is replaced by a new one.
+//! Reads a log file in chunks: backwards to find the tail, then forwards, following growth and rotation.
 
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};

@@ -1,4 +1,4 @@
-//! The server's half of mutual TLS. A client without a certificate gets as far as `/healthz`.
+//! The server side of mutual TLS. A client without a certificate can reach only `/healthz`.
 
 use std::sync::Arc;
 

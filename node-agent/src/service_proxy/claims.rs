@@ -1,7 +1,7 @@
-//! Which Service has a place that several claim.
+//! Resolves conflicts between Services that use the same address and port.
 //!
-//! Who may write a Service chooses its external addresses freely. So these come last: they take nothing from an address that
-//! the cluster gave to a Service, from a node port, or from the API servers and the agents themselves.
+//! Anyone who can write a Service can choose its external IPs, so these have the lowest priority. They cannot capture a
+//! ClusterIP, a node port, or the addresses of API servers and agents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

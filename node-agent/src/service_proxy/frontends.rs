@@ -1,4 +1,4 @@
-//! What a Service means on this node: where it is reached, and who answers there.
+//! Computes a Service's frontends and their endpoints on this node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,8 +1,8 @@
-//! `healthCheckNodePort`: tells a load balancer which nodes have endpoints of a Service whose connections are not led on to
-//! other nodes (`externalTrafficPolicy: Local`).
+//! `healthCheckNodePort`: tells a load balancer which nodes have local endpoints of a Service with
+//! `externalTrafficPolicy: Local`.
 //!
-//! The answer is kube-proxy's, since that is what balancers know: 200 or 503, the number of endpoints in a header, and all of it
-//! as JSON. Nobody listens at a port without such a Service.
+//! The response is kube-proxy's: 200 or 503, with the number of endpoints in a header and in a JSON body. The port is
+//! open only while such a Service exists.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -99,7 +99,7 @@ impl<F> HealthChecks<F> {
                 // The next look at the filter tries again.
                 Err(error) => {
                     let (namespace, name) = &answer.service;
-                    tracing::warn!(%error, port = number, namespace, service = name, "cannot answer health checks");
+                    tracing::warn!(%error, port = number, namespace, service = name, "cannot serve health checks");
                     None
                 }
             };
@@ -130,7 +130,7 @@ async fn reply(stream: TcpStream, answer: Answer) {
     let service = service_fn(|_: Request<Incoming>| std::future::ready(response(&answer)));
     let connection = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service);
     if let Ok(Err(error)) = tokio::time::timeout(ANSWER_LIMIT, connection).await {
-        tracing::debug!(%error, "a health check broke");
+        tracing::debug!(%error, "a health check connection failed");
     }
 }
 

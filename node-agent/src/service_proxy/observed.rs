@@ -1,4 +1,4 @@
-//! The proxy without a packet filter: where the connections of a node would go.
+//! Runs the service proxy without a packet filter, and reports the routes that it would program.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -1,5 +1,4 @@
-//! The table that carries Services: what stands in its sets and maps, and the transaction that leads from one state to
-//! the next.
+//! The service proxy's nftables table: its sets and maps, and the transaction from one state to the next.
 //!
 //! Rules do not name Services. A map leads from an address, protocol and port to the chain for as many endpoints as
 //! there are; that chain picks a number, and the map of its size leads on to the endpoint:
@@ -33,7 +32,7 @@ const MEMBERS: &str = "members";
 const AFFINITY: &str = "affinity";
 /// The chain that answers for nobody.
 const REFUSE: &str = "refuse";
-/// Clients that are remembered; more of them are spread anew each time.
+/// Clients that are remembered; more of them are spread again each time.
 const CLIENTS_MAX: u32 = 1 << 18;
 
 const FRONTEND: &[Part] = &[Part::Address, Part::Protocol, Part::Port];

@@ -1,4 +1,4 @@
-//! The proxy on the real packet filter: a host with pods in network namespaces, and no cluster.
+//! Tests of the proxy on the real packet filter: a host with pods in network namespaces, without a cluster.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -350,7 +350,7 @@ fn thousands_of_services_are_one_transaction() {
         }
         proxy.sync(false).await;
         assert_eq!(answerers(Some(&c), "10.97.11.183:80"), names(&["a", "b"]));
-        // All of them stay while one changes, and when all of it is made anew.
+        // All of them stay while one changes, and when all of it is made again.
         proxy.serve(json!({}), &[&a]).await;
         assert_eq!(answerers(Some(&c), "10.96.0.7:80"), names(&["a"]));
         proxy.kernel.present = None;

@@ -1,4 +1,4 @@
-//! `exec` and `attach`: a client's streams and a program's, put together.
+//! `exec` and `attach`: connects a client's streams to a process.
 
 use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
@@ -71,7 +71,7 @@ where
             let Some(io) = connecting.connected().await else { return };
             match remote_command::open(io, transport, &protocol, wanted).await {
                 Ok(streams) => work(further, streams).await,
-                Err(error) => tracing::debug!(error, "a streaming client did not get to its command"),
+                Err(error) => tracing::debug!(error, "a streaming client failed before its command started"),
             }
         })?;
         Ok(response)
@@ -127,7 +127,7 @@ async fn follow(exec: Exec, streams: &mut Streams) -> Option<Outcome> {
     Some(match code {
         Ok(0) => Outcome::Success,
         Ok(code) => Outcome::Exit(code),
-        Err(_) => Outcome::Failed("error executing command in container: its end was not seen".to_owned()),
+        Err(_) => Outcome::Failed("error executing command in container: its exit was not observed".to_owned()),
     })
 }
 
@@ -195,7 +195,7 @@ async fn join(streaming: &Streaming, place: &Place, wanted: Wanted, mut streams:
                 && place.stdin_once
                 && let Err(error) = streaming.runtime.close_stdin(uid, id).await
             {
-                tracing::debug!(%error, container = id, "cannot end a container's input");
+                tracing::debug!(%error, container = id, "cannot close a container's standard input");
             }
         }
     };

@@ -1,7 +1,7 @@
-//! `podConnect`: a master's way to a port of a pod, which it cannot reach itself. Not among Kubernetes' endpoints.
+//! `podConnect`: a Kontiki endpoint that connects a master to a pod's port, which the master cannot reach directly.
 //!
-//! Like the node's own probes, and unlike port-forward, it connects to the pod's address: what listens on the pod's
-//! loopback only is out of reach. Where the caller cannot speak TLS with the pod, the node does.
+//! Like probes, and unlike port-forward, it connects to the pod's address, so it cannot reach the pod's loopback
+//! interface. If the caller cannot speak TLS to the pod, the agent does.
 
 use std::io;
 use std::net::IpAddr;
@@ -43,7 +43,7 @@ pub(super) async fn serve(
     let mut pod = match connected {
         Ok(Ok(connected)) => connected,
         Ok(Err(error)) => return Refusal(StatusCode::BAD_GATEWAY, error.to_string()).into_response(),
-        Err(_) => return Refusal(StatusCode::GATEWAY_TIMEOUT, "no answer".to_owned()).into_response(),
+        Err(_) => return Refusal(StatusCode::GATEWAY_TIMEOUT, "no response".to_owned()).into_response(),
     };
     let spawned = streaming.spawn(async move {
         let Ok(upgraded) = connection.await else { return };

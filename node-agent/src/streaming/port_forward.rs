@@ -1,8 +1,7 @@
-//! `portForward`: connections to ports of a pod, made inside its network namespace.
+//! `portForward`: connects to a pod's ports from inside its network namespace.
 //!
-//! Over SPDY, alone or in a WebSocket, the client opens two streams for each connection, one for bytes and one for an
-//! error, tied by a request's number. Over plain WebSocket channels the ports are named in the address, and each has one
-//! connection.
+//! With SPDY, alone or in a WebSocket, the client opens a data stream and an error stream per connection, linked by a
+//! request ID. With plain WebSocket channels, the ports are in the URL and each has one connection.
 
 use std::collections::HashMap;
 use std::io;

@@ -1,5 +1,4 @@
-//! `remotecommand`: what exec and attach have in common. A client wants some of a program's streams, by WebSocket or by
-//! SPDY; both come out as the same [`Streams`].
+//! The `remotecommand` protocol of exec and attach. Both transports, WebSocket and SPDY, yield the same [`Streams`].
 //!
 //! Versions of the protocol differ in little: since v3 there are window sizes, since v4 the outcome is a `Status`, since v5
 //! a WebSocket client can end the input.

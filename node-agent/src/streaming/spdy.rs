@@ -1,8 +1,8 @@
-//! SPDY/3.1 from the server's side: many byte streams over one connection, each opened by the client.
+//! A SPDY/3.1 server: multiplexes client-initiated byte streams over one connection.
 //!
-//! kubectl speaks it for exec and attach up to 1.29 and for every port-forward, the newer ones inside a WebSocket.
-//! Bounded: in streams, in what waits for a stream's reader, in what waits to be sent. A stream that is not read holds
-//! the connection up, as a full pipe does; one that nobody reads any more is read and forgotten.
+//! kubectl uses it for exec and attach up to 1.29, and for every port-forward (newer versions inside a WebSocket). The
+//! number of streams and all buffers are bounded. An unread stream blocks the connection; data for a stream without a
+//! reader is discarded.
 
 pub(super) mod frame;
 pub(super) mod headers;

@@ -1,4 +1,4 @@
-//! From an HTTP request to a connection of its own: which transport, which protocol on it.
+//! HTTP upgrades: negotiates the transport and its subprotocol.
 
 use axum::body::Body;
 use axum::extract::Request;
@@ -87,7 +87,7 @@ pub(super) fn accept(mut request: Request, spdy: &[&str], websocket: &[&str]) ->
         (Transport::Spdy, choose_spdy(headers, spdy)?, None)
     } else if is_upgrade && asked.eq_ignore_ascii_case("websocket") {
         if headers.get(header::SEC_WEBSOCKET_VERSION).is_none_or(|version| version != "13") {
-            return Err(bad("only version 13 of WebSockets is spoken"));
+            return Err(bad("only WebSocket version 13 is supported"));
         }
         let key = headers.get(header::SEC_WEBSOCKET_KEY).and_then(|key| key.to_str().ok());
         let key = key.ok_or_else(|| bad("a WebSocket without a key"))?.to_owned();

@@ -1,6 +1,6 @@
-//! WebSockets from the server's side, and Kubernetes' channels in them: every message begins with a channel's number.
+//! A WebSocket server with Kubernetes' channel protocol, in which each message starts with a channel number.
 //!
-//! Messages are handed on in pieces as they arrive, however long they are.
+//! Messages of any length are forwarded in chunks as they arrive.
 
 pub(super) mod frame;
 
@@ -125,7 +125,7 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         self.read.read_exact(&mut bytes[2..length]).await?;
         let header = frame::header(&bytes[..length]).map_err(broken)?;
         if !header.kind.is_control() && (header.kind == Kind::Continuation) == self.first {
-            return Err(broken("a message in a wrong order"));
+            return Err(broken("a message out of order"));
         }
         Ok(Some(header))
     }

@@ -1,4 +1,4 @@
-//! The way to the client: one task writes what many produce, in a bounded queue.
+//! The single writer task of a client connection, fed by a bounded queue.
 
 use std::io;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! bpf(2): loading a program that answers for device access, and tying it to a control group.
+//! bpf(2): loads a device filter program and attaches it to a cgroup.
 #![allow(unsafe_code, reason = "no crate we use wraps bpf(2)")]
 
 use std::{

@@ -1,4 +1,4 @@
-//! Waiting for descriptors that tokio has no type for.
+//! Polls file descriptors for which tokio has no type.
 #![allow(unsafe_code, reason = "tokio leaves it to the caller that the descriptor stays open")]
 
 use std::{io, os::fd::OwnedFd};

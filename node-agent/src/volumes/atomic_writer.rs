@@ -1,5 +1,5 @@
-//! Content that changes all at once. Readers follow links: `key -> ..data/key`, `..data -> ..<time>`; a change writes a
-//! new timestamped directory and swaps `..data` by a rename.
+//! The atomic writer for volume content. Readers follow the links `key -> ..data/key` and `..data -> ..<time>`; an
+//! update writes a new timestamped directory and swaps `..data` with a rename.
 
 use std::collections::BTreeSet;
 use std::fs;

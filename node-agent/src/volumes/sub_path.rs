@@ -30,7 +30,7 @@ pub(super) fn open(volume: &Path, part: &Path) -> io::Result<OwnedFd> {
         }
         let path = path.canonicalize()?;
         let inside =
-            path.strip_prefix(&volume).map_err(|_| io::Error::other("a symbolic link leads out of the volume"));
+            path.strip_prefix(&volume).map_err(|_| io::Error::other("a symbolic link points outside the volume"));
         resolved = Path::new(".").join(inside?);
     }
     beneath(&root, &resolved, OFlags::PATH)

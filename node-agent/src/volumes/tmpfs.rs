@@ -1,4 +1,4 @@
-//! Memory file systems for what must not reach a disk.
+//! tmpfs mounts, for data that must not reach a disk.
 
 use std::io;
 use std::os::unix::fs::MetadataExt;

@@ -1,4 +1,4 @@
-//! Further programs in a container, and clients at its own streams.
+//! Exec and attach.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! From start to end: exit codes, signals, logs, errors.
+//! Container lifecycle: exit codes, signals, logs and errors.
 
 use std::{fs, time::Duration};
 

@@ -1,5 +1,5 @@
-//! The runtime and the images with real processes, namespaces and control groups. Needs root; every test makes its own
-//! node below a temporary folder and its own root group, and checks in the end that nothing of it is left.
+//! Tests of the runtime and images with real processes, namespaces and cgroups. They need root. Each test has its own
+//! temporary directory and root cgroup, and checks that it leaves nothing behind.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests fail like tests")]
 

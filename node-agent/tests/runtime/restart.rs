@@ -1,4 +1,4 @@
-//! The agent goes and comes back; the shim goes and does not.
+//! Agent restarts and shim crashes.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! The chains and maps of the pod network's tables.
+//! The nftables chains and maps of the pod network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

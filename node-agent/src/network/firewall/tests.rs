@@ -1,4 +1,4 @@
-//! The rules in a real kernel: a node with pods, and a neighbour that has no route to them.
+//! Tests of the rules in a real kernel: a node with pods, and a neighbour without a route to them.
 
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! IPv4 forwarding, turned on for the gateways of a network namespace and restored by the last of them.
 //!
-//! Each interface is switched by itself, and `net.ipv4.ip_forward` is left alone. So if that is on when the last gateway
-//! closes, somebody else needs forwarding, and it stays.
+//! It is enabled per interface, and `net.ipv4.ip_forward` is not written. If that is on when the last gateway closes,
+//! another program needs forwarding, so it stays on.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

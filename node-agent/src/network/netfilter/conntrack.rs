@@ -1,4 +1,4 @@
-//! The kernel's table of connections: what it remembers of datagrams keeps their translation alive.
+//! Deletes conntrack entries, which would otherwise keep a UDP flow's stale translation alive.
 
 use std::io;
 use std::net::Ipv4Addr;

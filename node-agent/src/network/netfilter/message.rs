@@ -1,4 +1,4 @@
-//! Netlink messages as bytes: a header, the header of netfilter's messages, and attributes that may hold others.
+//! Netlink message encoding: the header, the netfilter header and nested attributes.
 
 /// The kind of an answer that says whether a request was done (`NLMSG_ERROR`).
 pub(super) const ERROR: u16 = 2;

@@ -296,7 +296,7 @@ impl Socket {
         messages.push(Message::new(BATCH_END, 0, 0, NF_TABLES));
         let answers = self.request(messages)?;
         if answers.is_empty() {
-            return Err(io::Error::other("the kernel says nothing to a transaction"));
+            return Err(io::Error::other("the kernel did not respond to a transaction"));
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! What a pod takes of its node: requested resources and host ports.
+//! The node resources that a pod occupies: requests and host ports.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! No field of a pod is silently ignored: [`table`] says what becomes of each, and this file applies that to a pod.
+//! Ensures that no pod field is silently ignored, by applying [`table`] to a pod.
 //!
 //! A test walks the schema of `PodSpec` and fails on a field that the table lacks. docs/reference/pod-fields.md is
 //! generated from the table.

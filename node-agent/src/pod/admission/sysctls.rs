@@ -1,4 +1,4 @@
-//! Which sysctls a pod may set: Kubernetes' safe set and what the operator allows, and only in namespaces of the pod's own.
+//! The sysctl allow list: Kubernetes' safe set and the operator's additions, only in the pod's own namespaces.
 
 use k8s_openapi::api::core::v1::Pod;
 

@@ -1,4 +1,4 @@
-//! Whether a container is started again: restart policies and rules, a failed probe, a changed definition.
+//! Decides whether to restart a container: restart policies and rules, failed probes and spec changes.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! How a pod ends: a signal, a grace period, a kill; then nothing is left.
+//! Pod termination: stop signal, grace period, kill and clean-up.
 //!
-//! Sidecars go after the containers they serve, the one that was started last first. Their hooks run with those of the
-//! others, so that they hear of it in time (KEP-753).
+//! Sidecars stop after the main containers, in reverse start order. Their preStop hooks run together with the others'
+//! (KEP-753).
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, Probe};

@@ -68,7 +68,7 @@ async fn over_the_network(probe: &Probe, at: &Target<'_>) -> Result<Outcome, Str
             Err(why) => Outcome::Failure(why),
         });
     }
-    let action = probe.grpc.as_ref().ok_or("the probe names no way to check")?;
+    let action = probe.grpc.as_ref().ok_or("the probe has no handler")?;
     let (service, with_tls) = (action.service.as_deref().unwrap_or_default(), action.mode.as_deref() == Some("TLS"));
     Ok(grpc::check(&endpoint(None, &IntOrString::Int(action.port))?, service, with_tls).await)
 }

@@ -1,4 +1,4 @@
-//! Where a probe or a hook connects to, from the node's network.
+//! Opens the connection of a probe or hook, from the node's network.
 
 use std::fmt;
 use std::net::IpAddr;

@@ -48,8 +48,8 @@ async fn ask(address: &Endpoint, service: &str, with_tls: bool) -> Result<i32, S
         match code.and_then(|code| code.to_str().ok()) {
             Some("0") => serving_status(body.to_bytes()).ok_or_else(|| "no health check response".to_owned()),
             Some("12") => Err(format!("service {address} does not implement grpc.health.v1.Health")),
-            Some(code) => Err(format!("service {address} answered with gRPC code {code}")),
-            None => Err(format!("service {address} speaks no gRPC")),
+            Some(code) => Err(format!("service {address} responded with gRPC code {code}")),
+            None => Err(format!("service {address} does not speak gRPC")),
         }
     };
     // The connection lives as long as the exchange.

@@ -1,4 +1,4 @@
-//! The conditions of a pod that its node decides. Conditions of others are left as they are.
+//! The pod conditions that the node owns. Other conditions are preserved.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PodCondition;

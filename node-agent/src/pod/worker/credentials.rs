@@ -1,4 +1,4 @@
-//! Names and passwords for registries, from the pod's pull secrets.
+//! Registry credentials from the pod's image pull secrets.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -74,7 +74,7 @@ fn of_secret(secret: &Secret) -> Result<Vec<PullSecret>, String> {
         }
         Some("kubernetes.io/dockercfg") => serde_json::from_slice(data(".dockercfg")),
         _ => {
-            let fix = "make it with \"kubectl create secret docker-registry\"";
+            let fix = "create it with \"kubectl create secret docker-registry\"";
             return Err(format!("its type is not kubernetes.io/dockerconfigjson; {fix}"));
         }
     };

@@ -160,7 +160,7 @@ impl Worker {
         let (image, to) = (image?, tree.clone());
         let linked = blocking(move || volumes::link_tree(&image, &to)).await;
         linked
-            .map_err(|error| self.mount_failed(container, format!("cannot make image volume {volume:?}: {error}")))?;
+            .map_err(|error| self.mount_failed(container, format!("cannot create image volume {volume:?}: {error}")))?;
         Ok(tree)
     }
 

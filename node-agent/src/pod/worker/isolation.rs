@@ -1,4 +1,4 @@
-//! What the runtime is asked for: a pod's namespaces and cgroups, and each container's confinement and limits.
+//! Builds the runtime's specs: a pod's namespaces and cgroups, and each container's confinement and limits.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Removes what ended containers leave behind: their logs and their termination messages.
+//! Removes the logs and termination messages of terminated containers.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! A pod's place in the network: its namespace and addresses, its host name, and the files that tell it of them.
+//! Sets up a pod's network namespace, addresses, host name and resolver files.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};

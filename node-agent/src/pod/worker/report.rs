@@ -1,4 +1,4 @@
-//! The way of a pod's status into the API, and the end of its object.
+//! Writes a pod's status to the API, and deletes the object after termination.
 
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use kube::Api;

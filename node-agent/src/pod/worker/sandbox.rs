@@ -1,4 +1,4 @@
-//! Where a pod lives: its network, its volumes, its sandbox, and how all of that ends.
+//! Creates and tears down a pod's network, volumes and sandbox.
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;

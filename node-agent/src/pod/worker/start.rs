@@ -1,4 +1,4 @@
-//! Starting a container: image, variables, mounts, and the words about it.
+//! Starts a container: image, environment, mounts and Events.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -206,7 +206,7 @@ impl Worker {
             // Whoever the container runs as has to be able to write its last words.
             file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o666))
         });
-        made.map_err(|error| ConfigError(format!("cannot make the termination log: {error}")))?;
+        made.map_err(|error| ConfigError(format!("cannot create the termination log: {error}")))?;
         let target = container.termination_message_path.as_deref().filter(|path| !path.is_empty());
         let files = [
             (directory.join("hosts"), "/etc/hosts"),

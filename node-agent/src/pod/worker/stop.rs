@@ -1,4 +1,4 @@
-//! Ending a container: its hook, its turn, its signal.
+//! Stops a container: preStop hook, ordering and stop signal.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A pod's volumes: made before its sandbox, refreshed while it runs, mounted into its containers.
+//! A pod's volumes: set up before its sandbox, refreshed while it runs, and mounted into its containers.
 
 use std::os::fd::OwnedFd;
 

@@ -1,5 +1,5 @@
-//! Classic BPF for system call filters: neighbouring numbers with one answer become ranges, and ranges a search tree, so
-//! that a call costs a handful of comparisons.
+//! Generates classic BPF for seccomp. Adjacent system call numbers with the same action form ranges in a search tree,
+//! so a call costs only a few comparisons.
 
 /// `AUDIT_ARCH_*` of this build.
 #[cfg(target_arch = "x86_64")]

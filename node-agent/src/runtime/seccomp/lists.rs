@@ -1,4 +1,4 @@
-//! Which calls the default filter allows, by name and without arguments.
+//! The system calls that the default profile allows regardless of arguments.
 
 use nix::libc;
 

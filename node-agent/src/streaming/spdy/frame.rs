@@ -1,8 +1,7 @@
-//! SPDY/3.1 frames as bytes, without any I/O.
+//! Encodes and decodes SPDY/3.1 frames, without I/O.
 //!
-//! Control frames are short and read as a whole; the payload of a data frame is as long as its sender likes, and so it is
-//! never collected: a [`Header`] says how much follows. Window updates are read and mean nothing here: the peers of this
-//! protocol send none and heed none, so waiting for one would be waiting for ever.
+//! Control frames are short and are read whole. A data frame can be any length, so it is never buffered: a [`Header`]
+//! gives the length that follows. Window updates are ignored, because Kubernetes' peers neither send nor honour them.
 
 use bytes::{BufMut, Bytes, BytesMut};
 

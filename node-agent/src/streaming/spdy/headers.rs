@@ -1,4 +1,4 @@
-//! SPDY's header blocks: names and values, compressed with one memory per direction and a dictionary known to both sides.
+//! SPDY header blocks, compressed with one context per direction and a preset dictionary.
 
 use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress};
 

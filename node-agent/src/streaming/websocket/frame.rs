@@ -1,4 +1,4 @@
-//! WebSocket frames (RFC 6455) as a server reads and writes them, without any I/O.
+//! Encodes and decodes WebSocket frames (RFC 6455) on the server side, without I/O.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -97,7 +97,7 @@ pub(crate) fn header(bytes: &[u8]) -> Result<Header, Malformed> {
     let mask = mask.try_into().map_err(|_| short)?;
     let fin = first & 0x80 != 0;
     if kind.is_control() && (!fin || length > CONTROL_MAX as u64) {
-        return Err(Malformed("a control frame in parts or too long"));
+        return Err(Malformed("a control frame that is fragmented or too long"));
     }
     Ok(Header { kind, fin, length, mask })
 }

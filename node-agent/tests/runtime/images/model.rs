@@ -1,4 +1,5 @@
-//! A registry that behaves as Docker Hub does (tokens, an index, blobs by two redirects), notes requests and can misbehave.
+//! A mock registry that behaves like Docker Hub (tokens, an index, blobs behind two redirects), records requests and
+//! can inject errors.
 
 use std::{collections::HashMap, path::Path, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! What pulls ask of registries, who may use a private image, and what happens when things go wrong.
+//! Registry requests, access to private images, and pull failures.
 
 use std::{
     collections::HashSet,

@@ -1,7 +1,6 @@
-//! What a rule is made of: steps that load what is known of a packet into registers, compare, look up, and decide.
+//! nftables expressions: load packet data into registers, compare, look up and give a verdict.
 //!
-//! Registers are the 32-bit ones: a key of several parts stands in registers that follow each other, each part from the
-//! start of one.
+//! Registers are 32 bits wide. A concatenated key occupies consecutive registers, and each part starts a new one.
 
 use std::net::Ipv4Addr;
 

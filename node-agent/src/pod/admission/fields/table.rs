@@ -1,4 +1,4 @@
-//! What becomes of each field of a pod.
+//! The support status of each pod field.
 
 use super::Support::{self, Elsewhere, Honoured, NotEnforced, Refused};
 
