@@ -1,7 +1,7 @@
-//! gRPC contracts only: generated code, no logic.
+//! Generated gRPC code, without any logic.
 //!
-//! `mvccpb`, `authpb`, `etcdserverpb`, `v3lockpb` and `v3electionpb` are etcd's v3 API with its packages and field numbers,
-//! so that every etcd client speaks it; `raftpb` is what stands in our log and what masters say to each other.
+//! `mvccpb`, `authpb`, `etcdserverpb`, `v3lockpb` and `v3electionpb` are etcd's v3 API, with its package names and
+//! field numbers. `raftpb` defines Kontiki's log entries and peer messages.
 
 /// etcd's key-value records and events.
 #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated code")]
