@@ -1,4 +1,4 @@
-//! One cycle: a pod and a snapshot go in, a node or the reasons come out.
+//! One scheduling cycle: given a pod and a snapshot, returns a node or the reasons why none fits.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! A plugin is one rule that users know by name: it refuses nodes, ranks them, or both.
+//! The plugin traits. A plugin filters nodes, scores them, or both.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! One file per rule, one line per rule in a table.
+//! The table of scheduler plugins, one file each.
 
 use crate::plugin::{Filter, Score};
 

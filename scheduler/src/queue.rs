@@ -1,9 +1,8 @@
-//! What to look at next.
+//! The scheduling queue.
 //!
-//! *Active* pods by priority and arrival; pods that just failed wait out their *back-off*; pods that fit nowhere are
-//! *unschedulable* until something changes that one of the plugins that refused them cares about. Nothing is retried
-//! only because time passed, except after five minutes, in case a change was missed.
-//! Purely data: the clock comes in as a parameter.
+//! *Active* pods are ordered by priority and arrival. Pods that just failed are in *back-off*. Pods that fit nowhere
+//! are *unschedulable* until an event occurs that matters to a plugin that rejected them, or five minutes have passed.
+//! The queue does no I/O, and takes the time as a parameter.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Amounts of what a node has and a pod asks for.
+//! Resource amounts: a node's allocatable and a pod's requests.
 
 use std::collections::BTreeMap;
 

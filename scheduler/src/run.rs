@@ -1,7 +1,7 @@
-//! The loop around the cycles: feeds the snapshot, takes pods off the queue, writes bindings.
+//! The scheduler loop: updates the snapshot, takes pods from the queue and writes bindings.
 //!
-//! The snapshot is fed on every master, acting or not, so that a new leader decides at once. Cycles run one after
-//! another and take microseconds; bindings run many at a time, and a pod counts on its node from the decision on.
+//! The snapshot is kept current on every master, so that a new leader can schedule immediately. Cycles run sequentially
+//! and bindings concurrently. A pod counts against its node as soon as the node is chosen.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -138,7 +138,7 @@ pub(crate) struct Job {
 async fn act(config: &Config, shared: &Arc<Shared>, term: u64) {
     // What the last leader bound must count before anything is placed beside it.
     shared.caches.relist().await;
-    tracing::info!(term, "the scheduler begins to act");
+    tracing::info!(term, "scheduler started on this leader");
     let client = (config.client_for)(term);
     let (mut background, mut recorders) = (JoinSet::new(), BTreeMap::new());
     for profile in &shared.configuration.profiles {

@@ -1,7 +1,7 @@
-//! What the cluster looks like to one cycle: nodes with the pods that are or will be on them.
+//! The scheduler's snapshot of the cluster: nodes with their bound and assumed pods.
 //!
-//! Kept up to date by single changes, never rebuilt. A pod counts on its node from the moment the scheduler decides
-//! (*assumed*), before the binding is written, until the cache shows the pod bound or gone, or the binding failed.
+//! It is updated incrementally. A pod is *assumed* to be on its node from the scheduler's decision until the cache
+//! shows it bound or deleted, or the binding fails.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};

@@ -1,4 +1,4 @@
-//! A node whose resources fill up evenly is better than one that ends with much of one and none of another.
+//! NodeResourcesBalancedAllocation: prefers nodes whose resource usage stays balanced.
 
 use crate::plugin::{Cycle, SCORE_MAX, Score, Target};
 use crate::resources::Resource;

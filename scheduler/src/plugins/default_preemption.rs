@@ -1,4 +1,4 @@
-//! Makes room for a pod that fits nowhere by choosing pods of lower priority to delete.
+//! DefaultPreemption: makes room for an unschedulable pod by choosing pods of lower priority to delete.
 //!
 //! On each node where that can help, all lower pods are taken away and as many as possible put back, those that a
 //! disruption budget protects first. The node whose victims matter least wins.

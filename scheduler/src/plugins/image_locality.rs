@@ -1,5 +1,5 @@
-//! A node that already has a pod's images ranks higher. An image that few nodes have counts for less, so that its pods
-//! do not all land on those nodes.
+//! ImageLocality: prefers nodes that already have a pod's images. An image that few nodes have counts for less, so that
+//! its pods do not all land on those nodes.
 
 use k8s_openapi::api::core::v1::PodSpec;
 

@@ -1,4 +1,4 @@
-//! `podAffinity` and `podAntiAffinity`: which pods a pod must, or would rather, share a topology domain with.
+//! InterPodAffinity: required and preferred pod affinity and anti-affinity.
 //!
 //! The terms of placed pods apply to a new pod too: their anti-affinity keeps it away, and their other terms rank nodes.
 

@@ -1,4 +1,4 @@
-//! `nodeSelector` and `affinity.nodeAffinity`: where a pod must run, and where it would rather.
+//! NodeAffinity: `nodeSelector`, and required and preferred node affinity.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! A pod that names its node goes there or nowhere.
+//! NodeName: a pod that names a node can run only there.
 
 use crate::plugin::{Change, Cycle, Filter, Reason, Target};
 

@@ -1,4 +1,4 @@
-//! Two pods cannot have the same port of one host.
+//! NodePorts: rejects nodes where a host port is already in use.
 
 use crate::plugin::{Change, Cycle, Filter, Reason, Target};
 use crate::snapshot::HostPort;

@@ -1,4 +1,4 @@
-//! What a pod asks for must be free on its node. Among such nodes the profile's strategy prefers empty or full ones.
+//! NodeResourcesFit: rejects nodes without room for the pod's requests, and scores the rest by the profile's strategy.
 
 use super::balanced_allocation::share;
 use crate::plugin::{Change, Cycle, Filter, Reason, Refusal, SCORE_MAX, Score, Target};

@@ -1,4 +1,4 @@
-//! `kubectl cordon`: nothing new on a node with `spec.unschedulable`, unless the pod tolerates that taint.
+//! NodeUnschedulable: rejects cordoned nodes, unless the pod tolerates that taint.
 
 use client::matching::is_tolerated;
 use k8s_openapi::api::core::v1::Taint;

@@ -1,4 +1,4 @@
-//! Pods of a kind spread over zones, hosts, or whatever label divides the nodes.
+//! PodTopologySpread: spreads pods over zones, hosts or other topology domains.
 //!
 //! `DoNotSchedule` refuses nodes that would make the difference too large; `ScheduleAnyway` ranks them. A pod without
 //! constraints gets the profile's defaults, among the pods of its Services and its controller.

@@ -1,4 +1,4 @@
-//! A node's NoSchedule and NoExecute taints keep pods away that do not tolerate them; PreferNoSchedule ranks it lower.
+//! TaintToleration: rejects nodes with untolerated NoSchedule or NoExecute taints, and scores PreferNoSchedule lower.
 
 use client::matching::is_tolerated;
 
