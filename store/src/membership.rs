@@ -198,7 +198,7 @@ impl Cluster {
         match answer {
             Ok(answer) => serde_json::from_slice(&answer.into_inner().body).ok(),
             Err(status) => {
-                tracing::debug!(%status, "the leader did not answer");
+                tracing::debug!(%status, "the leader did not respond");
                 None
             }
         }

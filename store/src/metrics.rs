@@ -36,7 +36,7 @@ impl Store {
 }
 
 fn register(store: &Arc<Inner>, registry: &mut Registry) {
-    let help = "How long a flush of the log takes";
+    let help = "Latency of the log's fsync calls";
     registry.register("etcd_disk_wal_fsync_duration_seconds", help, store.replica.wal.fsync_histogram());
     store.replica.peers.greetings.register(registry);
     registry.register_collector(Box::new(Member(Arc::downgrade(store))));
@@ -78,29 +78,41 @@ fn gauges(store: &Inner) -> [Value<i64>; 16] {
     let authority_end = store.replica.world.network.authority_end().unwrap_or_default();
     [
         ("etcd_server_has_leader", "Whether a leader is known", yes(status.leader.is_some())),
-        ("etcd_server_is_leader", "Whether this member leads", yes(status.leader == Some(status.member_id))),
-        ("etcd_server_is_learner", "Whether this member has no vote", yes(status.learner)),
-        ("etcd_server_proposals_pending", "Requests under way here", number(store.replica.proposals.under_way())),
+        ("etcd_server_is_leader", "Whether this member is the leader", yes(status.leader == Some(status.member_id))),
+        ("etcd_server_is_learner", "Whether this member is a learner", yes(status.learner)),
+        (
+            "etcd_server_proposals_pending",
+            "Pending requests on this member",
+            number(store.replica.proposals.under_way()),
+        ),
         (
             "etcd_server_quota_backend_bytes",
-            "State beyond this is refused",
+            "The storage quota in bytes",
             number(store.replica.config.limits.quota_bytes),
         ),
-        ("etcd_mvcc_db_total_size_in_bytes", "Keys and values, old versions included", size),
-        ("etcd_mvcc_db_total_size_in_use_in_bytes", "The same: nothing of it lies idle", size),
-        ("etcd_debugging_mvcc_db_total_size_in_bytes", "The same, by its former name", size),
+        ("etcd_mvcc_db_total_size_in_bytes", "Size of keys and values in bytes, including old versions", size),
+        ("etcd_mvcc_db_total_size_in_use_in_bytes", "Size in use, which equals the total size", size),
+        (
+            "etcd_debugging_mvcc_db_total_size_in_bytes",
+            "Size of keys and values in bytes, under etcd's former name",
+            size,
+        ),
         ("etcd_debugging_mvcc_keys_total", "Keys", number(view.keys() as u64)),
         (
             "etcd_debugging_mvcc_watcher_total",
-            "Watches, those of the API server included",
+            "Watches, including those of the API server",
             number(store.replica.state.watches() as u64),
         ),
-        ("etcd_debugging_mvcc_current_revision", "The revision readers see", status.revision),
-        ("etcd_debugging_mvcc_compact_revision", "Reads below this revision are refused", view.compacted()),
-        ("kontiki_store_checkpoint_bytes", "Bytes that the checkpoint takes on the disk", number(status.disk_bytes)),
-        ("kontiki_store_authority_end_seconds", "When the authority ends, in seconds since 1970", authority_end),
+        ("etcd_debugging_mvcc_current_revision", "The current revision", status.revision),
+        ("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction", view.compacted()),
+        ("kontiki_store_checkpoint_bytes", "Size of the checkpoint on disk in bytes", number(status.disk_bytes)),
+        (
+            "kontiki_store_authority_end_seconds",
+            "When the CA certificate expires, in seconds since 1970",
+            authority_end,
+        ),
         ("kontiki_store_log_bytes", "Bytes of log not purged", number(status.log_bytes)),
-        ("kontiki_store_term", "The term this member is in", number(status.term)),
+        ("kontiki_store_term", "This member's Raft term", number(status.term)),
     ]
 }
 
@@ -111,17 +123,17 @@ fn counters(store: &Inner) -> [Value<u64>; 17] {
     [
         ("etcd_server_proposals_committed", "Entries known to be committed", status.committed_index),
         ("etcd_server_proposals_applied", "Entries applied", status.applied_index),
-        ("etcd_server_proposals_failed", "Requests whose time ran out here", store.replica.proposals.failures()),
-        ("etcd_server_leader_changes_seen", "Elections seen from here", count(&store.replica.leader_changes)),
-        ("etcd_mvcc_range", "Ranges read here", count(ranges)),
+        ("etcd_server_proposals_failed", "Requests that timed out on this member", store.replica.proposals.failures()),
+        ("etcd_server_leader_changes_seen", "Leader changes seen by this member", count(&store.replica.leader_changes)),
+        ("etcd_mvcc_range", "Range requests served by this member", count(ranges)),
         ("etcd_mvcc_put", "Puts applied", count(puts)),
         ("etcd_mvcc_delete", "Deletions applied", count(deletes)),
         ("etcd_mvcc_txn", "Transactions of several operations", count(txns)),
-        ("etcd_debugging_mvcc_range", "The same, by its former name", count(ranges)),
-        ("etcd_debugging_mvcc_put", "The same, by its former name", count(puts)),
-        ("etcd_debugging_mvcc_delete", "The same, by its former name", count(deletes)),
-        ("etcd_debugging_mvcc_txn", "The same, by its former name", count(txns)),
-        ("etcd_debugging_mvcc_events", "Events handed to watches", count(events)),
+        ("etcd_debugging_mvcc_range", "Size of keys and values in bytes, under etcd's former name", count(ranges)),
+        ("etcd_debugging_mvcc_put", "Size of keys and values in bytes, under etcd's former name", count(puts)),
+        ("etcd_debugging_mvcc_delete", "Size of keys and values in bytes, under etcd's former name", count(deletes)),
+        ("etcd_debugging_mvcc_txn", "Size of keys and values in bytes, under etcd's former name", count(txns)),
+        ("etcd_debugging_mvcc_events", "Events sent to watches", count(events)),
         ("etcd_network_client_grpc_received_bytes", "Bytes from clients", count(&WITH_CLIENTS.received)),
         ("etcd_network_client_grpc_sent_bytes", "Bytes to clients", count(&WITH_CLIENTS.sent)),
         ("etcd_network_peer_received_bytes", "Bytes from members", count(&BETWEEN_MEMBERS.received)),

@@ -1,6 +1,6 @@
 //! The openraft adapter: log storage, state machine and network.
 //!
-//! Nothing outside this folder and the handle's own modules knows openraft's types.
+//! Nothing outside this directory and the handle's own modules knows openraft's types.
 
 pub(crate) mod acknowledgements;
 pub(crate) mod applied;

@@ -1,7 +1,7 @@
 //! Offline restore and recovery: inspects a snapshot, reads a stopped member's state, and starts a new cluster from it.
 //!
 //! The new group has an id of its own, so its members and those of the old one refuse each other. Its revisions begin far
-//! above the old ones, and everything before is compacted: whoever watched the old group is told to read anew.
+//! above the old ones, and everything before is compacted: whoever watched the old group is told to read again.
 //!
 //! Nothing here is a Raft operation, and nothing runs beside a started member: the caller sees to that.
 
@@ -85,7 +85,7 @@ pub enum RestoreError {
     /// The file system refused.
     #[error("{}", path.display())]
     Io {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
         /// What the system said.
         source: io::Error,
@@ -114,7 +114,7 @@ pub enum RestoreError {
     #[error("the membership in it is not understood")]
     Membership(#[source] serde_json::Error),
     /// The new group's only member.
-    #[error("the new member cannot be a group: {0}")]
+    #[error("the new member cannot form a cluster: {0}")]
     Heir(String),
     /// The skipped revisions.
     #[error("{skipped} revisions cannot be skipped after revision {revision}: give a number from 0 to {}", i64::MAX / 2)]

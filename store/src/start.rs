@@ -254,7 +254,7 @@ async fn watch_health(raft: Raft, shutdown: CancellationToken) {
             Ok(()) => {}
             Err(openraft::errors::Fatal::Stopped) => return,
             Err(fatal) => {
-                tracing::error!(%fatal, "this member has stopped taking part");
+                tracing::error!(%fatal, "this member has stopped participating");
                 shutdown.cancel();
                 return;
             }
@@ -262,7 +262,7 @@ async fn watch_health(raft: Raft, shutdown: CancellationToken) {
         tokio::time::sleep(HEALTH_LOOK).await;
         if matches!(tokio::time::timeout(Duration::ZERO, metrics.changed()).await, Ok(Err(_))) {
             // Its task is gone without a word: it panicked.
-            tracing::error!("this member's consensus has ended; it stops");
+            tracing::error!("this member's consensus task has ended; stopping");
             shutdown.cancel();
             return;
         }

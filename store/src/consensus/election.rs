@@ -2,7 +2,7 @@
 //!
 //! openraft's own timer waits for the leader's lease and a random time. This one knows more. The order of the members decides
 //! who goes first, so that two do not split the vote. How long silence must last follows from how regularly the leader was
-//! heard: on a machine that is short of processor time, late heartbeats are no reason to change the leader. And silence is
+//! heard: on a machine that is short of CPU time, late heartbeats are no reason to change the leader. And silence is
 //! counted in the time in which this member itself was awake: where processes wait long for their turn, a member that was asleep
 //! cannot tell who was late. A lost connection to the leader is a reason: then only the lease is waited for. Being wrong costs
 //! little: while a quorum hears of the leader, no vote is granted and no term is raised.
@@ -58,7 +58,8 @@ impl Heard {
         if self.leader.is_some_and(|known| known.leader_id.term > leader.leader_id.term) {
             return;
         }
-        // While the connection was being made anew nothing could be heard: that says nothing of how regularly the leader speaks.
+        // While the connection was being made again nothing could be heard: that says nothing of how regularly the
+        // leader speaks.
         if self.leader == Some(leader) && !self.lost {
             let pause = std::mem::take(&mut self.silent);
             let fading = (pause.as_secs_f64() / MEMORY.as_secs_f64()).min(1.0);

@@ -68,7 +68,7 @@ pub(crate) struct Replica {
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) election: Arc<Election>,
     pub(crate) proposals: Proposals,
-    /// How often another member, or the same one anew, was seen to lead.
+    /// How often another member, or the same one again, was seen to lead.
     pub(crate) leader_changes: Arc<AtomicU64>,
     pub(crate) batcher: Batcher,
     pub(crate) forwarder: Forwarder,

@@ -34,10 +34,10 @@ impl Replica {
             let moved = leadership.wait_for(|now| now.leader.is_some_and(|leader| !leads(Some(leader))));
             let patience = deadline.min(Instant::now() + per_successor);
             if tokio::time::timeout_at(patience, moved).await.is_ok() {
-                tracing::info!(to = ?self.leadership.borrow().leader, "leadership is handed over");
+                tracing::info!(to = ?self.leadership.borrow().leader, "leadership transferred");
                 return;
             }
-            tracing::warn!(successor, "does not take leadership over in time");
+            tracing::warn!(successor, "leadership transfer to this successor timed out");
         }
     }
 

@@ -9,12 +9,12 @@ use std::{
 
 use crate::env::engine::{Engine, EngineError};
 
-/// A file system. What is written is durable only after the file was flushed, and a name only after its folder was.
+/// A file system. What is written is durable only after the file was flushed, and a name only after its directory was.
 pub trait Disk: Send + Sync + fmt::Debug {
-    /// Makes a folder and those above it.
+    /// Makes a directory and those above it.
     fn create_folder(&self, path: &Path) -> io::Result<()>;
 
-    /// What is in a folder, in order.
+    /// What is in a directory, in order.
     fn list(&self, folder: &Path) -> io::Result<Vec<PathBuf>>;
 
     /// Opens an existing file to read and write.
@@ -23,22 +23,22 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Opens a new file, in place of an older one.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>>;
 
-    /// Gives a file or folder another name, in place of an older file.
+    /// Gives a file or directory another name, in place of an older file.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Removes a file.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
-    /// Removes a folder and all in it; one that is not there is fine.
+    /// Removes a directory and all in it; one that is not there is fine.
     fn remove_folder(&self, path: &Path) -> io::Result<()>;
 
-    /// Makes the names in a folder durable.
+    /// Makes the names in a directory durable.
     fn flush_folder(&self, path: &Path) -> io::Result<()>;
 
-    /// The rows of a checkpoint, in a folder of their own.
+    /// The rows of a checkpoint, in a directory of their own.
     fn rows(&self, folder: &Path) -> Result<Box<dyn Engine>, EngineError>;
 
-    /// Bytes that can still be written below a folder, where that is known.
+    /// Bytes that can still be written below a directory, where that is known.
     fn free_bytes(&self, _folder: &Path) -> Option<u64> {
         None
     }
@@ -48,8 +48,8 @@ pub trait Disk: Send + Sync + fmt::Debug {
         Duration::ZERO
     }
 
-    /// A write or flush of the log failed: nobody knows what the disk holds, and only a restart reads it anew. Ends the
-    /// process, or what stands for one.
+    /// A write or flush of the log failed: nobody knows what the disk holds, and only a restart reads it again. Ends
+    /// the process, or what stands for one.
     fn give_up(&self, error: &io::Error);
 }
 

@@ -31,7 +31,7 @@ pub enum StartError {
         source: std::io::Error,
     },
     /// The timing.
-    #[error("the timing is unusable; heartbeat < election_min < election_max is needed")]
+    #[error("invalid timing: heartbeat < election_min < election_max is required")]
     Timing(#[source] openraft::ConfigError),
     /// Consensus.
     #[error("consensus did not start: {0}")]

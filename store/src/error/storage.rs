@@ -17,8 +17,8 @@ pub enum DirError {
     },
     /// A new member wants an empty directory.
     #[error(
-        "{} is not empty: a new member needs an empty directory; to go on with the member in it, start it without creating or \
-         joining a cluster", path.display()
+        "{} is not empty: a new member needs an empty directory; to run the member in it, start it without \
+         creating or joining a cluster", path.display()
     )]
     NotEmpty {
         /// The directory.
@@ -155,7 +155,7 @@ impl Damage {
 
 impl From<bytes::TryGetError> for Damage {
     fn from(_: bytes::TryGetError) -> Self {
-        Self::new("a row ends early")
+        Self::new("a row is truncated")
     }
 }
 

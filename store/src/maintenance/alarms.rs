@@ -87,7 +87,7 @@ impl StateChecks {
             let cluster = Arc::clone(cluster);
             self.proposal.spawn(async move {
                 if let Err(error) = forget_compacted(&cluster.replica).await {
-                    tracing::debug!(%error, "what was compacted goes later");
+                    tracing::debug!(%error, "physical compaction is postponed");
                 }
             });
             return;

@@ -38,9 +38,11 @@ pub(crate) async fn run(cluster: Weak<Cluster>) {
         cluster.space.set_low(low);
         match (before, low) {
             (false, true) => {
-                tracing::warn!(dir = %cluster.replica.config.dir.display(), "the disk has little room")
+                tracing::warn!(dir = %cluster.replica.config.dir.display(), "disk space is low")
             }
-            (true, false) => tracing::info!(dir = %cluster.replica.config.dir.display(), "the disk has room again"),
+            (true, false) => {
+                tracing::info!(dir = %cluster.replica.config.dir.display(), "disk space is available again")
+            }
             _ => {}
         }
         let leader = cluster.replica.leadership.borrow().leader;

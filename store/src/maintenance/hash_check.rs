@@ -57,7 +57,10 @@ impl Agreement {
             Some(false) => {}
             None if self.undecided_at < ours.index && (differs || theirs.iter().any(|note| *note != ours)) => {
                 self.undecided_at = ours.index;
-                tracing::error!(index = ours.index, "members' states differ, and too few answer to tell who is right");
+                tracing::error!(
+                    index = ours.index,
+                    "members' states differ, and too few respond to determine the correct one"
+                );
             }
             None => {}
         }

@@ -110,7 +110,7 @@ async fn finish_change(cluster: &Cluster, since: &mut Option<Instant>) {
     if since.get_or_insert_with(Instant::now).elapsed() > cluster.replica.peers.latency.at_least(UNFINISHED_FOR) {
         *since = None;
         let finished = cluster.finish_change().await;
-        tracing::info!(finished, "a change of the voters was left half done");
+        tracing::info!(finished, "a membership change was left incomplete");
     }
 }
 
@@ -128,7 +128,7 @@ async fn promote_learners(cluster: &Arc<Cluster>, since: &mut Option<(BTreeSet<u
         Some((waiting, at)) if *waiting == chosen => {
             if at.elapsed() >= IN_SYNC_FOR {
                 let promoted = cluster.promote_all(chosen.clone()).await;
-                tracing::info!(members = ?chosen, promoted, "learners in sync become voters");
+                tracing::info!(members = ?chosen, promoted, "promoting learners that are in sync");
                 *since = None;
             }
         }
@@ -149,7 +149,7 @@ async fn retire_former_selves(cluster: &Cluster) {
                 former = format!("{former:016x}"),
                 now = format!("{id:016x}"),
                 retired,
-                "a member is back under a new id"
+                "a member rejoined with a new ID"
             );
         }
     }
@@ -182,7 +182,7 @@ impl LostVoters {
             lost = format!("{lost:016x}"),
             heir = format!("{heir:016x}"),
             replaced,
-            "a lost voter's place goes to a learner"
+            "replacing a lost voter with a learner"
         );
     }
 }

@@ -59,7 +59,7 @@ pub(crate) async fn run(compactor: Weak<Compactor>) {
         ticks.tick().await;
         let Some(compactor) = compactor.upgrade() else { return };
         if let Err(error) = compactor.persistence.forget_abandoned().await {
-            tracing::warn!(%error, "the file of a snapshot that never arrived whole cannot be removed");
+            tracing::warn!(%error, "cannot remove the file of an incomplete snapshot");
         }
         checkpoints.checkpoint(&compactor).await;
     }
@@ -126,7 +126,7 @@ impl Checkpoints {
 }
 
 /// Nobody reads the snapshot file as long as the checkpoint is in order, and the log before it is gone: damage must be found while
-/// the state is there to write it anew.
+/// the state is there to write it again.
 pub(crate) async fn check_snapshot_file(compactor: Weak<Compactor>) {
     let mut pause = CHECK_AFTER;
     loop {
@@ -138,11 +138,11 @@ pub(crate) async fn check_snapshot_file(compactor: Weak<Compactor>) {
         if missing && compactor.replica.wal.purged().is_none() {
             continue;
         }
-        tracing::error!(%error, "the snapshot file is damaged; it is written anew");
+        tracing::error!(%error, "the snapshot file is damaged; rewriting it");
         if !has_room_for_snapshot(&compactor) {
-            tracing::warn!("there is no room for a snapshot file");
+            tracing::warn!("there is no disk space for a snapshot file");
         } else if let Err(error) = compactor.replica.raft.trigger().snapshot().await {
-            tracing::debug!(%error, "no snapshot file can be written");
+            tracing::debug!(%error, "cannot write a snapshot file");
         }
     }
 }
@@ -174,7 +174,7 @@ async fn shorten_log(compactor: &Compactor) {
         None => compactor.replica.raft.trigger().snapshot().await,
     };
     if let Err(error) = ended {
-        tracing::debug!(%error, "the log cannot be shortened");
+        tracing::debug!(%error, "cannot compact the log");
     }
 }
 

@@ -47,7 +47,7 @@ impl Server {
 fn sender<T>(request: &Request<T>) -> Result<u64, Status> {
     match request.extensions().get::<Subject>() {
         Some(Subject::Member(id)) => Ok(*id),
-        _ => Err(Status::permission_denied("only members may ask this")),
+        _ => Err(Status::permission_denied("only members may make this call")),
     }
 }
 
@@ -188,7 +188,7 @@ impl raft_server::Raft for Server {
         let received =
             self.store.persistence.receive(header.transfer(), header.first, blocks, self.store.replica.state.view());
         let received = received.await.map_err(|error| {
-            tracing::warn!(%error, "a snapshot was not received whole");
+            tracing::warn!(%error, "a snapshot was not received completely");
             Status::data_loss(error.to_string())
         })?;
         let answer = self.installer.install(&self.store.replica.raft, header.vote, header.meta, received);

@@ -100,7 +100,7 @@ async fn is_removed(store: &Arc<Inner>) -> bool {
 impl Inner {
     /// Ends the member: it neither answers nor votes any more.
     fn depart(&self, why: Departure) {
-        tracing::error!(member = format!("{:016x}", self.replica.id()), %why, "this member stops");
+        tracing::error!(member = format!("{:016x}", self.replica.id()), %why, "this member is stopping");
         self.departure.send_replace(Some(why));
         self.replica.shutdown.cancel();
         // Not in the task that asks, which has just been cancelled: once a wait for openraft's end is given up, each call of it panics.

@@ -34,7 +34,7 @@ impl Inner {
             }
         };
         if tokio::time::timeout(LAST_CALL, answered).await.is_err() {
-            tracing::info!(left = self.replica.proposals.under_way(), "requests are left without an answer");
+            tracing::info!(left = self.replica.proposals.under_way(), "requests are left without a response");
         }
         self.halt().await;
     }
@@ -57,7 +57,7 @@ impl Inner {
             self.replica.tasks.wait().await;
         };
         if tokio::time::timeout(DRAIN, drain).await.is_err() {
-            tracing::warn!("some tasks did not end in time");
+            tracing::warn!("some tasks did not stop in time");
         }
         self.over.cancel();
     }

@@ -48,7 +48,7 @@ macro_rules! answer {
     ($response:expr, $kind:ident) => {
         match $response {
             CommandResponse { body: Some(command_response::Body::$kind(answer)) } => Ok(answer),
-            other => Err(Error::Internal(format!("an answer of the wrong kind: {other:?}"))),
+            other => Err(Error::Internal(format!("a response of the wrong kind: {other:?}"))),
         }
     };
 }

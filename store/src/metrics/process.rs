@@ -24,12 +24,12 @@ impl Collector for Process {
         let open = fs::read_dir("/proc/self/fd").ok().and_then(|open| u32::try_from(open.count()).ok());
         let stat = stat.as_ref();
         for (name, help, value) in [
-            ("process_cpu_seconds_total", "Seconds the process has computed", stat.map(|stat| stat.ticks / TICKS)),
-            ("process_resident_memory_bytes", "Bytes of the process in memory", stat.map(|stat| stat.pages * PAGE)),
-            ("process_virtual_memory_bytes", "Bytes the process has mapped", stat.map(|stat| stat.bytes)),
+            ("process_cpu_seconds_total", "CPU time of the process in seconds", stat.map(|stat| stat.ticks / TICKS)),
+            ("process_resident_memory_bytes", "Resident memory in bytes", stat.map(|stat| stat.pages * PAGE)),
+            ("process_virtual_memory_bytes", "Virtual memory in bytes", stat.map(|stat| stat.bytes)),
             (
                 "process_start_time_seconds",
-                "When the process began, in seconds since 1970",
+                "Start time of the process, in seconds since 1970",
                 stat.zip(boot).map(|(stat, boot)| (boot + stat.started / TICKS).floor()),
             ),
             ("process_open_fds", "Open file descriptors", open.map(f64::from)),

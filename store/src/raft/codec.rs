@@ -94,7 +94,7 @@ pub(crate) fn decode_answer(mut bytes: Bytes) -> io::Result<StreamAppendResult<T
         0 => Ok(get_optional(from)?),
         1 => Err(StreamAppendError::Conflict(get_log_id(from)?)),
         2 => Err(StreamAppendError::HigherVote(get_vote(from)?)),
-        _ => return Err(malformed("an unknown kind of answer")),
+        _ => return Err(malformed("an unknown kind of response")),
     })
 }
 

@@ -219,8 +219,8 @@ impl Peer {
         Ok(Box::pin(stream::once(std::future::ready(Ok(answer)))))
     }
 
-    /// Goes on where a connection broke, as long as each attempt gets further. openraft would begin anew with a newer state, and
-    /// never come to an end where a connection lasts less long than a snapshot takes.
+    /// Goes on where a connection broke, as long as each attempt gets further. openraft would begin again with a newer
+    /// state, and never come to an end where a connection lasts less long than a snapshot takes.
     async fn send_snapshot(
         &self,
         mut header: SnapshotHeader,
@@ -235,7 +235,7 @@ impl Peer {
                 Ok(Some(pieces)) if pieces > header.first => header.first = pieces,
                 _ => return Err(error),
             }
-            tracing::info!(member = self.id, pieces = header.first, %error, "a snapshot goes on where it broke off");
+            tracing::info!(member = self.id, pieces = header.first, %error, "resuming an interrupted snapshot transfer");
         }
     }
 
@@ -416,7 +416,7 @@ impl RaftNetworkV2<Types> for Peer {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let SnapshotData::Source(source) = snapshot.snapshot else {
-            let error = io::Error::other("a received snapshot is not sent on");
+            let error = io::Error::other("a received snapshot is not forwarded");
             return Err(StreamingError::Network(NetworkError::new(&error)));
         };
         let header = SnapshotHeader { vote, meta: snapshot.meta, first: 0 };

@@ -31,9 +31,9 @@ impl Default for Greetings {
 
 impl Greetings {
     pub(crate) fn register(&self, registry: &mut Registry) {
-        let help = "How long members take to answer a greeting";
+        let help = "Round-trip time of probes to other members";
         registry.register("etcd_network_peer_round_trip_time_seconds", help, self.round_trips.clone());
-        let help = "Greetings that members did not answer";
+        let help = "Probes of other members that failed";
         registry.register("etcd_network_peer_sent_failures", help, self.failures.clone());
     }
 

@@ -182,7 +182,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
         // For openraft a failure here would be the end. The view is a snapshot all the same, and no log goes before the file is
         // there.
         if let Err(error) = self.persistence.save(self.view.clone()).await {
-            tracing::error!(%error, "a snapshot file could not be written; the log stays as long as it is");
+            tracing::error!(%error, "a snapshot file could not be written; the log is not compacted");
         }
         snapshot(self.view.clone(), &self.persistence)
     }

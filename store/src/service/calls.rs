@@ -184,13 +184,13 @@ pub(crate) struct Calls;
 impl Collector for Calls {
     #[allow(clippy::cast_precision_loss, reason = "microseconds of three centuries")]
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "Calls begun on the client port";
+        let help = "Calls started on the client port";
         let mut started = encoder.encode_descriptor("grpc_server_started", help, None, MetricType::Counter)?;
         for method in &METHODS {
             let count = ConstCounter::new(method.started.load(Relaxed));
             count.encode(started.encode_family(&method.labels())?)?;
         }
-        let help = "Calls ended on the client port, however they did";
+        let help = "Calls completed on the client port, with any result";
         let mut handled = encoder.encode_descriptor("grpc_server_handled", help, None, MetricType::Counter)?;
         for method in &METHODS {
             let [kind, service, name] = method.labels();
@@ -201,7 +201,7 @@ impl Collector for Calls {
                 }
             }
         }
-        let help = "How long calls on the client port took";
+        let help = "Latency of calls on the client port";
         let name = "grpc_server_handling_seconds";
         let mut handling = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
         for method in METHODS.iter().filter(|method| method.started.load(Relaxed) > 0) {

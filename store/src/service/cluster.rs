@@ -25,7 +25,7 @@ impl Service {
     /// The leader may have committed a change without this member. It is made whether or not that hears of it.
     async fn members_after_change(&self) -> Vec<Member> {
         if let Err(error) = self.store.read_index().await {
-            tracing::debug!(%error, "the members are told as they were known before a change");
+            tracing::debug!(%error, "returning the member list from before a membership change");
         }
         self.members()
     }

@@ -76,7 +76,7 @@ fn missing(bytes: &[u8]) -> Result<usize, Status> {
 /// A message with its prefix.
 pub(super) fn framed(message: &impl Message) -> Result<Bytes, Status> {
     let length = u32::try_from(message.encoded_len());
-    let length = length.map_err(|_| Status::resource_exhausted("an answer of more than 4 GiB: set a limit"))?;
+    let length = length.map_err(|_| Status::resource_exhausted("a response of more than 4 GiB: set a limit"))?;
     let mut bytes = Vec::with_capacity(PREFIX_BYTES + length as usize);
     bytes.put_u8(0);
     bytes.put_u32(length);

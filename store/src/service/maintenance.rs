@@ -31,7 +31,7 @@ impl Maintenance for Service {
         }
         let response = self.store.propose(command::Body::Alarm(request), Proposal::default()).await?;
         let Some(command_response::Body::Alarm(AlarmResponse { alarms, .. })) = response.body else {
-            return Err(Error::Internal("an answer of the wrong kind".to_owned()).into());
+            return Err(Error::Internal("a response of the wrong kind".to_owned()).into());
         };
         Ok(Response::new(AlarmResponse { header: Some(self.store.header()), alarms }))
     }

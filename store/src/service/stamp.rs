@@ -19,7 +19,7 @@ pub(super) fn proposal(metadata: &HeaderMap) -> Result<Proposal, Status> {
         (None, None) => None,
         // No mark lies above it, so it could never be refused as answered.
         (_, Some(u64::MAX)) => {
-            return Err(Status::invalid_argument(format!("{SEQUENCE} has run out: draw a new {SESSION}")));
+            return Err(Status::invalid_argument(format!("{SEQUENCE} is exhausted: use a new {SESSION}")));
         }
         (Some(session), Some(sequence)) if session > 0 && sequence > 0 => {
             let acknowledged_below = number(metadata, ACKNOWLEDGED_BELOW)?.unwrap_or_default();
@@ -27,7 +27,7 @@ pub(super) fn proposal(metadata: &HeaderMap) -> Result<Proposal, Status> {
         }
         _ => {
             return Err(Status::invalid_argument(format!(
-                "{SESSION} and {SEQUENCE} are numbers from 1 on, and go together"
+                "{SESSION} and {SEQUENCE} must be given together, and start at 1"
             )));
         }
     };

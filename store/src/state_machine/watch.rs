@@ -96,7 +96,7 @@ struct AbortOnPanic;
 impl Drop for AbortOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            tracing::error!("a change of the state was cut short; ending the process, since nobody may see half of it");
+            tracing::error!("a state change was interrupted; exiting, so that no reader sees a partial change");
             std::process::abort();
         }
     }

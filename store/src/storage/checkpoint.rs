@@ -73,15 +73,15 @@ pub struct Checkpoint {
     packs: Packs,
 }
 
-/// Opens the checkpoint in a folder, and the state it holds: an empty one if there is none. The log is to be replayed
-/// from the position of its view.
+/// Opens the checkpoint in a directory, and the state it holds: an empty one if there is none. The log is to be
+/// replayed from the position of its view.
 pub fn open(disk: &dyn Disk, dir: &Path, owner: Owner) -> Result<(StateMachine, Checkpoint), CheckpointError> {
-    // A folder that a crash left damaged can make sled panic instead of refusing it.
+    // A directory that a crash left damaged can make sled panic instead of refusing it.
     let opened = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| open_engine(disk.rows(dir)?, owner)));
     opened.unwrap_or_else(|_| Err(EngineError("sled cannot read its own files".to_owned()).into()))
 }
 
-/// The same in memory, for simulations: clones of `rows` are the folder.
+/// The same in memory, for simulations: clones of `rows` are the directory.
 pub fn open_memory(rows: Memory, owner: Owner) -> Result<(StateMachine, Checkpoint), CheckpointError> {
     open_engine(Box::new(rows), owner)
 }
@@ -94,7 +94,7 @@ fn open_engine(mut engine: Box<dyn Engine>, owner: Owner) -> Result<(StateMachin
     Ok((machine, Checkpoint { engine, owner, written, packs }))
 }
 
-/// Moves a damaged checkpoint's folder out of the way, and returns where it is now.
+/// Moves a damaged checkpoint's directory out of the way, and returns where it is now.
 pub fn set_aside(disk: &dyn Disk, dir: &Path) -> io::Result<PathBuf> {
     let aside = dir.with_extension("damaged");
     disk.remove_folder(&aside)?;
@@ -108,7 +108,7 @@ impl Checkpoint {
         self.written.as_ref().and_then(|written| written.state.position)
     }
 
-    /// The same checkpoint in a folder that has another name now. `reopen` is called with its files closed.
+    /// The same checkpoint in a directory that has another name now. `reopen` is called with its files closed.
     pub(crate) fn moved(
         self,
         reopen: impl FnOnce() -> Result<Box<dyn Engine>, EngineError>,
@@ -130,7 +130,7 @@ impl Checkpoint {
 
     /// Brings the rows up to the view, and returns after they are durable. Blocks; at most one runs at a time.
     ///
-    /// After a snapshot has replaced the state, everything is written anew, and a crash on the way leaves no
+    /// After a snapshot has replaced the state, everything is written again, and a crash on the way leaves no
     /// checkpoint: the snapshot's file must be there until this returns.
     pub fn write(&mut self, view: &View) -> Result<(), CheckpointError> {
         self.write_at(&mut Pace::full(), &Outline::of(view))

@@ -91,7 +91,7 @@ impl DataDir {
                 Err(DirError::Unreadable { .. } | DirError::NoMember { .. })
                     if has_log(disk, &path).map_err(at(&path.join("wal")))? =>
                 {
-                    tracing::warn!(path = %stamp_path.display(), "the stamp beside the log is lost or damaged; it is written anew");
+                    tracing::warn!(path = %stamp_path.display(), "the identity file next to the log is missing or damaged; rewriting it");
                     stamp(disk, &path, config.cluster_id, config.member_id).map_err(at(&stamp_path))?;
                     false
                 }

@@ -49,7 +49,7 @@ const ROOM_TO_OPEN: u64 = 16 << 20;
 /// More than the log grows by while a checkpoint or a snapshot file rests.
 const ROOM_TO_REST: u64 = 2 << 30;
 /// sled needs about 1.2 times what its rows hold; with so many times more than the state, and a good deal besides, it is
-/// written anew.
+/// written again.
 const SPARSE_FACTOR: u64 = 3;
 /// Between two pieces of a snapshot file that is checked: at most 50 MB/s, so that the log's flushes do not wait for it.
 const CHECK_PAUSE: Duration = Duration::from_millis(5);
@@ -61,7 +61,7 @@ pub(crate) struct Persistence {
     world: World,
     snapshot: PathBuf,
     owner: Owner,
-    /// The folder of the checkpoint.
+    /// The directory of the checkpoint.
     rows: PathBuf,
     checkpoint: PacedLock<Rows>,
     /// Bytes that the checkpoint takes.
@@ -77,7 +77,7 @@ pub(crate) struct Persistence {
 enum Rows {
     Open(Box<Checkpoint>),
     /// It could not be written, or not even opened for want of room. Snapshot file and log do without it; the next one begins
-    /// anew, once the files of this one are closed: sled would write among the new ones.
+    /// again, once the files of this one are closed: sled would write among the new ones.
     Lost {
         closing: Option<JoinHandle<()>>,
     },
@@ -162,7 +162,8 @@ impl Persistence {
         self.run(move || this.write_rows(&Outline::of(&view), &mut Pace::full())).await
     }
 
-    /// Writes the checkpoint anew, without the holes that deleted rows left. Whoever reads or writes the state notices nothing.
+    /// Writes the checkpoint again, without the holes that deleted rows left. Whoever reads or writes the state notices
+    /// nothing.
     pub(crate) async fn rewrite(self: &Arc<Self>, view: View) -> Result<(), CheckpointError> {
         let this = self.clone();
         self.run(move || this.rewrite_rows(&Outline::of(&view), &mut Pace::full())).await
@@ -206,7 +207,7 @@ impl Persistence {
         self.size_on_disk.load(Ordering::Relaxed)
     }
 
-    /// Whether the checkpoint takes far more than its state, and there is room to write it anew.
+    /// Whether the checkpoint takes far more than its state, and there is room to write it again.
     pub(crate) fn is_sparse(&self, view: &View, slack: u64) -> bool {
         let most = view.bytes().saturating_mul(SPARSE_FACTOR);
         self.size_on_disk() > most.saturating_add(slack) && self.has_room(most)
@@ -253,7 +254,7 @@ impl Persistence {
             disk.rows(&self.rows)
         })?;
         let (before, after) = (self.size_on_disk(), resumed.size_on_disk());
-        tracing::info!(before, after, "the checkpoint is written anew");
+        tracing::info!(before, after, "the checkpoint was rewritten");
         self.size_on_disk.store(after, Ordering::Relaxed);
         *rows = Rows::Open(Box::new(resumed));
         Ok(())
@@ -272,7 +273,7 @@ impl Persistence {
         }
     }
 
-    /// Writes the snapshot file anew, durably.
+    /// Writes the snapshot file again, durably.
     pub(crate) async fn save(self: &Arc<Self>, view: View) -> io::Result<()> {
         let this = self.clone();
         let written = self.world.threads.run(move || {

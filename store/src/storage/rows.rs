@@ -101,7 +101,7 @@ fn put_bytes(to: &mut Vec<u8>, bytes: &[u8]) {
 fn get_bytes(from: &mut Bytes) -> Result<Bytes, Damage> {
     let len = from.try_get_u32()? as usize;
     if len > from.len() {
-        return Err(Damage::new("a row ends early"));
+        return Err(Damage::new("a row is truncated"));
     }
     Ok(from.split_to(len))
 }

@@ -283,7 +283,7 @@ impl SnapshotSink {
         check_crc(packed, crc)?;
         let raw = zstd::bulk::decompress(packed, raw_len).map_err(|error| Damage::new(error.to_string()))?;
         if raw.len() != raw_len {
-            return Err(Damage::new("a block has another length than it says"));
+            return Err(Damage::new("a block's length does not match its header"));
         }
         self.input.advance(13 + len);
         self.hash.0.update(&raw);

@@ -73,7 +73,7 @@ impl Drop for Connection {
         if let Some(closed) = &self.closed
             && closed.try_send(self.subject.clone()).is_err()
         {
-            tracing::debug!(subject = ?self.subject, "a lost connection was not reported: enough are being looked at");
+            tracing::debug!(subject = ?self.subject, "a lost connection was not reported: the queue is full");
         }
     }
 }
@@ -234,9 +234,9 @@ impl Listener {
         let subject = certificate.and_then(|certificate| self.credentials.subject(certificate));
         let refused = |what: &str| Err(io::Error::new(io::ErrorKind::PermissionDenied, what));
         let subject = match (subject, self.audience) {
-            (None, _) => return refused("its certificate names nobody of this cluster"),
+            (None, _) => return refused("its certificate does not belong to this cluster"),
             (Some(Subject::Client(_)), Audience::Peers) => {
-                return refused("a client's certificate on the members' port");
+                return refused("a client certificate on the peer port");
             }
             (Some(subject), _) => subject,
         };

@@ -165,7 +165,7 @@ impl Credentials {
 }
 
 fn roots(tls: &Tls) -> Result<Arc<RootCertStore>, TlsError> {
-    let bad_authority = unusable("the authority");
+    let bad_authority = unusable("the CA certificate");
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(tls.ca_pem.as_bytes()) {
         roots.add(certificate.map_err(|why| bad_authority(&why))?).map_err(|why| bad_authority(&why))?;
@@ -182,7 +182,7 @@ fn server_config(
     resolver: &Arc<Resolver>,
     clock: &Arc<Clock>,
 ) -> Result<Arc<ServerConfig>, TlsError> {
-    let bad = unusable("the authority cannot verify clients");
+    let bad = unusable("the CA certificate cannot verify clients");
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
         .build()
         .map_err(|why| bad(&why))?;

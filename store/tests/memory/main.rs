@@ -1,4 +1,4 @@
-//! What a snapshot costs in memory, on both sides. In a process of its own, since it is the process that is measured.
+//! Measures the memory of a snapshot transfer on both sides, in a separate process.
 
 #![allow(clippy::unwrap_used, clippy::cast_possible_truncation, reason = "what fails in a helper fails its test")]
 

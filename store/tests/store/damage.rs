@@ -1,4 +1,4 @@
-//! Files that are not what was written: a member either goes on with all it ever promised, or refuses to.
+//! Corrupt files: a member either recovers everything that it acknowledged, or refuses to start.
 
 use std::{
     fs,

@@ -1,4 +1,4 @@
-//! Thousands of random requests, the same to us and to etcd: every answer must be the same, and so must every event.
+//! Differential testing: thousands of random requests must get the same responses and events from this store and etcd.
 //!
 //! The seed is fixed, so a difference comes again; `KONTIKI_SEED` and `KONTIKI_REQUESTS` look further. What etcd itself leaves open is left out of the comparison: the order
 //! of keys with equal sort values.

@@ -1,4 +1,4 @@
-//! etcd's own client against our store and against etcd itself: both must say the same.
+//! etcdctl must give the same output against this store and etcd.
 
 use serde_json::Value;
 use testing::eventually;

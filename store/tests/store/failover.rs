@@ -1,4 +1,4 @@
-//! The leader goes away.
+//! Leader failover.
 
 use std::{
     collections::BTreeSet,

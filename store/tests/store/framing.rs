@@ -1,4 +1,4 @@
-//! gRPC as it is on the wire, from a client that keeps none of its rules by itself.
+//! gRPC framing, tested with a raw client.
 
 use std::{
     convert::Infallible,

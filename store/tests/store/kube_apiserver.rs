@@ -1,4 +1,4 @@
-//! What a stock kube-apiserver asks its etcd, request by request: the answers are those of etcd.
+//! The requests that kube-apiserver sends to etcd get etcd's responses.
 
 use std::fmt::Debug;
 

@@ -1,4 +1,4 @@
-//! Members come and go.
+//! Membership changes.
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,4 @@
-//! What must be refused, in etcd's own words and codes, and change nothing.
+//! Invalid requests get etcd's messages and codes, and change nothing.
 
 use std::fmt::Debug;
 

@@ -1,7 +1,7 @@
-//! Stories of the state machine, as text: every file in `tests/scripts` is run, and must come out as it is.
+//! State machine scenarios: every file in `tests/scripts` is run and compared with its golden output.
 //!
-//! A line that starts with `> ` is a command, the lines below it are what the store answers, `#` begins a remark.
-//! `UPDATE_EXPECT=1 cargo test -p store scripts` writes the answers anew; the difference is for the reviewer to judge.
+//! A line that starts with `> ` is a command, the lines below it are the store's response, and `#` starts a comment.
+//! `UPDATE_EXPECT=1 cargo test -p store scripts` regenerates the responses.
 
 use std::{collections::BTreeMap, fmt::Write, fs, path::PathBuf};
 

@@ -1,4 +1,4 @@
-//! Writes that their clients stamp are applied once, however much or long comes between.
+//! Writes with a request ID are applied exactly once.
 
 use std::time::Duration;
 

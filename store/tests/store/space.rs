@@ -1,4 +1,4 @@
-//! Space that is given back while everything goes on.
+//! Disk space alarms and reclamation, without interrupting service.
 
 use std::{fs, path::Path};
 
@@ -88,7 +88,7 @@ async fn space_comes_back_after_a_compaction_without_being_asked_for() {
     assert!(get(cluster.store(1), "k3").await.unwrap().is_some());
 }
 
-/// Starts a member anew that wants so much of its disk to be free.
+/// Starts a member again that wants so much of its disk to be free.
 async fn restart_wanting(cluster: &mut Cluster, id: u64, free: u64) {
     cluster.kill(id).await;
     cluster.nodes.get_mut(&id).unwrap().config.limits.disk_free_min_bytes = free;

@@ -1,6 +1,7 @@
 //! The sled storage engine: one tree, no background flush.
 //!
-//! sled's own flush writes its log without making it durable on Linux, so `sync` also syncs every file of the folder.
+//! sled's own flush writes its log without making it durable on Linux, so `sync` also syncs every file of the
+//! directory.
 
 use std::{
     fs::{self, File},
@@ -18,7 +19,7 @@ const CACHE_BYTES: u64 = 8 * 1024 * 1024;
 /// Rows that a scan hands over at once, and how many such it reads ahead: less than 2 MiB.
 const PORTION_ROWS: usize = 64;
 const PORTIONS_AHEAD: usize = 2;
-/// sled's threads may hold the lock of a folder that was just closed for a moment longer.
+/// sled's threads may hold the lock of a directory that was just closed for a moment longer.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 const LOCK_RETRY: Duration = Duration::from_millis(5);
 
@@ -78,8 +79,8 @@ impl Engine for Sled {
     fn write_loosely(&mut self, mut changes: Changes) -> Result<(), EngineError> {
         // A batch of sled's is a hash map: in the order of the keys, neighbours find the same leaf.
         changes.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-        // Leaves that split are written anew as a whole, which makes nearly four times what the rows hold. So the rows come empty
-        // first: then leaves split while there is little in them.
+        // Leaves that split are written again as a whole, which makes nearly four times what the rows hold. So the rows
+        // come empty first: then leaves split while there is little in them.
         for (key, _) in changes.iter().filter(|(_, value)| value.is_some()) {
             self.db.insert(key, sled::IVec::default())?;
         }

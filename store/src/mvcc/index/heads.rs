@@ -38,7 +38,7 @@ impl Heads {
         start..start + equal
     }
 
-    /// Takes a key in, unless it begins otherwise than the others: then all are to be made anew.
+    /// Takes a key in, unless it begins otherwise than the others: then all are to be made again.
     #[must_use]
     pub(super) fn insert(&mut self, at: usize, key: &[u8]) -> bool {
         let fits = key.starts_with(&self.alike);

@@ -99,7 +99,8 @@ fn a_crash_in_the_middle_of_a_checkpoint_leaves_the_one_before() {
     assert_same(&again, &bench.machine);
 }
 
-/// Opens a folder that was closed. The threads of sled, which all its folders share, may hold it for a moment longer.
+/// Opens a directory that was closed. The threads of sled, which all its directories share, may hold it for a moment
+/// longer.
 fn open_again(path: &Path, owner: Owner) -> Result<(StateMachine, Checkpoint), CheckpointError> {
     testing::eventually_blocking(Duration::from_secs(10), || match checkpoint::open(&RealDisk, path, owner) {
         Err(CheckpointError::Engine(error)) => Err(error),

@@ -21,7 +21,7 @@ fn a_long_history_is_forgotten_bit_by_bit() {
     assert_eq!(bench.run(compact(1002)).unwrap_err(), Error::FutureRevision);
 }
 
-/// A thousand keys, and one revision that deletes most of them, puts some anew and others for the first time.
+/// A thousand keys, and one revision that deletes most of them, puts some again and others for the first time.
 fn changed_at_once() -> Bench {
     let mut bench = Bench::default();
     for n in 0..1000 {

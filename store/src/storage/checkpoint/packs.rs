@@ -2,7 +2,7 @@
 //!
 //! New records go into packs in the order of their revisions. So the packs of one checkpoint stand behind those of the one
 //! before, and a record's revision tells its pack. A record that goes is noted in a row beside the pack. Once all of a pack are gone
-//! its row is deleted; once most of them are, it is written anew without those.
+//! its row is deleted; once most of them are, it is written again without those.
 //!
 //! ```text
 //! p revision u64 sub u32    the pack that began with this record: for each record length u32 and row, crc32 before all
@@ -37,7 +37,7 @@ const RECORD_BYTES_MAX: usize = ROW_BYTES_MAX / 2;
 /// However small its cache, sled keeps 256 pages of up to 20 rows in memory. So a pack is no larger than it takes for the largest
 /// record; with what sled adds, it fits one of the allocator's sizes.
 const PACK_BYTES_MAX: usize = 3584 - 16;
-/// Changes of one batch while packs are written anew: sled goes to the disk for each batch.
+/// Changes of one batch while packs are written again: sled goes to the disk for each batch.
 const TIDY_CHANGES: usize = 128;
 
 /// Which packs there are, and which of their records are gone.
@@ -151,7 +151,7 @@ impl Packs {
         }
     }
 
-    /// Writes the packs anew of whose records most are gone. What the rows say stays the same, at every step.
+    /// Writes the packs again of whose records most are gone. What the rows say stays the same, at every step.
     pub(super) fn tidy(&mut self, engine: &mut dyn Engine, pace: &mut Pace<'_>) -> Result<(), CheckpointError> {
         let mut changes = Changes::new();
         for first in mem::take(&mut self.sparse) {
@@ -229,7 +229,7 @@ fn records(mut pack: Bytes) -> impl Iterator<Item = Result<(RecordAt, Bytes), Da
             let length = pack.try_get_u32()? as usize;
             if length > pack.len() {
                 pack.clear();
-                return Err(Damage::new("a pack of records ends early"));
+                return Err(Damage::new("a pack of records is truncated"));
             }
             let record = pack.split_to(length);
             Ok((record_at(&record)?, record))

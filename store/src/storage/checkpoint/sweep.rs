@@ -60,7 +60,7 @@ pub(super) fn keys(mut list: Bytes) -> Result<Vec<Bytes>, Damage> {
     let mut keys = Vec::new();
     while let Ok(length) = list.try_get_u8().map(usize::from) {
         if length > list.len() {
-            return Err(Damage::new("a list of rows ends early"));
+            return Err(Damage::new("a list of rows is truncated"));
         }
         keys.push(list.split_to(length));
     }

@@ -109,7 +109,7 @@ impl Persistence {
         let (disk, path, heard) = (self.world.disk.clone(), self.received_path(), Instant::now());
         self.with_slot(move |mut slot| {
             if slot.as_ref().is_some_and(|incoming| incoming.transfer.term > transfer.term) {
-                return Err(io::Error::other("a later leader's snapshot is on its way"));
+                return Err(io::Error::other("a snapshot from a later leader is being received"));
             }
             *slot = None;
             *slot = Some(Incoming { transfer, pieces: 0, heard, file: GrowingFile::new(disk.create(&path)?), sink });
@@ -123,7 +123,7 @@ impl Persistence {
         self.with_slot(move |mut slot| {
             // Taken out: one that fails is not gone on with.
             let known = slot.take_if(|incoming| incoming.transfer == transfer && number <= incoming.pieces);
-            let mut incoming = known.ok_or_else(|| io::Error::other("the pieces before this one are not here"))?;
+            let mut incoming = known.ok_or_else(|| io::Error::other("the preceding chunks are missing"))?;
             // A connection that its sender has given up may still bring pieces, and then the next one brings them again.
             if number == incoming.pieces {
                 incoming.sink.push(&piece).map_err(io::Error::other)?;

@@ -63,7 +63,7 @@ impl Seal {
         let Some((_, rest)) = self.0.split_first() else { return Ok(false) };
         let zeros = rest.len().checked_sub(SUM).and_then(|zeros| rest.get(..zeros));
         if zeros.is_none_or(|zeros| zeros.iter().any(|byte| *byte != 0)) {
-            return Err(Damage::new("the seal is not one"));
+            return Err(Damage::new("the trailer is invalid"));
         }
         Ok(true)
     }
@@ -89,7 +89,7 @@ pub(super) fn verify(disk: &dyn Disk, path: &Path) -> Result<(), LoadError> {
     if length % SECTOR == SUM && sum.finalize()[..] == buffer[..kept] {
         Ok(())
     } else {
-        Err(Damage::new("the sum at the end is not that of the file").into())
+        Err(Damage::new("the trailing checksum does not match the file").into())
     }
 }
 

@@ -100,7 +100,7 @@ impl Preparer {
 }
 
 impl Drop for Thread {
-    /// Whoever opens the log next finds nobody at work in its folder.
+    /// Whoever opens the log next finds nobody at work in its directory.
     fn drop(&mut self) {
         self.is_urgent.store(true, Ordering::Relaxed);
         if self.asked.is_some() {

@@ -214,7 +214,7 @@ impl Content {
         let io = |source| WalError::io(&self.segment.path, source);
         let rest = &self.bytes[end.min(self.bytes.len())..];
         if !rest.iter().all(|byte| *byte == 0) {
-            tracing::warn!(path = %self.segment.path.display(), offset = end, "cutting a torn write off the log");
+            tracing::warn!(path = %self.segment.path.display(), offset = end, "truncating a torn write at the end of the log");
             self.segment.file.write_at(&vec![0; rest.len()], end as u64).map_err(io)?;
         }
         self.segment.file.write_at(&self.bytes[last_batch..end], last_batch as u64).map_err(io)?;

@@ -217,10 +217,10 @@ impl Writer {
         }
     }
 
-    /// After a failed write or flush nobody knows what the disk holds; only a restart reads it anew.
+    /// After a failed write or flush nobody knows what the disk holds; only a restart reads it again.
     fn give_up(&self, error: &io::Error) {
         let path = self.active.segment.path.display();
-        tracing::error!(%path, %error, "the log cannot be written; ending the process, since nothing after this would be durable");
+        tracing::error!(%path, %error, "the log cannot be written; ending the process, because no later write would be durable");
         self.world.disk.give_up(error);
     }
 
@@ -232,7 +232,7 @@ impl Writer {
             // Whoever asks how long the flush under way takes is to know: as long as there is no room.
             self.shared.latency.begin();
             let path = self.dir.display();
-            tracing::error!(%path, "the disk is full, and so is the log's reserve: this member waits for room");
+            tracing::error!(%path, "the disk is full, and so is the log's reserve: this member waits for disk space");
         }
         while self.records.len() < RECORDS_WAITING_MAX
             && !self.stop
