@@ -1,6 +1,6 @@
-//! Commands of kubectl as data: what is run, and what it must say. One text serves every kubectl on the machine.
+//! Scripts of kubectl commands with their expected output. One script runs against every installed kubectl version.
 //!
-//! A text is lines. `$` begins a command, and the lines below it tell what it must do:
+//! In a script, `$` starts a command, and the lines below it give the expectations:
 //!
 //! | line | means |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Kubernetes' own programs, as users have them: to compare with, and to serve.
+//! Finds Kubernetes' own binaries, for comparison and compatibility tests.
 
 use std::{
     fs::File,

@@ -1,5 +1,5 @@
-//! Helpers for tests and benches: conditions with deadlines, free ports, commands of kubectl as data, and Kubernetes' own
-//! programs. No part of the product depends on it.
+//! Helpers for tests and benchmarks: waiting with deadlines, free ports, kubectl scripts and Kubernetes' own binaries.
+//! The product does not depend on this crate.
 
 use std::{
     fmt::Display,

@@ -1,7 +1,7 @@
-//! The steps of a how-to, taken: files are written, lines added and commands run in a copy of the tree.
+//! Runs the steps of a how-to page in a copy of the source tree.
 //!
-//! A fenced block says what it is: a language and a path is a whole file, `diff` and a path are lines to add below others,
-//! and `sh` is commands. The copy holds only `api` and `apimachinery`, so that it builds in seconds.
+//! A fenced block with a language and a path is a whole file, `diff` and a path gives lines to insert, and `sh` is
+//! commands. The copy contains only `api` and `apimachinery`, so that it builds in seconds.
 
 use std::{collections::BTreeMap, fs, path::Path, process::Command};
 

@@ -1,4 +1,4 @@
-//! The rules of the tree that no compiler knows: who may depend on whom, how long a file may grow, what may not be written.
+//! Rules for the source tree that the compiler cannot check: dependencies, file length and forbidden code.
 
 mod layers;
 
