@@ -1,5 +1,5 @@
-//! The node's heartbeat: its Lease in `kube-node-lease`, renewed every few seconds. The control plane takes a node whose Lease is
-//! not renewed for lost, and the shims of fenced pods kill them.
+//! The node's heartbeat: renews its Lease in `kube-node-lease` every few seconds. If the renewals stop, the control
+//! plane marks the node unreachable, and the shims of fenced pods kill them.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Removing a pod whose node cannot confirm its end, and what a fence says about when that is safe.
+//! Force-deletes a pod whose node cannot confirm its termination, and decides when a fence makes that safe.
 
 use std::time::Duration;
 

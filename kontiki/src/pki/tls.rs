@@ -1,4 +1,4 @@
-//! TLS on the API server's and the agents' ports: a client certificate is optional, a false one is refused.
+//! TLS on the API server's and the agents' ports: a client certificate is optional, and an invalid one is rejected.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 

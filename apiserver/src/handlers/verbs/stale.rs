@@ -1,4 +1,4 @@
-//! Reads for people on a master without a quorum: from the local replica, with a warning (docs/decisions/0052).
+//! Stale reads for display on a master without a quorum: from the local replica, with a warning (docs/decisions/0052).
 
 use axum::response::Response;
 

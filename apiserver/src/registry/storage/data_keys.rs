@@ -1,4 +1,4 @@
-//! The data keys of encryption at rest, as rows of the store: the newest seals, and all of them open.
+//! The data keys of encryption at rest, as rows of the store: the newest encrypts, and all of them decrypt.
 //!
 //! A write of a sealed value takes effect only while its key is the newest. So once a new key is stored nothing more is written
 //! under the old one, however far a master lags, and the old one can be deleted as soon as a scan finds no value under it.

@@ -1,4 +1,4 @@
-//! Clients that read, set and swap a few shared keys through different masters: a history for the search of
+//! Clients that read, write and compare-and-swap a few shared keys through different masters, to record a history for
 //! [`crate::chaos::linearizability`].
 //!
 //! Every written value is unique, so a read identifies its writer. A write without a response has an unknown outcome:
