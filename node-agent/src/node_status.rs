@@ -1,5 +1,6 @@
 //! Registers the Node, and patches its status on every change and every five minutes.
 
+mod images;
 mod system;
 
 use std::collections::BTreeMap;
@@ -179,7 +180,12 @@ async fn report(
             return Ok(());
         }
     };
-    let new = status(context, &old, readiness, apimachinery::clock::now());
+    let mut new = status(context, &old, readiness, apimachinery::clock::now());
+    let store = context.images.clone();
+    if let Ok(listed) = tokio::task::spawn_blocking(move || images::largest(&store.list())).await {
+        // The API omits an empty list, which is sent only to clear another.
+        new.images = Some(listed).filter(|listed| !listed.is_empty() || old.images.is_some());
+    }
     let Some(patch) = patch(&old, &new) else { return Ok(()) };
     match nodes.patch_status(&config.node_name, &PatchParams::default(), &Patch::Strategic(patch)).await {
         // It was deleted, and the watch has not said so yet.

@@ -49,6 +49,8 @@ fn fenced_pods_are_killed_and_start_again_only_if_the_api_still_has_them() {
         host.api.patch(&path("removed"), &annotation("false"));
         host.until("added", "armed", is_armed).await;
         host.until("removed", "disarmed", |pod| !is_armed(pod)).await;
+        let lists_images = async || host.api.get(NODE).unwrap()["status"]["images"].to_string().contains("demo:1");
+        until("the node reports its images", lists_images).await;
         let lease = host.api.get(LEASE).unwrap();
         assert_eq!(lease["metadata"]["annotations"]["kontiki.io/fence-renew-time"], lease["spec"]["renewTime"]);
 
