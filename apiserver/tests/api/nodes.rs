@@ -126,6 +126,8 @@ async fn an_agent_learns_only_the_routes_of_other_nodes() {
         Request::get(format!("/api/v1/nodes?{query}"))
             .extension(agent())
             .header(name, value)
+            // As `kube` sends with a watch.
+            .header("accept-encoding", "identity")
             .body(Body::empty())
             .unwrap()
     };

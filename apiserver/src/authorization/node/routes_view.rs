@@ -29,7 +29,7 @@ pub(crate) fn is_requested(user: &UserInfo, info: &RequestInfo, parts: &Parts) -
         && user.node_name().is_some_and(|node| !node.is_empty())
         && (has("kontiki-view", "routes") || has("user-agent", "kontiki-agent"))
         && headers.get_all(header::ACCEPT).iter().all(|accept| accept == "application/json" || accept == "*/*")
-        && !headers.contains_key(header::ACCEPT_ENCODING)
+        && headers.get_all(header::ACCEPT_ENCODING).iter().all(|encoding| encoding == "identity")
         && !headers.contains_key(header::UPGRADE)
         && query_pairs(parts.uri.query().unwrap_or_default()).all(|(key, _)| !key.ends_with("Selector"))
 }
