@@ -17,7 +17,7 @@ use serde_json::json;
 use super::LEASE_NAMESPACE;
 use super::taints::{NO_EXECUTE, UNREACHABLE};
 use crate::runtime::caches::resources::LEASES;
-use crate::runtime::plan::{Act, Action, Pace, Plan, normal};
+use crate::runtime::plan::{Act, Action, Pace, Plan, normal, warning};
 use crate::shared::forced_deletion::{self, delete_gracefully, delete_now, disrupted, fence_wait, wants_fence};
 use crate::shared::meta;
 use crate::shared::pod_digest::{PodDigest, condition};
@@ -25,6 +25,8 @@ use crate::shared::pod_digest::{PodDigest, condition};
 /// How often it is checked whether a node has become available for the pods.
 const RECHECK: Duration = Duration::from_secs(1);
 const MESSAGE: &str = "The node has lost the cluster, and the pod's fence has expired";
+const NOT_ARMED: &str = "The node is lost and is not known to enforce the pod's fence, so the pod may still run. \
+                         If the node is off, taint it with node.kubernetes.io/out-of-service:NoExecute";
 
 /// A node that has been silent for its grace period.
 pub(super) struct View<'a> {
@@ -38,11 +40,15 @@ pub(super) struct View<'a> {
 }
 
 pub(super) fn plan(plan: &mut Plan, view: &View<'_>) {
+    let wait = enforced_after(view.lease);
+    for pod in view.pods.iter().filter(|pod| wants_fence(pod) && (wait.is_none() || !is_fenced(pod))) {
+        plan.notes.push(warning(&meta::reference("v1", "Pod", &pod.metadata), "FenceNotArmed", NOT_ARMED));
+    }
     let fenced = view.pods.iter().filter(|pod| is_fenced(pod) && !forced_deletion::is_removed(pod));
     let (marked, mut others): (Vec<&Pod>, Vec<&Pod>) =
         fenced.partition(|pod| pod.metadata.deletion_timestamp.is_some());
     others.retain(|pod| !PodDigest::new(pod).is_finished() && !stays(pod));
-    let Some(wait) = enforced_after(view.lease).filter(|_| !(marked.is_empty() && others.is_empty())) else { return };
+    let Some(wait) = wait.filter(|_| !(marked.is_empty() && others.is_empty())) else { return };
     if view.lease_age < wait {
         return plan.wake(wait - view.lease_age);
     }

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::node_lifecycle::CONTROLLER;
+use crate::runtime::plan::Plan;
 use crate::testing::{caches, plan_since, see};
 
 const RENEWED: &str = "2020-01-01T00:00:00.000001Z";
@@ -47,8 +48,7 @@ impl Case {
         self
     }
 
-    /// The requests of the plan without their bodies, and when it wakes.
-    async fn plan(self) -> (Vec<String>, Option<Duration>) {
+    async fn reconcile(self) -> Plan {
         let caches = caches("");
         for object in [node("lost", "Unknown"), node("other", "True"), lease("other"), self.lease, self.pod] {
             see(&caches, object);
@@ -59,7 +59,12 @@ impl Case {
             renewed["metadata"]["resourceVersion"] = json!("11");
             see(&caches, renewed);
         }
-        let plan = plan_since(&caches, &CONTROLLER, "nodes lost", Instant::now() - Duration::from_secs(self.watching));
+        plan_since(&caches, &CONTROLLER, "nodes lost", Instant::now() - Duration::from_secs(self.watching))
+    }
+
+    /// The requests of the plan without their bodies, and when it wakes.
+    async fn plan(self) -> (Vec<String>, Option<Duration>) {
+        let plan = self.reconcile().await;
         let requests = plan.steps.iter().flat_map(|step| &step.acts).map(|act| act.action.to_string());
         (requests.map(|text| text.split(" {").next().unwrap().to_owned()).collect(), plan.wake_after)
     }
@@ -132,4 +137,11 @@ async fn pods_stay_in_a_full_disruption_and_when_they_tolerate_it_for_ever() {
     let tolerating = |toleration| Case::new().with("/spec", "tolerations", json!([toleration]));
     assert_eq!(tolerating(json!({"operator": "Exists"})).requests().await, NOTHING);
     assert_eq!(tolerating(json!({"operator": "Exists", "tolerationSeconds": 300})).requests().await, MARK);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_says_why_a_pod_that_asks_for_a_fence_stays() {
+    let unarmed = Case::new().with("/status", "conditions", Value::Null);
+    assert!(unarmed.reconcile().await.to_string().contains("say Warning FenceNotArmed on db-0"));
+    assert!(Case::new().reconcile().await.notes.is_empty());
 }
