@@ -102,7 +102,8 @@ impl Custom {
     }
 
     pub(crate) fn row(&self, object: &Object, now: Timestamp) -> Row {
-        let cells = self.cells.iter().map(|source| source.cell(object, now));
+        let mut was_cut = false;
+        let cells = self.cells.iter().map(|source| source.cell(object, now, &mut was_cut));
         Row { cells: std::iter::once(object.name().into()).chain(cells).collect(), conditions: vec![] }
     }
 }
@@ -115,7 +116,8 @@ fn members(body: &Struct) -> impl Iterator<Item = (&str, &Node)> {
 }
 
 impl Source {
-    fn cell(&self, object: &Object, now: Timestamp) -> Cell {
+    /// A list or an object is written out whole before it is cut, so that happens once in a row.
+    fn cell(&self, object: &Object, now: Timestamp, was_cut: &mut bool) -> Cell {
         let Some(value) = self.path.as_ref().and_then(|path| path.first(object)) else { return Cell::Null };
         match (self.ty, &*value) {
             (_, Node::Null) => Cell::Null,
@@ -127,7 +129,12 @@ impl Source {
             ("boolean", Node::Bool(value)) => Cell::Bool(*value),
             ("date", Node::Str(text)) => Cell::Str(time::age(Some(text), now)),
             ("string", Node::Str(text)) => Cell::Str(clip(text, CELL_BYTES).to_owned()),
-            ("string", other) => Cell::Str(clip(&meta::shown(Some(other)).to_string(), CELL_BYTES).to_owned()),
+            ("string", Node::List(_) | Node::Map(_) | Node::Struct(_) | Node::Raw(_)) if *was_cut => Cell::Null,
+            ("string", other) => {
+                let text = meta::shown(Some(other)).to_string();
+                *was_cut |= text.len() > CELL_BYTES;
+                Cell::Str(clip(&text, CELL_BYTES).to_owned())
+            }
             _ => Cell::Null,
         }
     }

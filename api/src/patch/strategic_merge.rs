@@ -20,7 +20,7 @@ const DELETE_PREFIX: &str = "$deleteFromPrimitiveList/";
 const ORDER_PREFIX: &str = "$setElementOrder/";
 
 /// A patch can name one element many times, and each time the lists in it are gone through.
-const VISITS_MAX: usize = 1_000_000;
+const VISITS_MAX: usize = 500_000;
 
 type Fields = Map<String, Value>;
 

@@ -19,6 +19,8 @@ const ESTIMATE: f64 = 0.003;
 /// No request takes more seats than this, nor more than [`WIDEST_PERCENT`] of its level.
 const WIDEST: usize = 100;
 const WIDEST_PERCENT: usize = 15;
+/// This fraction of a level is kept for requests of one seat, so that they do not wait for a large list to end.
+const NARROW_FRACTION: usize = 10;
 
 /// What a PriorityLevelConfiguration says.
 #[derive(Debug, Clone, Copy, Default)]
@@ -65,6 +67,8 @@ struct State {
     spec: LevelSpec,
     seats: Seats,
     seats_in_use: usize,
+    /// Of those, by requests of one seat.
+    narrow_in_use: usize,
     /// Reads and writes.
     executing: [usize; 2],
     seats_awaited: usize,
@@ -217,7 +221,8 @@ impl Level {
             _ => state.peaks = [now, 0],
         }
         let LevelSpec { shares, lendable_percent, borrowing_percent, .. } = state.spec;
-        Claim { shares, lendable_percent, borrowing_percent, demand: now.max(state.peaks[0]).max(state.peaks[1]) }
+        let peak = now.max(state.peaks[0]).max(state.peaks[1]);
+        Claim { shares, lendable_percent, borrowing_percent, demand: peak + peak / (NARROW_FRACTION - 1) }
     }
 
     pub(super) fn set_seats(&self, seats: Seats) {
@@ -256,11 +261,30 @@ impl State {
 
     /// An idle level takes one request, however few seats it has.
     fn has_room(&self, width: Width) -> bool {
-        self.seats_in_use == 0 || self.seats_in_use + width.seats <= self.seats.current
+        let kept = if width.seats > 1 { self.kept_for_narrow() } else { 0 };
+        self.seats_in_use == 0 || self.seats_in_use + width.seats + kept <= self.seats.current
+    }
+
+    /// How many of the seats that are kept for requests of one seat are not in use.
+    fn kept_for_narrow(&self) -> usize {
+        (self.seats.current / NARROW_FRACTION).saturating_sub(self.narrow_in_use)
+    }
+
+    /// The queue that has had the least service, if its first request fits. A request of one seat may pass a wider one for a seat
+    /// that the wider one cannot have.
+    fn next_queue(&self) -> Option<u64> {
+        let first = |widest: usize| {
+            let heads = self.queues.iter().filter_map(|(index, queue)| Some((*index, queue, queue.waiting.front()?)));
+            let heads = heads.filter(|(.., head)| head.width.seats <= widest);
+            let first = heads.min_by(|a, b| a.1.service.total_cmp(&b.1.service).then(a.2.id.cmp(&b.2.id)));
+            first.filter(|(.., head)| self.has_room(head.width)).map(|(index, ..)| index)
+        };
+        first(WIDEST).or_else(|| first(1).filter(|_| self.kept_for_narrow() > 0))
     }
 
     fn occupy(&mut self, width: Width) {
         self.seats_in_use += width.seats;
+        self.narrow_in_use += usize::from(width.seats == 1);
         self.executing[usize::from(width.mutating)] += 1;
         self.dispatched += 1;
     }
@@ -268,9 +292,7 @@ impl State {
     /// Starts waiting requests in fair order, until the next one does not fit.
     fn dispatch(&mut self) {
         while self.seats_awaited > 0 {
-            let heads = self.queues.iter().filter_map(|(index, queue)| Some((*index, queue, queue.waiting.front()?)));
-            let next = heads.min_by(|a, b| a.1.service.total_cmp(&b.1.service).then(a.2.id.cmp(&b.2.id)));
-            let Some((index, ..)) = next.filter(|(.., head)| self.has_room(head.width)) else { return };
+            let Some(index) = self.next_queue() else { return };
             let Some(queue) = self.queues.get_mut(&index) else { return };
             let Some(Waiter { width, grant, .. }) = queue.waiting.pop_front() else { return };
             self.clock = self.clock.max(queue.service);
@@ -309,6 +331,7 @@ impl Drop for Place<'_> {
         let mut state = self.level.state.lock();
         if self.queued.is_none_or(|queued| state.leave_queue(queued, self)) {
             state.seats_in_use -= self.width.seats;
+            state.narrow_in_use -= usize::from(self.width.seats == 1);
             state.executing[usize::from(self.width.mutating)] -= 1;
         }
         state.dispatch();

@@ -154,7 +154,14 @@ async fn large_lists_take_many_seats_and_borrow_but_never_the_seats_of_leases() 
         held.push(seats);
     }
     let seats = |level: &str| flow_control.table.load().levels[level].snapshot().seats;
-    assert_eq!(held.len(), seats("workload-low").current / 10);
+    let current = seats("workload-low").current;
+    assert_eq!(held.len(), (current - current / 10) / 10);
+    let mut waiting = pin!(ticket.seats(&tenant, &list, cost, Instant::now() + WAIT));
+    assert!(poll!(&mut waiting).is_pending());
+    let other = UserInfo::service_account("b", "b", "");
+    let narrow = flow_control.classify(&other, &list, None);
+    let narrow = pin!(narrow.seats(&other, &list, ONE_SEAT, Instant::now() + WAIT));
+    assert!(matches!(poll!(narrow), std::task::Poll::Ready(Ok(_))), "a small request waits for no large list");
     assert!(seats("workload-low").current > seats("workload-low").nominal);
     let (node, renewal) = (UserInfo::new("system:node:n", [NODES]), info("PATCH /api/v1/nodes/n/status"));
     let (ticket, start) = (flow_control.classify(&node, &renewal, None), Instant::now());

@@ -153,7 +153,8 @@ impl FlowControl {
         }
         charge.force(bytes.len());
         tokio::task::yield_now().await;
-        let read = connection.map(|connection| close_unless_read(&connection, bytes.len()));
+        let Some(connection) = connection else { return Ok(bytes) };
+        let read = close_unless_read(&connection, bytes.len());
         Ok(Bytes::from_owner(Counted { bytes, _held: (charge, read) }))
     }
 }
@@ -308,10 +309,11 @@ impl Ticket<'_> {
             response = response.map(|body| paced(self.flow_control, self.owner, body));
         }
         let Some(request) = self.request else { return response };
+        let is_buffered = self.connection.is_some();
         let watched = self.connection.filter(|_| self.response.is_some());
         let read = watched.map(|connection| close_unless_read(&connection, self.response_bytes));
         let held = Arc::new(Held { _request: request, _memory: self.response, _read: read });
-        response.map(|body| Body::new(CountedBody { body, held }))
+        response.map(|body| Body::new(CountedBody { body, held, is_buffered }))
     }
 
     fn charge(&self, item: Item) -> Result<Option<Charge>> {
@@ -386,6 +388,8 @@ impl<T> AsRef<[u8]> for Counted<T> {
 struct CountedBody {
     body: Body,
     held: Arc<Held>,
+    /// False for a caller in this process, which has read a piece when it has taken it.
+    is_buffered: bool,
 }
 
 impl hyper::body::Body for CountedBody {
@@ -397,6 +401,9 @@ impl hyper::body::Body for CountedBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         let polled = Pin::new(&mut self.body).poll_frame(context);
+        if !self.is_buffered {
+            return polled;
+        }
         polled.map_ok(|frame| frame.map_data(|bytes| Bytes::from_owner(Counted { bytes, _held: self.held.clone() })))
     }
 

@@ -61,13 +61,14 @@ pub(super) fn decoding() -> Vec<Case> {
     let reviews = "POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
     let empty = template("a", &format!(r#""containers":[{}]"#, many(1_000_000, "{}")));
     let protobuf = protobuf_field(2, &protobuf_field(2, &protobuf_field(2, &[]).repeat(1_500_000)));
-    let unknown = object("a", &many(100_000, r#""a#":0"#));
+    let unknown = object("a", &many(50_000, r#""a-field-that-no-kind-of-object-has-#":0"#));
     let repeated = format!(r#"{{"{}":{{{}}}}}"#, "k".repeat(1 << 20), many(100_000, r#""a":0"#));
     let quantity =
         container(&format!(r#""resources":{{"limits":{{"cpu":"1e2000000000","memory":"{}"}}}}"#, "9".repeat(1 << 20)));
     let selector = format!("GET CORE/configmaps?labelSelector={}", many(5000, "!a#"));
     vec![
         case("YAML aliases", reviews, YAML, aliased, (400, "8 MiB")),
+        case("YAML of many nodes", reviews, YAML, format!("a: [{}]", many(1_000_000, "a")), (400, "")),
         case("a million objects", "POST CORE/podtemplates", JSON, empty, (413, "250000 values")),
         case(
             "protobuf of empty messages",
@@ -78,7 +79,13 @@ pub(super) fn decoding() -> Vec<Case> {
         ),
         case("unknown fields", "POST CORE/configmaps", JSON, unknown, (201, "")),
         case("repeated keys below a long one", "PATCH CORE/configmaps/a", MERGE, repeated, (200, "")),
-        case("huge quantities", "POST CORE/podtemplates?dryRun=All", JSON, template("a", &quantity), (201, "")),
+        case(
+            "huge quantities",
+            "POST CORE/podtemplates?dryRun=All",
+            JSON,
+            template("a", &quantity),
+            (400, "quantities must match"),
+        ),
         case("a long selector", &selector, JSON, "", (400, "100 requirements")),
     ]
 }
@@ -153,7 +160,7 @@ pub(super) fn patches() -> Vec<Case> {
     vec![
         case("a long list", "POST CORE/podtemplates", JSON, stored, (201, "")),
         case("strategic merge of long lists", patch, STRATEGIC, template("a", &env(r#"{"name":"b#"}"#)), (200, "")),
-        case("strategic merge of one item again and again", patch, STRATEGIC, again, (422, "may visit 1000000")),
+        case("strategic merge of one item again and again", patch, STRATEGIC, again, (422, "may visit 500000")),
         case("apply of a long list", &format!("{patch}&fieldManager=b"), APPLY, applied, (200, "")),
         case("a JSON patch that shifts", patch, JSON_PATCH, shifts, (422, "may shift")),
         case("a JSON patch that copies", patch, JSON_PATCH, copies, (422, "50000 nested objects")),
@@ -214,6 +221,7 @@ pub(super) fn custom_resources() -> Vec<Case> {
     let (steps, table) = ((422, "limit of 25000000 steps"), "application/json;as=Table;v=v1;g=meta.k8s.io");
     vec![
         case("a definition", DEFINITIONS, JSON, stored, (201, "")),
+        case("an empty list", "GET THINGS", JSON, "", (200, "")),
         dry("defaults that multiply", format!(r#""defaults":[{}]"#, many(40_000, "{}")), (413, "bytes of text")),
         dry("a long enum", format!(r#""enums":[{}]"#, many(100_000, "1")), steps),
         dry("nested alternatives", r#""nested":1"#.to_owned(), (422, "anyOf")),
