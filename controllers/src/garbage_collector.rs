@@ -390,8 +390,22 @@ metadata: {name: p, namespace: a, uid: p1, resourceVersion: '5', ownerReferences
             )
         };
         let chain = waiting("two", "one") + &waiting("three", "two");
-        check(&CONTROLLER, "configmaps a/one", &(waiting("one", "three") + &chain), expect![[r#""#]]);
-        check(&CONTROLLER, "configmaps a/one", &(waiting("one", "other") + &chain), expect![[r#""#]]);
+        check(
+            &CONTROLLER,
+            "configmaps a/one",
+            &(waiting("one", "three") + &chain),
+            expect![[r#"
+            patch configmaps a/one {"metadata":{"ownerReferences":[{"apiVersion":"v1","kind":"ConfigMap","name":"three","uid":"three"}],"resourceVersion":"10"}}
+        "#]],
+        );
+        check(
+            &CONTROLLER,
+            "configmaps a/one",
+            &(waiting("one", "other") + &chain),
+            expect![[r#"
+            nothing to do
+        "#]],
+        );
     }
 
     #[test]

@@ -67,6 +67,15 @@ status: {replicas: 0}";
     fn it_adopts_what_matches_and_releases_what_does_not() {
         let ours = "{apiVersion: v1, kind: ReplicationController, name: web, uid: c1, controller: true}";
         let given = ONE.to_owned() + &pod("orphan", "web", "") + &pod("relabelled", "other", ours);
-        check(&CONTROLLER, "replicationcontrollers a/web", &given, expect![[r#""#]]);
+        check(
+            &CONTROLLER,
+            "replicationcontrollers a/web",
+            &given,
+            expect![[r#"
+            patch pods a/relabelled {"metadata":{"ownerReferences":[],"resourceVersion":"10","uid":"relabelled"}}
+            patch pods a/orphan {"metadata":{"ownerReferences":[{"apiVersion":"v1","blockOwnerDeletion":true,"controller":true,"kind":"ReplicationController","name":"web","uid":"c1"}],"resourceVersion":"10","uid":"orphan"}}
+            patch replicationcontrollers/status a/web {"status":{"fullyLabeledReplicas":1,"observedGeneration":1,"replicas":1}}
+        "#]],
+        );
     }
 }
