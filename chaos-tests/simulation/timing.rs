@@ -215,9 +215,7 @@ fn timeouts_grow_with_the_latency_and_return_to_those_of_a_lan() {
 async fn under_load<T>(through: &Store, meanwhile: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     let load = async {
         loop {
-            if let Err(error) = put(through).await {
-                return Err(error);
-            }
+            put(through).await?;
             sleep(ms(40)).await;
         }
     };

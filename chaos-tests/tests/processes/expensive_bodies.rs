@@ -3,6 +3,8 @@
 //! The promise is 0.5 s and 100 MiB a body in a release build. This build is slower, and the caps leave room for that: what they
 //! catch is work that grows faster than the body.
 
+#![allow(clippy::unwrap_used, reason = "what fails in a helper fails its test")]
+
 use std::{fs, process::Command, time::Duration};
 
 use chaos_tests::{bench::masters::Masters, command::succeed};

@@ -1,5 +1,7 @@
 //! One tenant floods a real master while a node renews its lease and another tenant works.
 
+#![allow(clippy::unwrap_used, reason = "what fails in a helper fails its test")]
+
 use std::time::{Duration, Instant};
 
 use chaos_tests::bench::{api::Endpoint, masters::Masters};
