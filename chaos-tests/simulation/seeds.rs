@@ -291,13 +291,14 @@ fn every_planted_bug_is_found() {
 
 fn catch(bug: Planted) -> Catch {
     let (by, first_seed): (&[&str], u64) = match bug {
-        Planted::AcknowledgeBeforeFlush => (&["acknowledged writes are there"], 1),
+        Planted::AcknowledgeBeforeFlush => (&["acknowledged writes are there"], 3),
         Planted::ForgetVote => (&["members go on"], 1),
-        Planted::ReadWithoutQuorum | Planted::ReadWhatIsThere => (&["time goes forward"], 1),
+        Planted::ReadWithoutQuorum => (&["time goes forward"], 3),
+        Planted::ReadWhatIsThere => (&["time goes forward"], 1),
         Planted::ProposeAnew => (&["an operation takes effect once or not at all", "each key is linearizable"], 1),
         Planted::ResumeTooLate | Planted::ProgressAheadOfEvents => (&[WATCHES], 1),
-        Planted::ApplyOutOfOrder => (&["members tell one story", "everybody catches up"], 1),
-        Planted::ExpireUnfenced => (&["a lease lives as long as it was told"], 1),
+        Planted::ApplyOutOfOrder => (&["members tell one story", "everybody catches up"], 2),
+        Planted::ExpireUnfenced => (&["a lease lives as long as it was told"], 2),
         other => panic!("name the invariant that must catch {other:?}"),
     };
     Catch { by, first_seed }

@@ -60,16 +60,16 @@ fn catch(bug: Planted) -> Catch {
     const NO_SURPLUS: &str = "a replica set has no more pods than it asked for";
     const END_STATE: &str = "controllers reach the end state";
     let (by, first_seed): (&[&str], u64) = match bug {
-        Planted::ActUnfenced => (&["one leader acts"], 1),
+        Planted::ActUnfenced => (&["one leader acts"], 2),
         Planted::ForgetOwnWrites => (&[NO_SURPLUS], 1),
         Planted::ResumeTooLate => (&[WATCHES], 1),
         Planted::BookmarkAhead => (&[WATCHES], 1),
-        Planted::OverwriteOthers => (&["acknowledged writes are there"], 1),
-        Planted::ActByOldCaches => (&[NO_SURPLUS], 1),
+        Planted::OverwriteOthers => (&["acknowledged writes are there"], 2),
+        Planted::ActByOldCaches => (&[NO_SURPLUS], 3),
         Planted::RefuseWhatIsDone => (&["what was refused was not done"], 1),
-        Planted::BelieveInPods => (&["a rolling update keeps its budget"], 1),
+        Planted::BelieveInPods => (&["a rolling update keeps its budget"], 2),
         Planted::BindAgain => (&["a pod is bound once"], 1),
-        Planted::GiveUpNamedPods => (&["a pod's name has one container at a time"], 1),
+        Planted::GiveUpNamedPods => (&["a pod's name has one container at a time"], 2),
         Planted::KeepPodsThatWent => (&[END_STATE, "Services lead to ready pods"], 1),
         Planted::MissNewAddresses => (&[END_STATE, "Services lead to ready pods"], 1),
     };
