@@ -259,7 +259,7 @@ pub fn successor_uri(former_id: u64, cluster_id: u64) -> String {
     format!("kontiki://{former_id:016x}/succeeded-by/{cluster_id:016x}")
 }
 
-/// The three authorities of a cluster.
+/// The three CAs of a cluster.
 pub struct Authorities {
     /// Signs masters and etcd clients.
     pub store: Authority,
@@ -269,7 +269,7 @@ pub struct Authorities {
     pub front_proxy: Authority,
 }
 
-/// The authorities' certificates and keys, as they travel to a joining master and lie on a master's disk.
+/// The CAs' certificates and keys, as they travel to a joining master and lie on a master's disk.
 #[derive(Clone, serde::Serialize, serde::Deserialize)]
 pub struct AuthorityPairs {
     /// See [`Authorities::store`].
@@ -281,7 +281,7 @@ pub struct AuthorityPairs {
 }
 
 impl Authorities {
-    /// Three new authorities.
+    /// Three new CAs.
     pub fn generate(cluster_id: u64) -> Result<Self> {
         Ok(Self {
             store: Authority::generate(&format!("kontiki-store-{cluster_id:016x}"))?,

@@ -15,10 +15,10 @@ use super::LEAF_LIFETIME;
 /// A certificate that is good for no longer than this is signed again: at two thirds of its lifetime.
 const RESERVE: SignedDuration = SignedDuration::from_secs((LEAF_LIFETIME.as_secs() / 3).cast_signed());
 
-/// Authorities sign for years, and who keeps copies of their certificates needs time.
+/// CAs sign for years, and who keeps copies of their certificates needs time.
 const AUTHORITY_RESERVE: SignedDuration = SignedDuration::from_hours(2 * 365 * 24);
 
-/// What to tell whoever looks after a cluster, from two years before its authorities end.
+/// What to tell whoever looks after a cluster, from two years before its CAs end.
 pub fn authority_ends(authority: &str, now: Timestamp) -> Option<String> {
     let until = Signed::read(authority, authority).ok()?.validity.until;
     let advice = "renew them with `kontiki renew-authorities` on a master";

@@ -9,7 +9,7 @@ use api::clock;
 use super::creation::first_service_address;
 use crate::pki::{Authorities, Authority, Leaf, Pair, Signed, Validity, authority_ends, identity::Master, keys::Keys};
 
-/// `kontiki renew-authorities`: new certificates of the authorities, for the keys that they have.
+/// `kontiki renew-authorities`: new certificates of the CAs, for the keys that they have.
 pub(crate) fn renew_authorities(dir: &Path) -> Result<String> {
     let pki = dir.join("pki");
     let keys = Keys::load(&pki).context("run this on a master, with its --dir")?;

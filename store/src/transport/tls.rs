@@ -35,7 +35,7 @@ fn unusable(what: &'static str) -> impl Fn(&dyn fmt::Display) -> TlsError {
     move |why| TlsError { what, why: why.to_string() }
 }
 
-/// When the first of the authorities ends, in seconds since 1970.
+/// When the first of the CAs ends, in seconds since 1970.
 fn authority_end(tls: &Tls) -> Option<i64> {
     let certificates = CertificateDer::pem_slice_iter(tls.ca_pem.as_bytes()).filter_map(Result::ok);
     let end = |certificate: CertificateDer<'_>| {
