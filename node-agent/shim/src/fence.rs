@@ -132,6 +132,10 @@ impl Fence {
         rustix::process::pidfd_send_signal(shim_fd, Signal::KILL).ok();
     }
 
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the watchdog has no runtime, and cgroup v1 does not signal that it is empty"
+    )]
     fn kill_all_but(&self, spared: &[Pid]) {
         for _ in 0..KILL_ROUNDS {
             if self.cgroups.iter().map(|cgroup| kill_cgroup(cgroup, spared)).sum::<usize>() == 0 {
