@@ -106,7 +106,10 @@ fn chosen(names: &[String], lacks: impl Fn(&Fault) -> Option<String>) -> Result<
     let named_groups = groups.iter().filter(|(group, _)| names.iter().any(|name| name == group));
     let mut chosen: Vec<&'static Fault> =
         named_groups.flat_map(|(_, faults)| *faults).filter(|fault| lacks(fault).is_none()).collect();
-    for name in names.iter().filter(|name| groups.iter().all(|(group, _)| name != group)) {
+    // `all` covers its own members: one that is also named is still left out if it cannot be made.
+    let has_all = names.iter().any(|name| name == "all");
+    let is_covered = |name: &str| has_all && faults::ALL.iter().any(|fault| fault.name == name);
+    for name in names.iter().filter(|name| !is_covered(name) && groups.iter().all(|(group, _)| name != group)) {
         let fault = faults::find(name).ok_or_else(|| {
             let meant = faults::nearest(name).map(|near| format!(" did you mean {near}?")).unwrap_or_default();
             Usage(format!("there is no fault {name:?}:{meant} `kontiki chaos list` shows all"))
