@@ -29,6 +29,7 @@ const LONG: &[(&str, &str, usize)] = &[
     ("ServiceSpec", "ports", 10_000),
     ("ServiceSpec", "loadBalancerSourceRanges", ANY),
     ("ServiceAccount", "secrets", ANY),
+    ("EndpointSubset", "ports", 10_000),
     ("EndpointSubset", "addresses", ANY),
     ("EndpointSubset", "notReadyAddresses", ANY),
     ("Endpoint", "addresses", ANY),

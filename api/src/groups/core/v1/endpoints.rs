@@ -40,28 +40,40 @@ fn defaults(endpoints: &mut Struct) {
 }
 
 fn row(endpoints: &Object, now: Timestamp) -> Row {
-    let mut all: Vec<String> = Vec::new();
+    // Addresses times ports can be millions, so only those that are shown are written out.
+    let (mut shown, mut count) = (Vec::<String>::new(), 0);
     for subset in endpoints.body.items_at("subsets") {
         let addresses = subset.items_at("addresses");
         let ports = subset.items_at("ports");
+        count += addresses.len() * ports.len().max(1);
         for address in addresses {
+            if shown.len() >= SHOWN_MAX {
+                break;
+            }
             let ip = address.str_at("ip");
             if ports.is_empty() {
-                all.push(ip.to_owned());
+                shown.push(ip.to_owned());
             }
             let bracketed = if ip.contains(':') { format!("[{ip}]") } else { ip.to_owned() };
-            all.extend(ports.iter().map(|port| format!("{bracketed}:{}", port.i64_at("port").unwrap_or(0))));
+            shown.extend(
+                ports.iter().take(SHOWN_MAX).map(|port| format!("{bracketed}:{}", port.i64_at("port").unwrap_or(0))),
+            );
         }
     }
-    Row::of([endpoints.name().into(), shorten(&all).into(), Row::age(endpoints, now)])
+    Row::of([endpoints.name().into(), summarize(&shown, count).into(), Row::age(endpoints, now)])
 }
 
 /// The first few of a list, and how many more there are.
 pub(crate) fn shorten(all: &[String]) -> String {
-    match all.len() {
+    summarize(all, all.len())
+}
+
+/// The same for a list of `count` items, of which `first` has at least those that are shown.
+fn summarize(first: &[String], count: usize) -> String {
+    match count {
         0 => "<none>".to_owned(),
-        count if count <= SHOWN_MAX => all.join(","),
-        count => format!("{} + {} more...", all[..SHOWN_MAX].join(","), count - SHOWN_MAX),
+        count if count <= SHOWN_MAX => first.join(","),
+        count => format!("{} + {} more...", first[..SHOWN_MAX].join(","), count - SHOWN_MAX),
     }
 }
 
@@ -114,5 +126,22 @@ fn check_port(port: &Node, is_named: bool, path: &Path<'_>, errors: &mut Errors)
     check_choice(port.str_at("protocol"), &["SCTP", "TCP", "UDP"], &path.field("protocol"), errors);
     if let Some(protocol) = port.get("appProtocol").and_then(Node::as_str) {
         errors.invalid_each(&path.field("appProtocol"), protocol, names::qualified_name(protocol));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::json::{self, Options};
+    use crate::table::Cell;
+
+    #[test]
+    fn a_row_counts_addresses_times_ports_without_writing_them_out() {
+        let addresses = vec![r#"{"ip": "10.0.0.1"}"#; 40_000].join(",");
+        let ports = vec![r#"{"port": 80}"#; 1000].join(",");
+        let text = format!(r#"{{"subsets": [{{"addresses": [{addresses}], "ports": [{ports}]}}]}}"#);
+        let endpoints = json::decode(KIND.ty, text.as_bytes(), Options::CHECKED).unwrap().object;
+        let cells = row(&endpoints, Timestamp::UNIX_EPOCH).cells;
+        assert_eq!(cells[1], Cell::Str("10.0.0.1:80,10.0.0.1:80,10.0.0.1:80 + 39999997 more...".to_owned()));
     }
 }
