@@ -87,7 +87,7 @@ async fn serve<'a>(
     let user = server.authenticator.authenticate(&mut parts)?;
     let user = impersonation::impersonate(&server.authorizer, user, &parts.headers)?;
     let ticket = ticket.insert(server.flow_control.classify(&user, &info, parts.extensions.get()));
-    ticket.open(&info)?;
+    ticket.open(&info, &parts.uri)?;
     // Every node may have that view; the verbs narrow their response by the same test.
     if !routes_view::is_requested(&user, &info, &parts) {
         authorize(server, &user, &info)?;

@@ -21,6 +21,8 @@ const WIDEST: usize = 100;
 const WIDEST_PERCENT: usize = 15;
 /// This fraction of a level is kept for requests of one seat, so that they do not wait for a large list to end.
 const NARROW_FRACTION: usize = 10;
+/// A full level admits a request from an idle queue while fewer queues than this fraction of its seats have requests running.
+const IDLE_QUEUE_FRACTION: usize = 4;
 
 /// What a PriorityLevelConfiguration says.
 #[derive(Debug, Clone, Copy, Default)]
@@ -190,7 +192,9 @@ impl Level {
         let awaited = |index: &u64| -> usize {
             state.queues.get(index).map_or(0, |queue| queue.waiting.iter().map(|waiter| waiter.width.seats).sum())
         };
-        let index = deal(flow, queuing).into_iter().min_by_key(awaited).unwrap_or_default();
+        let executing = |index: &u64| state.queues.get(index).map_or(0, |queue| queue.executing);
+        let hand = deal(flow, queuing);
+        let index = hand.into_iter().min_by_key(|index| (awaited(index), executing(index))).unwrap_or_default();
         if state.queues.get(&index).is_some_and(|queue| queue.waiting.len() >= queuing.length) {
             return Err(Rejection::QueueFull);
         }
@@ -279,7 +283,19 @@ impl State {
             let first = heads.min_by(|a, b| a.1.service.total_cmp(&b.1.service).then(a.2.id.cmp(&b.2.id)));
             first.filter(|(.., head)| self.has_room(head.width)).map(|(index, ..)| index)
         };
-        first(WIDEST).or_else(|| first(1).filter(|_| self.kept_for_narrow() > 0))
+        first(WIDEST).or_else(|| first(1).filter(|_| self.kept_for_narrow() > 0)).or_else(|| self.idle_queue())
+    }
+
+    /// A queue with nothing running, whose first request takes one seat. It runs beyond the limit, so that it does not wait for
+    /// the slow requests of a flow that holds every seat.
+    fn idle_queue(&self) -> Option<u64> {
+        let busy = self.queues.values().filter(|queue| queue.executing > 0).count();
+        if busy >= self.seats.current / IDLE_QUEUE_FRACTION {
+            return None;
+        }
+        let idle = self.queues.iter().filter(|(_, queue)| queue.executing == 0);
+        let heads = idle.filter_map(|(index, queue)| Some((*index, queue.waiting.front()?)));
+        heads.filter(|(_, head)| head.width.seats == 1).min_by_key(|(_, head)| head.id).map(|(index, _)| index)
     }
 
     fn occupy(&mut self, width: Width) {

@@ -171,3 +171,19 @@ async fn large_lists_take_many_seats_and_borrow_but_never_the_seats_of_leases() 
     }
     assert_eq!(start.elapsed(), Duration::ZERO, "the lent seats come back at once");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_flow_that_holds_every_seat_does_not_delay_another() {
+    let (flow_control, get) = (FlowControl::new(&mut Registry::default()), info("GET /api/v1/namespaces/a/pods/p"));
+    let (flooder, other) = (UserInfo::service_account("a", "b", ""), UserInfo::service_account("b", "b", ""));
+    let ticket = flow_control.classify(&flooder, &get, None);
+    let mut held = Vec::new();
+    while let Ok(seats) = ticket.seats(&flooder, &get, ONE_SEAT, Instant::now() + WAIT).await {
+        held.push(seats);
+    }
+    assert!(held.len() < SEATS);
+    let (second, start) = (flow_control.classify(&other, &get, None), Instant::now());
+    let seats = second.seats(&other, &get, ONE_SEAT, start + WAIT).await;
+    assert!(seats.is_ok());
+    assert_eq!(start.elapsed(), Duration::ZERO);
+}

@@ -11,7 +11,7 @@ use api::status::Status;
 use axum::{body::Body, response::Response};
 use bytes::Bytes;
 use futures_util::stream;
-use http::StatusCode;
+use http::{StatusCode, Uri};
 use http_body_util::BodyExt;
 use hyper::body::{Body as _, Frame, SizeHint};
 use tokio::{
@@ -138,7 +138,7 @@ impl FlowControl {
         }
     }
 
-    /// Makes a page of a watch's initial events, which costs what a list does. The page counts as unread until it is dropped.
+    /// Makes a page of a watch's initial events, or a large batch of later ones. It counts as unread until it is dropped.
     pub(crate) async fn initial_events(
         &self,
         Reader { owner, connection }: Reader,
@@ -159,15 +159,21 @@ impl FlowControl {
     }
 }
 
+/// How many watches one counts as. Every event is matched against its selectors, whose terms are separated by commas.
+fn watch_weight(query: &str) -> usize {
+    const TERMS_PER_WATCH: usize = 4;
+    1 + [",", "%2C", "%2c"].iter().map(|comma| query.matches(comma).count()).sum::<usize>() / TERMS_PER_WATCH
+}
+
 impl Ticket<'_> {
     /// Counts the request against its user.
-    pub(crate) fn open(&mut self, info: &RequestInfo) -> Result<()> {
-        let item = match (info.is_long_running(), info.verb) {
-            (true, "watch") => Item::Watches,
-            (true, _) => Item::Streams,
-            (false, _) => Item::Requests,
+    pub(crate) fn open(&mut self, info: &RequestInfo, uri: &Uri) -> Result<()> {
+        let (item, amount) = match (info.is_long_running(), info.verb) {
+            (true, "watch") => (Item::Watches, watch_weight(uri.query().unwrap_or_default())),
+            (true, _) => (Item::Streams, 1),
+            (false, _) => (Item::Requests, 1),
         };
-        self.request = self.charge(item)?;
+        self.request = self.charge(item, amount)?;
         Ok(())
     }
 
@@ -178,7 +184,7 @@ impl Ticket<'_> {
         }
         let ledger = &self.flow_control.ledger;
         ledger.check_overdraft(self.owner).map_err(|exceeded| self.refuse(exceeded))?;
-        let (_upload, mut memory) = (self.charge(Item::Uploads)?, None);
+        let (_upload, mut memory) = (self.charge(Item::Uploads, 1)?, None);
         let count = |bytes: usize| match bytes {
             0..=SMALL => Ok(()),
             _ => {
@@ -316,8 +322,8 @@ impl Ticket<'_> {
         response.map(|body| Body::new(CountedBody { body, held, is_buffered }))
     }
 
-    fn charge(&self, item: Item) -> Result<Option<Charge>> {
-        let charge = (!self.schema.exempt).then(|| self.flow_control.ledger.charge(self.owner, item, 1));
+    fn charge(&self, item: Item, amount: usize) -> Result<Option<Charge>> {
+        let charge = (!self.schema.exempt).then(|| self.flow_control.ledger.charge(self.owner, item, amount));
         charge.transpose().map_err(|exceeded| self.refuse(exceeded))
     }
 

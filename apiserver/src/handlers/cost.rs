@@ -45,7 +45,8 @@ pub(crate) fn of(call: &Call, body: &[u8]) -> Cost {
                 false if call.fence().is_some() => Load::Trivial,
                 false => Load::Unknown,
             };
-            Cost { bytes, response_bytes: 0, load }
+            // The response is the object, and cannot be refused once the write has taken effect.
+            Cost { bytes, response_bytes: bytes, load }
         }
         _ => CHEAP,
     }

@@ -138,6 +138,27 @@ async fn a_tenant_with_unfinished_bodies_and_unread_lists_stops_neither_leases_n
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_large_write_waits_for_the_memory_of_its_response() {
+    let (api, user) = (open_server().await, account("a"));
+    for number in 0..5 {
+        api.post(CONFIG_MAPS, &config_map(&format!("large-{number}"), &"x".repeat(1_000_000))).await.expect(201);
+    }
+    // These leave room for four more objects in the user's 128 MiB.
+    let list = |_| api.open(Request::get(CONFIG_MAPS).extension(user.clone()).body(Body::empty()).unwrap());
+    let unread = join_all((0..26).map(list)).await;
+    let patch = |_| {
+        let request = Request::patch(format!("{CONFIG_MAPS}/large-0?dryRun=All")).extension(user.clone());
+        api.open(request.header("content-type", "application/merge-patch+json").body(Body::from("{}")).unwrap())
+    };
+    let mut patches: FuturesUnordered<_> = (0..6).map(patch).collect();
+    let fitting: Vec<_> = patches.by_ref().take(4).collect().await;
+    assert!(fitting.iter().all(|response| response.status() == 200));
+    assert!(tokio::time::timeout(std::time::Duration::from_secs(1), patches.next()).await.is_err());
+    drop(unread);
+    assert_eq!(patches.map(|response| response.status().as_u16()).collect::<Vec<_>>().await, [200; 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_user_has_so_many_watches_and_gets_them_back() {
     let (api, user) = (open_server().await, account("a"));
     let path = format!("{CONFIG_MAPS}?watch=1&resourceVersion=1");
@@ -151,5 +172,28 @@ async fn one_user_has_so_many_watches_and_gets_them_back() {
     assert!(get_as(&api, &user, &path).await.refusal(429).contains("5000 open watches for one user"));
     assert_eq!(watch(&account("b")).await.status(), 200);
     open.pop();
+    let wide = format!("{path}&labelSelector=a,b%2Cc,d,e");
+    assert!(get_as(&api, &user, &wide).await.refusal(429).contains("open watches"), "a long selector counts twice");
     assert_eq!(watch(&user).await.status(), 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_batch_of_watch_events_waits_for_its_users_memory() {
+    let (api, user) = (open_server().await, account("a"));
+    let mut first = api.watch(&format!("{CONFIG_MAPS}?watch=1")).await;
+    let marker = api.post(CONFIG_MAPS, &config_map("marker", "")).await.expect(201);
+    for number in 0..5 {
+        api.post(CONFIG_MAPS, &config_map(&format!("large-{number}"), &"x".repeat(1_000_000))).await.expect(201);
+    }
+    api.post(CONFIG_MAPS, &config_map("last", "")).await.expect(201);
+    while first.next().await.unwrap()["object"]["metadata"]["name"] != "last" {}
+    let open = |path: &str| api.open(Request::get(path).extension(user.clone()).body(Body::empty()).unwrap());
+    // These leave less than 5 MB of the user's 128 MiB.
+    let unread = join_all((0..26).map(|_| open(CONFIG_MAPS))).await;
+    let since = marker["metadata"]["resourceVersion"].as_str().unwrap();
+    let path = format!("{CONFIG_MAPS}?watch=1&resourceVersion={since}");
+    let mut events = open(&path).await.into_body().into_data_stream();
+    assert!(tokio::time::timeout(std::time::Duration::from_millis(500), events.next()).await.is_err());
+    drop(unread);
+    assert!(events.next().await.unwrap().unwrap().len() > 5_000_000);
 }

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     error::Result,
-    flow_control::{Cost, Owner, Reader, connections::Connection},
+    flow_control::{Cost, Load, Owner, Reader, connections::Connection},
     handlers::{cost, websocket},
     metrics::Open,
     registry::{
@@ -45,6 +45,8 @@ const FRAMING: usize = 96;
 const INITIAL_PAGE: usize = 500;
 /// A page of large objects has fewer of them.
 const INITIAL_PAGE_BYTES: usize = 1 << 20;
+/// Events that leave together are a copy for each watcher. Above this size it counts as an unread response.
+const UNCOUNTED_BATCH_BYTES: usize = 64 * 1024;
 
 pub(super) async fn watch(call: &Call) -> Result<Response> {
     let mut options = ListOptions::parse(call.query(), true)?;
@@ -90,6 +92,10 @@ pub(super) async fn watch(call: &Call) -> Result<Response> {
         last_bookmark: options.bookmarks.then(|| end - BEFORE_END.min(Duration::from_secs(seconds) / 2)),
         end,
         ended,
+        reader: Reader {
+            owner: Owner::of(&call.user),
+            connection: call.parts.extensions.get::<Arc<Connection>>().cloned(),
+        },
         _open: call.server.metrics.open(&call.info),
     };
     let pieces = stream::unfold(watcher, |mut watcher| async move { Some((watcher.next().await?, watcher)) });
@@ -154,7 +160,17 @@ struct Watcher {
     end: Instant,
     /// Cancelled at shutdown, and when the quorum is lost.
     ended: CancellationToken,
+    reader: Reader,
     _open: Open,
+}
+
+/// About how many bytes are copied to send a batch.
+fn copied_bytes(batch: &Batch) -> usize {
+    if batch.events.len() < 2 {
+        return 0;
+    }
+    let objects = batch.events.iter().filter_map(|(_, event)| event.object.as_ref().or(event.previous.as_ref()));
+    objects.map(|object| object.json().len()).sum()
 }
 
 impl Watcher {
@@ -228,7 +244,7 @@ impl Watcher {
                     }
                     other => crate::error::Error::from(other),
                 })?;
-                self.frames(&batch)
+                self.counted_frames(&batch).await
             }
             () = tick => Ok(self.bookmark()),
             () = last_bookmark => {
@@ -270,6 +286,17 @@ impl Watcher {
         let ahead = self.server.config.surroundings.has(Planted::BookmarkAhead);
         let reached = if ahead { self.server.storage.view().revision() + 1 } else { self.cursor.reached() };
         frame::bookmark(&self.resource, reached, false, self.encoding)
+    }
+
+    /// Waits for memory first if the frames are a large copy.
+    async fn counted_frames(&mut self, batch: &Batch) -> Result<Bytes> {
+        let bytes = copied_bytes(batch);
+        if bytes <= UNCOUNTED_BATCH_BYTES {
+            return self.frames(batch);
+        }
+        let (server, reader) = (self.server.clone(), self.reader.clone());
+        let cost = Cost { bytes, response_bytes: bytes, load: Load::Unknown };
+        Box::pin(server.flow_control.initial_events(reader, cost, async { self.frames(batch) })).await
     }
 
     fn frames(&mut self, batch: &Batch) -> Result<Bytes> {
