@@ -231,8 +231,18 @@ impl Masters {
     async fn probe(&self, address: SocketAddr, probe_now: Arc<Notify>) {
         let (mut connection, mut timeouts) = (None, Timeouts::default());
         loop {
-            let asked = self.ask(address, &mut connection, &mut timeouts).await;
-            let health = asked.inspect_err(|error| tracing::trace!(%address, %error, "probe failed")).ok();
+            let is_first = connection.is_none();
+            let reply = match connection.take() {
+                Some(open) => ask(open, Instant::now() + timeouts.request()).await,
+                None if self.list().contains(&(address, Health::Dead)) => self.ask_dead(address, &timeouts).await,
+                None => self.connect_and_ask(address, &timeouts, false).await,
+            };
+            let reply = reply.inspect_err(|error| tracing::trace!(%address, %error, "probe failed")).ok();
+            let health = reply.map(|reply| {
+                timeouts.record(reply.response_time, is_first);
+                connection = Some(reply.connection);
+                reply.health
+            });
             let again_at_once = self.record(address, health);
             if again_at_once {
                 continue;
@@ -241,37 +251,35 @@ impl Masters {
         }
     }
 
-    /// One probe. The connection is kept only after a response.
-    async fn ask(
-        &self,
-        address: SocketAddr,
-        connection: &mut Option<Connection>,
-        timeouts: &mut Timeouts,
-    ) -> Result<Health, connection::Error> {
-        let is_first = connection.is_none();
-        let (mut open, deadline) = match connection.take() {
-            Some(open) => (open, Instant::now() + timeouts.request()),
-            None => {
-                let is_dead = self.list().contains(&(address, Health::Dead));
-                let begun = Instant::now();
-                let socket = timeout(timeouts.dial(is_dead), self.dial()(address)).await.map_err(io::Error::from)??;
-                let deadline = Instant::now() + timeouts.first_request(begun.elapsed(), is_dead);
-                let open =
-                    Connection::over(socket, address, self.server_name(), tls::speaking(&self.tls(), b"http/1.1"));
-                (timeout_at(deadline, open).await.map_err(io::Error::from)??, deadline)
+    /// A dead master may only be far away, so one probe gets seconds. Ordinary probes run beside it, to notice a return at once.
+    async fn ask_dead(&self, address: SocketAddr, timeouts: &Timeouts) -> Result<Reply, connection::Error> {
+        let ordinary = async {
+            sleep(timeouts.request()).await;
+            loop {
+                if let Ok(reply) = self.connect_and_ask(address, timeouts, false).await {
+                    return reply;
+                }
+                sleep(PROBE_PERIOD).await;
             }
         };
-        let sent = Instant::now();
-        let (status, report) =
-            timeout_at(deadline, open.get(SERVER_NAME, "/readyz")).await.map_err(io::Error::from)??;
-        timeouts.record(sent.elapsed(), is_first);
-        *connection = Some(open);
-        let is_leaderless = || report.split(|byte| *byte == b'\n').any(|line| line.starts_with(LEADERLESS));
-        Ok(match status.is_success() {
-            true => Health::Ready,
-            false if is_leaderless() => Health::Leaderless,
-            false => Health::Unready,
-        })
+        tokio::select! {
+            biased;
+            reply = self.connect_and_ask(address, timeouts, true) => reply,
+            reply = ordinary => Ok(reply),
+        }
+    }
+
+    async fn connect_and_ask(
+        &self,
+        address: SocketAddr,
+        timeouts: &Timeouts,
+        is_dead: bool,
+    ) -> Result<Reply, connection::Error> {
+        let begun = Instant::now();
+        let socket = timeout(timeouts.dial(is_dead), self.dial()(address)).await.map_err(io::Error::from)??;
+        let deadline = Instant::now() + timeouts.first_request(begun.elapsed(), is_dead);
+        let open = Connection::over(socket, address, self.server_name(), tls::speaking(&self.tls(), b"http/1.1"));
+        ask(timeout_at(deadline, open).await.map_err(io::Error::from)??, deadline).await
     }
 
     /// Notes the outcome of a probe; `None` is no answer. True: ask again at once, to know soon.
@@ -299,6 +307,26 @@ impl Masters {
         let tried: Vec<_> = self.list().into_iter().map(|(address, health)| format!("{address} {health:?}")).collect();
         NoMaster { tried: tried.join(", ") }
     }
+}
+
+/// The response to a probe. Only a connection that brought one is kept.
+struct Reply {
+    connection: Connection,
+    health: Health,
+    response_time: Duration,
+}
+
+async fn ask(mut connection: Connection, deadline: Instant) -> Result<Reply, connection::Error> {
+    let sent = Instant::now();
+    let (status, report) =
+        timeout_at(deadline, connection.get(SERVER_NAME, "/readyz")).await.map_err(io::Error::from)??;
+    let is_leaderless = || report.split(|byte| *byte == b'\n').any(|line| line.starts_with(LEADERLESS));
+    let health = match status.is_success() {
+        true => Health::Ready,
+        false if is_leaderless() => Health::Leaderless,
+        false => Health::Unready,
+    };
+    Ok(Reply { connection, health, response_time: sent.elapsed() })
 }
 
 impl Table {
