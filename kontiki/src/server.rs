@@ -10,7 +10,7 @@
 //! <dir>/data/         the store's
 //! ```
 
-use std::{net::IpAddr, path::Path, sync::Arc, time::Duration};
+use std::{convert::Infallible, net::IpAddr, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
 use api::clock;
@@ -192,12 +192,8 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, s
         tasks.spawn(schedule::run(store.clone(), schedule, parts.clone()));
     }
     tracing::info!(name = master.name, url = master.url(master.ports.api), "serving");
-    if master.first && !dir.join("tokens/node").exists() {
-        // A later master might have a wrong master.key, and shut all others out if it was the one to make this.
-        api.make_data_key().await.context("cannot create the encryption key for Secrets")?;
-        first_tokens(dir, &join_service).await?;
-    }
     let ended = tokio::select! {
+        never = initialize(dir, &api, &join_service), if master.first => match never {},
         () = stop.cancelled() => Ok(()),
         () = store.stopped() => Err(anyhow::anyhow!("the store has stopped: its log says why")),
         Some(ended) = tasks.join_next() => ended.map_err(anyhow::Error::from).flatten(),
@@ -293,6 +289,22 @@ fn store_tls(keys: &Keys, pki: &Path) -> Result<store::Tls> {
     let Pair { cert, key } = Pair::load(pki, "store")?;
     let ca_pem = keys.store_bundle();
     Ok(store::Tls { ca_pem, cert_pem: cert, key_pem: key, clock: clock::system_time })
+}
+
+/// What only the first master writes. It keeps trying, since the others may need its vote before a write can succeed.
+async fn initialize(dir: &Path, api: &ApiServer, service: &JoinService) -> Infallible {
+    while !dir.join("tokens/node").exists() {
+        let attempt = async {
+            // A later master might have a wrong master.key, and shut all others out if it was the one to make this.
+            api.make_data_key().await.context("cannot create the encryption key for Secrets")?;
+            first_tokens(dir, service).await
+        };
+        if let Err(error) = attempt.await {
+            tracing::warn!(error = format!("{error:#}"), "the join tokens are not written yet");
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+    std::future::pending().await
 }
 
 /// A new cluster's tokens; their files come last, so that whoever waits for them finds a cluster that serves.

@@ -22,7 +22,7 @@ use tower::ServiceExt as _;
 use crate::{
     files,
     join::{RENEWAL_PATH, RenewalRequest, RenewalResponse, TRUST_PATH, Trust, TrustRequest},
-    pki::{Pair, Signed, Validity, tls::ClientVerifier},
+    pki::{Pair, Signed, Validity, pem_blocks, tls::ClientVerifier},
 };
 
 /// How often a master is asked whom to trust.
@@ -116,6 +116,12 @@ impl Certificates {
     fn issuer(&self) -> String {
         let issuer = |pair: &Pair| Some(Signed::read(&pair.cert, &self.trust.authorities).ok()?.issuer);
         issuer(&self.client).filter(|id| issuer(&self.serving).as_ref() == Some(id)).unwrap_or_default()
+    }
+
+    /// The trusted CA that signed the client certificate, PEM; empty if none did.
+    pub(super) fn client_authority(&self) -> String {
+        let mut authorities = pem_blocks(&self.trust.authorities).into_iter();
+        authorities.find(|authority| Signed::read(&self.client.cert, authority).is_ok()).unwrap_or_default()
     }
 
     fn client_tls(&self) -> Result<Arc<ClientConfig>> {
@@ -250,5 +256,28 @@ fn warn(valid: Validity, error: &anyhow::Error) {
         tracing::warn!(%until, error, "this node's certificates expire soon, and no master renews them");
     } else {
         tracing::debug!(%until, error, "could not renew this node's certificates yet");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        join::token::{Role, Token},
+        pki::{Authority, Leaf},
+    };
+
+    #[test]
+    fn a_token_of_the_old_ca_does_not_name_the_ca_of_a_node_that_has_moved() {
+        let (old, new) = (Authority::generate("old").unwrap(), Authority::generate("new").unwrap());
+        let leaf = Leaf { common_name: "system:node:w1".into(), client: true, ..Leaf::default() };
+        let pair = new.issue(&leaf).unwrap();
+        let trust = Trust { authorities: format!("{}{}", old.cert(), new.cert()), ..Trust::default() };
+        let certificates = Certificates { pki: PathBuf::new(), trust, client: pair.clone(), serving: pair };
+        let names_it = |authority: &Authority| {
+            let (token, _) = Token::generate(authority.cert(), Role::Node, 0, 1).unwrap();
+            token.pins_one_of(&certificates.client_authority())
+        };
+        assert!(names_it(&new) && !names_it(&old));
     }
 }

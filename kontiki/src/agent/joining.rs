@@ -14,7 +14,7 @@ use crate::{
     pki::{self, Pair, identity::Node},
 };
 
-/// How long a node that may still be fine tries a token for a CA that it does not know.
+/// How long a node that may still be fine tries a token for another CA than the one that signed its certificate.
 const UNKNOWN_CA_PATIENCE: Duration = Duration::from_secs(10);
 const STEMS: [&str; 2] = ["client", "serving"];
 
@@ -40,14 +40,14 @@ pub(super) async fn own_node(args: &AgentArgs) -> Result<Node> {
 
 async fn join_if_refused(args: &AgentArgs, url: &str, node: Node, certificates: &Certificates) -> Result<Node> {
     let masters = if args.masters.is_empty() { node.master_addresses()? } else { args.masters.clone() };
-    let names_unknown_ca = || token(args).is_ok_and(|token| !token.pins_one_of(&certificates.trust.authorities));
+    let names_other_ca = || token(args).is_ok_and(|token| !token.pins_one_of(&certificates.client_authority()));
     match certificates.standing(masters).await? {
         Standing::Revoked(why) => {
             tracing::warn!(why, "joining again with the token");
             join(args, url, Some(&node), Keys::New).await.context("this node's certificate is revoked")
         }
-        // The CA may have been replaced while this node was off.
-        Standing::Unknown if names_unknown_ca() => {
+        // The CA may have been replaced while this node was off, or a restore may have undone a rotation.
+        Standing::Unknown if names_other_ca() => {
             let joined = timeout(UNKNOWN_CA_PATIENCE, join(args, url, Some(&node), Keys::Present)).await;
             Ok(joined.map_err(anyhow::Error::from).flatten().unwrap_or_else(|error| {
                 tracing::warn!(error = format!("{error:#}"), "the token was not accepted: keeping the certificates");
@@ -98,8 +98,9 @@ async fn join(args: &AgentArgs, url: &str, former: Option<&Node>, keys: Keys) ->
     let response = response?;
     Certificates::forget_trust(&pki)?;
     files::write_durably(&pki.join("cluster-ca.crt"), response.cluster_authority.as_bytes(), 0o644)?;
-    Pair { cert: response.client_cert, key: client_key }.save(&pki, "client")?;
+    // The client certificate comes last: once it is accepted, a restart does not join again.
     Pair { cert: response.serving_cert, key: serving_key }.save(&pki, "serving")?;
+    Pair { cert: response.client_cert, key: client_key }.save(&pki, "client")?;
     let node = Node::new(name, address, response.cluster_domain, response.masters);
     // A directory with this file is a complete node.
     node.save(&args.dir)?;

@@ -47,11 +47,17 @@ pub(crate) async fn run(args: RotateArgs, say: &mut dyn FnMut(&str)) -> Result<(
 async fn advance(admin: &mut Admin, mut also: Vec<RequestOp>, change: impl FnOnce(&mut Keys)) -> Result<()> {
     let mut keys = admin.keys().clone();
     change(&mut keys);
-    keys.rotation.epoch += 1;
+    keys.rotation.epoch = next_epoch(keys.rotation.epoch, api::clock::since_epoch().as_secs());
     also.push(records::put(keys::ROW, keys.seal(&admin.master_key)?));
     let stored = admin.txn(records::txn(vec![records::unchanged(keys::ROW, admin.keys_row.as_ref())], also)).await?;
     ensure!(stored, "another `kontiki rotate` is running: repeat this one when it has finished");
     admin.reload_keys().await
+}
+
+/// A restore or a recovery can take the cluster back to an earlier epoch, and nodes ignore any epoch below the one that they know.
+/// So the next one is at least the time in Unix seconds.
+fn next_epoch(epoch: u64, now: u64) -> u64 {
+    (epoch + 1).max(now)
 }
 
 /// The masters once all that run have followed the last step.
@@ -159,4 +165,16 @@ fn ensure_unused(old: &str, dependents: &[String], force: bool) -> Result<()> {
         describe(old, dependents)
     );
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::next_epoch;
+
+    #[test]
+    fn a_step_after_a_restore_is_newer_than_the_steps_that_were_lost() {
+        let lost = (0..3).fold(0, |epoch, _| next_epoch(epoch, 1000));
+        assert!(next_epoch(0, 1060) > lost);
+        assert_eq!(next_epoch(lost, 5), lost + 1, "a clock that is behind does no harm");
+    }
 }

@@ -47,7 +47,7 @@ pub(crate) struct Keys {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Rotation {
     format: Format,
-    /// Counts the steps of all rotations.
+    /// Grows with each step of any rotation.
     pub(crate) epoch: u64,
     pub(crate) authorities: Option<CaRotation>,
     pub(crate) service_account: Option<TokenRotation>,
