@@ -18,6 +18,7 @@ pub mod masters;
 pub mod matching;
 pub mod proxy;
 pub mod readable;
+pub mod simulated;
 pub mod source;
 pub mod tls;
 pub mod work_queue;
