@@ -7,6 +7,7 @@
 use std::collections::btree_map::Entry as MapEntry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
+use std::ops::Bound;
 use std::sync::{Arc, Weak};
 
 use apimachinery::stored::{Header, StoredObject};
@@ -84,6 +85,9 @@ pub struct Change<P> {
 
 type Listener<P> = dyn Fn(&Change<P>) + Send + Sync;
 
+/// The terms under which [`Cache::by_term`] finds an object. It must give the same ones each time.
+pub type Terms<P> = fn(&Entry<P>) -> Vec<String>;
+
 /// The mirror. Cheap to clone; clones share everything.
 pub struct Cache<P> {
     inner: Arc<Inner<P>>,
@@ -98,6 +102,7 @@ impl<P> Clone for Cache<P> {
 struct Inner<P> {
     selection: Selection,
     project: Box<dyn Fn(&StoredObject) -> P + Send + Sync>,
+    terms: Terms<P>,
     state: RwLock<State<P>>,
     /// `None` until the first list.
     revision: watch::Sender<Option<i64>>,
@@ -113,6 +118,7 @@ struct State<P> {
     /// The names of one namespace are compared without it, and share one copy of it.
     namespaces: BTreeMap<Arc<str>, Names<P>>,
     by_owner: HashMap<Box<str>, BTreeSet<Key>>,
+    by_term: BTreeMap<String, BTreeSet<Key>>,
 }
 
 /// Listens as long as it lives.
@@ -132,10 +138,20 @@ impl Drop for Subscription {
 impl<P: Send + Sync + 'static> Cache<P> {
     /// An empty cache; [`Cache::run`] fills it.
     pub fn new(selection: Selection, project: impl Fn(&StoredObject) -> P + Send + Sync + 'static) -> Self {
-        let state = State { namespaces: BTreeMap::new(), by_owner: HashMap::new() };
+        Self::indexed(selection, project, |_| Vec::new())
+    }
+
+    /// As [`Cache::new`], with an index of the objects by their `terms`.
+    pub fn indexed(
+        selection: Selection,
+        project: impl Fn(&StoredObject) -> P + Send + Sync + 'static,
+        terms: Terms<P>,
+    ) -> Self {
+        let state = State { namespaces: BTreeMap::new(), by_owner: HashMap::new(), by_term: BTreeMap::new() };
         let inner = Inner {
             selection,
             project: Box::new(project),
+            terms,
             state: RwLock::new(state),
             revision: watch::channel(None).0,
             relists: watch::channel((0, 0)).0,
@@ -149,7 +165,8 @@ impl<P: Send + Sync + 'static> Cache<P> {
         let mut relists = self.inner.relists.subscribe();
         loop {
             let (asked, _) = *relists.borrow_and_update();
-            let mut events = source.list_and_watch(self.inner.selection.clone());
+            let known = self.inner.state.read().objects();
+            let mut events = source.relist_and_watch(self.inner.selection.clone(), known);
             loop {
                 let event = tokio::select! {
                     () = shutdown.cancelled() => return,
@@ -202,10 +219,20 @@ impl<P: Send + Sync + 'static> Cache<P> {
     }
 
     fn reset(&self, objects: Vec<Arc<StoredObject>>) {
-        let mut absent: BTreeSet<Key> = self.inner.state.read().keys().collect();
-        for object in objects {
-            absent.remove(&Key::of(&object));
+        let new: Vec<_> = {
+            let state = self.inner.state.read();
+            objects.iter().filter(|object| !state.has(object)).cloned().collect()
+        };
+        for object in new {
             self.put(object);
+        }
+        // A list names each object once, so nothing is absent if the numbers agree.
+        if self.len() == objects.len() {
+            return;
+        }
+        let mut absent: BTreeSet<Key> = self.inner.state.read().keys().collect();
+        for object in &objects {
+            absent.remove(&Key::of(object));
         }
         for key in absent {
             self.remove(&key);
@@ -213,18 +240,16 @@ impl<P: Send + Sync + 'static> Cache<P> {
     }
 
     fn put(&self, object: Arc<StoredObject>) {
-        // A new list repeats every object; those that are known need no projection.
-        let Header { namespace, name, .. } = object.header();
-        let known =
-            |names: &Names<P>| names.get(&**name).is_some_and(|known| known.object.revision() == object.revision());
-        if self.inner.state.read().namespaces.get(&**namespace).is_some_and(known) {
+        if self.inner.state.read().has(&object) {
             return;
         }
         let (received, projection) = (Instant::now(), (self.inner.project)(&object));
         let after = Arc::new(Entry { object, projection, received });
+        let terms = (self.inner.terms)(&after);
         let mut state = self.inner.state.write();
         let Some((key, before)) = state.put(&after) else { return };
         state.index(&key, before.as_deref(), Some(&after));
+        state.index_terms(&key, before.as_deref().map(self.inner.terms).unwrap_or_default(), terms);
         drop(state);
         self.announce(Change { key, before, after: Some(after) });
     }
@@ -233,6 +258,7 @@ impl<P: Send + Sync + 'static> Cache<P> {
         let mut state = self.inner.state.write();
         let Some((key, before)) = state.remove(key) else { return };
         state.index(&key, Some(&before), None);
+        state.index_terms(&key, (self.inner.terms)(&before), Vec::new());
         drop(state);
         self.announce(Change { key, before: Some(before), after: None });
     }
@@ -304,6 +330,32 @@ impl<P: Send + Sync + 'static> Cache<P> {
         keys.filter_map(|key| state.get(key).cloned()).collect()
     }
 
+    /// The objects of a namespace whose names begin with `prefix`.
+    pub fn with_name_prefix(&self, namespace: &str, prefix: &str) -> Vec<Arc<Entry<P>>> {
+        let state = self.inner.state.read();
+        let Some(names) = state.namespaces.get(namespace) else { return Vec::new() };
+        let from = names.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        from.take_while(|(name, _)| name.starts_with(prefix)).map(|(_, entry)| entry.clone()).collect()
+    }
+
+    /// The objects that have a term, in the order of their keys.
+    pub fn by_term(&self, term: &str) -> Vec<Arc<Entry<P>>> {
+        let state = self.inner.state.read();
+        state.by_term.get(term).into_iter().flatten().filter_map(|key| state.get(key).cloned()).collect()
+    }
+
+    /// How many objects have a term.
+    pub fn count_by_term(&self, term: &str) -> usize {
+        self.inner.state.read().by_term.get(term).map_or(0, BTreeSet::len)
+    }
+
+    /// The terms in use that begin with `prefix`, without it.
+    pub fn terms_after(&self, prefix: &str) -> Vec<String> {
+        let state = self.inner.state.read();
+        let from = state.by_term.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        from.map_while(|(term, _)| term.strip_prefix(prefix)).map(str::to_owned).collect()
+    }
+
     /// How many objects there are.
     pub fn len(&self) -> usize {
         self.inner.state.read().namespaces.values().map(BTreeMap::len).sum()
@@ -316,6 +368,34 @@ impl<P: Send + Sync + 'static> Cache<P> {
 }
 
 impl<P> State<P> {
+    fn objects(&self) -> Vec<Arc<StoredObject>> {
+        self.namespaces.values().flat_map(BTreeMap::values).map(|entry| entry.object.clone()).collect()
+    }
+
+    /// Whether this revision of the object is here.
+    fn has(&self, object: &StoredObject) -> bool {
+        let Header { namespace, name, .. } = object.header();
+        let known = self.namespaces.get(&**namespace).and_then(|names| names.get(&**name));
+        known.is_some_and(|known| known.object.revision() == object.revision())
+    }
+
+    fn index_terms(&mut self, key: &Key, before: Vec<String>, after: Vec<String>) {
+        if before == after {
+            return;
+        }
+        for term in before {
+            if let Some(keys) = self.by_term.get_mut(&term) {
+                keys.remove(key);
+                if keys.is_empty() {
+                    self.by_term.remove(&term);
+                }
+            }
+        }
+        for term in after {
+            self.by_term.entry(term).or_default().insert(key.clone());
+        }
+    }
+
     fn keys(&self) -> impl Iterator<Item = Key> {
         let all = self.namespaces.iter();
         all.flat_map(|(namespace, names)| names.keys().map(|name| Key::new(namespace.clone(), name.clone())))

@@ -128,6 +128,12 @@ pub enum SourceEvent {
 pub trait Source: Send + Sync {
     /// An endless stream; it begins with a [`SourceEvent::Reset`].
     fn list_and_watch(&self, selection: Selection) -> BoxStream<'static, SourceEvent>;
+
+    /// The same for a cache that holds `known`. A source may list those that are still current without decoding them again.
+    fn relist_and_watch(&self, selection: Selection, known: Vec<Arc<StoredObject>>) -> BoxStream<'static, SourceEvent> {
+        drop(known);
+        self.list_and_watch(selection)
+    }
 }
 
 /// List and watch through a client.

@@ -51,6 +51,9 @@ struct State<T> {
     delayed: BTreeSet<(Instant, T)>,
     due: BTreeMap<T, Instant>,
     failures: BTreeMap<T, u32>,
+    /// Keys that are not urgent. They take every other turn, and all turns that no other key wants.
+    backlog: BTreeSet<T>,
+    is_backlog_turn: bool,
 }
 
 impl<T: Ord + Clone> WorkQueue<T> {
@@ -63,6 +66,8 @@ impl<T: Ord + Clone> WorkQueue<T> {
             delayed: BTreeSet::new(),
             due: BTreeMap::new(),
             failures: BTreeMap::new(),
+            backlog: BTreeSet::new(),
+            is_backlog_turn: false,
         };
         Self { inner: Arc::new(Inner { back_off, state: Mutex::new(state), changed: Notify::new() }) }
     }
@@ -71,6 +76,13 @@ impl<T: Ord + Clone> WorkQueue<T> {
     pub fn add(&self, key: T) {
         self.inner.state.lock().add(key);
         self.inner.changed.notify_one();
+    }
+
+    /// Asks for a look at `key` that does not hold up keys added later, as when all objects are checked after a start.
+    pub fn add_to_backlog(&self, key: T) {
+        if self.inner.state.lock().backlog.insert(key) {
+            self.inner.changed.notify_one();
+        }
     }
 
     /// Asks for a look at `key` after `delay`; an earlier appointment stands. Beyond what the clock can tell is never.
@@ -104,7 +116,7 @@ impl<T: Ord + Clone> WorkQueue<T> {
                 let mut state = self.inner.state.lock();
                 state.promote(Instant::now());
                 if let Some(key) = state.pop() {
-                    if !state.ready.is_empty() {
+                    if !state.ready.is_empty() || !state.backlog.is_empty() {
                         self.inner.changed.notify_one();
                     }
                     return key;
@@ -132,7 +144,8 @@ impl<T: Ord + Clone> WorkQueue<T> {
 
     /// Keys ready or waiting for their worker.
     pub fn len(&self) -> usize {
-        self.inner.state.lock().dirty.len()
+        let state = self.inner.state.lock();
+        state.dirty.len() + state.backlog.len()
     }
 
     /// True when no key is ready.
@@ -176,6 +189,14 @@ impl<T: Ord + Clone> State<T> {
     }
 
     fn pop(&mut self) -> Option<T> {
+        self.is_backlog_turn = !self.is_backlog_turn;
+        let mut admit = self.is_backlog_turn;
+        while (admit || self.ready.is_empty())
+            && let Some(key) = self.backlog.pop_first()
+        {
+            self.add(key);
+            admit = false;
+        }
         let key = self.ready.pop_front()?;
         self.dirty.remove(&key);
         self.processing.insert(key.clone());
@@ -245,5 +266,22 @@ mod tests {
         assert_eq!(delays, [1, 2, 4, 5]);
         queue.forget(&"a");
         assert_eq!(queue.add_rate_limited("a").as_millis(), 1);
+    }
+
+    #[tokio::test]
+    async fn a_backlog_neither_holds_up_new_keys_nor_starves() {
+        let queue = queue();
+        for key in ["a", "b", "c", "d", "a"] {
+            queue.add_to_backlog(key);
+        }
+        let mut order = Vec::new();
+        for _ in 0..12 {
+            queue.add("busy");
+            order.push(queue.get().await);
+            queue.done(order.last().unwrap());
+        }
+        assert_eq!(order[0], "busy");
+        order.retain(|key| *key != "busy");
+        assert_eq!(order, ["a", "b", "c", "d"]);
     }
 }
