@@ -141,7 +141,18 @@ impl ApiServer {
         version: &str,
         plural: &str,
     ) -> Option<impl Stream<Item = SourceEvent> + Send + use<>> {
-        self.0.hubs.source(group, version, plural)
+        self.0.hubs.source(group, version, plural, Vec::new())
+    }
+
+    /// As [`Self::local_source`], for a cache that holds `known`: those that are still current are listed without being decoded.
+    pub fn local_source_with(
+        &self,
+        group: &str,
+        version: &str,
+        plural: &str,
+        known: Vec<Arc<api::stored::StoredObject>>,
+    ) -> Option<impl Stream<Item = SourceEvent> + Send + use<>> {
+        self.0.hubs.source(group, version, plural, known)
     }
 
     /// Makes the key that encrypts Secrets, where there is none yet: from then on the cluster has this master's master key.

@@ -111,7 +111,7 @@ impl NodeAuthorizer {
             return false;
         }
         let mut found = false;
-        self.storage.visit_local("", "pods", namespace, |pods, pod| {
+        self.storage.visit_local_containing("", "pods", namespace, &format!("\"{node}\""), |pods, pod| {
             found = pods.field(pod.header(), "spec.nodeName") == Some(node)
                 && serde_json::from_slice(pod.json()).is_ok_and(|pod: Value| {
                     // A node makes its mirror pods itself, so they grant it nothing.

@@ -81,7 +81,7 @@ impl Registry {
 
 /// Keeps what is served as the local replica is, until shutdown.
 pub(crate) async fn follow(server: Arc<Server>) {
-    let Some(events) = server.hubs.source(KIND.group, KIND.version, KIND.plural) else { return };
+    let Some(events) = server.hubs.source(KIND.group, KIND.version, KIND.plural, Vec::new()) else { return };
     let mut events = std::pin::pin!(events.ready_chunks(128));
     let mut registry = Registry::default();
     loop {

@@ -342,12 +342,26 @@ impl Storage {
         group: &str,
         plural: &str,
         namespace: &str,
+        visit: impl FnMut(&Resource, &StoredObject) -> bool,
+    ) {
+        self.visit_local_containing(group, plural, namespace, "", visit);
+    }
+
+    /// The same for those whose JSON contains `text`; the others are not decoded.
+    pub(crate) fn visit_local_containing(
+        &self,
+        group: &str,
+        plural: &str,
+        namespace: &str,
+        text: &str,
         mut visit: impl FnMut(&Resource, &StoredObject) -> bool,
     ) {
+        let contains = |json: Bytes| std::str::from_utf8(&json).is_ok_and(|json| json.contains(text));
         let Some(resource) = self.0.resources.get(group, plural) else { return };
         let page = self.view().prefix(resource.prefix(namespace).as_bytes(), b"", usize::MAX, 0);
         for row in page.into_iter().flat_map(|page| page.kvs) {
-            if let Ok(object) = self.decode(&resource, &row)
+            if (text.is_empty() || self.text(&row).is_ok_and(contains))
+                && let Ok(object) = self.decode(&resource, &row)
                 && !visit(&resource, &object)
             {
                 return;

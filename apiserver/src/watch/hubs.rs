@@ -5,6 +5,7 @@ use std::{
     sync::{Arc, Weak},
 };
 
+use api::stored::StoredObject;
 use futures_util::Stream;
 use parking_lot::Mutex;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -47,6 +48,7 @@ impl Hubs {
         group: &str,
         version: &str,
         plural: &str,
+        known: Vec<Arc<StoredObject>>,
     ) -> Option<impl Stream<Item = SourceEvent> + Send + use<>> {
         let resources = self.storage.resources();
         let target = match resources.known(group, version, plural) {
@@ -54,6 +56,6 @@ impl Hubs {
             None if !resources.may_be_custom(group) => return None,
             _ => Target::Custom(group.to_owned(), version.to_owned(), plural.to_owned()),
         };
-        Some(source::stream(self.clone(), target))
+        Some(source::stream(self.clone(), target, known))
     }
 }

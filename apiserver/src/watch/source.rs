@@ -1,10 +1,13 @@
 //! Feeds in-process caches with the stored bytes and headers, without any encoding.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::{HashMap, VecDeque},
+    sync::Arc,
+};
 
 use api::stored::StoredObject;
 use futures_util::Stream;
-
+use store::mvccpb::KeyValue;
 use tokio::sync::watch;
 
 use super::{hub::Cursor, hubs::Hubs};
@@ -34,10 +37,14 @@ pub(crate) enum Target {
 }
 
 /// All objects of a resource, and then every change. After a gap it begins again, and so it does when a resource that
-/// users define comes, changes or goes; it ends when the store stops.
-pub(crate) fn stream(hubs: Arc<Hubs>, target: Target) -> impl Stream<Item = SourceEvent> + Send {
+/// users define comes, changes or goes; it ends when the store stops. Those of `known` that are current are not decoded again.
+pub(crate) fn stream(
+    hubs: Arc<Hubs>,
+    target: Target,
+    known: Vec<Arc<StoredObject>>,
+) -> impl Stream<Item = SourceEvent> + Send {
     let changes = hubs.storage.resources().changes();
-    let state = State { hubs, target, changes, following: None, told_of_nothing: false, ready: VecDeque::new() };
+    let state = State { hubs, target, known, changes, following: None, told_of_nothing: false, ready: VecDeque::new() };
     futures_util::stream::unfold(state, |mut state| async move {
         let event = state.next().await?;
         Some((event, state))
@@ -47,6 +54,8 @@ pub(crate) fn stream(hubs: Arc<Hubs>, target: Target) -> impl Stream<Item = Sour
 struct State {
     hubs: Arc<Hubs>,
     target: Target,
+    /// What the cache holds; for the first list only.
+    known: Vec<Arc<StoredObject>>,
     changes: watch::Receiver<u64>,
     following: Option<(Arc<Resource>, Cursor)>,
     /// Whether it was said that there is nothing, as long as there is no such resource.
@@ -105,8 +114,18 @@ impl State {
         let hub = self.hubs.get(&resource);
         let options = ListOptions { resource_version: "0".to_owned(), ..ListOptions::default() };
         let everything = Arc::new(Selection::default());
-        let page = storage.list(&resource, "", &options, &everything).await?;
+        let page = storage.rows(&resource, "", &options).await?;
+        // An object is a part of its row's bytes, unless they are encrypted, so its address identifies the row.
+        let known = std::mem::take(&mut self.known).into_iter();
+        let mut known: HashMap<usize, _> = known.map(|object| (object.json().as_ptr().addr(), object)).collect();
+        let read = |row: &KeyValue| -> Result<Arc<StoredObject>> {
+            match row.value.get(1..).and_then(|text| known.remove(&text.as_ptr().addr())) {
+                Some(object) if object.revision() == row.mod_revision => Ok(object),
+                _ => storage.decode(&resource, row).map(Arc::new),
+            }
+        };
+        let objects = page.rows.iter().map(read).collect::<Result<_>>()?;
         self.following = Some((resource, hub.cursor(page.about.revision, "", &everything)));
-        Ok(Some(SourceEvent::Reset(page.objects.into_iter().map(Arc::new).collect(), page.about.revision)))
+        Ok(Some(SourceEvent::Reset(objects, page.about.revision)))
     }
 }

@@ -175,6 +175,11 @@ async fn caches_in_this_process_get_the_same_objects() {
     change(&api, "x", "2").await;
     let Some(SourceEvent::Applied(object)) = source.next().await else { panic!("no change") };
     assert_eq!(&*object.header().name, "x");
+    let known = objects.iter().chain([&object]).cloned().collect();
+    let mut again = std::pin::pin!(api.server.local_source_with("", "v1", "configmaps", known).unwrap());
+    let Some(SourceEvent::Reset(listed, _)) = again.next().await else { panic!("no reset") };
+    assert_eq!(listed.len(), objects.len());
+    assert!(listed.iter().any(|listed| std::sync::Arc::ptr_eq(listed, &object)), "the current version is reused");
     api.delete(&config_map_path("x")).await.expect(200);
     let Some(SourceEvent::Deleted(last, gone)) = source.next().await else { panic!("no deletion") };
     assert!(gone > object.revision() && last.revision() == object.revision(), "it went after its last change");

@@ -6,7 +6,7 @@
 use std::{net::IpAddr, sync::Arc};
 
 use anyhow::{Context as _, Result};
-use api::env::Surroundings;
+use api::{env::Surroundings, stored::StoredObject};
 use apiserver::{ApiServer, Cidr, DirectDialer, Fence, RuntimeConfig, UserInfo};
 use axum::body::Body;
 use client::{Identity, Selection, Source, SourceEvent, readable};
@@ -177,8 +177,12 @@ struct LocalSource(ApiServer);
 
 impl Source for LocalSource {
     fn list_and_watch(&self, selection: Selection) -> BoxStream<'static, SourceEvent> {
+        self.relist_and_watch(selection, Vec::new())
+    }
+
+    fn relist_and_watch(&self, selection: Selection, known: Vec<Arc<StoredObject>>) -> BoxStream<'static, SourceEvent> {
         let resource = &selection.resource;
-        let Some(events) = self.0.local_source(&resource.group, &resource.version, &resource.plural) else {
+        let Some(events) = self.0.local_source_with(&resource.group, &resource.version, &resource.plural, known) else {
             tracing::warn!(%resource, "no such resource to watch");
             return stream::pending().boxed();
         };
