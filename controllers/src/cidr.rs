@@ -34,10 +34,17 @@ impl Cidr {
         self.shared().zip(other.shared()).is_some_and(|(one, other)| one.overlaps(other))
     }
 
-    /// The lowest part of the given prefix that overlaps with none of `taken`. `taken` is sorted.
+    /// The lowest part of the given prefix that overlaps with none of `taken`.
     pub fn first_free(self, prefix: u8, taken: &[Self]) -> Option<Self> {
-        let mut candidates = self.shared()?.subnets(prefix).map(Self::of);
-        candidates.find(|candidate| !taken.iter().any(|other| other.overlaps(*candidate)))
+        let mut taken: Vec<cidr::Cidr> = taken.iter().filter_map(|other| Some(other.shared()?.network())).collect();
+        taken.sort_unstable_by_key(cidr::Cidr::address);
+        let mut taken = taken.into_iter().peekable();
+        let is_free = |part: &cidr::Cidr| {
+            // A range that lies wholly before this part lies before all later ones.
+            while taken.next_if(|other| other.address() < part.address() && !other.overlaps(*part)).is_some() {}
+            taken.peek().is_none_or(|other| !other.overlaps(*part))
+        };
+        self.shared()?.subnets(prefix).find(is_free).map(Self::of)
     }
 }
 
@@ -66,6 +73,8 @@ mod tests {
             ("10.244.0.0/16", 24, vec!["10.244.0.0/24", "10.244.1.0/24"], Some("10.244.2.0/24")),
             ("10.244.0.0/16", 24, vec!["10.244.0.0/25"], Some("10.244.1.0/24")),
             ("10.244.0.0/24", 24, vec!["10.244.0.0/24"], None),
+            ("10.244.0.0/16", 24, vec!["10.244.4.0/24", "10.244.1.0/24", "10.244.0.0/22"], Some("10.244.5.0/24")),
+            ("10.244.0.0/16", 24, vec!["10.244.0.128/25", "10.1.0.0/24", "10.244.2.0/24"], Some("10.244.1.0/24")),
             ("10.244.0.0/24", 16, vec![], None),
             ("fd00::/56", 64, vec!["fd00::/64"], Some("fd00:0:0:1::/64")),
             ("fd00::/56", 64, vec!["10.0.0.0/8"], Some("fd00::/64")),
@@ -82,5 +91,12 @@ mod tests {
             assert!(text.parse::<Cidr>().is_err(), "{text}");
         }
         assert_eq!("10.1.2.3/16".parse::<Cidr>().unwrap().to_string(), "10.1.0.0/16");
+    }
+
+    #[test]
+    fn a_range_of_eleven_bits_serves_five_thousand_nodes() {
+        let range: Cidr = "10.128.0.0/11".parse().unwrap();
+        let taken: Vec<Cidr> = range.shared().unwrap().subnets(24).take(4999).map(Cidr::of).collect();
+        assert_eq!(range.first_free(24, &taken).unwrap().to_string(), "10.147.135.0/24");
     }
 }

@@ -157,8 +157,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let daemon_set: DaemonSet = caches.typed(&DAEMON_SETS, &item.key)?;
     let uid = daemon_set.metadata.uid.as_deref()?;
     let mut entries = caches.of(&PODS).owned_by(uid);
-    let orphans = caches.of(&PODS).in_namespace(&item.key.namespace).into_iter();
-    entries.extend(orphans.filter(|pod| meta::controller_uid(&pod.object).is_none()));
+    entries.extend(caches.orphan_pods(&item.key.namespace));
     let prefix = format!("{}-", item.key.name);
     let revisions: Vec<Cached> = caches.of(&CONTROLLER_REVISIONS).in_namespace(&item.key.namespace);
     let relevant = |entry: &&Cached| {

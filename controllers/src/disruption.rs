@@ -125,7 +125,8 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let caches = context.caches;
     let entry = caches.get(&POD_DISRUPTION_BUDGETS, &item.key)?;
     let budget: PodDisruptionBudget = decode(&POD_DISRUPTION_BUDGETS, &entry)?;
-    let mut pods = caches.of(&PODS).in_namespace(&item.key.namespace);
+    let labels = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()?.match_labels.clone());
+    let mut pods = caches.pods_that_may_match(&item.key.namespace, &labels.unwrap_or_default());
     pods.retain(|pod| selects(&entry, pod));
     let pods = views(&pods);
     let scale = scale::of(caches, &item.key.namespace, &pods);

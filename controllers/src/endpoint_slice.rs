@@ -164,7 +164,8 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     if planted::leaves_alone(context.surroundings, &slices, &pods) {
         return None;
     }
-    let view = View { service: &service, pods: &pods, zones: &zones(caches), slices: &slices, seed: context.seed };
+    let view =
+        View { service: &service, pods: &pods, zones: &zones(caches, &pods), slices: &slices, seed: context.seed };
     Some(reconcile(&view))
 }
 
@@ -176,10 +177,10 @@ fn zone(node: &Cached) -> Option<&str> {
     node.object.header().label(ZONE).filter(|zone| !zone.is_empty())
 }
 
-fn zones(caches: &Caches) -> BTreeMap<String, String> {
-    let nodes = caches.of(&NODES).list();
-    let zone_of = |node: &Cached| Some((node.object.header().name.to_string(), zone(node)?.to_owned()));
-    nodes.iter().filter_map(zone_of).collect()
+/// The zones of the nodes of these pods.
+fn zones(caches: &Caches, pods: &[Pod]) -> BTreeMap<String, String> {
+    let zone_of = |name: &str| Some((name.to_owned(), zone(&caches.get(&NODES, &Key::new("", name))?)?.to_owned()));
+    pods.iter().filter_map(|pod| pod.spec.as_ref()?.node_name.as_deref()).filter_map(zone_of).collect()
 }
 
 /// A slice that someone changed or deleted wakes its Service.
@@ -191,9 +192,11 @@ fn of_slice(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     }
 }
 
-/// A node that is in another zone now wakes every Service: that is rare, and any of them may have a pod there.
+/// A node that is in another zone now wakes every Service if it has pods: that is rare, and any of them may be selected.
 fn of_zone(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    if occurrence.before.and_then(zone) == occurrence.after.and_then(zone) {
+    if occurrence.before.and_then(zone) == occurrence.after.and_then(zone)
+        || !occurrence.caches.has_pods_on(&occurrence.key.name)
+    {
         return;
     }
     for service in occurrence.caches.of(&SERVICES).list() {

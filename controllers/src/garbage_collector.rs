@@ -154,7 +154,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let caches = context.caches;
     let object = caches.get(&item.resource, &item.key)?;
     let header = object.object.header();
-    if caches.served().is_empty() {
+    if !caches.knows_served() {
         return Some(Plan { wake_after: Some(Duration::from_secs(1)), ..Plan::default() });
     }
     let finalizers = if header.deleting { finalizers(&object) } else { Vec::new() };

@@ -157,11 +157,8 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let mut entries = caches.of(&PODS).owned_by(uid);
     // Who did not choose its selector itself knows its pods by its own identity.
     let chosen = job.spec.as_ref().and_then(|spec| spec.manual_selector) == Some(true);
-    let may_fit = |pod: &Cached| {
-        let named = chosen || pod.object.header().label(labels::CONTROLLER_UID) == Some(uid);
-        named && meta::controller_uid(&pod.object).is_none()
-    };
-    entries.extend(caches.of(&PODS).in_namespace(&item.key.namespace).into_iter().filter(may_fit));
+    let may_fit = |pod: &Cached| chosen || pod.object.header().label(labels::CONTROLLER_UID) == Some(uid);
+    entries.extend(caches.orphan_pods(&item.key.namespace).into_iter().filter(may_fit));
     let pods = pods::decode(&entries);
     Some(reconcile(&View { job: &job, pods: &pods, now: context.now, seed: context.seed }))
 }

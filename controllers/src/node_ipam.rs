@@ -1,16 +1,15 @@
 //! The node IPAM controller: assigns each node a pod CIDR from the cluster's ranges.
 //!
-//! It picks the lowest CIDR that is free in the cache, then confirms with the store, because the cache may lag behind
-//! the previous leader's writes. A single worker and the leader fence rule out a concurrent allocation.
+//! It picks the lowest CIDR that is free in the cache. If the cache lags, the API server refuses a CIDR that another node
+//! has, and the node is tried again. Simulated nodes get none, so that they leave the range to real ones.
 
-use client::Key;
+use client::{Key, simulated};
 use k8s_openapi::api::core::v1::Node;
 use serde_json::json;
 
 use crate::cidr::Cidr;
-use crate::runtime::caches::decode;
 use crate::runtime::caches::resources::NODES;
-use crate::runtime::plan::{Act, Action, Confirm, Pace, Plan, warning};
+use crate::runtime::plan::{Action, Plan, warning};
 use crate::runtime::{Context, Controller, Item, Watch, itself};
 use crate::shared::meta;
 
@@ -36,48 +35,35 @@ pub struct View<'a> {
 /// Decides.
 pub fn reconcile(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
-    let has = view.node.spec.as_ref().and_then(|spec| spec.pod_cidr.as_ref()).is_some_and(|cidr| !cidr.is_empty());
-    if has || view.cluster_cidrs.is_empty() || view.node.metadata.deletion_timestamp.is_some() {
+    if !needs_cidr(view.node) || view.cluster_cidrs.is_empty() {
         return plan;
     }
     let parts: Option<Vec<Cidr>> =
         view.cluster_cidrs.iter().map(|(range, prefix)| range.first_free(*prefix, view.taken)).collect();
     let Some(parts) = parts else {
         let about = meta::reference("v1", "Node", &view.node.metadata);
-        let message =
-            "no part of the cluster's pod address range is free: delete nodes that are gone, or widen the range";
+        let message = "no part of the cluster's pod address range is free: delete nodes that are gone, or set spec.podCIDR of this node";
         plan.notes.push(warning(&about, "CIDRNotAvailable", message));
         plan.wake(std::time::Duration::from_secs(30));
         return plan;
     };
     let values: Vec<String> = parts.iter().map(Cidr::to_string).collect();
     let key = Key::new("", view.node.metadata.name.clone().unwrap_or_default());
-    let claim =
-        Confirm::Unclaimed { resource: NODES, by: key.clone(), field: "/spec/podCIDRs", values: values.clone() };
-    plan.step(Pace::Together, vec![Act::from(Action::Confirm(claim))]);
     let patch = json!({"spec": {"podCIDR": values.first(), "podCIDRs": values}});
     plan.act(Action::Patch { resource: NODES, key, subresource: "", patch });
     plan
 }
 
+fn needs_cidr(node: &Node) -> bool {
+    let has = node.spec.as_ref().and_then(|spec| spec.pod_cidr.as_ref()).is_some_and(|cidr| !cidr.is_empty());
+    let is_simulated = node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(simulated::LABEL));
+    !has && !is_simulated && node.metadata.deletion_timestamp.is_none()
+}
+
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
-    let mut taken = Vec::new();
-    let mut node = None;
-    for entry in context.caches.of(&NODES).list() {
-        let Some(other) = decode::<Node>(&NODES, &entry) else { continue };
-        let spec = other.spec.as_ref();
-        let cidrs = spec.and_then(|spec| spec.pod_cidrs.clone()).unwrap_or_default();
-        taken.extend(
-            cidrs
-                .iter()
-                .chain(spec.and_then(|spec| spec.pod_cidr.as_ref()))
-                .filter_map(|text| text.parse::<Cidr>().ok()),
-        );
-        if Key::of(&entry.object) == item.key {
-            node = Some(other);
-        }
-    }
-    Some(reconcile(&View { node: &node?, cluster_cidrs: &context.settings.cluster_cidrs, taken: &taken }))
+    let node: Node = context.caches.typed(&NODES, &item.key).filter(needs_cidr)?;
+    let taken = context.caches.pod_cidrs();
+    Some(reconcile(&View { node: &node, cluster_cidrs: &context.settings.cluster_cidrs, taken: &taken }))
 }
 
 #[cfg(test)]
@@ -85,7 +71,7 @@ mod tests {
     use expect_test::expect;
 
     use super::CONTROLLER;
-    use crate::testing::check;
+    use crate::testing::{caches, check, plan_for};
 
     #[test]
     fn a_node_gets_the_lowest_free_part() {
@@ -101,7 +87,6 @@ mod tests {
             "nodes b",
             nodes,
             expect![[r#"
-            confirm no other of nodes has 10.244.1.0/24 in /spec/podCIDRs
             patch nodes b {"spec":{"podCIDR":"10.244.1.0/24","podCIDRs":["10.244.1.0/24"]}}
         "#]],
         );
@@ -126,9 +111,15 @@ mod tests {
             "nodes b",
             &nodes,
             expect![[r#"
-            say Warning CIDRNotAvailable on b: no part of the cluster's pod address range is free: delete nodes that are gone, or widen the range
+            say Warning CIDRNotAvailable on b: no part of the cluster's pod address range is free: delete nodes that are gone, or set spec.podCIDR of this node
             wake after 30s
         "#]],
         );
+    }
+
+    #[test]
+    fn a_simulated_node_gets_no_part() {
+        let node = "{apiVersion: v1, kind: Node, metadata: {name: a, labels: {kontiki.io/simulated: 'true'}}}";
+        assert!(plan_for(&caches(node), &CONTROLLER, "nodes a").steps.is_empty());
     }
 }

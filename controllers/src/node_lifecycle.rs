@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use apimachinery::env::Planted;
-use client::Key;
+use client::{Key, simulated};
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod};
@@ -48,7 +48,8 @@ pub static CONTROLLER: Controller = Controller {
         Watch { resource: Some(PODS), keys: of_pod },
     ],
     reconcile: |context, item| match &*item.key.name {
-        ALL_NODES => with_all_nodes(context, disruption::reconcile),
+        ALL_NODES if !context.caches.has_disrupted_node() => Plan::default(),
+        ALL_NODES => with_all_nodes(context),
         _ => gather(context, item).unwrap_or_default(),
     },
 };
@@ -163,7 +164,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
         && let Some(lease) = decode(&LEASES, &entry)
     {
         let lease_age = context.instant.saturating_duration_since(entry.received);
-        let has_healthy_node = &|| with_all_nodes(context, |all| all.nodes.iter().any(|one| all.is_settled(one)));
+        let has_healthy_node = &|| has_healthy_node(context);
         fence::plan(
             &mut plan,
             &fence::View { pods: &pods, lease: &lease, lease_age, has_healthy_node, now: context.now },
@@ -172,17 +173,34 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     Some(plan)
 }
 
-fn with_all_nodes<T>(context: &Context<'_>, decide: fn(&disruption::View<'_>) -> T) -> T {
-    let observe = |entry: &Cached| {
-        Some(disruption::Observed { node: decode(&NODES, entry)?, silent_for: silent_for(context, entry) })
-    };
-    let nodes: Vec<_> = context.caches.of(&NODES).list().iter().filter_map(observe).collect();
-    decide(&disruption::View {
-        nodes: &nodes,
+/// Whether a node is tainted for eviction, or waits for that. While none is, there is nothing to decide for all nodes together.
+pub(crate) fn is_disrupted(node: &Node) -> bool {
+    taints::evicting(node).or_else(|| taints::awaits_eviction(node)).is_some()
+}
+
+/// Whether a node that can run pods has been healthy for a grace period.
+fn has_healthy_node(context: &Context<'_>) -> bool {
+    let (view, nodes) = (view_of(context, &[]), context.caches.of(&NODES).list());
+    let real = nodes.iter().filter(|entry| entry.object.header().label(simulated::LABEL).is_none());
+    real.filter_map(|entry| observe(context, entry)).any(|one| view.is_settled(&one))
+}
+
+fn with_all_nodes(context: &Context<'_>) -> Plan {
+    let nodes: Vec<_> = context.caches.of(&NODES).list().iter().filter_map(|entry| observe(context, entry)).collect();
+    disruption::reconcile(&view_of(context, &nodes))
+}
+
+fn observe(context: &Context<'_>, entry: &Cached) -> Option<disruption::Observed> {
+    Some(disruption::Observed { node: decode(&NODES, entry)?, silent_for: silent_for(context, entry) })
+}
+
+fn view_of<'a>(context: &Context<'_>, nodes: &'a [disruption::Observed]) -> disruption::View<'a> {
+    disruption::View {
+        nodes,
         watching_for: context.instant.saturating_duration_since(context.watching_since),
         grace: context.settings.node_grace,
         now: context.now,
-    })
+    }
 }
 
 fn silent_for(context: &Context<'_>, node: &Cached) -> Duration {
@@ -193,8 +211,11 @@ fn silent_for(context: &Context<'_>, node: &Cached) -> Duration {
 }
 
 fn all_nodes(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    let nodes: Vec<Node> = occurrence.both().filter_map(|entry| decode(&NODES, entry)).collect();
-    if !matches!(nodes.as_slice(), [before, after] if disruption::summary(before) == disruption::summary(after)) {
+    let is_same = occurrence.before.zip(occurrence.after).is_some_and(|(before, after)| {
+        let both = decode::<Node>(&NODES, before).zip(decode::<Node>(&NODES, after));
+        both.is_some_and(|(before, after)| disruption::summary(&before) == disruption::summary(&after))
+    });
+    if !is_same {
         wake(Item::new(NODES, Key::new("", ALL_NODES)));
     }
 }
@@ -205,9 +226,7 @@ fn renewed(lease: &Cached) -> bool {
 }
 
 fn pods_on(context: &Context<'_>, node: &str) -> Vec<Pod> {
-    let entries = context.caches.of(&PODS).list();
-    let here = |entry: &&Cached| matches!(&entry.projection, Digest::Pod(digest) if *digest.node == *node);
-    entries.iter().filter(here).filter_map(|entry| decode(&PODS, entry)).collect()
+    context.caches.pods_on(node).iter().filter_map(|entry| decode(&PODS, entry)).collect()
 }
 
 fn of_lease(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {

@@ -141,10 +141,8 @@ fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     if occurrence.after.is_some_and(|node| !is_out_of_service(node)) {
         return;
     }
-    for entry in occurrence.caches.of(&PODS).list() {
-        if matches!(&entry.projection, Digest::Pod(digest) if *digest.node == *occurrence.key.name) {
-            wake(Item::new(PODS, Key::of(&entry.object)));
-        }
+    for entry in occurrence.caches.pods_on(&occurrence.key.name) {
+        wake(Item::new(PODS, Key::of(&entry.object)));
     }
 }
 

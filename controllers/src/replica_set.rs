@@ -184,8 +184,7 @@ pub(crate) fn gather(kind: &Kind, context: &Context<'_>, item: &Item) -> Option<
     let replica_set = (kind.read)(&caches.get(&kind.resource, &item.key)?)?;
     let uid = replica_set.metadata.uid.as_deref()?;
     let mut entries = caches.of(&PODS).owned_by(uid);
-    let orphans = caches.of(&PODS).in_namespace(&item.key.namespace).into_iter();
-    entries.extend(orphans.filter(|pod| meta::controller_uid(&pod.object).is_none()));
+    entries.extend(caches.orphan_pods(&item.key.namespace));
     let pods = views(&entries);
     let related = related_pods(caches, &replica_set);
     let related_nodes: Vec<&str> = views(&related).iter().filter(|pod| pod.digest.is_active()).map(node).collect();

@@ -269,6 +269,7 @@ async fn route(caches: Caches, queues: Vec<(&'static Controller, WorkQueue<Item>
     let mut subscriptions = std::collections::BTreeMap::new();
     loop {
         grown.mark_unchanged();
+        let mut fresh = Vec::new();
         for (resource, cache) in caches.all() {
             if subscriptions.contains_key(&resource) {
                 continue;
@@ -276,12 +277,17 @@ async fn route(caches: Caches, queues: Vec<(&'static Controller, WorkQueue<Item>
             let routes = Arc::new(Routes::of(&resource, &caches, &queues));
             let routed = routes.clone();
             let subscription = cache.subscribe(move |change| {
-                routed.dispatch(&change.key, change.before.as_ref(), change.after.as_ref());
+                routed.dispatch(&change.key, change.before.as_ref(), change.after.as_ref(), WorkQueue::add);
             });
-            for entry in cache.list() {
-                routes.dispatch(&Key::of(&entry.object), None, Some(&entry));
-            }
             subscriptions.insert(resource, subscription);
+            fresh.push((cache, routes));
+        }
+        // What exists already is checked too, but in a large cluster that takes seconds, and new changes must not wait for it.
+        for (cache, routes) in fresh {
+            for entry in cache.list() {
+                routes.dispatch(&Key::of(&entry.object), None, Some(&entry), WorkQueue::add_to_backlog);
+                tokio::task::coop::consume_budget().await;
+            }
         }
         if grown.changed().await.is_err() {
             return;
@@ -305,10 +311,10 @@ impl Routes {
         Self { caches: caches.clone(), resource: resource.clone(), watches: watches.collect() }
     }
 
-    fn dispatch(&self, key: &Key, before: Option<&Cached>, after: Option<&Cached>) {
+    fn dispatch(&self, key: &Key, before: Option<&Cached>, after: Option<&Cached>, add: fn(&WorkQueue<Item>, Item)) {
         let occurrence = Occurrence { caches: &self.caches, resource: &self.resource, key, before, after };
         for (keys, queue) in &self.watches {
-            keys(&occurrence, &mut |item| queue.add(item));
+            keys(&occurrence, &mut |item| add(queue, item));
         }
     }
 }

@@ -186,11 +186,11 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let (namespace, name) = (&item.key.namespace, &item.key.name);
     let mut pods = caches.of(&PODS).owned_by(uid);
     pods.retain(|pod| meta::controller_uid(&pod.object) == Some(uid));
-    pods.extend(caches.of(&PODS).in_namespace(namespace).into_iter().filter(|pod| {
+    let prefix = format!("{name}-");
+    pods.extend(caches.of(&PODS).with_name_prefix(namespace, &prefix).into_iter().filter(|pod| {
         let fits = identity::ordinal(name, &pod.object.header().name).is_some();
         fits && meta::controller_uid(&pod.object) != Some(uid)
     }));
-    let prefix = format!("{name}-");
     let revisions = caches.of(&CONTROLLER_REVISIONS).in_namespace(namespace).into_iter().filter(|revision| {
         let controller = meta::controller_uid(&revision.object);
         controller.is_none_or(|owner| owner == uid) || revision.object.header().name.starts_with(&prefix)

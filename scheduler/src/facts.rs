@@ -6,8 +6,9 @@ use std::sync::Arc;
 use apimachinery::quantity::Quantity;
 use apimachinery::stored::StoredObject;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, Pod, PodAffinityTerm, PodSpec, Service, WeightedPodAffinityTerm};
+use k8s_openapi::api::core::v1::{Node, Pod, PodAffinityTerm, PodSpec, PodStatus, Service, WeightedPodAffinityTerm};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::config::DEFAULT_SCHEDULER;
@@ -104,7 +105,7 @@ fn decode<T: DeserializeOwned>(object: &StoredObject, kind: &str) -> Option<T> {
 
 /// A pod, or nothing when it cannot be read.
 pub(crate) fn pod(object: &StoredObject) -> Option<Arc<PodInfo>> {
-    let pod: Pod = decode(object, "Pod")?;
+    let pod = without_metadata(object).or_else(|| decode(object, "Pod"))?;
     let header = object.header();
     let (spec, status) = (pod.spec.as_ref()?, pod.status.as_ref());
     let controller = header.owner_references.iter().find(|owner| owner.controller);
@@ -143,6 +144,24 @@ pub(crate) fn pod(object: &StoredObject) -> Option<Arc<PodInfo>> {
         replica: controller
             .is_some_and(|owner| matches!(&*owner.kind, "ReplicaSet" | "StatefulSet" | "ReplicationController")),
     }))
+}
+
+/// A pod with no more metadata than its generation: the header has the rest that matters, and managed fields are slow to decode.
+fn without_metadata(object: &StoredObject) -> Option<Pod> {
+    #[derive(Deserialize)]
+    struct Parts {
+        metadata: Generation,
+        spec: Option<PodSpec>,
+        status: Option<PodStatus>,
+    }
+    #[derive(Deserialize)]
+    struct Generation {
+        generation: Option<i64>,
+    }
+    let Parts { metadata, spec, status } = serde_json::from_slice(object.json()).ok()?;
+    let mut pod = Pod { spec, status, ..Pod::default() };
+    pod.metadata.generation = metadata.generation;
+    Some(pod)
 }
 
 /// During a resize a container holds the larger of what it asks for and what it has. If the node has found the resize

@@ -54,7 +54,7 @@ pub(crate) fn families(service: &Service) -> Vec<&str> {
 pub(crate) fn selected(caches: &Caches, service: &Service) -> Vec<Pod> {
     let Some(selector) = selector(service) else { return Vec::new() };
     let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
-    let pods = caches.of(&PODS).in_namespace(namespace);
+    let pods = caches.pods_that_may_match(namespace, selector);
     pods.iter().filter(|pod| selects(selector, pod)).filter_map(|pod| decode(&PODS, pod)).collect()
 }
 

@@ -20,6 +20,8 @@ use crate::endpoint_slice::pods::selector_of;
 use crate::shared::meta::Strings;
 use crate::shared::pod_digest::PodDigest;
 
+mod indexes;
+
 /// Definitions of kinds are watched; this is for whatever else may change what is served.
 const DISCOVERY_PERIOD: Duration = Duration::from_secs(30);
 const DISCOVERY_RETRY: Duration = Duration::from_millis(500);
@@ -235,7 +237,8 @@ impl Caches {
             () if resource == POD_DISRUPTION_BUDGETS => disruption::digest,
             () => |_| Digest::None,
         };
-        caches.insert(resource.clone(), Cache::new(Selection::all(resource), digest));
+        let terms = indexes::terms_of(&resource);
+        caches.insert(resource.clone(), Cache::indexed(Selection::all(resource), digest, terms));
         drop(caches);
         self.inner.grown.send_modify(|count| *count += 1);
     }
@@ -243,6 +246,11 @@ impl Caches {
     /// The resources served now.
     pub fn served(&self) -> Vec<Served> {
         self.inner.served.read().clone()
+    }
+
+    /// Whether discovery has been read.
+    pub(crate) fn knows_served(&self) -> bool {
+        !self.inner.served.read().is_empty()
     }
 
     /// The resource of a kind.

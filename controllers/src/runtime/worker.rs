@@ -70,6 +70,8 @@ impl Runner {
                 self.queue.add_after(item.clone(), RECHECK);
             }
             self.queue.done(&item);
+            // A long queue of keys that need no write would otherwise keep this thread from serving requests.
+            tokio::task::coop::consume_budget().await;
         }
     }
 

@@ -2,9 +2,12 @@
 
 use apimachinery::stored::StoredObject;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Pod, PodCondition, PodStatus};
+use k8s_openapi::api::core::v1::{Pod, PodCondition, PodSpec, PodStatus};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use serde::Deserialize;
 
 use crate::runtime::caches::Digest;
+use crate::shared::meta::Strings;
 
 /// `status.phase`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,9 +44,45 @@ pub struct PodDigest {
     pub deletion_cost: i32,
 }
 
+/// What [`PodDigest::new`] reads of a pod.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Parts {
+    metadata: MetadataParts,
+    spec: SpecParts,
+    status: Option<PodStatus>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct MetadataParts {
+    annotations: Option<Strings>,
+    creation_timestamp: Option<Time>,
+    deletion_timestamp: Option<Time>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct SpecParts {
+    node_name: Option<String>,
+}
+
+impl From<Parts> for Pod {
+    fn from(Parts { metadata, spec, status }: Parts) -> Self {
+        let MetadataParts { annotations, creation_timestamp, deletion_timestamp } = metadata;
+        Self {
+            metadata: ObjectMeta { annotations, creation_timestamp, deletion_timestamp, ..ObjectMeta::default() },
+            spec: Some(PodSpec { node_name: spec.node_name, ..PodSpec::default() }),
+            status,
+        }
+    }
+}
+
 impl PodDigest {
     pub(crate) fn of(object: &StoredObject) -> Digest {
-        match client::cache::decode::<Pod>(object) {
+        // Every version of every pod passes here, and the containers and managed fields are most of it.
+        let parts = serde_json::from_slice::<Parts>(object.json()).map(Pod::from);
+        match parts.or_else(|_| client::cache::decode::<Pod>(object)) {
             Ok(pod) => Digest::Pod(Self::new(&pod)),
             Err(error) => {
                 tracing::error!(name = %object.header().name, %error, "a pod could not be read");
