@@ -30,6 +30,7 @@ mod server;
 mod version;
 mod watch;
 
+pub use admission::node_restriction::is_own_label as node_may_set_label;
 pub use api_server::{ApiServer, StartError, router};
 pub use apimachinery::cidr::{BadCidr, Cidr};
 pub use config::{

@@ -1,11 +1,11 @@
 //! `kontiki agent`: joins once with a token, and then starts from its directory alone.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use tokio::task::JoinSet;
 
-use crate::{cli::AgentArgs, clock_offset, machine, shutdown};
+use crate::{cli::AgentArgs, clock_offset, machine, pki::identity::Node, shutdown};
 
 mod certificates;
 mod joining;
@@ -14,8 +14,6 @@ use certificates::{Certificates, Link};
 
 /// Where masters reach a node's logs.
 const KUBELET_PORT: u16 = 10250;
-/// As many pods as Kubernetes allows a node by default.
-const PODS_MAX: u32 = 110;
 /// The limit of open files that containers inherit, as under k3s. Some programs allocate by it, so it is not the hard limit.
 const OPEN_FILES: u64 = 1 << 20;
 /// A node says this often that it lives, and is taken for dead after the duration.
@@ -37,7 +35,18 @@ pub(crate) async fn run(args: AgentArgs) -> Result<()> {
     let certificates = Certificates::load(&args.dir)?;
     let link = Link::start(node.master_addresses()?, &certificates, stop.clone())?;
     let (serving, verifier) = (certificates.server()?, certificates.verifier()?);
-    let config = node_agent::Config {
+    let client_ca = certificates.trust.authorities.clone().into_bytes();
+    let config = config(&args, &node, link.client(), node_agent::ServerTls { certificate: serving.clone(), client_ca });
+    let mut renewal = JoinSet::new();
+    let mut options = args.options;
+    options.register_with_taints = args.node_taints;
+    options.client_verifier = Some(verifier.clone());
+    renewal.spawn(certificates.keep(link, serving, verifier));
+    node_agent::run_with(config, options, stop).await.context("the agent stopped")
+}
+
+fn config(args: &AgentArgs, node: &Node, client: kube::Client, tls: node_agent::ServerTls) -> node_agent::Config {
+    node_agent::Config {
         node_name: node.name.clone(),
         node_ip: node.address,
         listen: (node.address, KUBELET_PORT).into(),
@@ -46,21 +55,13 @@ pub(crate) async fn run(args: AgentArgs) -> Result<()> {
         log_dir: args.dir.join("log"),
         images_dir: args.images.clone().unwrap_or_else(|| args.dir.join("images")),
         cgroup_root: args.cgroup_root.clone(),
-        client: link.client(),
-        tls: node_agent::ServerTls {
-            certificate: serving.clone(),
-            client_ca: certificates.trust.authorities.clone().into_bytes(),
-        },
+        client,
+        tls,
         cluster_domain: node.cluster_domain.clone(),
-        labels: BTreeMap::new(),
+        labels: args.node_labels.iter().cloned().collect(),
         insecure_registries: Vec::new(),
-        max_pods: PODS_MAX,
+        max_pods: args.max_pods,
         lease_renewal: LEASE_RENEWAL,
         lease_duration: LEASE_DURATION,
-    };
-    let mut renewal = JoinSet::new();
-    let mut options = args.options;
-    options.client_verifier = Some(verifier.clone());
-    renewal.spawn(certificates.keep(link, serving, verifier));
-    node_agent::run_with(config, options, stop).await.context("the agent stopped")
+    }
 }

@@ -20,12 +20,17 @@ use crate::{
 };
 
 mod chaos;
+pub(crate) mod config;
 mod credentials;
 mod store;
+mod values;
 
 const API_PORT: u16 = 6443;
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
+pub(crate) const SERVICE_CIDR: &str = "10.96.0.0/16";
+pub(crate) const CLUSTER_CIDR: &str = "10.244.0.0/16";
+pub(crate) const CLUSTER_DOMAIN: &str = "cluster.local";
 
 pub(crate) use chaos::{ChaosArgs, ChaosCommand, RunArgs, VictimArgs};
 pub(crate) use credentials::{
@@ -99,11 +104,15 @@ pub(crate) struct FolderArgs {
 
 /// Flags of `kontiki server`.
 #[derive(Args, Clone, Debug)]
+#[command(mut_args = config::with_variable)]
 pub(crate) struct ServerArgs {
+    /// The configuration file, whose keys are these flags [default: /etc/kontiki/config.yaml, if it exists]
+    #[arg(long, value_name = "FILE", env = config::VARIABLE)]
+    pub(crate) config: Option<PathBuf>,
     /// The directory for this master's data, keys and certificates
     #[arg(long, default_value = "/var/lib/kontiki/server", env = "KONTIKI_SERVER_DIR")]
     pub(crate) dir: PathBuf,
-    /// Create a cluster; the directory must be empty
+    /// Create a cluster, unless the directory holds a master already
     #[arg(long, conflicts_with = "join")]
     pub(crate) init: bool,
     /// Join the cluster of this master, https://<address>:6443
@@ -114,19 +123,22 @@ pub(crate) struct ServerArgs {
     pub(crate) token: Option<String>,
     #[command(flatten)]
     pub(crate) master: MasterArgs,
+    /// A further DNS name or IP address for the API's certificate, such as that of a load balancer; repeatable
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = values::tls_san)]
+    pub(crate) tls_san: Vec<String>,
     /// Another master's name and new address, if all masters have moved; repeatable
-    #[arg(long = "peer", value_name = "NAME=ADDRESS", value_parser = peer)]
+    #[arg(long = "peer", value_name = "NAME=ADDRESS", value_delimiter = ',', value_parser = peer)]
     pub(crate) peers: Vec<(String, SocketAddr)>,
     #[command(flatten)]
     pub(crate) backups: BackupArgs,
     /// The range of Service addresses; used only with --init
-    #[arg(long, default_value = "10.96.0.0/16")]
+    #[arg(long, default_value = SERVICE_CIDR)]
     pub(crate) service_cidr: String,
     /// The range from which nodes get their pod CIDRs; used only with --init
-    #[arg(long, default_value = "10.244.0.0/16")]
+    #[arg(long, default_value = CLUSTER_CIDR)]
     pub(crate) cluster_cidr: String,
     /// The cluster's DNS domain; used only with --init
-    #[arg(long, default_value = "cluster.local")]
+    #[arg(long, default_value = CLUSTER_DOMAIN)]
     pub(crate) cluster_domain: String,
     /// Enable or disable API versions, as with kube-apiserver: api/beta=true, batch/v1/cronjobs=false
     #[arg(long, value_name = "API=BOOL", value_delimiter = ',', env = "KONTIKI_RUNTIME_CONFIG")]
@@ -146,6 +158,13 @@ pub(crate) struct ServerArgs {
     pub(crate) clock_ahead: Option<PathBuf>,
 }
 
+impl ServerArgs {
+    /// The DNS names and IP addresses that the API's certificate has beyond the usual ones.
+    pub(crate) fn extra_names(&self) -> Vec<String> {
+        self.tls_san.clone()
+    }
+}
+
 /// A master's name, address and ports; stored when it is created.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct MasterArgs {
@@ -156,13 +175,13 @@ pub(crate) struct MasterArgs {
     #[arg(long, env = "KONTIKI_ADVERTISE_ADDRESS")]
     pub(crate) advertise_address: Option<IpAddr>,
     /// Port of the Kubernetes API
-    #[arg(long, default_value_t = API_PORT)]
+    #[arg(long, default_value_t = API_PORT, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) api_port: u16,
     /// Port of the etcd API
-    #[arg(long, default_value_t = CLIENT_PORT)]
+    #[arg(long, default_value_t = CLIENT_PORT, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) client_port: u16,
     /// Port for Raft traffic between masters
-    #[arg(long, default_value_t = PEER_PORT)]
+    #[arg(long, default_value_t = PEER_PORT, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) peer_port: u16,
 }
 
@@ -174,7 +193,11 @@ impl Default for MasterArgs {
 
 /// Flags of `kontiki agent`.
 #[derive(Args, Clone, Debug)]
+#[command(mut_args = config::with_variable)]
 pub(crate) struct AgentArgs {
+    /// The configuration file, whose keys are these flags [default: /etc/kontiki/config.yaml, if it exists]
+    #[arg(long, value_name = "FILE", env = config::VARIABLE)]
+    pub(crate) config: Option<PathBuf>,
     /// The directory for this node's certificates, images, volumes and logs
     #[arg(long, default_value = "/var/lib/kontiki/agent", env = "KONTIKI_AGENT_DIR")]
     pub(crate) dir: PathBuf,
@@ -184,14 +207,26 @@ pub(crate) struct AgentArgs {
     /// The join token, or @FILE to read it from a file
     #[arg(long, env = "KONTIKI_TOKEN", hide_env_values = true)]
     pub(crate) token: Option<String>,
+    /// The directory of a master on this machine: join its cluster without a token, with its name and address
+    #[arg(long, value_name = "DIR")]
+    pub(crate) server_dir: Option<PathBuf>,
     /// The node's name; defaults to the host name
     #[arg(long, env = "KONTIKI_NAME")]
     pub(crate) name: Option<String>,
-    /// The node's address
+    /// The node's address; a new one at a later start moves the node
     #[arg(long, env = "KONTIKI_NODE_ADDRESS")]
     pub(crate) node_address: Option<IpAddr>,
+    /// A label of the Node, set at every start; repeatable
+    #[arg(long = "node-label", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = values::label)]
+    pub(crate) node_labels: Vec<(String, String)>,
+    /// A taint of the Node, set when it registers; repeatable
+    #[arg(long = "node-taint", value_name = "KEY[=VALUE]:EFFECT", value_delimiter = ',', value_parser = values::taint)]
+    pub(crate) node_taints: Vec<k8s_openapi::api::core::v1::Taint>,
+    /// The maximum number of pods on this node, at most 250
+    #[arg(long, value_name = "N", default_value_t = 110, value_parser = clap::value_parser!(u32).range(1..=250))]
+    pub(crate) max_pods: u32,
     /// The masters' new addresses, if all of them have moved; remembered for later starts
-    #[arg(long = "master", value_name = "ADDRESS", value_parser = api_address)]
+    #[arg(long = "master", value_name = "ADDRESS", value_delimiter = ',', value_parser = api_address)]
     pub(crate) masters: Vec<SocketAddr>,
     /// The directory of image archives to import; defaults to <dir>/images
     #[arg(long)]
@@ -233,7 +268,13 @@ fn with_port(text: &str, port: u16) -> Result<SocketAddr, String> {
 
 /// Runs the command line; returns the process's exit code.
 pub fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = match config::complete(std::env::args_os().collect()) {
+        Ok(line) => Cli::parse_from(line),
+        Err(error) => {
+            say_error(&error);
+            return ExitCode::from(2);
+        }
+    };
     if rustls::crypto::ring::default_provider().install_default().is_err() {
         tracing::debug!("a TLS provider was installed before");
     }

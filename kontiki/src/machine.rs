@@ -1,6 +1,6 @@
 //! The machine's default name and address, and the open file limit.
 
-use std::net::{IpAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
 
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -38,6 +38,23 @@ pub(crate) fn address() -> Result<IpAddr> {
     let address = socket.local_addr()?.ip();
     ensure!(!address.is_unspecified() && !address.is_loopback(), hint);
     Ok(address)
+}
+
+/// The address that packets to `peer` would carry. No packet is sent.
+pub(crate) fn address_toward(peer: SocketAddr) -> Result<IpAddr> {
+    let any = if peer.is_ipv4() { IpAddr::from([0_u8; 4]) } else { IpAddr::from([0_u16; 8]) };
+    let socket = UdpSocket::bind((any, 0))?;
+    socket.connect(peer).with_context(|| format!("this machine has no route to {peer}"))?;
+    Ok(socket.local_addr()?.ip())
+}
+
+/// Refuses an address that no interface of this machine has, such as a cloud's public one. `flag` is where it came from.
+pub(crate) fn check_local(address: IpAddr, flag: &str) -> Result<()> {
+    ensure!(
+        !address.is_unspecified() && !address.is_multicast() && UdpSocket::bind((address, 0)).is_ok(),
+        "{address} is not an address of this machine: give {flag} one that `ip address` shows"
+    );
+    Ok(())
 }
 
 /// Lets this process open as many files as it may at all. A master has thousands of connections, and what it gets unasked is mostly

@@ -51,7 +51,7 @@ pub(crate) mod master_key;
 mod rejoin;
 
 pub(crate) use certificates::{issue_all, renew_authorities};
-pub(crate) use creation::{describe, ensure_empty, save};
+pub(crate) use creation::{check_unchanged, describe, ensure_empty, save};
 use credentials::CredentialManager;
 use rejoin::Loss;
 pub(crate) use rejoin::give_up as give_up_rejoining;
@@ -76,8 +76,7 @@ enum End {
 /// where it may.
 pub(crate) async fn run(args: ServerArgs) -> Result<()> {
     machine::use_all_descriptors();
-    // A mistake is told before anything is written or joined.
-    RuntimeConfig::parse(&args.runtime_config).context("--runtime-config")?;
+    check_flags(&args)?;
     let _moved = clock_offset::follow(args.clock_ahead.clone());
     let stop = shutdown::on_signal();
     if !args.dir.exists() && !args.init && args.join.is_none() {
@@ -93,6 +92,7 @@ pub(crate) async fn run(args: ServerArgs) -> Result<()> {
     let mut master = found?;
     let was_to_leave = leave::is_meant(&args.dir);
     loop {
+        master.extra_names = args.extra_names();
         match serve(&args, &master, schedule.clone(), stop.child_token()).await? {
             End::Stopped => return Ok(()),
             End::Lost(loss) if leave::is_meant(&args.dir) => return end_for_good(&args.dir, loss, was_to_leave),
@@ -102,6 +102,17 @@ pub(crate) async fn run(args: ServerArgs) -> Result<()> {
             },
         }
     }
+}
+
+/// Finds mistakes before anything is written or joined.
+pub(crate) fn check_flags(args: &ServerArgs) -> Result<()> {
+    RuntimeConfig::parse(&args.runtime_config).context("--runtime-config")?;
+    args.backups.schedule(&args.dir)?;
+    let ports = [args.master.api_port, args.master.client_port, args.master.peer_port];
+    if ports[0] == ports[1] || ports[0] == ports[2] || ports[1] == ports[2] {
+        bail!("--api-port, --client-port and --peer-port must differ");
+    }
+    Ok(())
 }
 
 /// The end of a master that was told to leave: whatever it lost, it does not come back by itself.
@@ -131,13 +142,16 @@ fn no_master(dir: &Path) -> anyhow::Error {
 }
 
 /// The master that the directory holds, or that this one becomes now.
-async fn own_master(args: &ServerArgs) -> Result<Master> {
+pub(crate) async fn own_master(args: &ServerArgs) -> Result<Master> {
     match (Master::load(&args.dir)?, args.init, &args.join) {
-        (Some(_), true, _) => bail!(
-            "{} holds a master already: start it without --init, or create the new cluster in another --dir",
-            args.dir.display()
-        ),
-        (Some(master), ..) => creation::at_address(args, master),
+        (Some(master), init, _) => {
+            match check_unchanged(args, &master) {
+                Err(error) if init => return Err(error),
+                Err(error) => tracing::warn!("{error}"),
+                Ok(()) => {}
+            }
+            creation::at_address(args, master)
+        }
         (None, true, _) => creation::create(args),
         (None, false, Some(url)) => creation::join(args, url).await,
         (None, false, None) => Err(no_master(&args.dir)),

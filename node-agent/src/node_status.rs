@@ -63,9 +63,11 @@ pub(crate) async fn try_register(context: &Context) -> Result<String, kube::Erro
     let config = &context.config;
     let nodes: Api<Node> = Api::all(config.client.clone());
     let labels = labels(config);
+    let taints = &context.options.register_with_taints;
     let node = match nodes.get_opt(&config.node_name).await? {
         None => {
-            let object = json!({ "metadata": { "name": config.node_name, "labels": labels } });
+            let object =
+                json!({ "metadata": { "name": config.node_name, "labels": labels }, "spec": { "taints": taints } });
             let mut node: Node = serde_json::from_value(object).map_err(kube::Error::SerdeError)?;
             node.status =
                 Some(status(context, &NodeStatus::default(), &Readiness::starting(), apimachinery::clock::now()));
@@ -74,6 +76,10 @@ pub(crate) async fn try_register(context: &Context) -> Result<String, kube::Erro
             node
         }
         Some(node) => {
+            let set = node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default();
+            for taint in taints.iter().filter(|taint| set.iter().all(|other| other.key != taint.key)) {
+                tracing::warn!(key = taint.key, "the node is registered already: add this taint with `kubectl taint`");
+            }
             let present = node.metadata.labels.clone().unwrap_or_default();
             let is_current = labels.iter().all(|(key, value)| present.get(key).map(String::as_str) == value.as_str());
             if is_current {

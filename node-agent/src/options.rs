@@ -31,6 +31,9 @@ pub struct Options {
     /// Container isolation.
     #[command(flatten)]
     pub security: SecurityOptions,
+    /// The taints that the Node object is created with. A node may not change them afterwards.
+    #[arg(skip)]
+    pub register_with_taints: Vec<k8s_openapi::api::core::v1::Taint>,
     /// Verifies the client certificates of the kubelet API in place of [`crate::ServerTls::client_ca`], for an owner that rotates CAs
     /// or revokes certificates.
     #[arg(skip)]

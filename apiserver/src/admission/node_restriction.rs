@@ -112,7 +112,8 @@ fn forbidden_labels(new: Option<&Map>, old: Option<&Map>) -> Vec<String> {
     changed.filter(|key| !is_own_label(key)).map(str::to_owned).collect()
 }
 
-fn is_own_label(key: &str) -> bool {
+/// Whether a node may set the label with this key on its own Node object.
+pub fn is_own_label(key: &str) -> bool {
     let within =
         |domain: &str, root: &str| domain.strip_suffix(root).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
     let Some((domain, _)) = key.split_once('/') else { return true };

@@ -1,54 +1,154 @@
 //! When and how a node uses its token. Its keys never leave this machine.
 
-use std::{fs, path::Path, time::Duration};
+use std::{
+    fs,
+    net::{IpAddr, SocketAddr},
+    path::Path,
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result, bail};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::certificates::{Certificates, Standing};
 use crate::{
     cli::AgentArgs,
+    commands::{
+        self,
+        admin::{Admin, MasterDir},
+    },
     files,
-    join::{self, NODE_PATH, NodeRequest, NodeResponse, client::Refused, token::Token},
+    join::{
+        self, NODE_PATH, NodeRequest, NodeResponse,
+        client::Refused,
+        token::{Role, Token},
+    },
     machine,
-    pki::{self, Pair, identity::Node},
+    pki::{
+        self, Pair,
+        identity::{Master, Node},
+    },
 };
 
 /// How long a node that may still be fine tries a token for another CA than the one that signed its certificate.
 const UNKNOWN_CA_PATIENCE: Duration = Duration::from_secs(10);
+/// How long the master on this machine may take to start, and the pause between two attempts.
+const LOCAL_MASTER_PATIENCE: Duration = Duration::from_secs(60);
+const LOCAL_MASTER_PAUSE: Duration = Duration::from_millis(200);
 const STEMS: [&str; 2] = ["client", "serving"];
+
+/// Where a node can join.
+enum Via {
+    /// The master of `--join`, with `--token`.
+    Url(String),
+    /// The master on this machine, whose keys can create a token.
+    Local(Box<MasterDir>),
+}
+
+impl Via {
+    /// The master of `--server-dir` counts unless the token or the node belongs to another cluster.
+    fn of(args: &AgentArgs) -> Result<Option<Self>> {
+        let local = args.server_dir.as_deref().map(MasterDir::load).transpose()?.flatten().filter(|local| {
+            let bundle = local.keys.cluster_bundle();
+            let token = args.token.as_deref().and_then(|token| machine::token(token).ok());
+            let is_stranger = |pair: Pair| pki::Signed::read(&pair.cert, &bundle).is_err();
+            token.is_none_or(|token| token.pins_one_of(&bundle))
+                && !Pair::load(&args.dir.join("pki"), "client").is_ok_and(is_stranger)
+        });
+        Ok(local.map(|local| Self::Local(Box::new(local))).or_else(|| args.join.clone().map(Self::Url)))
+    }
+
+    fn master(&self) -> Option<&Master> {
+        match self {
+            Self::Url(_) => None,
+            Self::Local(local) => Some(&local.master),
+        }
+    }
+
+    async fn url_and_token(&self, args: &AgentArgs) -> Result<(String, Token)> {
+        let local = match self {
+            Self::Url(url) => return Ok((url.clone(), token(args)?)),
+            Self::Local(local) => local,
+        };
+        let deadline = Instant::now() + LOCAL_MASTER_PATIENCE;
+        loop {
+            let create = async {
+                let admin = Admin::connect(Some(local.dir.as_path())).await?;
+                commands::token::create(&admin, Role::Node, 1, 1).await
+            };
+            match create.await {
+                Ok(token) => return Ok((local.master.url(local.master.ports.api), token)),
+                Err(error) if Instant::now() > deadline => return Err(error),
+                Err(_) => sleep(LOCAL_MASTER_PAUSE).await,
+            }
+        }
+    }
+}
 
 /// The node that the directory holds, or that this machine becomes now. A token is used only where the certificates will not do, so
 /// the flags can stay in a service file.
-pub(super) async fn own_node(args: &AgentArgs) -> Result<Node> {
+pub(crate) async fn own_node(args: &AgentArgs) -> Result<Node> {
+    let via = Via::of(args)?;
+    let former = Node::load(&args.dir)?.map(|node| moved(args, via.as_ref(), node)).transpose()?;
     let valid = Certificates::load(&args.dir).and_then(|certificates| certificates.check().map(|()| certificates));
-    match (Node::load(&args.dir)?, valid, &args.join) {
-        (Some(node), Ok(certificates), Some(url)) => join_if_refused(args, url, node, &certificates).await,
+    match (former, valid, &via) {
+        (Some(node), Ok(certificates), Some(via)) => join_if_refused(args, via, node, &certificates).await,
         (Some(node), Ok(_), None) => Ok(node),
-        (former, _, Some(url)) => join(args, url, former.as_ref(), Keys::Present).await,
+        (former, _, Some(via)) => join(args, via, former.as_ref(), Keys::Present).await,
         (Some(node), Err(error), None) => {
             let error = format!("{error:#}");
             tracing::warn!(error, "this node's certificates are not valid: start it once with --join and --token");
             Ok(node)
         }
         (None, _, None) => bail!(
-            "{} holds no node: join a cluster with --join https://<master>:6443 --token <token>",
+            "{} holds no node: join a cluster with --join https://<master>:6443 --token <token>, or that of a master on this \
+             machine with --server-dir",
             args.dir.display()
         ),
     }
 }
 
-async fn join_if_refused(args: &AgentArgs, url: &str, node: Node, certificates: &Certificates) -> Result<Node> {
+/// The address that the flags or the local master prescribe.
+fn given_address(args: &AgentArgs, via: Option<&Via>) -> Result<Option<IpAddr>> {
+    let given = args.node_address.or_else(|| Some(via?.master()?.address));
+    given.map(|address| machine::check_local(address, "--node-address").map(|()| address)).transpose()
+}
+
+/// The node at its present address: the given one, or else a new one if this machine no longer has the stored one.
+fn moved(args: &AgentArgs, via: Option<&Via>, mut node: Node) -> Result<Node> {
+    let before = (node.address, node.masters.len());
+    let local = via.and_then(Via::master).map(|master| SocketAddr::new(master.address, master.ports.api));
+    if let Some(local) = local.map(|local| local.to_string()).filter(|local| !node.masters.contains(local)) {
+        node.masters.push(local);
+    }
+    node.address = match (given_address(args, via)?, machine::check_local(node.address, "--node-address")) {
+        (Some(address), _) => address,
+        (None, Ok(())) => node.address,
+        (None, Err(gone)) => {
+            let mut masters = args.masters.iter().copied().chain(node.master_addresses()?);
+            masters.find_map(|master| machine::address_toward(master).ok()).ok_or(gone)?
+        }
+    };
+    if node.address != before.0 {
+        tracing::info!(former = %before.0, now = %node.address, "this node's address has changed");
+    }
+    if (node.address, node.masters.len()) != before {
+        node.save(&args.dir)?;
+    }
+    Ok(node)
+}
+
+async fn join_if_refused(args: &AgentArgs, via: &Via, node: Node, certificates: &Certificates) -> Result<Node> {
     let masters = if args.masters.is_empty() { node.master_addresses()? } else { args.masters.clone() };
     let names_other_ca = || token(args).is_ok_and(|token| !token.pins_one_of(&certificates.client_authority()));
     match certificates.standing(masters).await? {
         Standing::Revoked(why) => {
             tracing::warn!(why, "joining again with the token");
-            join(args, url, Some(&node), Keys::New).await.context("this node's certificate is revoked")
+            join(args, via, Some(&node), Keys::New).await.context("this node's certificate is revoked")
         }
         // The CA may have been replaced while this node was off, or a restore may have undone a rotation.
         Standing::Unknown if names_other_ca() => {
-            let joined = timeout(UNKNOWN_CA_PATIENCE, join(args, url, Some(&node), Keys::Present)).await;
+            let joined = timeout(UNKNOWN_CA_PATIENCE, join(args, via, Some(&node), Keys::Present)).await;
             Ok(joined.map_err(anyhow::Error::from).flatten().unwrap_or_else(|error| {
                 tracing::warn!(error = format!("{error:#}"), "the token was not accepted: keeping the certificates");
                 node
@@ -72,10 +172,12 @@ enum Keys {
 }
 
 /// Asks until it is admitted or refused.
-async fn join(args: &AgentArgs, url: &str, former: Option<&Node>, keys: Keys) -> Result<Node> {
-    let token = token(args)?;
-    let name = machine::name(args.name.as_deref().or(former.map(|node| node.name.as_str())))?;
-    let address = args.node_address.or(former.map(|node| node.address)).map_or_else(machine::address, Ok)?;
+async fn join(args: &AgentArgs, via: &Via, former: Option<&Node>, keys: Keys) -> Result<Node> {
+    let known_name = former.map(|node| node.name.as_str()).or(via.master().map(|master| master.name.as_str()));
+    let name = machine::name(args.name.as_deref().or(known_name))?;
+    let address = given_address(args, Some(via))?.or(former.map(|node| node.address));
+    let address = address.map_or_else(machine::address, Ok)?;
+    let (url, token) = via.url_and_token(args).await?;
     let pki = args.dir.join("pki");
     let created: Vec<&Path> = [pki.as_path(), &args.dir].into_iter().filter(|dir| !dir.exists()).collect();
     files::private_folder(&pki)?;
@@ -89,7 +191,7 @@ async fn join(args: &AgentArgs, url: &str, former: Option<&Node>, keys: Keys) ->
         serving_request: pki::request_for(&serving_key)?,
         former_cert: Pair::load(&pki, "client").ok().filter(|pair| pair.key == client_key).map(|pair| pair.cert),
     };
-    let response = ask(url, &token, request).await;
+    let response = ask(&url, &token, request).await;
     // A first attempt that is refused leaves nothing behind.
     if !created.is_empty() && response.as_ref().is_err_and(|error| error.is::<Refused>()) {
         remove_joining_keys(&pki)?;

@@ -50,15 +50,15 @@ impl Reserved {
         }
         let statuses = rows(MASTER_STATUS)?;
         let statuses = statuses.iter().filter_map(|row| serde_json::from_slice::<MasterStatus>(&row.value).ok());
-        names.extend(statuses.map(|status| status.name));
+        names.extend(statuses.flat_map(|status| status.extra_names.into_iter().chain([status.name])));
         let services = service.settings.service_cidr.parse().context("the service range")?;
         Ok(Self::new(names, &hosts, services))
     }
 
     /// `urls` may also be `host:port`.
     fn new(names: BTreeSet<String>, urls: &[String], services: Cidr) -> Self {
-        let mut reserved =
-            Self { names: names.iter().map(|name| canonical(name)).collect(), addresses: BTreeSet::new(), services };
+        let addresses = names.iter().filter_map(|name| Some(name.parse::<IpAddr>().ok()?.to_canonical())).collect();
+        let mut reserved = Self { names: names.iter().map(|name| canonical(name)).collect(), addresses, services };
         for url in urls.iter().filter_map(|url| url.parse::<http::Uri>().ok()) {
             let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
             match host.parse::<IpAddr>() {
@@ -73,7 +73,11 @@ impl Reserved {
         let name = canonical(name);
         // Some clients take such a name for an address.
         let is_numeric = name.rsplit('.').next().is_some_and(|label| label.bytes().all(|byte| byte.is_ascii_digit()));
-        is_numeric || matches!(name.split('.').next(), Some("kubernetes" | "localhost")) || self.names.contains(&name)
+        let in_wildcard = name.split_once('.').is_some_and(|(_, parent)| self.names.contains(&format!("*.{parent}")));
+        is_numeric
+            || in_wildcard
+            || matches!(name.split('.').next(), Some("kubernetes" | "localhost"))
+            || self.names.contains(&name)
     }
 
     pub(super) fn has_address(&self, address: IpAddr) -> bool {
@@ -98,7 +102,8 @@ pub(super) fn record(name: &str, node: &str, issuer: &str) -> Result<RequestOp> 
 /// Warns if a node has a certificate of a trusted CA for this master's name or address.
 pub(crate) fn warn_if_given_away(master: &Master, view: &View, bundle: &str) {
     let authorities = Certificate::all_in(bundle);
-    for name in [master.name.clone(), master.address.to_canonical().to_string()] {
+    let own = [master.name.clone(), master.address.to_canonical().to_string()];
+    for name in own.into_iter().chain(master.extra_names.clone()) {
         let row = view.get(format!("{HOLDERS}{name}").as_bytes());
         if let Some(Holder { node, issuer, .. }) = row.and_then(|row| serde_json::from_slice(&row.value).ok())
             && authorities.iter().any(|authority| authority.key == issuer)
@@ -120,11 +125,15 @@ mod tests {
     #[test]
     fn every_form_of_what_a_master_answers_to_is_reserved() {
         let urls = ["https://10.0.0.1:2380", "10.0.0.2:6443", "[fd00::3]:6443", "https://Peer.Example.:2380"];
-        let reserved =
-            Reserved::new(["m1".to_owned()].into(), &urls.map(str::to_owned), "10.96.0.0/16".parse().unwrap());
+        let reserved = Reserved::new(
+            ["m1", "*.api.example", "10.9.9.9"].map(str::to_owned).into(),
+            &urls.map(str::to_owned),
+            "10.96.0.0/16".parse().unwrap(),
+        );
         for name in [
             "m1",
             "M1.",
+            "eu.api.example",
             "peer.example",
             "kubernetes",
             "kubernetes.default.svc.example",
@@ -137,9 +146,17 @@ mod tests {
         for name in ["w1", "m10", "kubernetes-worker-1", "10.example"] {
             assert!(!reserved.has_name(name), "{name}");
         }
-        for address in
-            ["10.0.0.1", "::ffff:10.0.0.2", "fd00::3", "127.0.0.9", "::1", "0.0.0.0", "10.96.0.1", "::ffff:10.96.7.7"]
-        {
+        for address in [
+            "10.9.9.9",
+            "10.0.0.1",
+            "::ffff:10.0.0.2",
+            "fd00::3",
+            "127.0.0.9",
+            "::1",
+            "0.0.0.0",
+            "10.96.0.1",
+            "::ffff:10.96.7.7",
+        ] {
             assert!(reserved.has_address(address.parse().unwrap()), "{address}");
         }
         for address in ["10.0.0.11", "fd00::11"] {

@@ -69,6 +69,9 @@ pub(crate) struct Master {
     /// The others when it joined, by their member id, and at which URLs members reached them.
     #[serde(default)]
     pub(crate) introduced: BTreeMap<u64, String>,
+    /// Further DNS names and IP addresses of its API certificate. They come from the flags of each start.
+    #[serde(skip)]
+    pub(crate) extra_names: Vec<String>,
 }
 
 impl Master {
@@ -80,7 +83,8 @@ impl Master {
         ports: Ports,
         first: bool,
     ) -> Self {
-        Self { format: FORMAT, settings, member_id, name, address, ports, first, introduced: BTreeMap::new() }
+        let (introduced, extra_names) = (BTreeMap::new(), Vec::new());
+        Self { format: FORMAT, settings, member_id, name, address, ports, first, introduced, extra_names }
     }
 
     /// The master that was made in `dir`, if one was.
@@ -131,7 +135,7 @@ impl Master {
         };
         let domain = &self.settings.cluster_domain;
         let names = ["kubernetes", "kubernetes.default", "kubernetes.default.svc", "localhost", &self.name];
-        let api = Leaf {
+        let mut api = Leaf {
             common_name: "kube-apiserver".into(),
             dns_names: names
                 .map(str::to_owned)
@@ -142,6 +146,12 @@ impl Master {
             server: true,
             ..Leaf::default()
         };
+        for name in &self.extra_names {
+            match name.parse() {
+                Ok(address) => api.addresses.push(address),
+                Err(_) => api.dns_names.push(name.clone()),
+            }
+        }
         let kubelet_client = Leaf {
             common_name: "kontiki:kubelet-client".into(),
             organizations: vec!["kontiki:masters".into()],

@@ -33,6 +33,9 @@ pub(crate) struct MasterStatus {
     pub(crate) client_keys: Vec<(String, String)>,
     /// During a CA rotation, the users that are connected with a certificate of the old CA.
     pub(crate) old_clients: Vec<String>,
+    /// The further names and addresses of its API certificate, which no node may get.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) extra_names: Vec<String>,
 }
 
 impl MasterStatus {

@@ -66,6 +66,7 @@ pub struct Signed {
     /// It can authenticate a client, and is neither a CA nor a store member.
     pub(crate) is_client: bool,
     pub(crate) uris: Vec<String>,
+    pub(crate) dns_names: Vec<String>,
     /// The key ID of the CA that signed it.
     pub(crate) issuer: String,
     /// The public key, as in the certificate.
@@ -97,6 +98,7 @@ impl Signed {
         Ok(Self {
             is_client: may_be_client && !certificate.is_ca() && !uris.iter().any(|uri| uri.contains("/member/")),
             uris,
+            dns_names: names.iter().filter_map(dns_name).collect(),
             issuer,
             common_name: certificate
                 .subject()
@@ -119,6 +121,10 @@ impl Signed {
 fn pem(text: &str) -> Result<Pem> {
     let (_, pem) = parse_x509_pem(text.as_bytes()).context("the certificate is not PEM")?;
     Ok(pem)
+}
+
+fn dns_name(name: &GeneralName<'_>) -> Option<String> {
+    if let GeneralName::DNSName(name) = name { Some((*name).to_owned()) } else { None }
 }
 
 fn address(name: &GeneralName<'_>) -> Option<IpAddr> {

@@ -1,7 +1,7 @@
 //! Renews a master's certificates well before they expire, or at start-up if they have expired. A master holds the CA
 //! keys, so it signs them itself.
 
-use std::path::Path;
+use std::{collections::BTreeSet, net::IpAddr, path::Path};
 
 use anyhow::{Context as _, Result, ensure};
 use api::clock;
@@ -65,10 +65,22 @@ pub(super) fn renew(master: &Master, keys: &Keys, pki: &Path) -> Result<Validity
     Ok(all)
 }
 
+/// Whether a certificate has exactly the leaf's DNS names and addresses.
+fn has_names(pair: &Pair, authority: &Authority, leaf: &Leaf) -> bool {
+    let Ok(signed) = Signed::read(&pair.cert, authority.cert()) else { return false };
+    // A DNS name that looks like an address is signed as one.
+    let all = |names: &[String], addresses: &[IpAddr]| -> BTreeSet<String> {
+        names.iter().cloned().chain(addresses.iter().map(IpAddr::to_string)).collect()
+    };
+    all(&signed.dns_names, &signed.addresses) == all(&leaf.dns_names, &leaf.addresses)
+}
+
 fn renew_one(stem: &str, authority: &Authority, leaf: &Leaf, pki: &Path) -> Result<Validity> {
     let present = Pair::load(pki, stem).and_then(|pair| Ok((pair.validity(authority.cert())?, pair)));
     let pair = match present {
-        Ok((validity, _)) if !validity.is_due(clock::now()) => return Ok(validity),
+        Ok((validity, pair)) if !validity.is_due(clock::now()) && has_names(&pair, authority, leaf) => {
+            return Ok(validity);
+        }
         Ok((_, pair)) => authority.renew(leaf, &pair)?,
         // With a new key: whoever copied the old CA's key has the old one too.
         Err(reason) => {
@@ -127,6 +139,25 @@ mod tests {
         // Nothing can be written there.
         fs::remove_dir_all(pki).unwrap();
         assert!(renew(&master, &keys, pki).is_err());
+    }
+
+    #[test]
+    fn the_api_certificate_follows_the_extra_names() {
+        let dir = tempfile::tempdir().unwrap();
+        let (pki, mut master, keys) = (dir.path(), Master::sample(), Keys::sample(None));
+        let mut signed_with = |names: &[&str]| {
+            master.extra_names = names.iter().map(ToString::to_string).collect();
+            renew(&master, &keys, pki).unwrap();
+            let cert = Pair::load(pki, "apiserver").unwrap().cert;
+            let signed = Signed::read(&cert, &keys.cluster_bundle()).unwrap();
+            let has_name = signed.dns_names.iter().any(|name| name == "api.example.com");
+            (has_name, signed.addresses.contains(&IpAddr::from([10, 9, 9, 9])), cert)
+        };
+        assert!(matches!(signed_with(&[]), (false, false, _)));
+        let extended = signed_with(&["api.example.com", "10.9.9.9"]);
+        assert!(extended.0 && extended.1);
+        assert_eq!(signed_with(&["10.9.9.9", "api.example.com"]), extended);
+        assert!(matches!(signed_with(&["10.9.9.9"]), (false, true, _)));
     }
 
     #[test]

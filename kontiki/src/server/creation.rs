@@ -8,7 +8,7 @@ use store::command::{FEATURE_LEVEL, FIRST_FEATURE_LEVEL};
 
 use super::issue_all;
 use crate::{
-    cli::{MasterArgs, ServerArgs},
+    cli::{self, MasterArgs, ServerArgs},
     files,
     join::{self, FOLLOWS_ROTATIONS, MASTER_PATH, MasterRequest, MasterResponse, token::Token},
     machine,
@@ -29,13 +29,52 @@ pub(super) fn create(args: &ServerArgs) -> Result<Master> {
         cluster_domain: args.cluster_domain.clone(),
         predecessors: Vec::new(),
     };
-    first_service_address(&settings)?;
+    check_settings(&settings)?;
     let authorities = Authorities::generate(settings.cluster_id)?;
     let master = describe(&args.master, settings, identity::random_id()?, true)?;
     let keys = Keys::new(authorities.pairs(), identity::service_account_key()?);
     save(&args.dir, &master, &keys, &identity::master_key()?)?;
     tracing::info!(name = master.name, cluster = format!("{:016x}", master.settings.cluster_id), "cluster created");
     Ok(master)
+}
+
+/// They cannot be changed later.
+fn check_settings(settings: &Settings) -> Result<()> {
+    let (services, pods) = (&settings.service_cidr, &settings.cluster_cidr);
+    let first_service = first_service_address(settings)?;
+    let pod_range: Cidr = pods.parse().with_context(|| format!("--cluster-cidr {pods}"))?;
+    let first_pod = pod_range.nth(1).filter(|_| pod_range.nth(255).is_some());
+    let first_pod = first_pod.with_context(|| format!("--cluster-cidr {pods} is too small: each node needs a /24"))?;
+    ensure!(
+        !pod_range.contains(first_service) && !services.parse::<Cidr>()?.contains(first_pod),
+        "--cluster-cidr {pods} and --service-cidr {services} overlap: choose separate ranges"
+    );
+    let problems = api::names::dns1123_subdomain(&settings.cluster_domain);
+    ensure!(problems.is_empty(), "--cluster-domain {:?}: {}", settings.cluster_domain, problems.join("; "));
+    Ok(())
+}
+
+/// Refuses flags that ask an existing master for something that was fixed when it was created.
+pub(crate) fn check_unchanged(args: &ServerArgs, master: &Master) -> Result<()> {
+    let (given, default, settings) = (&args.master, MasterArgs::default(), &master.settings);
+    let text = |given: &str, default: &str| (given != default).then(|| given.to_owned());
+    let port = |given: u16, default: u16| (given != default).then(|| given.to_string());
+    for (flag, asked, stored) in [
+        ("name", given.name.clone(), master.name.clone()),
+        ("api-port", port(given.api_port, default.api_port), master.ports.api.to_string()),
+        ("client-port", port(given.client_port, default.client_port), master.ports.client.to_string()),
+        ("peer-port", port(given.peer_port, default.peer_port), master.ports.peer.to_string()),
+        ("service-cidr", text(&args.service_cidr, cli::SERVICE_CIDR), settings.service_cidr.clone()),
+        ("cluster-cidr", text(&args.cluster_cidr, cli::CLUSTER_CIDR), settings.cluster_cidr.clone()),
+        ("cluster-domain", text(&args.cluster_domain, cli::CLUSTER_DOMAIN), settings.cluster_domain.clone()),
+    ] {
+        ensure!(
+            asked.is_none_or(|asked| asked == stored),
+            "{} holds a master with --{flag} {stored}, which cannot change: leave the flag out, or use an empty --dir",
+            args.dir.display()
+        );
+    }
+    Ok(())
 }
 
 /// A further master of an existing cluster.
@@ -127,4 +166,34 @@ pub(crate) fn first_service_address(settings: &Settings) -> Result<IpAddr> {
     let cidr: Cidr =
         settings.service_cidr.parse().with_context(|| format!("--service-cidr {}", settings.service_cidr))?;
     cidr.nth(1).with_context(|| format!("--service-cidr {} is too small: use at least a /28", settings.service_cidr))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::config::{Config, Service};
+
+    #[tokio::test]
+    async fn init_can_be_repeated_but_not_with_other_settings() {
+        let dir = tempfile::tempdir().unwrap();
+        let start = async |key: &str, value: &str| {
+            let own = dir.path().to_str().unwrap();
+            let settings = [("server-dir", own), ("init", "true"), ("name", "m1"), ("advertise-address", "10.0.0.1")];
+            let settings = settings.into_iter().chain([(key, value)]);
+            let config = Config(settings.map(|(key, value)| (key.to_owned(), vec![value.to_owned()])).collect());
+            let args: ServerArgs = config.args_of(Service::Server).unwrap();
+            crate::server::own_master(&args).await.map(|master| master.member_id).map_err(|error| format!("{error:#}"))
+        };
+        for (key, value) in [
+            ("cluster-cidr", "pods"),
+            ("cluster-cidr", "10.0.0.0/8"),
+            ("cluster-cidr", "10.1.0.0/28"),
+            ("cluster-domain", "Not A Domain"),
+        ] {
+            assert!(start(key, value).await.unwrap_err().contains(key), "{value}");
+        }
+        let first = start("cluster-domain", "example.test").await.unwrap();
+        assert_eq!(start("cluster-domain", "example.test").await, Ok(first));
+        assert!(start("cluster-domain", "other.test").await.unwrap_err().contains("example.test, which cannot change"));
+    }
 }

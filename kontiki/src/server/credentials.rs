@@ -235,6 +235,7 @@ impl CredentialManager {
         }
         MasterStatus {
             name: self.master.name.clone(),
+            extra_names: self.master.extra_names.clone(),
             epoch,
             client_keys: clients.iter().map(|it| (it.key.clone(), it.name.clone())).collect(),
             old_clients: old_clients.into_iter().take(OLD_CLIENTS_MAX).collect(),

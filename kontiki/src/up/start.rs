@@ -14,7 +14,7 @@ use super::{
     rejoin,
     settings::Settings,
 };
-use crate::{clock_offset, files};
+use crate::{cli::config, clock_offset, files};
 
 /// The file of the cluster's directory that tells every agent about mirrors and private registries.
 pub(super) const REGISTRIES: &str = "registries.yaml";
@@ -61,6 +61,8 @@ fn spawn(cluster: &Cluster, host: &Host, role: &str, creates: bool, program: &Pa
     files::private_folder(&folder)?;
     let mut command = Command::new(std::path::absolute(program)?);
     command.env(clock_offset::VARIABLE, cluster.clock_file(&host.name));
+    // The settings of a Kontiki that is installed on this machine are not those of its local clusters.
+    command.env(config::VARIABLE, "/dev/null").env_remove("KONTIKI_SERVER_DIR");
     if role == "server" {
         command.args(server_arguments(cluster, host, &dir, creates));
     } else {
