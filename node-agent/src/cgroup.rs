@@ -10,6 +10,7 @@ mod devices;
 mod memory;
 mod mounts;
 mod pids;
+mod statistics;
 
 use std::{
     fs, io,
@@ -21,6 +22,7 @@ use crate::runtime::{QosClass, Resources, Stats};
 pub(crate) use devices::DeviceAccess;
 pub(crate) use mounts::ControllerView;
 use mounts::Mounts;
+pub(crate) use statistics::Statistics;
 
 /// How long a group with dying processes is waited for.
 const REMOVE_TIMEOUT: Duration = Duration::from_secs(20);

@@ -26,6 +26,7 @@ mod run;
 pub mod runtime;
 mod server;
 mod service_proxy;
+mod stats;
 mod streaming;
 mod sys;
 mod volumes;

@@ -8,7 +8,6 @@ mod logs;
 mod pressure;
 mod settings;
 mod storage_limits;
-mod summary;
 mod usage;
 
 use std::sync::Arc;
@@ -23,7 +22,9 @@ use tokio_util::sync::CancellationToken;
 use pressure::{Monitor, Signal};
 pub(crate) use pressure::{Pressure, Pressures};
 use settings::Settings;
-pub(crate) use summary::router;
+#[cfg(test)]
+pub(crate) use usage::ContainerDiskUsage;
+pub(crate) use usage::{PodDiskUsage, pod_disk_usage};
 
 use crate::config::Config;
 use crate::node_status::{self, Amounts};

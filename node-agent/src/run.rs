@@ -24,6 +24,7 @@ use crate::pod::table::PodTable;
 use crate::protection::{self, Protection};
 use crate::runtime::{self, Runtime, self_test};
 use crate::server::{self, ServeError, Server};
+use crate::stats::Sampler;
 use crate::streaming::Streaming;
 use crate::volumes::{self, Volumes};
 use crate::{dns, image_gc, lease, service_proxy};
@@ -147,7 +148,9 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     spawn("lease", Box::pin(until(stop.clone(), renew_lease(context.clone()))));
     let api = server::Api { config: config.clone(), pods: context.table.clone() };
     let streaming = Streaming::new(context.runtime.clone(), context.table.clone(), stop.clone());
-    let routes = streaming.clone().router().merge(protection::router(context.clone()));
+    let sampler = Sampler::new(context.clone());
+    let routes = streaming.clone().router().merge(sampler.clone().router());
+    spawn("stats", Box::pin(until(stop.clone(), sampler.run())));
     spawn("server", Box::pin(server.run(api, routes, stop.clone())));
     let readiness = Arc::new(watch::Sender::new(Readiness::starting()));
     spawn("status", Box::pin(report_status(context.clone(), own, readiness.subscribe(), stop.clone())));

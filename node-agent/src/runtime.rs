@@ -28,6 +28,7 @@ mod shim;
 pub(crate) mod signals;
 mod spec;
 mod start;
+mod statistics;
 mod status;
 mod stream;
 mod terminal;

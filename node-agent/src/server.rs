@@ -1,13 +1,14 @@
-//! The kubelet API on port 10250, over mutual TLS: logs, pods, health, metrics and [`crate::streaming`].
+//! The kubelet API on port 10250, over TLS: logs, pods, health, metrics, [`crate::stats`] and [`crate::streaming`].
 //!
-//! Callers are authenticated by certificate only. Masters and cluster administrators have full access; others need the
-//! permission `nodes/proxy`.
+//! Callers are authenticated by client certificate or bearer token. Masters and cluster administrators have full access; others
+//! need the permission `nodes/proxy`, or `nodes/metrics`, `nodes/stats` or `nodes/pods` for those paths.
 
 mod authorization;
 mod container_logs;
 mod log_format;
 mod log_reader;
 mod tls;
+mod tokens;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 use crate::config::{Config, ServerTls};
 use crate::pod::table::PodTable;
 pub(crate) use authorization::Identity;
+use authorization::{Authorizer, TokenAccepted};
 pub(crate) use log_reader::last_lines;
 
 /// A client that has not finished its TLS handshake by now is dropped.
@@ -38,7 +40,7 @@ const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 const DRAIN_LIMIT: Duration = Duration::from_secs(2);
 /// For the first request of a connection, and with HTTP/1.1 for the headers of each request and the pause before them.
 const HEADER_LIMIT: Duration = Duration::from_secs(15);
-/// A caller without a certificate can only ask for `/healthz`.
+/// For a connection with neither a certificate nor a valid token, which can only ask for `/healthz`.
 const ANONYMOUS_LIMIT: Duration = Duration::from_secs(30);
 /// An HTTP/2 connection is pinged after this time, and closed if no response comes in the same time.
 const PING: Duration = Duration::from_secs(30);
@@ -126,7 +128,10 @@ fn router(api: Api, further: Router<Api>) -> Router {
         .route("/metrics", get(metrics))
         .route("/containerLogs/{namespace}/{pod}/{container}", get(container_logs::get))
         .merge(further)
-        .route_layer(axum::middleware::from_fn_with_state(api.clone(), authorization::authorize))
+        .route_layer(axum::middleware::from_fn_with_state(
+            Authorizer::new(api.config.clone()),
+            authorization::authorize,
+        ))
         .route("/healthz", get(|| async { "ok" }))
         .with_state(api)
 }
@@ -150,7 +155,17 @@ async fn serve(
     }
     match identity {
         Some(identity) => requests(stream, router.layer(axum::Extension(identity)), shutdown).await,
-        None => drop(tokio::time::timeout(ANONYMOUS_LIMIT, requests(stream, router, shutdown)).await),
+        None => {
+            let token = TokenAccepted::default();
+            let is_anonymous = async {
+                tokio::time::sleep(ANONYMOUS_LIMIT).await;
+                !token.get()
+            };
+            tokio::select! {
+                () = requests(stream, router.layer(axum::Extension(token.clone())), shutdown) => {}
+                true = is_anonymous => {}
+            }
+        }
     }
 }
 

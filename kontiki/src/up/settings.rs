@@ -15,7 +15,8 @@ use crate::{cli::AgentArgs, files};
 const FILE: &str = "settings.json";
 const FORMAT: u32 = 1;
 /// Flags that `kontiki up` itself gives to every agent.
-const OWN_FLAGS: [&str; 7] = ["--dir", "--images", "--cgroup-root", "--name", "--node-address", "--join", "--token"];
+const OWN_FLAGS: [&str; 8] =
+    ["--shared-machine", "--dir", "--images", "--cgroup-root", "--name", "--node-address", "--join", "--token"];
 
 /// A directory without the file has the default ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

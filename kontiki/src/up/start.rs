@@ -122,6 +122,7 @@ fn agent_arguments(cluster: &Cluster, host: &Host, dir: &Path) -> Vec<String> {
         format!("--dir={}", dir.display()),
         format!("--images={}", cluster.dir.join("images").display()),
         format!("--cgroup-root={}/{}", cluster.cgroup_root(), host.name),
+        "--shared-machine".to_owned(),
     ];
     let again = rejoin::arguments(cluster, host, "agent");
     if again.is_some() || !dir.join("node.json").exists() {

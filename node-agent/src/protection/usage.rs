@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use apimachinery::quantity::Quantity;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 
 use super::disk_usage::{self, DiskUsage};
@@ -26,6 +27,32 @@ pub(super) struct Usage {
     pub(super) containers: BTreeMap<String, i64>,
     /// By name, for `emptyDir` volumes on disk.
     pub(super) volumes: BTreeMap<String, i64>,
+}
+
+/// What a pod has on disk, in bytes or in inodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct PodDiskUsage {
+    /// When the scan began.
+    pub(crate) time: Timestamp,
+    pub(crate) total: i64,
+    /// By name, for running containers.
+    pub(crate) containers: BTreeMap<String, ContainerDiskUsage>,
+    /// By name, for `emptyDir` volumes on disk.
+    pub(crate) volumes: BTreeMap<String, i64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ContainerDiskUsage {
+    /// The writable layer and the image's volumes.
+    pub(crate) written: i64,
+    pub(crate) logs: i64,
+}
+
+impl From<PodDiskUsage> for Usage {
+    fn from(disk: PodDiskUsage) -> Self {
+        let containers = disk.containers.into_iter().map(|(name, used)| (name, used.written + used.logs)).collect();
+        Self { total: disk.total, containers, volumes: disk.volumes }
+    }
 }
 
 pub(super) fn priority(pod: &Pod) -> i32 {
@@ -76,12 +103,10 @@ pub(super) fn of_pod(
 
 /// Measures the pod's use of the resource behind `signal`.
 pub(super) async fn measure(context: &Context, pod: &Pod, signal: Signal) -> Usage {
-    let sandbox = context.runtime.pod(pod::uid(pod));
-    let mut running = sandbox.map(|sandbox| sandbox.containers).unwrap_or_default();
-    running.retain(|container| matches!(container.state, ContainerState::Running { .. }));
+    let running = running_containers(context, pod);
     match signal {
-        Signal::Disk => on_disk(context, pod, &running, |usage| usage.bytes).await,
-        Signal::Inodes => on_disk(context, pod, &running, |usage| usage.inodes).await,
+        Signal::Disk => on_disk(context, pod, &running, |usage| usage.bytes).await.into(),
+        Signal::Inodes => on_disk(context, pod, &running, |usage| usage.inodes).await.into(),
         Signal::Pids => {
             let stats = context.runtime.pod_stats(pod::uid(pod)).await.unwrap_or_default();
             Usage { total: stats.pids.cast_signed(), ..Usage::default() }
@@ -98,8 +123,24 @@ pub(super) async fn measure(context: &Context, pod: &Pod, signal: Signal) -> Usa
     }
 }
 
+/// Scans the pod's directories, and counts bytes.
+pub(crate) async fn pod_disk_usage(context: &Context, pod: &Pod) -> PodDiskUsage {
+    on_disk(context, pod, &running_containers(context, pod), |usage| usage.bytes).await
+}
+
+fn running_containers(context: &Context, pod: &Pod) -> Vec<ContainerStatus> {
+    let mut containers = context.runtime.pod(pod::uid(pod)).map(|sandbox| sandbox.containers).unwrap_or_default();
+    containers.retain(|container| matches!(container.state, ContainerState::Running { .. }));
+    containers
+}
+
 /// A container uses its writable layer, its image's volumes and its logs; a pod also its `emptyDir` volumes on disk.
-async fn on_disk(context: &Context, pod: &Pod, running: &[ContainerStatus], pick: fn(DiskUsage) -> i64) -> Usage {
+async fn on_disk(
+    context: &Context,
+    pod: &Pod,
+    running: &[ContainerStatus],
+    pick: fn(DiskUsage) -> i64,
+) -> PodDiskUsage {
     let pod_dir = context.config.pod_dir(pod::uid(pod));
     let log_dir = context.config.pod_log_dir(pod::namespace(pod), pod::name(pod), pod::uid(pod));
     let containers = Vec::from_iter(running.iter().map(|container| {
@@ -114,12 +155,13 @@ async fn on_disk(context: &Context, pod: &Pod, running: &[ContainerStatus], pick
         .map(|volume| (volume.name.clone(), volumes::empty_dir_path(&pod_dir, &volume.name)))
         .collect();
     let scan = move || {
-        let mut usage = Usage { total: pick(disk_usage::of_tree(&log_dir)), ..Usage::default() };
+        let time = apimachinery::clock::now();
+        let mut usage = PodDiskUsage { time, total: pick(disk_usage::of_tree(&log_dir)), ..PodDiskUsage::default() };
         for (name, own) in containers {
             let written = pick(own.iter().map(|path| disk_usage::of_tree(path)).sum());
             usage.total += written;
             let logs = pick(disk_usage::of_tree(&log_dir.join(&name)));
-            usage.containers.insert(name, written + logs);
+            usage.containers.insert(name, ContainerDiskUsage { written, logs });
         }
         for (name, path) in empty_dirs {
             let used = pick(disk_usage::of_tree(&path));

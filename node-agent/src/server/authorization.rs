@@ -1,13 +1,17 @@
-//! Authorization for the kubelet API.
+//! Authentication and authorization for the kubelet API.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::extract::{Request, State};
-use axum::http::{Method, StatusCode};
+use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec};
 use kube::api::PostParams;
 
-use super::Api;
+use super::tokens::Tokens;
+use crate::config::Config;
 
 /// The name in the certificates with which masters call.
 const MASTERS: &str = "kontiki:kubelet-client";
@@ -15,7 +19,33 @@ const ADMINISTRATORS: &str = "system:masters";
 /// Where a GET does more than look.
 const ACTING: [&str; 4] = ["/exec/", "/attach/", "/portForward/", "/podConnect/"];
 
-/// The caller, from its certificate.
+/// Paths below these have a subresource of their own; `nodes/proxy` allows them too.
+const SUBRESOURCES: [&str; 3] = ["metrics", "pods", "stats"];
+const PROXY: &str = "proxy";
+
+/// What decides about requests.
+pub(super) struct Authorizer {
+    config: Arc<Config>,
+    tokens: Tokens,
+}
+
+impl Authorizer {
+    pub(super) fn new(config: Arc<Config>) -> Arc<Self> {
+        Arc::new(Self { tokens: Tokens::new(config.client.clone()), config })
+    }
+}
+
+/// Whether a request on this connection was allowed by its token.
+#[derive(Clone, Default)]
+pub(super) struct TokenAccepted(Arc<AtomicBool>);
+
+impl TokenAccepted {
+    pub(super) fn get(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// The caller, from its certificate or token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Identity {
     pub(crate) user: String,
@@ -38,22 +68,38 @@ impl Identity {
 }
 
 /// Lets a request through, or answers as the kubelet does.
-pub(super) async fn authorize(State(api): State<Api>, request: Request, next: Next) -> Response {
-    let Some(identity) = request.extensions().get::<Identity>().cloned() else {
-        return (StatusCode::UNAUTHORIZED, "Unauthorized").into_response();
+pub(super) async fn authorize(State(authorizer): State<Arc<Authorizer>>, request: Request, next: Next) -> Response {
+    let identity = match request.extensions().get::<Identity>().cloned() {
+        Some(identity) if identity.is_trusted() => return next.run(request).await,
+        Some(identity) => identity,
+        None => {
+            let token = bearer_token(request.headers()).unwrap_or_default().to_owned();
+            match authorizer.tokens.authenticate(&token).await {
+                Ok(Some(identity)) => identity,
+                Ok(None) => return (StatusCode::UNAUTHORIZED, "Unauthorized").into_response(),
+                Err(error) => {
+                    tracing::debug!(%error, "cannot check a token with the API server");
+                    return (StatusCode::INTERNAL_SERVER_ERROR, "Authentication error").into_response();
+                }
+            }
+        }
     };
-    if identity.is_trusted() {
-        return next.run(request).await;
+    let (verb, subresource) = (verb(request.method(), request.uri().path()), subresource(request.uri().path()));
+    let mut allowed = review(&authorizer.config, &identity, verb, subresource).await;
+    if subresource != PROXY && matches!(allowed, Ok(false)) {
+        allowed = review(&authorizer.config, &identity, verb, PROXY).await;
     }
-    let verb = verb(request.method(), request.uri().path());
-    match review(&api, &identity, verb).await {
-        Ok(true) => next.run(request).await,
+    match allowed {
+        Ok(true) => {
+            if let Some(token) = request.extensions().get::<TokenAccepted>() {
+                token.0.store(true, Ordering::Relaxed);
+            }
+            next.run(request).await
+        }
         Ok(false) => {
-            let node = &api.config.node_name;
-            let text = format!(
-                "Forbidden (user={}, verb={verb}, resource=nodes, subresource=proxy, name={node})",
-                identity.user
-            );
+            let (user, node) = (&identity.user, &authorizer.config.node_name);
+            let text =
+                format!("Forbidden (user={user}, verb={verb}, resource=nodes, subresource={subresource}, name={node})");
             (StatusCode::FORBIDDEN, text).into_response()
         }
         Err(error) => {
@@ -61,6 +107,16 @@ pub(super) async fn authorize(State(api): State<Api>, request: Request, next: Ne
             (StatusCode::INTERNAL_SERVER_ERROR, "Authorization error").into_response()
         }
     }
+}
+
+fn bearer_token(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, token) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
+}
+
+fn subresource(path: &str) -> &'static str {
+    let first = path.split('/').nth(1).unwrap_or_default();
+    SUBRESOURCES.into_iter().find(|name| *name == first).unwrap_or(PROXY)
 }
 
 fn verb(method: &Method, path: &str) -> &'static str {
@@ -75,15 +131,15 @@ fn verb(method: &Method, path: &str) -> &'static str {
     }
 }
 
-async fn review(api: &Api, identity: &Identity, verb: &str) -> Result<bool, kube::Error> {
+async fn review(config: &Config, identity: &Identity, verb: &str, subresource: &str) -> Result<bool, kube::Error> {
     let review = SubjectAccessReview {
         spec: SubjectAccessReviewSpec {
             user: Some(identity.user.clone()),
             groups: Some(identity.groups.clone()),
             resource_attributes: Some(ResourceAttributes {
                 resource: Some("nodes".to_owned()),
-                subresource: Some("proxy".to_owned()),
-                name: Some(api.config.node_name.clone()),
+                subresource: Some(subresource.to_owned()),
+                name: Some(config.node_name.clone()),
                 verb: Some(verb.to_owned()),
                 ..ResourceAttributes::default()
             }),
@@ -91,7 +147,7 @@ async fn review(api: &Api, identity: &Identity, verb: &str) -> Result<bool, kube
         },
         ..SubjectAccessReview::default()
     };
-    let reviews: kube::Api<SubjectAccessReview> = kube::Api::all(api.config.client.clone());
+    let reviews: kube::Api<SubjectAccessReview> = kube::Api::all(config.client.clone());
     let answer = reviews.create(&PostParams::default(), &review).await?;
     Ok(answer.status.is_some_and(|status| status.allowed))
 }
@@ -99,6 +155,13 @@ async fn review(api: &Api, identity: &Identity, verb: &str) -> Result<bool, kube
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_metrics_stats_and_pods_have_their_own_subresource() {
+        let paths =
+            ["/metrics", "/metrics/cadvisor", "/stats/summary", "/pods", "/exec/metrics/a/b", "/podConnect/a/b"];
+        assert_eq!(paths.map(subresource), ["metrics", "metrics", "stats", "pods", "proxy", "proxy"]);
+    }
 
     #[test]
     fn masters_and_administrators_are_trusted() {

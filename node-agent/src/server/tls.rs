@@ -1,4 +1,4 @@
-//! The server side of mutual TLS. A client without a certificate can reach only `/healthz`.
+//! The server side of TLS. A client certificate is optional: a caller may send a bearer token instead.
 
 use std::sync::Arc;
 

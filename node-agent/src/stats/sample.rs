@@ -1,0 +1,94 @@
+//! One reading of the cgroups and network counters of the node and its pods.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use tokio::time::Instant;
+
+use super::network::{self, Interface};
+use crate::cgroup::Statistics;
+use crate::pod::context::Context;
+use crate::runtime::{ContainerState, SandboxStatus};
+
+/// The usage of one cgroup.
+#[derive(Debug, Clone)]
+pub(super) struct Usage {
+    pub(super) cgroup: Statistics,
+    pub(super) read_at: Instant,
+    /// Unknown for the node.
+    pub(super) started: Option<Timestamp>,
+    /// Unknown during the first seconds.
+    pub(super) rate: Option<Rate>,
+}
+
+/// CPU usage, averaged over the window that ends with the sample.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Rate {
+    pub(super) nano_cores: u64,
+    pub(super) window: Duration,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Sample {
+    pub(super) time: Timestamp,
+    pub(super) node: Usage,
+    pub(super) interfaces: Vec<Interface>,
+    pub(super) pods: Vec<PodSample>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct PodSample {
+    pub(super) namespace: String,
+    pub(super) name: String,
+    pub(super) uid: String,
+    pub(super) usage: Usage,
+    /// Empty for a pod in the host's network.
+    pub(super) interfaces: Vec<Interface>,
+    /// Those that are running.
+    pub(super) containers: Vec<ContainerSample>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct ContainerSample {
+    pub(super) name: String,
+    pub(super) id: String,
+    pub(super) image: String,
+    pub(super) usage: Usage,
+}
+
+impl Usage {
+    pub(super) fn new(cgroup: Statistics, started: Option<Timestamp>) -> Self {
+        Self { cgroup, read_at: Instant::now(), started, rate: None }
+    }
+}
+
+impl Sample {
+    /// Blocks while it reads.
+    pub(super) fn read(context: &Context) -> Self {
+        let known = context.runtime.pods().into_iter().filter(|pod| context.table.by_uid(&pod.spec.uid).is_some());
+        let mut pods: Vec<PodSample> = known.filter_map(|sandbox| read_pod(context, sandbox)).collect();
+        pods.sort_by(|a, b| (&a.namespace, &a.name).cmp(&(&b.namespace, &b.name)));
+        Self {
+            time: apimachinery::clock::now(),
+            node: Usage::new(context.runtime.node_statistics(!context.options.shared_machine), None),
+            interfaces: network::interfaces("self"),
+            pods,
+        }
+    }
+}
+
+/// `None` for a pod without a running container.
+fn read_pod(context: &Context, sandbox: SandboxStatus) -> Option<PodSample> {
+    let spec = sandbox.spec;
+    let (mut containers, mut process) = (Vec::new(), None);
+    for container in sandbox.containers {
+        let ContainerState::Running { pid, started_at } = container.state else { continue };
+        let usage = Usage::new(context.runtime.statistics(&spec.uid, Some(&container.id))?, Some(started_at));
+        containers.push(ContainerSample { name: container.name, id: container.id, image: container.image, usage });
+        process = Some(pid);
+    }
+    let process = process?;
+    let usage = Usage::new(context.runtime.statistics(&spec.uid, None)?, Some(sandbox.created_at));
+    let interfaces = if spec.netns.is_some() { network::interfaces(&process.to_string()) } else { Vec::new() };
+    Some(PodSample { namespace: spec.namespace, name: spec.name, uid: spec.uid, usage, interfaces, containers })
+}
