@@ -33,7 +33,10 @@ pub(crate) async fn run(args: AgentArgs) -> Result<()> {
         node.save(&args.dir)?;
     }
     let certificates = Certificates::load(&args.dir)?;
-    let link = Link::start(node.master_addresses()?, &certificates, stop.clone())?;
+    // The link outlasts the signal: the agent reports while it terminates its pods.
+    let link_stop = tokio_util::sync::CancellationToken::new();
+    let _link_guard = link_stop.clone().drop_guard();
+    let link = Link::start(node.master_addresses()?, &certificates, link_stop)?;
     let (serving, verifier) = (certificates.server()?, certificates.verifier()?);
     let client_ca = certificates.trust.authorities.clone().into_bytes();
     let config = config(&args, &node, link.client(), node_agent::ServerTls { certificate: serving.clone(), client_ca });
@@ -42,6 +45,7 @@ pub(crate) async fn run(args: AgentArgs) -> Result<()> {
     options.register_with_taints = args.node_taints;
     options.client_verifier = Some(verifier.clone());
     renewal.spawn(certificates.keep(link, serving, verifier));
+    let stop = crate::systemd::supervise_agent(&mut options.service, stop);
     node_agent::run_with(config, options, stop).await.context("the agent stopped")
 }
 

@@ -22,6 +22,7 @@ use crate::{
 mod chaos;
 pub(crate) mod config;
 mod credentials;
+mod manual;
 mod store;
 mod values;
 
@@ -92,6 +93,17 @@ enum Command {
     Proxy(ProxyArgs),
     /// Print the client certificate for kubectl, and start the proxy if it is not running
     Credential(FolderArgs),
+    /// Print the completion script for a shell
+    Completions {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+    /// Write the man pages, for packaging
+    #[command(hide = true)]
+    ManPages {
+        /// The directory for the pages
+        dir: PathBuf,
+    },
 }
 
 /// The cluster directory.
@@ -268,6 +280,7 @@ fn with_port(text: &str, port: u16) -> Result<SocketAddr, String> {
 
 /// Runs the command line; returns the process's exit code.
 pub fn main() -> ExitCode {
+    node_agent::use_builtin_name_services();
     let cli = match config::complete(std::env::args_os().collect()) {
         Ok(line) => Cli::parse_from(line),
         Err(error) => {
@@ -315,6 +328,11 @@ fn run(command: Command) -> Result<bool> {
             say(&in_runtime(store_status::table(&target))?);
             Ok(())
         }
+        Command::Completions { shell } => {
+            say(&manual::completions(shell));
+            Ok(())
+        }
+        Command::ManPages { dir } => manual::write_pages(&dir),
         Command::Recover(args) => in_runtime(recover::run(&args, &mut say)),
         Command::Leave { dir } => {
             say(&in_runtime(leave::run(&dir))?);

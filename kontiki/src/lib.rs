@@ -25,6 +25,7 @@ mod released_formats;
 mod scheduler_config;
 mod server;
 mod shutdown;
+mod systemd;
 mod up;
 
 pub use cli::main;

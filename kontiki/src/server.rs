@@ -202,6 +202,7 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, s
     tasks.spawn(credentials.run(valid, parts.clone()));
     tasks.spawn(master_key::check(store.clone(), dir.clone(), master_key, parts.clone()));
     tasks.spawn(rejoin::remember_peers(dir.to_path_buf(), join_service.clone(), parts.clone()));
+    tasks.spawn(crate::systemd::report_master(api.clone(), stop.clone(), parts.clone()));
     if let Some(schedule) = schedule {
         tasks.spawn(schedule::run(store.clone(), schedule, parts.clone()));
     }

@@ -10,6 +10,7 @@ mod devices;
 mod memory;
 mod mounts;
 mod pids;
+pub(crate) mod scope;
 mod statistics;
 
 use std::{

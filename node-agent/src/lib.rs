@@ -32,7 +32,8 @@ mod sys;
 mod volumes;
 
 pub use config::{Config, ServerTls};
-pub use options::{ImageOptions, NetworkOptions, Options, ProtectionOptions, SecurityOptions};
+pub use options::{ImageOptions, NetworkOptions, Options, ProtectionOptions, SecurityOptions, ServiceOptions};
 pub use run::{RunError, clean_up, run, run_with};
 pub use server::ServeError;
 pub use service_proxy::{Destinations, observe_services};
+pub use sys::name_service::use_builtin_name_services;

@@ -4,6 +4,7 @@ mod images;
 mod network;
 mod protection;
 mod security;
+mod service;
 
 use clap::{Args, FromArgMatches};
 
@@ -11,6 +12,7 @@ pub use images::ImageOptions;
 pub use network::NetworkOptions;
 pub use protection::ProtectionOptions;
 pub use security::SecurityOptions;
+pub use service::ServiceOptions;
 
 /// Settings that have a default. Start from [`Options::default`] and change fields: later releases add more.
 #[derive(Debug, Clone, Args)]
@@ -34,6 +36,9 @@ pub struct Options {
     /// Container isolation.
     #[command(flatten)]
     pub security: SecurityOptions,
+    /// Readiness and graceful node shutdown.
+    #[command(flatten)]
+    pub service: ServiceOptions,
     /// The taints that the Node object is created with. A node may not change them afterwards.
     #[arg(skip)]
     pub register_with_taints: Vec<k8s_openapi::api::core::v1::Taint>,

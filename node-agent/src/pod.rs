@@ -20,6 +20,7 @@ pub(crate) mod host_files;
 pub(crate) mod lifecycle;
 pub(crate) mod manager;
 mod monotonic_clock;
+pub(crate) mod node_shutdown;
 pub(crate) mod plan;
 mod probes;
 pub(crate) mod resize;

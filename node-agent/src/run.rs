@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::cgroup::scope;
 use crate::changes::{follow, follow_with_placeholders};
 use crate::config::Config;
 use crate::fence::Fences;
@@ -20,6 +21,7 @@ use crate::options::Options;
 use crate::pod::admission::Admission;
 use crate::pod::context::{Context, Services};
 use crate::pod::manager::Manager;
+use crate::pod::node_shutdown;
 use crate::pod::table::PodTable;
 use crate::protection::{self, Protection};
 use crate::runtime::{self, Runtime, self_test};
@@ -99,7 +101,7 @@ async fn open(
     }
     let protection = Protection::new(&config, &options.protection).map_err(invalid_option)?;
     let admission = Admission::new(&options.allowed_unsafe_sysctls).map_err(invalid_option)?;
-    let runtime = Runtime::open(runtime_config(&config)).await?;
+    let runtime = Runtime::open(runtime_config(&config, options.service.systemd_unit.as_deref()).await).await?;
     Ok(Context {
         protection,
         admission,
@@ -129,7 +131,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     let names = dns::Server::bind(config.node_ip).await.map_err(RunError::Names)?;
     let zone = dns::Zone::new(&config.cluster_domain);
     // Workers and watches stop when any task does: half an agent is worse than one that is restarted.
-    let stop = shutdown.child_token();
+    let stop = CancellationToken::new();
     let mut tasks: JoinSet<&'static str> = JoinSet::new();
     let mut spawn = |name: &'static str, task: std::pin::Pin<Box<dyn Future<Output = ()> + Send>>| {
         tasks.spawn(async move {
@@ -141,6 +143,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     let named = (zone.clone(), names.port());
     spawn("names", Box::pin(names.run(context.clone(), zone, stop.clone())));
     if node_status::register(&context, &shutdown).await.is_none() {
+        stop_pods_at_machine_shutdown(&context).await;
         return Ok(());
     }
     spawn("events", Box::pin(writer.run(config.client.clone(), stop.clone())));
@@ -166,12 +169,10 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     let (sender, slices) = mpsc::channel(CHANGES_MAX);
     spawn("watch endpoint slices", Box::pin(until(stop.clone(), follow::<EndpointSlice>(source, sender))));
     spawn("services", Box::pin(service_proxy::run(context.clone(), named, changes, slices, stop.clone())));
-    spawn("pods", Box::pin(run_pods(context.clone(), readiness.subscribe(), stop.clone())));
+    spawn("pods", Box::pin(run_pods_to_the_end(context.clone(), readiness.clone(), shutdown.clone(), stop.clone())));
 
-    let ended = tokio::select! {
-        ended = tasks.join_next() => ended,
-        () = shutdown.cancelled() => None,
-    };
+    // At a shutdown the pods' task ends first: terminating pods still need names, Services and the lease.
+    let ended = tasks.join_next().await;
     stop.cancel();
     while tasks.join_next().await.is_some() {}
     streaming.drain().await;
@@ -185,7 +186,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
 
 /// Removes everything an agent with this configuration has on the machine: pods, their network, volumes and logs.
 pub async fn clean_up(config: &Config) -> Result<(), RunError> {
-    let runtime = Runtime::open(runtime_config(config)).await?;
+    let runtime = Runtime::open(runtime_config(config, None).await).await?;
     for sandbox in runtime.pods() {
         runtime.remove_pod_sandbox(&sandbox.spec.uid).await?;
     }
@@ -209,11 +210,11 @@ fn invalid_option(message: String) -> RunError {
     RunError::Runtime(runtime::Error::Invalid(message))
 }
 
-fn runtime_config(config: &Config) -> runtime::Config {
+async fn runtime_config(config: &Config, systemd_unit: Option<&str>) -> runtime::Config {
     runtime::Config {
         run_dir: config.run_dir.join("runtime"),
         state_dir: config.dir.join("runtime"),
-        cgroup_root: config.cgroup_root.clone(),
+        cgroup_root: scope::pod_cgroup(&config.cgroup_root, &config.run_dir, systemd_unit).await,
     }
 }
 
@@ -249,6 +250,47 @@ async fn until(stop: CancellationToken, work: impl Future<Output = ()>) {
     tokio::select! {
         () = work => {}
         () = stop.cancelled() => {}
+    }
+}
+
+/// Runs the pods until `shutdown` or `stop`, and terminates them if the machine is shutting down.
+async fn run_pods_to_the_end(
+    context: Arc<Context>,
+    readiness: Arc<watch::Sender<Readiness>>,
+    shutdown: CancellationToken,
+    stop: CancellationToken,
+) {
+    let workers = stop.child_token();
+    let end = async {
+        workers.run_until_cancelled(shutdown.run_until_cancelled(forward_readiness(&context, &readiness))).await;
+        workers.cancel();
+    };
+    let run = async {
+        run_pods(context.clone(), readiness.subscribe(), workers.clone()).await;
+        workers.cancel();
+    };
+    tokio::join!(run, end);
+    if context.options.service.machine_shutdown.is_cancelled() {
+        readiness.send_modify(|readiness| readiness.runtime = Err(node_shutdown::MESSAGE.to_owned()));
+    }
+    stop_pods_at_machine_shutdown(&context).await;
+}
+
+async fn stop_pods_at_machine_shutdown(context: &Context) {
+    if context.options.service.machine_shutdown.is_cancelled() {
+        node_shutdown::stop_pods(context).await;
+    }
+}
+
+/// Passes the node's readiness on to the agent's owner. Runs until it is dropped.
+async fn forward_readiness(context: &Context, readiness: &watch::Sender<Readiness>) {
+    let mut changes = readiness.subscribe();
+    changes.mark_changed();
+    while changes.changed().await.is_ok() {
+        let now = changes.borrow_and_update().clone();
+        if let Some(owner) = &context.options.service.readiness {
+            owner.send_modify(|known| *known = now.runtime.and(now.network));
+        }
     }
 }
 

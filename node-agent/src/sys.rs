@@ -1,5 +1,7 @@
-//! System calls that have no safe wrapper. This is the agent's only `unsafe` code.
+//! System calls and C interfaces that have no safe wrapper. This is the binary's only `unsafe` code.
 
+mod allocator;
 pub(crate) mod bpf;
 pub(crate) mod clock;
+pub(crate) mod name_service;
 pub(crate) mod poll;

@@ -63,6 +63,8 @@ pub(crate) struct Server {
     execs: Vec<Exec>,
     buffer: Vec<u8>,
     entries: Vec<u8>,
+    /// SIGTERM has arrived. Containers die with the shim, so it exits only after the last of them.
+    terminating: bool,
 }
 
 /// What a descriptor in the poll set stands for.
@@ -93,7 +95,19 @@ impl Server {
         let containers_dir = pod_dir.join(CONTAINERS);
         let (clients, containers, execs, entries) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         let (buffer, fence) = (vec![0; PACKET_MAX], Fence::default());
-        Self { namespaces, fence, listener, child_signals, containers_dir, clients, containers, execs, buffer, entries }
+        Self {
+            namespaces,
+            fence,
+            listener,
+            child_signals,
+            containers_dir,
+            clients,
+            containers,
+            execs,
+            buffer,
+            entries,
+            terminating: false,
+        }
     }
 
     pub(crate) fn with_fence(self, fence: Fence) -> Self {
@@ -180,7 +194,10 @@ impl Server {
     fn reap(&mut self) -> Flow {
         let mut flow = Flow::Continue;
         let mut signals = [0; 128];
-        while rustix::io::read(&self.child_signals, &mut signals).is_ok_and(|read| read > 0) {}
+        while rustix::io::read(&self.child_signals, &mut signals).is_ok_and(|read| read > 0) {
+            // Each record begins with the signal's number.
+            self.terminating |= signals.starts_with(&libc::SIGTERM.to_ne_bytes());
+        }
         while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
             let pid = pid.as_raw_nonzero().get().cast_unsigned();
             if self.namespaces.pause.as_ref().is_some_and(|pause| pause.pid == pid) || self.fence.reaped(pid) {
@@ -200,7 +217,7 @@ impl Server {
             let id = container.id.clone();
             self.announce(&ToAgent::Exited { id, exit });
         }
-        flow
+        if self.terminating && !self.containers.iter().any(Container::runs) { Flow::End } else { flow }
     }
 
     fn announce(&mut self, message: &ToAgent) {

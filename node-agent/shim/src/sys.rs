@@ -153,13 +153,14 @@ pub(crate) fn send_signal(process: BorrowedFd<'_>, number: c_int) -> rustix::io:
     if result == 0 { Ok(()) } else { Err(rustix::io::Errno::from_raw_os_error(errno())) }
 }
 
-/// Blocks SIGCHLD and returns a descriptor that is readable when one came.
+/// Blocks SIGCHLD and SIGTERM, and returns a descriptor that is readable when one came.
 pub(crate) fn child_signals() -> io::Result<OwnedFd> {
     // SAFETY: the set is initialised by sigemptyset before use; signalfd returns a new descriptor or -1.
     unsafe {
         let mut set: libc::sigset_t = std::mem::zeroed();
         libc::sigemptyset(&raw mut set);
         libc::sigaddset(&raw mut set, libc::SIGCHLD);
+        libc::sigaddset(&raw mut set, libc::SIGTERM);
         if libc::sigprocmask(libc::SIG_BLOCK, &raw const set, ptr::null_mut()) != 0 {
             return Err(io::Error::last_os_error());
         }

@@ -5,6 +5,7 @@
 
 mod fake_api;
 mod lost_cluster;
+mod node_shutdown;
 mod protection;
 mod sidecars;
 
@@ -34,6 +35,8 @@ struct Host {
     agent: Option<(CancellationToken, JoinHandle<()>)>,
     ended: bool,
     lease_duration: Duration,
+    /// Cancelled before `stop`, it makes the agent terminate its pods.
+    machine_shutdown: CancellationToken,
 }
 
 impl Drop for Host {
@@ -61,8 +64,14 @@ impl Host {
     }
 
     fn with_lease_duration(lease_duration: Duration) -> Self {
-        let mut host =
-            Self { dir: tempfile::tempdir().unwrap(), api: FakeApi::new(), agent: None, ended: false, lease_duration };
+        let mut host = Self {
+            dir: tempfile::tempdir().unwrap(),
+            api: FakeApi::new(),
+            agent: None,
+            ended: false,
+            lease_duration,
+            machine_shutdown: CancellationToken::new(),
+        };
         host.start();
         host
     }
@@ -97,7 +106,10 @@ impl Host {
 
     fn start(&mut self) {
         let stop = CancellationToken::new();
-        let run = node_agent::run(self.config(), stop.clone());
+        let mut options = node_agent::Options::default();
+        self.machine_shutdown = CancellationToken::new();
+        options.service.machine_shutdown = self.machine_shutdown.clone();
+        let run = node_agent::run_with(self.config(), options, stop.clone());
         let task = tokio::spawn(async move { run.await.unwrap() });
         self.agent = Some((stop, task));
     }

@@ -69,3 +69,23 @@ async fn half_made_things_are_cleared_at_start() {
     assert!(node.runtime.pods().is_empty());
     node.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_sigterm_a_shim_stays_until_its_containers_have_exited() {
+    let Some(node) = node().await else { return };
+    node.pod("term").await;
+    let spec = node.spec("main", &["sleep", "600"]).await;
+    let started = node.start("term", &spec).await;
+    let ContainerState::Running { pid, .. } = started.state else { panic!("{started:?}") };
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let shim = crate::harness::status_field(&status, "PPid").parse().unwrap();
+    nix::sys::signal::kill(nix::unistd::Pid::from_raw(shim), nix::sys::signal::Signal::SIGTERM).unwrap();
+    let exit = node.runtime.stop_container("term", &started.id, PATIENCE).await.unwrap();
+    assert!(!exit.unknown && exit.code != 137, "{exit:?}");
+    testing::eventually(PATIENCE, async || match node.runtime.pod("term").unwrap().state {
+        SandboxState::Lost => Ok(()),
+        SandboxState::Ready => Err("the shim still runs"),
+    })
+    .await;
+    node.finish().await;
+}
