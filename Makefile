@@ -14,7 +14,8 @@ endif
 BUILD := release
 # The shim is no member of the workspace.
 SHIM := node-agent/shim/Cargo.toml
-SCRIPTS := $(addprefix tools/,build-release dist gate make-fixtures stock test-images vm-test) $(wildcard chaos-tests/tests/node/*.sh)
+SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 dist gate link-static make-fixtures package stock systemd-test test-images vm-image vm-test) \
+	$(wildcard chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run)
 
 .PHONY: up down status test test-slow lint bench build dist profile chaos evidence
 
@@ -31,7 +32,7 @@ build:
 	@tools/bootstrap build
 	cargo build --release --locked
 
-dist: ## Build target/dist/kontiki, the fully optimised program to publish; takes over an hour.
+dist: ## Build the static, fully optimised program, its tarball and its .deb in target/dist; takes over an hour.
 	@tools/bootstrap bench
 	@tools/dist
 

@@ -22,6 +22,7 @@ mod kubectl_versions;
 mod machine;
 mod names;
 mod outside;
+mod packaging;
 mod python_client;
 mod real_software;
 mod recovery;

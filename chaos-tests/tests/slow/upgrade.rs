@@ -1,4 +1,4 @@
-//! Rolling upgrades from the last release, with the leader first and with the leader last, under writes.
+//! Rolling upgrades from the last release, under writes: with the leader first, with the leader last, and as the how-to says.
 //!
 //! `KONTIKI_RELEASED` names the released program; `make test-slow` builds it with `tools/build-release`.
 
@@ -50,6 +50,33 @@ fn an_upgrade_from_the_release_with_the_leader_last() {
     upgrade.exercise_mixed_versions("m1", "m2");
     upgrade.lead("m1");
     upgrade.restart("m1", "server", program());
+    upgrade.finish();
+}
+
+/// These hosts have neither apt nor systemd, so the test does their part; `tools/systemd-test` runs the same lines with both.
+#[test]
+fn an_upgrade_by_the_commands_of_the_how_to() {
+    let page = include_str!("../../../docs/how-to/upgrade.md");
+    let section = page.split("\n## ").find(|section| section.starts_with("Upgrade the masters")).expect("the section");
+    let commands: Vec<&str> = section.lines().filter_map(|line| line.strip_prefix("sudo ")).collect();
+    let upgrade = Upgrade::begin();
+    for master in MASTERS {
+        let mut status = String::new();
+        for command in &commands {
+            match command.split(' ').collect::<Vec<_>>().as_slice() {
+                ["apt", "install", ..] => upgrade.install(program()),
+                ["systemctl", "restart", "kontiki-server"] => upgrade.restart(master, "server", program()),
+                // These masters run no pods.
+                ["systemctl", "try-restart", "kontiki-agent"] => {}
+                ["kontiki", name, flags @ ..] => status = upgrade.cluster.kontiki(name, flags),
+                _ => panic!("the test does not know this step: {command}"),
+            }
+        }
+        assert!(status.contains("Restart: safe"), "{status}");
+        let version = succeed(Command::new(program()).arg("--version"));
+        let version = version.trim().strip_prefix("kontiki ").expect("a version");
+        assert!(status.lines().any(|row| row.starts_with(master) && row.ends_with(version)), "{status}");
+    }
     upgrade.finish();
 }
 
@@ -139,9 +166,14 @@ impl Upgrade {
         self.writes_continue();
     }
 
-    fn start(&self, host: &str, role: &str, program: &Path) {
+    /// Replaces the program that commands and later starts use.
+    fn install(&self, program: &Path) {
         fs::remove_file(&self.link).expect("the link is removed");
         symlink(program, &self.link).expect("a link");
+    }
+
+    fn start(&self, host: &str, role: &str, program: &Path) {
+        self.install(program);
         self.cluster.kontiki("up", &[]);
         assert_eq!(self.file_of(host, role), fs::canonicalize(program).expect("the program exists"));
         eventually_blocking(PATIENCE, || {
