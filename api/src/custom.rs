@@ -236,7 +236,6 @@ impl Compiler {
             unconditional_update: false,
             scale: self.scale(version),
             deprecation: self.text(&definition.deprecation(version)),
-            on_status_update: keep_metadata,
             custom: Some(Box::leak(Box::new(custom))),
             ..Kind::BASE
         }))
@@ -339,14 +338,6 @@ fn root_fields(schema: &Structural, version: &Version<'_>) -> Vec<String> {
     }
     let rest = open.then(String::new);
     names.into_iter().map(str::to_owned).chain(rest).collect()
-}
-
-/// A write to the status leaves the metadata alone.
-fn keep_metadata(new: &mut Object, old: &Object) {
-    let fields = types::META_V1_OBJECT_META.fields.iter().map(|field| field.name);
-    for field in fields.filter(|field| !matches!(*field, "managedFields" | "resourceVersion")) {
-        meta::copy(new, old, field);
-    }
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@
 use jiff::Timestamp;
 
 use crate::Struct;
+use crate::core::v1::pod_template;
 use crate::custom::Custom;
 use crate::meta;
 use crate::names;
@@ -405,8 +406,28 @@ impl Kind {
         match subresource {
             "" if !self.reset.is_empty() => self.reset,
             "" if self.has_status() => &["status"],
-            "status" | "approval" => &["spec"],
+            "status" => self.reset_by_status(),
+            "approval" => &["spec"],
             _ => &[],
+        }
+    }
+
+    /// What a write to the status cannot change. Kubernetes decides for each kind how much of the metadata that is.
+    fn reset_by_status(&self) -> &'static [&'static str] {
+        const ALL: &[&str] = &["spec", "metadata"];
+        match self.kind {
+            _ if self.custom.is_some() => ALL,
+            "APIService"
+            | "DeviceTaintRule"
+            | "FlowSchema"
+            | "PodCertificateRequest"
+            | "PriorityLevelConfiguration" => ALL,
+            "ResourceClaim" | "ServiceCIDR" | "StorageVersionMigration" | "ValidatingAdmissionPolicy" => ALL,
+            "VolumeAttachment" => ALL,
+            "Deployment" => &["spec", "metadata.labels"],
+            // A node writes these, and could have them deleted through an owner that does not exist.
+            "Node" | "Pod" => &["spec", "metadata.ownerReferences"],
+            _ => &["spec"],
         }
     }
 
@@ -423,6 +444,10 @@ impl Kind {
     pub fn prepare_for_create(&self, object: &mut Object) {
         if self.has_status() && !self.created_with_status {
             object.body.remove("status");
+            if let Some(custom) = self.custom {
+                // The status may have a default.
+                custom.default(&mut object.body);
+            }
         }
         match self.generation {
             Generation::Untracked | Generation::SpecChanges => drop(object.metadata_mut().remove("generation")),
@@ -436,6 +461,9 @@ impl Kind {
         if self.has_status() {
             copy_field(&mut new.body, &old.body, "status");
         }
+        if self.custom.is_none() {
+            pod_template::keep_account_fields(self.kind, new, old);
+        }
         (self.on_update)(new, old);
         meta::copy(new, old, "generation");
         if self.generation_grows(new, old) {
@@ -443,7 +471,7 @@ impl Kind {
         }
     }
 
-    /// Keeps everything of `old` but status, labels, annotations, finalizers and ownership.
+    /// Keeps everything of `old` but the status and the metadata that this kind lets change with it.
     pub fn prepare_for_status_update(&self, new: &mut Object, old: &Object) {
         for field in self.ty.fields {
             if !matches!(field.name, "status" | "metadata") {
@@ -451,7 +479,13 @@ impl Kind {
             }
         }
         meta::copy(new, old, "generation");
-        meta::copy(new, old, "ownerReferences");
+        for path in self.reset_by_status() {
+            if *path == "metadata" {
+                meta::keep_all(new, old);
+            } else if let Some(field) = path.strip_prefix("metadata.") {
+                meta::copy(new, old, field);
+            }
+        }
         (self.on_status_update)(new, old);
     }
 

@@ -32,6 +32,7 @@ const LONG: &[(&str, &str, usize)] = &[
     ("EndpointSubset", "ports", 10_000),
     ("EndpointSubset", "addresses", ANY),
     ("EndpointSubset", "notReadyAddresses", ANY),
+    ("EndpointSlice", "ports", ANY),
     ("Endpoint", "addresses", ANY),
     ("ContainerImage", "names", ANY),
     ("NodeSelectorRequirement", "values", ANY),

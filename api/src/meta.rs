@@ -22,6 +22,14 @@ pub(crate) fn copy(new: &mut Object, old: &Object, field: &str) {
     }
 }
 
+/// Makes the metadata of `new` that of `old`, but for what records the write itself.
+pub(crate) fn keep_all(new: &mut Object, old: &Object) {
+    let fields = crate::schema::types::META_V1_OBJECT_META.fields.iter().map(|field| field.name);
+    for field in fields.filter(|field| !matches!(*field, "managedFields" | "resourceVersion")) {
+        copy(new, old, field);
+    }
+}
+
 /// The names and sizes of an object's metadata.
 pub(crate) fn check(kind: &Kind, object: &Object, errors: &mut Errors) {
     let path = Path::Root.field("metadata");

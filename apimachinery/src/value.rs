@@ -169,7 +169,9 @@ impl Struct {
         let ty = self.ty;
         self.fields.retain_mut(|(index, node)| {
             node.drop_zeros();
-            !same_as_absent(&ty.fields[usize::from(*index)], node)
+            let field = &ty.fields[usize::from(*index)];
+            let is_null = matches!(node, Node::Null) && !matches!(field.kind, FieldKind::Open(_));
+            !(is_null || same_as_absent(field, node))
         });
     }
 

@@ -4,6 +4,7 @@ use super::compare::compare;
 use super::field_set::FieldSet;
 use super::{Entry, Operation, UNOWNED_METADATA, Writer, last_applied, merge, read, strip, update, write};
 use crate::object::Object;
+use crate::schema::FieldDef;
 use crate::value::Struct;
 
 /// Owner of everything an object had before the first apply to it, where nobody was recorded.
@@ -94,7 +95,7 @@ pub fn apply(writer: &Writer<'_>, force: bool, live: Option<&Object>, config: &O
     base.body.remove("metadata.managedFields");
 
     let mut merged = base.body.clone();
-    let last = set_owned(&mut entries, writer, owned);
+    let last = set_owned(&mut entries, writer, owned.clone());
     // Before the merge: a struct that the configuration lists as empty is there, though it has lost all it had.
     prune(&mut merged, last, &entries);
     merge::merge(&mut merged, &relevant(config, writer, live.is_some()));
@@ -107,7 +108,9 @@ pub fn apply(writer: &Writer<'_>, force: bool, live: Option<&Object>, config: &O
     }
     let other = |entry: &Entry| !entry.continues(writer, Operation::Apply);
     if !force {
-        let wanted = changes.added.union(&changes.modified);
+        // A null or a zero removes the value, which conflicts like any other change.
+        let cleared = changes.removed.intersection(&owned);
+        let wanted = changes.added.union(&changes.modified).union(&cleared);
         let check = |wanted: &FieldSet| conflicts(entries.iter().filter(|entry| other(entry)), wanted);
         check(&wanted).or_else(|_| check(&wanted.difference(&last_applied::untouched(writer, live))))?;
     }
@@ -124,6 +127,26 @@ pub fn apply(writer: &Writer<'_>, force: bool, live: Option<&Object>, config: &O
     let mut object = Object { api_version: config.api_version.clone(), kind: config.kind.clone(), body: merged };
     write(&mut object, entries);
     Ok(Applied { object, changed: true })
+}
+
+/// Gives `new` the ownership entries of `old` if the two differ in nothing but the times of these entries. An apply that defaults
+/// or admission undo, such as a null for a field with a default, then writes nothing.
+pub fn keep_times_if_unchanged(new: &mut Object, old: &Object) {
+    let is_metadata = |field: &FieldDef| field.name == "metadata";
+    let (Some(metadata), Some(old_metadata)) = (new.metadata(), old.metadata()) else { return };
+    let is_ownership = |field: &FieldDef| field.name == "managedFields";
+    let is_unchanged = same_but(&new.body, &old.body, is_metadata)
+        && same_but(metadata, old_metadata, is_ownership)
+        && new.at("metadata.managedFields") != old.at("metadata.managedFields")
+        && read(new).zip(read(old)).is_some_and(|(after, before)| same_ownership(&before, &after));
+    if is_unchanged {
+        crate::meta::copy(new, old, "managedFields");
+    }
+}
+
+fn same_but(one: &Struct, other: &Struct, is_ignored: impl Fn(&FieldDef) -> bool) -> bool {
+    let ones = one.iter().filter(|(field, _)| !is_ignored(field)).map(|(field, node)| (field.name, node));
+    ones.eq(other.iter().filter(|(field, _)| !is_ignored(field)).map(|(field, node)| (field.name, node)))
 }
 
 /// The entries of the live object. Where it has none, all it has is recorded as set before the first apply.

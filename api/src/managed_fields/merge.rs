@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::field_set::FieldSet;
 use super::open;
 use super::path_element::PathElement;
-use crate::schema::{FieldKind, Topology, Type};
+use crate::schema::{FieldDef, FieldKind, Topology, Type};
 use crate::value::{Map, Node, Struct};
 
 /// The paths that a configuration sets. `Err` names a list element that it has twice.
@@ -61,12 +61,18 @@ pub(super) fn merge(live: &mut Struct, config: &Struct) {
     for (index, node) in config.fields() {
         let field = &config.ty().fields[usize::from(*index)];
         match live.take(*index) {
+            // Null replaces a single value, but names nothing inside a struct, map or list that is merged by its parts.
+            Some(present) if matches!(node, Node::Null) && is_granular(field) => live.put(*index, present),
             Some(present) if !field.is_atomic() => {
                 live.put(*index, merge_values(&field.kind, field.topology, present, node));
             }
             _ => live.put(*index, node.clone()),
         }
     }
+}
+
+fn is_granular(field: &FieldDef) -> bool {
+    !field.is_atomic() && matches!(field.kind, FieldKind::Struct(_) | FieldKind::Map(_) | FieldKind::List(_))
 }
 
 fn merge_values(kind: &FieldKind, topology: Topology, live: Node, config: &Node) -> Node {

@@ -106,7 +106,7 @@ impl PathElement {
         let mut keys = Vec::with_capacity(names.len());
         for name in names {
             let (_, field) = item.ty().field(name)?;
-            let scalar = match item.get(name) {
+            let scalar = match item.get(name).filter(|node| !matches!(node, Node::Null)) {
                 Some(node) => Scalar::of(node),
                 None if !field.default.is_empty() => {
                     serde_json::from_str(field.default).ok().as_ref().and_then(Scalar::of_json)

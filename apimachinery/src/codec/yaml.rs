@@ -9,6 +9,8 @@ use std::{fmt, thread};
 
 use crate::codec::json;
 
+mod duplicates;
+
 /// The most JSON that a document may expand to. A ConfigMap of 1 MiB that consists of escapes needs 6 MiB.
 const JSON_BYTES_MAX: usize = 8 << 20;
 /// A little more than the JSON decoder takes, so that its message is the one that users see.
@@ -24,9 +26,17 @@ pub struct Error(#[from] Box<serde_saphyr::Error>);
 
 /// The JSON text of a YAML document. JSON itself passes unchanged in meaning.
 pub fn to_json(yaml: &str) -> Result<Vec<u8>, Error> {
-    let read = |depth| {
-        let text = serde_saphyr::from_str_with_options(yaml, options(depth));
-        text.map(|Text(text)| text).map_err(|error| Error(Box::new(error)))
+    parse(yaml).map(|Text(text)| text)
+}
+
+/// Upstream's message for each key that a map has twice: `line 8: key "a" already set in map`.
+pub fn duplicate_keys(yaml: &str) -> Vec<String> {
+    parse(yaml).map(|duplicates::Duplicates(messages)| messages).unwrap_or_default()
+}
+
+fn parse<T: de::DeserializeOwned + Send>(yaml: &str) -> Result<T, Error> {
+    let read = |depth| -> Result<T, Error> {
+        serde_saphyr::from_str_with_options(yaml, options(depth)).map_err(|error| Error(Box::new(error)))
     };
     match read(SHALLOW) {
         Err(error) if error.is_for_depth() => thread::scope(|scope| {
@@ -215,6 +225,16 @@ mod tests {
         assert_eq!(read("a: 0644"), r#"{"a":420}"#);
         assert_eq!(read("a: yes"), r#"{"a":true}"#);
         assert_eq!(read("a: \"yes\"\nb: on x\n1: c"), r#"{"a":"yes","b":"on x","1":"c"}"#);
+    }
+
+    #[test]
+    fn duplicate_keys_are_reported_at_the_line_of_their_value() {
+        let yaml = "a: 1\nb:\n- {c: ~, c: 1.5, 2: true}\na:\n  d: x\n";
+        assert_eq!(
+            duplicate_keys(yaml),
+            ["line 3: key \"c\" already set in map", "line 5: key \"a\" already set in map"]
+        );
+        assert_eq!(duplicate_keys(&"a: 1\n".repeat(500)).len(), 100);
     }
 
     #[test]

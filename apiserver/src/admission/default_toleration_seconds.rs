@@ -2,12 +2,13 @@
 
 use api::{Node, Object};
 
-use super::{Change, Operation};
+use super::Change;
 
 const TAINTS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
 
 pub(super) fn admit(change: &Change<'_>, pod: &mut Object) {
-    if change.is("", "pods") && change.operation == Operation::Create {
+    // On an update too: a second apply replaces the whole list, and tolerations may not be removed.
+    if change.is("", "pods") {
         add(pod, change.config.unreachable_toleration_seconds);
     }
 }

@@ -12,7 +12,6 @@ use api::custom::Definition;
 use api::kind::{KINDS, Kind};
 use api::{Object, json};
 use http::{Method, StatusCode};
-use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -24,8 +23,6 @@ use crate::{
 const MERGE: &str = "application/merge-patch+json";
 /// How soon something is tried again that is not done yet.
 const RETRY: Duration = Duration::from_millis(250);
-/// For so long after the deletion of a definition another master may still take in objects of it, having not heard.
-const SETTLED: SignedDuration = SignedDuration::from_secs(2);
 
 /// Does the leader's part whenever this master is the one that acts, until shutdown.
 pub(crate) async fn run(server: Arc<Server>) {
@@ -137,7 +134,8 @@ async fn send(writer: &Writer, path: &str, patch: &Value) -> Option<String> {
     }
 }
 
-/// Deletes all objects of a definition, then lets it go; false while some are left.
+/// Deletes all objects of a definition, then lets it go; false while some are left. No new ones can appear, because
+/// every create is conditional on the definition's revision.
 async fn clean_up(server: &Server, writer: &Writer, definition: &Object) -> bool {
     let read = Definition::new(definition);
     if read.is_established() {
@@ -145,10 +143,6 @@ async fn clean_up(server: &Server, writer: &Writer, definition: &Object) -> bool
         match delete_objects(server, writer, &resource).await {
             Ok(0) => {}
             Ok(_) | Err(_) => return false,
-        }
-        let begun = definition.str_at("metadata.deletionTimestamp").parse::<Timestamp>();
-        if begun.is_ok_and(|begun| server.config.surroundings.now().duration_since(begun) < SETTLED) {
-            return false;
         }
     }
     let rest: Vec<&str> = definition.finalizers().filter(|finalizer| *finalizer != CLEANUP_FINALIZER).collect();

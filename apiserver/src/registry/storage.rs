@@ -79,8 +79,8 @@ pub(crate) struct Commit<'a> {
     pub release: &'a BTreeSet<String>,
     /// Other objects that change with this one.
     pub also: &'a [Also],
-    /// The namespace in which something is made.
-    pub within: Option<Within>,
+    /// The namespace in which something is made, and its CRD.
+    pub within: [Option<Within>; 2],
     /// The term in which alone the change may take place.
     pub fence: Option<Fence>,
 }
@@ -107,7 +107,7 @@ impl<'a> Commit<'a> {
             claim: NONE,
             release: NONE,
             also: &[],
-            within: None,
+            within: [None, None],
             fence: None,
         }
     }
@@ -240,7 +240,7 @@ impl Storage {
         compare.extend(conditions);
         compare.extend(commit.claim.iter().map(|claim| absent(claim)));
         compare.extend(commit.also.iter().map(|also| unchanged(&also.key, also.revision)));
-        compare.extend(commit.within.iter().map(|within| unchanged(&within.key, within.revision)));
+        compare.extend(commit.within.iter().flatten().map(|within| unchanged(&within.key, within.revision)));
         let mut success = vec![match value {
             None => delete(key.clone()),
             Some(value) => put(key.clone(), value, self.lease(commit.resource.kind.lifetime_seconds).await?),
@@ -279,7 +279,7 @@ impl Storage {
         // Which of the other conditions failed is told by looking; a replica that lags takes it for the second.
         let view = self.view();
         let claimed = commit.claim.iter().any(|claim| view.get(claim.as_bytes()).is_some());
-        let depends = !commit.also.is_empty() || commit.within.is_some();
+        let depends = !commit.also.is_empty() || commit.within.iter().any(Option::is_some);
         Ok(if claimed || !depends { Committed::Claimed } else { Committed::Outdated })
     }
 

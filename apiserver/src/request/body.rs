@@ -115,7 +115,7 @@ pub(crate) fn decode(
     match media {
         MediaType::Protobuf => decode_protobuf(bytes, expected).map(|object| (object, Vec::new())),
         MediaType::Json => decode_json(bytes, expected, validation),
-        MediaType::Yaml => decode_json(&yaml(bytes)?, expected, validation),
+        MediaType::Yaml => decode_text(&yaml(bytes)?, Some(bytes), expected, validation),
     }
 }
 
@@ -132,6 +132,29 @@ pub(crate) fn decode_json(
     expected: &Expected<'_>,
     validation: FieldValidation,
 ) -> Result<(Object, Vec<String>)> {
+    decode_text(bytes, None, expected, validation)
+}
+
+/// The duplicate keys of a YAML body with their lines, if the decoder has met any.
+pub(crate) fn duplicate_keys(yaml: &[u8], problems: &[Problem]) -> Vec<String> {
+    if !problems.iter().any(|problem| matches!(problem, Problem::Duplicate(_))) {
+        return Vec::new();
+    }
+    api::yaml::duplicate_keys(&String::from_utf8_lossy(yaml))
+}
+
+/// Several messages about a YAML body as one error.
+pub(crate) fn yaml_errors(messages: &[String]) -> String {
+    format!("yaml: unmarshal errors:\n  {}", messages.join("\n  "))
+}
+
+/// Decodes JSON that was sent as such, or as `yaml`.
+fn decode_text(
+    bytes: &[u8],
+    yaml: Option<&[u8]>,
+    expected: &Expected<'_>,
+    validation: FieldValidation,
+) -> Result<(Object, Vec<String>)> {
     let meta = json::peek_type_meta(bytes).map_err(|error| {
         let text: String = String::from_utf8_lossy(bytes).chars().take(512).collect();
         Status::bad_request(format!(
@@ -145,7 +168,14 @@ pub(crate) fn decode_json(
     let mut decoded =
         json::decode(expected.ty, bytes, options).map_err(|error| unreadable(expected, &error.to_string()))?;
     decoded.forgive(expected.retired);
-    let problems: Vec<String> = decoded.problems.iter().map(Problem::to_string).collect();
+    let mut problems = yaml.map(|yaml| duplicate_keys(yaml, &decoded.problems)).unwrap_or_default();
+    if !problems.is_empty() {
+        decoded.problems.retain(|problem| matches!(problem, Problem::Unknown(_)));
+        if validation == FieldValidation::Strict {
+            problems = vec![yaml_errors(&problems)];
+        }
+    }
+    problems.extend(decoded.problems.iter().map(Problem::to_string));
     if validation == FieldValidation::Strict && !problems.is_empty() {
         return Err(unreadable(expected, &format!("strict decoding error: {}", problems.join(", "))));
     }

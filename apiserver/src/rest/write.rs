@@ -1,7 +1,7 @@
 //! The steps of every create and update: field management, mutating admission, validation, validating admission, quota,
 //! compare-and-swap. Verbs describe a change, and only this file defines the order of the steps.
 
-use api::{Object, env::Planted, status::Status};
+use api::{Object, env::Planted, managed_fields, status::Status};
 
 use crate::{
     admission::{self, Operation, resource_quota},
@@ -117,12 +117,34 @@ fn is_taken(error: &Error) -> bool {
     error.0.reason == Some(api::status::Reason::AlreadyExists)
 }
 
-/// The namespace of something new. Asked before admission looks at it: what that finds has to hold when the object is written.
-async fn within(call: &Call, old: Option<&Object>) -> Result<Option<Within>> {
-    if old.is_some() || !call.resource.kind.is_namespaced() {
-        return Ok(None);
+/// The namespace and the CRD of something new. Asked before admission looks at it: what that finds has to hold when the object
+/// is written.
+async fn within(call: &Call, old: Option<&Object>) -> Result<[Option<Within>; 2]> {
+    let kind = call.resource.kind;
+    if old.is_some() {
+        return Ok([None, None]);
     }
-    call.server.storage.within(call.namespace()).await
+    let namespace = if kind.is_namespaced() { call.server.storage.within(call.namespace()).await? } else { None };
+    Ok([namespace, kind.custom.map(|_| definition(call)).transpose()?])
+}
+
+/// The CRD of a custom resource, unless its deletion has begun: an object created after that would outlive it.
+fn definition(call: &Call) -> Result<Within> {
+    let (storage, kind) = (&call.server.storage, call.resource.kind);
+    let name = format!("{}.{}", kind.plural, kind.group);
+    let definitions = storage.resources().get("apiextensions.k8s.io", "customresourcedefinitions");
+    let definitions = definitions.ok_or_else(|| call.not_found())?;
+    let key = definitions.key("", &name);
+    let row = storage.view().get(key.as_bytes()).ok_or_else(|| call.not_found())?;
+    // A CRD is large, and is decoded only while the registry has not seen this revision.
+    let is_deleting = match call.server.custom.definitions().get(&name) {
+        Some(known) if known.resource_version().parse::<i64>() == Ok(row.mod_revision) => known.is_deleting(),
+        _ => storage.decode(&definitions, &row)?.header().deleting,
+    };
+    if is_deleting {
+        return Err(Status::method_not_allowed().into());
+    }
+    Ok(Within { key, revision: row.mod_revision })
 }
 
 async fn attempt(
@@ -158,6 +180,9 @@ async fn attempt(
     match old {
         None => prepare::create(call, name, &mut object),
         Some(old) => prepare::update(call, &mut object, old),
+    }
+    if owned && let Some(old) = old {
+        managed_fields::keep_times_if_unchanged(&mut object, old);
     }
     prepare::validate(call, &object, old)?;
     if call.info.subresource.is_empty() {

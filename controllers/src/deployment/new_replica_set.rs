@@ -11,7 +11,7 @@ use super::{Sets, View, key, name, patch_replica_set};
 use crate::runtime::caches::resources::{DEPLOYMENTS, REPLICA_SETS};
 use crate::runtime::plan::merge_diff::json as to_json;
 use crate::runtime::plan::{Act, Action, Plan, normal, warning};
-use crate::shared::meta;
+use crate::shared::{controller_revision, meta};
 
 const HASH: &str = "pod-template-hash";
 
@@ -46,9 +46,7 @@ fn without_hash(template: &PodTemplateSpec) -> PodTemplateSpec {
     if let Some(labels) = template.metadata.as_mut().and_then(|metadata| metadata.labels.as_mut()) {
         labels.remove(HASH);
     }
-    // `metadata: {}` and no metadata are the same template.
-    template.metadata = template.metadata.filter(|metadata| *metadata != ObjectMeta::default());
-    template
+    controller_revision::normal(template)
 }
 
 /// Brings annotations and revision of an existing one up to date; creates none.
@@ -163,12 +161,12 @@ fn update(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>, new: &ReplicaSet) {
     note_revision(plan, view, &revision.to_string());
 }
 
-/// The deployment shows the revision of its new replica set.
+/// The deployment shows the revision of its new replica set. Written through the status, an annotation leaves the generation alone.
 fn note_revision(plan: &mut Plan, view: &View<'_>, revision: &str) {
     let metadata = &view.deployment.metadata;
     let present = metadata.annotations.as_ref().and_then(|annotations| annotations.get(REVISION));
     if present.map(String::as_str) != Some(revision) {
         let patch: Value = json!({"metadata": {"annotations": {REVISION: revision}}});
-        plan.act(Action::Patch { resource: DEPLOYMENTS, key: key(metadata), subresource: "", patch });
+        plan.act(Action::Patch { resource: DEPLOYMENTS, key: key(metadata), subresource: "status", patch });
     }
 }

@@ -10,8 +10,12 @@ use serde_json::json;
 use crate::runtime::plan::merge_diff::json as to_json;
 use crate::shared::meta;
 
-/// A template in a form in which equal ones are equal: `metadata: {}` and no metadata are the same.
+/// A template in a form in which equal ones are equal: `metadata: {}` and no metadata are the same, and so are the two
+/// names of the service account's field.
 pub(crate) fn normal(mut template: PodTemplateSpec) -> PodTemplateSpec {
+    if let Some(spec) = &mut template.spec {
+        spec.service_account_name = spec.service_account_name.take().or(spec.service_account.take());
+    }
     template.metadata = template.metadata.filter(|metadata| *metadata != ObjectMeta::default());
     template
 }

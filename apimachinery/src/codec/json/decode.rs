@@ -27,7 +27,7 @@ const KEY_BYTES: usize = 512;
 pub struct Options {
     /// Collect unknown and duplicate fields.
     pub check: bool,
-    /// Keep zero values that Go would not tell from absence: server-side apply owns what was written.
+    /// Keep nulls and the zero values that Go would not tell from absence: server-side apply owns what was written.
     pub keep_zeros: bool,
 }
 
@@ -268,7 +268,9 @@ impl<'a> Decoder<'a> {
     fn field(&mut self, field: &'static FieldDef) -> Result<Option<Node>, Error> {
         if self.scan.peek()? == b'n' && !matches!(field.kind, FieldKind::Open(_)) {
             self.scan.literal("null")?;
-            return Ok(None);
+            // Nobody can own these two, and code that fills in names expects a struct or nothing.
+            let is_kept = self.options.keep_zeros && !matches!(field.name, "metadata" | "managedFields");
+            return Ok(is_kept.then_some(Node::Null));
         }
         let value = self.value(&field.kind)?;
         let absent = !self.options.keep_zeros && same_as_absent(field, &value);

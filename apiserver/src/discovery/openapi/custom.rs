@@ -8,6 +8,7 @@ use super::descriptions::Description;
 use crate::discovery::catalog::Custom;
 
 const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
+const PRESERVE_UNKNOWN: &str = "x-kubernetes-preserve-unknown-fields";
 const LIST_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ListMeta";
 
 /// The name of a kind's definition: `com.example.stable.v1.CronTab`.
@@ -26,17 +27,12 @@ pub(super) fn list_name(kind: &Kind) -> String {
 /// The definition of an object.
 pub(super) fn definition(custom: &Custom, dialect: Dialect) -> Value {
     let mut schema: Value = serde_json::from_str(&custom.schema).unwrap_or_default();
-    if !schema.is_object() {
+    // A client of version 2 refuses every field that a list of properties lacks.
+    if !schema.is_object() || dialect == Dialect::V2 && is_set(&schema, PRESERVE_UNKNOWN) {
         schema = json!({ "type": "object" });
-    }
-    if dialect == Dialect::V2 {
-        simplify(&mut schema);
-    }
-    if let Some(fields) = schema.as_object_mut() {
-        let properties = fields.entry("properties").or_insert_with(|| Map::new().into());
-        properties["apiVersion"] = json!({ "type": "string", "description": of_pod("apiVersion") });
-        properties["kind"] = json!({ "type": "string", "description": of_pod("kind") });
-        properties["metadata"] = described(dialect.reference(OBJECT_META), of_pod("metadata"), dialect);
+    } else {
+        publish(&mut schema, dialect);
+        add_object_fields(&mut schema, dialect);
     }
     schema["x-kubernetes-group-version-kind"] = kinds(custom.kind, custom.kind.kind);
     schema
@@ -83,28 +79,61 @@ fn of_pod(field: &str) -> Value {
     pod.and_then(|pod| pod.field(field).cloned()).unwrap_or_default()
 }
 
-/// Version 2 knows neither alternatives nor null, and clients of it take a wrong type for a mistake of the user.
-fn simplify(schema: &mut Value) {
+fn is_set(schema: &Value, word: &str) -> bool {
+    schema[word] == true
+}
+
+fn add_object_fields(schema: &mut Value, dialect: Dialect) {
     let Some(fields) = schema.as_object_mut() else { return };
-    let open = fields.get("x-kubernetes-int-or-string").is_some_and(|value| value == true)
-        || fields.get("nullable").is_some_and(|value| value == true);
-    for word in ["allOf", "anyOf", "oneOf", "not", "nullable"] {
-        fields.remove(word);
+    let properties = fields.entry("properties").or_insert_with(|| Map::new().into());
+    properties["apiVersion"] = json!({ "type": "string", "description": of_pod("apiVersion") });
+    properties["kind"] = json!({ "type": "string", "description": of_pod("kind") });
+    properties["metadata"] = described(dialect.reference(OBJECT_META), of_pod("metadata"), dialect);
+}
+
+/// Adapts a schema and all below it to the dialect, and gives embedded objects the common fields.
+fn publish(schema: &mut Value, dialect: Dialect) {
+    if dialect == Dialect::V2 {
+        simplify(schema);
     }
-    if open {
-        for word in ["type", "properties", "items", "additionalProperties", "enum"] {
-            fields.remove(word);
-        }
-    }
-    if fields.get("additionalProperties").is_some_and(Value::is_boolean) {
-        fields.remove("additionalProperties");
-    }
-    for (_, inner) in fields.get_mut("properties").and_then(Value::as_object_mut).into_iter().flatten() {
-        simplify(inner);
+    for (_, inner) in schema.get_mut("properties").and_then(Value::as_object_mut).into_iter().flatten() {
+        publish(inner, dialect);
     }
     for word in ["items", "additionalProperties"] {
-        if let Some(inner) = fields.get_mut(word) {
-            simplify(inner);
+        if let Some(inner) = schema.get_mut(word) {
+            publish(inner, dialect);
         }
     }
+    if is_set(schema, "x-kubernetes-embedded-resource") && !(dialect == Dialect::V2 && is_set(schema, PRESERVE_UNKNOWN))
+    {
+        add_object_fields(schema, dialect);
+        let mut required = schema["required"].as_array().cloned().unwrap_or_default();
+        for name in ["kind", "apiVersion"].map(Value::from) {
+            if !required.contains(&name) {
+                required.push(name);
+            }
+        }
+        schema["required"] = required.into();
+    }
+}
+
+/// Version 2 knows neither alternatives, null nor unknown fields, and its clients refuse whatever the schema does not allow.
+fn simplify(schema: &mut Value) {
+    let is_open = is_set(schema, "nullable") || is_set(schema, PRESERVE_UNKNOWN);
+    let is_untyped = is_set(schema, "nullable") || is_open && (schema["type"] == "object" || schema["type"] == "array");
+    let may_be_null = |name: &str| is_set(&schema["properties"][name], "nullable");
+    let required = schema["required"].as_array().into_iter().flatten();
+    let required = required.filter(|name| is_open || !name.as_str().is_some_and(may_be_null));
+    let required: Vec<Value> = required.cloned().collect();
+    let requires_nothing = required.is_empty() || is_set(&schema["additionalProperties"], "nullable");
+    let Some(fields) = schema.as_object_mut() else { return };
+    fields.insert("required".to_owned(), required.into());
+    fields.retain(|word, value| match word.as_str() {
+        "allOf" | "anyOf" | "oneOf" | "not" | "nullable" => false,
+        "properties" | "items" => !is_open,
+        "type" => !is_untyped,
+        "required" => !requires_nothing,
+        "additionalProperties" => !value.is_boolean(),
+        _ => true,
+    });
 }

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use api::status::Status;
 use axum::{body::Body, response::Response};
-use http::{HeaderValue, Request, StatusCode, Uri, header, uri::PathAndQuery};
+use http::{HeaderValue, Method, Request, StatusCode, Uri, header, uri::PathAndQuery};
 use hyper_util::rt::TokioIo;
 use tokio::{net::TcpStream, time::timeout};
 
@@ -32,9 +32,12 @@ const CONNECT: std::time::Duration = std::time::Duration::from_secs(10);
 
 pub(super) async fn serve(call: &Call, body: Body) -> Result<Response> {
     let path = rest(call.parts.uri.path(), call.resource.kind.is_namespaced());
-    if path.is_empty() {
+    // A client that follows a redirect repeats neither its method nor its body.
+    let may_redirect = [Method::GET, Method::HEAD].contains(&call.parts.method);
+    if path.is_empty() && may_redirect && !upgrade::is_upgrade(&call.parts.headers) {
         return redirect(&call.parts.uri);
     }
+    let path = if path.is_empty() { "/" } else { path };
     match call.resource.kind.plural {
         "nodes" => node(call, path, body).await,
         "services" => {

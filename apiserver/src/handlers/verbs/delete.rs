@@ -130,7 +130,7 @@ async fn attempt(
         claim: &claim,
         release: &release,
         also: &[],
-        within: None,
+        within: [None, None],
         fence: call.fence(),
     };
     Ok(match call.server.storage.commit_or_rehearse(commit, options.dry_run).await {

@@ -134,7 +134,12 @@ fn invalid_options(field: &str, why: &str, required: bool) -> Error {
 
 /// Decodes what is applied, zeros too, for the manager owns what was written. A field that the schema lacks is refused
 /// whatever the client thinks of such fields: nobody could own it.
-fn applied_object(call: &Call, json: &[u8], expected: &Expected<'_>, validation: FieldValidation) -> Result<Object> {
+fn applied_object(
+    call: &Call,
+    (yaml, json): (&[u8], &[u8]),
+    expected: &Expected<'_>,
+    validation: FieldValidation,
+) -> Result<Object> {
     let meta = json::peek_type_meta(json).map_err(|error| Status::bad_request(error.to_string()))?;
     if *meta.api_version != *expected.api_version() {
         let (given, own) = (&meta.api_version, expected.api_version());
@@ -161,10 +166,15 @@ fn applied_object(call: &Call, json: &[u8], expected: &Expected<'_>, validation:
         let place = format!("{}/{}; {group}/{version}, Kind={kind}", call.namespace(), object.name());
         return Err(Status::unknown(format!("failed to create typed patch object ({place}): {all}")).into());
     }
-    let repeated: Vec<String> = problems.iter().map(Problem::to_string).collect();
+    let mut repeated = body::duplicate_keys(yaml, &problems);
+    // Keys such as 1 and "1" are the same only in JSON.
+    if repeated.is_empty() {
+        repeated.extend(problems.iter().map(Problem::to_string));
+    }
     match validation {
         FieldValidation::Strict if !repeated.is_empty() => {
-            let message = format!("error strict decoding YAML: {}", repeated.join(", "));
+            let message =
+                format!("error strict decoding YAML: error converting YAML to JSON: {}", body::yaml_errors(&repeated));
             return Err(Status::bad_request(message).into());
         }
         FieldValidation::Warn => repeated.into_iter().for_each(|problem| call.warn(problem)),
@@ -185,8 +195,9 @@ pub(crate) async fn configuration(
     if options.field_manager.is_empty() {
         return Err(invalid_options("fieldManager", "is required for apply patch", true));
     }
-    let json = body::yaml(&body::read(body).await?)?;
-    let mut applied = applied_object(call, &json, expected, options.field_validation)?;
+    let yaml = body::read(body).await?;
+    let json = body::yaml(&yaml)?;
+    let mut applied = applied_object(call, (&yaml[..], &json[..]), expected, options.field_validation)?;
     super::check_namespace(call, &mut applied)?;
     if !applied.name().is_empty() {
         super::check_name(call, &applied)?;

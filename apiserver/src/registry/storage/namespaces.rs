@@ -16,7 +16,7 @@ const REMEMBERED_MAX: usize = 1024;
 #[derive(Default)]
 pub(super) struct Namespaces(Mutex<HashMap<Box<str>, Arc<StoredObject>>>);
 
-/// A namespace in which something is made, as it was before admission looked at it.
+/// The namespace or the CRD of a new object, as it was before admission looked at it.
 pub(crate) struct Within {
     /// Its storage key.
     pub key: String,

@@ -134,7 +134,8 @@ fn warnings(definition: &Object, warnings: &mut Warnings) {
 /// What a schema says in vain.
 fn oddities(schema: &Value) -> impl Iterator<Item = String> + use<> {
     let text = |word: &str| schema[word].as_str().unwrap_or_default();
-    let format = Some(text("format")).filter(|format| !format.is_empty() && !is_known_format(text("type"), format));
+    let format = Some(text("format")).filter(|format| text("type") == "string" && !format.is_empty());
+    let format = format.filter(|format| !is_known_format("string", format));
     let of = schema["items"]["type"]
         .as_str()
         .filter(|ty| text("x-kubernetes-list-type") == "set" && matches!(*ty, "array" | "object"));

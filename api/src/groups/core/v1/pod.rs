@@ -81,7 +81,7 @@ pub static KIND: Kind = Kind {
     defaults,
     on_create,
     on_update: |new, old| {
-        sync_service_account(&mut new.body);
+        pod_spec::sync_service_account(new.body.struct_at("spec"));
         keep_resources(new, old);
     },
     on_status_update,
@@ -112,7 +112,6 @@ fn defaults(pod: &mut Struct) {
     if spec.bool_at("hostNetwork") == Some(true) {
         open_ports_on_host(spec);
     }
-    sync_service_account(pod);
     sync_addresses(pod);
 }
 
@@ -175,19 +174,6 @@ fn open_ports_on_host(spec: &mut Struct) {
     }
 }
 
-/// `serviceAccount` is an old name of `serviceAccountName`; both are written with the same value.
-fn sync_service_account(pod: &mut Struct) {
-    let spec = pod.struct_at("spec");
-    let name = match spec.str_at("serviceAccountName") {
-        "" => spec.str_at("serviceAccount").to_owned(),
-        name => name.to_owned(),
-    };
-    if !name.is_empty() {
-        spec.set("serviceAccountName", name.as_str());
-        spec.set("serviceAccount", name);
-    }
-}
-
 /// `podIP` and `hostIP` are the first of `podIPs` and `hostIPs`.
 fn sync_addresses(pod: &mut Struct) {
     let Some(status) = pod.get_mut("status").and_then(Node::as_struct_mut) else { return };
@@ -206,7 +192,7 @@ fn sync_addresses(pod: &mut Struct) {
 }
 
 fn on_create(pod: &mut Object) {
-    sync_service_account(&mut pod.body);
+    pod_spec::sync_service_account(pod.body.struct_at("spec"));
     if pod.body.i64_at("spec.terminationGracePeriodSeconds").is_some_and(|seconds| seconds < 0) {
         pod.set("spec.terminationGracePeriodSeconds", 1_i64);
     }

@@ -18,7 +18,7 @@ mod endpoints;
 
 use endpoints::Reach;
 
-const PORTS_MAX: usize = 100;
+const PORTS_MAX: usize = 20_000;
 const PROTOCOLS: [&str; 3] = ["SCTP", "TCP", "UDP"];
 
 /// The kind.
@@ -112,17 +112,16 @@ fn check_ports(ports: &[Node], path: &Path<'_>, errors: &mut Errors) {
         errors.too_many(path, ports.len(), PORTS_MAX);
         return;
     }
-    let mut seen: Vec<&str> = Vec::new();
+    let mut seen = std::collections::BTreeSet::new();
     for (index, port) in ports.iter().enumerate() {
         let path = path.index(index);
         let name = port.str_at("name");
         if !name.is_empty() {
             errors.invalid_each(&path.field("name"), name, names::dns1123_label(name));
         }
-        if seen.contains(&name) {
+        if !seen.insert(name) {
             errors.duplicate(&path.field("name"), name);
         }
-        seen.push(name);
         let protocol = port.str_at("protocol");
         if !PROTOCOLS.contains(&protocol) {
             errors.not_supported(&path.field("protocol"), protocol, &PROTOCOLS);

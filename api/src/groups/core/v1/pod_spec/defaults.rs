@@ -29,6 +29,24 @@ pub(crate) fn defaults(spec: &mut Struct) {
         each(spec, list, container);
     }
     each(spec, "volumes", volume);
+    sync_service_account(spec);
+}
+
+/// `serviceAccount` is an old name of `serviceAccountName`; both are written with the same value.
+pub(crate) fn sync_service_account(spec: &mut Struct) {
+    let name = service_account(spec).to_owned();
+    if !name.is_empty() {
+        spec.set("serviceAccountName", name.as_str());
+        spec.set("serviceAccount", name);
+    }
+}
+
+/// The service account, under either name of its field.
+pub(crate) fn service_account(spec: &Struct) -> &str {
+    match spec.str_at("serviceAccountName") {
+        "" => spec.str_at("serviceAccount"),
+        name => name,
+    }
 }
 
 fn each(parent: &mut Struct, list: &str, change: impl Fn(&mut Struct)) {
