@@ -9,7 +9,7 @@ use std::{fmt, ops::Range, sync::Arc};
 
 use jiff::Timestamp;
 
-pub use planted::Planted;
+pub use planted::{Defect, Planted};
 
 /// Reads a clock.
 pub type Clock = dyn Fn() -> Timestamp + Send + Sync;
@@ -23,6 +23,7 @@ pub struct Surroundings {
     clock: Arc<Clock>,
     random: Arc<Random>,
     planted: Option<Planted>,
+    defect: Option<Defect>,
 }
 
 impl fmt::Debug for Surroundings {
@@ -42,13 +43,24 @@ impl Surroundings {
         clock: impl Fn() -> Timestamp + Send + Sync + 'static,
         random: impl Fn() -> u64 + Send + Sync + 'static,
     ) -> Self {
-        Self { clock: Arc::new(clock), random: Arc::new(random), planted: None }
+        Self { clock: Arc::new(clock), random: Arc::new(random), planted: None, defect: None }
     }
 
     /// The same with a bug on purpose, which means nothing without the feature `planted-bugs`.
     #[must_use]
     pub fn with(self, planted: Option<Planted>) -> Self {
         Self { planted, ..self }
+    }
+
+    /// The same with a planted defect, which likewise needs the feature `planted-bugs`.
+    #[must_use]
+    pub fn with_defect(self, defect: Option<Defect>) -> Self {
+        Self { defect, ..self }
+    }
+
+    /// Whether this defect is planted.
+    pub fn has_defect(&self, defect: Defect) -> bool {
+        cfg!(feature = "planted-bugs") && self.defect == Some(defect)
     }
 
     /// The time of day.

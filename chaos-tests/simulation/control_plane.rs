@@ -18,6 +18,7 @@ mod node;
 mod object_history;
 mod routes;
 mod seeds;
+mod team;
 mod watcher;
 mod workload;
 
@@ -26,7 +27,7 @@ use std::{
     time::Duration,
 };
 
-use api::surroundings::Planted;
+use api::{env::Defect, surroundings::Planted};
 use apiserver::{MASTERS, UserInfo};
 use http::Method;
 use store::{Limits, Store};
@@ -47,6 +48,7 @@ use journal::{Journal, Told};
 use master::Masters;
 use node::{FIRST_NODE, Nodes};
 use object_history::{ObjectHistory, ROOT};
+use team::Team;
 use watcher::{Heard, Log};
 use workload::User;
 
@@ -90,6 +92,8 @@ pub(crate) struct Report {
     pub(crate) refused: u64,
     pub(crate) revisions: u64,
     pub(crate) pods: u64,
+    /// How many pods were preempted, how many collected, how many signing requests deleted and how many slices mirrored.
+    pub(crate) team: [usize; 4],
     /// How often a pod followed another of its name.
     pub(crate) successions: u64,
     /// How often a node's proxy led connections elsewhere, and how often of these while nothing was wrong.
@@ -115,13 +119,23 @@ pub(crate) fn schedule_of(seed: u64) -> Schedule {
 
 /// Runs one seed with the faults given. An error has one line for each violated invariant.
 pub(crate) fn run(seed: u64, schedule: Schedule, planted: Option<Planted>) -> Result<Report, String> {
-    in_simulated_time(seed, planted.is_some(), simulate(seed, schedule, planted))
+    in_simulated_time(seed, planted.is_some(), simulate(seed, schedule, planted, None))
 }
 
-async fn simulate(seed: u64, schedule: Schedule, planted: Option<Planted>) -> Result<Report, String> {
+/// The same with a planted defect. Only the team works, which is enough to expose one and much cheaper.
+pub(crate) fn run_defective(seed: u64, schedule: Schedule, defect: Defect) -> Result<Report, String> {
+    in_simulated_time(seed, true, simulate(seed, schedule, None, Some(defect)))
+}
+
+async fn simulate(
+    seed: u64,
+    schedule: Schedule,
+    planted: Option<Planted>,
+    defect: Option<Defect>,
+) -> Result<Report, String> {
     let rng = Rng::new(seed);
     let started = Instant::now();
-    let masters = Masters::new(&rng, planted);
+    let masters = Masters::new(&rng, planted).with_defect(defect);
     let settings = Settings { members: 3, limits: LIMITS, planted: None, tenant: Some(masters.tenant()) };
     let cluster = Cluster::create(&rng, settings).await;
     let _closing = cluster.net.closing();
@@ -139,11 +153,16 @@ async fn simulate(seed: u64, schedule: Schedule, planted: Option<Planted>) -> Re
         observers.spawn(watcher::watch(client, rng.fork(), path, log.clone(), stop.clone()));
     }
     let user = |id| User::new(&cluster, rng.fork(), journal.clone(), id, started);
-    let mut users: Vec<User> = (0..USERS).map(user).collect();
+    let mut users: Vec<User> = (0..USERS).filter(|_| defect.is_none()).map(user).collect();
     let victims = Victims { cluster: cluster.clone(), masters, nodes };
     let (injected, healed) = work_during(&mut users, async {
+        let (done, team) = (CancellationToken::new(), Team::new(&cluster, rng.fork()));
+        let working = tokio::spawn(team.run(done.clone()));
         let injected = faults::torment(&victims, schedule, TORMENT).await;
-        (injected, started.elapsed())
+        let healed = started.elapsed();
+        done.cancel();
+        working.await.expect("the team's task does not break");
+        (injected, healed)
     })
     .await;
     let settled = settle(&cluster, &truth, &victims.nodes).await;
@@ -201,6 +220,12 @@ fn report(
         refused: told(|told| matches!(told, Told::Refused(..))),
         revisions: story.revisions.len() as u64,
         pods: evidence.history.of_kind("pods/").filter(|event| event.before.is_none()).count() as u64,
+        team: [
+            evidence.history.of_kind("pods/").filter(|event| invariants::is_preemption(event)).count(),
+            evidence.history.of_kind("pods/default/batch-").filter(|event| event.after.is_none()).count(),
+            evidence.history.of_kind("certificates.k8s.io/").filter(|event| event.after.is_none()).count(),
+            evidence.history.of_kind("discovery.k8s.io/endpointslices/default/outside-").count(),
+        ],
         successions: victims.nodes.lives().successions(),
         routed: (led.len() as u64, led.iter().filter(|(at, _)| *at >= evidence.calm).count() as u64),
         terms,

@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | [`cluster_role_aggregation`] | cluster roles | the rules of those that select others |
 //! | [`cron_job`] | cron jobs, their jobs | jobs, cron job status |
+//! | [`csr_cleaner`] | certificate signing requests | deletes old ones |
 //! | [`daemon_set`] | daemon sets, their pods and revisions, nodes | pods, revisions, daemon set status |
 //! | [`deployment`] | deployments, their replica sets, pods | replica sets, deployment status |
 //! | [`disruption`] | disruption budgets, their pods, and how many of these were asked for | disruption budget status |
@@ -19,6 +20,7 @@
 //! | [`node_ipam`] | nodes | `spec.podCIDR(s)` |
 //! | [`node_lifecycle`] | nodes, their leases, their pods | conditions, taints, evictions; removes fenced pods |
 //! | [`pod_gc`] | nodes, pods | deletes pods of nodes that are gone or out of service |
+//! | [`pod_gc::terminated`] | a timer | deletes the oldest terminated pods beyond a threshold |
 //! | [`pv_protection`] | volumes | the finalizer of those that are bound |
 //! | [`pvc_protection`] | claims, Terminating pods | the finalizer of those that pods use |
 //! | [`replica_set`] | replica sets, pods | pods, replica set status |
@@ -36,6 +38,7 @@
 pub mod cidr;
 pub mod cluster_role_aggregation;
 pub mod cron_job;
+pub mod csr_cleaner;
 pub mod daemon_set;
 pub mod deployment;
 pub mod disruption;
@@ -74,6 +77,7 @@ pub const IDENTITY: Identity =
 pub static ALL: &[&Controller] = &[
     &cluster_role_aggregation::CONTROLLER,
     &cron_job::CONTROLLER,
+    &csr_cleaner::CONTROLLER,
     &daemon_set::CONTROLLER,
     &deployment::CONTROLLER,
     &disruption::CONTROLLER,
@@ -86,6 +90,7 @@ pub static ALL: &[&Controller] = &[
     &node_ipam::CONTROLLER,
     &node_lifecycle::CONTROLLER,
     &pod_gc::CONTROLLER,
+    &pod_gc::terminated::CONTROLLER,
     &pv_protection::CONTROLLER,
     &pvc_protection::CONTROLLER,
     &replica_set::CONTROLLER,

@@ -14,6 +14,8 @@ use crate::runtime::{Context, Controller, Item, Occurrence, Watch};
 use crate::shared::forced_deletion::{self, DISRUPTION_TARGET, delete_gracefully, delete_now, disrupted, fence_wait};
 use crate::shared::pod_digest::condition;
 
+pub mod terminated;
+
 /// By this taint an administrator says that a node which is not ready has been shut down.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 const REASON: &str = "DeletionByPodGC";

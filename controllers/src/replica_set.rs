@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use apimachinery::env::Defect;
 use apimachinery::selector::LabelSelector;
 use apimachinery::stored::{Header, StoredObject};
 use client::matching::label_selector;
@@ -185,7 +186,12 @@ pub(crate) fn gather(kind: &Kind, context: &Context<'_>, item: &Item) -> Option<
     let uid = replica_set.metadata.uid.as_deref()?;
     let mut entries = caches.of(&PODS).owned_by(uid);
     entries.extend(caches.orphan_pods(&item.key.namespace));
-    let pods = views(&entries);
+    let mut pods = views(&entries);
+    if kind.name == "ReplicationController" && context.surroundings.has_defect(Defect::IgnorePendingReplicas) {
+        // Only a few, or there would be no end of new pods.
+        let mut ignored = 0..4;
+        pods.retain(|pod| pod.digest.ready_since.is_some() || ignored.next().is_none());
+    }
     let related = related_pods(caches, &replica_set);
     let related_nodes: Vec<&str> = views(&related).iter().filter(|pod| pod.digest.is_active()).map(node).collect();
     Some(reconcile_as(

@@ -69,6 +69,8 @@ pub struct Options {
     /// Whether this master is in contact with a quorum. Nodes cannot renew their leases without one, so their silence does not
     /// count until it is back.
     pub quorum: Option<watch::Receiver<bool>>,
+    /// How many terminated pods are kept, if not [`crate::pod_gc::terminated::DEFAULT_THRESHOLD`]. With 0 or less, all are.
+    pub terminated_pod_gc_threshold: Option<i32>,
 }
 
 /// What an operator may choose.
@@ -197,6 +199,9 @@ fn boxed(config: Config, options: Options, shutdown: CancellationToken) -> Pin<B
 
 async fn run_until(config: Config, options: Options, shutdown: CancellationToken) {
     let caches = Caches::new();
+    if let Some(threshold) = options.terminated_pod_gc_threshold {
+        caches.set_terminated_pod_threshold(threshold);
+    }
     let mut feeds = JoinSet::new();
     feeds.spawn(caches.clone().run(config.source.clone(), config.reader.clone(), shutdown.clone()));
     let mut leadership = config.leadership.clone();

@@ -101,6 +101,7 @@ pub(crate) fn parse_item(item: &str) -> Item {
 /// Every resource tests speak of, with its kind.
 fn table() -> Vec<(Resource, &'static str)> {
     vec![
+        (known::CERTIFICATE_SIGNING_REQUESTS, "CertificateSigningRequest"),
         (known::CLUSTER_ROLES, "ClusterRole"),
         (known::CONFIG_MAPS, "ConfigMap"),
         (known::CONTROLLER_REVISIONS, "ControllerRevision"),

@@ -48,3 +48,23 @@ impl Planted {
         Self::MissNewAddresses,
     ];
 }
+
+/// More planted bugs. [`Planted`] is released and exhaustive, so new ones go here.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Defect {
+    /// A ReplicationController does not count the pods that have not started.
+    IgnorePendingReplicas,
+    /// A mirrored EndpointSlice is never updated.
+    MirrorOnlyOnce,
+    /// Pods that have not terminated count against the threshold of terminated pods.
+    CollectLivePods,
+    /// A CertificateSigningRequest is deleted while it waits for a decision.
+    CleanPendingRequests,
+    /// The scheduler binds a pod as soon as it has deleted its victims, which are still running.
+    BindBeforeVictimsEnd,
+    /// A new leader's scheduler does not wait to see what the last one bound.
+    ScheduleByOldCaches,
+    /// A new leader's autoscaler scales down without waiting for its stabilisation window.
+    ForgetRecommendations,
+}

@@ -33,7 +33,10 @@ pub(crate) async fn create(call: &Call, body: Body) -> Result<Response> {
         return Err(Status::invalid(Grouped::new(kind.group, ""), "", &errors).into());
     }
     match (kind.group, kind.plural) {
-        ("authentication.k8s.io", "selfsubjectreviews") => set_user(&mut review, "status.userInfo", &call.user),
+        ("authentication.k8s.io", "selfsubjectreviews") => {
+            review.set("metadata.creationTimestamp", api::time::format(call.surroundings().now()));
+            set_user(&mut review, "status.userInfo", &call.user);
+        }
         ("authentication.k8s.io", "tokenreviews") => token(call, &mut review)?,
         ("authorization.k8s.io", "selfsubjectrulesreviews") => rules(call, &mut review)?,
         ("authorization.k8s.io", "selfsubjectaccessreviews") => access(call, &mut review, &call.user),

@@ -145,3 +145,17 @@ async fn kubectl_goes_from_client_side_to_server_side_apply_and_back() {
     assert_eq!((&moved["data"], &last["data"]), (&json!({ "a": "2" }), &json!({ "a": "2" })));
     assert_eq!(apply(&api, "moved", "fieldManager=kubectl", json!({ "a": "2" })).await.expect(200), moved);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_null_that_a_default_undoes_is_written_once() {
+    let api = Fixture::start().await;
+    let path = "/api/v1/namespaces/default/secrets/s?fieldManager=a";
+    let body = json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": "s" }, "type": null });
+    let apply = async || api.send(Method::PATCH, path, "application/apply-patch+yaml", body.clone()).await;
+    let mut entries = apply().await.expect(201)["metadata"]["managedFields"].take();
+    entries[0]["time"] = "2020-01-01T00:00:00Z".into();
+    let patch = json!({ "metadata": { "managedFields": entries } });
+    let aged = api.send(Method::PATCH, path, "application/merge-patch+json", patch).await.expect(200);
+    assert_eq!(aged["type"], "Opaque");
+    assert_eq!(apply().await.expect(200), aged);
+}

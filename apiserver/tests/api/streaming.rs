@@ -78,6 +78,8 @@ async fn a_proxy_passes_path_and_query_to_the_node() {
     let answer = api.get("/api/v1/nodes/one/proxy/metrics/cadvisor?x=1").await;
     assert_eq!(answer.text(), "one 10.1.2.3:10250 /metrics/cadvisor?x=1\n");
     assert_eq!(api.get("/api/v1/nodes/one/proxy").await.code, 301);
+    let posted = api.send(Method::POST, "/api/v1/nodes/one/proxy", "text/plain", "a").await;
+    assert_eq!(posted.text(), "one 10.1.2.3:10250 /\n");
     let discovery = api.get("/api/v1").await.json();
     let find = |name: &str| {
         let resources = discovery["resources"].as_array().unwrap();

@@ -11,10 +11,11 @@ use super::{
     container_history::Life,
     node::{Nodes, is_ready},
     object_history::{Object, ROOT, read},
+    team::{SEATS_PER_NODE, needs_seat},
 };
 
 /// Kinds whose objects have dependents or are some.
-const LOOKED_AT: [&str; 11] = [
+const LOOKED_AT: [&str; 12] = [
     "pods/",
     "apps/controllerrevisions/",
     "apps/deployments/",
@@ -25,6 +26,7 @@ const LOOKED_AT: [&str; 11] = [
     "endpoints/",
     "namespaces/",
     "nodes/",
+    "replicationcontrollers/",
     "services/",
 ];
 
@@ -46,7 +48,7 @@ pub(crate) fn missing(view: &View, nodes: &Nodes) -> Result<(), String> {
     for (key, object) in &objects {
         whole(key, object, &objects, &uids).map_err(|what| format!("{key}: {what}"))?;
         let own = match key.split_once('/') {
-            Some(("pods", _)) => lives_as_told(object, &lives),
+            Some(("pods", _)) if object.node().is_some() => lives_as_told(object, &lives),
             Some(("services", _)) => services::service(object, &objects, &routes),
             _ => Ok(()),
         };
@@ -78,6 +80,9 @@ fn whole(key: &str, object: &Object, objects: &Objects, uids: &BTreeSet<&str>) -
         ["apps", "replicasets", ..] => replica_set(object, objects),
         ["apps", "deployments", ..] => deployment(object, objects),
         ["apps", "statefulsets", ..] => stateful_set(object, objects),
+        ["replicationcontrollers", ..] => replication_controller(object, objects),
+        // Written by hand, whether or not its Service came to be.
+        ["endpoints", _, "outside"] => Ok(()),
         ["endpoints", ..] => services::endpoints(key, objects),
         _ => Ok(()),
     }
@@ -95,6 +100,20 @@ fn node(node: &Object) -> Result<(), String> {
 }
 
 fn pod(pod: &Object, objects: &Objects) -> Result<(), String> {
+    if pod.json["spec"]["schedulerName"] == "none" {
+        return Ok(());
+    }
+    // It may wait only if it can neither find a seat nor preempt.
+    if pod.node().is_none() && needs_seat(pod) {
+        let seated = of_kind(objects, "pods/").filter(|other| needs_seat(other) && other.node().is_some());
+        let rivals = seated.filter(|other| other.priority() >= pod.priority()).count();
+        let seats = of_kind(objects, "nodes/").count() * SEATS_PER_NODE;
+        return if rivals >= seats {
+            Ok(())
+        } else {
+            Err(format!("waits, though its rivals hold {rivals} of {seats} seats"))
+        };
+    }
     let node = pod.json["spec"]["nodeName"].as_str().unwrap_or_default();
     if !objects.contains_key(&format!("nodes/{node}")) {
         return Err(format!("is on no node: {node:?}"));
@@ -132,6 +151,18 @@ fn replica_set(set: &Object, objects: &Objects) -> Result<(), String> {
         return Err(format!("has {own} pods where it asks for {}", set.replicas()));
     }
     all_are(&set.json["status"], &["replicas", "readyReplicas", "availableReplicas"], set.replicas())
+}
+
+fn replication_controller(controller: &Object, objects: &Objects) -> Result<(), String> {
+    is_observed(controller)?;
+    let own: Vec<&Object> =
+        of_kind(objects, "pods/").filter(|pod| pod.controller() == Some(controller.uid())).collect();
+    if i64::try_from(own.len()) != Ok(controller.replicas()) {
+        return Err(format!("has {} pods where it asks for {}", own.len(), controller.replicas()));
+    }
+    let ready = own.iter().filter(|pod| is_ready(&pod.json)).count();
+    all_are(&controller.json["status"], &["replicas"], controller.replicas())?;
+    all_are(&controller.json["status"], &["readyReplicas"], i64::try_from(ready).unwrap_or_default())
 }
 
 fn stateful_set(set: &Object, objects: &Objects) -> Result<(), String> {

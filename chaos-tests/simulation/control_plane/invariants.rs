@@ -3,9 +3,12 @@
 mod acknowledged_writes;
 mod bound_once;
 mod calm_requests_are_answered;
+mod cleanup;
+mod mirroring;
 mod no_surplus;
 mod one_acting_leader;
 mod one_uid;
+mod preemption;
 mod refused_writes;
 mod resource_versions;
 mod rollout_budget;
@@ -13,6 +16,8 @@ mod service_addresses;
 mod services_lead_to_ready_pods;
 mod stateful_pods_are_one_per_ordinal;
 mod watches;
+
+pub(crate) use preemption::is_preemption;
 
 use std::time::Duration;
 
@@ -53,6 +58,11 @@ pub(crate) const ALL: &[Invariant] = &[
     ("a pod's name has one container at a time", stateful_pods_are_one_per_ordinal::check),
     ("an address belongs to one Service", service_addresses::check),
     ("Services lead to ready pods", services_lead_to_ready_pods::check),
+    ("no node is overcommitted", preemption::no_overcommit),
+    ("a victim makes room for a higher priority", preemption::victims),
+    ("mirrored slices follow their Endpoints", mirroring::check),
+    ("only surplus terminated pods are collected", cleanup::pods),
+    ("only old signing requests are deleted", cleanup::requests),
     ("requests are answered while nothing is wrong", calm_requests_are_answered::check),
 ];
 

@@ -11,7 +11,10 @@ use std::{
     time::Duration,
 };
 
-use api::surroundings::{Planted, Surroundings};
+use api::{
+    env::Defect,
+    surroundings::{Planted, Surroundings},
+};
 use apiserver::{ApiServer, Connection, Fence, NodeDialer, UserInfo};
 use async_trait::async_trait;
 use axum::body::Body;
@@ -40,6 +43,8 @@ const SKEW: Duration = Duration::from_millis(1500);
 /// A node that is silent for so long is given up, and its pods soon after.
 const NODE_GRACE: Duration = Duration::from_secs(8);
 const EVICTION_AFTER: Duration = Duration::from_secs(4);
+/// The threshold of the pod garbage collector.
+pub(crate) const TERMINATED_PODS_KEPT: usize = 2;
 /// An event reaches a cache within this time, if nothing is wrong.
 const USUAL_LAG_MS: u64 = 40;
 /// Events of a cache under way at once.
@@ -54,6 +59,7 @@ pub(crate) struct Masters {
     rng: Rng,
     started: Instant,
     planted: Option<Planted>,
+    defect: Option<Defect>,
     /// How much later than the replica the caches of a master hear of something.
     lag: Arc<Mutex<BTreeMap<Place, Duration>>>,
     skew: Arc<Mutex<BTreeMap<Place, i64>>>,
@@ -67,10 +73,16 @@ impl Masters {
             rng: rng.fork(),
             started: Instant::now(),
             planted,
+            defect: None,
             lag: Arc::default(),
             skew: Arc::default(),
             https: None,
         }
+    }
+
+    /// The same, with a planted defect.
+    pub(crate) fn with_defect(self, defect: Option<Defect>) -> Self {
+        Self { defect, ..self }
     }
 
     /// The same, serving over TLS too.
@@ -115,7 +127,7 @@ impl Masters {
 
     fn begin(&self, net: &Net, process: Process) {
         let member = process.member;
-        let surroundings = self.surroundings(member).with(self.planted);
+        let surroundings = self.surroundings(member).with(self.planted).with_defect(self.defect);
         let api =
             apiserver::router(process.store.clone(), config(member, surroundings.clone())).expect("an API server");
         net.open_api(member, Routes::from(api.router()).into(), process.end.clone());
@@ -160,6 +172,7 @@ impl Masters {
         let scheduler = scheduler::Config { source, client_for, leadership: acting, host, surroundings };
         let mut options = controllers::Options::default();
         options.quorum = Some(store.quorum());
+        options.terminated_pod_gc_threshold = i32::try_from(TERMINATED_PODS_KEPT).ok();
         tokio::spawn(hold.clone().keep(controllers::run_with(controllers, options, end.clone())));
         tokio::spawn(hold.keep(scheduler::run(scheduler, end)));
     }

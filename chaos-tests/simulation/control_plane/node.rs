@@ -16,6 +16,7 @@ use super::{
     container_history::Lives,
     master::Masters,
     routes::{Routes, address_of},
+    team::{SEAT, SEATS_PER_NODE},
 };
 use crate::{cluster::Cluster, network::Place, rng::Rng};
 
@@ -127,7 +128,7 @@ impl Agent {
     }
 
     async fn post_status(&self) -> bool {
-        let amounts = json!({"cpu": "8", "memory": "8Gi", "pods": "110"});
+        let amounts = json!({"cpu": "8", "memory": "8Gi", "pods": "110", SEAT: SEATS_PER_NODE.to_string()});
         let now = api::time::format(self.surroundings.now());
         let conditions: Vec<Value> = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"]
             .iter()

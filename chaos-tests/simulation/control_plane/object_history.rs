@@ -8,7 +8,11 @@ use tokio::time::Instant;
 use crate::truth::Story;
 
 /// Kinds whose objects are read; of others it is enough that they changed.
-const READ: [&str; 8] = [
+const READ: [&str; 12] = [
+    "certificates.k8s.io/certificatesigningrequests/",
+    "discovery.k8s.io/endpointslices/default/outside-",
+    "endpoints/default/outside",
+    "replicationcontrollers/",
     "pods/",
     "apps/replicasets/",
     "apps/deployments/",
@@ -40,6 +44,19 @@ impl Object {
     pub(crate) fn controller(&self) -> Option<&str> {
         let owners = self.json["metadata"]["ownerReferences"].as_array().into_iter().flatten();
         owners.filter(|owner| owner["controller"] == true).find_map(|owner| owner["uid"].as_str())
+    }
+
+    /// The node that a pod is bound to.
+    pub(crate) fn node(&self) -> Option<&str> {
+        self.json["spec"]["nodeName"].as_str()
+    }
+
+    pub(crate) fn priority(&self) -> i64 {
+        self.json["spec"]["priority"].as_i64().unwrap_or_default()
+    }
+
+    pub(crate) fn has_succeeded(&self) -> bool {
+        self.json["status"]["phase"] == "Succeeded"
     }
 
     /// How many pods it asks for.
@@ -91,6 +108,13 @@ impl ObjectHistory {
             }
         }
         Self { events }
+    }
+
+    /// The objects of one kind that exist at the end.
+    pub(crate) fn last(&self, kind: &str) -> Vec<&Object> {
+        let events = self.events.iter().filter(|event| event.key.starts_with(kind));
+        let last: BTreeMap<&str, Option<&Object>> = events.map(|event| (&*event.key, event.after.as_deref())).collect();
+        last.into_values().flatten().collect()
     }
 
     /// The changes of one kind, such as `pods/`.

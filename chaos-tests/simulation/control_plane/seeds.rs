@@ -2,13 +2,13 @@
 
 use std::time::Instant;
 
-use api::surroundings::Planted;
+use api::{env::Defect, surroundings::Planted};
 
 use super::{
     TORMENT,
     evidence::Totals,
     faults::{Fault, Schedule},
-    run, schedule_of,
+    run, run_defective, schedule_of,
 };
 use crate::{
     faults::{
@@ -19,6 +19,7 @@ use crate::{
     seeds::{Catch, Choice, Seeds, WATCHES, assert_found, assert_repeatable, is_slow, survey},
 };
 
+const NO_SURPLUS: &str = "a replica set has no more pods than it asked for";
 const SEEDS: Seeds = Seeds { quick: 6, slow: 40 };
 /// Seeds that have found a bug (docs/explanation/found-by-simulation.md); every test run has them.
 const REGRESSIONS: &[u64] = &[6, 7];
@@ -47,7 +48,7 @@ fn the_same_seed_is_the_same_run_of_the_control_plane() {
 #[test]
 fn without_faults_everything_is_as_it_should_be() {
     let report = run(7, Vec::new(), None).expect("no invariant is violated");
-    assert!(report.unknown == 0 && report.pods > 0, "{report:?}");
+    assert!(report.unknown == 0 && report.pods > 0 && !report.team.contains(&0), "{report:?}");
 }
 
 #[test]
@@ -56,8 +57,33 @@ fn every_bug_planted_in_the_control_plane_is_found() {
     assert_found("control-plane-planted", Planted::ALL, catch, run);
 }
 
+/// Each defect with the invariant that catches it, and the first seed to try.
+const DEFECTS: [(Defect, &[&str], u64); 6] = [
+    (Defect::IgnorePendingReplicas, &[NO_SURPLUS], 1),
+    (Defect::MirrorOnlyOnce, &["mirrored slices follow their Endpoints"], 1),
+    (Defect::CollectLivePods, &["only surplus terminated pods are collected"], 1),
+    (Defect::CleanPendingRequests, &["only old signing requests are deleted"], 1),
+    (Defect::BindBeforeVictimsEnd, &["no node is overcommitted"], 1),
+    (Defect::ScheduleByOldCaches, &["no node is overcommitted"], 1),
+];
+
+#[test]
+fn every_defect_planted_for_the_team_is_found() {
+    let catch = |defect: Defect| {
+        let (_, by, first_seed) = DEFECTS.into_iter().find(|(known, ..)| *known == defect).expect("a listed defect");
+        Catch { by, first_seed }
+    };
+    let run = |seed: u64, defect: Defect| {
+        let faults = [Fault::Store(TransferLeader), Fault::CachesLag];
+        let needs_faults = defect == Defect::ScheduleByOldCaches;
+        let schedule =
+            if needs_faults { draw_from(&Rng::new(!seed), TORMENT, |rng| *rng.pick(&faults)) } else { Vec::new() };
+        run_defective(seed, schedule, defect)
+    };
+    assert_found("control-plane-defects", &DEFECTS.map(|(defect, ..)| defect), catch, run);
+}
+
 fn catch(bug: Planted) -> Catch {
-    const NO_SURPLUS: &str = "a replica set has no more pods than it asked for";
     const END_STATE: &str = "controllers reach the end state";
     let (by, first_seed): (&[&str], u64) = match bug {
         Planted::ActUnfenced => (&["one leader acts"], 2),

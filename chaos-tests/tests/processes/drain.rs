@@ -1,6 +1,10 @@
-//! `kubectl drain` evicts a worker's pods one by one, within their disruption budget.
+//! `kubectl drain` evicts a worker's pods one by one, within their disruption budget. Anti-affinity keeps replicas apart.
 
-use chaos_tests::Cluster;
+use chaos_tests::{
+    Cluster,
+    cluster::{Kubectl, PATIENCE},
+};
+use testing::eventually_blocking;
 
 use crate::program;
 
@@ -27,6 +31,25 @@ spec:
         readinessProbe: {initialDelaySeconds: 2, periodSeconds: 1, httpGet: {port: 8080}}
 "#;
 
+const APART: &str = r#"
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: apart}
+spec:
+  replicas: 3
+  selector: {matchLabels: {app: apart}}
+  template:
+    metadata: {labels: {app: apart}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+          - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: apart}}}
+      containers:
+      - {name: c, image: kontiki.io/demo:1}
+"#;
+
 #[test]
 fn a_drained_worker_keeps_as_many_pods_as_their_budget_asks_for() {
     let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "2"]);
@@ -41,4 +64,22 @@ fn a_drained_worker_keeps_as_many_pods_as_their_budget_asks_for() {
     kubectl.ok("rollout status deployment/web --timeout=60s");
     assert_eq!(kubectl.ok("get pods -l app=web -o jsonpath={.items[*].spec.nodeName}"), "w2 w2");
     kubectl.ok("wait --for=jsonpath={.status.disruptionsAllowed}=1 pdb/web --timeout=30s");
+    assert_eq!(kubectl.ok("get deployment web -o jsonpath={.metadata.generation}"), "1");
+
+    kubectl.ok("uncordon w1");
+    replicas_stay_apart(&kubectl);
+}
+
+/// Of three replicas on two workers, one stays Pending and says why.
+fn replicas_stay_apart(kubectl: &Kubectl) {
+    kubectl.with_input("create -f -", APART);
+    kubectl.ok("wait --for=jsonpath={.status.readyReplicas}=2 deployment/apart --timeout=60s");
+    eventually_blocking(PATIENCE, || {
+        let events = kubectl.ok("get events --field-selector=reason=FailedScheduling -o jsonpath={.items[*].message}");
+        if events.contains("2 node(s) didn't match pod anti-affinity rules") { Ok(()) } else { Err(events) }
+    });
+    let nodes = kubectl.ok("get pods -l app=apart -o jsonpath={.items[*].spec.nodeName}");
+    let mut nodes: Vec<&str> = nodes.split_whitespace().collect();
+    nodes.sort_unstable();
+    assert_eq!(nodes, ["w1", "w2"]);
 }

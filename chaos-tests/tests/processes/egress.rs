@@ -133,6 +133,21 @@ fn output(kubectl: &Kubectl, name: &str, mut spec: Value, script: &str) -> Strin
     })
 }
 
+/// A Service without a selector leads to the address in its hand-written Endpoints.
+fn reaches_the_server_through_a_service(kubectl: &Kubectl) {
+    let metadata = json!({ "name": "outside" });
+    let spec = json!({ "ports": [{ "port": 5432 }] });
+    let subsets = json!([{ "addresses": [{ "ip": SERVER.to_string() }], "ports": [{ "port": 80 }] }]);
+    for object in [
+        json!({ "apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec }),
+        json!({ "apiVersion": "v1", "kind": "Endpoints", "metadata": metadata, "subsets": subsets }),
+    ] {
+        kubectl.with_input("create -f -", &object.to_string());
+    }
+    let fetch = "until wget -qO- http://outside:5432/ 2>/dev/null; do sleep 0.2; done";
+    assert_eq!(output(kubectl, "by-service", json!({}), fetch).trim(), PUBLIC);
+}
+
 #[test]
 fn pods_of_every_dns_policy_reach_the_outside_and_agents_keep_their_flags() {
     on_machine(|| {
@@ -147,6 +162,8 @@ fn pods_of_every_dns_policy_reach_the_outside_and_agents_keep_their_flags() {
         ] {
             assert_eq!(output(&kubectl, name, spec, &fetch).trim(), format!("nameserver {server}\n{PUBLIC}"));
         }
+
+        reaches_the_server_through_a_service(&kubectl);
 
         // Now the nodes are machines with Docker, and have a resolver configuration of their own.
         for host in ["w1", "w2"] {

@@ -4,6 +4,7 @@
 
 use std::net::IpAddr;
 
+use apimachinery::env::Defect;
 use client::Key;
 use k8s_openapi::api::core::v1::{EndpointAddress, EndpointSubset, Endpoints, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
@@ -146,6 +147,9 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let has_selector = service.spec.and_then(|spec| spec.selector).is_some_and(|selector| !selector.is_empty());
     if has_selector || endpoints.object.header().label(SKIP) == Some("true") {
         return Some(reconcile(None, &slices, context.seed));
+    }
+    if context.surroundings.has_defect(Defect::MirrorOnlyOnce) && !slices.is_empty() {
+        return None;
     }
     let endpoints: Endpoints = decode(&ENDPOINTS, &endpoints)?;
     let is_lock = endpoints.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(LEADER_LOCK));

@@ -50,6 +50,9 @@ pub mod resources {
     /// apiextensions.k8s.io/v1
     pub const CUSTOM_RESOURCE_DEFINITIONS: Resource =
         Resource::new("apiextensions.k8s.io", "v1", "customresourcedefinitions");
+    /// certificates.k8s.io/v1
+    pub const CERTIFICATE_SIGNING_REQUESTS: Resource =
+        Resource::new("certificates.k8s.io", "v1", "certificatesigningrequests");
     /// rbac.authorization.k8s.io/v1
     pub const CLUSTER_ROLES: Resource = Resource::new("rbac.authorization.k8s.io", "v1", "clusterroles");
     /// coordination.k8s.io/v1
@@ -133,6 +136,8 @@ struct Inner {
     served: RwLock<Vec<Served>>,
     /// Counts the changes of the set of caches.
     grown: watch::Sender<u64>,
+    /// Unset means the default.
+    terminated_pod_threshold: std::sync::OnceLock<i32>,
 }
 
 impl Default for Caches {
@@ -144,9 +149,15 @@ impl Default for Caches {
 impl Caches {
     /// Caches of the built-in resources that controllers name, still empty.
     pub fn new() -> Self {
-        let inner = Inner { caches: RwLock::default(), served: RwLock::default(), grown: watch::channel(0).0 };
+        let inner = Inner {
+            caches: RwLock::default(),
+            served: RwLock::default(),
+            grown: watch::channel(0).0,
+            terminated_pod_threshold: std::sync::OnceLock::new(),
+        };
         let caches = Self { inner: Arc::new(inner) };
         for resource in [
+            resources::CERTIFICATE_SIGNING_REQUESTS,
             CLUSTER_ROLES,
             CONFIG_MAPS,
             CONTROLLER_REVISIONS,
@@ -241,6 +252,15 @@ impl Caches {
         caches.insert(resource.clone(), Cache::indexed(Selection::all(resource), digest, terms));
         drop(caches);
         self.inner.grown.send_modify(|count| *count += 1);
+    }
+
+    /// Sets how many terminated pods are kept, once. The released `Settings` has no room for it.
+    pub(crate) fn set_terminated_pod_threshold(&self, threshold: i32) {
+        self.inner.terminated_pod_threshold.get_or_init(|| threshold);
+    }
+
+    pub(crate) fn terminated_pod_threshold(&self) -> Option<i32> {
+        self.inner.terminated_pod_threshold.get().copied()
     }
 
     /// The resources served now.

@@ -54,3 +54,17 @@ pub(crate) fn build(
         revision: Some(number),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_fields_of_the_service_account_mean_the_same() {
+        let read = |spec| normal(serde_json::from_value(json!({"spec": spec})).unwrap());
+        let both = read(json!({"containers": [], "serviceAccount": "a", "serviceAccountName": "a"}));
+        assert_eq!(read(json!({"containers": [], "serviceAccount": "a"})), both);
+        assert_eq!(read(json!({"containers": [], "serviceAccountName": "a"})), both);
+        assert_ne!(read(json!({"containers": [], "serviceAccountName": "b"})), both);
+    }
+}

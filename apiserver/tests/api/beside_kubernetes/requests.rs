@@ -40,6 +40,9 @@ async fn answer(server: &mut SendRequest<Full<Bytes>>, line: &str) -> Value {
         "Table" | "PartialObjectMetadataList" => format!("application/json;as={media};v=v1;g=meta.k8s.io"),
         media => media.to_owned(),
     };
+    if method == "PUBLISHED" {
+        return published(server, &path).await;
+    }
     if method != "CHANGE" {
         return ask(server, method, &path, &media, body.to_owned()).await;
     }
@@ -48,6 +51,22 @@ async fn answer(server: &mut SendRequest<Full<Bytes>>, line: &str) -> Value {
     let mut changed = read(server, object).await;
     merge(&mut changed, serde_json::from_str(body).unwrap());
     ask(server, "PUT", &path, "application/json", changed.to_string()).await
+}
+
+/// A definition without its descriptions, which each project writes in its own words.
+async fn published(server: &mut SendRequest<Full<Bytes>>, name: &str) -> Value {
+    fn strip(value: &mut Value) {
+        let Some(fields) = value.as_object_mut() else { return };
+        fields.remove("description");
+        fields.values_mut().for_each(strip);
+    }
+    let mut definition = testing::eventually(super::PATIENCE, async || {
+        let document = read(server, "/openapi/v2").await;
+        document["definitions"].get(name).cloned().ok_or_else(|| format!("{name} is not published"))
+    })
+    .await;
+    strip(&mut definition);
+    definition
 }
 
 async fn send(
@@ -83,6 +102,10 @@ async fn ask(server: &mut SendRequest<Full<Bytes>>, method: &str, path: &str, me
     for row in items(&mut body, "/rows") {
         // The age of an object comes last, in seconds.
         row["cells"].as_array_mut().unwrap().pop();
+    }
+    let owned = items(&mut body, "/metadata/managedFields").find(|entry| entry["manager"] == "nulls");
+    if let Some(owned) = owned.map(|entry| entry["fieldsV1"].to_string()) {
+        body["owned"] = owned.into();
     }
     if let Some(metadata) = body.pointer_mut("/metadata").and_then(Value::as_object_mut) {
         metadata.remove("continue");

@@ -1,5 +1,5 @@
-//! A ReplicaSet or StatefulSet never has more pods than desired, apart from creates whose outcome its controller could
-//! not know.
+//! A ReplicaSet, ReplicationController or StatefulSet never has more pods than desired, apart from creates whose outcome its
+//! controller could not know.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,7 +17,10 @@ pub(super) fn check(evidence: &Evidence) -> Result<(), String> {
     // By uid of the set: its pods that are not on their way out.
     let mut pods: BTreeMap<String, i64> = BTreeMap::new();
     for event in &evidence.history.events {
-        if ["apps/replicasets/", "apps/statefulsets/"].iter().any(|kind| event.key.starts_with(kind)) {
+        if ["apps/replicasets/", "apps/statefulsets/", "replicationcontrollers/"]
+            .iter()
+            .any(|kind| event.key.starts_with(kind))
+        {
             if let Some(after) = &event.after {
                 asked.entry(after.uid()).or_default().push(event);
             }

@@ -148,6 +148,7 @@ fn every_object_that_the_api_accepts_can_be_read() {
         is_readable::<apps::v1::StatefulSet>(),
         is_readable::<batch::v1::CronJob>(),
         is_readable::<batch::v1::Job>(),
+        is_readable::<k8s_openapi::api::certificates::v1::CertificateSigningRequest>(),
         is_readable::<coordination::v1::Lease>(),
         is_readable::<core::v1::ConfigMap>(),
         is_readable::<core::v1::Endpoints>(),

@@ -209,3 +209,15 @@ fn cron_jobs_have_upstreams_defaults_and_rules() {
         "web | @hourly | <none> | True | 1 | 60m | <unknown> | c | i | <none>",
     )]);
 }
+
+#[test]
+fn a_job_that_was_stored_with_one_service_account_field_can_still_be_updated() {
+    let kind = &job::KIND;
+    let mut old = created(kind, &job_of(""));
+    old.set("spec.template.spec.serviceAccountName", "bot");
+    let mut new = old.clone();
+    kind.default(&mut new);
+    assert_eq!(new.str_at("spec.template.spec.serviceAccount"), "bot");
+    kind.prepare_for_update(&mut new, &old);
+    assert_eq!(new, old);
+}

@@ -1,0 +1,89 @@
+//! Deletes a CertificateSigningRequest an hour after it was issued, denied or failed, and after a day without such an outcome.
+
+use std::time::Duration;
+
+use apimachinery::env::Defect;
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
+
+use crate::runtime::caches::resources::CERTIFICATE_SIGNING_REQUESTS;
+use crate::runtime::plan::{Action, Plan};
+use crate::runtime::{Context, Controller, Item, Watch, itself};
+
+const AFTER_OUTCOME: SignedDuration = SignedDuration::from_hours(1);
+const WITHOUT_OUTCOME: SignedDuration = SignedDuration::from_hours(24);
+
+/// See the module's documentation.
+pub static CONTROLLER: Controller = Controller {
+    name: "csr_cleaner",
+    component: "certificatesigningrequest-cleaner-controller",
+    workers: 1,
+    watches: &[Watch { resource: Some(CERTIFICATE_SIGNING_REQUESTS), keys: itself }],
+    reconcile: |context, item| gather(context, item).unwrap_or_default(),
+};
+
+fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
+    let request: CertificateSigningRequest = context.caches.typed(&CERTIFICATE_SIGNING_REQUESTS, &item.key)?;
+    let is_hasty = context.surroundings.has_defect(Defect::CleanPendingRequests);
+    let end = expiry(&request).filter(|_| request.metadata.deletion_timestamp.is_none())?;
+    let mut plan = Plan::default();
+    match Duration::try_from(end.duration_since(context.now)) {
+        Ok(left) if !left.is_zero() && !is_hasty => plan.wake(left),
+        _ => plan.act(Action::Delete {
+            resource: CERTIFICATE_SIGNING_REQUESTS,
+            key: item.key.clone(),
+            uid: request.metadata.uid?,
+            grace_seconds: None,
+            foreground: false,
+        }),
+    }
+    Some(plan)
+}
+
+fn expiry(request: &CertificateSigningRequest) -> Option<Timestamp> {
+    let created = request.metadata.creation_timestamp.as_ref()?.0;
+    let status = request.status.as_ref();
+    let is_issued = status.and_then(|status| status.certificate.as_ref()).is_some_and(|pem| !pem.0.is_empty());
+    let conditions = status.and_then(|status| status.conditions.as_deref()).unwrap_or_default();
+    let ends = conditions.iter().filter_map(|condition| {
+        let kept = match condition.type_.as_str() {
+            "Denied" | "Failed" => AFTER_OUTCOME,
+            "Approved" if is_issued => AFTER_OUTCOME,
+            "Approved" => WITHOUT_OUTCOME,
+            _ => return None,
+        };
+        condition.last_update_time.as_ref().map_or(created, |time| time.0).checked_add(kept).ok()
+    });
+    ends.min().or_else(|| created.checked_add(WITHOUT_OUTCOME).ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::CONTROLLER;
+    use crate::testing::{caches, plan_for};
+
+    #[test]
+    fn a_request_is_kept_for_an_hour_after_its_outcome_and_for_a_day_without_one() {
+        let deleted = "delete certificatesigningrequests.certificates.k8s.io r\n";
+        let condition = |kind: &str, time: &str| {
+            format!("conditions: [{{type: {kind}, status: 'True', lastUpdateTime: '2025-12-31T{time}:00Z'}}]")
+        };
+        for (created, status, expected) in [
+            ("00:11", String::new(), "wake after 60s\n"),
+            ("00:10", String::new(), deleted),
+            ("20:00", condition("Denied", "23:11"), "wake after 60s\n"),
+            ("20:00", condition("Denied", "23:10"), deleted),
+            ("20:00", condition("Failed", "23:10"), deleted),
+            ("00:00", condition("Approved", "00:11"), "wake after 60s\n"),
+            ("20:00", condition("Approved", "23:10") + ", certificate: UEVN", deleted),
+        ] {
+            let given = format!(
+                "{{apiVersion: certificates.k8s.io/v1, kind: CertificateSigningRequest, status: {{{status}}}, \
+                 metadata: {{name: r, uid: r1, creationTimestamp: '2025-12-31T{created}:00Z'}}, \
+                 spec: {{request: UEVN, signerName: example.com/a}}}}"
+            );
+            let plan = plan_for(&caches(&given), &CONTROLLER, "certificatesigningrequests r");
+            assert_eq!(plan.to_string(), expected, "{created} {status}");
+        }
+    }
+}

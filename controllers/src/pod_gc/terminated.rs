@@ -1,0 +1,121 @@
+//! Deletes terminated pods beyond a threshold: evicted ones first, then the oldest.
+//!
+//! The order of two pods never changes, so a cache that lags deletes too few pods and never too many.
+
+use std::time::Duration;
+
+use apimachinery::env::Defect;
+use client::Key;
+use serde::Deserialize;
+
+use crate::replica_set::{PodView, views};
+use crate::runtime::caches::resources::{NAMESPACES, PODS};
+use crate::runtime::plan::{Act, Action, Pace, Plan};
+use crate::runtime::{Context, Controller, Item, Occurrence, Watch};
+use crate::shared::pod_digest::Phase;
+
+/// As kube-controller-manager's `--terminated-pod-gc-threshold`.
+pub const DEFAULT_THRESHOLD: i32 = 12_500;
+/// Deletions in one pass.
+const BURST: usize = 500;
+/// The pause between two passes grows with their cost, up to Kubernetes' period.
+const PAUSE_MIN: Duration = Duration::from_secs(2);
+const PAUSE_PER_POD: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_secs(20);
+
+/// See the module's documentation.
+pub static CONTROLLER: Controller = Controller {
+    name: "pod_gc_terminated",
+    component: "pod-garbage-collector",
+    workers: 1,
+    // A change of a pod starts no pass, since each would look at all pods.
+    watches: &[Watch { resource: Some(NAMESPACES), keys: start }, Watch { resource: Some(PODS), keys: |_, _| {} }],
+    reconcile: |context, _| collect(context),
+};
+
+/// Every new leader is told of this namespace, which starts the timer.
+fn start(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    if &*occurrence.key.name == "kube-system" {
+        wake(Item::new(PODS, Key::new("", "terminated")));
+    }
+}
+
+fn collect(context: &Context<'_>) -> Plan {
+    let mut plan = Plan::default();
+    let threshold = context.caches.terminated_pod_threshold().unwrap_or(DEFAULT_THRESHOLD);
+    let Ok(threshold @ 1..) = usize::try_from(threshold) else { return plan };
+    let cache = context.caches.of(&PODS);
+    let count = cache.len();
+    let pause = PAUSE_PER_POD.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX));
+    plan.wake(pause.clamp(PAUSE_MIN, PAUSE_MAX));
+    if count <= threshold {
+        return plan;
+    }
+    let entries = cache.list();
+    let counts_all = context.surroundings.has_defect(Defect::CollectLivePods);
+    let mut pods = views(&entries);
+    pods.retain(|pod| (pod.digest.is_finished() || counts_all) && pod.digest.deletion.is_none());
+    let surplus = pods.len().saturating_sub(threshold);
+    if surplus == 0 {
+        return plan;
+    }
+    if surplus > BURST {
+        plan.wake(Duration::ZERO);
+    }
+    pods.sort_by_cached_key(|pod| (!is_evicted(pod), pod.digest.created, Key::of(pod.object)));
+    plan.step(Pace::Together, pods.iter().take(surplus.min(BURST)).map(delete).collect());
+    plan
+}
+
+fn is_evicted(pod: &PodView<'_>) -> bool {
+    #[derive(Deserialize)]
+    struct Pod {
+        status: Status,
+    }
+    #[derive(Deserialize)]
+    struct Status {
+        reason: String,
+    }
+    pod.digest.phase == Phase::Failed
+        && serde_json::from_slice::<Pod>(pod.object.json()).is_ok_and(|pod| pod.status.reason == "Evicted")
+}
+
+fn delete(pod: &PodView<'_>) -> Act {
+    let (key, uid) = (Key::of(pod.object), pod.object.header().uid.to_string());
+    Act::from(Action::Delete { resource: PODS, key, uid, grace_seconds: Some(0), foreground: false })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::CONTROLLER;
+    use crate::testing::{caches, plan_for};
+
+    fn plan(threshold: i32) -> String {
+        let pods = [
+            ("running", 1, "phase: Running"),
+            ("old", 2, "phase: Succeeded"),
+            ("failed", 3, "phase: Failed"),
+            ("new", 4, "phase: Succeeded"),
+            ("evicted", 5, "phase: Failed, reason: Evicted"),
+        ];
+        let pods = pods.map(|(name, day, status)| {
+            let metadata =
+                format!("name: {name}, namespace: a, uid: {name}, creationTimestamp: '2025-01-0{day}T00:00:00Z'");
+            format!("{{apiVersion: v1, kind: Pod, metadata: {{{metadata}}}, status: {{{status}}}}}")
+        });
+        let caches = caches(&pods.join("\n---\n"));
+        caches.set_terminated_pod_threshold(threshold);
+        plan_for(&caches, &CONTROLLER, "pods terminated").to_string()
+    }
+
+    #[test]
+    fn evicted_pods_go_first_and_then_the_oldest() {
+        assert_eq!(plan(2), "delete pods a/evicted grace=0s\ndelete pods a/old grace=0s\nwake after 2s\n");
+    }
+
+    #[test]
+    fn nothing_goes_up_to_the_threshold_or_without_one() {
+        assert_eq!(plan(4), "wake after 2s\n");
+        assert_eq!([plan(0), plan(-1)], ["nothing to do\n"; 2]);
+    }
+}
