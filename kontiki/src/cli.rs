@@ -158,6 +158,10 @@ pub(crate) struct ServerArgs {
     /// A KubeSchedulerConfiguration with the scheduler's profiles; give every master the same
     #[arg(long, value_name = "FILE", env = "KONTIKI_SCHEDULER_CONFIG", value_parser = SchedulerConfig::read)]
     pub(crate) scheduler_config: Option<SchedulerConfig>,
+    /// How many terminated pods are kept before the oldest are deleted; 0 keeps all
+    #[arg(long, value_name = "COUNT", env = "KONTIKI_TERMINATED_POD_GC_THRESHOLD")]
+    #[arg(default_value_t = controllers::pod_gc::terminated::DEFAULT_THRESHOLD, allow_negative_numbers = true)]
+    pub(crate) terminated_pod_gc_threshold: i32,
     /// The maximum size of the in-memory store, including old versions
     #[arg(long, value_name = "BYTES", env = "KONTIKI_QUOTA_BACKEND_BYTES", value_parser = clap::value_parser!(u64).range(16 << 20..))]
     #[arg(default_value_t = ::store::Limits::default().quota_bytes)]
