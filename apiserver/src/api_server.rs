@@ -93,6 +93,7 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
         flow_control: FlowControl::new(&mut registry),
         turns: Turns::default(),
         metrics,
+        node_usage: crate::node_usage::NodeUsage::default(),
         registry: RwLock::new(registry),
         indicators,
         readiness: Readiness::default(),
@@ -206,6 +207,11 @@ impl ApiServer {
         read: fn() -> Vec<(String, u64)>,
     ) {
         self.0.registry.write().register_collector(Box::new(ExternalCounter { name, help, label, read }));
+    }
+
+    /// Lets another part of the process add its metrics to those at `/metrics`.
+    pub fn add_metrics(&self, register: impl FnOnce(&mut prometheus_client::registry::Registry)) {
+        register(&mut self.0.registry.write());
     }
 
     /// True when requests are answered as they should be; false from the beginning of a shutdown on.

@@ -7,6 +7,7 @@ pub(crate) mod catalog;
 pub(crate) mod custom_resources;
 pub(crate) mod openapi;
 pub(crate) mod priority;
+pub(crate) mod resource_metrics;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -112,7 +113,16 @@ impl Documents {
             json!({ "kind": "APIVersions", "versions": ["v1"], "serverAddressByClientCIDRs": [] }),
         );
         let named = in_order(catalog).into_iter().filter(|(group, _)| !group.is_empty());
-        let groups: Vec<Value> = named.map(|(group, versions)| group_value(group, versions)).collect();
+        let mut groups: Vec<Value> = named.map(|(group, versions)| group_value(group, versions)).collect();
+        let mut metrics = group_value(resource_metrics::GROUP, &resource_metrics::VERSIONS);
+        // Last, so that clients take `pods` and `nodes` to mean the core resources.
+        groups.push(metrics.clone());
+        metrics["kind"] = "APIGroup".into();
+        metrics["apiVersion"] = "v1".into();
+        plain.insert(format!("/apis/{}", resource_metrics::GROUP), metrics);
+        for version in resource_metrics::VERSIONS {
+            plain.insert(version_path(resource_metrics::GROUP, version), resource_metrics::resource_list(version));
+        }
         plain.insert("/apis".to_owned(), json!({ "kind": "APIGroupList", "apiVersion": "v1", "groups": groups }));
         for (group, versions) in catalog.groups() {
             if !group.is_empty() {
@@ -252,6 +262,7 @@ fn aggregate(catalog: &Catalog, path: &str, api_version: &str) -> Value {
                 .collect();
             json!({ "metadata": metadata, "versions": versions })
         })
+        .chain((path == "/apis").then(resource_metrics::aggregated))
         .collect();
     json!({
         "kind": "APIGroupDiscoveryList",

@@ -3,6 +3,7 @@
 pub(crate) mod component_statuses;
 pub(crate) mod cost;
 pub(crate) mod health;
+pub(crate) mod resource_metrics;
 pub(crate) mod reviews;
 pub(crate) mod subresources;
 pub(crate) mod verbs;

@@ -19,6 +19,7 @@ mod error;
 mod flow_control;
 mod handlers;
 mod metrics;
+mod node_usage;
 mod pipeline;
 mod quota;
 mod registry;

@@ -22,7 +22,7 @@ use crate::{
     authorization::{Attributes, node::routes_view},
     error::Result,
     flow_control::{Cost, Ticket},
-    handlers::{cost, verbs},
+    handlers::{cost, resource_metrics, verbs},
     registry::resource::Resources,
     request::{
         info::RequestInfo,
@@ -97,6 +97,11 @@ async fn serve<'a>(
         let cost = cost::of_path(&info, authentication::is_health(&info));
         let handler = pin!(async { Ok(verbs::path(server, &info, &parts, &user).await) });
         return execute(ticket, &user, &info, cost, wait, handler).await;
+    }
+    if resource_metrics::is_requested(&info) {
+        drop(body);
+        let handler = pin!(Box::pin(resource_metrics::serve(server, &info, &parts)));
+        return execute(ticket, &user, &info, resource_metrics::COST, wait, handler).await;
     }
     let Some(call) = route(server, info, parts, user)? else { return Ok(verbs::page_not_found()) };
     let result = if call.info.is_long_running() && call.info.verb != "watch" {

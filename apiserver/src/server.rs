@@ -16,6 +16,7 @@ use crate::{
     discovery::custom_resources::CustomResources,
     flow_control::FlowControl,
     metrics::Metrics,
+    node_usage::NodeUsage,
     quota::Turns,
     registry::storage::Storage,
     watch::{hubs::Hubs, quorum::Lifetime},
@@ -31,6 +32,7 @@ pub(crate) struct Server {
     pub(crate) flow_control: FlowControl,
     pub(crate) turns: Turns,
     pub(crate) metrics: Metrics,
+    pub(crate) node_usage: NodeUsage,
     pub(crate) registry: RwLock<Registry>,
     /// What tells how the server is doing as seen from outside.
     pub(crate) indicators: Registry,

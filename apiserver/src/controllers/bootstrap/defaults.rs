@@ -9,6 +9,7 @@ use crate::{
     discovery::{
         catalog::Group,
         priority::{AGGREGATOR, OTHER, PRIORITIES},
+        resource_metrics,
     },
     server::Server,
 };
@@ -23,6 +24,7 @@ pub(super) fn objects(server: &Server) -> Vec<Value> {
     let mut objects = priority_classes();
     objects.push(service_cidr(&server.config.service_cidrs));
     objects.extend(api_services(server.custom.catalog().groups()));
+    objects.extend(resource_metrics::VERSIONS.map(|version| api_service(resource_metrics::GROUP, version)));
     objects.extend(crate::flow_control::defaults::objects());
     objects
 }

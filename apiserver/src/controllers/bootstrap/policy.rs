@@ -218,6 +218,9 @@ const APPROVERS: &[(&str, &str)] = &[
 const ISSUER: &str =
     "/.well-known/openid-configuration /.well-known/openid-configuration/ /openid/v1/jwks /openid/v1/jwks/";
 
+/// Part of `view`, under the name that metrics-server gives it.
+const METRICS_READER: &str = "system:aggregated-metrics-reader";
+
 /// A ClusterRole: its name, its rules, the paths outside resources it may get.
 struct Role(&'static str, &'static [&'static [Rule]], &'static str);
 
@@ -226,6 +229,7 @@ const ROLES: &[Role] = &[
     Role("system:aggregate-to-admin", &[ADMIN], ""),
     Role("system:aggregate-to-edit", &[EDIT], ""),
     Role("system:aggregate-to-view", &[VIEW], ""),
+    Role(METRICS_READER, &[&[("metrics.k8s.io", "nodes pods", READ)]], ""),
     Role("system:basic-user", &[BASIC_USER], ""),
     Role(
         "system:discovery",
@@ -322,7 +326,7 @@ pub(crate) fn cluster_roles() -> Vec<Value> {
             rules.push(json!({ "nonResourceURLs": words(paths), "verbs": [verbs] }));
         }
         let mut metadata = metadata(name);
-        if let Some(to) = name.strip_prefix("system:aggregate-to-") {
+        if let Some(to) = name.strip_prefix("system:aggregate-to-").or((*name == METRICS_READER).then_some("view")) {
             metadata["labels"][format!("{AGGREGATE}{to}")] = "true".into();
         }
         json!({

@@ -1,0 +1,128 @@
+//! Fetches resource usage from node agents, and caches it briefly. Nothing is stored.
+
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
+
+use axum::body::Body;
+use http::{Request, header};
+use hyper_util::rt::TokioIo;
+use jiff::Timestamp;
+use parking_lot::Mutex;
+use serde_json::Value;
+use tokio::time::{Instant, timeout};
+
+use crate::config::dialer::NodeDialer;
+
+const PORT: u16 = 10250;
+const PATH: &str = "/stats/summary?only_cpu_and_memory=true";
+const TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
+const CACHED_FOR: Duration = Duration::from_secs(2);
+/// A silent node is left out for this long, so that it does not delay every request.
+const SILENT_FOR: Duration = Duration::from_secs(10);
+
+/// The usage of a node or of a container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Usage {
+    pub(crate) time: Timestamp,
+    /// Over which CPU usage is averaged.
+    pub(crate) window: Duration,
+    pub(crate) nano_cores: u64,
+    pub(crate) working_set_bytes: u64,
+}
+
+/// What one node reports.
+#[derive(Debug, Default)]
+pub(crate) struct Report {
+    pub(crate) node: Option<Usage>,
+    /// By pod UID, the running containers by name. Only pods with figures for all of them.
+    pub(crate) pods: BTreeMap<String, BTreeMap<String, Usage>>,
+}
+
+/// When a report expires. Locked during a fetch, so that concurrent requests share it.
+type Slot = Arc<tokio::sync::Mutex<Option<(Instant, Arc<Report>)>>>;
+
+/// The latest reports, by node name.
+#[derive(Default)]
+pub(crate) struct NodeUsage(Mutex<BTreeMap<String, Slot>>);
+
+impl NodeUsage {
+    /// An empty report if the node does not respond properly and in time.
+    pub(crate) async fn report(&self, dialer: &dyn NodeDialer, node: &str, address: IpAddr) -> Arc<Report> {
+        let slot = self.0.lock().entry(node.to_owned()).or_default().clone();
+        let mut slot = slot.lock().await;
+        if let Some((expires, report)) = &*slot
+            && *expires > Instant::now()
+        {
+            return report.clone();
+        }
+        let fetched = timeout(TIMEOUT, fetch(dialer, node, address)).await;
+        let (report, lifetime) = match fetched.unwrap_or_else(|_| Err("timed out".to_owned())) {
+            Ok(summary) => (Report::of(&summary), CACHED_FOR),
+            Err(error) => {
+                tracing::debug!(node, error, "cannot get a node's resource usage");
+                (Report::default(), SILENT_FOR)
+            }
+        };
+        let report = Arc::new(report);
+        *slot = Some((Instant::now() + lifetime, report.clone()));
+        report
+    }
+
+    /// Frees the reports that have expired.
+    pub(crate) fn forget_expired(&self) {
+        let now = Instant::now();
+        let is_fresh =
+            |slot: &Slot| slot.try_lock().is_ok_and(|slot| slot.as_ref().is_some_and(|(until, _)| *until > now));
+        self.0.lock().retain(|_, slot| Arc::strong_count(slot) > 1 || is_fresh(slot));
+    }
+}
+
+async fn fetch(dialer: &dyn NodeDialer, node: &str, address: IpAddr) -> Result<Value, String> {
+    let io = dialer.connect(node, address, PORT).await.map_err(text)?;
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake::<_, Body>(TokioIo::new(io)).await.map_err(text)?;
+    let request = Request::get(PATH).header(header::HOST, node).body(Body::empty()).map_err(text)?;
+    let exchange = async move {
+        let response = sender.send_request(request).await.map_err(text)?;
+        if !response.status().is_success() {
+            return Err(text(response.status()));
+        }
+        let body = axum::body::to_bytes(Body::new(response.into_body()), RESPONSE_BYTES_MAX).await.map_err(text)?;
+        serde_json::from_slice::<Value>(&body).map_err(text)
+    };
+    tokio::select! {
+        biased;
+        summary = exchange => summary,
+        Err(error) = connection => Err(text(error)),
+    }
+}
+
+fn text(error: impl std::fmt::Display) -> String {
+    error.to_string()
+}
+
+impl Report {
+    fn of(summary: &Value) -> Self {
+        let of_pod = |pod: &Value| {
+            let of_container = |one: &Value| Some((one["name"].as_str()?.to_owned(), Usage::of(one)?));
+            let containers: BTreeMap<_, _> =
+                pod["containers"].as_array()?.iter().map(of_container).collect::<Option<_>>()?;
+            Some((pod["podRef"]["uid"].as_str()?.to_owned(), containers))
+                .filter(|(_, containers)| !containers.is_empty())
+        };
+        let pods = summary["pods"].as_array().into_iter().flatten().filter_map(of_pod).collect();
+        Self { node: Usage::of(&summary["node"]), pods }
+    }
+}
+
+impl Usage {
+    fn of(figures: &Value) -> Option<Self> {
+        let cpu = &figures["cpu"];
+        Some(Self {
+            time: cpu["time"].as_str()?.parse().ok()?,
+            window: Duration::from_nanos(cpu["windowNanoSeconds"].as_u64()?),
+            nano_cores: cpu["usageNanoCores"].as_u64()?,
+            working_set_bytes: figures["memory"]["workingSetBytes"].as_u64()?,
+        })
+    }
+}
