@@ -32,7 +32,9 @@ mod sys;
 mod volumes;
 
 pub use config::{Config, ServerTls};
-pub use options::{ImageOptions, NetworkOptions, Options, ProtectionOptions, SecurityOptions, ServiceOptions};
+pub use options::{
+    ImageOptions, NetworkOptions, Options, PodRouting, ProtectionOptions, SecurityOptions, ServiceOptions,
+};
 pub use run::{RunError, clean_up, run, run_with};
 pub use server::ServeError;
 pub use service_proxy::{Destinations, observe_services};

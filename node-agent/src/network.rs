@@ -1,22 +1,30 @@
-//! The pod network: a network namespace per pod, a routed veth pair, an address of the node's pod CIDRs, and direct
-//! routes to the pods of the other nodes.
+//! The pod network: a network namespace per pod, a routed veth pair, an address of the node's pod CIDRs, and routes
+//! to the pods of the other nodes: direct on one link, through VXLAN across routers.
 //!
 //! Everything is idempotent and derived from the pod UID, so a restarted agent finds its earlier work.
 //! [`PodNetwork::retain`] removes what belongs to no pod. Masquerading, host ports and source address checks are in
-//! `firewall`. There are no bridges or tunnels, so nodes must share a link.
+//! `firewall`. `reconcile` keeps the host as it should be, and `monitor` reports what pods cannot reach.
 
 pub(crate) mod address_pool;
+mod advice;
 pub mod cidr;
+mod diagnosis;
 mod firewall;
 pub mod gateway;
 pub(crate) mod host_ports;
 pub(crate) mod iptables;
+pub(crate) mod monitor;
 pub(crate) mod netfilter;
 pub(crate) mod netlink;
 pub(crate) mod netns;
 pub(crate) mod node_routes;
-pub(crate) mod routes;
+mod probe;
+mod reconcile;
+mod routes;
+mod sysctl;
+mod turns;
 mod veth;
+mod vxlan;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -27,7 +35,9 @@ use std::sync::Arc;
 use netlink_packet_route::route::RouteProtocol;
 use nix::sys::socket::SockaddrStorage;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
+use crate::options::PodRouting;
 use address_pool::AddressPool;
 pub use address_pool::AllocateError;
 use cidr::Cidr;
@@ -37,7 +47,7 @@ use netlink::Host;
 
 /// Marks the routes of Kontiki in the routing table, so that no other route is ever touched.
 const ROUTE_PROTOCOL: RouteProtocol = RouteProtocol::Other(75);
-/// The MTU when the uplink's cannot be found out.
+/// The MTU assumed for the path between nodes, unless the uplink's is smaller. Jumbo frames seldom cross routers.
 const DEFAULT_MTU: u32 = 1500;
 
 /// What went wrong in the pod network.
@@ -49,8 +59,8 @@ pub enum NetworkError {
     /// A route could not be expressed: mixed address families.
     #[error("cannot build the route: {0}")]
     Route(String),
-    /// A namespace or file operation failed.
-    #[error("cannot prepare the network namespace: {0}")]
+    /// An operation on a namespace, a file or the packet filter failed.
+    #[error("{0}")]
     Io(io::Error),
     /// No address was to be had.
     #[error(transparent)]
@@ -102,25 +112,61 @@ pub struct PodNetwork {
     mtu: u32,
     /// The node's address if this host has it: the source of what the host sends to pods.
     source: Option<IpAddr>,
+    /// The name of the link that has the node's address.
+    uplink: Option<String>,
+    routing: PodRouting,
+    /// The name of the VXLAN device.
+    tunnel: String,
+    turns: turns::Turns,
+    /// The other nodes as the last pass left them; `None` before the first.
+    peers: Mutex<Option<Vec<reconcile::Peer>>>,
+    /// Locked for a whole round of probes.
+    prober: tokio::sync::Mutex<Option<probe::Prober>>,
+    pub(crate) health: watch::Sender<monitor::Health>,
 }
 
 impl PodNetwork {
     /// Opens the record of addresses and the netlink socket, and turns forwarding on in the agent's own namespace.
     pub async fn open(settings: Settings) -> Result<Self, NetworkError> {
+        Self::open_with(settings, PodRouting::Auto, None).await
+    }
+
+    /// As [`Self::open`], with the values of `--pod-routing` and `--pod-mtu`.
+    pub(crate) async fn open_with(
+        settings: Settings,
+        routing: PodRouting,
+        mtu: Option<u32>,
+    ) -> Result<Self, NetworkError> {
         std::fs::create_dir_all(settings.run_dir.join("netns"))?;
         std::fs::create_dir_all(&settings.state_dir)?;
         std::fs::write("/proc/sys/net/ipv4/ip_forward", "1")?;
         let pool = AddressPool::open(&settings.state_dir.join("addresses.json"))?;
         let host = Host::open()?;
-        let uplink_mtu = netlink::mtu_of(&host, settings.node_ip).await?;
+        let (uplink, uplink_mtu) = netlink::link_of(&host, settings.node_ip).await?.unzip();
+        // Pods leave room for VXLAN from the start: a node behind a router may join later.
+        let overhead = if routing == PodRouting::Direct { 0 } else { vxlan::OVERHEAD };
+        let path_mtu = uplink_mtu.map_or(DEFAULT_MTU, |mtu| mtu.min(DEFAULT_MTU));
+        if let Some((mtu, most)) = mtu.zip(uplink_mtu.map(|mtu| mtu.saturating_sub(overhead)))
+            && mtu > most
+        {
+            let why = format!("--pod-mtu={mtu} does not fit the link of {}: use at most {most}", settings.node_ip);
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, why).into());
+        }
         let prefix = veth::link_prefix(&settings.agent);
         Ok(Self {
             firewall: Arc::new(Firewall::open(&settings, &prefix)?),
             prefix,
             pool: Mutex::new(pool),
             host,
-            mtu: uplink_mtu.map_or(DEFAULT_MTU, |mtu| mtu.min(DEFAULT_MTU)),
+            mtu: mtu.unwrap_or(path_mtu.saturating_sub(overhead)),
             source: uplink_mtu.map(|_| settings.node_ip).filter(|address| !address.is_loopback()),
+            uplink,
+            routing,
+            tunnel: vxlan::link_name(&settings.agent),
+            turns: turns::Turns::default(),
+            peers: Mutex::default(),
+            prober: tokio::sync::Mutex::default(),
+            health: watch::Sender::new(monitor::Health::Unknown),
             settings,
         })
     }
@@ -141,6 +187,7 @@ impl PodNetwork {
 
     /// Gives the pod its namespace, addresses and routes. Idempotent; a repeated call answers the same.
     pub async fn attach(&self, uid: &str) -> Result<PodAddress, NetworkError> {
+        let _turn = self.turns.take(uid).await;
         let addresses = self.pool.lock().allocate(uid)?;
         let namespace = self.namespace(uid);
         let path = namespace.clone();
@@ -165,12 +212,6 @@ impl PodNetwork {
         self.with_firewall(move |firewall| firewall.set_host_ports(&uid, address, ports)).await
     }
 
-    /// Masquerades what pods send to other destinations than `direct`, and restores rules that somebody removed.
-    pub(crate) async fn sync_firewall(&self, direct: BTreeSet<Cidr>) -> io::Result<()> {
-        let own = self.pool.lock().cidrs().to_vec();
-        self.with_firewall(move |firewall| firewall.sync(own, direct)).await
-    }
-
     async fn with_firewall(&self, work: impl FnOnce(&Firewall) -> io::Result<()> + Send + 'static) -> io::Result<()> {
         let firewall = self.firewall.clone();
         tokio::task::spawn_blocking(move || work(&firewall)).await.map_err(io::Error::other)?
@@ -178,6 +219,7 @@ impl PodNetwork {
 
     /// Takes everything of the pod away. The caller promises that no process of it lives.
     pub async fn detach(&self, uid: &str) -> Result<(), NetworkError> {
+        let _turn = self.turns.take(uid).await;
         self.set_host_ports(uid, &[]).await?;
         veth::disconnect(&self.host, &veth::link_name(&self.prefix, uid)).await?;
         let path = self.namespace(uid);
@@ -201,7 +243,12 @@ impl PodNetwork {
         for uid in stale.difference(alive) {
             self.detach(uid).await?;
         }
-        let kept: BTreeSet<String> = alive.iter().map(|uid| veth::link_name(&self.prefix, uid)).collect();
+        let kept: BTreeSet<String> = alive
+            .iter()
+            .map(String::as_str)
+            .chain(probe::LINKS)
+            .map(|uid| veth::link_name(&self.prefix, uid))
+            .collect();
         for name in veth::links_with_prefix(&self.host, &self.prefix).await? {
             if !kept.contains(&name) {
                 veth::disconnect(&self.host, &name).await?;
@@ -210,14 +257,13 @@ impl PodNetwork {
         Ok(())
     }
 
-    /// Brings the routes to the other nodes' pods to `peers`; returns those the kernel refused, with its reason.
-    pub(crate) async fn sync_routes(&self, peers: &routes::Peers) -> Result<Vec<(Cidr, String)>, NetworkError> {
-        routes::sync(&self.host, peers).await
-    }
-
     /// Removes all namespaces, links, routes, addresses and firewall rules of this agent.
     pub async fn clean_up(&self) -> Result<(), NetworkError> {
         self.retain(&BTreeSet::new()).await?;
+        for link in probe::LINKS {
+            veth::disconnect(&self.host, &veth::link_name(&self.prefix, link)).await?;
+        }
+        veth::disconnect(&self.host, &self.tunnel).await?;
         routes::remove_all(&self.host).await?;
         Ok(self.with_firewall(Firewall::remove).await?)
     }
@@ -264,7 +310,7 @@ fn is_errno(error: &rtnetlink::Error, errno: nix::errno::Errno) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
 
     /// A host in a namespace of its own, with an uplink, as `kontiki up` makes them.
@@ -306,6 +352,17 @@ mod tests {
         fn drop(&mut self) {
             netns::remove(&self.path).unwrap();
         }
+    }
+
+    pub(crate) fn sh(script: &str) -> String {
+        let script = format!("PATH=$PATH:/usr/sbin; {script}");
+        let output = std::process::Command::new("sh").args(["-ec", &script]).output().unwrap();
+        assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    pub(super) fn inside<T: Send + 'static>(namespace: &Path, work: impl FnOnce() -> T + Send + 'static) -> T {
+        netns::within(namespace, || Ok(work())).unwrap()
     }
 
     pub(super) async fn uplink(address: &str) {
@@ -379,7 +436,7 @@ mod tests {
             for _ in 0..50 {
                 let network = network.clone();
                 lists.spawn(async move {
-                    network.sync_routes(&routes::Peers::new()).await?;
+                    routes::Table::read(&network.host).await?;
                     network.retain(&BTreeSet::new()).await
                 });
                 // The next request comes while the answer to this one is still in the kernel.
@@ -388,23 +445,6 @@ mod tests {
             for listed in lists.join_all().await {
                 listed.unwrap();
             }
-        });
-    }
-
-    #[test]
-    fn routes_follow_the_peers() {
-        let host = TestHost::new();
-        host.run(|settings| async move {
-            uplink("192.168.77.1").await;
-            let network = PodNetwork::open(settings).await.unwrap();
-            let on_link: routes::Peers =
-                [("10.244.2.0/24".parse().unwrap(), "192.168.77.2".parse().unwrap())].into_iter().collect();
-            assert_eq!(network.sync_routes(&on_link).await.unwrap(), vec![]);
-            assert_eq!(network.sync_routes(&on_link).await.unwrap(), vec![]);
-            let off_link: routes::Peers =
-                [("10.244.3.0/24".parse().unwrap(), "172.31.0.2".parse().unwrap())].into_iter().collect();
-            assert_eq!(network.sync_routes(&off_link).await.unwrap().len(), 1, "an unreachable gateway is reported");
-            network.clean_up().await.unwrap();
         });
     }
 }

@@ -20,6 +20,7 @@ pub(crate) use system::{Amounts, amounts};
 
 use crate::api_errors::{ErrorLog, is_unauthorized};
 use crate::config::Config;
+use crate::network::monitor::{self, Health};
 use crate::pod::context::Context;
 use crate::pod::status::seconds;
 use crate::protection::{Pressure, Pressures};
@@ -142,6 +143,7 @@ pub(crate) async fn run(
         () = shutdown.cancelled() => return,
     }
     let mut pressures = context.protection.subscribe();
+    let mut network = context.network.health.subscribe();
     let mut errors = ErrorLog::new("report the node's status");
     loop {
         let ready = readiness.borrow_and_update().clone();
@@ -162,6 +164,7 @@ pub(crate) async fn run(
             Ok(()) = readiness.changed() => {}
             Ok(()) = own.changed() => {}
             Ok(()) = pressures.changed() => {}
+            Ok(()) = network.changed() => {}
             () = shutdown.cancelled() => return,
         }
     }
@@ -253,7 +256,9 @@ fn status(context: &Context, old: &NodeStatus, readiness: &Readiness, now: Times
     keep_extended_resources(old, &mut status);
     status.images = old.images.clone();
     let pressures = context.protection.pressures();
-    status.conditions = Some(conditions(old.conditions.as_deref().unwrap_or_default(), &pressures, readiness, now));
+    let mut conditions = conditions(old.conditions.as_deref().unwrap_or_default(), &pressures, readiness, now);
+    set_network_health(&mut conditions, &context.network.health.borrow(), now);
+    status.conditions = Some(conditions);
     status
 }
 
@@ -296,7 +301,8 @@ fn verdicts(pressures: &Pressures, readiness: &Readiness) -> Vec<Verdict> {
         false => Verdict { kind: "Ready", holds: false, reason: "KubeletNotReady", message: missing.join("; ") },
     };
     let network_reason = if readiness.network.is_err() { "NoRouteCreated" } else { "RouteCreated" };
-    let network_message = readiness.network.clone().err().unwrap_or_else(|| "routes to all nodes are set".to_owned());
+    let network_message =
+        readiness.network.clone().err().unwrap_or_else(|| "the node can give pods a network".to_owned());
     vec![
         Verdict {
             kind: "NetworkUnavailable",
@@ -329,32 +335,42 @@ fn conditions(
     readiness: &Readiness,
     now: Timestamp,
 ) -> Vec<NodeCondition> {
-    let now = seconds(now);
-    let beat_of = |known: &NodeCondition| known.last_heartbeat_time.as_ref().map(|time| time.0);
-    let verdicts = verdicts(pressures, readiness);
-    let mut conditions: Vec<NodeCondition> = verdicts
-        .into_iter()
-        .map(|verdict| {
-            let known = old.iter().find(|known| known.type_ == verdict.kind);
-            let status = if verdict.holds { "True" } else { "False" };
-            let same = known.filter(|known| known.status == status);
-            let since = same.and_then(|known| known.last_transition_time.clone()).unwrap_or(Time(now));
-            let unchanged = same.filter(|known| known.message.as_deref() == Some(verdict.message.as_str()));
-            let beat = unchanged.and_then(beat_of).filter(|beat| now.duration_since(*beat).as_secs() < REPORT);
-            NodeCondition {
-                last_heartbeat_time: Some(Time(beat.unwrap_or(now))),
-                last_transition_time: Some(since),
-                message: Some(verdict.message),
-                reason: Some(verdict.reason.to_owned()),
-                status: status.to_owned(),
-                type_: verdict.kind.to_owned(),
-            }
-        })
-        .collect();
+    let mut conditions: Vec<NodeCondition> =
+        verdicts(pressures, readiness).into_iter().map(|verdict| condition(old, verdict, now)).collect();
     let foreign: Vec<NodeCondition> =
         old.iter().filter(|known| conditions.iter().all(|own| own.type_ != known.type_)).cloned().collect();
     conditions.extend(foreign);
     conditions
+}
+
+/// Puts the condition first, since scripts expect `Ready` last. What the last agent found stands until this one has probed.
+fn set_network_health(conditions: &mut Vec<NodeCondition>, health: &Health, now: Timestamp) {
+    let known = conditions.iter().position(|known| known.type_ == monitor::CONDITION).map(|at| conditions.remove(at));
+    let (holds, reason, message) = match health {
+        Health::Degraded(message) => (true, "ProbesFail", message.clone()),
+        Health::Healthy | Health::Unknown => (false, "NoProbeFails", "no probe of the pod network fails".to_owned()),
+    };
+    let new = condition(known.as_slice(), Verdict { kind: monitor::CONDITION, holds, reason, message }, now);
+    conditions.insert(0, known.filter(|_| *health == Health::Unknown).unwrap_or(new));
+}
+
+fn condition(old: &[NodeCondition], verdict: Verdict, now: Timestamp) -> NodeCondition {
+    let now = seconds(now);
+    let beat_of = |known: &NodeCondition| known.last_heartbeat_time.as_ref().map(|time| time.0);
+    let known = old.iter().find(|known| known.type_ == verdict.kind);
+    let status = if verdict.holds { "True" } else { "False" };
+    let same = known.filter(|known| known.status == status);
+    let since = same.and_then(|known| known.last_transition_time.clone()).unwrap_or(Time(now));
+    let unchanged = same.filter(|known| known.message.as_deref() == Some(verdict.message.as_str()));
+    let beat = unchanged.and_then(beat_of).filter(|beat| now.duration_since(*beat).as_secs() < REPORT);
+    NodeCondition {
+        last_heartbeat_time: Some(Time(beat.unwrap_or(now))),
+        last_transition_time: Some(since),
+        message: Some(verdict.message),
+        reason: Some(verdict.reason.to_owned()),
+        status: status.to_owned(),
+        type_: verdict.kind.to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -416,6 +432,23 @@ mod tests {
         let ready = conditions.iter().find(|condition| condition.type_ == "Ready").unwrap();
         assert_eq!(ready.status, "False");
         assert_eq!(ready.message.as_deref(), Some("runtime: the probe container did not start"));
+    }
+
+    #[test]
+    fn a_degraded_pod_network_leaves_the_node_ready_and_outlasts_a_restart() {
+        let now = Timestamp::UNIX_EPOCH;
+        let mut all = conditions(&[], &Pressures::new(), &ready(), now);
+        for (health, status) in [
+            (Health::Unknown, "False"),
+            (Health::Degraded("cannot reach the pods of b".to_owned()), "True"),
+            (Health::Unknown, "True"),
+            (Health::Healthy, "False"),
+        ] {
+            all = conditions(&all, &Pressures::new(), &ready(), now);
+            set_network_health(&mut all, &health, now);
+            assert_eq!(truth(&all)[..2], [("PodNetworkDegraded", status), ("NetworkUnavailable", "False")]);
+            assert_eq!(truth(&all)[5..], [("Ready", "True")]);
+        }
     }
 
     #[test]

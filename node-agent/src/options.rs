@@ -9,7 +9,7 @@ mod service;
 use clap::{Args, FromArgMatches};
 
 pub use images::ImageOptions;
-pub use network::NetworkOptions;
+pub use network::{NetworkOptions, PodRouting};
 pub use protection::ProtectionOptions;
 pub use security::SecurityOptions;
 pub use service::ServiceOptions;
@@ -27,7 +27,7 @@ pub struct Options {
     /// Images and registries.
     #[command(flatten)]
     pub images: ImageOptions,
-    /// Pod DNS and egress.
+    /// The pod network, DNS and egress.
     #[command(flatten)]
     pub network: NetworkOptions,
     /// Reserved resources, eviction and log rotation.

@@ -108,7 +108,8 @@ async fn open(
         fences: Fences::new(&config, &runtime),
         runtime,
         images: options.images.open(&config).await?,
-        network: PodNetwork::open(network_settings(&config)).await?,
+        network: PodNetwork::open_with(network_settings(&config), options.network.pod_routing, options.network.pod_mtu)
+            .await?,
         volumes: Volumes::new(config.client.clone()),
         services: Services::default(),
         table: PodTable::default(),
@@ -154,11 +155,13 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     let sampler = Sampler::new(context.clone());
     let routes = streaming.clone().router().merge(sampler.clone().router());
     spawn("stats", Box::pin(until(stop.clone(), sampler.run())));
+    let routes = routes.merge(network::monitor::router(context.clone()));
     spawn("server", Box::pin(server.run(api, routes, stop.clone())));
     let readiness = Arc::new(watch::Sender::new(Readiness::starting()));
     spawn("status", Box::pin(report_status(context.clone(), own, readiness.subscribe(), stop.clone())));
     spawn("probe", Box::pin(probe_and_stay(context.clone(), readiness.clone(), stop.clone())));
     spawn("protection", Box::pin(protection::run(context.clone(), stop.clone())));
+    spawn("network monitor", Box::pin(until(stop.clone(), network::monitor::run(context.clone()))));
     spawn("image gc", Box::pin(image_gc::run(context.clone(), stop.clone())));
     let (sender, changes) = mpsc::channel(CHANGES_MAX);
     spawn("watch nodes", Box::pin(until(stop.clone(), follow::<Node>(node_routes::source(&config), sender))));

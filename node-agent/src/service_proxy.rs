@@ -40,9 +40,11 @@ use health_checks::HealthChecks;
 pub use observed::{Destinations, observe_services};
 use ruleset::Ruleset;
 
-/// A table that someone removed is made again after this time.
-const RESYNC: Duration = Duration::from_secs(30);
-/// What failed is tried again after this time at first; each time it waits twice as long, up to [`RESYNC`].
+/// A table that someone removed or emptied is made again after this time.
+const RESYNC: Duration = Duration::from_secs(2);
+/// The longest pause after a failure.
+const RETRY_MAX: Duration = Duration::from_secs(30);
+/// What failed is tried again after this time at first; each time it waits twice as long, up to [`RETRY_MAX`].
 const RETRY: Duration = Duration::from_millis(100);
 /// The label with the name of a slice's Service.
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
@@ -67,7 +69,7 @@ pub(crate) async fn run(
 
 /// What the proxy programs.
 trait Filter {
-    /// Brings it to what is known. With `check`, looks whether it is there at all.
+    /// Brings it to what is known. With `check`, looks whether it is still whole.
     fn sync(&mut self, known: &Known, check: bool) -> impl Future<Output = io::Result<()>> + Send;
 }
 
@@ -118,7 +120,7 @@ async fn follow(
             Err(error) => {
                 tracing::warn!(%error, "services cannot be programmed");
                 let pause = retry;
-                retry = (retry * 2).min(RESYNC);
+                retry = (retry * 2).min(RETRY_MAX);
                 pause
             }
         };
@@ -161,6 +163,8 @@ struct Known {
     /// Services to read again.
     changed: BTreeSet<Key>,
     proxied: BTreeMap<Key, Proxied>,
+    /// Grows whenever `proxied` may have changed.
+    version: u64,
 }
 
 impl Known {
@@ -174,6 +178,7 @@ impl Known {
             by_service: BTreeMap::new(),
             changed: BTreeSet::new(),
             proxied: BTreeMap::new(),
+            version: 0,
         }
     }
 
@@ -237,6 +242,7 @@ impl Known {
     /// Reads what has changed.
     fn refresh(&mut self, services: &Services) {
         for key in std::mem::take(&mut self.changed) {
+            self.version += 1;
             let Some(service) = services.get(&key) else {
                 self.proxied.remove(&key);
                 self.zone.iter().for_each(|zone| zone.remove(&key));
@@ -302,16 +308,27 @@ struct Kernel {
     /// `None`: nobody knows, and all of it is made again.
     present: Option<Ruleset>,
     datagrams: Datagrams,
+    /// The version of what is known, and the generation of nf_tables, at the last check.
+    checked: Option<(u64, u32)>,
 }
 
 impl Kernel {
     fn new(table: String) -> Self {
-        Self { table, socket: None, present: None, datagrams: Datagrams::new() }
+        Self { table, socket: None, present: None, datagrams: Datagrams::new(), checked: None }
     }
 }
 
 impl Filter for Kernel {
     async fn sync(&mut self, known: &Known, check: bool) -> io::Result<()> {
+        // While neither the Services nor the kernel's rules change, a check is this one request.
+        let now = match &mut self.socket {
+            Some(socket) if check => socket.generation().ok().map(|generation| (known.version, generation)),
+            Some(_) | None => None,
+        };
+        if now.is_some() && self.checked.take() == now {
+            self.checked = now;
+            return Ok(());
+        }
         let places = known.places();
         let wanted = Ruleset::of(known.proxied.values(), &places);
         let datagrams = datagrams(&places);
@@ -336,6 +353,7 @@ impl Filter for Kernel {
             Ok(_) => {
                 self.socket = Some(socket);
                 self.datagrams = datagrams;
+                self.checked = now;
             }
             Err(error) => tracing::warn!(%error, "cannot delete the conntrack entries of removed endpoints"),
         }
@@ -351,8 +369,13 @@ fn program(
     wanted: &Ruleset,
     check: bool,
 ) -> io::Result<bool> {
-    let is_there = !check || socket.has_table(table)?;
-    let present = present.filter(|_| is_there);
+    let present = match present {
+        Some(present) if check && !socket.holds(&present.whole(table))? => {
+            tracing::warn!(table, "another program changed the rules of Services; restoring them");
+            None
+        }
+        present => present,
+    };
     let batch = match &present {
         Some(present) => wanted.after(present, table),
         None => Some(wanted.whole(table)),

@@ -16,6 +16,11 @@ pub struct ParseCidrError {
 }
 
 impl Cidr {
+    /// The range with this prefix length that contains `address`.
+    pub(crate) fn around(address: IpAddr, prefix: u8) -> Option<Self> {
+        apimachinery::cidr::Cidr::new(address, prefix).map(|cidr| Self(cidr.network()))
+    }
+
     /// The first address of the range.
     pub fn network(&self) -> IpAddr {
         self.0.address()

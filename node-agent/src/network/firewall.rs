@@ -1,6 +1,6 @@
-//! The packet filter rules of the pod network: masquerading, host ports, and the check of pods' source addresses.
+//! The packet filter rules of the pod network: masquerading, host ports, and the checks of pods' source addresses and of VXLAN.
 //!
-//! They depend on the nodes' pod CIDRs and on host ports alone, so a pod without a host port costs no transaction. Each
+//! They depend on the nodes' addresses and pod CIDRs and on host ports alone, so a pod without a host port costs no transaction. Each
 //! change replaces the table in one transaction. Host ports are recorded on disk: a restarted agent leaves the table as it
 //! is until it knows the nodes, and then builds the same one.
 
@@ -10,21 +10,35 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::cidr::Cidr;
 use super::host_ports::{self, HostPort, Targets};
-use super::iptables::{Exceptions, SERVICE_MARK};
+use super::iptables::{self, Exceptions, FORWARD, INPUT, SERVICE_MARK};
 use super::netfilter::Socket;
 use super::netfilter::nf_tables::Batch;
-use super::{Settings, own_addresses, veth};
+use super::{Settings, own_addresses, sysctl, veth, vxlan};
 use crate::files::write_atomically;
 use rules::Rules;
 
 /// The format of `host-ports.json`.
 const FORMAT: u32 = 1;
+/// The legacy backend of iptables does not tell when it changes, and reading it takes its lock: it is read only so often.
+const LEGACY_CHECK: Duration = Duration::from_secs(5);
+
+/// What the rules depend on, besides host ports.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Ranges {
+    /// This node's pod CIDRs.
+    pub(super) own: Vec<Cidr>,
+    /// Destinations that see a pod's own address.
+    pub(super) direct: BTreeSet<Cidr>,
+    /// The addresses that may send VXLAN packets; none if this node has no VXLAN device.
+    pub(super) nodes: BTreeSet<Ipv4Addr>,
+}
 
 /// One agent's rules. Its methods block, except for [`Firewall::has_host_ports`].
 #[derive(Debug)]
@@ -32,6 +46,8 @@ pub(super) struct Firewall {
     table: String,
     /// The names of the node's ends of pods' links begin with this.
     link_prefix: String,
+    /// The name of the VXLAN device.
+    tunnel: String,
     path: PathBuf,
     /// What the file at `path` holds.
     record: Mutex<Record>,
@@ -54,10 +70,14 @@ struct Published {
 
 #[derive(Debug, Default)]
 struct Kernel {
-    /// This node's pod CIDRs, and the destinations that are not masqueraded; unknown until the API has answered.
-    ranges: Option<(Vec<Cidr>, BTreeSet<Cidr>)>,
+    /// Unknown until the API has answered.
+    ranges: Option<Ranges>,
     /// What the table holds, if that is known.
     present: Option<Rules>,
+    /// The generation of nf_tables at which the table was last checked.
+    checked: Option<u32>,
+    /// The generation and the time at which iptables was last checked, and whether that failed.
+    iptables: Option<(u32, Instant, bool)>,
 }
 
 impl Record {
@@ -85,6 +105,7 @@ impl Firewall {
         Ok(Self {
             table: format!("kontiki-pods-{}", veth::hex(&settings.agent, 4)),
             link_prefix: link_prefix.to_owned(),
+            tunnel: vxlan::link_name(&settings.agent),
             path,
             record: Mutex::new(record),
             kernel: Mutex::default(),
@@ -103,9 +124,7 @@ impl Firewall {
             record.pods.remove(uid);
         } else {
             let address = address.ok_or_else(|| io::Error::other("host ports need a pod with an IPv4 address"))?;
-            // Lets the node's connections to 127.0.0.1 leave by this link. A rule keeps the pod from the reverse.
-            let link = veth::link_name(&self.link_prefix, uid);
-            std::fs::write(format!("/proc/sys/net/ipv4/conf/{link}/route_localnet"), "1")?;
+            self.route_localnet(uid)?;
             record.pods.insert(uid.to_owned(), Published { address, ports });
         }
         self.program(&mut kernel, record.targets())?;
@@ -114,15 +133,31 @@ impl Firewall {
         Ok(())
     }
 
-    /// Masquerades from `own` to all but `direct`, and restores what somebody removed.
-    pub(super) fn sync(&self, own: Vec<Cidr>, direct: BTreeSet<Cidr>) -> io::Result<()> {
+    /// Lets the node's connections to 127.0.0.1 leave by the pod's link. A rule keeps the pod from the reverse.
+    fn route_localnet(&self, uid: &str) -> io::Result<()> {
+        sysctl::ensure(&format!("conf/{}/route_localnet", veth::link_name(&self.link_prefix, uid)), "1")
+    }
+
+    /// Brings the rules to `ranges`, and restores what somebody removed.
+    pub(super) fn sync(&self, ranges: Ranges) -> io::Result<()> {
         let mut kernel = self.kernel.lock();
-        kernel.ranges = Some((own, direct));
-        let targets = self.record.lock().targets();
-        self.program(&mut kernel, targets)?;
+        kernel.ranges = Some(ranges);
+        let record = self.record.lock().clone();
+        self.program(&mut kernel, record.targets())?;
+        record.pods.keys().try_for_each(|uid| self.route_localnet(uid))?;
+        let last = kernel.iptables;
         drop(kernel);
-        if let Err(error) = self.exceptions().add() {
-            tracing::warn!(%error, "cannot add rules to iptables: if its FORWARD policy is DROP, pods are cut off");
+        let generation = Socket::open()?.generation()?;
+        let is_due = last.is_none_or(|(seen, at, failed)| {
+            seen != generation || (at.elapsed() >= LEGACY_CHECK && (failed || iptables::uses_legacy()))
+        });
+        if is_due {
+            let [forward, input] = self.exceptions().map(|exceptions| exceptions.add());
+            let error = forward.and(input).err();
+            if let Some(error) = error.as_ref().filter(|_| last.is_none_or(|(_, _, failed)| !failed)) {
+                tracing::warn!(%error, "cannot add rules to iptables: if its FORWARD policy is DROP, pods are cut off");
+            }
+            self.kernel.lock().iptables = Some((generation, Instant::now(), error.is_some()));
         }
         Ok(())
     }
@@ -136,17 +171,26 @@ impl Firewall {
             batch.discard_table();
             socket.commit(batch)?;
         }
-        self.exceptions().remove()
+        self.exceptions().iter().try_for_each(Exceptions::remove)
     }
 
     fn program(&self, kernel: &mut Kernel, host_ports: Targets) -> io::Result<()> {
-        let Some((own, direct)) = kernel.ranges.clone() else { return Ok(()) };
-        let wanted = Rules { own, direct, host_ports };
+        let Some(ranges) = kernel.ranges.clone() else { return Ok(()) };
+        let wanted = Rules { ranges, host_ports };
         let mut socket = Socket::open()?;
-        let is_there = socket.has_table(&self.table).map_err(explain)?;
-        let before = kernel.present.take().filter(|_| is_there);
+        let generation = socket.generation().map_err(explain)?;
+        let table = |rules: &Rules| rules.ipv4_table(&self.table, &self.link_prefix, &self.tunnel);
+        let mut before = kernel.present.take();
+        if let Some(rules) = before.as_ref().filter(|_| kernel.checked != Some(generation)) {
+            let ipv6_is_whole = !has_ipv6() || socket.holds(&rules::ipv6_table(&self.table, &self.link_prefix))?;
+            if !(ipv6_is_whole && socket.holds(&table(rules))?) {
+                tracing::warn!(table = self.table, "another program changed the pod network's rules; restoring them");
+                before = None;
+            }
+        }
+        kernel.checked = Some(generation);
         if before.as_ref() != Some(&wanted) {
-            socket.commit(wanted.ipv4_table(&self.table, &self.link_prefix)).map_err(explain)?;
+            socket.commit(table(&wanted)).map_err(explain)?;
         }
         if before.is_none() && has_ipv6() {
             socket.commit(rules::ipv6_table(&self.table, &self.link_prefix)).map_err(explain)?;
@@ -163,13 +207,20 @@ impl Firewall {
         Ok(())
     }
 
-    fn exceptions(&self) -> Exceptions {
+    fn exceptions(&self) -> [Exceptions; 2] {
         let prefix = &self.link_prefix;
         let marked = format!("-m mark --mark {SERVICE_MARK:#x}/{SERVICE_MARK:#x}");
-        Exceptions {
+        // Pods reach the node only through a Service: cluster DNS, a local API server, a pod on the host's network.
+        let input = vec![
+            format!("-i {prefix}+ -m conntrack --ctstate DNAT"),
+            format!("-p udp --dport {} {marked}", vxlan::PORT),
+        ];
+        let forward = vec![format!("-i {prefix}+"), format!("-o {prefix}+"), marked];
+        [(FORWARD, forward), (INPUT, input)].map(|(chain, matches)| Exceptions {
+            chain,
             comment: self.table.clone(),
-            matches: vec![format!("-i {prefix}+"), format!("-o {prefix}+"), marked],
-        }
+            matches,
+        })
     }
 }
 

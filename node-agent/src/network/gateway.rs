@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use super::firewall::explain;
-use super::iptables::Exceptions;
+use super::iptables::{Exceptions, FORWARD};
 use super::netfilter::Socket;
 use super::netfilter::nf_tables::{Batch, Hook, Register, Step};
 use forwarding::Forwarding;
@@ -106,6 +106,6 @@ impl Gateway {
     fn exceptions(&self) -> Exceptions {
         let interface = &self.interface;
         let responses = format!("-o {interface} -m conntrack --ctstate RELATED,ESTABLISHED");
-        Exceptions { comment: self.table(), matches: vec![format!("-i {interface}"), responses] }
+        Exceptions { chain: FORWARD, comment: self.table(), matches: vec![format!("-i {interface}"), responses] }
     }
 }

@@ -1,4 +1,4 @@
-//! Exceptions from a FORWARD policy of DROP, which Docker and ufw set.
+//! Exceptions from a policy of DROP, which Docker sets for FORWARD, and ufw for INPUT too.
 //!
 //! A packet that one table drops is lost even if another accepts it, so the exceptions must be in iptables' own chain.
 //! They are appended, so they override its policy but not the administrator's rules. If the host has no filter table,
@@ -17,9 +17,14 @@ const LOCK_SECONDS: &str = "5";
 /// The exit code when that time has passed.
 const BUSY: i32 = 4;
 
-/// Rules of the FORWARD chain that accept packets.
+pub(super) const FORWARD: &str = "FORWARD";
+pub(super) const INPUT: &str = "INPUT";
+
+/// Rules that accept packets.
 #[derive(Debug)]
 pub(super) struct Exceptions {
+    /// [`FORWARD`], or [`INPUT`], which gets the rules only while its policy is DROP.
+    pub(super) chain: &'static str,
     /// Tells these rules from everybody else's.
     pub(super) comment: String,
     /// What each rule matches, as arguments of iptables separated by spaces.
@@ -29,26 +34,32 @@ pub(super) struct Exceptions {
 impl Exceptions {
     /// Appends the rules that are missing.
     pub(super) fn add(&self) -> io::Result<()> {
-        self.for_each(
-            |program, rule| if self.exists(program, rule)? { Ok(()) } else { self.change(program, "-A", rule) },
-        )
-    }
-
-    /// Deletes the rules that are there.
-    pub(super) fn remove(&self) -> io::Result<()> {
-        self.for_each(|program, rule| {
-            while self.exists(program, rule)? {
-                self.change(program, "-D", rule)?;
+        for_each_backend(|program| {
+            let listed = Command::new(program).args(["-w", LOCK_SECONDS, "-S", self.chain]).output()?.stdout;
+            let listed = String::from_utf8_lossy(&listed);
+            let is_needed = self.chain == FORWARD || listed.contains("-P INPUT DROP");
+            if !is_needed || listed.matches(&self.comment).count() == self.matches.len() {
+                return Ok(());
+            }
+            for rule in &self.matches {
+                if !self.exists(program, rule)? {
+                    self.change(program, "-A", rule)?;
+                }
             }
             Ok(())
         })
     }
 
-    fn for_each(&self, work: impl Fn(&Path, &str) -> io::Result<()>) -> io::Result<()> {
-        // A host may use both backends; one that fails does not keep the other from getting its rules.
-        let results: Vec<_> =
-            programs()?.iter().map(|program| self.matches.iter().try_for_each(|rule| work(program, rule))).collect();
-        results.into_iter().collect()
+    /// Deletes the rules that are there.
+    pub(super) fn remove(&self) -> io::Result<()> {
+        for_each_backend(|program| {
+            for rule in &self.matches {
+                while self.exists(program, rule)? {
+                    self.change(program, "-D", rule)?;
+                }
+            }
+            Ok(())
+        })
     }
 
     fn exists(&self, program: &Path, rule: &str) -> io::Result<bool> {
@@ -64,22 +75,32 @@ impl Exceptions {
             return Ok(());
         }
         let complaint = String::from_utf8_lossy(&output.stderr);
-        Err(io::Error::other(format!("{} {operation} FORWARD {rule}: {}", program.display(), complaint.trim())))
+        Err(io::Error::other(format!("{} {operation} {} {rule}: {}", program.display(), self.chain, complaint.trim())))
     }
 
     fn run(&self, program: &Path, operation: &str, rule: &str) -> io::Result<Output> {
         let mut command = Command::new(program);
-        command.args(["-w", LOCK_SECONDS, operation, "FORWARD"]).args(rule.split(' '));
+        command.args(["-w", LOCK_SECONDS, operation, self.chain]).args(rule.split(' '));
         command.args(["-m", "comment", "--comment", &self.comment, "-j", "ACCEPT"]).output()
     }
 }
 
+/// A host may use both backends; one that fails does not keep the other from getting its rules.
+fn for_each_backend(work: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
+    let results: Vec<_> = programs()?.iter().map(|program| work(program)).collect();
+    results.into_iter().collect()
+}
+
+/// Whether the legacy backend has a filter table in this network namespace.
+pub(super) fn uses_legacy() -> bool {
+    let tables = std::fs::read_to_string("/proc/thread-self/net/ip_tables_names").unwrap_or_default();
+    tables.lines().any(|table| table == "filter")
+}
+
 /// The program of each backend that has a filter table in this network namespace.
 fn programs() -> io::Result<Vec<PathBuf>> {
-    let legacy_tables = std::fs::read_to_string("/proc/thread-self/net/ip_tables_names").unwrap_or_default();
-    let legacy = legacy_tables.lines().any(|table| table == "filter");
     let nft = Socket::open()?.has_table("filter")?;
-    let used = [("iptables-legacy", legacy), ("iptables-nft", nft)].into_iter().filter(|(_, is_used)| *is_used);
+    let used = [("iptables-legacy", uses_legacy()), ("iptables-nft", nft)].into_iter().filter(|(_, is_used)| *is_used);
     Ok(used.filter_map(|(name, _)| find(name).or_else(|| find("iptables"))).collect())
 }
 

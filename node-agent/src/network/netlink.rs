@@ -71,16 +71,19 @@ pub(crate) async fn set_up(handle: &Handle, name: &str) -> Result<u32, NetworkEr
     Ok(index)
 }
 
-/// The MTU of the link that carries `address`, if this host has it.
-pub(crate) async fn mtu_of(host: &Host, address: IpAddr) -> Result<Option<u32>, NetworkError> {
+/// The name and the MTU of the link that carries `address`, if this host has it.
+pub(crate) async fn link_of(host: &Host, address: IpAddr) -> Result<Option<(String, u32)>, NetworkError> {
     let addresses = host.list(|handle| handle.address().get().set_address_filter(address).execute()).await?;
     let carries = |attribute: &AddressAttribute| matches!(attribute, AddressAttribute::Local(a) | AddressAttribute::Address(a) if *a == address);
     let Some(found) = addresses.iter().find(|message| message.attributes.iter().any(carries)) else { return Ok(None) };
     let mut links = host.handle().link().get().match_index(found.header.index).execute();
-    Ok(links.try_next().await?.and_then(|link| {
-        link.attributes.into_iter().find_map(|attribute| match attribute {
-            LinkAttribute::Mtu(mtu) => Some(mtu),
-            _ => None,
-        })
-    }))
+    let (mut name, mut mtu) = (None, None);
+    for attribute in links.try_next().await?.into_iter().flat_map(|link| link.attributes) {
+        match attribute {
+            LinkAttribute::IfName(found) => name = Some(found),
+            LinkAttribute::Mtu(found) => mtu = Some(found),
+            _ => {}
+        }
+    }
+    Ok(name.zip(mtu))
 }

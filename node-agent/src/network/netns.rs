@@ -30,6 +30,15 @@ pub(crate) fn create(path: &Path) -> io::Result<()> {
     })
 }
 
+/// Makes a network namespace that lives as long as the returned file is open, and runs `prepare` in it.
+pub(crate) fn unnamed(prepare: fn() -> io::Result<()>) -> io::Result<File> {
+    on_own_thread(move || {
+        nix::sched::unshare(CloneFlags::CLONE_NEWNET)?;
+        prepare()?;
+        File::open("/proc/thread-self/ns/net")
+    })
+}
+
 /// Takes the name of a namespace away; the namespace itself ends with its last process. A missing one is fine.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
     if is_namespace(path) {

@@ -16,12 +16,16 @@ use tokio_util::sync::CancellationToken;
 use crate::changes::Change;
 use crate::config::Config;
 use crate::network::cidr::Cidr;
-use crate::network::routes::Peers;
+use crate::network::reconcile::Topology;
 use crate::node_status::Readiness;
 use crate::pod::context::Context;
 
 /// Routes and firewall rules that someone removed are set again after this time.
-const RESYNC: Duration = Duration::from_secs(30);
+const RESYNC: Duration = Duration::from_secs(2);
+/// Each node makes a pass longer, and adds this to the time between passes.
+const RESYNC_PER_NODE: Duration = Duration::from_millis(2);
+/// One failed pass does not make a working node NotReady; so many in a row do.
+const FAILURES_MAX: u32 = 3;
 /// What failed is tried again after this time at first; each time it waits twice as long, up to [`RESYNC`].
 const RETRY: Duration = Duration::from_millis(100);
 
@@ -55,6 +59,7 @@ pub(crate) async fn run(
     let mut places: BTreeMap<String, Place> = BTreeMap::new();
     let mut listed = false;
     let mut retry = RETRY;
+    let mut failures = 0;
     let mut next = Instant::now() + RESYNC;
     loop {
         let is_news = tokio::select! {
@@ -76,9 +81,13 @@ pub(crate) async fn run(
             Ok(complete) => (Ok(()), complete),
             Err(error) => (Err(error), false),
         };
-        let pause = if complete { RESYNC } else { retry };
-        next = Instant::now() + pause;
+        failures = if network.is_ok() { 0 } else { FAILURES_MAX.min(failures + 1) };
+        let scaled = RESYNC + RESYNC_PER_NODE * u32::try_from(places.len()).unwrap_or(u32::MAX);
+        next = Instant::now() + if complete { scaled } else { retry };
         retry = if complete { RETRY } else { (retry * 2).min(RESYNC) };
+        if (1..FAILURES_MAX).contains(&failures) && readiness.borrow().network.is_ok() {
+            continue;
+        }
         readiness.send_if_modified(|readiness| {
             let is_new = readiness.network != network;
             readiness.network = network;
@@ -103,11 +112,17 @@ fn apply(places: &mut BTreeMap<String, Place>, change: Change<Node>) -> bool {
     let name = |node: &Node| node.metadata.name.clone().unwrap_or_default();
     match change {
         Change::Reset(nodes) => {
-            let new: BTreeMap<String, Place> = nodes.iter().map(|node| (name(node), place(node))).collect();
+            let new: BTreeMap<String, Place> = nodes
+                .iter()
+                .map(|node| (name(node), place(node)))
+                .filter(|(_, place)| *place != Place::default())
+                .collect();
             let changed = *places != new;
             *places = new;
             changed
         }
+        // Simulated nodes have neither a pod CIDR nor an address, and come by the thousand.
+        Change::Applied(node) if place(&node) == Place::default() => places.remove(&name(&node)).is_some(),
         Change::Applied(node) => {
             let new = place(&node);
             places.insert(name(&node), new.clone()) != Some(new)
@@ -131,13 +146,13 @@ fn place(node: &Node) -> Place {
 }
 
 /// The routes of this node: to every other node that has both a range and an address of its own.
-fn peers(places: &BTreeMap<String, Place>, own_name: &str, own_address: IpAddr) -> Peers {
+fn peers(places: &BTreeMap<String, Place>, own_name: &str, own_address: IpAddr) -> BTreeMap<Cidr, (String, IpAddr)> {
     let others = places.iter().filter(|(name, place)| *name != own_name && place.address != Some(own_address));
-    let mut peers = Peers::new();
-    for (_, place) in others {
+    let mut peers = BTreeMap::new();
+    for (name, place) in others {
         for cidr in &place.cidrs {
             let on_same_family = place.address.filter(|address| address.is_ipv4() == cidr.network().is_ipv4());
-            peers.extend(on_same_family.map(|address| (*cidr, address)));
+            peers.extend(on_same_family.map(|address| (*cidr, (name.clone(), address))));
         }
     }
     peers
@@ -150,17 +165,11 @@ async fn sync(context: &Context, places: &BTreeMap<String, Place>) -> Result<boo
     if own.cidrs.is_empty() {
         return Err("the node has no pod CIDR yet".to_owned());
     }
-    context.network.set_pod_cidrs(own.cidrs).await.map_err(|error| error.to_string())?;
     let pods = places.values().flat_map(|place| &place.cidrs);
-    let direct = pods.chain(&context.options.network.non_masquerade_cidrs).copied().collect();
-    context.network.sync_firewall(direct).await.map_err(|error| error.to_string())?;
-    let peers = peers(places, &config.node_name, config.node_ip);
-    let refused = context.network.sync_routes(&peers).await.map_err(|error| error.to_string())?;
-    // One node that cannot be reached does not make this one useless.
-    for (cidr, why) in &refused {
-        tracing::warn!(%cidr, why, "no route to the pods of a node");
-    }
-    Ok(refused.is_empty())
+    let unmasqueraded = pods.chain(&context.options.network.non_masquerade_cidrs).copied().collect();
+    let topology = Topology { own: own.cidrs, peers: peers(places, &config.node_name, config.node_ip), unmasqueraded };
+    // One node that cannot be reached does not make this one useless: the monitor reports it.
+    context.network.reconcile(&topology).await.map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -189,8 +198,10 @@ mod tests {
         ];
         assert!(apply(&mut places, Change::Reset(nodes.clone())));
         assert!(!apply(&mut places, Change::Applied(nodes[1].clone())), "a heartbeat is no news");
+        assert!(!apply(&mut places, Change::Applied(node("simulated", None, None))));
         let found = peers(&places, "me", "10.0.0.1".parse().unwrap());
-        let expected: Peers = [("10.244.1.0/24".parse().unwrap(), "10.0.0.2".parse().unwrap())].into_iter().collect();
+        let expected =
+            BTreeMap::from([("10.244.1.0/24".parse().unwrap(), ("a".to_owned(), "10.0.0.2".parse().unwrap()))]);
         assert_eq!(found, expected);
         assert!(apply(&mut places, Change::Deleted(nodes[1].clone())));
         assert!(peers(&places, "me", "10.0.0.1".parse().unwrap()).is_empty());

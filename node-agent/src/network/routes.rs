@@ -1,134 +1,149 @@
-//! Direct routes to the other nodes' pod CIDRs, derived from the Node objects.
+//! The routing table: routes to the other nodes' pod CIDRs, and what Kontiki's other routes say.
 
-use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage, RouteType};
+use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteScope, RouteType};
 use rtnetlink::RouteMessageBuilder;
 
 use super::cidr::Cidr;
 use super::netlink::Host;
 use super::{NetworkError, ROUTE_PROTOCOL, is_errno, routable};
 
-/// Where the pods of other nodes are: their CIDR and the address of their node.
-pub(crate) type Peers = BTreeMap<Cidr, IpAddr>;
-
-/// What has to change in the routing table. Pure.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct RoutePlan {
-    pub(crate) add: Peers,
-    pub(crate) remove: Peers,
+/// The next hop to another node's pods.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Hop {
+    /// The node itself, at this address.
+    Direct(IpAddr),
+    /// The VXLAN device with this index.
+    Tunnel(u32),
 }
 
-/// Compares the routes that should stand with those that do. A changed gateway is an `add`, which replaces.
-pub(crate) fn plan(desired: &Peers, present: &Peers) -> RoutePlan {
-    RoutePlan {
-        add: desired.iter().filter(|(cidr, via)| present.get(cidr) != Some(via)).map(|(c, v)| (*c, *v)).collect(),
-        remove: present.iter().filter(|(cidr, _)| !desired.contains_key(cidr)).map(|(c, v)| (*c, *v)).collect(),
-    }
+/// The next hop for each pod CIDR.
+pub(super) type Hops = BTreeMap<Cidr, Hop>;
+
+/// One reading of the main routing table.
+#[derive(Debug, Default)]
+pub(super) struct Table {
+    /// Kontiki's routes to other nodes.
+    hops: Hops,
+    /// The local addresses that have a route over a pod's link.
+    pods: BTreeSet<IpAddr>,
+    /// The ranges that Kontiki marked unreachable.
+    unreachable: BTreeSet<Cidr>,
+    /// The networks that this host reaches without a router.
+    links: Vec<Cidr>,
+    /// All routes of Kontiki.
+    own: Vec<(Cidr, RouteMessage)>,
 }
 
-/// Brings the routing table to `desired` and returns the peers whose route the kernel refused, with its reason.
-pub(crate) async fn sync(host: &Host, desired: &Peers) -> Result<Vec<(Cidr, String)>, NetworkError> {
-    let present = present(host).await?;
-    let plan = plan(desired, &present);
-    let mut refused = Vec::new();
-    for (cidr, via) in plan.remove {
-        match host.handle().route().del(peer_route(cidr, via)?).execute().await {
-            Err(error) if !is_errno(&error, nix::errno::Errno::ESRCH) => return Err(error.into()),
-            Ok(()) | Err(_) => {}
+impl Table {
+    pub(super) async fn read(host: &Host) -> Result<Self, NetworkError> {
+        let mut table = Self::default();
+        for family in [RouteMessageBuilder::<Ipv4Addr>::new().build(), RouteMessageBuilder::<Ipv6Addr>::new().build()] {
+            let routes = host.list(|handle| handle.route().get(family).execute()).await?;
+            let main = routes.into_iter().filter(|route| route.header.table == RouteHeader::RT_TABLE_MAIN);
+            main.for_each(|route| table.take(route));
         }
+        Ok(table)
     }
-    for (cidr, via) in plan.add {
-        if let Err(error) = host.handle().route().add(peer_route(cidr, via)?).replace().execute().await {
-            refused.push((cidr, format!("via {via}: {error}")));
+
+    fn take(&mut self, route: RouteMessage) {
+        let (mut destination, mut gateway, mut link) = (None, None, 0);
+        for attribute in &route.attributes {
+            match attribute {
+                RouteAttribute::Destination(found) => destination = address(found),
+                RouteAttribute::Gateway(found) => gateway = address(found),
+                RouteAttribute::Oif(index) => link = *index,
+                _ => {}
+            }
         }
+        // A default route has no destination. One without a gateway leads to a router all the same.
+        let prefix = route.header.destination_prefix_length;
+        let Some(cidr) = destination.and_then(|destination| Cidr::around(destination, prefix)) else { return };
+        if route.header.protocol != ROUTE_PROTOCOL {
+            if route.header.scope == RouteScope::Link && route.header.kind == RouteType::Unicast {
+                self.links.push(cidr);
+            }
+            return;
+        }
+        if let Some(gateway) = gateway {
+            self.hops.insert(cidr, if gateway == cidr.network() { Hop::Tunnel(link) } else { Hop::Direct(gateway) });
+        } else if route.header.kind == RouteType::Unreachable {
+            self.unreachable.insert(cidr);
+        } else {
+            self.pods.insert(cidr.network());
+        }
+        self.own.push((cidr, route));
     }
-    Ok(refused)
+
+    /// Whether `address` can be the gateway of a route.
+    pub(super) fn is_on_link(&self, address: IpAddr) -> bool {
+        address.is_loopback() || self.links.iter().any(|link| link.contains(address))
+    }
+
+    /// Whether each of a local pod's addresses has its route.
+    pub(super) fn leads_to(&self, addresses: &[IpAddr]) -> bool {
+        addresses.iter().all(|address| self.pods.contains(address))
+    }
+
+    /// Whether [`refuse_unused`] is in effect for the range.
+    pub(super) fn refuses(&self, cidr: &Cidr) -> bool {
+        self.unreachable.contains(cidr)
+    }
+
+    /// Brings the routes to other nodes to `wanted`, and returns those that the kernel refused, with its reason.
+    pub(super) async fn sync(&self, host: &Host, wanted: &Hops) -> Result<BTreeMap<Cidr, String>, NetworkError> {
+        for (cidr, route) in &self.own {
+            if self.hops.contains_key(cidr) && !wanted.contains_key(cidr) {
+                delete(host, route.clone()).await?;
+            }
+        }
+        let mut refused = BTreeMap::new();
+        for (cidr, hop) in wanted.iter().filter(|(cidr, hop)| self.hops.get(cidr) != Some(hop)) {
+            let route = match hop {
+                Hop::Direct(node) => routable(to(*cidr)?.gateway(*node))?,
+                Hop::Tunnel(index) => routable(to(*cidr)?.gateway(cidr.network()))?.output_interface(*index).onlink(),
+            };
+            if let Err(error) = host.handle().route().add(route.build()).replace().execute().await {
+                refused.insert(*cidr, format!("the kernel refused the route to {cidr}: {error}"));
+            }
+        }
+        Ok(refused)
+    }
 }
 
 /// Answers "unreachable" for addresses of our own range that no pod has. Without it such packets would leave over the
 /// default route and a client of a dead pod would wait for a timeout instead of failing at once.
-pub(crate) async fn refuse_unused(host: &Host, cidr: Cidr) -> Result<(), NetworkError> {
-    let route = routable(RouteMessageBuilder::<IpAddr>::new().destination_prefix(cidr.network(), cidr.prefix()))?
-        .kind(RouteType::Unreachable)
-        .protocol(ROUTE_PROTOCOL)
-        .build();
+pub(super) async fn refuse_unused(host: &Host, cidr: Cidr) -> Result<(), NetworkError> {
+    let route = to(cidr)?.kind(RouteType::Unreachable).build();
     Ok(host.handle().route().add(route).replace().execute().await?)
 }
 
 /// Removes every route this agent has set, to peers and for its own range.
-pub(crate) async fn remove_all(host: &Host) -> Result<(), NetworkError> {
-    for route in own_routes(host).await? {
-        match host.handle().route().del(route).execute().await {
-            Err(error) if !is_errno(&error, nix::errno::Errno::ESRCH) => return Err(error.into()),
-            Ok(()) | Err(_) => {}
-        }
+pub(super) async fn remove_all(host: &Host) -> Result<(), NetworkError> {
+    for (_, route) in Table::read(host).await?.own {
+        delete(host, route).await?;
     }
     Ok(())
 }
 
-fn peer_route(cidr: Cidr, via: IpAddr) -> Result<RouteMessage, NetworkError> {
-    let route = routable(RouteMessageBuilder::<IpAddr>::new().destination_prefix(cidr.network(), cidr.prefix()))?;
-    Ok(routable(route.gateway(via))?.protocol(ROUTE_PROTOCOL).build())
-}
-
-async fn own_routes(host: &Host) -> Result<Vec<RouteMessage>, NetworkError> {
-    let mut own = Vec::new();
-    let families =
-        [RouteMessageBuilder::<Ipv4Addr>::new().build(), RouteMessageBuilder::<std::net::Ipv6Addr>::new().build()];
-    for family in families {
-        let routes = host.list(|handle| handle.route().get(family).execute()).await?;
-        own.extend(routes.into_iter().filter(|route| route.header.protocol == ROUTE_PROTOCOL));
+async fn delete(host: &Host, route: RouteMessage) -> Result<(), NetworkError> {
+    match host.handle().route().del(route).execute().await {
+        Err(error) if !is_errno(&error, nix::errno::Errno::ESRCH) => Err(error.into()),
+        Ok(()) | Err(_) => Ok(()),
     }
-    Ok(own)
 }
 
-async fn present(host: &Host) -> Result<Peers, NetworkError> {
-    Ok(own_routes(host).await?.iter().filter_map(peer_of).collect())
+fn to(cidr: Cidr) -> Result<RouteMessageBuilder<IpAddr>, NetworkError> {
+    let route = routable(RouteMessageBuilder::<IpAddr>::new().destination_prefix(cidr.network(), cidr.prefix()))?;
+    Ok(route.protocol(ROUTE_PROTOCOL))
 }
 
-/// The peer of a route with a gateway; routes to own pods have none.
-fn peer_of(route: &RouteMessage) -> Option<(Cidr, IpAddr)> {
-    let address = |found: &RouteAddress| match found {
+fn address(found: &RouteAddress) -> Option<IpAddr> {
+    match found {
         RouteAddress::Inet(address) => Some(IpAddr::V4(*address)),
         RouteAddress::Inet6(address) => Some(IpAddr::V6(*address)),
         _ => None,
-    };
-    let mut destination = None;
-    let mut gateway = None;
-    for attribute in &route.attributes {
-        match attribute {
-            RouteAttribute::Destination(found) => destination = address(found),
-            RouteAttribute::Gateway(found) => gateway = address(found),
-            _ => {}
-        }
-    }
-    let cidr = format!("{}/{}", destination?, route.header.destination_prefix_length).parse().ok()?;
-    Some((cidr, gateway?))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn peers(list: &[(&str, &str)]) -> Peers {
-        list.iter().map(|(cidr, via)| (cidr.parse().unwrap(), via.parse().unwrap())).collect()
-    }
-
-    #[test]
-    fn plans_only_differences() {
-        let one = ("10.244.1.0/24", "192.168.0.1");
-        let moved = ("10.244.1.0/24", "192.168.0.9");
-        let two = ("10.244.2.0/24", "192.168.0.2");
-        for (desired, present, add, remove) in [
-            (vec![one], vec![], vec![one], vec![]),
-            (vec![one], vec![one], vec![], vec![]),
-            (vec![moved], vec![one], vec![moved], vec![]),
-            (vec![one], vec![one, two], vec![], vec![two]),
-        ] {
-            let plan = plan(&peers(&desired), &peers(&present));
-            assert_eq!(plan, RoutePlan { add: peers(&add), remove: peers(&remove) });
-        }
     }
 }

@@ -65,7 +65,22 @@ pub(crate) async fn connect(
     Ok(())
 }
 
-/// Removes the pair; a missing one is fine.
+/// As [`connect`], for a pair that another program may have set down.
+pub(super) async fn reconnect(
+    host: &Host,
+    name: &str,
+    namespace: &Path,
+    addresses: &[IpAddr],
+    mtu: u32,
+    node_ip: Option<IpAddr>,
+) -> Result<(), NetworkError> {
+    if let Some(index) = index_of(host.handle(), name).await? {
+        host.handle().link().set(LinkUnspec::new_with_index(index).up().build()).execute().await?;
+    }
+    connect(host, name, namespace, addresses, mtu, node_ip).await
+}
+
+/// Removes a link, and its peer if it has one; a missing one is fine.
 pub(crate) async fn disconnect(host: &Host, name: &str) -> Result<(), NetworkError> {
     let Some(index) = index_of(host.handle(), name).await? else { return Ok(()) };
     match host.handle().link().del(index).execute().await {

@@ -1,12 +1,24 @@
-//! Flags for pod DNS and egress.
+//! Flags for the pod network, DNS and egress.
 
 use std::path::{Path, PathBuf};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 use crate::network::cidr::Cidr;
 
-/// Pod DNS and egress.
+/// How packets get to the pods of other nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[non_exhaustive]
+pub enum PodRouting {
+    /// A direct route to each node on the same link, and VXLAN to the others
+    Auto,
+    /// Direct routes only; all nodes must share a link
+    Direct,
+    /// VXLAN to all nodes, for networks that drop packets with pod addresses
+    Vxlan,
+}
+
+/// The pod network, DNS and egress.
 #[derive(Debug, Clone, Args)]
 #[non_exhaustive]
 pub struct NetworkOptions {
@@ -16,6 +28,12 @@ pub struct NetworkOptions {
     /// Networks that have a route to pods, and should see pod addresses instead of the node's
     #[arg(long, value_name = "CIDR,...", value_delimiter = ',')]
     pub non_masquerade_cidrs: Vec<Cidr>,
+    /// How packets get to the pods of other nodes; use the same value on all nodes
+    #[arg(long, value_name = "MODE", value_enum, default_value_t = PodRouting::Auto)]
+    pub pod_routing: PodRouting,
+    /// The MTU of new pods [default: that of the node's link, at most 1500, less 50 unless --pod-routing is direct]
+    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(576..=65_485))]
+    pub pod_mtu: Option<u32>,
 }
 
 impl NetworkOptions {

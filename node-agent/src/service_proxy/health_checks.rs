@@ -73,12 +73,14 @@ pub(super) struct HealthChecks<F> {
     filter: F,
     address: Option<Ipv4Addr>,
     ports: BTreeMap<u16, Port>,
+    /// Ports that could not be opened, which has been logged.
+    busy: BTreeSet<u16>,
 }
 
 impl<F> HealthChecks<F> {
     /// Answers at the address of the node.
     pub(super) fn new(filter: F, place: &Place) -> Self {
-        Self { filter, address: place.address, ports: BTreeMap::new() }
+        Self { filter, address: place.address, ports: BTreeMap::new(), busy: BTreeSet::new() }
     }
 
     async fn answer(&mut self, known: &Known, is_programmed: bool) {
@@ -89,6 +91,7 @@ impl<F> HealthChecks<F> {
         });
         let wanted: BTreeMap<u16, Answer> = wanted.collect();
         self.ports.retain(|port, _| wanted.contains_key(port));
+        let was_busy = std::mem::take(&mut self.busy);
         for (number, answer) in wanted {
             if let Some(port) = self.ports.get(&number) {
                 port.answer.send_replace(answer);
@@ -99,7 +102,10 @@ impl<F> HealthChecks<F> {
                 // The next look at the filter tries again.
                 Err(error) => {
                     let (namespace, name) = &answer.service;
-                    tracing::warn!(%error, port = number, namespace, service = name, "cannot serve health checks");
+                    if !was_busy.contains(&number) {
+                        tracing::warn!(%error, port = number, namespace, service = name, "cannot serve health checks");
+                    }
+                    self.busy.insert(number);
                     None
                 }
             };

@@ -259,6 +259,17 @@ fn a_table_that_is_gone_and_an_agent_that_starts_again_are_no_loss() {
         proxy.sync(true).await;
         assert_eq!(answerers(Some(&c), "10.96.0.7:80"), names(&["a", "b"]));
 
+        for part in ["table ip kontiki-services-test", "map ip kontiki-services-test endpoints-2"] {
+            // Twice, so that the proxy has seen the kernel unchanged.
+            proxy.sync(true).await;
+            proxy.sync(true).await;
+            crate::network::tests::sh(&format!("nft flush {part}"));
+            proxy.sync(true).await;
+            assert_eq!(answerers(Some(&c), "10.96.0.7:80"), names(&["a", "b"]), "{part}");
+        }
+        let whole = proxy.kernel.present.as_ref().unwrap().whole(&proxy.kernel.table);
+        assert!(Socket::open().unwrap().holds(&whole).unwrap(), "an intact table is not rebuilt");
+
         let mut again = Proxy::start().await;
         again.serve(json!({}), &[&b]).await;
         assert_eq!(answerers(Some(&c), "10.96.0.7:80"), names(&["b"]));

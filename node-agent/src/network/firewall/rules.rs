@@ -1,12 +1,14 @@
 //! The nftables chains and maps of the pod network.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
+use super::Ranges;
 use crate::network::cidr::Cidr;
 use crate::network::host_ports::Targets;
-use crate::network::ipv4;
+use crate::network::iptables::SERVICE_MARK;
 use crate::network::netfilter::nf_tables::{Batch, Hook, Part, Register, Step, Value, Values};
+use crate::network::{ipv4, vxlan};
 
 /// Host ports with a `hostIP`: address, protocol and port to the pod's address and port.
 const ONE_ADDRESS: &str = "host-ports";
@@ -14,6 +16,8 @@ const ONE_ADDRESS: &str = "host-ports";
 const ANY_ADDRESS: &str = "wildcard-host-ports";
 /// Pods with a host port, as source and destination.
 const HAIRPIN: &str = "hairpin";
+/// The addresses of all nodes.
+const NODES: &str = "nodes";
 const TARGET: Values = Values::Parts(&[Part::Address, Part::Port]);
 
 const R0: Register = Register(0);
@@ -27,16 +31,13 @@ const MULTICAST: Step = Step::Within(R0, Ipv4Addr::new(224, 0, 0, 0), 4);
 /// All that the IPv4 table depends on.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Rules {
-    /// This node's pod CIDRs.
-    pub(super) own: Vec<Cidr>,
-    /// Destinations that see a pod's own address.
-    pub(super) direct: BTreeSet<Cidr>,
+    pub(super) ranges: Ranges,
     pub(super) host_ports: Targets,
 }
 
 impl Rules {
     /// The transaction that replaces the table.
-    pub(super) fn ipv4_table(&self, table: &str, link_prefix: &str) -> Batch {
+    pub(super) fn ipv4_table(&self, table: &str, link_prefix: &str, tunnel: &str) -> Batch {
         let mut batch = Batch::new(table);
         batch.renew_table();
         check_sources(&mut batch, link_prefix);
@@ -47,13 +48,54 @@ impl Rules {
         if !self.host_ports.is_empty() {
             self.publish(&mut batch);
         }
-        for range in self.direct.iter().filter_map(within).chain([MULTICAST]) {
+        if !self.ranges.nodes.is_empty() {
+            self.guard_tunnel(&mut batch, link_prefix);
+            self.masquerade_into(&mut batch, tunnel);
+        }
+        for range in self.ranges.direct.iter().filter_map(within).chain([MULTICAST]) {
             batch.add_rule("postrouting", &[Step::Destination(R0), range, Step::Accept]);
         }
-        for range in self.own.iter().filter_map(within) {
+        for range in self.ranges.own.iter().filter_map(within) {
             batch.add_rule("postrouting", &[Step::Source(R0), range, Step::Masquerade]);
         }
         batch
+    }
+
+    /// Accepts VXLAN packets only from nodes. Whoever else could send one could forge packets from any pod.
+    fn guard_tunnel(&self, batch: &mut Batch, link_prefix: &str) {
+        let nodes: Vec<[u8; 4]> = self.ranges.nodes.iter().map(Ipv4Addr::octets).collect();
+        let elements: Vec<_> = nodes.iter().map(|node| (node.as_slice(), &Value::None)).collect();
+        batch.add_set(NODES, &[Part::Address], &Values::None);
+        batch.add_elements(NODES, &elements);
+        let mut rule = |chain: &str, hook: Option<Hook>, steps: &[Step]| {
+            if let Some(hook) = hook {
+                batch.add_base_chain(chain, hook);
+            }
+            batch.add_rule(chain, &[&[Step::Vxlan(vxlan::PORT, vxlan::VNI)], steps].concat());
+        };
+        // No Service or host port can capture what is not tracked.
+        rule("from-pods", None, &[Step::Source(R0), Step::In(NODES, R0), Step::ToThisHost(R0), Step::Untrack]);
+        rule("to-nodes", Some(Hook::RawOutput), &[Step::Destination(R0), Step::In(NODES, R0), Step::Untrack]);
+        // The mark is for the exception from iptables' INPUT policy.
+        rule(
+            "input",
+            Some(Hook::Input),
+            &[Step::Source(R0), Step::In(NODES, R0), Step::Mark(SERVICE_MARK, R0), Step::Accept],
+        );
+        rule("input", None, &[Step::Drop]);
+        // Masquerading would give a forwarded packet this node's address.
+        rule("forward", Some(Hook::Forward), &[Step::FromInterfaces(link_prefix.to_owned()), Step::Drop]);
+        rule("forward", None, &[Step::Translated(R0), Step::Drop]);
+    }
+
+    /// The response to a source outside the pod CIDR would not come back through the tunnel. The node's own connections to a
+    /// Service have such a source: it is chosen before the endpoint is.
+    fn masquerade_into(&self, batch: &mut Batch, tunnel: &str) {
+        let into = Step::ToInterface(tunnel.to_owned());
+        for range in self.ranges.own.iter().filter_map(within) {
+            batch.add_rule("postrouting", &[into.clone(), Step::Source(R0), range, Step::Accept]);
+        }
+        batch.add_rule("postrouting", &[into, Step::Masquerade]);
     }
 
     fn publish(&self, batch: &mut Batch) {

@@ -2,13 +2,13 @@
 
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::*;
-use crate::network::tests::{TestHost, uplink};
+use crate::network::reconcile::Topology;
+use crate::network::tests::{TestHost, inside, sh, uplink};
 use crate::network::{PodAddress, PodNetwork, netns};
 
 const NODE: &str = "192.168.77.1";
@@ -25,20 +25,14 @@ impl Drop for Neighbour {
     }
 }
 
-fn sh(script: &str) -> String {
-    let output = Command::new("sh").args(["-ec", &format!("PATH=$PATH:/usr/sbin; {script}")]).output().unwrap();
-    assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap()
-}
-
-fn inside<T: Send + 'static>(namespace: &Path, work: impl FnOnce() -> T + Send + 'static) -> T {
-    netns::within(namespace, || Ok(work())).unwrap()
+fn topology(direct: &[&str]) -> Topology {
+    let unmasqueraded = [PODS].iter().chain(direct).map(|cidr| cidr.parse().unwrap()).collect();
+    Topology { own: vec![PODS.parse().unwrap()], unmasqueraded, ..Topology::default() }
 }
 
 async fn open(settings: &Settings, direct: &[&str]) -> PodNetwork {
     let network = PodNetwork::open(settings.clone()).await.unwrap();
-    network.set_pod_cidrs(vec![PODS.parse().unwrap()]).await.unwrap();
-    network.sync_firewall([PODS].iter().chain(direct).map(|cidr| cidr.parse().unwrap()).collect()).await.unwrap();
+    network.reconcile(&topology(direct)).await.unwrap();
     network
 }
 
@@ -98,7 +92,7 @@ fn pods_are_masqueraded_except_towards_pods_and_listed_networks() {
         assert_eq!(seen(&a.namespace, &format!("{}:80", b.addresses[0]), &pod), a.addresses[0]);
 
         sh("nft flush ruleset");
-        network.sync_firewall([PODS.parse().unwrap()].into()).await.unwrap();
+        network.reconcile(&topology(&[])).await.unwrap();
         assert_eq!(seen(&a.namespace, &target, &outside).to_string(), NODE, "the rules are restored");
 
         let network = open(&settings, &["192.168.77.0/24"]).await;

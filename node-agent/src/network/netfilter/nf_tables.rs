@@ -2,13 +2,16 @@
 //!
 //! Numbers of message kinds and attributes are those of `linux/netfilter/nf_tables.h`.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use super::message::{Message, flags};
 use super::{SUBSYSTEM, Socket};
 
+mod inspect;
 mod step;
 
+pub(crate) use inspect::Chain;
 use step::verdict;
 pub(crate) use step::{Register, Step};
 
@@ -104,6 +107,10 @@ pub(crate) enum Hook {
     Postrouting,
     /// Every packet that comes in, before connection tracking.
     Raw,
+    /// Every packet that this host sends, before connection tracking.
+    RawOutput,
+    /// Every packet for this host, before the filter table of iptables.
+    Input,
     /// Every packet that is forwarded, before the filter table of iptables.
     Forward,
     /// As [`Self::Prerouting`], for connections that it did not translate.
@@ -120,6 +127,8 @@ impl Hook {
             Self::Output => (3, -100, "nat"),
             Self::Postrouting => (4, 100, "nat"),
             Self::Raw => (0, -300, "filter"),
+            Self::RawOutput => (3, -300, "filter"),
+            Self::Input => (1, -1, "filter"),
             Self::Forward => (2, -1, "filter"),
             Self::LatePrerouting => (0, -99, "nat"),
             Self::LateOutput => (3, -99, "nat"),
@@ -134,13 +143,16 @@ pub(crate) struct Batch {
     table: String,
     messages: Vec<Message>,
     sets: u32,
+    /// How many rules it adds, and how many elements to each set.
+    rules: usize,
+    element_counts: BTreeMap<String, usize>,
 }
 
 impl Batch {
     /// An empty transaction about an IPv4 table.
     pub(crate) fn new(table: &str) -> Self {
         let messages = vec![Message::new(BATCH_BEGIN, 0, 0, NF_TABLES)];
-        Self { family: IPV4, table: table.to_owned(), messages, sets: 0 }
+        Self { family: IPV4, table: table.to_owned(), messages, sets: 0, rules: 0, element_counts: BTreeMap::new() }
     }
 
     /// An empty transaction about an IPv6 table.
@@ -191,6 +203,7 @@ impl Batch {
 
     /// Appends a rule to a chain.
     pub(crate) fn add_rule(&mut self, chain: &str, steps: &[Step]) {
+        self.rules += 1;
         self.add(NEW_RULE, flags::CREATE | flags::APPEND, |message| {
             message.text(2, chain);
             message.nested(4, |message| steps.iter().for_each(|step| step.write(message)));
@@ -230,6 +243,7 @@ impl Batch {
 
     /// Adds elements to a set.
     pub(crate) fn add_elements(&mut self, set: &str, elements: &[(&[u8], &Value)]) {
+        *self.element_counts.entry(set.to_owned()).or_default() += elements.len();
         for some in elements.chunks(ELEMENTS_MAX) {
             self.elements(NEW_ELEMENTS, flags::CREATE, set, some.iter().copied());
         }

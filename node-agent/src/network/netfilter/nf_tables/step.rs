@@ -12,9 +12,12 @@ const GOTO: i32 = -4;
 /// `NF_DROP` and `NF_ACCEPT`.
 const DROP: u32 = 0;
 const ACCEPT: u32 = 1;
-/// `NFT_META_MARK` and `NFT_META_IIFNAME`.
+/// `NFT_META_MARK`, `NFT_META_IIFNAME` and `NFT_META_OIFNAME`.
 const MARK: u32 = 3;
 const INPUT_NAME: u32 = 6;
+const OUTPUT_NAME: u32 = 7;
+/// `IPPROTO_UDP`.
+const UDP: u8 = 17;
 /// `NFT_CMP_EQ` and `NFT_CMP_NEQ`.
 const EQUAL: u32 = 0;
 const UNEQUAL: u32 = 1;
@@ -83,6 +86,10 @@ pub(crate) enum Step {
     FromInterfaces(String),
     /// Holds when the packet came in by the interface of this name; uses the first four registers.
     FromInterface(String),
+    /// Holds when the packet leaves by the interface of this name; uses the first four registers.
+    ToInterface(String),
+    /// Holds for a VXLAN packet to this port with this network identifier; uses the first register.
+    Vxlan(u16, u32),
     /// Holds when no route leads to the packet's source by the interface that it came in by; uses the register.
     Spoofed(Register),
     /// Holds when the destination is an address of this host; uses the register.
@@ -91,6 +98,8 @@ pub(crate) enum Step {
     Established(Register),
     /// Sets these bits in the packet's mark; uses the register.
     Mark(u32, Register),
+    /// Exempts the packet from connection tracking, and so from NAT.
+    Untrack,
     /// Ends this chain; chains of other tables still see the packet.
     Accept,
     /// Discards the packet.
@@ -139,6 +148,11 @@ impl Step {
             }
             Self::FromInterfaces(prefix) => input_name(message, prefix.as_bytes()),
             Self::FromInterface(name) => input_name(message, format!("{name:\0<16}").as_bytes()),
+            Self::ToInterface(name) => {
+                meta(message, OUTPUT_NAME, Register(0));
+                compare(message, Register(0), EQUAL, format!("{name:\0<16}").as_bytes());
+            }
+            Self::Vxlan(port, identifier) => vxlan(message, *port, *identifier),
             // The output interface (1) for the source address (1) and the input interface (8); 0 without a route.
             Self::Spoofed(by) => route(message, 1, 1 | 8, *by, 0),
             // The type (3) of the destination address (2) is `RTN_LOCAL`.
@@ -150,6 +164,7 @@ impl Step {
                 bitwise(message, *by, (!bits).to_ne_bytes(), bits.to_ne_bytes());
                 set_mark(message, *by);
             }
+            Self::Untrack => expression(message, "notrack", |_| {}),
             Self::Accept => decide(message, ACCEPT),
             Self::Drop => decide(message, DROP),
         }
@@ -221,6 +236,17 @@ fn compare(message: &mut Message, register: Register, operation: u32, value: &[u
 fn input_name(message: &mut Message, start: &[u8]) {
     meta(message, INPUT_NAME, Register(0));
     compare(message, Register(0), EQUAL, start);
+}
+
+/// The identifier is the 24 bits that follow the UDP header and VXLAN's flags.
+fn vxlan(message: &mut Message, port: u16, identifier: u32) {
+    let by = Register(0);
+    meta(message, 16, by);
+    compare(message, by, EQUAL, &[UDP]);
+    payload(message, 2, 2, 2, by);
+    compare(message, by, EQUAL, &port.to_be_bytes());
+    payload(message, 2, 12, 3, by);
+    compare(message, by, EQUAL, &identifier.to_be_bytes()[1..]);
 }
 
 /// Holds when a lookup in the routing table has the expected result.

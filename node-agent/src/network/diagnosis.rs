@@ -1,0 +1,134 @@
+//! One round of probes, with the likely fix for each failure. This is also the response to `GET /network`.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+
+use hickory_proto::op::ResponseCode;
+use serde::Serialize;
+
+use super::advice::{Firewalls, Traffic};
+use super::cidr::Cidr;
+use super::probe::{self, Outcome, Prober};
+use super::reconcile::{Path, Peer};
+use super::{NetworkError, PodNetwork, vxlan};
+
+/// What the pods of this node reach.
+#[derive(Debug, Serialize)]
+pub(super) struct Diagnosis {
+    pub(super) mtu: u32,
+    /// Other pods of this node.
+    pub(super) local: Check,
+    /// The cluster DNS Service, if there is one.
+    pub(super) dns: Option<Check>,
+    pub(super) peers: Vec<PeerCheck>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Check {
+    ok: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) problem: Option<String>,
+}
+
+/// The pods of another node.
+#[derive(Debug, Serialize)]
+pub(super) struct PeerCheck {
+    pub(super) node: String,
+    pub(super) address: IpAddr,
+    pub(super) path: Path,
+    #[serde(flatten)]
+    pub(super) check: Check,
+}
+
+impl From<Option<String>> for Check {
+    fn from(problem: Option<String>) -> Self {
+        Self { ok: problem.is_none(), problem }
+    }
+}
+
+impl PodNetwork {
+    /// The other nodes that can be probed, once the routes have been set.
+    pub(super) fn probed_peers(&self) -> Option<Vec<Peer>> {
+        let peers = self.peers.lock();
+        Some(peers.as_ref()?.iter().filter(|peer| probe::target(&peer.cidr).is_some()).cloned().collect())
+    }
+
+    /// Probes this node's pods, `peers`, and the DNS server with a name to ask for. `None` without an IPv4 pod CIDR.
+    pub(super) async fn diagnose(
+        &self,
+        peers: &[Peer],
+        dns: Option<(Ipv4Addr, String)>,
+    ) -> Result<Option<Diagnosis>, NetworkError> {
+        let own = self.pool.lock().cidrs().iter().copied().find(|cidr| probe::target(cidr).is_some());
+        let Some(own) = own else { return Ok(None) };
+        let mut slot = self.prober.lock().await;
+        let prober = Prober::prepare(&mut slot, self, own).await?;
+        let routed = peers.iter().filter(|peer| peer.refused.is_none());
+        let mut nodes: BTreeMap<Cidr, IpAddr> = routed.map(|peer| (peer.cidr, peer.address)).collect();
+        // This node has its namespaces, so its own "host unreachable" is no success.
+        nodes.insert(own, Ipv4Addr::UNSPECIFIED.into());
+        let resolve = async {
+            match &dns {
+                Some((server, name)) => prober.resolve(*server, name).await.map(|code| Some((*server, code))),
+                None => Ok(None),
+            }
+        };
+        let (outcomes, resolved) = tokio::try_join!(prober.reach(&nodes, self.mtu), resolve)?;
+        drop(slot);
+
+        let is_reached = |cidr: &Cidr| outcomes.get(cidr) == Some(&Outcome::Reached);
+        let is_well = nodes.keys().all(is_reached) && resolved.is_none_or(|(_, code)| code.is_some());
+        let firewalls = if is_well { None } else { Some(self.firewalls(own).await?) };
+        let commands = |traffic| firewalls.as_ref().and_then(|firewalls| firewalls.commands(traffic));
+        let fix = |traffic| match commands(traffic) {
+            Some(commands) => format!("let the firewall accept them with `{commands}`"),
+            None => "no firewall was found, so look at `ip rule` and at the agent's log".to_owned(),
+        };
+        let local = (!is_reached(&own))
+            .then(|| format!("packets between the pods of this node are lost: {}", fix(Traffic::Pods)));
+        let dns = resolved.map(|(server, code)| match code {
+            Some(ResponseCode::NoError) => None,
+            Some(code) => Some(format!("cluster DNS at {server} responds \"{code}\": check the agent's connection to the API and its --cluster-domain")),
+            None => Some(format!("queries from pods to cluster DNS at {server} are lost: {}", fix(Traffic::Services))),
+        });
+        let check = |peer: &Peer| {
+            let problem = match outcomes.get(&peer.cidr) {
+                Some(Outcome::Reached) => None,
+                Some(Outcome::SmallOnly) => Some(format!(
+                    "small packets arrive, but those of {} bytes are lost: start the agents with a lower --pod-mtu",
+                    self.mtu
+                )),
+                Some(Outcome::Lost) if local.is_some() => {
+                    Some("this node does not forward its pods' packets".to_owned())
+                }
+                Some(Outcome::Lost) => Some(lost(peer.path, commands)),
+                None => peer.refused.clone(),
+            };
+            PeerCheck { node: peer.node.clone(), address: peer.address, path: peer.path, check: problem.into() }
+        };
+        let peers = peers.iter().map(check).collect();
+        Ok(Some(Diagnosis { mtu: self.mtu, local: local.into(), dns: dns.map(Check::from), peers }))
+    }
+
+    async fn firewalls(&self, own: Cidr) -> io::Result<Firewalls> {
+        let others: Vec<Cidr> = self.probed_peers().into_iter().flatten().map(|peer| peer.cidr).collect();
+        let prefix = self.prefix.clone();
+        tokio::task::spawn_blocking(move || Firewalls::find(prefix, own, &others)).await.map_err(io::Error::other)
+    }
+}
+
+/// What to do about a peer that does not respond.
+fn lost(path: Path, commands: impl Fn(Traffic) -> Option<String>) -> String {
+    let (advice, traffic) = match path {
+        Path::Vxlan => {
+            (format!("allow UDP port {} between the nodes in both directions", vxlan::PORT), Traffic::Tunnel)
+        }
+        Path::Direct => {
+            let advice = "the network may drop packets with pod addresses, as clouds do: start the agents with --pod-routing=vxlan";
+            (advice.to_owned(), Traffic::Pods)
+        }
+    };
+    let here = commands(traffic).map(|commands| format!("; this node's firewall may need `{commands}`"));
+    format!("no response; if that node is up and reports no fault of its own, {advice}{}", here.unwrap_or_default())
+}

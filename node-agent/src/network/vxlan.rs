@@ -1,0 +1,181 @@
+//! The VXLAN device that carries pod traffic to nodes behind a router.
+//!
+//! Nothing is learned or flooded. A node's end of the tunnel has the first address of its pod CIDR and a MAC address derived from
+//! that, so the Node objects are enough to fill the neighbour table and the forwarding database.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+
+use futures_util::TryStreamExt;
+use netlink_packet_route::AddressFamily;
+use netlink_packet_route::link::{InfoData, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
+use netlink_packet_route::neighbour::{
+    NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
+};
+use nix::errno::Errno;
+use rtnetlink::{LinkUnspec, LinkVxlan};
+
+use super::netlink::Host;
+use super::{NetworkError, is_errno, sysctl, veth};
+
+/// The UDP port: Linux's default, which flannel and k3s use too.
+pub(crate) const PORT: u16 = 8472;
+/// The VXLAN network identifier. It tells this traffic from that of other overlays on the same port.
+pub(crate) const VNI: u32 = 0x4b54;
+/// The outer IPv4, UDP and VXLAN headers and the inner Ethernet header.
+pub(super) const OVERHEAD: u32 = 50;
+
+/// The other ends: each one's tunnel address, and the address of its node.
+pub(super) type Ends = BTreeMap<Ipv4Addr, Ipv4Addr>;
+
+/// The name of an agent's device. It does not begin like the names of the pods' links.
+pub(super) fn link_name(agent: &str) -> String {
+    format!("kontiki-{}", veth::hex(agent, 2))
+}
+
+/// This node's end of the tunnel.
+#[derive(Debug)]
+pub(super) struct Device<'a> {
+    pub(super) name: &'a str,
+    /// The first address of the node's pod CIDR: the source of what the node itself sends through the tunnel.
+    pub(super) address: Ipv4Addr,
+    /// The source of the outer packets, if the host has the node's address.
+    pub(super) local: Option<Ipv4Addr>,
+    pub(super) mtu: u32,
+}
+
+impl Device<'_> {
+    /// Creates or repairs the device and its entries for `ends`, and returns its index.
+    pub(super) async fn sync(&self, host: &Host, ends: &Ends) -> Result<u32, NetworkError> {
+        let link = match self.find(host).await? {
+            Some(link) if self.matches(&link) => link,
+            Some(_) | None => self.create(host).await?,
+        };
+        let index = link.header.index;
+        if !link.header.flags.contains(LinkFlags::Up) || !link.attributes.contains(&LinkAttribute::Mtu(self.mtu)) {
+            host.handle().link().set(LinkUnspec::new_with_index(index).mtu(self.mtu).up().build()).execute().await?;
+        }
+        let address = IpAddr::V4(self.address);
+        if host
+            .list(|handle| handle.address().get().set_link_index_filter(index).set_address_filter(address).execute())
+            .await?
+            .is_empty()
+        {
+            host.handle().address().add(index, address, 32).replace().execute().await?;
+        }
+        // A peer may tunnel to this node while this node has a direct route to it.
+        sysctl::ensure(&format!("conf/{}/rp_filter", self.name), "2")?;
+        sysctl::ensure(&format!("conf/{}/forwarding", self.name), "1")?;
+        for family in [AddressFamily::Bridge, AddressFamily::Inet] {
+            sync_entries(host, index, family, ends).await?;
+        }
+        Ok(index)
+    }
+
+    async fn find(&self, host: &Host) -> Result<Option<LinkMessage>, NetworkError> {
+        match host.handle().link().get().match_name(self.name).execute().try_next().await {
+            Err(error) if is_errno(&error, Errno::ENODEV) => Ok(None),
+            found => Ok(found?),
+        }
+    }
+
+    /// Whether the device was made for this pod CIDR and this node address.
+    fn matches(&self, link: &LinkMessage) -> bool {
+        let infos = link.attributes.iter().flat_map(|attribute| match attribute {
+            LinkAttribute::LinkInfo(infos) => infos.as_slice(),
+            _ => &[],
+        });
+        let mut settings = infos.flat_map(|info| match info {
+            LinkInfo::Data(InfoData::Vxlan(settings)) => settings.as_slice(),
+            _ => &[],
+        });
+        let local = settings.find_map(|setting| match setting {
+            InfoVxlan::Local(local) => Some(*local),
+            _ => None,
+        });
+        local == self.local && link.attributes.contains(&LinkAttribute::Address(mac(self.address)))
+    }
+
+    async fn create(&self, host: &Host) -> Result<LinkMessage, NetworkError> {
+        veth::disconnect(host, self.name).await?;
+        // Without an outer checksum there is none for NAT or a driver's offload to get wrong. The inner packet has its own.
+        let mut link = LinkVxlan::new(self.name, VNI).port(PORT).learning(false).udp_csum(false);
+        if let Some(local) = self.local {
+            link = link.local(local);
+        }
+        host.handle().link().add(link.address(mac(self.address)).mtu(self.mtu).build()).execute().await?;
+        let vanished = || io::Error::new(io::ErrorKind::NotFound, format!("link {} vanished", self.name));
+        Ok(self.find(host).await?.ok_or_else(vanished)?)
+    }
+}
+
+/// What to do about an error of [`Device::sync`].
+pub(super) fn explain(error: &NetworkError) -> String {
+    let is = |errno| matches!(error, NetworkError::Netlink(error) if is_errno(error, errno));
+    if is(Errno::EOPNOTSUPP) {
+        "the kernel has no VXLAN support: run `modprobe vxlan`, or install the kernel's extra modules".to_owned()
+    } else if is(Errno::EADDRINUSE) || is(Errno::EEXIST) {
+        format!(
+            "UDP port {PORT} is in use: stop the program, or delete the link in `ip -d link show type vxlan`, that has it"
+        )
+    } else {
+        format!("cannot set up the VXLAN device: {error}")
+    }
+}
+
+/// A locally administered MAC address that contains the tunnel address.
+fn mac(address: Ipv4Addr) -> Vec<u8> {
+    [[0x02, 0x4b].as_slice(), &address.octets()].concat()
+}
+
+/// Brings the device's forwarding database (`Bridge`: MAC address to node) or its neighbour table (`Inet`: tunnel address to MAC
+/// address) to `ends`.
+async fn sync_entries(host: &Host, index: u32, family: AddressFamily, ends: &Ends) -> Result<(), NetworkError> {
+    let is_fdb = family == AddressFamily::Bridge;
+    let mut missing: BTreeMap<Vec<u8>, Ipv4Addr> =
+        ends.iter().map(|(end, node)| (mac(*end), if is_fdb { *node } else { *end })).collect();
+    let entries = host.list(|handle| handle.neighbours().get().set_address_family(family).execute()).await?;
+    let is_ours = |entry: &NeighbourMessage| entry.header.ifindex == index;
+    for entry in entries.into_iter().filter(is_ours) {
+        let Some((mac, address)) = read(&entry) else { continue };
+        // The kernel adds NOARP to the state of some entries of the forwarding database.
+        let is_permanent = u16::from(entry.header.state) & u16::from(NeighbourState::Permanent) != 0;
+        if !is_permanent {
+            continue;
+        }
+        if missing.get(&mac) == Some(&address) {
+            missing.remove(&mac);
+            continue;
+        }
+        match host.handle().neighbours().del(entry).execute().await {
+            Err(error) if !is_errno(&error, Errno::ENOENT) => return Err(error.into()),
+            Ok(()) | Err(_) => {}
+        }
+    }
+    for (mac, address) in missing {
+        let neighbours = host.handle().neighbours();
+        let request = match is_fdb {
+            true => neighbours.add_bridge(index, &mac).destination(address.into()).flags(NeighbourFlags::Own),
+            false => neighbours.add(index, address.into()).link_layer_address(&mac),
+        };
+        request.replace().execute().await?;
+    }
+    Ok(())
+}
+
+/// The MAC address and the IPv4 address of an entry.
+fn read(entry: &NeighbourMessage) -> Option<(Vec<u8>, Ipv4Addr)> {
+    let (mut mac, mut address) = (None, None);
+    for attribute in &entry.attributes {
+        match attribute {
+            NeighbourAttribute::LinkLayerAddress(found) => mac = Some(found.clone()),
+            NeighbourAttribute::Destination(NeighbourAddress::Inet(found)) => address = Some(*found),
+            NeighbourAttribute::Destination(NeighbourAddress::Other(bytes)) => {
+                address = <[u8; 4]>::try_from(bytes.as_slice()).ok().map(Ipv4Addr::from);
+            }
+            _ => {}
+        }
+    }
+    mac.zip(address)
+}
