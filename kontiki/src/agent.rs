@@ -1,19 +1,27 @@
 //! `kontiki agent`: joins once with a token, and then starts from its directory alone.
 
-use std::time::Duration;
+use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result};
+use client::{Balancer, Masters, tls::ServerCertificate};
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
-use crate::{cli::AgentArgs, clock_offset, machine, pki::identity::Node, shutdown};
+use crate::{
+    cli::AgentArgs,
+    clock_offset, machine,
+    pki::{Authority, Leaf, identity::Node},
+    shutdown,
+};
 
 mod certificates;
 mod joining;
 
-use certificates::{Certificates, Link};
+use certificates::{Certificates, Link, Standing};
+pub(crate) use joining::own_node;
 
 /// Where masters reach a node's logs.
-const KUBELET_PORT: u16 = 10250;
+pub(crate) const KUBELET_PORT: u16 = 10250;
 /// The limit of open files that containers inherit, as under k3s. Some programs allocate by it, so it is not the hard limit.
 const OPEN_FILES: u64 = 1 << 20;
 /// A node says this often that it lives, and is taken for dead after the duration.
@@ -26,7 +34,7 @@ pub(crate) async fn run(args: AgentArgs) -> Result<()> {
     let _moved = clock_offset::follow(args.clock_ahead.clone());
     let stop = shutdown::on_signal();
     // Whoever waits to be admitted can be told to end, too.
-    let Some(node) = stop.run_until_cancelled(joining::own_node(&args)).await else { return Ok(()) };
+    let Some(node) = stop.run_until_cancelled(own_node(&args)).await else { return Ok(()) };
     let mut node = node?;
     if !args.masters.is_empty() {
         node.masters = args.masters.iter().map(ToString::to_string).collect();
@@ -47,6 +55,26 @@ pub(crate) async fn run(args: AgentArgs) -> Result<()> {
     renewal.spawn(certificates.keep(link, serving, verifier));
     let stop = crate::systemd::supervise_agent(&mut options.service, stop);
     node_agent::run_with(config, options, stop).await.context("the agent stopped")
+}
+
+/// Whether the masters that the node knows accept its certificate.
+pub(crate) async fn is_accepted(dir: &Path, node: &Node) -> bool {
+    let standing = async { Certificates::load(dir)?.standing(node.master_addresses()?).await };
+    matches!(standing.await, Ok(Standing::Accepted))
+}
+
+/// Removes the pods of a stopped agent, with their mounts, cgroups, links and rules.
+pub(crate) async fn clean_up(args: &AgentArgs, node: &Node) -> Result<()> {
+    // Nothing is served and no master is asked, so the node's own certificates may be damaged.
+    let authority = Authority::generate("unused")?;
+    let pair = authority.issue(&Leaf { common_name: node.name.clone(), server: true, ..Leaf::default() })?;
+    let certificate = Arc::new(ServerCertificate::new(pair.cert.as_bytes(), pair.key.as_bytes())?);
+    let (client_ca, stopped) = (authority.cert().as_bytes().to_vec(), CancellationToken::new());
+    stopped.cancel();
+    let masters = Masters::start(node.master_addresses()?, client::tls::client_config(&client_ca, None)?, stopped);
+    let client = client::kube_client::over_balancer(Balancer::new(masters), "kontiki-agent");
+    let config = config(args, node, client, node_agent::ServerTls { certificate, client_ca });
+    node_agent::clean_up(&config).await.context("cannot remove this node's pods and network")
 }
 
 fn config(args: &AgentArgs, node: &Node, client: kube::Client, tls: node_agent::ServerTls) -> node_agent::Config {

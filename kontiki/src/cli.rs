@@ -22,6 +22,7 @@ use crate::{
 mod chaos;
 pub(crate) mod config;
 mod credentials;
+mod install;
 mod manual;
 mod store;
 mod values;
@@ -37,6 +38,7 @@ pub(crate) use chaos::{ChaosArgs, ChaosCommand, RunArgs, VictimArgs};
 pub(crate) use credentials::{
     KubeconfigArgs, RetireArgs, RevokeArgs, RevokeCommand, RotateArgs, RotateCommand, TokenArgs, TokenCommand,
 };
+pub(crate) use install::{InstallArgs, UninstallArgs};
 pub(crate) use store::{BackupArgs, RecoverArgs, RestoreArgs, SaveArgs, SnapshotCommand, TargetArgs};
 
 /// Kubernetes with high availability built in.
@@ -55,6 +57,10 @@ enum Command {
     Down(FolderArgs),
     /// Show masters, nodes and pods
     Status(FolderArgs),
+    /// Make this machine a master or a node: check it, join it, and start its services
+    Install(InstallArgs),
+    /// Stop this machine's services and remove its pods; data stays unless purged
+    Uninstall(UninstallArgs),
     /// Run a master: the store, the API server, controllers and scheduler
     Server(Box<ServerArgs>),
     /// Run a node agent
@@ -313,6 +319,8 @@ fn run(command: Command) -> Result<bool> {
         Command::Up(args) => in_runtime(up::run(args, &mut say)),
         Command::Down(args) => up::down(&args.dir, &mut say),
         Command::Status(args) => in_runtime(status::show(&args.dir, &mut say)),
+        Command::Install(args) => in_runtime(crate::install::run(args, &mut say)),
+        Command::Uninstall(args) => in_runtime(crate::install::uninstall::run(args, &mut say)),
         Command::Server(args) => {
             log_to_stderr();
             in_runtime(server::run(*args))

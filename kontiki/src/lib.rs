@@ -1,8 +1,8 @@
 //! The `kontiki` binary: composes all crates, and runs local clusters.
 //!
-//! `server` and `agent` run on real machines. `up`, `down` and `status` manage a local cluster, which runs the same
-//! `server` and `agent` in network namespaces. This is the only crate that prints, and the only one that depends on all
-//! others.
+//! `server` and `agent` run on real machines, where `install` makes services of them. `up`, `down` and `status` manage a
+//! local cluster, which runs the same `server` and `agent` in network namespaces. This is the only crate that prints, and
+//! the only one that depends on all others.
 
 /// A master allocates for every request, and its versions of the key space live long: the system's allocator took a sixth of the
 /// store's CPU time.
@@ -16,6 +16,7 @@ mod clock_offset;
 mod commands;
 mod etcd;
 mod files;
+mod install;
 mod join;
 mod machine;
 mod objects;

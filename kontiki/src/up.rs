@@ -101,8 +101,13 @@ pub(crate) async fn run(args: UpArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     match up.bring_up(fresh, restore, say).await {
         Ok(()) => Ok(()),
         Err(error) => {
-            let error = up.explain(error);
+            let mut error = up.explain(error);
             if fresh {
+                match output::keep_logs(&up.cluster) {
+                    Ok(Some(dir)) => error = anyhow::anyhow!("{error:#}\nThe logs are kept in {}", dir.display()),
+                    Ok(None) => {}
+                    Err(why) => error = anyhow::anyhow!("{error:#}\nThe logs could not be kept: {why:#}"),
+                }
                 let removed = down::remove_except(&up.cluster, &prepared);
                 removed.context(format!("{error:#}; and what was started could not be removed"))?;
             }

@@ -1,8 +1,8 @@
 //! The join client: one POST to a master whose certificate chain matches the token.
 
-use std::{sync::Arc, time::Duration};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::{Request, body::Bytes};
 use hyper_util::rt::TokioIo;
@@ -17,6 +17,7 @@ use rustls::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{net::TcpStream, task::JoinSet, time::Instant};
+use tokio_rustls::client::TlsStream;
 
 use super::token::{Token, authority_hash};
 
@@ -24,6 +25,8 @@ use super::token::{Token, authority_hash};
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest answer that is read.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
+
+const UNREACHABLE: &str = "check the address and the port (6443 by default), that the master runs, and its firewall";
 
 /// A joining machine's patience: masters may be starting.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -38,6 +41,7 @@ pub(crate) async fn post<T: DeserializeOwned>(
     token: &Token,
     request: &impl Serialize,
 ) -> Result<T> {
+    authority(url)?;
     let deadline = Instant::now() + PATIENCE;
     loop {
         let error = match attempt(url, path, token, request).await {
@@ -73,14 +77,7 @@ async fn attempt<T: DeserializeOwned>(
     request: &impl Serialize,
 ) -> Result<Answer<T>> {
     let attempt = async {
-        let (host, address) = authority(url)?;
-        let tcp = TcpStream::connect(&address).await.with_context(|| format!("no master responds at {address}"))?;
-        tcp.set_nodelay(true)?;
-        let connector = tokio_rustls::TlsConnector::from(Arc::new(tls(token)?));
-        let name = ServerName::try_from(host.clone()).with_context(|| format!("{host} is not a host name"))?;
-        let stream = connector.connect(name, tcp).await.with_context(|| {
-            format!("{url} is not a master of the token's cluster: check the address, and the token's second part")
-        })?;
+        let (host, stream) = connect(url, token).await?;
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         let body = Full::new(Bytes::from(serde_json::to_vec(request)?));
         let request = Request::post(path).header("host", host).header("content-type", "application/json").body(body)?;
@@ -105,6 +102,40 @@ async fn attempt<T: DeserializeOwned>(
     tokio::time::timeout(ATTEMPT_TIMEOUT, attempt)
         .await
         .with_context(|| format!("{url} did not respond within {ATTEMPT_TIMEOUT:?}"))?
+}
+
+/// Checks that a master of the token's cluster responds at `url`, and returns the address from which this machine reaches it.
+pub(crate) async fn probe(url: &str, token: &Token) -> Result<IpAddr> {
+    let connected = tokio::time::timeout(ATTEMPT_TIMEOUT, connect(url, token)).await;
+    let (_, stream) =
+        connected.map_err(|_| anyhow!("{url} did not respond within {ATTEMPT_TIMEOUT:?}: {UNREACHABLE}"))??;
+    Ok(stream.get_ref().0.local_addr()?.ip())
+}
+
+/// The URL's host, and a verified connection to it.
+async fn connect(url: &str, token: &Token) -> Result<(String, TlsStream<TcpStream>)> {
+    let (host, address) = authority(url)?;
+    let tcp = TcpStream::connect(&address).await;
+    let tcp = tcp.map_err(|error| anyhow!("no master responds at {address} ({error}): {UNREACHABLE}"))?;
+    tcp.set_nodelay(true)?;
+    let connector = tokio_rustls::TlsConnector::from(Arc::new(tls(token)?));
+    let name = ServerName::try_from(host.clone()).with_context(|| format!("{host} is not a host name"))?;
+    let stream = connector.connect(name, tcp).await.map_err(|error| {
+        let advice = match error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) {
+            Some(Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })) => {
+                format!("the master's certificate lacks {host}: join by its own address, or start it with --tls-san {host}")
+            }
+            Some(Error::InvalidCertificate(
+                CertificateError::NotValidYetContext { .. } | CertificateError::ExpiredContext { .. },
+            )) => "the master's certificate is not valid now: check the clocks of both machines".to_owned(),
+            _ => format!(
+                "{url} is not a master of the token's cluster: check the address, the port (6443 by default), and that the token \
+                 is from this cluster"
+            ),
+        };
+        anyhow::Error::from(error).context(advice)
+    })?;
+    Ok((host, stream))
 }
 
 /// Host and address of an `https` URL.

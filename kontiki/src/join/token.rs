@@ -154,7 +154,7 @@ pub(crate) fn authority_hash(certificate: &[u8]) -> Result<String> {
     Ok(hash(certificate.public_key().raw))
 }
 
-pub(super) fn hash(bytes: &[u8]) -> String {
+pub(crate) fn hash(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(digest(&SHA256, bytes))
 }
 

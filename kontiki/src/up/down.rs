@@ -179,7 +179,7 @@ pub(crate) fn remove_cgroup(folder: &Path) -> Result<()> {
 }
 
 /// Mount points below a directory with their filesystem types, the deepest and latest first.
-fn mounts_below(dir: &Path) -> Vec<(PathBuf, String)> {
+pub(crate) fn mounts_below(dir: &Path) -> Vec<(PathBuf, String)> {
     let text = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let parse = |line: &str| {
         let (left, right) = line.split_once(" - ")?;

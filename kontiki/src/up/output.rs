@@ -140,6 +140,29 @@ pub(super) fn hand_over(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Copies the logs of a cluster that is about to be removed to a new directory beside its own, if it has any.
+pub(super) fn keep_logs(cluster: &Cluster) -> Result<Option<std::path::PathBuf>> {
+    let logs = cluster.hosts.iter().flat_map(|host| {
+        let dir = cluster.host_dir(&host.name);
+        ["server", "agent"].map(|role| (dir.join(format!("{role}.log")), format!("{}-{role}.log", host.name)))
+    });
+    let logs: Vec<_> = logs.filter(|(log, _)| log.exists()).collect();
+    if logs.is_empty() {
+        return Ok(None);
+    }
+    let dir = cluster.dir.with_added_extension(format!("logs-{}", api::clock::now().strftime("%Y%m%d-%H%M%S")));
+    let created = std::os::unix::fs::DirBuilderExt::mode(&mut std::fs::DirBuilder::new(), 0o700).create(&dir);
+    created.with_context(|| format!("cannot create {}", dir.display()))?;
+    let id = |name: &str| std::env::var(name).ok()?.parse::<u32>().ok();
+    let give_to_user = |path: &std::path::Path| std::os::unix::fs::lchown(path, id("SUDO_UID"), id("SUDO_GID"));
+    for (log, name) in logs {
+        std::fs::copy(log, dir.join(&name))?;
+        give_to_user(&dir.join(name))?;
+    }
+    give_to_user(&dir)?;
+    Ok(Some(dir))
+}
+
 /// How long it took, where the kubeconfig is, and three next commands.
 pub(super) fn greeting(cluster: &Cluster, took: Duration) -> String {
     let kubeconfig = cluster.dir.join("kubeconfig");

@@ -1,0 +1,227 @@
+//! `kontiki install`: checks this machine, joins it to a cluster, and runs its master and its agent as services.
+//!
+//! The join happens in this process, before anything is installed: a wrong token or address leaves nothing behind, and no token is
+//! stored. A service that then fails to start is removed again, or gets its former configuration back.
+
+use std::{fs, path::Path};
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use nix::fcntl::{Flock, FlockArg};
+
+use crate::{
+    agent,
+    cli::{
+        AgentArgs, InstallArgs, ServerArgs,
+        config::{self, Service},
+    },
+    files, join,
+    pki::identity::{Master, Node},
+    server, shutdown,
+    up::preflight,
+};
+
+mod checks;
+mod output;
+mod plan;
+mod readiness;
+mod services;
+pub(crate) mod uninstall;
+
+use plan::Plan;
+use readiness::Exited;
+use services::Manager;
+
+const LOCK: &str = "/run/lock/kontiki-install.lock";
+const CONFIG_DIR: &str = "/etc/kontiki";
+const MODULES: &str = "/etc/modules-load.d/kontiki.conf";
+/// A file in a service's directory: the hash of everything that the service was last started with.
+const STAMP: &str = "installed";
+
+/// Installs what is missing, restarts what has changed, and waits until it is ready.
+pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+    let _lock = lock()?;
+    let manager = Manager::of_this_machine()?;
+    let mut plan = Plan::new(args)?;
+    checks::run(&mut plan, &manager, say).await?;
+    let stop = shutdown::on_signal();
+    let mut installation = Installation {
+        is_new_master: plan.server.as_ref().is_some_and(|args| !args.dir.join("master.json").exists()),
+        is_new_node: plan.agent.as_ref().is_some_and(|args| !args.dir.join("node.json").exists()),
+        plan: &plan,
+        manager: &manager,
+        started: Vec::new(),
+    };
+    let installed = stop.run_until_cancelled(installation.run(say)).await;
+    match installed.unwrap_or_else(|| Err(anyhow!("interrupted"))) {
+        Ok(()) => output::finish(&plan, &manager, say).await,
+        Err(error) => {
+            let outcome = installation.undo(error.is::<Exited>()).await;
+            let outcome =
+                outcome.unwrap_or_else(|why| format!("Undoing it failed ({why:#}): run `kontiki uninstall`."));
+            Err(anyhow!("{error:#}\n{outcome}"))
+        }
+    }
+}
+
+/// Lets one `install` or `uninstall` run at a time.
+fn lock() -> Result<Flock<fs::File>> {
+    ensure!(nix::unistd::geteuid().is_root(), "this command changes the machine, which needs root: run it with `sudo`");
+    fs::create_dir_all("/run/lock").context("cannot create /run/lock")?;
+    let file = fs::File::create(LOCK).with_context(|| format!("cannot write {LOCK}"))?;
+    Flock::lock(file, FlockArg::LockExclusiveNonblock)
+        .map_err(|_| anyhow!("another `kontiki install` or `kontiki uninstall` is running: wait until it ends"))
+}
+
+/// Writes a file, and creates its directory.
+fn write(path: &str, text: &str, mode: u32) -> Result<()> {
+    let path = Path::new(path);
+    if let Some(dir) = path.parent() {
+        fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    }
+    files::write_durably(path, text.as_bytes(), mode)
+}
+
+/// One run of `install`, with what it needs to undo itself.
+struct Installation<'a> {
+    plan: &'a Plan,
+    manager: &'a Manager,
+    is_new_master: bool,
+    is_new_node: bool,
+    /// The services that it started, each with its former stamp if it was installed before.
+    started: Vec<(Service, Option<String>)>,
+}
+
+impl Installation<'_> {
+    async fn run(&mut self, say: &mut dyn FnMut(&str)) -> Result<()> {
+        let plan = self.plan;
+        if let Some(args) = &plan.server {
+            self.master(args, say).await?;
+        }
+        if let Some(args) = &plan.agent {
+            self.node(args, say).await?;
+        }
+        if let Some(args) = plan.disabled_agent.as_ref().filter(|args| args.dir.join(STAMP).exists()) {
+            uninstall::remove_node(self.manager, args).await?;
+            say("Removed this master's agent and its pods; `kubectl delete node` removes its Node");
+        }
+        Ok(())
+    }
+
+    async fn master(&mut self, args: &ServerArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+        if self.is_new_master {
+            files::private_folder(&args.dir)?;
+            let _lock = files::lock(&args.dir)?;
+            server::own_master(args).await?;
+        }
+        let master = Master::load(&args.dir)?.context("the master's identity is gone")?;
+        let verb = self.start(Service::Server, &args.dir, &[], say).await?;
+        readiness::master(self.manager, args, &master, say).await?;
+        say(&format!("Master {} {verb} ready", master.name));
+        Ok(())
+    }
+
+    async fn node(&mut self, args: &AgentArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+        let modules = preflight::load_modules()?;
+        let node = agent::own_node(args).await?;
+        let verb = self.start(Service::Agent, &args.dir, &["node.json", "pki/client.crt"], say).await?;
+        if !modules.is_empty() {
+            write(MODULES, &format!("{}\n", modules.join("\n")), 0o644)?;
+        }
+        readiness::node(self.manager, args, &node, say).await?;
+        say(&format!("Node {} {verb} Ready", node.name));
+        Ok(())
+    }
+
+    /// Starts or restarts a service, unless it runs with these settings, this program and these files of its directory. Returns the
+    /// verb for saying that it is ready.
+    async fn start(
+        &mut self,
+        service: Service,
+        dir: &Path,
+        identity: &[&str],
+        say: &mut dyn FnMut(&str),
+    ) -> Result<&'static str> {
+        if fs::read_to_string(config::PATH).ok().as_ref() != Some(&self.plan.text) {
+            write(config::PATH, &self.plan.text, 0o600)?;
+        }
+        let mut inputs = self.plan.config.flags_of(service);
+        inputs.push(self.manager.program_identity()?);
+        inputs.extend(identity.iter().map(|name| fs::read_to_string(dir.join(name)).unwrap_or_default()));
+        let stamp = join::token::hash(&serde_json::to_vec(&inputs)?);
+        let former = fs::read_to_string(dir.join(STAMP)).ok();
+        let is_running = self.manager.state(service)?.is_running();
+        if is_running && former.as_ref() == Some(&stamp) {
+            self.manager.install(service)?;
+            return Ok("is unchanged and");
+        }
+        say(&format!("{} kontiki-{}", if is_running { "Restarting" } else { "Starting" }, service.name()));
+        self.started.push((service, former));
+        self.manager.install(service)?;
+        files::write_durably(&dir.join(STAMP), stamp.as_bytes(), 0o600)?;
+        self.manager.restart(service).await?;
+        Ok("is")
+    }
+
+    /// Returns the machine to its former state, and says what that is.
+    async fn undo(&self, has_exited: bool) -> Result<String> {
+        let plan = self.plan;
+        let started_new_node = self.is_new_node && self.started.iter().any(|(service, _)| *service == Service::Agent);
+        // A member of a cluster may only be waiting for the other masters.
+        if !has_exited && !self.is_new_master && !started_new_node && !self.started.is_empty() {
+            return Ok("The services stay installed and keep trying.".to_owned());
+        }
+        match &plan.former_text {
+            Some(text) => write(config::PATH, text, 0o600)?,
+            None => files::remove_durably(Path::new(config::PATH))?,
+        }
+        let mut outcome = "Nothing was installed or changed.".to_owned();
+        let mut has_left = false;
+        for (service, former) in self.started.iter().rev() {
+            match (service, former, &plan.server, &plan.agent) {
+                (_, Some(stamp), ..) => {
+                    files::write_durably(&plan.dir(*service)?.join(STAMP), stamp.as_bytes(), 0o600)?;
+                    self.manager.restart(*service).await?;
+                    outcome = "The former configuration is back in force.".to_owned();
+                }
+                (Service::Agent, None, _, Some(args)) => uninstall::remove_node(self.manager, args).await?,
+                (Service::Server, None, Some(args), _) => {
+                    let node = plan.agent.as_ref().filter(|_| self.is_new_node);
+                    has_left = self.is_new_master && uninstall::leave(&args.dir, node).await.is_ok();
+                    uninstall::remove_master(self.manager, args).await?;
+                }
+                _ => {}
+            }
+        }
+        outcome.push_str(&self.discard_identities(has_left)?);
+        uninstall::remove_empty_dirs();
+        Ok(outcome)
+    }
+
+    /// Deletes the new identities that no cluster knows. The others are kept for the next attempt, which the result says.
+    fn discard_identities(&self, has_left: bool) -> Result<String> {
+        let mut kept = Vec::new();
+        let mut is_forgotten = false;
+        if let Some(args) = self.plan.server.as_ref().filter(|_| self.is_new_master) {
+            is_forgotten = has_left || Master::load(&args.dir)?.is_none_or(|master| master.first);
+            if is_forgotten {
+                uninstall::remove_data(&args.dir, &[])?;
+            } else {
+                kept.push(args.dir.display().to_string());
+            }
+        }
+        if let Some(args) = self.plan.agent.as_ref().filter(|_| self.is_new_node) {
+            match Node::load(&args.dir)? {
+                Some(_) if is_forgotten => uninstall::remove_data(&args.dir, &checks::PREPARED)?,
+                Some(_) => kept.push(args.dir.display().to_string()),
+                None => {}
+            }
+        }
+        if kept.is_empty() {
+            return Ok(String::new());
+        }
+        Ok(format!(
+            " This machine has joined, and keeps its identity in {} for the next attempt; `kontiki uninstall --purge` deletes it.",
+            kept.join(" and ")
+        ))
+    }
+}

@@ -1,0 +1,186 @@
+//! Everything that `install` can find wrong before it changes the machine.
+
+use std::{
+    fs,
+    net::{IpAddr, TcpListener},
+    path::Path,
+};
+
+use anyhow::{Context as _, Result, bail, ensure};
+
+use super::{Manager, Plan, plan::lasting_only};
+use crate::{
+    agent,
+    cli::{AgentArgs, ServerArgs, config::Service},
+    commands::leave,
+    files,
+    join::{self, token::Token},
+    machine,
+    pki::identity::{Master, Node},
+    server,
+    up::preflight,
+};
+
+/// What a user may put into a node's directory before installing.
+pub(super) const PREPARED: [&str; 2] = ["images", "registries.yaml"];
+/// What an interrupted start or a new file system leaves in a directory.
+const LEFTOVERS: [&str; 4] = ["lock", "pki", "master.key", "lost+found"];
+pub(super) const DATA_DIR: &str = "/var/lib/kontiki";
+const OTHER_CLUSTER: &str = "`kontiki uninstall --purge` deletes its data, so that it can join another";
+
+/// Checks the plan against this machine and the master that it names, and fills in a new machine's address.
+pub(super) async fn run(plan: &mut Plan, manager: &Manager, say: &mut dyn FnMut(&str)) -> Result<()> {
+    let mut needs = preflight::Plan { master: plan.server.is_some(), pods: plan.agent.is_some(), ..Default::default() };
+    let mut token = None;
+    if let Some(args) = &mut plan.server {
+        manager.check(Service::Server)?;
+        token = args.token.as_deref().map(machine::token).transpose()?;
+        master(args, token.as_ref(), manager, &mut needs).await?;
+    } else {
+        let own: ServerArgs = lasting_only(plan.config.clone()).args_of(Service::Server)?;
+        ensure!(Master::load(&own.dir)?.is_none(), "this machine is a master: use `kontiki install server`");
+    }
+    if let Some(args) = &mut plan.agent {
+        manager.check(Service::Agent)?;
+        token = token.or(args.token.as_deref().map(machine::token).transpose()?);
+        node(args, plan.server.as_ref(), token.as_ref(), manager).await?;
+        needs.dirs.push(args.dir.clone());
+        needs.ports.extend(preflight::node_ports());
+    }
+    let findings = preflight::machine(&needs);
+    let warnings = findings.problems();
+    findings.into_result()?;
+    if !warnings.is_empty() {
+        say(&warnings);
+    }
+    Ok(())
+}
+
+async fn master(
+    args: &mut ServerArgs,
+    token: Option<&Token>,
+    manager: &Manager,
+    needs: &mut preflight::Plan,
+) -> Result<()> {
+    server::check_flags(args)?;
+    needs.dirs.push(args.dir.clone());
+    let given = args.master.advertise_address;
+    if let Some(address) = given {
+        check_address(address, "--advertise-address")?;
+    }
+    let Some(master) = Master::load(&args.dir)? else {
+        ensure!(
+            args.init || args.join.is_some(),
+            "say which cluster: --init creates one, and --join https://<master>:6443 --token <token> joins one"
+        );
+        check_empty(&args.dir, "--dir")?;
+        machine::name(args.master.name.as_deref())?;
+        let toward_master = reach(args.join.as_deref(), token).await?;
+        args.master.advertise_address = Some(given.or(toward_master).map_or_else(machine::address, Ok)?);
+        let ports = &args.master;
+        needs.ports.extend(preflight::master_ports(ports.api_port, ports.client_port, ports.peer_port));
+        return Ok(());
+    };
+    server::check_unchanged(args, &master)?;
+    ensure!(!leave::is_meant(&args.dir), "this master has left its cluster: run `kontiki uninstall --purge` first");
+    ensure!(is_of(token, &args.dir), "this machine is a master of another cluster than the token's: {OTHER_CLUSTER}");
+    if !manager.state(Service::Server)?.is_running() {
+        refuse_foreign_master(&args.dir).await?;
+    }
+    needs.ports.extend(preflight::master_ports(master.ports.api, master.ports.client, master.ports.peer));
+    Ok(())
+}
+
+async fn node(
+    args: &mut AgentArgs,
+    master: Option<&ServerArgs>,
+    token: Option<&Token>,
+    manager: &Manager,
+) -> Result<()> {
+    if let Some(address) = args.node_address {
+        check_address(address, "--node-address")?;
+    }
+    let Some(node) = Node::load(&args.dir)? else {
+        check_empty(&args.dir, if master.is_some() { "--agent-dir" } else { "--dir" })?;
+        if master.is_none() {
+            ensure!(args.join.is_some(), "say which cluster: --join https://<master>:6443 --token <token>");
+            let toward_master = reach(args.join.as_deref(), token).await?;
+            args.node_address = args.node_address.or(toward_master);
+        }
+        return Ok(());
+    };
+    let founds_cluster = master.is_some_and(|master| master.init && !master.dir.join("master.json").exists());
+    // A node whose certificates are of a retired CA joins again with a new token, which names the new CA.
+    let is_stranger = !is_of(token, &args.dir) && (master.is_some() || agent::is_accepted(&args.dir, &node).await);
+    ensure!(!founds_cluster && !is_stranger, "this machine is a node of another cluster: {OTHER_CLUSTER}");
+    ensure!(
+        args.name.as_ref().is_none_or(|name| *name == node.name),
+        "this machine is the node {}, and a name cannot change: leave --name out, or run `kontiki uninstall --purge` first",
+        node.name
+    );
+    if !manager.state(Service::Agent)?.is_running() {
+        refuse_foreign_agent(&node)?;
+    }
+    Ok(())
+}
+
+/// Checks that the token's cluster responds at `url`, and returns the address from which this machine reaches it.
+async fn reach(url: Option<&str>, token: Option<&Token>) -> Result<Option<IpAddr>> {
+    let (Some(url), Some(token)) = (url, token) else { return Ok(None) };
+    Ok(Some(join::client::probe(url, token).await?).filter(|address| !address.is_loopback()))
+}
+
+fn check_address(address: IpAddr, flag: &str) -> Result<()> {
+    ensure!(!address.is_loopback(), "pods and other machines cannot reach {address}: give {flag} another address");
+    let checked = machine::check_local(address, flag);
+    checked.map_err(|error| anyhow::anyhow!("{error}. A master's public address behind NAT goes in --tls-san"))
+}
+
+/// Whether the token, if there is one, belongs to the cluster that this directory trusts.
+fn is_of(token: Option<&Token>, dir: &Path) -> bool {
+    let bundle = fs::read_to_string(dir.join("pki/cluster-ca.crt"));
+    token.zip(bundle.ok()).is_none_or(|(token, bundle)| token.pins_one_of(&bundle))
+}
+
+/// `uninstall --purge` deletes a service's directory, so it must not begin with files of others.
+fn check_empty(dir: &Path, flag: &str) -> Result<()> {
+    if dir.starts_with(DATA_DIR) && dir != Path::new(DATA_DIR) {
+        return Ok(());
+    }
+    let mut names = dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.file_name());
+    match names.find(|name| !PREPARED.iter().chain(&LEFTOVERS).any(|known| name == known)) {
+        Some(name) => bail!("{} holds {}: name an empty directory with {flag}", dir.display(), name.display()),
+        None => Ok(()),
+    }
+}
+
+/// Refuses a master that runs in this directory without being the installed service.
+pub(super) async fn refuse_foreign_master(dir: &Path) -> Result<()> {
+    files::lock_patiently(dir).await.map(drop).context("stop the `kontiki server` that was started by other means")
+}
+
+/// The same for an agent.
+pub(super) fn refuse_foreign_agent(node: &Node) -> Result<()> {
+    let bound = TcpListener::bind((node.address, agent::KUBELET_PORT));
+    ensure!(
+        !bound.is_err_and(|error| error.kind() == std::io::ErrorKind::AddrInUse),
+        "port {} is in use: stop the `kontiki agent` that was started by other means, or the program that `ss -tlnp` shows",
+        agent::KUBELET_PORT
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_with_files_of_others_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        check_empty(&dir.path().join("new"), "--dir").unwrap();
+        fs::create_dir(dir.path().join("images")).unwrap();
+        check_empty(dir.path(), "--dir").unwrap();
+        fs::write(dir.path().join("thesis.tex"), "").unwrap();
+        assert!(check_empty(dir.path(), "--dir").unwrap_err().to_string().contains("thesis.tex"));
+    }
+}

@@ -1,0 +1,157 @@
+//! What `install` is to run, from its flags and the present configuration file.
+
+use std::{io::Read as _, path::Path};
+
+use anyhow::{Context as _, Result, bail, ensure};
+
+use crate::cli::{
+    AgentArgs, InstallArgs, ServerArgs,
+    config::{self, Config, Service},
+};
+
+/// Settings that are needed once. Stored, they would let a removed machine join again, or one that lost its disk found a new cluster.
+const NOT_STORED: [&str; 3] = ["init", "join", "token"];
+const TOKEN_BYTES_MAX: u64 = 4096;
+const HEADER: &str = "# Settings of `kontiki server` and `kontiki agent`: the keys are their flags.\n\
+                      # After a change, repeat `kontiki install server` or `kontiki install agent`.\n";
+
+pub(super) struct Plan {
+    /// The present file, if there is one.
+    pub(super) former_text: Option<String>,
+    /// The file to write, and its settings.
+    pub(super) text: String,
+    pub(super) config: Config,
+    pub(super) server: Option<ServerArgs>,
+    pub(super) agent: Option<AgentArgs>,
+    /// The agent that a master with `--disable-agent` may have had.
+    pub(super) disabled_agent: Option<AgentArgs>,
+}
+
+impl Plan {
+    pub(super) fn new(mut args: InstallArgs) -> Result<Self> {
+        if args.given.get("token") == Some("-") {
+            let mut token = String::new();
+            std::io::stdin().take(TOKEN_BYTES_MAX).read_to_string(&mut token).context("cannot read the token")?;
+            ensure!(!token.trim().is_empty(), "--token -: the standard input is empty; pipe the token into it");
+            args.given.0.insert("token".to_owned(), vec![token.trim().to_owned()]);
+        }
+        Self::with(args, Config::read(Path::new(config::PATH))?)
+    }
+
+    fn with(InstallArgs { service, given }: InstallArgs, file: Option<(String, Config)>) -> Result<Self> {
+        let (former_text, former) = file.unzip();
+        let mut config = former.unwrap_or_default();
+        let before = config.clone();
+        let (once, lasting): (Vec<_>, Vec<_>) =
+            given.0.clone().into_iter().partition(|(key, _)| NOT_STORED.contains(&key.as_str()));
+        config.0.extend(lasting);
+        let mut effective = config.clone();
+        effective.0.extend(once);
+        let (mut server, mut agent, mut disabled_agent) = (None, None, None);
+        if service == Service::Server {
+            let args: ServerArgs = effective.args_of(Service::Server)?;
+            // With it, the agent joins through this master.
+            config.0.insert("server-dir".to_owned(), vec![args.dir.display().to_string()]);
+            let own: AgentArgs = lasting_only(config.clone()).args_of(Service::Agent)?;
+            ensure!(
+                !own.dir.starts_with(&args.dir) && !args.dir.starts_with(&own.dir),
+                "--dir and --agent-dir must be separate directories"
+            );
+            server = Some(args);
+            if config.get(config::DISABLE_AGENT) == Some("true") {
+                refuse_agent_flags(&given)?;
+                disabled_agent = Some(own);
+            } else {
+                agent = Some(own);
+            }
+        } else {
+            agent = Some(effective.args_of(Service::Agent)?);
+        }
+        refuse_moves(&lasting_only(before), server.as_ref(), agent.as_ref())?;
+        let text = config.to_text(former_text.as_deref().unwrap_or(HEADER));
+        Ok(Self { former_text, text, config, server, agent, disabled_agent })
+    }
+
+    /// The directory of a service that is to run.
+    pub(super) fn dir(&self, service: Service) -> Result<&Path> {
+        let dir = match service {
+            Service::Server => self.server.as_ref().map(|args| args.dir.as_path()),
+            Service::Agent => self.agent.as_ref().map(|args| args.dir.as_path()),
+        };
+        dir.with_context(|| format!("no {} is being installed", service.name()))
+    }
+}
+
+/// The settings without those that only create or join a cluster.
+pub(super) fn lasting_only(mut config: Config) -> Config {
+    config.0.retain(|key, _| !NOT_STORED.contains(&key.as_str()));
+    config
+}
+
+fn refuse_agent_flags(given: &Config) -> Result<()> {
+    let of_server = Service::Server.flags();
+    let is_agents = |key: &&String| *key != config::DISABLE_AGENT && of_server.iter().all(|(own, _)| own != *key);
+    match given.0.keys().find(is_agents) {
+        Some(key) => {
+            bail!("--{key} is a flag of the agent, which is disabled: add --disable-agent=false, or leave it out")
+        }
+        None => Ok(()),
+    }
+}
+
+/// An installed service would lose its data or its pods in another directory or cgroup.
+fn refuse_moves(before: &Config, server: Option<&ServerArgs>, agent: Option<&AgentArgs>) -> Result<()> {
+    let is_installed = |dir: &Path| dir.join(super::STAMP).exists();
+    let advice = "run `kontiki uninstall` first, which keeps the data";
+    if let (Some(now), Ok(former)) = (server, before.args_of::<ServerArgs>(Service::Server)) {
+        let dir = former.dir.display();
+        ensure!(now.dir == former.dir || !is_installed(&former.dir), "a master is installed in {dir}: {advice}");
+    }
+    if let (Some(now), Ok(former)) = (agent, before.args_of::<AgentArgs>(Service::Agent)) {
+        ensure!(
+            (now.dir == former.dir && now.cgroup_root == former.cgroup_root) || !is_installed(&former.dir),
+            "a node is installed in {} with --cgroup-root {}: {advice}",
+            former.dir.display(),
+            former.cgroup_root
+        );
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settings(pairs: &[(&str, &str)]) -> Config {
+        Config(pairs.iter().map(|(key, value)| ((*key).to_owned(), vec![(*value).to_owned()])).collect())
+    }
+
+    fn plan(service: Service, given: &[(&str, &str)], file: &[(&str, &str)]) -> Result<Plan> {
+        let file = settings(file);
+        Plan::with(InstallArgs { service, given: settings(given) }, Some((file.to_text(""), file)))
+    }
+
+    #[test]
+    fn flags_are_added_to_the_file_but_a_token_is_not() {
+        let given = [("join", "https://m1:6443"), ("token", "secret"), ("max-pods", "7")];
+        let plan = plan(Service::Server, &given, &[("max-pods", "5"), ("name", "m2")]).unwrap();
+        assert_eq!(plan.text, "name: \"m2\"\nmax-pods: \"7\"\nserver-dir: \"/var/lib/kontiki/server\"\n");
+        let (server, agent) = (plan.server.unwrap(), plan.agent.unwrap());
+        assert_eq!((server.token.as_deref(), agent.token, agent.max_pods), (Some("secret"), None, 7));
+        assert_eq!(agent.server_dir, Some(server.dir));
+    }
+
+    #[test]
+    fn contradictions_are_refused() {
+        let complaint = |service, given: &[_], file: &[_]| plan(service, given, file).err().unwrap().to_string();
+        assert!(complaint(Service::Agent, &[("join", "https://m1:6443")], &[]).contains("--token"));
+        assert!(complaint(Service::Server, &[("max-pods", "7")], &[("disable-agent", "true")]).contains("--max-pods"));
+        assert!(complaint(Service::Server, &[("server-dir", "/a"), ("agent-dir", "/a/b")], &[]).contains("separate"));
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join(crate::install::STAMP), "").unwrap();
+        let file = [("agent-dir", dir.path().to_str().unwrap())];
+        assert!(
+            plan(Service::Agent, &[("agent-dir", "/b")], &file).is_err_and(|it| it.to_string().contains("uninstall"))
+        );
+    }
+}

@@ -1,0 +1,147 @@
+//! Waits until the installed master serves and its node is Ready.
+
+use std::{fs, net::SocketAddr, path::Path, time::Duration};
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use client::{Balancer, Masters, masters::Health};
+use k8s_openapi::api::core::v1;
+use kube::Api;
+use tokio::{
+    net::TcpStream,
+    time::{Instant, sleep, timeout},
+};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::services::{Manager, State};
+use crate::{
+    agent,
+    cli::{AgentArgs, ServerArgs, config::Service},
+    pki::{
+        Pair,
+        identity::{Master, Node},
+    },
+};
+
+const TIMEOUT: Duration = Duration::from_secs(180);
+/// When the user is told what is being waited for.
+const SAY_AFTER: Duration = Duration::from_secs(15);
+const PAUSE: Duration = Duration::from_millis(200);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A service has exited while it was waited for.
+#[derive(Debug, thiserror::Error)]
+#[error("kontiki-{} has exited. {log}", .service.name())]
+pub(super) struct Exited {
+    service: Service,
+    log: String,
+}
+
+/// A connection to the API with a certificate from the directory of a master or a node.
+pub(super) struct Connection {
+    masters: Masters,
+    _stop_probing: DropGuard,
+}
+
+impl Connection {
+    fn open(dir: &Path, stem: &str, addresses: Vec<SocketAddr>) -> Result<Self> {
+        let pki = dir.join("pki");
+        let authority =
+            fs::read(pki.join("cluster-ca.crt")).with_context(|| format!("{} is damaged", pki.display()))?;
+        let Pair { cert, key } = Pair::load(&pki, stem)?;
+        let tls = client::tls::client_config(&authority, Some((cert.as_bytes(), key.as_bytes())))?;
+        let stop = CancellationToken::new();
+        Ok(Self { masters: Masters::start(addresses, tls, stop.clone()), _stop_probing: stop.drop_guard() })
+    }
+
+    /// As the administrator, beginning with the master of this directory.
+    pub(super) fn as_admin(dir: &Path, master: &Master) -> Result<Self> {
+        Self::open(dir, "admin", vec![SocketAddr::new(master.address, master.ports.api)])
+    }
+
+    pub(super) fn nodes(&self) -> Api<v1::Node> {
+        Api::all(client::kube_client::over_balancer(Balancer::new(self.masters.clone()), "kontiki-install"))
+    }
+}
+
+pub(super) async fn master(
+    manager: &Manager,
+    args: &ServerArgs,
+    master: &Master,
+    say: &mut dyn FnMut(&str),
+) -> Result<()> {
+    let address = SocketAddr::new(args.master.advertise_address.unwrap_or(master.address), master.ports.api);
+    let peer = master.ports.peer;
+    let check = async || {
+        // Anew each time: a starting master may replace its certificates.
+        let connection = Connection::open(&args.dir, "admin", vec![address])?;
+        let deadline = Instant::now() + Duration::from_secs(2);
+        while !connection.masters.list().into_iter().any(|found| found == (address, Health::Ready)) {
+            ensure!(
+                Instant::now() < deadline,
+                "it has no quorum: a majority of the masters must run, and reach each other on TCP port {peer} in both directions"
+            );
+            sleep(PAUSE / 10).await;
+        }
+        ensure!(!master.first || args.dir.join("tokens/node").exists(), "it has not written its join tokens");
+        anyhow::Ok(())
+    };
+    until(manager, Service::Server, say, check).await
+}
+
+pub(super) async fn node(manager: &Manager, args: &AgentArgs, node: &Node, say: &mut dyn FnMut(&str)) -> Result<()> {
+    let masters = if args.masters.is_empty() { node.master_addresses()? } else { args.masters.clone() };
+    let connection = Connection::open(&args.dir, "client", masters)?;
+    let nodes = connection.nodes();
+    let check = async || {
+        TcpStream::connect((node.address, agent::KUBELET_PORT)).await.context("it does not listen yet")?;
+        let found = nodes.get_opt(&node.name).await.context("the masters do not serve its Node")?;
+        let status = found.context("its Node is not registered")?.status.unwrap_or_default();
+        let ready = status.conditions.into_iter().flatten().find(|condition| condition.type_ == "Ready");
+        let ready = ready.context("its Node has no status")?;
+        ensure!(ready.status == "True", "its Node is not Ready: {}", ready.message.unwrap_or_default());
+        let address = node.address.to_string();
+        ensure!(status.addresses.iter().flatten().any(|it| it.address == address), "its Node has another address");
+        anyhow::Ok(())
+    };
+    until(manager, Service::Agent, say, check).await
+}
+
+async fn until(
+    manager: &Manager,
+    service: Service,
+    say: &mut dyn FnMut(&str),
+    check: impl AsyncFn() -> Result<()>,
+) -> Result<()> {
+    let (start, name, mut has_said) = (Instant::now(), service.name(), false);
+    loop {
+        let checked = tokio::select! {
+            checked = timeout(REQUEST_TIMEOUT, check()) => checked.unwrap_or_else(|_| Err(anyhow!("no master responds"))),
+            exited = exit_of(manager, service) => return Err(exited?.into()),
+        };
+        let reason = match checked {
+            Ok(()) if manager.state(service)? == State::Active => return Ok(()),
+            Ok(()) => "it has not told systemd that it is ready".to_owned(),
+            Err(reason) => format!("{reason:#}"),
+        };
+        if start.elapsed() > TIMEOUT {
+            bail!("kontiki-{name} is not ready after {} s: {reason}. {}", TIMEOUT.as_secs(), manager.log(service));
+        }
+        if start.elapsed() > SAY_AFTER && !std::mem::replace(&mut has_said, true) {
+            say(&format!("Waiting up to {} s for kontiki-{name}: {reason}", TIMEOUT.as_secs()));
+        }
+        if manager.state(service)? == State::Exited {
+            return Err(Exited { service, log: manager.log(service) }.into());
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Ends when the service has exited. It looks more often than systemd restarts it.
+async fn exit_of(manager: &Manager, service: Service) -> Result<Exited> {
+    loop {
+        sleep(PAUSE * 2).await;
+        if manager.state(service)? == State::Exited {
+            return Ok(Exited { service, log: manager.log(service) });
+        }
+    }
+}

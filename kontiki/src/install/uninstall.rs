@@ -1,0 +1,144 @@
+//! `kontiki uninstall`: stops the services and removes pods, mounts, links and rules. Data and configuration stay unless purged.
+
+use std::{fs, path::Path};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use kube::api::DeleteParams;
+use tokio::time::timeout;
+
+use super::{
+    CONFIG_DIR, MODULES, Manager, STAMP,
+    checks::{self, DATA_DIR},
+    output,
+    plan::lasting_only,
+    readiness::{Connection, REQUEST_TIMEOUT},
+    services::{LOG_DIR, RUN_DIR},
+};
+use crate::{
+    agent,
+    cli::{
+        AgentArgs, ServerArgs, UninstallArgs,
+        config::{self, Config, Service},
+    },
+    commands::{self, admin::MasterDir},
+    files,
+    pki::identity::Node,
+    up::down,
+};
+
+/// Removes whatever is installed; with nothing installed, it succeeds too.
+pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+    let _lock = super::lock()?;
+    let manager = Manager::of_this_machine()?;
+    let config = lasting_only(Config::read(Path::new(config::PATH))?.map(|(_, config)| config).unwrap_or_default());
+    let server: ServerArgs = config.args_of(Service::Server)?;
+    let agent: AgentArgs = config.args_of(Service::Agent)?;
+    let (is_master, node) = (server.dir.join("master.json").exists(), Node::load(&agent.dir)?);
+    remove_node(&manager, &agent).await?;
+    let mut has_left = false;
+    if args.purge && is_master && !commands::leave::is_meant(&server.dir) {
+        match leave(&server.dir, Some(&agent)).await {
+            Ok(()) => has_left = true,
+            Err(error) => say(&format!(
+                "warning: this master could not leave its cluster ({error:#}). If the cluster lives on, remove the member with \
+                 `etcdctl member remove`, or install a new master at this address."
+            )),
+        }
+    }
+    remove_master(&manager, &server).await?;
+    if args.purge {
+        for (dir, is_ours) in [(&agent.dir, node.is_some()), (&server.dir, is_master)] {
+            if is_ours || dir.parent() == Some(Path::new(DATA_DIR)) {
+                remove_data(dir, &[])?;
+            }
+        }
+        remove_data(Path::new(LOG_DIR), &[])?;
+        files::remove_durably(Path::new(config::PATH))?;
+    }
+    remove_empty_dirs();
+    let service = if is_master { Service::Server } else { Service::Agent };
+    say(&match (is_master || node.is_some(), args.purge) {
+        (false, _) => "This machine is neither a master nor a node: nothing is installed.".to_owned(),
+        (true, true) => "Kontiki is uninstalled, and its data and configuration are deleted.".to_owned(),
+        (true, false) => format!(
+            "Kontiki is uninstalled. This machine keeps its data and its place in the cluster: `kontiki install {}` brings it \
+             back, and `kontiki uninstall --purge` deletes the data.",
+            service.name()
+        ),
+    });
+    if let Some(node) = node.filter(|_| args.purge && !has_left) {
+        say(&format!("Remove its Node from the cluster with `kubectl delete node {}`.", node.name));
+    }
+    Ok(())
+}
+
+/// Removes the agent's service, and everything that the agent created outside its directory.
+pub(super) async fn remove_node(manager: &Manager, args: &AgentArgs) -> Result<()> {
+    manager.remove(Service::Agent).await?;
+    if let Some(node) = Node::load(&args.dir)? {
+        checks::refuse_foreign_agent(&node)?;
+        agent::clean_up(args, &node).await?;
+    }
+    files::remove_durably(Path::new(MODULES))?;
+    files::remove_durably(&args.dir.join(STAMP))
+}
+
+pub(super) async fn remove_master(manager: &Manager, args: &ServerArgs) -> Result<()> {
+    manager.remove(Service::Server).await?;
+    if args.dir.join("master.json").exists() {
+        checks::refuse_foreign_master(&args.dir).await?;
+    }
+    output::remove_kubeconfig()?;
+    files::remove_durably(&args.dir.join(STAMP))
+}
+
+/// Takes a running master and the Node of its stopped agent out of the cluster. The only master has nobody to tell.
+pub(super) async fn leave(dir: &Path, agent: Option<&AgentArgs>) -> Result<()> {
+    let own = MasterDir::load(dir)?.context("there is no master")?;
+    let members = own.etcd_access()?.members(&own.master.url(own.master.ports.client), true).await;
+    let Ok(members) = members else { bail!("it does not run, or has no quorum") };
+    if members.len() == 1 {
+        return Ok(());
+    }
+    if let Some(node) = agent.map(|agent| Node::load(&agent.dir)).transpose()?.flatten() {
+        let connection = Connection::as_admin(dir, &own.master)?;
+        match timeout(REQUEST_TIMEOUT, connection.nodes().delete(&node.name, &DeleteParams::default())).await? {
+            Err(kube::Error::Api(status)) if status.code == 404 => {}
+            deleted => deleted.map(drop).context("cannot delete its Node")?,
+        }
+    }
+    commands::leave::run(dir).await.map(drop)
+}
+
+/// Deletes a directory's contents except for the entries named in `kept`, and the directory too if that is possible.
+pub(super) fn remove_data(dir: &Path, kept: &[&str]) -> Result<()> {
+    let Ok(real) = fs::canonicalize(dir) else { return Ok(()) };
+    let mounts = down::mounts_below(&real);
+    if let Some((mount, _)) = mounts.iter().find(|(mount, _)| *mount != real) {
+        bail!("{} is a mount point, whose files may not be Kontiki's: unmount it, and repeat this", mount.display());
+    }
+    ensure!(real.parent().is_some(), "refusing to delete /");
+    let mut entries: Vec<_> = fs::read_dir(&real)?.collect::<Result<_, _>>()?;
+    entries.retain(|entry| !kept.iter().any(|name| entry.file_name() == *name));
+    // The identity goes last: it shows a repeated command that the directory is ours.
+    entries.sort_by_key(|entry| ["master.json", "node.json"].iter().any(|name| entry.file_name() == *name));
+    for entry in entries {
+        let path = entry.path();
+        let removed = if entry.file_type()?.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
+        removed.with_context(|| format!("cannot remove {}", path.display()))?;
+    }
+    remove_if_empty(dir);
+    Ok(())
+}
+
+pub(super) fn remove_empty_dirs() {
+    for dir in [CONFIG_DIR, DATA_DIR, RUN_DIR] {
+        remove_if_empty(Path::new(dir));
+    }
+}
+
+fn remove_if_empty(dir: &Path) {
+    if let Err(error) = fs::remove_dir(dir) {
+        tracing::debug!(%error, dir = %dir.display(), "the directory stays");
+    }
+}
