@@ -19,6 +19,7 @@ pub mod terminated;
 /// By this taint an administrator says that a node which is not ready has been shut down.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 const REASON: &str = "DeletionByPodGC";
+const NODE_GONE: &str = "PodGC: node no longer exists";
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {
@@ -74,9 +75,12 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     if node.is_none()
         && !pod.digest.node.is_empty()
         && !pod.digest.is_finished()
-        && let Some(fenced) = decode(&PODS, &entries[0]).filter(forced_deletion::wants_fence)
+        && let Some(orphan) = decode::<Pod>(&PODS, &entries[0])
     {
-        return Some(await_fence(context, &fenced, &entries[0], &pod.digest.node));
+        return Some(match forced_deletion::wants_fence(&orphan) {
+            true => await_fence(context, &orphan, &entries[0], &pod.digest.node),
+            false => remove_orphan(context, &orphan, &pod.digest.node),
+        });
     }
     Some(reconcile(&View { pod, node_exists: node.is_some() }))
 }
@@ -90,6 +94,16 @@ fn remove(pod: &Pod) -> Plan {
     plan
 }
 
+/// The condition lets a Job's failure policy tell the loss of a node from a failure of the program.
+fn remove_orphan(context: &Context<'_>, pod: &Pod, node: &str) -> Plan {
+    let mut plan = Plan::default();
+    plan.act(Action::Confirm(Confirm::Absent { resource: NODES, key: Key::new("", node), uid: None }));
+    let failure = forced_deletion::fail(pod, disrupted(pod, REASON, NODE_GONE, context.now));
+    plan.step(Pace::Together, failure.into_iter().map(Act::from).collect());
+    plan.act(delete_now(pod));
+    plan
+}
+
 /// The node may have renewed its Lease until it was deleted, which revoked its certificate. So a fenced pod is marked, and removed
 /// when it has stayed unchanged for a whole fence timeout.
 fn await_fence(context: &Context<'_>, pod: &Pod, entry: &Cached, node: &str) -> Plan {
@@ -99,10 +113,7 @@ fn await_fence(context: &Context<'_>, pod: &Pod, entry: &Cached, node: &str) -> 
     let is_marked = target.is_some_and(|target| target.reason.as_deref() == Some(REASON));
     if !is_marked || pod.metadata.deletion_timestamp.is_none() {
         plan.act(gone);
-        plan.act(forced_deletion::patch_status(
-            pod,
-            &disrupted(pod, REASON, "PodGC: node no longer exists", context.now),
-        ));
+        plan.act(forced_deletion::patch_status(pod, &disrupted(pod, REASON, NODE_GONE, context.now)));
         plan.act(delete_gracefully(pod));
         return plan;
     }
@@ -165,6 +176,7 @@ mod tests {
             POD,
             expect![[r#"
             confirm nodes gone  is gone
+            patch pods/status a/p {"metadata":{"resourceVersion":"10"},"status":{"conditions":[{"lastTransitionTime":"2026-01-01T00:10:00Z","message":"PodGC: node no longer exists","reason":"DeletionByPodGC","status":"True","type":"DisruptionTarget"}],"phase":"Failed"}}
             delete pods a/p grace=0s
         "#]],
         );
