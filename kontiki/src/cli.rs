@@ -83,6 +83,8 @@ enum Command {
     Recover(RecoverArgs),
     /// Inject faults into the local cluster and check its guarantees
     Chaos(ChaosArgs),
+    /// Add simulated nodes to any cluster, to try it at a large size, or remove them
+    Simulate(crate::simulate::SimulateArgs),
     /// Remove this master from its cluster and stop it
     Leave {
         /// The master's directory
@@ -317,6 +319,7 @@ fn run(command: Command) -> Result<bool> {
     let done = match command {
         Command::Chaos(args) => return in_runtime(crate::chaos::command(args, &mut say)),
         Command::Up(args) => in_runtime(up::run(args, &mut say)),
+        Command::Simulate(args) => crate::simulate::run(args, &mut say),
         Command::Down(args) => up::down(&args.dir, &mut say),
         Command::Status(args) => in_runtime(status::show(&args.dir, &mut say)),
         Command::Install(args) => in_runtime(crate::install::run(args, &mut say)),

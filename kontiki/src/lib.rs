@@ -26,6 +26,7 @@ mod released_formats;
 mod scheduler_config;
 mod server;
 mod shutdown;
+mod simulate;
 mod systemd;
 mod up;
 

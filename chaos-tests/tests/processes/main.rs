@@ -28,6 +28,7 @@ mod real_software;
 mod recovery;
 mod rolling_upgrade;
 mod services;
+mod simulated_nodes;
 mod smoke;
 mod stateful_set;
 mod streaming;

@@ -294,6 +294,9 @@ impl Zone {
                 else {
                     continue;
                 };
+                if client::simulated::is_endpoint(endpoint.node_name.as_deref(), address) {
+                    continue;
+                }
                 let given = endpoint.hostname.clone().filter(|hostname| !hostname.is_empty());
                 if let Some(host) = given.as_deref().and_then(|host| self.name(&[host, name, namespace, "svc"])) {
                     pointers.push((address, host));
@@ -369,6 +372,7 @@ mod tests {
                 endpoint("10.244.1.2", Some("db-0"), true),
                 endpoint("10.244.2.3", None, true),
                 endpoint("10.244.2.4", Some("db-2"), false),
+                { "addresses": ["240.0.1.1"], "nodeName": "simulated-1" },
             ],
         });
         put(&zone, "db", json!({ "clusterIP": "None" }), &[slice]);

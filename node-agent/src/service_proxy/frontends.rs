@@ -207,6 +207,9 @@ fn candidates(
         };
         for endpoint in slice.endpoints.iter().flatten() {
             let Some(address) = endpoint.addresses.first().and_then(|address| address.parse().ok()) else { continue };
+            if client::simulated::is_endpoint(endpoint.node_name.as_deref(), address) {
+                continue;
+            }
             let conditions = endpoint.conditions.clone().unwrap_or_default();
             let ready = conditions.ready.unwrap_or(true);
             let lingers = conditions.serving.unwrap_or(ready) && conditions.terminating.unwrap_or(false);
@@ -403,5 +406,13 @@ mod tests {
         assert_eq!(proxied.outside, BTreeSet::from(["192.168.77.9".parse().unwrap()]));
         assert_eq!(proxied.addresses, BTreeSet::from(["10.96.0.7".parse().unwrap()]));
         assert_eq!(shown(&proxied), ["10.96.0.7:443/6 -> 192.168.77.9:6443"], "no condition means ready");
+    }
+
+    #[test]
+    fn a_pod_on_a_simulated_node_gets_no_traffic() {
+        let simulated = ("240.0.1.1", "simulated-1", true, true, false);
+        let slices = [slice(json!([{ "port": 80 }]), &[THERE, simulated])];
+        let proxied = read(service(json!([{ "port": 80 }]), json!({})), &slices);
+        assert_eq!(shown(&proxied), ["10.96.0.7:80/6 -> 10.244.2.2:80"]);
     }
 }

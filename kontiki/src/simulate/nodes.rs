@@ -1,0 +1,252 @@
+//! Registers simulated nodes, renews their leases, and makes them Ready again after a pause.
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::{Context as _, Result, bail};
+use client::{
+    HttpSource, Resource, Selection, Source as _, SourceEvent,
+    simulated::{LABEL, NAME_PREFIX},
+};
+use futures_util::{StreamExt as _, stream};
+use http::Method;
+use k8s_openapi::{
+    api::core::v1::Node,
+    apimachinery::pkg::apis::meta::v1::{MicroTime, Time},
+};
+use serde_json::{Value, json};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, MissedTickBehavior, interval_at, sleep},
+};
+
+use super::{
+    CONCURRENCY, NodesArgs,
+    removal::Listed,
+    requests::{Api, Failure, RETRY},
+};
+
+pub(super) const NODES: &str = "/api/v1/nodes";
+pub(super) const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+/// Each renewal under way needs a connection.
+const RENEWALS_MAX: usize = 128;
+
+fn name(number: u16) -> String {
+    format!("{NAME_PREFIX}{number}")
+}
+
+/// The number in the name of a simulated node.
+pub(super) fn number(node: &str) -> Option<u16> {
+    let digits = node.strip_prefix(NAME_PREFIX)?;
+    digits.parse().ok().filter(|_| !digits.starts_with(['0', '+']))
+}
+
+/// All simulated nodes.
+pub(super) struct Nodes {
+    api: Arc<Api>,
+    pub(super) args: NodesArgs,
+    /// The cluster's Kubernetes version, which the nodes report as their own.
+    version: String,
+    lease_interval: Duration,
+    renewals: Semaphore,
+}
+
+impl Nodes {
+    /// Checks the cluster, and changes nothing.
+    pub(super) async fn new(api: Arc<Api>, args: NodesArgs) -> Result<Self> {
+        let about = api.send(Method::GET, "/version", "").await;
+        let about = about.with_context(|| format!("cannot reach the cluster at {}", api.server))?;
+        let about: Value = serde_json::from_str(&about).context("the server is not a Kubernetes API server")?;
+        let version = about["gitVersion"].as_str().unwrap_or_default();
+        let seconds = args.lease_interval.unwrap_or(if version.contains("+kontiki") { 3 } else { 10 });
+        let clashes = |node: &Listed| {
+            !node.is_simulated() && number(&node.metadata.name).is_some_and(|number| number <= args.count)
+        };
+        if let Some(node) = api.list(NODES, clashes).await?.first() {
+            bail!("node {} exists and is not simulated: delete it, or ask for fewer nodes", node.metadata.name);
+        }
+        Ok(Self {
+            version: format!("{}+simulated", version.split('+').next().unwrap_or_default()),
+            lease_interval: Duration::from_secs(seconds.into()),
+            renewals: Semaphore::new(RENEWALS_MAX),
+            api,
+            args,
+        })
+    }
+
+    /// Creates a node and its lease, or takes over those of an earlier run.
+    pub(super) async fn register(&self, number: u16) -> Result<()> {
+        let node = self.node(number);
+        let text = match self.api.insist(Method::POST, NODES, &node).await {
+            Err(failure) if failure.is_conflict() => self.take_over(&name(number), &node).await?,
+            created => created.context("cannot register a node")?,
+        };
+        self.create_lease(&serde_json::from_str(&text)?).await.context("cannot create a node's lease")
+    }
+
+    async fn take_over(&self, name: &str, wanted: &Value) -> Result<String> {
+        let path = format!("{NODES}/{name}");
+        loop {
+            let node: Value = serde_json::from_str(&self.api.insist(Method::GET, &path, &Value::Null).await?)?;
+            anyhow::ensure!(node["metadata"]["labels"][LABEL] == "true", "node {name} exists and is not simulated");
+            let others = node["spec"]["taints"].as_array().into_iter().flatten().filter(|taint| taint["key"] != LABEL);
+            let taints: Vec<&Value> = others.chain(wanted["spec"]["taints"].as_array().into_iter().flatten()).collect();
+            let metadata =
+                json!({"resourceVersion": node["metadata"]["resourceVersion"], "labels": wanted["metadata"]["labels"]});
+            let patch = json!({"metadata": metadata, "spec": {"taints": taints}});
+            match self.api.insist(Method::PATCH, &path, &patch).await {
+                Err(failure) if failure.is_conflict() => sleep(RETRY).await,
+                Err(failure) => return Err(failure.into()),
+                Ok(_) => return Ok(self.post_status(name).await?),
+            }
+        }
+    }
+
+    async fn post_status(&self, name: &str) -> Result<String, Failure> {
+        self.api.insist(Method::PATCH, &format!("{NODES}/{name}/status"), &json!({"status": self.status()})).await
+    }
+
+    /// It has no address, so that nobody routes to it or dials it.
+    fn node(&self, number: u16) -> Value {
+        let labels = json!({
+            LABEL: "true",
+            "kubernetes.io/hostname": name(number),
+            "kubernetes.io/os": "linux",
+            "kubernetes.io/arch": architecture(),
+            "node-role.kubernetes.io/simulated": "",
+            // With zones of their own, and excluded from the counts, they do not slow down evictions from real nodes.
+            "topology.kubernetes.io/zone": format!("simulated-zone-{}", (number - 1) % self.args.zones + 1),
+            "node.kubernetes.io/exclude-disruption": "",
+            "node.kubernetes.io/exclude-from-external-load-balancers": "",
+        });
+        let taint = json!({"key": LABEL, "value": "true", "effect": "NoSchedule"});
+        json!({
+            "apiVersion": "v1", "kind": "Node",
+            "metadata": {"name": name(number), "labels": labels},
+            "spec": {"taints": if self.args.no_taint { Vec::new() } else { vec![taint] }},
+            "status": self.status(),
+        })
+    }
+
+    fn status(&self) -> Value {
+        let NodesArgs { cpu, memory, max_pods, .. } = &self.args;
+        let room = json!({"cpu": cpu, "memory": memory, "ephemeral-storage": "1Ti", "pods": max_pods.to_string()});
+        let now = Time(api::clock::now());
+        let conditions = ["MemoryPressure", "DiskPressure", "PIDPressure", "Ready"].map(|kind| {
+            json!({
+                "type": kind, "status": if kind == "Ready" { "True" } else { "False" },
+                "reason": "Simulated", "message": "the node is simulated and runs no containers",
+                "lastHeartbeatTime": now, "lastTransitionTime": now,
+            })
+        });
+        let info = json!({
+            "kubeletVersion": self.version, "containerRuntimeVersion": "simulated://0", "osImage": "simulated",
+            "operatingSystem": "linux", "architecture": architecture(),
+        });
+        json!({"capacity": room, "allocatable": room, "conditions": conditions, "nodeInfo": info})
+    }
+
+    async fn create_lease(&self, node: &Listed) -> Result<(), Failure> {
+        let (name, uid) = (&node.metadata.name, &node.metadata.uid);
+        let lease = json!({
+            "apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
+            "metadata": {"name": name, "ownerReferences": [{"apiVersion": "v1", "kind": "Node", "name": name, "uid": uid}]},
+            "spec": {
+                "holderIdentity": name, "leaseDurationSeconds": self.lease_interval.as_secs() * 4,
+                "renewTime": MicroTime(api::clock::now()),
+            },
+        });
+        match self.api.insist(Method::POST, LEASES, &lease).await {
+            Err(failure) if failure.is_conflict() => {
+                self.api.insist(Method::PATCH, &format!("{LEASES}/{name}"), &lease).await.map(drop)
+            }
+            created => created.map(drop),
+        }
+    }
+
+    /// Renews a node's lease until the node is deleted.
+    pub(super) async fn hold_lease(self: Arc<Self>, number: u16) {
+        // Nodes that were registered in a burst renew at evenly spread times.
+        let offset = self.lease_interval * (u32::from(number) * 61 % 100 + 1) / 100;
+        let mut turns = interval_at(Instant::now() + offset, self.lease_interval);
+        turns.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let name = name(number);
+        loop {
+            turns.tick().await;
+            match self.renew(&name).await {
+                Ok(true) => {}
+                Ok(false) => return,
+                Err(failure) => {
+                    self.api.note(failure);
+                    turns.reset_after(RETRY);
+                }
+            }
+        }
+    }
+
+    /// False if the node is gone.
+    async fn renew(&self, name: &str) -> Result<bool, Failure> {
+        let _turn = self.renewals.acquire().await;
+        let patch = json!({"spec": {"renewTime": MicroTime(api::clock::now())}}).to_string();
+        match self.api.send_within(self.lease_interval, Method::PATCH, &format!("{LEASES}/{name}"), &patch).await {
+            Err(failure) if failure.is_not_found() => {}
+            renewed => return renewed.map(|_| true),
+        }
+        let node = match self.api.send(Method::GET, &format!("{NODES}/{name}"), "").await {
+            Err(failure) if failure.is_not_found() => None,
+            found => serde_json::from_str(&found?).ok().filter(Listed::is_simulated),
+        };
+        match node {
+            Some(node) => self.create_lease(&node).await.map(|()| true),
+            None => Ok(false),
+        }
+    }
+
+    /// Posts the status of each node that the cluster has marked unreachable, as after a laptop has slept.
+    pub(super) async fn stay_ready(self: Arc<Self>) {
+        let all = Selection::all(Resource::new("", "v1", "nodes"));
+        let selection = Selection { labels: Some(format!("{LABEL}=true")), ..all };
+        let mut events = HttpSource::new(self.api.client.clone()).list_and_watch(selection);
+        while let Some(event) = events.next().await {
+            let nodes = match event {
+                SourceEvent::Reset(nodes, _) => nodes,
+                SourceEvent::Applied(node) => vec![node],
+                SourceEvent::Deleted(..) | SourceEvent::Bookmark(_) => continue,
+            };
+            let nodes = nodes.iter().filter_map(|node| serde_json::from_slice::<Node>(node.json()).ok());
+            let lost = nodes.filter(|node| !is_ready(node)).filter_map(|node| number(node.metadata.name.as_ref()?));
+            let lost: Vec<u16> = lost.filter(|number| *number <= self.args.count).collect();
+            stream::iter(lost).for_each_concurrent(CONCURRENCY, |number| self.revive(number)).await;
+        }
+    }
+
+    async fn revive(&self, number: u16) {
+        while let Err(failure) = self.post_status(&name(number)).await
+            && !failure.is_not_found()
+        {
+            self.api.note(failure);
+            sleep(RETRY).await;
+        }
+    }
+}
+
+fn is_ready(node: &Node) -> bool {
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True")
+}
+
+fn architecture() -> &'static str {
+    if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_names_that_are_given_have_a_number() {
+        assert_eq!(number(&name(5000)), Some(5000));
+        for other in ["w1", "simulated-", "simulated-0", "simulated-07", "simulated-+7", "simulated-70000"] {
+            assert_eq!(number(other), None, "{other}");
+        }
+    }
+}

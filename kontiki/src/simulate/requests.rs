@@ -1,0 +1,140 @@
+//! The simulator's requests to the API, with time-outs, retries and a count of failures.
+
+use std::{net::IpAddr, path::Path, time::Duration};
+
+use anyhow::{Context as _, Result};
+use http::{Method, Request, header};
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use parking_lot::Mutex;
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::Value;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Enough to outlast a change of leader.
+const ATTEMPTS: u32 = 10;
+pub(super) const RETRY: Duration = Duration::from_millis(500);
+
+/// A request that failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(super) struct Failure {
+    /// The HTTP status; `None` without a response.
+    pub(super) code: Option<u16>,
+    message: String,
+}
+
+impl Failure {
+    pub(super) fn is_not_found(&self) -> bool {
+        self.code == Some(404)
+    }
+
+    pub(super) fn is_conflict(&self) -> bool {
+        self.code == Some(409)
+    }
+
+    fn may_pass(&self) -> bool {
+        self.code.is_none_or(|code| code == 429 || code >= 500)
+    }
+}
+
+/// A cluster.
+pub(super) struct Api {
+    pub(super) client: kube::Client,
+    pub(super) server: String,
+    /// How many requests failed since the last report, and the last of them.
+    failures: Mutex<Option<(u64, Failure)>>,
+}
+
+#[derive(Deserialize)]
+struct Page<T> {
+    metadata: PageMetadata,
+    items: Option<Vec<T>>,
+}
+
+#[derive(Deserialize)]
+struct PageMetadata {
+    #[serde(rename = "continue")]
+    next: Option<String>,
+}
+
+impl Api {
+    pub(super) async fn connect(file: Option<&Path>, context: Option<String>) -> Result<Self> {
+        let kubeconfig = file.map_or_else(Kubeconfig::read, Kubeconfig::read_from);
+        let kubeconfig = kubeconfig.context("cannot read a kubeconfig: set KUBECONFIG, or use --kubeconfig")?;
+        let options = KubeConfigOptions { context, ..KubeConfigOptions::default() };
+        let config = kube::Config::from_custom_kubeconfig(kubeconfig, &options).await;
+        let mut config = config.context("cannot use the kubeconfig: choose one of its contexts with --context")?;
+        // As with kubectl, HTTPS_PROXY does not apply to this machine.
+        let host = config.cluster_url.host().unwrap_or_default().trim_matches(['[', ']']);
+        if host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback()) {
+            config.proxy_url = None;
+        }
+        anyhow::ensure!(config.proxy_url.is_none(), "proxies are not supported: unset HTTPS_PROXY and proxy-url");
+        config.default_retry = false;
+        let server = config.cluster_url.to_string().trim_end_matches('/').to_owned();
+        let client = kube::Client::try_from(config).context("cannot use the credentials of the kubeconfig")?;
+        Ok(Self { client, server, failures: Mutex::default() })
+    }
+
+    /// Sends a request once. A patch is a strategic merge patch.
+    pub(super) async fn send(&self, method: Method, path: &str, body: &str) -> Result<String, Failure> {
+        self.send_within(TIMEOUT, method, path, body).await
+    }
+
+    pub(super) async fn send_within(
+        &self,
+        limit: Duration,
+        method: Method,
+        path: &str,
+        body: &str,
+    ) -> Result<String, Failure> {
+        let kind = if method == Method::PATCH { "application/strategic-merge-patch+json" } else { "application/json" };
+        let request = Request::builder().method(&method).uri(path).header(header::CONTENT_TYPE, kind);
+        let request = request.header(header::USER_AGENT, "kontiki-simulate").body(body.as_bytes().to_vec());
+        let failure = |code: Option<u16>, why: &str| Failure { code, message: format!("{method} {path}: {why}") };
+        let request = request.map_err(|error| failure(None, &error.to_string()))?;
+        match tokio::time::timeout(limit, self.client.request_text(request)).await {
+            Ok(Ok(text)) => Ok(text),
+            Ok(Err(kube::Error::Api(status))) => Err(failure(Some(status.code), &status.message)),
+            Ok(Err(error)) => Err(failure(None, &anyhow::Error::new(error).root_cause().to_string())),
+            Err(_) => Err(failure(None, "timed out")),
+        }
+    }
+
+    /// Sends a request, and again for a while if the server is unavailable.
+    pub(super) async fn insist(&self, method: Method, path: &str, body: &Value) -> Result<String, Failure> {
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        for _ in 1..ATTEMPTS {
+            match self.send(method.clone(), path, &body).await {
+                Err(failure) if failure.may_pass() => tokio::time::sleep(RETRY).await,
+                outcome => return outcome,
+            }
+        }
+        self.send(method, path, &body).await
+    }
+
+    /// The objects of a collection that `keep` accepts, read page by page.
+    pub(super) async fn list<T: DeserializeOwned>(&self, path: &str, keep: impl Fn(&T) -> bool) -> Result<Vec<T>> {
+        let (mut kept, mut query) = (Vec::new(), String::new());
+        loop {
+            let text = self.insist(Method::GET, &format!("{path}?limit=500{query}"), &Value::Null).await?;
+            let page: Page<T> = serde_json::from_str(&text).with_context(|| format!("{path} is not a list"))?;
+            kept.extend(page.items.into_iter().flatten().filter(&keep));
+            let Some(token) = page.metadata.next.filter(|token| !token.is_empty()) else { return Ok(kept) };
+            let escaped: Vec<String> = token.bytes().map(|byte| format!("%{byte:02X}")).collect();
+            query = format!("&continue={}", escaped.concat());
+        }
+    }
+
+    /// Counts a failure for the next report.
+    pub(super) fn note(&self, failure: Failure) {
+        let mut failures = self.failures.lock();
+        *failures = Some((failures.as_ref().map_or(0, |(count, _)| *count) + 1, failure));
+    }
+
+    /// A sentence about the failures since the last call, if there were any.
+    pub(super) fn take_failures(&self) -> Option<String> {
+        let (count, last) = self.failures.lock().take()?;
+        Some(format!("warning: {count} requests failed; the last was {last}"))
+    }
+}
