@@ -10,6 +10,7 @@ pub mod api_pods;
 pub mod api_servers;
 pub mod api_watchers;
 pub mod ceiling;
+pub mod cluster;
 pub mod disk;
 pub mod etcd;
 pub mod faults;

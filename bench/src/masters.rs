@@ -74,6 +74,11 @@ impl Masters {
         &self.endpoints
     }
 
+    /// The directory with the CAs and the administrator's certificate.
+    pub fn pki(&self) -> PathBuf {
+        self.folder.path().join("m1/pki")
+    }
+
     /// Their processes.
     pub fn pids(&self) -> Vec<i32> {
         self.masters.iter().filter_map(|master| master.process.id().try_into().ok()).collect()

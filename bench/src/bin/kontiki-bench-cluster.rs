@@ -1,0 +1,130 @@
+//! The control plane's part of `make bench`: scheduling on simulated nodes beside kube-controller-manager and
+//! kube-scheduler, and a cluster of 5,000 nodes with 150,000 pods.
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result};
+use bench::{
+    cluster::{control_plane::ControlPlane, large, rates, workload::Placement},
+    table::micros,
+};
+use clap::{Parser, ValueEnum, builder::RangedU64ValueParser};
+
+/// What a simulated node takes by default.
+const PODS_PER_NODE: usize = 110;
+
+/// Benchmarks controllers and scheduler with simulated nodes.
+#[derive(Parser)]
+struct Arguments {
+    /// The kontiki program
+    #[arg(long, default_value = "target/release/kontiki")]
+    kontiki: PathBuf,
+    /// The program that simulates the nodes; defaults to the one that is measured
+    #[arg(long)]
+    simulator: Option<PathBuf>,
+    /// The parts to run
+    #[arg(long, value_delimiter = ',', default_value = "kontiki,kubernetes,large")]
+    only: Vec<Part>,
+    /// The cluster sizes at which scheduling is measured
+    #[arg(long, value_delimiter = ',', default_value = "100,1000,5000", value_parser = positive())]
+    nodes: Vec<usize>,
+    /// The pods of each scheduling measurement on Kontiki
+    #[arg(long, default_value_t = 5000, value_parser = positive())]
+    pods: usize,
+    /// The same on Kubernetes
+    #[arg(long, default_value_t = 1000, value_parser = positive())]
+    kubernetes_pods: usize,
+    /// The masters of the large cluster; with fewer than three, no leader is killed
+    #[arg(long, default_value_t = 3, value_parser = positive())]
+    large_masters: usize,
+    /// The nodes of the large cluster
+    #[arg(long, default_value_t = 5000, value_parser = positive())]
+    large_nodes: usize,
+    /// The pods of the large cluster
+    #[arg(long, default_value_t = 150_000, value_parser = positive())]
+    large_pods: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Part {
+    /// Scheduling on one Kontiki master
+    Kontiki,
+    /// Scheduling on Kubernetes' own control plane
+    Kubernetes,
+    /// The large Kontiki cluster
+    Large,
+}
+
+fn positive() -> RangedU64ValueParser<usize> {
+    RangedU64ValueParser::new().range(1..)
+}
+
+fn main() -> Result<()> {
+    let arguments = Arguments::parse();
+    if rustls::crypto::ring::default_provider().install_default().is_err() {
+        tracing::debug!("a TLS provider was installed before");
+    }
+    bench::runtime(false)?.block_on(async {
+        tokio::select! {
+            biased;
+            // The clusters are removed on the way out.
+            _ = tokio::signal::ctrl_c() => Ok(()),
+            done = run(&arguments) => done,
+        }
+    })
+}
+
+async fn run(arguments: &Arguments) -> Result<()> {
+    let mut parts = vec![(Part::Kontiki, arguments.pods), (Part::Kubernetes, arguments.kubernetes_pods)];
+    parts.retain(|(part, _)| arguments.only.contains(part));
+    let size =
+        large::Size { masters: arguments.large_masters, nodes: arguments.large_nodes, pods: arguments.large_pods };
+    let fit = |pods: usize| arguments.nodes.iter().all(|nodes| 2 * pods <= nodes * PODS_PER_NODE);
+    anyhow::ensure!(parts.iter().all(|(_, pods)| fit(*pods)), "use at most 55 --pods or --kubernetes-pods per node");
+    anyhow::ensure!(size.pods < size.nodes * PODS_PER_NODE, "use fewer than 110 --large-pods per node");
+    if !parts.is_empty() {
+        say(
+            "| nodes | control plane | pods bound | CPU time per pod | with anti-affinity | CPU time per pod | idle cores |",
+        );
+        say("|---|---|---|---|---|---|---|");
+    }
+    for nodes in &arguments.nodes {
+        for (part, pods) in &parts {
+            let row = schedule(arguments, *part, *nodes, *pods).await;
+            say(&row.with_context(|| format!("measuring {part:?} with {nodes} nodes"))?);
+        }
+    }
+    if arguments.only.contains(&Part::Large) {
+        say(&format!("\n| {} masters, {} nodes, {} pods | result |\n|---|---|", size.masters, size.nodes, size.pods));
+        let mut report = |what: &str, result: String| say(&format!("| {what} | {result} |"));
+        large::run(&arguments.kontiki, simulator(arguments), size, &mut report).await?;
+    }
+    Ok(())
+}
+
+fn simulator(arguments: &Arguments) -> &PathBuf {
+    arguments.simulator.as_ref().unwrap_or(&arguments.kontiki)
+}
+
+/// One row of the table, from a new cluster.
+async fn schedule(arguments: &Arguments, part: Part, nodes: usize, pods: usize) -> Result<String> {
+    let plane = match part {
+        Part::Kubernetes => ControlPlane::kubernetes().await?,
+        Part::Kontiki | Part::Large => ControlPlane::kontiki(&arguments.kontiki, 1).await?,
+    };
+    let simulated = plane.add_nodes(simulator(arguments), nodes, &["--leave-pods-pending"]).await?;
+    let idle = rates::idle_cores(&plane.pids()).await;
+    let mut row = format!("| {nodes} | {part:?} |");
+    for placement in [Placement::Plain, Placement::AntiAffinity] {
+        let rate = rates::measure(&plane, pods, placement, idle).await?;
+        row.push_str(&format!(" {:.0}/s | {} |", rate.pods_per_second, micros(rate.cost)));
+    }
+    let lost = simulated.states.ever_not_ready();
+    let remark = if lost > 0 { format!("; {lost} nodes were NotReady") } else { String::new() };
+    Ok(format!("{row} {idle:.2}{remark} |"))
+}
+
+#[allow(clippy::print_stdout, reason = "the table is the program's output")]
+fn say(line: &str) {
+    println!("{line}");
+}

@@ -1,0 +1,7 @@
+//! Benchmarks of a whole control plane with simulated nodes: scheduling rates, and a cluster of 150,000 pods.
+
+pub mod control_plane;
+pub mod large;
+pub mod observers;
+pub mod rates;
+pub mod workload;
