@@ -32,6 +32,8 @@
 //! | [`ttl_after_finished`] | jobs | deletes those that ended long enough ago |
 //! | [`vac_protection`] | classes of volume attributes, claims, volumes | the finalizer of those that are used |
 //!
+//! The module `horizontal_pod_autoscaler` is pure too, but needs metrics and a history, so the runtime has a loop for it alone.
+//!
 //! Controllers run only on the leader. Every write is fenced by the Raft term, so the store rejects a deposed leader's
 //! writes, without any lock, lease or clock.
 
@@ -45,6 +47,7 @@ pub mod disruption;
 pub mod endpoint_slice;
 pub mod endpoints;
 pub mod garbage_collector;
+mod horizontal_pod_autoscaler;
 pub mod job;
 pub mod namespace;
 pub mod node_ipam;
@@ -66,7 +69,9 @@ pub mod ttl_after_finished;
 pub mod vac_protection;
 
 use client::Identity;
-pub use runtime::{ClientFactory, Config, Controller, Options, Settings, caches, plan, run, run_with};
+pub use runtime::{
+    ClientFactory, Config, Controller, Options, Settings, caches, plan, register_metrics, run, run_with,
+};
 pub use shared::pod_digest;
 
 /// Who all controllers are.

@@ -26,12 +26,15 @@ use crate::runtime::caches::{Cached, Caches};
 use crate::runtime::plan::Plan;
 
 mod apply_plan;
+mod autoscaler;
 pub mod caches;
 mod expectations;
+mod metrics;
 pub mod plan;
 mod worker;
 
 pub use apply_plan::Failure;
+pub use metrics::register_metrics;
 
 /// Gives a client whose writes are refused unless the given term is the current one.
 pub type ClientFactory = Arc<dyn Fn(u64) -> kube::Client + Send + Sync>;
@@ -241,6 +244,10 @@ async fn act(config: &Config, options: &Options, caches: &Caches, term: u64) {
     let (recorder, writer) = EventRecorder::new(crate::IDENTITY.component, &config.host);
     tasks.spawn(writer.surrounded_by(config.surroundings.clone()).run(client.clone(), CancellationToken::new()));
     tasks.spawn(client::readable::record_events(recorder));
+    let _leading = metrics::lead();
+    let (recorder, writer) = EventRecorder::new(autoscaler::COMPONENT, &config.host);
+    tasks.spawn(writer.surrounded_by(config.surroundings.clone()).run(client.clone(), CancellationToken::new()));
+    tasks.spawn(autoscaler::run(acting.clone(), recorder));
     let mut queues = Vec::new();
     for controller in ALL {
         let (recorder, writer) = EventRecorder::new(controller.component, &config.host);

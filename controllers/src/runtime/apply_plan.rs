@@ -208,7 +208,7 @@ fn gone_is_fine(outcome: Result<Value, kube::Error>) -> Result<Option<Value>, ku
     }
 }
 
-async fn request(
+pub(super) async fn request(
     client: &kube::Client,
     method: Method,
     path: &str,

@@ -43,6 +43,8 @@ pub mod resources {
     pub const REPLICA_SETS: Resource = Resource::new("apps", "v1", "replicasets");
     /// apps/v1
     pub const STATEFUL_SETS: Resource = Resource::new("apps", "v1", "statefulsets");
+    /// autoscaling/v2
+    pub const HORIZONTAL_POD_AUTOSCALERS: Resource = Resource::new("autoscaling", "v2", "horizontalpodautoscalers");
     /// batch/v1
     pub const CRON_JOBS: Resource = Resource::new("batch", "v1", "cronjobs");
     /// batch/v1
@@ -91,9 +93,9 @@ pub mod resources {
 
 use resources::{
     CLUSTER_ROLES, CONFIG_MAPS, CONTROLLER_REVISIONS, CRON_JOBS, CUSTOM_RESOURCE_DEFINITIONS, DAEMON_SETS, DEPLOYMENTS,
-    ENDPOINT_SLICES, ENDPOINTS, EVENTS, JOBS, LEASES, NAMESPACES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES,
-    POD_DISRUPTION_BUDGETS, PODS, REPLICA_SETS, REPLICATION_CONTROLLERS, SECRETS, SERVICE_ACCOUNTS, SERVICES,
-    STATEFUL_SETS, VOLUME_ATTRIBUTES_CLASSES,
+    ENDPOINT_SLICES, ENDPOINTS, EVENTS, HORIZONTAL_POD_AUTOSCALERS, JOBS, LEASES, NAMESPACES, NODES,
+    PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, POD_DISRUPTION_BUDGETS, PODS, REPLICA_SETS, REPLICATION_CONTROLLERS,
+    SECRETS, SERVICE_ACCOUNTS, SERVICES, STATEFUL_SETS, VOLUME_ATTRIBUTES_CLASSES,
 };
 
 /// What a cache keeps at hand beside the object.
@@ -167,6 +169,7 @@ impl Caches {
             DEPLOYMENTS,
             ENDPOINT_SLICES,
             ENDPOINTS,
+            HORIZONTAL_POD_AUTOSCALERS,
             JOBS,
             LEASES,
             NAMESPACES,

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::apply_plan::{Failure, apply_plan};
 use super::expectations::Expectations;
+use super::metrics::QueueMetrics;
 use super::{Acting, Context, Controller, Item};
 use crate::runtime::plan::Plan;
 
@@ -27,6 +28,7 @@ pub(super) struct Runner {
     queue: WorkQueue<Item>,
     recorder: EventRecorder,
     expectations: Expectations,
+    metrics: QueueMetrics,
     failures: Mutex<BTreeMap<Item, Failure>>,
 }
 
@@ -38,7 +40,15 @@ impl Runner {
         recorder: EventRecorder,
     ) -> Self {
         let (expectations, failures) = (Expectations::default(), Mutex::default());
-        Self { controller, acting, queue, recorder, expectations, failures }
+        Self {
+            controller,
+            acting,
+            queue,
+            recorder,
+            expectations,
+            metrics: QueueMetrics::new(controller.name),
+            failures,
+        }
     }
 
     /// Works until a worker breaks.
@@ -63,12 +73,14 @@ impl Runner {
     async fn work(&self) {
         loop {
             let item = self.queue.get().await;
+            let began = self.metrics.begin(self.queue.len());
             let forgets = self.acting.surroundings.has(Planted::ForgetOwnWrites);
             if forgets || self.expectations.met(&item, &self.acting.caches) {
                 self.look(&item).await;
             } else {
                 self.queue.add_after(item.clone(), RECHECK);
             }
+            self.metrics.end(began);
             self.queue.done(&item);
             // A long queue of keys that need no write would otherwise keep this thread from serving requests.
             tokio::task::coop::consume_budget().await;
@@ -103,6 +115,7 @@ impl Runner {
                 }
             }
             Some(failure) => {
+                self.metrics.retry();
                 let again = self.queue.add_rate_limited(item.clone());
                 let controller = self.controller.name;
                 tracing::debug!(controller, key = %item.key, %failure, ?again, "a plan failed");

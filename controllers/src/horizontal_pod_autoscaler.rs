@@ -1,0 +1,252 @@
+//! The HorizontalPodAutoscaler controller: decides on a number of replicas, with upstream's conditions and Events.
+//!
+//! [`reconcile`] is pure. Unlike the other controllers it needs more than the caches hold, so it has its own loop in the runtime,
+//! which fetches the scale and the metrics and keeps each autoscaler's [`History`].
+
+mod behavior;
+mod pods;
+mod replicas;
+
+use client::event_recorder::{Note, Severity};
+use jiff::Timestamp;
+use k8s_openapi::api::autoscaling::v2::{
+    HorizontalPodAutoscaler, HorizontalPodAutoscalerCondition, HorizontalPodAutoscalerStatus, MetricStatus,
+};
+use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use tokio::time::Instant;
+
+use crate::shared::meta::reference;
+pub(crate) use behavior::History;
+pub(crate) use pods::{Metrics, PodFacts, read_metrics};
+use replicas::Calculator;
+
+const ABLE_TO_SCALE: &str = "AbleToScale";
+const SCALING_ACTIVE: &str = "ScalingActive";
+const SCALING_LIMITED: &str = "ScalingLimited";
+
+/// What the runtime has collected about one autoscaler.
+pub(crate) struct View<'a> {
+    pub(crate) autoscaler: &'a HorizontalPodAutoscaler,
+    /// `spec.replicas` of the target's scale.
+    pub(crate) replicas: i32,
+    pub(crate) pods: Result<Vec<PodFacts>, SelectorProblem>,
+    /// The error is the API server's message.
+    pub(crate) metrics: Result<Metrics, String>,
+    pub(crate) now: Timestamp,
+    pub(crate) instant: Instant,
+}
+
+/// Why the target's pods are not known.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum SelectorProblem {
+    Missing,
+    Invalid(String),
+    /// The selector, and all autoscalers that select some of its pods.
+    Ambiguous(String, Vec<String>),
+}
+
+/// A change of the target's replicas.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Rescale {
+    pub(crate) replicas: i32,
+    pub(crate) reason: String,
+}
+
+/// What is to be written.
+#[derive(Debug)]
+pub(crate) struct Outcome {
+    pub(crate) status: HorizontalPodAutoscalerStatus,
+    pub(crate) notes: Vec<Note>,
+    /// The runtime reports its result with [`Outcome::rescaled`].
+    pub(crate) rescale: Option<Rescale>,
+    about: ObjectReference,
+    now: Timestamp,
+}
+
+impl Outcome {
+    fn new(autoscaler: &HorizontalPodAutoscaler, now: Timestamp) -> Self {
+        let mut status = autoscaler.status.clone().unwrap_or_default();
+        status.observed_generation = autoscaler.metadata.generation;
+        let about = reference("autoscaling/v2", "HorizontalPodAutoscaler", &autoscaler.metadata);
+        // Whole seconds, as the API stores them.
+        let now = Timestamp::from_second(now.as_second()).unwrap_or(now);
+        Self { status, notes: Vec::new(), rescale: None, about, now }
+    }
+
+    /// When the target's scale cannot be read.
+    pub(crate) fn without_scale(autoscaler: &HorizontalPodAutoscaler, error: &str, now: Timestamp) -> Self {
+        let mut outcome = Self::new(autoscaler, now);
+        outcome.note(Severity::Warning, "FailedGetScale", error.to_owned());
+        let message = format!("the HPA controller was unable to get the target's current scale: {error}");
+        outcome.set(ABLE_TO_SCALE, false, "FailedGetScale", message);
+        outcome
+    }
+
+    /// Records what became of a change of replicas.
+    pub(crate) fn rescaled(&mut self, rescale: &Rescale, result: Result<(), &str>) {
+        let (replicas, event) =
+            (rescale.replicas, format!("New size: {}; reason: {}", rescale.replicas, rescale.reason));
+        if let Err(error) = result {
+            self.note(Severity::Warning, "FailedRescale", format!("{event}; error: {error}"));
+            let message = format!("the HPA controller was unable to update the target scale: {error}");
+            return self.set(ABLE_TO_SCALE, false, "FailedUpdateScale", message);
+        }
+        self.note(Severity::Normal, "SuccessfulRescale", event);
+        let message = format!("the HPA controller was able to update the target scale to {replicas}");
+        self.set(ABLE_TO_SCALE, true, "SucceededRescale", message);
+        self.status.desired_replicas = replicas;
+        self.status.last_scale_time = Some(Time(self.now));
+    }
+
+    fn note(&mut self, severity: Severity, reason: &str, message: String) {
+        self.notes.push(Note { about: self.about.clone(), severity, reason: reason.to_owned(), message });
+    }
+
+    fn set(&mut self, kind: &str, holds: bool, reason: &str, message: impl Into<String>) {
+        let mut new = HorizontalPodAutoscalerCondition {
+            type_: kind.to_owned(),
+            status: if holds { "True" } else { "False" }.to_owned(),
+            reason: Some(reason.to_owned()),
+            message: Some(message.into()),
+            last_transition_time: Some(Time(self.now)),
+            observed_generation: self.status.observed_generation,
+        };
+        let conditions = self.status.conditions.get_or_insert_default();
+        let Some(old) = conditions.iter_mut().find(|old| old.type_ == kind) else { return conditions.push(new) };
+        if old.status == new.status {
+            new.last_transition_time = old.last_transition_time.take();
+        }
+        *old = new;
+    }
+}
+
+/// Decides on the replicas, and adds its recommendation to the history.
+pub(crate) fn reconcile(view: &View<'_>, history: &mut History) -> Outcome {
+    let (spec, current) = (&view.autoscaler.spec, view.replicas);
+    let min_replicas = spec.min_replicas.unwrap_or(1);
+    let mut outcome = Outcome::new(view.autoscaler, view.now);
+    outcome.status.current_replicas = Some(current).filter(|current| *current != 0);
+    outcome.status.current_metrics = None;
+    let message = "the HPA controller was able to get the target's current scale";
+    outcome.set(ABLE_TO_SCALE, true, "SucceededGetScale", message);
+    let (replicas, reason) = if current == 0 && min_replicas != 0 {
+        let message = "scaling is disabled since the replica count of the target is zero";
+        outcome.set(SCALING_ACTIVE, false, "ScalingDisabled", message);
+        (0, String::new())
+    } else if current > spec.max_replicas {
+        (spec.max_replicas, "Current number of replicas above Spec.MaxReplicas".to_owned())
+    } else if current < min_replicas {
+        (min_replicas, "Current number of replicas below Spec.MinReplicas".to_owned())
+    } else {
+        let Some((recommended, metric)) = recommend(view, &mut outcome) else { return outcome };
+        let reason = if recommended > current {
+            format!("{metric} above target")
+        } else {
+            "All metrics below target".to_owned()
+        };
+        (moderate(view, history, recommended, &mut outcome), reason)
+    };
+    if replicas == current {
+        outcome.status.desired_replicas = current;
+    } else {
+        outcome.rescale = Some(Rescale { replicas, reason });
+    }
+    outcome
+}
+
+/// The most replicas that any metric asks for, and that metric's name. While a metric is missing, never fewer than there are.
+fn recommend(view: &View<'_>, outcome: &mut Outcome) -> Option<(i32, String)> {
+    let pods = match &view.pods {
+        Ok(pods) => pods,
+        Err(problem) => {
+            report_selector(problem, outcome);
+            return None;
+        }
+    };
+    let spec = &view.autoscaler.spec;
+    let tolerances = behavior::tolerances(spec);
+    let calculator = Calculator { pods, metrics: &view.metrics, current: view.replicas, tolerances, now: view.now };
+    let (mut most, mut failures, mut statuses) = (None::<(i32, String)>, Vec::new(), Vec::new());
+    for metric in spec.metrics.iter().flatten() {
+        match calculator.propose(metric) {
+            Ok(proposal) => {
+                statuses.push(proposal.status);
+                if most.as_ref().is_none_or(|(replicas, _)| proposal.replicas > *replicas) {
+                    most = Some((proposal.replicas, proposal.name));
+                }
+            }
+            Err(failure) => {
+                statuses.push(MetricStatus::default());
+                outcome.note(Severity::Warning, failure.reason, failure.message.clone());
+                failures.push(failure);
+            }
+        }
+    }
+    let count = statuses.len();
+    outcome.status.current_metrics = Some(statuses).filter(|_| count > 0);
+    let most = most.filter(|(replicas, _)| failures.is_empty() || *replicas >= view.replicas);
+    if let Some((_, name)) = &most {
+        let message = format!("the HPA was able to successfully calculate a replica count from {name}");
+        outcome.set(SCALING_ACTIVE, true, "ValidMetricFound", message);
+    } else if let Some(first) = failures.first() {
+        let message = format!("the HPA was unable to compute the replica count: {}", first.message);
+        outcome.set(SCALING_ACTIVE, false, first.reason, message);
+        let (invalid, metric, error) = (failures.len(), &first.metric, &first.message);
+        let message = format!(
+            "invalid metrics ({invalid} invalid out of {count}), first error is: failed to get {metric} metric value: {error}"
+        );
+        outcome.note(Severity::Warning, "FailedComputeMetricsReplicas", message);
+    }
+    most
+}
+
+fn report_selector(problem: &SelectorProblem, outcome: &mut Outcome) {
+    let (reason, message) = match problem {
+        SelectorProblem::Missing => {
+            outcome.note(Severity::Warning, "SelectorRequired", "selector is required".to_owned());
+            return outcome.set(
+                SCALING_ACTIVE,
+                false,
+                "InvalidSelector",
+                "the HPA target's scale is missing a selector",
+            );
+        }
+        SelectorProblem::Invalid(error) => (
+            "InvalidSelector",
+            format!("couldn't convert selector into a corresponding internal selector object: {error}"),
+        ),
+        SelectorProblem::Ambiguous(selector, autoscalers) => (
+            "AmbiguousSelector",
+            format!("pods by selector {selector} are controlled by multiple HPAs: [{}]", autoscalers.join(" ")),
+        ),
+    };
+    outcome.note(Severity::Warning, reason, message.clone());
+    outcome.set(SCALING_ACTIVE, false, reason, message);
+}
+
+/// Applies the stabilization windows, then the policies and bounds.
+fn moderate(view: &View<'_>, history: &mut History, recommended: i32, outcome: &mut Outcome) -> i32 {
+    let (spec, current) = (&view.autoscaler.spec, view.replicas);
+    let stabilized = history.stabilize(spec, current, recommended, view.instant);
+    let (reason, message) = if stabilized == recommended {
+        ("ReadyForNewScale", "recommended size matches current size")
+    } else if stabilized < recommended {
+        (
+            "ScaleUpStabilized",
+            "recent recommendations were lower than current one, applying the lowest recent recommendation",
+        )
+    } else {
+        (
+            "ScaleDownStabilized",
+            "recent recommendations were higher than current one, applying the highest recent recommendation",
+        )
+    };
+    outcome.set(ABLE_TO_SCALE, true, reason, message);
+    let (replicas, limit) = history.limit(spec, current, stabilized, view.instant);
+    outcome.set(SCALING_LIMITED, replicas != stabilized, limit.reason, limit.message);
+    replicas
+}
+
+#[cfg(test)]
+mod tests;

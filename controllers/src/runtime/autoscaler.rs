@@ -1,0 +1,302 @@
+//! The loop around the HorizontalPodAutoscaler controller: fetches scales and metrics, keeps histories, and writes.
+//!
+//! Each autoscaler is reconciled when it appears and then every [`PERIOD`]. Histories are in memory and last for one term.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use apimachinery::env::Defect;
+use apimachinery::selector::LabelSelector;
+use client::event_recorder::{Note, Severity};
+use client::work_queue::BackOff;
+use client::{EventRecorder, Key, Resource, WorkQueue};
+use http::Method;
+use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus};
+use k8s_openapi::api::core::v1::Pod;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::apply_plan::{Failure, request};
+use super::caches::resources::{HORIZONTAL_POD_AUTOSCALERS, PODS};
+use super::caches::{Cached, decode};
+use super::metrics::{self, QueueMetrics};
+use super::{Acting, object_path};
+use crate::horizontal_pod_autoscaler::{
+    History, Metrics, Outcome, PodFacts, SelectorProblem, View, read_metrics, reconcile,
+};
+
+/// The source that its Events name.
+pub(super) const COMPONENT: &str = "horizontal-pod-autoscaler";
+const POD_METRICS: Resource = Resource::new("metrics.k8s.io", "v1beta1", "pods");
+const PERIOD: Duration = Duration::from_secs(5);
+/// A worker mostly waits for nodes.
+const WORKERS: usize = 16;
+/// A status in which only the metrics' values have changed is written at most this often.
+const METRICS_STATUS_PERIOD: Duration = Duration::from_secs(14);
+/// Unchanged warnings are repeated rarely, or they would use up the object's allowance of Events.
+const WARNING_PERIOD: Duration = Duration::from_secs(900);
+/// A scale's resource version also changes with the target's status.
+const SCALE_ATTEMPTS: usize = 3;
+
+/// What is kept about one autoscaler between reconciles.
+#[derive(Default)]
+struct Memory {
+    uid: Option<String>,
+    history: Option<History>,
+    status_written: Option<Instant>,
+    warned: Option<(Instant, Vec<String>)>,
+}
+
+struct Autoscalers {
+    acting: Arc<Acting>,
+    recorder: EventRecorder,
+    queue: WorkQueue<Key>,
+    metrics: QueueMetrics,
+    memories: Mutex<BTreeMap<Key, Memory>>,
+    /// The selector of each autoscaler's target.
+    selectors: Mutex<BTreeMap<Key, LabelSelector>>,
+}
+
+/// Works until a worker breaks.
+pub(super) async fn run(acting: Arc<Acting>, recorder: EventRecorder) {
+    let cache = acting.caches.of(&HORIZONTAL_POD_AUTOSCALERS);
+    cache.synced().await;
+    acting.caches.of(&PODS).synced().await;
+    let queue = WorkQueue::new(BackOff::default());
+    let woken = queue.clone();
+    let _subscription = cache.subscribe(move |change| {
+        if change.before.is_none() || change.after.is_none() {
+            woken.add(change.key.clone());
+        }
+    });
+    for entry in cache.list() {
+        queue.add(Key::of(&entry.object));
+    }
+    let metrics = QueueMetrics::new("horizontalpodautoscaler");
+    let autoscalers = Arc::new(Autoscalers {
+        acting,
+        recorder,
+        queue,
+        metrics,
+        memories: Mutex::default(),
+        selectors: Mutex::default(),
+    });
+    let mut workers = JoinSet::new();
+    for _ in 0..WORKERS {
+        workers.spawn(autoscalers.clone().work());
+    }
+    if let Some(Err(error)) = workers.join_next().await {
+        tracing::error!(controller = COMPONENT, %error, "a worker failed");
+    }
+}
+
+impl Autoscalers {
+    async fn work(self: Arc<Self>) {
+        loop {
+            let key = self.queue.get().await;
+            let began = self.metrics.begin(self.queue.len());
+            let memory = self.memories.lock().remove(&key);
+            let entry = self.acting.caches.get(&HORIZONTAL_POD_AUTOSCALERS, &key);
+            let autoscaler =
+                entry.as_ref().and_then(|entry| decode::<HorizontalPodAutoscaler>(&HORIZONTAL_POD_AUTOSCALERS, entry));
+            if let Some(autoscaler) = autoscaler {
+                let uid = autoscaler.metadata.uid.clone();
+                let mut memory =
+                    memory.filter(|memory| memory.uid == uid).unwrap_or_else(|| Memory { uid, ..Memory::default() });
+                // Until discovery has been read, no kind of target is known.
+                if !self.acting.caches.served().is_empty() {
+                    self.look(&key, &autoscaler, &mut memory).await;
+                }
+                self.memories.lock().insert(key.clone(), memory);
+            } else {
+                self.selectors.lock().remove(&key);
+            }
+            if entry.is_some() {
+                self.queue.add_after(key.clone(), PERIOD);
+            }
+            self.metrics.end(began);
+            self.queue.done(&key);
+        }
+    }
+
+    async fn look(&self, key: &Key, autoscaler: &HorizontalPodAutoscaler, memory: &mut Memory) {
+        let began = Instant::now();
+        let outcome = match self.get_scale(key, autoscaler).await {
+            Ok((path, scale)) => self.decide(key, autoscaler, &path, scale, memory).await,
+            Err(error) => {
+                self.selectors.lock().remove(key);
+                Outcome::without_scale(autoscaler, &error, self.acting.surroundings.now())
+            }
+        };
+        let Outcome { status, notes, rescale, .. } = outcome;
+        let action = match rescale {
+            Some(rescale) if rescale.replicas > status.current_replicas.unwrap_or(0) => "scale_up",
+            Some(_) => "scale_down",
+            None => "none",
+        };
+        let failed = notes.iter().any(|note| note.severity == Severity::Warning);
+        self.record(notes, memory);
+        self.write_status(key, autoscaler, status, memory).await;
+        metrics::autoscaler_reconciled(action, failed, began.elapsed());
+    }
+
+    /// The path of the target's scale subresource, and the scale.
+    async fn get_scale(&self, key: &Key, autoscaler: &HorizontalPodAutoscaler) -> Result<(String, Value), String> {
+        let target = &autoscaler.spec.scale_target_ref;
+        let api_version = target.api_version.as_deref().unwrap_or_default();
+        let Some(served) = self.acting.caches.resource_of(api_version, &target.kind) else {
+            let group = api_version.split_once('/').unwrap_or_default().0;
+            return Err(format!("no matches for kind {:?} in group {group:?}", target.kind));
+        };
+        let path = object_path(&served.resource, &Key::new(key.namespace.clone(), escape(&target.name)), "scale");
+        let scale = request(&self.acting.client, Method::GET, &path, None).await.map_err(message)?;
+        Ok((path, scale))
+    }
+
+    async fn decide(
+        &self,
+        key: &Key,
+        autoscaler: &HorizontalPodAutoscaler,
+        path: &str,
+        scale: Value,
+        memory: &mut Memory,
+    ) -> Outcome {
+        let replicas = replicas_of(&scale);
+        let selector = scale["status"]["selector"].as_str().unwrap_or_default().to_owned();
+        let pods = self.select(key, &selector);
+        let metrics =
+            if pods.is_ok() && replicas > 0 { self.get_metrics(key, &selector).await } else { Ok(Metrics::new()) };
+        let (now, instant) = (self.acting.surroundings.now(), Instant::now());
+        if self.acting.surroundings.has_defect(Defect::ForgetRecommendations) {
+            memory.history.get_or_insert_default();
+        }
+        let history = memory.history.get_or_insert_with(|| History::starting_at(replicas, instant));
+        let mut outcome = reconcile(&View { autoscaler, replicas, pods, metrics, now, instant }, history);
+        if let Some(rescale) = outcome.rescale.clone() {
+            let result = self.put_scale(path, scale, rescale.replicas).await;
+            // A write with an unknown result may have taken effect, so it counts against the policies.
+            if !matches!(&result, Err(kube::Error::Api(status)) if status.code < 500) {
+                history.record_change(replicas, rescale.replicas, instant);
+            }
+            let error = result.map_err(message).err();
+            outcome.rescaled(&rescale, error.as_deref().map_or(Ok(()), Err));
+        }
+        outcome
+    }
+
+    /// The target's pods, unless another autoscaler's target has some of them.
+    fn select(&self, key: &Key, text: &str) -> Result<Vec<PodFacts>, SelectorProblem> {
+        let selector = match LabelSelector::parse(text) {
+            Ok(selector) if !selector.is_everything() => selector,
+            parsed => {
+                self.selectors.lock().remove(key);
+                return Err(parsed
+                    .map_or_else(|error| SelectorProblem::Invalid(error.to_string()), |_| SelectorProblem::Missing));
+            }
+        };
+        let mut pods = self.acting.caches.of(&PODS).in_namespace(&key.namespace);
+        pods.retain(|pod| selects(&selector, pod));
+        let mut selectors = self.selectors.lock();
+        selectors.insert(key.clone(), selector);
+        let neighbors = selectors
+            .range(Key::new(key.namespace.clone(), "")..)
+            .take_while(|(other, _)| other.namespace == key.namespace);
+        let sharing = neighbors.filter(|(_, selector)| pods.iter().any(|pod| selects(selector, pod)));
+        let sharing = Vec::from_iter(sharing.map(|(other, _)| other.to_string()));
+        drop(selectors);
+        if sharing.len() > 1 {
+            return Err(SelectorProblem::Ambiguous(text.to_owned(), sharing));
+        }
+        Ok(pods.iter().filter_map(|pod| decode::<Pod>(&PODS, pod)).map(|pod| PodFacts::of(&pod)).collect())
+    }
+
+    async fn get_metrics(&self, key: &Key, selector: &str) -> Result<Metrics, String> {
+        let path = format!("{}?labelSelector={}", POD_METRICS.path(&key.namespace), escape(selector));
+        let list = request(&self.acting.client, Method::GET, &path, None).await.map_err(message)?;
+        Ok(read_metrics(&list))
+    }
+
+    /// Never overwrites a number of replicas that the decision did not see.
+    async fn put_scale(&self, path: &str, mut scale: Value, replicas: i32) -> Result<(), kube::Error> {
+        let (seen, uid) = (replicas_of(&scale), scale["metadata"]["uid"].clone());
+        let mut attempts = 1;
+        loop {
+            scale["spec"] = json!({ "replicas": replicas });
+            let Err(error) = request(&self.acting.client, Method::PUT, path, Some(&scale)).await else { return Ok(()) };
+            if attempts == SCALE_ATTEMPTS || !matches!(&error, kube::Error::Api(status) if status.code == 409) {
+                return Err(error);
+            }
+            scale = request(&self.acting.client, Method::GET, path, None).await?;
+            if replicas_of(&scale) != seen || scale["metadata"]["uid"] != uid {
+                return Err(error);
+            }
+            attempts += 1;
+        }
+    }
+
+    fn record(&self, notes: Vec<Note>, memory: &mut Memory) {
+        let warnings = notes.iter().filter(|note| note.severity == Severity::Warning);
+        let warnings = Vec::from_iter(warnings.map(|note| note.message.clone()));
+        let is_known =
+            memory.warned.as_ref().is_some_and(|(at, known)| *known == warnings && at.elapsed() < WARNING_PERIOD);
+        if !is_known {
+            memory.warned = Some((Instant::now(), warnings));
+        }
+        for note in notes.into_iter().filter(|note| note.severity == Severity::Normal || !is_known) {
+            self.recorder.record(note);
+        }
+    }
+
+    async fn write_status(
+        &self,
+        key: &Key,
+        autoscaler: &HorizontalPodAutoscaler,
+        status: HorizontalPodAutoscalerStatus,
+        memory: &mut Memory,
+    ) {
+        let mut old = autoscaler.status.clone().unwrap_or_default();
+        if memory.status_written.is_some_and(|at| at.elapsed() < METRICS_STATUS_PERIOD) {
+            old.current_metrics.clone_from(&status.current_metrics);
+        }
+        if old == status {
+            return;
+        }
+        let mut patch = json!({ "metadata": { "uid": autoscaler.metadata.uid }, "status": status });
+        // A merge patch removes only what it sets to null.
+        patch["status"]["currentMetrics"] = json!(status.current_metrics);
+        patch["status"]["currentReplicas"] = json!(status.current_replicas);
+        let path = object_path(&HORIZONTAL_POD_AUTOSCALERS, key, "status");
+        match request(&self.acting.client, Method::PATCH, &path, Some(&patch)).await {
+            Ok(_) => memory.status_written = Some(Instant::now()),
+            Err(error) => tracing::debug!(%key, %error, "cannot write an autoscaler's status"),
+        }
+    }
+}
+
+fn selects(selector: &LabelSelector, pod: &Cached) -> bool {
+    let header = pod.object.header();
+    selector.matches(|label| header.label(label))
+}
+
+fn replicas_of(scale: &Value) -> i32 {
+    scale["spec"]["replicas"].as_i64().map_or(0, |replicas| i32::try_from(replicas).unwrap_or(i32::MAX))
+}
+
+fn message(error: kube::Error) -> String {
+    Failure::from(error).message
+}
+
+/// Percent-encodes a path segment or a query value.
+fn escape(text: &str) -> String {
+    let encode = |byte: u8| {
+        if byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
+            char::from(byte).to_string()
+        } else {
+            format!("%{byte:02X}")
+        }
+    };
+    text.bytes().map(encode).collect()
+}
