@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apimachinery::env::{Planted, Surroundings};
+use apimachinery::env::{Defect, Planted, Surroundings};
 use client::event_recorder::{Note, Severity};
 use client::{EventRecorder, Key, Source};
 use k8s_openapi::api::core::v1::{ObjectReference, Pod};
@@ -137,7 +137,9 @@ pub(crate) struct Job {
 /// Acts under `term`; returns only when a task broke.
 async fn act(config: &Config, shared: &Arc<Shared>, term: u64) {
     // What the last leader bound must count before anything is placed beside it.
-    shared.caches.relist().await;
+    if !shared.surroundings.has_defect(Defect::ScheduleByOldCaches) {
+        shared.caches.relist().await;
+    }
     tracing::info!(term, "scheduler started on this leader");
     let client = (config.client_for)(term);
     let (mut background, mut recorders) = (JoinSet::new(), BTreeMap::new());
@@ -269,6 +271,9 @@ impl Writer {
                     shared.update(|state, now| state.preemption_failed(victim_uid, node, now));
                 }
             }
+        }
+        if shared.surroundings.has_defect(Defect::BindBeforeVictimsEnd) {
+            drop(writes::bind(client, key, uid, node).await);
         }
     }
 
