@@ -77,3 +77,4 @@ endif
 	@$(SUDO) target/$(BUILD)/kontiki-bench-api --kontiki target/$(BUILD)/kontiki
 	@$(SUDO) target/$(BUILD)/kontiki-bench-cluster --kontiki target/$(BUILD)/kontiki
 	@$(SUDO) target/$(BUILD)/kontiki-bench-node --kontiki target/$(BUILD)/kontiki
+	@$(SUDO) target/$(BUILD)/kontiki-bench-network --kontiki target/$(BUILD)/kontiki

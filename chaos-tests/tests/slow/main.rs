@@ -8,6 +8,7 @@ mod fairness;
 mod latency;
 mod leader_losses;
 mod lost_nodes;
+mod pod_network;
 mod rotation;
 mod scheduler;
 mod upgrade;
