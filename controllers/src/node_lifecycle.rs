@@ -145,8 +145,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let caches = context.caches;
     let entry = caches.get(&NODES, &item.key)?;
     let node: Node = decode(&NODES, &entry)?;
-    let well = readiness(&node) == "True" && taints::no_execute(&node).next().is_none();
-    let pods = if well { Vec::new() } else { pods_on(context, &item.key.name) };
+    let pods = if is_well(&node) { Vec::new() } else { pods_on(context, &item.key.name) };
     let gives_up_named = context.surroundings.has(Planted::GiveUpNamedPods);
     let silent_for = silent_for(context, &entry);
     let mut plan = reconcile(&View {
@@ -171,6 +170,11 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
         );
     }
     Some(plan)
+}
+
+/// Whether a node is ready and drives no pod away, so that its pods need no look.
+pub(crate) fn is_well(node: &Node) -> bool {
+    readiness(node) == "True" && taints::no_execute(node).next().is_none()
 }
 
 /// Whether a node is tainted for eviction, or waits for that. While none is, there is nothing to decide for all nodes together.
@@ -237,14 +241,14 @@ fn of_lease(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     }
 }
 
-/// A pod that comes to a node, becomes ready or leaves may have to be moved.
+/// A pod that comes to a node that is not well, becomes ready there or leaves may have to be moved.
 fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     let sight = |entry: &Cached| match &entry.projection {
         Digest::Pod(digest) => Some((digest.node.clone(), digest.ready_since.is_some(), digest.deletion)),
         Digest::None | Digest::Selector(_) | Digest::Budget(_) => None,
     };
     let Some(after) = occurrence.after.and_then(sight) else { return };
-    if !after.0.is_empty() && occurrence.before.and_then(sight).as_ref() != Some(&after) {
+    if occurrence.caches.is_unwell(&after.0) && occurrence.before.and_then(sight).as_ref() != Some(&after) {
         wake(Item::new(NODES, Key::new("", &*after.0)));
     }
 }

@@ -19,6 +19,7 @@ const NOTHING: [&str; 0] = [];
 struct Case {
     pod: Value,
     lease: Value,
+    other: Value,
     other_is_alive: bool,
     /// Since the last renewal.
     seconds: u64,
@@ -34,7 +35,14 @@ impl Case {
             "spec": {"nodeName": "lost"},
             "status": {"phase": "Running", "startTime": "2026-01-01T00:00:00Z",
                 "conditions": [{"type": "kontiki.io/FenceArmed", "status": "True"}]}});
-        Self { pod, lease: lease("lost"), other_is_alive: true, seconds: 35, watching: 35 }
+        Self {
+            pod,
+            lease: lease("lost"),
+            other: node("other", "True"),
+            other_is_alive: true,
+            seconds: 35,
+            watching: 35,
+        }
     }
 
     fn marked() -> Self {
@@ -50,7 +58,7 @@ impl Case {
 
     async fn reconcile(self) -> Plan {
         let caches = caches("");
-        for object in [node("lost", "Unknown"), node("other", "True"), lease("other"), self.lease, self.pod] {
+        for object in [node("lost", "Unknown"), self.other, lease("other"), self.lease, self.pod] {
             see(&caches, object);
         }
         tokio::time::advance(Duration::from_secs(self.seconds)).await;
@@ -134,6 +142,9 @@ async fn a_new_leader_or_a_returned_quorum_gives_the_node_a_grace_period() {
 async fn pods_stay_in_a_full_disruption_and_when_they_tolerate_it_for_ever() {
     let alone = Case { other_is_alive: false, ..Case::new() };
     assert_eq!(alone.plan().await, (Vec::new(), Some(Duration::from_secs(1))));
+    let mut beside_simulated = Case::new();
+    beside_simulated.other["metadata"]["labels"] = json!({"kontiki.io/simulated": "true"});
+    assert_eq!(beside_simulated.requests().await, NOTHING);
     let tolerating = |toleration| Case::new().with("/spec", "tolerations", json!([toleration]));
     assert_eq!(tolerating(json!({"operator": "Exists"})).requests().await, NOTHING);
     assert_eq!(tolerating(json!({"operator": "Exists", "tolerationSeconds": 300})).requests().await, MARK);

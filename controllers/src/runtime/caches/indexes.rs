@@ -25,6 +25,10 @@ fn on_node(node: &str) -> String {
     ["node ", node].concat()
 }
 
+fn unwell(node: &str) -> String {
+    ["unwell ", node].concat()
+}
+
 fn orphan(namespace: &str) -> String {
     ["orphan ", namespace].concat()
 }
@@ -52,6 +56,9 @@ fn of_node(entry: &Entry<Digest>) -> Vec<String> {
     let Some(node) = decode::<Node>(&NODES, entry) else { return Vec::new() };
     let cidrs = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten().chain(&spec.pod_cidr));
     let mut terms: Vec<String> = cidrs.map(|cidr| format!("{POD_CIDR}{cidr}")).collect();
+    if !node_lifecycle::is_well(&node) {
+        terms.push(unwell(&entry.object.header().name));
+    }
     if node_lifecycle::is_disrupted(&node) {
         terms.push(DISRUPTED.to_owned());
     }
@@ -86,6 +93,11 @@ impl Caches {
     /// The pod CIDRs that nodes have.
     pub(crate) fn pod_cidrs(&self) -> Vec<Cidr> {
         self.of(&NODES).terms_after(POD_CIDR).iter().filter_map(|text| text.parse().ok()).collect()
+    }
+
+    /// Whether the node exists and is not [well](node_lifecycle::is_well).
+    pub(crate) fn is_unwell(&self, node: &str) -> bool {
+        self.of(&NODES).count_by_term(&unwell(node)) > 0
     }
 
     /// See [`node_lifecycle::is_disrupted`].
@@ -128,5 +140,25 @@ mod tests {
 
         caches.of(&PODS).apply(SourceEvent::Reset(Vec::new(), 12));
         assert!(!caches.has_pods_on("n1") && caches.of(&PODS).terms_after("").is_empty());
+    }
+
+    #[test]
+    fn the_indexes_follow_the_health_of_nodes() {
+        let caches = caches("");
+        let report = |revision: &str, ready: &str, taints: serde_json::Value| {
+            let metadata = json!({"name": "n1", "resourceVersion": revision});
+            let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
+            let spec = json!({"taints": taints});
+            see(
+                &caches,
+                json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata, "spec": spec, "status": status}),
+            );
+            (caches.is_unwell("n1"), caches.has_disrupted_node())
+        };
+        let taint = |key: &str, effect: &str| json!([{"key": key, "effect": effect}]);
+        assert_eq!(report("11", "True", json!([])), (false, false));
+        assert_eq!(report("12", "True", taint("maintenance", "NoExecute")), (true, false));
+        assert_eq!(report("13", "Unknown", taint("node.kubernetes.io/unreachable", "NoSchedule")), (true, true));
+        assert_eq!(report("14", "True", json!([])), (false, false));
     }
 }
