@@ -24,6 +24,7 @@ mod names;
 mod outside;
 mod packaging;
 mod python_client;
+mod real_machines;
 mod real_software;
 mod recovery;
 mod rolling_upgrade;

@@ -1,0 +1,155 @@
+//! Machines for `kontiki install`: each has its own network, processes, host name, /etc, /root, /run and /var.
+
+use std::{
+    fs,
+    io::{BufRead as _, BufReader},
+    path::Path,
+    process::{Child, Command, Stdio},
+};
+
+use chaos_tests::command::{Said, run, succeed};
+
+use crate::program;
+
+/// Runs as the machine's first process, until its standard input is closed. Nothing is written before the machine's own directories
+/// cover the real ones.
+const BOOT: &str = r#"
+set -e
+cd "$1"
+mkdir -p bin layers sys lib log
+touch bin/kontiki
+mount --bind "$2" bin/kontiki
+printf '#!/bin/sh\nexec "$@"\n' > bin/sudo
+chmod +x bin/sudo
+mount -t sysfs sysfs sys
+mount --rbind /sys/fs/cgroup sys/fs/cgroup
+mount --rbind sys /sys
+mount -t tmpfs tmpfs layers
+for dir in etc root; do
+    mkdir layers/$dir layers/$dir.work
+    mount -t overlay overlay -o "lowerdir=/$dir,upperdir=layers/$dir,workdir=layers/$dir.work" /$dir
+done
+mount --bind lib /var/lib
+mount --bind log /var/log
+mount -t tmpfs tmpfs /run
+rm -rf /etc/kontiki /etc/modules-load.d/kontiki.conf /etc/resolv.conf /root/.kube
+touch /etc/resolv.conf
+echo "$3" > /proc/sys/kernel/hostname
+ip link set lo up
+echo booted
+read -r line
+"#;
+
+/// Everything that `uninstall` must leave as it found it.
+const STATE: &str = r#"
+for process in /proc/[0-9]*; do
+    case "$(tr '\0' ' ' 2>/dev/null < $process/cmdline)" in "" | bash*) ;; *) cat $process/comm ;; esac
+done
+cut -d ' ' -f 5 /proc/self/mountinfo
+ip -brief link | cut -d ' ' -f 1
+ip -4 route show table all
+ip -4 rule
+nft list ruleset | grep -i kontiki
+ls -d /sys/fs/cgroup/$KONTIKI_CGROUP_ROOT /sys/fs/cgroup/*/$KONTIKI_CGROUP_ROOT /run/kontiki /root/.kube/config 2>/dev/null
+true
+"#;
+
+pub(super) struct Host {
+    pub(super) name: &'static str,
+    holder: Child,
+    dir: tempfile::TempDir,
+}
+
+impl Host {
+    /// Boots a machine at `10.0.<network>.<number>`. The calling thread's network namespace is its router.
+    pub(super) fn boot(name: &'static str, network: u8, number: u8) -> Self {
+        let dir = tempfile::Builder::new().prefix("kontiki-host-").tempdir().expect("a directory");
+        let mut command = Command::new("unshare");
+        command.args([
+            "--net",
+            "--mount",
+            "--uts",
+            "--pid",
+            "--kill-child",
+            "--mount-proc",
+            "bash",
+            "-c",
+            BOOT,
+            "boot",
+        ]);
+        command.arg(dir.path()).arg(program()).arg(name).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut host = Self { name, holder: command.spawn().expect("unshare starts"), dir };
+        let mut said = String::new();
+        BufReader::new(host.holder.stdout.take().expect("a pipe")).read_line(&mut said).expect("its output");
+        assert_eq!(said, "booted\n", "{name}");
+        let pid = host.holder.id();
+        succeed(Command::new("bash").arg("-ec").arg(format!(
+            "if ! ip link show net{network}; then
+                 ip link add net{network} type bridge
+                 ip address add 10.0.{network}.254/24 dev net{network}
+                 ip link set net{network} up
+             fi
+             echo 1 > /proc/sys/net/ipv4/ip_forward
+             ip link add to-{name} type veth peer name eth0 netns {pid}
+             ip link set to-{name} master net{network} up"
+        )));
+        host.ok(&format!(
+            "ip address add 10.0.{network}.{number}/24 dev eth0; ip link set eth0 up; ip route add default via 10.0.{network}.254"
+        ));
+        host
+    }
+
+    /// Runs a shell script as root in /root, up to its first failure.
+    pub(super) fn run(&self, script: &str) -> Said {
+        let (pid, dir) = (self.holder.id(), self.dir.path());
+        let path = format!("{}/bin:{}", dir.display(), std::env::var("PATH").expect("a PATH"));
+        let mut command = Command::new("nsenter");
+        command.env_clear().env("PATH", path).env("HOME", "/root");
+        // All machines share the kernel's cgroups.
+        command.env("KONTIKI_CGROUP_ROOT", dir.file_name().expect("a name"));
+        command.args([format!("--target={pid}"), format!("--pid=/proc/{pid}/ns/pid_for_children")]);
+        run(command.args(["--net", "--mount", "--uts", "bash", "-ec"]).arg(format!("cd /root\n{script}")))
+    }
+
+    #[track_caller]
+    pub(super) fn ok(&self, script: &str) -> String {
+        let said = self.run(script);
+        assert!(said.success, "on {}: {script}\n{}", self.name, said.all());
+        said.out
+    }
+
+    /// Processes, mounts, links, routes, rules and cgroups.
+    pub(super) fn state(&self) -> String {
+        self.ok(&format!("set +e\n{STATE}"))
+    }
+
+    /// The configuration and the data that exist.
+    pub(super) fn files(&self) -> String {
+        self.ok("find /etc/kontiki /var/lib/kontiki -maxdepth 1 2>/dev/null || true")
+    }
+
+    /// The process ID of `server` or `agent`.
+    pub(super) fn pid(&self, service: &str) -> u64 {
+        let record: serde_json::Value =
+            serde_json::from_str(&self.ok(&format!("cat /run/kontiki/{service}.pid"))).expect("JSON");
+        record["pid"].as_u64().expect("a process ID")
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("--- {}\n{}", self.name, self.run("tail -n 25 /var/log/kontiki/*").all());
+        }
+        // The kernel ends the other processes with the first one. Only cgroups outlive the namespaces.
+        drop(self.holder.stdin.take());
+        self.holder.wait().expect("the machine ends");
+        let root = self.dir.path().file_name().expect("a name");
+        let hierarchies = fs::read_dir("/sys/fs/cgroup").into_iter().flatten().flatten().map(|entry| entry.path());
+        for hierarchy in hierarchies.chain([Path::new("/sys/fs/cgroup").to_owned()]) {
+            if hierarchy.join(root).is_dir() {
+                run(Command::new("find").arg(hierarchy.join(root)).args(["-depth", "-type", "d", "-delete"]));
+            }
+        }
+    }
+}
