@@ -4,6 +4,7 @@
 //! One run: faults for a while; then everything heals, must reach the state that a cluster without faults reaches, serve users
 //! with nothing wrong any more, reach that state again and stay there; then the evidence is looked at.
 
+mod autoscaling;
 mod client;
 mod container_history;
 mod cuts;

@@ -45,8 +45,8 @@ struct Inner<T> {
 
 struct State<T> {
     ready: VecDeque<T>,
-    /// In `ready`, or to be put there when its worker is done.
-    dirty: BTreeSet<T>,
+    /// In `ready`, or to be put there when its worker is done; with the time at which it was added.
+    dirty: BTreeMap<T, Instant>,
     processing: BTreeSet<T>,
     delayed: BTreeSet<(Instant, T)>,
     due: BTreeMap<T, Instant>,
@@ -61,7 +61,7 @@ impl<T: Ord + Clone> WorkQueue<T> {
     pub fn new(back_off: BackOff) -> Self {
         let state = State {
             ready: VecDeque::new(),
-            dirty: BTreeSet::new(),
+            dirty: BTreeMap::new(),
             processing: BTreeSet::new(),
             delayed: BTreeSet::new(),
             due: BTreeMap::new(),
@@ -111,15 +111,20 @@ impl<T: Ord + Clone> WorkQueue<T> {
 
     /// The next key. The caller says [`WorkQueue::done`] when it has looked.
     pub async fn get(&self) -> T {
+        self.get_timed().await.0
+    }
+
+    /// As [`WorkQueue::get`], with how long the key has waited.
+    pub async fn get_timed(&self) -> (T, Duration) {
         loop {
             let next = {
                 let mut state = self.inner.state.lock();
                 state.promote(Instant::now());
-                if let Some(key) = state.pop() {
+                if let Some((key, added)) = state.pop() {
                     if !state.ready.is_empty() || !state.backlog.is_empty() {
                         self.inner.changed.notify_one();
                     }
-                    return key;
+                    return (key, added.elapsed());
                 }
                 state.delayed.first().map(|(at, _)| *at)
             };
@@ -135,7 +140,7 @@ impl<T: Ord + Clone> WorkQueue<T> {
     pub fn done(&self, key: &T) {
         let mut state = self.inner.state.lock();
         state.processing.remove(key);
-        if state.dirty.contains(key) {
+        if state.dirty.contains_key(key) {
             state.ready.push_back(key.clone());
             drop(state);
             self.inner.changed.notify_one();
@@ -156,9 +161,10 @@ impl<T: Ord + Clone> WorkQueue<T> {
 
 impl<T: Ord + Clone> State<T> {
     fn add(&mut self, key: T) {
-        if !self.dirty.insert(key.clone()) {
+        if self.dirty.contains_key(&key) {
             return;
         }
+        self.dirty.insert(key.clone(), Instant::now());
         if !self.processing.contains(&key) {
             self.ready.push_back(key);
         }
@@ -188,7 +194,7 @@ impl<T: Ord + Clone> State<T> {
         }
     }
 
-    fn pop(&mut self) -> Option<T> {
+    fn pop(&mut self) -> Option<(T, Instant)> {
         self.is_backlog_turn = !self.is_backlog_turn;
         let mut admit = self.is_backlog_turn;
         while (admit || self.ready.is_empty())
@@ -198,9 +204,9 @@ impl<T: Ord + Clone> State<T> {
             admit = false;
         }
         let key = self.ready.pop_front()?;
-        self.dirty.remove(&key);
+        let added = self.dirty.remove(&key).unwrap_or_else(Instant::now);
         self.processing.insert(key.clone());
-        Some(key)
+        Some((key, added))
     }
 }
 

@@ -12,6 +12,7 @@
 pub mod config;
 pub mod cycle;
 mod facts;
+mod metrics;
 pub mod plugin;
 pub mod plugins;
 pub mod queue;
@@ -25,6 +26,7 @@ mod testing;
 
 use client::Identity;
 pub use config::SchedulerConfiguration;
+pub use metrics::register_metrics;
 pub use run::{ClientFactory, Config, run, run_with};
 
 /// Who the scheduler is.

@@ -125,6 +125,11 @@ impl Queue {
         Some(queued.clone())
     }
 
+    /// How many pods are active, in back-off and unschedulable.
+    pub(crate) fn lengths(&self) -> [usize; 3] {
+        [self.active.len(), self.back_off.len(), self.unschedulable.len()]
+    }
+
     /// When [`Queue::pop`] may have something again, if nothing changes.
     pub fn next_wake(&self) -> Option<Instant> {
         self.back_off.first().into_iter().chain(self.by_deadline.first()).map(|(at, _)| *at).min()

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use crate::config::SchedulerConfiguration;
 use crate::cycle::Decision;
 use crate::facts::PodInfo;
+use crate::metrics::{self, Attempt};
 use crate::queue::Queued;
 use crate::state::{State, Verdict, Waiting};
 
@@ -114,6 +115,7 @@ async fn run_until(config: Config, configuration: Arc<SchedulerConfiguration>, s
             () = shutdown.cancelled() => break,
         }
         shared.state.lock().reset();
+        metrics::set_pending([0; 3]);
     }
     shutdown.cancelled().await;
     while feeds.join_next().await.is_some() {}
@@ -132,6 +134,13 @@ pub(crate) struct Job {
     pub(crate) queued: Queued,
     pub(crate) pod: Box<Pod>,
     info: Arc<PodInfo>,
+    began: Instant,
+}
+
+impl Job {
+    fn ended(&self, attempt: Attempt) {
+        metrics::attempt_ended(&self.info.scheduler, attempt, self.queued.attempts, self.began.elapsed());
+    }
 }
 
 /// Acts under `term`; returns only when a task broke.
@@ -162,6 +171,7 @@ async fn act(config: &Config, shared: &Arc<Shared>, term: u64) {
             let Some((job, verdict)) = next(&mut shared.state.lock(), &shared.caches, seed, Instant::now()) else {
                 break;
             };
+            metrics::cycle_ran(job.began.elapsed());
             let writer = writer.clone();
             writes.spawn(async move {
                 match verdict {
@@ -170,6 +180,7 @@ async fn act(config: &Config, shared: &Arc<Shared>, term: u64) {
                 }
             });
         }
+        metrics::set_pending(shared.state.lock().queue.lengths());
         // While no write can start, a pod whose back-off has ended is no reason to wake.
         let next_wake = shared.state.lock().queue.next_wake().filter(|_| writes.len() < BINDINGS_MAX);
         tokio::select! {
@@ -219,7 +230,7 @@ pub(crate) fn next(state: &mut State, caches: &Caches, seed: impl Fn() -> u64, n
             && let Some(spec) = &pod.spec
             && let Some(verdict) = state.attempt(&queued.uid, &info, spec, seed(), now)
         {
-            return Some((Job { queued, pod, info }, verdict));
+            return Some((Job { queued, pod, info, began: now }, verdict));
         }
         state.queue.remove(&queued.uid);
     }
@@ -230,9 +241,11 @@ impl Writer {
         let (Queued { key, uid, .. }, Self { shared, client, .. }) = (&job.queued, self);
         if let Err(error) = writes::bind(client, key, uid, &decision.node).await {
             tracing::debug!(%key, node = %decision.node, %error, "a binding failed");
+            job.ended(Attempt::Error);
             return shared.update(|state, now| state.binding_failed(uid, writes::binding_error(&error), now));
         }
         tracing::debug!(%key, node = %decision.node, score = decision.score, feasible = decision.feasible, "bound");
+        job.ended(Attempt::Scheduled);
         let message = format!("Successfully assigned {key} to {}", decision.node);
         self.record(job, (key, uid), Severity::Normal, "Scheduled", message);
         if shared.surroundings.has(Planted::BindAgain) {
@@ -246,6 +259,8 @@ impl Writer {
     /// The nomination is written before any victim is deleted, so that a new leader keeps the room for the pod.
     async fn wait(&self, job: &Job, waiting: &Waiting) {
         let (Queued { key, uid, .. }, Self { shared, client, .. }) = (&job.queued, self);
+        job.ended(Attempt::Unschedulable);
+        metrics::victims_chosen(waiting.victims.len());
         if let Err(error) = writes::explain(client, key, &job.pod, waiting, shared.surroundings.now()).await {
             tracing::debug!(%key, %error, "the status of a waiting pod was not written");
             let node = waiting.nominated.as_deref().unwrap_or_default();

@@ -52,8 +52,12 @@ impl Authority {
     }
 }
 
-/// Agents that answer every request with its own path and query, and refuse what holds the word "refuse".
+/// Agents that answer every request with its own path and query, and refuse what holds the word "refuse". The node
+/// `measured` responds with its usage instead.
 struct Echo;
+
+const USAGE: &str = r#"{"node": {"memory": {"workingSetBytes": 3145728},
+    "cpu": {"time": "2030-01-01T00:00:00Z", "usageNanoCores": 250000000, "windowNanoSeconds": 5500000000}}}"#;
 
 #[async_trait]
 impl NodeDialer for Echo {
@@ -63,7 +67,8 @@ impl NodeDialer for Echo {
         let service = hyper::service::service_fn(move |request: Request<hyper::body::Incoming>| {
             let uri = request.uri().to_string();
             let code = if uri.contains("refuse") { 400 } else { 200 };
-            let response = Response::builder().status(code).body(format!("{place} {uri}\n"));
+            let body = if place.starts_with("measured ") { USAGE.to_owned() } else { format!("{place} {uri}\n") };
+            let response = Response::builder().status(code).body(body);
             async move { response }
         });
         let io = hyper_util::rt::TokioIo::new(far);

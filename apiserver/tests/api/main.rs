@@ -34,6 +34,7 @@ mod pod_parts;
 mod pod_security;
 mod protobuf;
 mod refusals;
+mod resource_metrics;
 mod resource_quota;
 mod resource_versions;
 mod routing;

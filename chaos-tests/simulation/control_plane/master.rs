@@ -60,6 +60,7 @@ pub(crate) struct Masters {
     started: Instant,
     planted: Option<Planted>,
     defect: Option<Defect>,
+    dialer: Arc<dyn NodeDialer>,
     /// How much later than the replica the caches of a master hear of something.
     lag: Arc<Mutex<BTreeMap<Place, Duration>>>,
     skew: Arc<Mutex<BTreeMap<Place, i64>>>,
@@ -74,6 +75,7 @@ impl Masters {
             started: Instant::now(),
             planted,
             defect: None,
+            dialer: Arc::new(NoNodes),
             lag: Arc::default(),
             skew: Arc::default(),
             https: None,
@@ -83,6 +85,11 @@ impl Masters {
     /// The same, with a planted defect.
     pub(crate) fn with_defect(self, defect: Option<Defect>) -> Self {
         Self { defect, ..self }
+    }
+
+    /// The same, with agents that respond.
+    pub(crate) fn dialing(self, dialer: Arc<dyn NodeDialer>) -> Self {
+        Self { dialer, ..self }
     }
 
     /// The same, serving over TLS too.
@@ -128,8 +135,8 @@ impl Masters {
     fn begin(&self, net: &Net, process: Process) {
         let member = process.member;
         let surroundings = self.surroundings(member).with(self.planted).with_defect(self.defect);
-        let api =
-            apiserver::router(process.store.clone(), config(member, surroundings.clone())).expect("an API server");
+        let config = apiserver::Config { dialer: self.dialer.clone(), ..config(member, surroundings.clone()) };
+        let api = apiserver::router(process.store.clone(), config).expect("an API server");
         net.open_api(member, Routes::from(api.router()).into(), process.end.clone());
         if let Some(https) = &self.https {
             https.serve(member, api.router(), process.end.clone());

@@ -96,8 +96,8 @@ pub(super) async fn run(acting: Arc<Acting>, recorder: EventRecorder) {
 impl Autoscalers {
     async fn work(self: Arc<Self>) {
         loop {
-            let key = self.queue.get().await;
-            let began = self.metrics.begin(self.queue.len());
+            let (key, waited) = self.queue.get_timed().await;
+            let began = self.metrics.begin(waited, self.queue.len());
             let memory = self.memories.lock().remove(&key);
             let entry = self.acting.caches.get(&HORIZONTAL_POD_AUTOSCALERS, &key);
             let autoscaler =

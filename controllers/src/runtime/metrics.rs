@@ -37,6 +37,7 @@ struct Metrics {
     depth: Family<Labels, Gauge>,
     adds: Family<Labels, Counter>,
     retries: Family<Labels, Counter>,
+    wait: Histograms,
     work: Histograms,
     reconciliations: Family<Labels, Counter>,
     reconciliation_time: Histograms,
@@ -48,6 +49,7 @@ static METRICS: LazyLock<Metrics> = LazyLock::new(|| Metrics {
     depth: Family::default(),
     adds: Family::default(),
     retries: Family::default(),
+    wait: Histograms::new_with_constructor(|| Histogram::new(exponential_buckets(1e-8, 10.0, 10))),
     work: Histograms::new_with_constructor(|| Histogram::new(exponential_buckets(1e-8, 10.0, 10))),
     reconciliations: Family::default(),
     reconciliation_time: Histograms::new_with_constructor(|| Histogram::new(exponential_buckets(0.001, 2.0, 15))),
@@ -63,6 +65,7 @@ pub fn register_metrics(registry: &mut Registry) {
     registry.register("workqueue_depth", "Keys that wait for a worker", metrics.depth.clone());
     registry.register("workqueue_adds", "Keys that went through the queue", metrics.adds.clone());
     registry.register("workqueue_retries", "Keys that were queued again after a failure", metrics.retries.clone());
+    registry.register("workqueue_queue_duration_seconds", "The time that a key waits", metrics.wait.clone());
     registry.register("workqueue_work_duration_seconds", "The time to process a key", metrics.work.clone());
     let autoscaler = registry.sub_registry_with_prefix("horizontal_pod_autoscaler_controller");
     autoscaler.register("reconciliations", "Reconciles of autoscalers", metrics.reconciliations.clone());
@@ -108,6 +111,7 @@ pub(super) struct QueueMetrics {
     depth: Gauge,
     adds: Counter,
     retries: Counter,
+    wait: Histogram,
     work: Histogram,
     _running: Raised,
 }
@@ -121,13 +125,15 @@ impl QueueMetrics {
             depth: METRICS.depth.get_or_create(&labels).clone(),
             adds: METRICS.adds.get_or_create(&labels).clone(),
             retries: METRICS.retries.get_or_create(&labels).clone(),
+            wait: METRICS.wait.get_or_create(&labels).clone(),
             work: METRICS.work.get_or_create(&labels).clone(),
             _running: Raised::new(vec![running]),
         }
     }
 
     /// A worker has taken a key, and `depth` others wait.
-    pub(super) fn begin(&self, depth: usize) -> Instant {
+    pub(super) fn begin(&self, waited: Duration, depth: usize) -> Instant {
+        self.wait.observe(waited.as_secs_f64());
         self.adds.inc();
         self.depth.set(i64::try_from(depth).unwrap_or(i64::MAX));
         Instant::now()

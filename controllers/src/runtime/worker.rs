@@ -72,8 +72,8 @@ impl Runner {
 
     async fn work(&self) {
         loop {
-            let item = self.queue.get().await;
-            let began = self.metrics.begin(self.queue.len());
+            let (item, waited) = self.queue.get_timed().await;
+            let began = self.metrics.begin(waited, self.queue.len());
             let forgets = self.acting.surroundings.has(Planted::ForgetOwnWrites);
             if forgets || self.expectations.met(&item, &self.acting.caches) {
                 self.look(&item).await;

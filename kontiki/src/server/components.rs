@@ -105,6 +105,7 @@ pub(super) fn spawn(
     options.quorum = Some(store.quorum());
     options.terminated_pod_gc_threshold = Some(args.terminated_pod_gc_threshold);
     api.add_metrics(controllers::register_metrics);
+    api.add_metrics(scheduler::register_metrics);
     api.add_counter(readable::METRIC, readable::METRIC_HELP, readable::METRIC_LABEL, readable::counts);
     tasks.spawn(async move {
         // They publish the CAs, so they start again when those change, as they do after a change of leader.

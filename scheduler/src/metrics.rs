@@ -1,0 +1,100 @@
+//! The scheduler's metrics, under kube-scheduler's names. They are shared by the whole process.
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::Registry;
+
+type Labels = Vec<(&'static str, String)>;
+type Histograms = Family<Labels, Histogram, fn() -> Histogram>;
+
+/// How a scheduling attempt ended.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Attempt {
+    Scheduled,
+    Unschedulable,
+    Error,
+}
+
+struct Metrics {
+    attempts: Family<Labels, Counter>,
+    attempt_time: Histograms,
+    algorithm_time: Histogram,
+    attempts_per_pod: Histogram,
+    pending: Family<Labels, Gauge>,
+    /// The members of `pending`: active, in back-off, unschedulable.
+    queues: [Gauge; 3],
+    preemptions: Counter,
+    victims: Histogram,
+}
+
+static METRICS: LazyLock<Metrics> = LazyLock::new(|| {
+    let pending = Family::<Labels, Gauge>::default();
+    let queues = ["active", "backoff", "unschedulable"]
+        .map(|queue| pending.get_or_create_owned(&vec![("queue", queue.to_owned())]));
+    Metrics {
+        attempts: Family::default(),
+        attempt_time: Histograms::new_with_constructor(latencies),
+        algorithm_time: latencies(),
+        attempts_per_pod: Histogram::new(exponential_buckets(1.0, 2.0, 5)),
+        pending,
+        queues,
+        preemptions: Counter::default(),
+        victims: Histogram::new(exponential_buckets(1.0, 2.0, 7)),
+    }
+});
+
+fn latencies() -> Histogram {
+    Histogram::new(exponential_buckets(0.001, 2.0, 15))
+}
+
+/// Adds the scheduler's metrics to a registry.
+pub fn register_metrics(registry: &mut Registry) {
+    let (registry, metrics) = (registry.sub_registry_with_prefix("scheduler"), &*METRICS);
+    registry.register("schedule_attempts", "Attempts to schedule a pod", metrics.attempts.clone());
+    let help = "The time of an attempt, with its binding";
+    registry.register("scheduling_attempt_duration_seconds", help, metrics.attempt_time.clone());
+    let help = "The time to filter and score nodes for a pod";
+    registry.register("scheduling_algorithm_duration_seconds", help, metrics.algorithm_time.clone());
+    registry.register("pod_scheduling_attempts", "Attempts until a pod was bound", metrics.attempts_per_pod.clone());
+    registry.register("pending_pods", "Pods in the scheduling queue", metrics.pending.clone());
+    registry.register("preemption_attempts", "Attempts that chose victims", metrics.preemptions.clone());
+    registry.register("preemption_victims", "Victims of one preemption", metrics.victims.clone());
+}
+
+pub(crate) fn cycle_ran(took: Duration) {
+    METRICS.algorithm_time.observe(took.as_secs_f64());
+}
+
+/// `number` counts the pod's attempts from 1.
+pub(crate) fn attempt_ended(profile: &str, attempt: Attempt, number: u32, took: Duration) {
+    let result = match attempt {
+        Attempt::Scheduled => {
+            METRICS.attempts_per_pod.observe(f64::from(number));
+            "scheduled"
+        }
+        Attempt::Unschedulable => "unschedulable",
+        Attempt::Error => "error",
+    };
+    let labels = vec![("profile", profile.to_owned()), ("result", result.to_owned())];
+    METRICS.attempts.get_or_create(&labels).inc();
+    METRICS.attempt_time.get_or_create(&labels).observe(took.as_secs_f64());
+}
+
+/// The pods that are active, in back-off and unschedulable.
+pub(crate) fn set_pending(lengths: [usize; 3]) {
+    for (gauge, length) in METRICS.queues.iter().zip(lengths) {
+        gauge.set(i64::try_from(length).unwrap_or(i64::MAX));
+    }
+}
+
+pub(crate) fn victims_chosen(count: usize) {
+    if count > 0 {
+        METRICS.preemptions.inc();
+        METRICS.victims.observe(count as f64);
+    }
+}
