@@ -7,6 +7,7 @@
 
 pub(crate) mod address_pool;
 mod advice;
+pub mod announce;
 pub mod cidr;
 mod diagnosis;
 mod firewall;
@@ -24,6 +25,7 @@ mod routes;
 mod sysctl;
 mod turns;
 mod veth;
+pub mod virtual_address;
 mod vxlan;
 
 use std::collections::BTreeSet;

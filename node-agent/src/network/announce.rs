@@ -1,0 +1,178 @@
+//! Tells a link's neighbours that an address is at this machine now: gratuitous ARP (RFC 5227) for IPv4, an unsolicited neighbour
+//! advertisement (RFC 4861, section 7.2.6) for IPv6. Whole frames are sent, so the address need not be on any interface.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::os::fd::{AsRawFd as _, OwnedFd};
+
+use nix::ifaddrs::{InterfaceAddress, getifaddrs};
+use nix::net::if_::InterfaceFlags;
+use nix::sys::socket::{self, AddressFamily, LinkAddr, MsgFlags, SockFlag, SockType, SockaddrStorage};
+
+/// `ARPHRD_ETHER`.
+const ETHERNET: u16 = 1;
+const ICMPV6: u8 = 58;
+const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
+
+/// An Ethernet interface of this machine.
+#[derive(Clone, Debug)]
+pub struct Link {
+    name: String,
+    index: u32,
+    mac: [u8; 6],
+    socket_address: LinkAddr,
+}
+
+impl Link {
+    /// The interface with a subnet in which `address` is a host address. An address alone (/32, /128) is no subnet.
+    ///
+    /// # Errors
+    /// If the interfaces cannot be listed.
+    pub fn towards(address: IpAddr) -> io::Result<Option<Self>> {
+        let entries: Vec<InterfaceAddress> = getifaddrs()?.collect();
+        let mut in_subnet = entries.iter().filter(|entry| {
+            let subnet = entry.address.as_ref().and_then(ip).zip(entry.netmask.as_ref().and_then(ip));
+            subnet.is_some_and(|(own, mask)| is_host_in(address, own, mask))
+        });
+        Ok(in_subnet.find_map(|found| {
+            // An IPv4 address may have a label, such as eth0:1.
+            let name = found.interface_name.split(':').next()?;
+            entries.iter().filter(|entry| entry.interface_name == name).find_map(Self::of)
+        }))
+    }
+
+    fn of(entry: &InterfaceAddress) -> Option<Self> {
+        let link = *entry.address.as_ref()?.as_link_addr()?;
+        if link.hatype() != ETHERNET || entry.flags.contains(InterfaceFlags::IFF_NOARP) {
+            return None;
+        }
+        let (name, index) = (entry.interface_name.clone(), u32::try_from(link.ifindex()).ok()?);
+        Some(Self { name, index, mac: link.addr()?, socket_address: link })
+    }
+
+    /// Its name, such as `eth0`.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Its index.
+    pub fn index(&self) -> u32 {
+        self.index
+    }
+}
+
+/// Whether `address` is one of this machine's own, with a subnet.
+pub(super) fn is_own(address: IpAddr) -> io::Result<bool> {
+    let is_alone = |mask: IpAddr| mask == Ipv4Addr::BROADCAST || mask == Ipv6Addr::from_bits(u128::MAX);
+    Ok(getifaddrs()?.any(|entry| {
+        entry.address.as_ref().and_then(ip) == Some(address)
+            && !entry.netmask.as_ref().and_then(ip).is_some_and(is_alone)
+    }))
+}
+
+fn ip(address: &SockaddrStorage) -> Option<IpAddr> {
+    let v4 = address.as_sockaddr_in().map(|v4| IpAddr::from(v4.ip()));
+    v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::from(v6.ip())))
+}
+
+/// Whether `address` is in the subnet of `own`, and is neither its first address nor its broadcast address.
+fn is_host_in(address: IpAddr, own: IpAddr, mask: IpAddr) -> bool {
+    match (address, own, mask) {
+        (IpAddr::V4(address), IpAddr::V4(own), IpAddr::V4(mask)) => {
+            address & mask == own & mask && address != own & mask && address != own | !mask
+        }
+        (IpAddr::V6(address), IpAddr::V6(own), IpAddr::V6(mask)) => {
+            address & mask == own & mask && address != own & mask
+        }
+        _ => false,
+    }
+}
+
+/// A packet socket that only sends.
+#[derive(Debug)]
+pub struct Announcer(OwnedFd);
+
+impl Announcer {
+    /// Opens the socket.
+    ///
+    /// # Errors
+    /// Without `CAP_NET_RAW`, or on a kernel without packet sockets.
+    pub fn open() -> io::Result<Self> {
+        let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+        Ok(Self(socket::socket(AddressFamily::Packet, SockType::Raw, flags, None)?))
+    }
+
+    /// Sends one announcement. It may be lost, so callers repeat it.
+    ///
+    /// # Errors
+    /// If the link is down or gone.
+    pub fn announce(&self, link: &Link, address: IpAddr) -> io::Result<()> {
+        let frame = match address {
+            IpAddr::V4(address) => gratuitous_arp(link.mac, address),
+            IpAddr::V6(address) => neighbour_advertisement(link.mac, address),
+        };
+        socket::sendto(self.0.as_raw_fd(), &frame, &link.socket_address, MsgFlags::empty())?;
+        Ok(())
+    }
+}
+
+/// A broadcast request whose sender and target are both `address`.
+fn gratuitous_arp(mac: [u8; 6], address: Ipv4Addr) -> Vec<u8> {
+    let ethernet: [&[u8]; 3] = [&[0xff; 6], &mac, &[0x08, 0x06]];
+    // Ethernet, IPv4, the lengths of their addresses, request.
+    let header = [0, 1, 0x08, 0, 6, 4, 0, 1];
+    let parts: [&[u8]; 6] = [&ethernet.concat(), &header, &mac, &address.octets(), &[0; 6], &address.octets()];
+    parts.concat()
+}
+
+/// An advertisement to all nodes, with the override flag and the target's link-layer address.
+fn neighbour_advertisement(mac: [u8; 6], address: Ipv6Addr) -> Vec<u8> {
+    const LENGTH: u8 = 32;
+    let (source, destination) = (address.octets(), ALL_NODES.octets());
+    let message: [&[u8]; 4] = [&[136, 0, 0, 0, 0x20, 0, 0, 0], &source, &[2, 1], &mac];
+    let mut message = message.concat();
+    let summed: [&[u8]; 4] = [&source, &destination, &[0, 0, 0, LENGTH, 0, 0, 0, ICMPV6], &message];
+    let sum = checksum(&summed.concat());
+    message[2..4].copy_from_slice(&sum.to_be_bytes());
+    let ethernet: [&[u8]; 3] = [&[0x33, 0x33, 0, 0, 0, 1], &mac, &[0x86, 0xdd]];
+    // Neighbours accept only a hop limit of 255.
+    let header = [0x60, 0, 0, 0, 0, LENGTH, ICMPV6, 255];
+    let parts: [&[u8]; 5] = [&ethernet.concat(), &header, &source, &destination, &message];
+    parts.concat()
+}
+
+/// The Internet checksum (RFC 1071) of an even number of bytes.
+fn checksum(bytes: &[u8]) -> u16 {
+    let words = bytes.as_chunks::<2>().0.iter().map(|word| u16::from_be_bytes(*word));
+    !words.fold(0_u16, |sum, word| {
+        let (sum, carry) = sum.overflowing_add(word);
+        sum + u16::from(carry)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_host_address_of_a_subnet_is_on_its_link() {
+        for (address, own, mask, expected) in [
+            ("10.0.0.100", "10.0.0.1", "255.255.255.0", true),
+            ("10.0.1.100", "10.0.0.1", "255.255.255.0", false),
+            ("10.0.0.0", "10.0.0.1", "255.255.255.0", false),
+            ("10.0.0.255", "10.0.0.1", "255.255.255.0", false),
+            ("10.0.0.100", "10.0.0.100", "255.255.255.255", false),
+            ("fd00::100", "fd00::1", "ffff:ffff:ffff:ffff::", true),
+            ("fd01::100", "fd00::1", "ffff:ffff:ffff:ffff::", false),
+            ("fd00::100", "10.0.0.1", "255.255.255.0", false),
+        ] {
+            let [address, own, mask] = [address, own, mask].map(|text| text.parse().unwrap());
+            assert_eq!(is_host_in(address, own, mask), expected, "{address} in {own}/{mask}");
+        }
+    }
+
+    #[test]
+    fn the_checksum_is_that_of_the_example_in_rfc_1071() {
+        assert_eq!(checksum(&[0x00, 0x01, 0xf2, 0x03, 0xf4, 0xf5, 0xf6, 0xf7]), !0xddf2);
+    }
+}
