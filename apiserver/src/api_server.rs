@@ -39,6 +39,10 @@ use crate::{
     watch::{hubs::Hubs, quorum::Lifetime, source::SourceEvent},
 };
 
+mod permission;
+
+pub use permission::Permission;
+
 /// Why a server cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {

@@ -32,7 +32,7 @@ mod version;
 mod watch;
 
 pub use admission::node_restriction::is_own_label as node_may_set_label;
-pub use api_server::{ApiServer, StartError, router};
+pub use api_server::{ApiServer, Permission, StartError, router};
 pub use apimachinery::cidr::{BadCidr, Cidr};
 pub use config::{
     Config, MAX_BODY,

@@ -34,6 +34,8 @@ use timeouts::Timeouts;
 
 /// The name every API server certificate carries.
 pub const SERVER_NAME: &str = "kubernetes";
+/// Lists the masters' addresses, as JSON, to any authenticated user.
+pub const DISCOVERY_PATH: &str = "/kontiki/v1/masters";
 const PROBE_PERIOD: Duration = Duration::from_millis(200);
 const FAILURES_UNTIL_DEAD: u32 = 2;
 /// After this long without readiness, and with another master ready, a master is cut off although it answers.

@@ -19,6 +19,7 @@ use crate::{
     server, up,
 };
 
+mod access;
 mod chaos;
 pub(crate) mod config;
 mod credentials;
@@ -34,9 +35,10 @@ pub(crate) const SERVICE_CIDR: &str = "10.96.0.0/16";
 pub(crate) const CLUSTER_CIDR: &str = "10.244.0.0/16";
 pub(crate) const CLUSTER_DOMAIN: &str = "cluster.local";
 
+pub(crate) use access::{CredentialArgs, KubeconfigArgs, Output, StatusArgs};
 pub(crate) use chaos::{ChaosArgs, ChaosCommand, RunArgs, VictimArgs};
 pub(crate) use credentials::{
-    KubeconfigArgs, RetireArgs, RevokeArgs, RevokeCommand, RotateArgs, RotateCommand, TokenArgs, TokenCommand,
+    RetireArgs, RevokeArgs, RevokeCommand, RotateArgs, RotateCommand, TokenArgs, TokenCommand,
 };
 pub(crate) use install::{InstallArgs, UninstallArgs};
 pub(crate) use store::{BackupArgs, RecoverArgs, RestoreArgs, SaveArgs, SnapshotCommand, TargetArgs};
@@ -55,8 +57,8 @@ enum Command {
     Up(up::UpArgs),
     /// Stop the local cluster and remove everything it created
     Down(FolderArgs),
-    /// Show masters, nodes and pods
-    Status(FolderArgs),
+    /// Show masters, nodes and pods, their versions, and whether a master can be restarted
+    Status(StatusArgs),
     /// Make this machine a master or a node: check it, join it, and start its services
     Install(InstallArgs),
     /// Stop this machine's services and remove its pods; data stays unless purged
@@ -100,7 +102,7 @@ enum Command {
     /// Run the local proxy that forwards kubectl to a healthy master
     Proxy(ProxyArgs),
     /// Print the client certificate for kubectl, and start the proxy if it is not running
-    Credential(FolderArgs),
+    Credential(CredentialArgs),
     /// Print the completion script for a shell
     Completions {
         /// The shell
@@ -146,6 +148,9 @@ pub(crate) struct ServerArgs {
     /// A further DNS name or IP address for the API's certificate, such as that of a load balancer; repeatable
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = values::tls_san)]
     pub(crate) tls_san: Vec<String>,
+    /// A free address on the masters' link, which the leader holds for the API; give every master the same
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) api_vip: Option<IpAddr>,
     /// Another master's name and new address, if all masters have moved; repeatable
     #[arg(long = "peer", value_name = "NAME=ADDRESS", value_delimiter = ',', value_parser = peer)]
     pub(crate) peers: Vec<(String, SocketAddr)>,
@@ -185,7 +190,7 @@ pub(crate) struct ServerArgs {
 impl ServerArgs {
     /// The DNS names and IP addresses that the API's certificate has beyond the usual ones.
     pub(crate) fn extra_names(&self) -> Vec<String> {
-        self.tls_san.clone()
+        self.tls_san.iter().cloned().chain(self.api_vip.map(|address| address.to_string())).collect()
     }
 }
 
@@ -269,7 +274,7 @@ pub(crate) struct AgentArgs {
 #[derive(Args, Clone, Debug)]
 pub(crate) struct ProxyArgs {
     #[command(flatten)]
-    pub(crate) folder: FolderArgs,
+    pub(crate) source: CredentialArgs,
     /// Exit after this many minutes without a connection; 0 means never
     #[arg(long, default_value_t = 10)]
     pub(crate) idle_minutes: u32,
@@ -321,7 +326,7 @@ fn run(command: Command) -> Result<bool> {
         Command::Up(args) => in_runtime(up::run(args, &mut say)),
         Command::Simulate(args) => crate::simulate::run(args, &mut say),
         Command::Down(args) => up::down(&args.dir, &mut say),
-        Command::Status(args) => in_runtime(status::show(&args.dir, &mut say)),
+        Command::Status(args) => in_runtime(status::show(&args, &mut say)),
         Command::Install(args) => in_runtime(crate::install::run(args, &mut say)),
         Command::Uninstall(args) => in_runtime(crate::install::uninstall::run(args, &mut say)),
         Command::Server(args) => {
@@ -339,8 +344,8 @@ fn run(command: Command) -> Result<bool> {
         Command::Revoke(args) => in_runtime(revoke::run(args)).map(|text| say(&text)),
         Command::Rotate(args) => in_runtime(rotate::run(args, &mut say)),
         Command::Snapshot(args) => in_runtime(snapshot::run(args.command, &mut say)),
-        Command::Store(store::StoreArgs { command: store::StoreCommand::Status(target) }) => {
-            say(&in_runtime(store_status::table(&target))?);
+        Command::Store(store::StoreArgs { command: store::StoreCommand::Status { target, output } }) => {
+            say(&in_runtime(store_status::table(&target, output))?);
             Ok(())
         }
         Command::Completions { shell } => {
@@ -362,7 +367,7 @@ fn run(command: Command) -> Result<bool> {
             in_runtime(proxy::run(args))
         }
         Command::Credential(args) => {
-            say(&in_runtime(credential::exec_credential(&args.dir))?);
+            say(&in_runtime(credential::exec_credential(&args))?);
             Ok(())
         }
     };

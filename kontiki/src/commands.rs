@@ -1,6 +1,8 @@
 //! The subcommands that an administrator runs against a cluster or a master's directory.
 
 pub(crate) mod admin;
+pub(crate) mod api_access;
+pub(crate) mod connection;
 pub(crate) mod credential;
 pub(crate) mod image;
 pub(crate) mod kubeconfig;
@@ -11,6 +13,7 @@ pub(crate) mod revoke;
 pub(crate) mod rotate;
 pub(crate) mod snapshot;
 pub(crate) mod status;
+pub(crate) mod store_report;
 pub(crate) mod store_status;
 pub(crate) mod target;
 pub(crate) mod token;

@@ -15,6 +15,8 @@ pub(crate) struct Node {
     pub(crate) reason: String,
     pub(crate) address: String,
     pub(crate) pod_cidr: String,
+    /// The agent's version.
+    pub(crate) version: String,
 }
 
 /// A pod, as `kontiki status` shows it.
@@ -107,6 +109,7 @@ fn node(node: &Value) -> Node {
         reason: ready.map_or("it has not reported".into(), |condition| text(&condition["message"])),
         address: address.map_or(String::new(), |address| text(&address["address"])),
         pod_cidr: text(&node["spec"]["podCIDR"]),
+        version: text(&node["status"]["nodeInfo"]["kubeletVersion"]),
     }
 }
 

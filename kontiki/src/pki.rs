@@ -27,6 +27,7 @@ pub(crate) mod keys;
 pub(crate) mod records;
 mod signed;
 pub(crate) mod tls;
+mod user;
 
 pub use signed::{Signed, Validity, authority_ends};
 

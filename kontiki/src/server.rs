@@ -43,6 +43,8 @@ use crate::{
     shutdown,
 };
 
+pub(crate) mod admin_routes;
+pub(crate) mod api_vip;
 mod certificates;
 mod components;
 mod creation;
@@ -108,6 +110,7 @@ pub(crate) async fn run(args: ServerArgs) -> Result<()> {
 pub(crate) fn check_flags(args: &ServerArgs) -> Result<()> {
     RuntimeConfig::parse(&args.runtime_config).context("--runtime-config")?;
     args.backups.schedule(&args.dir)?;
+    args.api_vip.map_or(Ok(()), |address| api_vip::check(address, args.master.advertise_address))?;
     let ports = [args.master.api_port, args.master.client_port, args.master.peer_port];
     if ports[0] == ports[1] || ports[0] == ports[2] || ports[1] == ports[2] {
         bail!("--api-port, --client-port and --peer-port must differ");
@@ -188,6 +191,7 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, s
         master_key,
     });
     let router = api.router().merge(join::service::routes(join_service.clone()));
+    let router = router.merge(admin_routes::routes(dir.clone(), master.clone(), join_service.clone()));
     let mut tasks = JoinSet::new();
     // The parts are told to end only after leadership is handed over.
     let parts = CancellationToken::new();
@@ -203,6 +207,7 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, s
     tasks.spawn(master_key::check(store.clone(), dir.clone(), master_key, parts.clone()));
     tasks.spawn(rejoin::remember_peers(dir.to_path_buf(), join_service.clone(), parts.clone()));
     tasks.spawn(crate::systemd::report_master(api.clone(), stop.clone(), parts.clone()));
+    tasks.spawn(api_vip::run(store.clone(), args.api_vip, master.address, parts.clone()));
     if let Some(schedule) = schedule {
         tasks.spawn(schedule::run(store.clone(), schedule, parts.clone()));
     }

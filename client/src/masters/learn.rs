@@ -1,4 +1,4 @@
-//! Discovers masters from the EndpointSlice `default/kubernetes`.
+//! Discovers masters from the EndpointSlice `default/kubernetes`, or from [`DISCOVERY_PATH`] if the user may not read that.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Masters, SERVER_NAME};
+use super::{DISCOVERY_PATH, Masters, SERVER_NAME};
 use crate::connection::Connection;
 use crate::tls;
 
@@ -34,8 +34,12 @@ async fn ask(masters: &Masters) -> Option<Vec<SocketAddr>> {
     let tls = tls::speaking(&masters.tls(), b"http/1.1");
     let mut connection = Connection::open(masters.dial(), master.address, masters.server_name(), tls).await.ok()?;
     let (status, body) = connection.get(SERVER_NAME, PATH).await.ok()?;
+    if status == http::StatusCode::FORBIDDEN {
+        let (status, body) = connection.get(SERVER_NAME, DISCOVERY_PATH).await.ok()?;
+        return serde_json::from_slice(&body).ok().filter(|_| status.is_success());
+    }
     if !status.is_success() {
-        tracing::debug!(%status, "could not discover the masters: no permission, or no EndpointSlice yet");
+        tracing::debug!(%status, "could not discover the masters: not authenticated, or no EndpointSlice yet");
         return None;
     }
     let slice: EndpointSlice = crate::readable::decode(&body).ok()?;

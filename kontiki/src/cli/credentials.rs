@@ -48,19 +48,6 @@ pub(crate) enum TokenCommand {
     },
 }
 
-/// Flags of `kontiki kubeconfig`.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct KubeconfigArgs {
-    #[command(flatten)]
-    pub(crate) target: AdminArgs,
-    /// The user's name [default: kubernetes-admin, in the group system:masters]
-    #[arg(long)]
-    pub(crate) user: Option<String>,
-    /// The user's group
-    #[arg(long, requires = "user")]
-    pub(crate) group: Option<String>,
-}
-
 /// Flags of `kontiki revoke`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RevokeArgs {

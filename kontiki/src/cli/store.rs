@@ -8,18 +8,24 @@ use std::{
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Subcommand};
 
-use super::MasterArgs;
+use super::{MasterArgs, Output};
 use crate::commands::snapshot::schedule::Schedule;
 
 /// More often, backups would keep the disk busy.
 const INTERVAL_MIN: Duration = Duration::from_secs(10);
 
 /// Which cluster a command talks to.
-#[derive(Args, Clone, Debug)]
+#[derive(Args, Clone, Debug, Default)]
 pub(crate) struct TargetArgs {
-    /// A local cluster's or a master's directory [default: .kontiki, or else /var/lib/kontiki/server]
+    /// A local cluster's or a master's directory [default: $KUBECONFIG, .kontiki, /var/lib/kontiki/server or ~/.kube/config]
     #[arg(long, env = "KONTIKI_DIR")]
     pub(crate) dir: Option<PathBuf>,
+    /// Reach the cluster through this kubeconfig
+    #[arg(long, value_name = "FILE")]
+    pub(crate) kubeconfig: Option<PathBuf>,
+    /// The kubeconfig's context [default: the current one]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) context: Option<String>,
 }
 
 /// Flags of `kontiki store`.
@@ -33,7 +39,13 @@ pub(crate) struct StoreArgs {
 #[derive(Subcommand, Clone, Debug)]
 pub(crate) enum StoreCommand {
     /// Show each member's role, log position, lag, size, fsync latency and alarms
-    Status(TargetArgs),
+    Status {
+        #[command(flatten)]
+        target: TargetArgs,
+        /// The output format
+        #[arg(short, long, value_enum, default_value_t)]
+        output: Output,
+    },
 }
 
 /// Flags of `kontiki snapshot`.

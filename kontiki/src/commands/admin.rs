@@ -169,7 +169,21 @@ impl Admin {
 
     /// A client certificate for the API, valid even if its user's earlier ones were revoked.
     pub(crate) async fn issue(&self, leaf: &Leaf) -> Result<Pair> {
-        let pair = Authority::from_pair(self.keys().for_clients().cluster.clone())?.issue(leaf)?;
+        let pair = self.client_authority()?.issue(leaf)?;
+        self.exempt(pair).await
+    }
+
+    /// The same for a user with any groups and lifetime.
+    pub(crate) async fn issue_user(&self, name: &str, groups: &[String], lifetime: Duration) -> Result<Pair> {
+        let pair = self.client_authority()?.issue_user(name, groups, lifetime)?;
+        self.exempt(pair).await
+    }
+
+    fn client_authority(&self) -> Result<Authority> {
+        Authority::from_pair(self.keys().for_clients().cluster.clone())
+    }
+
+    async fn exempt(&self, pair: Pair) -> Result<Pair> {
         let certificate = pki::certificate(&pair.cert)?;
         for _ in 0..RACES_MAX {
             let Some(row) = self.get(&revocation::name_row(&certificate.name)).await? else { return Ok(pair) };

@@ -3,39 +3,97 @@
 use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result};
-use client::{Kubeconfig, Masters};
+use client::{Kubeconfig, Masters, masters::Health};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::{cli::ProxyArgs, shutdown, up::process::Process};
 
+pub(crate) mod portable;
+
+use portable::Portable;
+
 const RELOAD_EVERY: Duration = Duration::from_secs(1);
+/// A kubeconfig that is missing this many times in a row is gone, and not just being rewritten.
+const MISSES_MAX: u32 = 5;
 
 /// Runs until it is idle for long enough, or told to end. A second proxy on the same port ends at once: the port is the lock.
 pub(crate) async fn run(args: ProxyArgs) -> Result<()> {
-    let dir = &args.folder.dir;
+    crate::machine::use_all_descriptors();
+    let idle = (args.idle_minutes > 0).then(|| Duration::from_secs(u64::from(args.idle_minutes) * 60));
+    match &args.source.id {
+        Some(id) => run_portable(id, idle).await,
+        None => run_local(&args.source.folder.dir, idle).await,
+    }
+}
+
+async fn run_local(dir: &Path, idle: Option<Duration>) -> Result<()> {
     let kubeconfig =
         Kubeconfig::read(&dir.join("kubeconfig")).context("is there a cluster? start one with `kontiki up`")?;
-    let address = local_address(&kubeconfig)?;
-    let listener = match TcpListener::bind(address).await {
-        Ok(listener) => listener,
-        Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
-            tracing::info!(%address, "a proxy is already running");
-            return Ok(());
-        }
-        Err(error) => return Err(error).with_context(|| format!("cannot listen on {address}")),
-    };
+    let Some(listener) = listen(local_address(&kubeconfig)?).await? else { return Ok(()) };
     save_own_process(dir)?;
-    crate::machine::use_all_descriptors();
     let stop = shutdown::on_signal();
     let masters = masters(&kubeconfig, stop.clone())?;
-    let idle = (args.idle_minutes > 0).then(|| Duration::from_secs(u64::from(args.idle_minutes) * 60));
-    tracing::info!(%address, "proxying to the masters");
     tokio::select! {
         () = client::proxy::run(listener, masters.clone(), idle, stop) => {}
         () = follow(dir, kubeconfig, &masters) => {}
     }
     Ok(())
+}
+
+async fn run_portable(id: &str, idle: Option<Duration>) -> Result<()> {
+    let found = Portable::find(id)?;
+    let Some(listener) = listen(found.address).await? else { return Ok(()) };
+    let stop = shutdown::on_signal();
+    let masters = Masters::start(found.masters().await?, found.access.tls()?, stop.clone());
+    tokio::select! {
+        () = client::proxy::run(listener, masters.clone(), idle, stop) => {}
+        () = follow_portable(id, found, &masters) => tracing::info!("the kubeconfig is gone or has changed"),
+    }
+    Ok(())
+}
+
+/// `None` if the port is taken.
+async fn listen(address: SocketAddr) -> Result<Option<TcpListener>> {
+    match TcpListener::bind(address).await {
+        Ok(listener) => {
+            tracing::info!(%address, "proxying to the masters");
+            Ok(Some(listener))
+        }
+        Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
+            tracing::info!(%address, "a proxy is already running");
+            Ok(None)
+        }
+        Err(error) => Err(error).with_context(|| format!("cannot listen on {address}")),
+    }
+}
+
+/// Remembers the masters that respond, for the next proxy. Returns when the kubeconfig is gone or says something else; the next
+/// command then starts a proxy for what it says.
+async fn follow_portable(id: &str, first: Portable, masters: &Masters) {
+    let relevant = |it: &Portable| {
+        let certificate = it.access.identity.as_ref().map(|pair| pair.cert.clone());
+        (it.address, it.access.servers.clone(), it.access.authority.clone(), certificate)
+    };
+    let modified =
+        || first.files.iter().map(|file| file.metadata().and_then(|it| it.modified()).ok()).collect::<Vec<_>>();
+    let (mut misses, mut checked) = (0, None);
+    while misses < MISSES_MAX {
+        tokio::time::sleep(RELOAD_EVERY).await;
+        let now = Some(modified());
+        if now != checked {
+            match Portable::read(id, &first.files) {
+                Ok(Some(read)) if relevant(&read) == relevant(&first) => (misses, checked) = (0, now),
+                Ok(Some(_)) => return,
+                Ok(None) | Err(_) => misses += 1,
+            }
+        }
+        let ready = masters.list().into_iter().filter(|(_, health)| *health == Health::Ready);
+        let ready: Vec<SocketAddr> = ready.map(|(address, _)| address).collect();
+        if !ready.is_empty() {
+            portable::remember_masters(id, &ready);
+        }
+    }
 }
 
 /// Probes with what the kubeconfig says now: its certificate and its CAs may be replaced.

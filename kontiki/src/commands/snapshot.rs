@@ -4,18 +4,17 @@
 //! the CAs' keys and the service account key unless they were rotated: a restore takes those from a master's directory or a copy
 //! of one.
 
-use std::{fs, io::Write as _, os::unix::fs::OpenOptionsExt as _, path::Path};
+use std::{fs, path::Path};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use proto::etcdserverpb::SnapshotRequest;
 use store::{
-    SNAPSHOT_UP_TO_DATE, View,
+    View,
     restore::{self, Contents, Heir},
 };
 
 use crate::{
     cli::{RestoreArgs, SaveArgs, SnapshotCommand},
-    commands::target::Target,
+    commands::connection::{self, Connection},
     pki::{
         identity::{self, Master},
         keys,
@@ -24,6 +23,9 @@ use crate::{
 };
 
 pub(crate) mod schedule;
+mod source;
+
+use source::Source;
 
 /// Where a cluster says which authority its pods are to trust. Only administrators write in that namespace.
 const ROOT_CA_KEY: &[u8] = b"/registry/configmaps/kube-system/kube-root-ca.crt";
@@ -54,17 +56,10 @@ pub(crate) async fn run(command: SnapshotCommand, say: &mut dyn FnMut(&str)) -> 
 async fn save(args: &SaveArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let file = &args.file;
     ensure!(!file.exists(), "{} exists: name another file", file.display());
-    let target = Target::find(&args.target)?;
-    let mut masters = Vec::new();
-    for (name, url) in &target.masters {
-        let applied = target.access.status(url).await.map_or(0, |status| status.raft_applied_index);
-        masters.push((std::cmp::Reverse(applied), name, url));
-    }
-    // Without a quorum the one that has most is asked first; with one they all have the same to give.
-    masters.sort();
+    let connection = Connection::find(&args.target)?;
     let mut failures = Vec::new();
-    for (_, name, url) in masters {
-        match download(&target, url, file).await {
+    for (name, source) in source::all(&connection).await? {
+        match download(&source, file).await {
             Ok((contents, up_to_date)) => {
                 say(&describe(file, &contents)?);
                 if !up_to_date {
@@ -75,16 +70,17 @@ async fn save(args: &SaveArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
                 }
                 return Ok(());
             }
-            Err(error) => failures.push(format!("{name}: {error:#}")),
+            Err(error) if connection::is_denied(&error) => return Err(error),
+            Err(error) => failures.push(format!("{name}: {}", connection::describe_failure(&error))),
         }
     }
     bail!("no master gave a snapshot: {}", failures.join("; "))
 }
 
 /// Fetches a snapshot into a file, which appears under its name once all of it has been read back and checked.
-async fn download(target: &Target, url: &str, file: &Path) -> Result<(Contents, bool)> {
+async fn download(source: &Source<'_>, file: &Path) -> Result<(Contents, bool)> {
     let unfinished = file.with_added_extension("unfinished");
-    let fetched = fetch(target, url, &unfinished).await;
+    let fetched = source.fetch(&unfinished).await;
     let done = match fetched {
         Ok(up_to_date) => inspect(&unfinished).await.map(|(_, contents)| (contents, up_to_date)),
         Err(error) => Err(error),
@@ -101,20 +97,6 @@ async fn download(target: &Target, url: &str, file: &Path) -> Result<(Contents, 
             Err(error)
         }
     }
-}
-
-async fn fetch(target: &Target, url: &str, path: &Path) -> Result<bool> {
-    let mut client = target.access.snapshots(url)?;
-    let response = client.snapshot(SnapshotRequest {}).await?;
-    let up_to_date = response.metadata().get(SNAPSHOT_UP_TO_DATE).is_some_and(|said| said == "true");
-    let mut pieces = response.into_inner();
-    let open = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path);
-    let mut file = open.with_context(|| format!("cannot write {}", path.display()))?;
-    while let Some(piece) = pieces.message().await? {
-        tokio::task::block_in_place(|| file.write_all(&piece.blob))?;
-    }
-    tokio::task::block_in_place(|| file.sync_all())?;
-    Ok(up_to_date)
 }
 
 fn folder_of(file: &Path) -> &Path {

@@ -1,105 +1,233 @@
-//! `kontiki status`: masters, nodes and pods in one table.
+//! `kontiki status`: masters, nodes and pods, their versions, and whether a master can be restarted.
 
-use std::{collections::BTreeMap, path::Path, time::Duration};
+use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
-use anyhow::{Context as _, Result, bail};
-use client::Kubeconfig;
-use tokio::time::timeout;
+use anyhow::{Context as _, Result, anyhow};
+use serde::Serialize;
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::{commands::proxy, etcd, objects, pki::authority_ends, up::cluster::Cluster};
+use super::{
+    connection::{Connection, is_denied, kontiki_version},
+    store_report::{self, MemberReport, Role, StoreReport},
+};
+use crate::{
+    cli::{Output, StatusArgs},
+    objects,
+};
+
+mod restart;
+
+use restart::Restart;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+const WAIT_PAUSE: Duration = Duration::from_millis(250);
+
+/// Everything that is shown; its JSON form is the output of `-o json`.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Status {
+    masters: Vec<MasterRow>,
+    restart: Restart,
+    api_vip: Option<IpAddr>,
+    warnings: Vec<String>,
+    #[serde(flatten)]
+    workload: Workload,
+    /// Why the command fails.
+    error: Option<String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct MasterRow {
+    #[serde(flatten)]
+    member: MemberReport,
+    may_restart: bool,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Workload {
+    /// `None` if they are not known.
+    nodes: Option<Vec<NodeRow>>,
+    unscheduled_pods: usize,
+    /// The nodes were read without a quorum.
+    stale: bool,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct NodeRow {
+    name: String,
+    ready: bool,
+    running_pods: usize,
+    pods: usize,
+    pod_cidr: String,
+    address: String,
+    version: String,
+}
 
 /// Prints the masters and the nodes. Without a quorum it prints what is known, and then fails with what to do.
-pub(crate) async fn show(dir: &Path, say: &mut dyn FnMut(&str)) -> Result<()> {
-    let missing = || format!("there is no cluster in {}: start one with `kontiki up`", dir.display());
-    let cluster = Cluster::load(dir)?.with_context(missing)?;
-    let access = etcd::Access::load(&cluster.dir.join("etcd")).with_context(missing)?;
-    let mut rows = vec![["MASTER", "ROLE", "TERM", "APPLIED", "LAG", "ADDRESS"].map(str::to_owned).to_vec()];
-    let statuses = futures_util::future::join_all(cluster.masters().map(|host| {
-        let (access, url) = (access.clone(), format!("https://{}:2379", host.address));
-        async move { (host, access.status(&url).await) }
-    }))
-    .await;
-    let newest = statuses.iter().filter_map(|(_, s)| Some(s.as_ref().ok()?.raft_index)).max().unwrap_or(0);
-    for (host, status) in &statuses {
-        let address = host.address.to_string();
-        rows.push(match status {
-            Ok(s) => {
-                let leads = s.header.as_ref().is_some_and(|header| header.member_id == s.leader);
-                let role = match (leads, s.is_learner, s.leader) {
-                    (true, _, _) => "leader",
-                    (_, true, _) => "learner",
-                    (_, _, 0) => "no leader",
-                    _ => "follower",
-                };
-                let lag = newest.saturating_sub(s.raft_applied_index);
-                let numbers = [s.raft_term, s.raft_applied_index, lag].map(|n| n.to_string());
-                [vec![host.name.clone(), role.to_owned()], numbers.to_vec(), vec![address]].concat()
-            }
-            Err(_) => vec![host.name.clone(), "silent".into(), "-".into(), "-".into(), "-".into(), address],
-        });
+pub(crate) async fn show(args: &StatusArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+    let connection = Connection::find(&args.target)?;
+    let report = with_local_hosts(&connection, wait_until_settled(&connection, args.wait).await)?;
+    let row = |member: &MemberReport| MasterRow {
+        member: member.clone(),
+        may_restart: restart::may_restart(&report, member),
+    };
+    let mut status = Status {
+        masters: report.members.iter().map(row).collect(),
+        restart: Restart::of(&report, VERSION),
+        api_vip: report.api_vip,
+        warnings: report.warnings.clone(),
+        workload: Workload::default(),
+        error: None,
+    };
+    if args.output == Output::Table {
+        say(&master_table(&status));
     }
-    let mut text = align(&rows);
-    if let Some(ends) = authority_ends(&access.authority, api::clock::now()) {
-        text.push_str(&format!("\n{ends}\n"));
+    let mut outcome = read_workload(&connection, &report, &mut status.workload).await;
+    if let Some(wait) = args.wait.filter(|_| !status.restart.settled) {
+        outcome = Err(anyhow!(
+            "not every master has caught up after {} s: {}",
+            wait.as_secs(),
+            printable(&status.restart.message)
+        ));
     }
-    say(&text);
-    if cluster.workers().next().is_none() {
-        return Ok(());
+    status.error = outcome.as_ref().err().map(|error| format!("{error:#}"));
+    match args.output {
+        Output::Json => say(&serde_json::to_string_pretty(&status)?),
+        Output::Table => node_table(&status.workload).iter().for_each(|table| say(table)),
     }
-    let silent: Vec<&str> = statuses.iter().filter(|(_, it)| it.is_err()).map(|(host, _)| host.name.as_str()).collect();
-    if silent.len() == statuses.len() {
-        bail!("no master responds: `kontiki up` starts them again");
+    outcome
+}
+
+/// The first report in which every member is healthy, or the last one within the time.
+async fn wait_until_settled(connection: &Connection, wait: Option<Duration>) -> Result<StoreReport> {
+    let deadline = Instant::now() + wait.unwrap_or_default();
+    loop {
+        let report = connection.store_report().await;
+        let is_final = match &report {
+            Ok(report) => Restart::of(report, VERSION).settled,
+            Err(error) => is_denied(error),
+        };
+        if is_final || Instant::now() >= deadline {
+            return report;
+        }
+        sleep(WAIT_PAUSE).await;
     }
+}
+
+/// A local cluster shows all of its masters, even those that are not members or when none responds.
+fn with_local_hosts(connection: &Connection, report: Result<StoreReport>) -> Result<StoreReport> {
+    let Connection::Local(_, target) = connection else { return report };
+    let (voter, mut report) = (report.is_err(), report.unwrap_or_default());
+    for (name, url) in &target.masters {
+        if !report.members.iter().any(|member| member.name == *name) {
+            let (name, address) = (name.clone(), store_report::host(url));
+            report.members.push(MemberReport { name, address, voter, ..MemberReport::default() });
+        }
+    }
+    report.members.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(report)
+}
+
+/// Fills in the nodes. Without a quorum it fills in the last known ones, and fails.
+async fn read_workload(connection: &Connection, report: &StoreReport, workload: &mut Workload) -> Result<()> {
+    let restart = match connection {
+        Connection::Local(cluster, _) if cluster.workers().next().is_none() => return Ok(()),
+        Connection::Local(..) => "`kontiki up` starts them again",
+        _ => "start them again",
+    };
+    let silent = report.members.iter().filter(|member| member.role == Role::Silent);
+    let silent: Vec<String> = silent.map(|member| printable(&member.name)).collect();
+    anyhow::ensure!(silent.len() < report.members.len(), "no master responds: {restart}");
     let stop = CancellationToken::new();
     let _stop_probing = stop.clone().drop_guard();
-    let kubeconfig = Kubeconfig::read(&cluster.dir.join("kubeconfig"))?;
-    let balancer = client::Balancer::new(proxy::masters(&kubeconfig, stop)?);
-    let kube = client::kube_client::over_balancer(balancer, "kontiki-status");
+    let kube = connection.api()?.client("kontiki-status", stop).await?;
     // Silent masters may have left the cluster, so only a read tells whether there is a quorum.
-    let patience = Duration::from_secs(if silent.len() * 2 < statuses.len() { 30 } else { 2 });
+    let has_majority = silent.len() * 2 < report.members.len();
+    let patience = Duration::from_secs(if has_majority { 30 } else { 2 });
     let current = async { tokio::try_join!(objects::nodes(&kube), objects::pods(&kube)) };
     let error = match timeout(patience, current).await.context("the masters do not respond").flatten() {
         Ok((nodes, pods)) => {
-            say(&node_table(nodes, pods));
+            *workload = count_pods(nodes, &pods);
             return Ok(());
         }
         Err(error) => error,
     };
     if let Ok(Ok((nodes, pods))) = timeout(Duration::from_secs(5), objects::last_known(&kube)).await {
-        say(&format!("As last known:\n{}", node_table(nodes, pods)));
+        *workload = Workload { stale: true, ..count_pods(nodes, &pods) };
     }
-    if silent.is_empty() {
+    if silent.is_empty() || (has_majority && !workload.stale) {
         return Err(error);
     }
-    bail!(
+    Err(anyhow!(
         "the current state is not known: a majority of the masters is needed, and these are silent: {}. \
-         `kontiki up` starts them again; if they are lost for good, see `kontiki recover --help`",
+         To continue, {restart}; if they are lost for good, see `kontiki recover --help`",
         silent.join(", ")
-    )
+    ))
 }
 
-fn node_table(nodes: Vec<objects::Node>, all_pods: Vec<objects::Pod>) -> String {
-    let mut pods: BTreeMap<String, (usize, usize)> = BTreeMap::new();
+fn count_pods(nodes: Vec<objects::Node>, all_pods: &[objects::Pod]) -> Workload {
+    let mut counts: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
     for pod in all_pods {
-        let (running, all) = pods.entry(pod.node).or_default();
+        let (running, all) = counts.entry(&pod.node).or_default();
         *running += usize::from(pod.running);
         *all += 1;
     }
-    let mut rows = vec![["NODE", "STATUS", "PODS", "POD RANGE", "ADDRESS"].map(str::to_owned).to_vec()];
-    for node in nodes {
-        let (running, all) = pods.get(&node.name).copied().unwrap_or_default();
+    let row = |node: objects::Node| {
+        let (running_pods, pods) = counts.get(node.name.as_str()).copied().unwrap_or_default();
+        let version = kontiki_version(&node.version).to_owned();
+        NodeRow {
+            name: node.name,
+            ready: node.ready,
+            running_pods,
+            pods,
+            pod_cidr: node.pod_cidr,
+            address: node.address,
+            version,
+        }
+    };
+    let unscheduled_pods = counts.get("").map_or(0, |(_, all)| *all);
+    Workload { nodes: Some(nodes.into_iter().map(row).collect()), unscheduled_pods, stale: false }
+}
+
+fn master_table(status: &Status) -> String {
+    let mut rows = vec![["MASTER", "ROLE", "TERM", "APPLIED", "LAG", "ADDRESS", "VERSION"].map(str::to_owned).to_vec()];
+    for MasterRow { member, .. } in &status.masters {
+        let numbers = member.state.as_ref().map(|state| [state.term, state.applied, state.lag].map(|n| n.to_string()));
+        let mut row = vec![member.name.clone(), member.role.text().to_owned()];
+        row.extend(numbers.unwrap_or_else(|| ["-"; 3].map(str::to_owned)));
+        row.extend([member.address.clone(), member.version.clone().unwrap_or_else(|| "-".to_owned())]);
+        rows.push(row);
+    }
+    let mut lines = vec![format!("Restart: {}", status.restart.message)];
+    lines.extend(status.api_vip.map(|address| format!("Virtual address: {address}")));
+    lines.extend(status.warnings.iter().cloned());
+    let lines: Vec<String> = lines.iter().map(|line| printable(line)).collect();
+    format!("{}\n{}\n", align(&rows), lines.join("\n"))
+}
+
+fn node_table(workload: &Workload) -> Option<String> {
+    let mut rows = vec![["NODE", "STATUS", "PODS", "POD RANGE", "ADDRESS", "VERSION"].map(str::to_owned).to_vec()];
+    for node in workload.nodes.as_ref()? {
         let status = if node.ready { "Ready" } else { "NotReady" };
-        rows.push(vec![node.name, status.into(), format!("{running}/{all}"), node.pod_cidr, node.address]);
+        let pods = format!("{}/{}", node.running_pods, node.pods);
+        rows.push(
+            [node.name.as_str(), status, &pods, &node.pod_cidr, &node.address, &node.version]
+                .map(str::to_owned)
+                .to_vec(),
+        );
     }
-    if let Some((_, waiting)) = pods.get("") {
-        rows.push(vec!["(none)".into(), "-".into(), format!("0/{waiting}"), String::new(), String::new()]);
+    if workload.unscheduled_pods > 0 {
+        rows.push(vec!["(none)".into(), "-".into(), format!("0/{}", workload.unscheduled_pods)]);
     }
-    align(&rows)
+    Some(format!("{}{}", if workload.stale { "As last known:\n" } else { "" }, align(&rows)))
 }
 
 /// Text with its control characters escaped, so that it can neither steer a terminal nor begin a line.
-fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     text.chars().map(|it| if it.is_control() { it.escape_default().to_string() } else { it.to_string() }).collect()
 }
 

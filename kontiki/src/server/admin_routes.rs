@@ -1,0 +1,116 @@
+//! Routes on the API's port for commands that have only a kubeconfig. The master asks the etcd ports on the caller's behalf.
+
+use std::{path::PathBuf, sync::Arc};
+
+use anyhow::{Context as _, Result};
+use api::status::Status;
+use apiserver::Permission;
+use axum::{
+    Json, Router,
+    body::Body,
+    extract::{Request, State},
+    http::{StatusCode, header},
+    response::{IntoResponse, Response},
+    routing::get,
+};
+use futures_util::TryStreamExt as _;
+use proto::etcdserverpb::SnapshotRequest;
+use store::SNAPSHOT_UP_TO_DATE;
+use tokio::sync::Semaphore;
+
+use crate::{
+    commands::{store_report::StoreReport, target::Target},
+    join::service::{JoinService, MASTERS, api_addresses},
+    pki::identity::Master,
+};
+
+/// A [`StoreReport`].
+pub(crate) const STATUS_PATH: &str = "/kontiki/v1/store/status";
+/// A snapshot; the header [`SNAPSHOT_UP_TO_DATE`] says whether a quorum confirmed it.
+pub(crate) const SNAPSHOT_PATH: &str = "/kontiki/v1/store/snapshot";
+/// These routes are outside flow control, so they have their own limits.
+const REPORTS_MAX: usize = 16;
+const SNAPSHOTS_MAX: usize = 2;
+
+struct Routes {
+    dir: PathBuf,
+    master: Master,
+    service: Arc<JoinService>,
+    reports: Semaphore,
+    snapshots: Arc<Semaphore>,
+}
+
+pub(super) fn routes(dir: PathBuf, master: Master, service: Arc<JoinService>) -> Router {
+    let (reports, snapshots) = (Semaphore::new(REPORTS_MAX), Arc::new(Semaphore::new(SNAPSHOTS_MAX)));
+    Router::new()
+        .route(client::masters::DISCOVERY_PATH, get(masters))
+        .route(STATUS_PATH, get(status))
+        .route(SNAPSHOT_PATH, get(snapshot))
+        .with_state(Arc::new(Routes { dir, master, service, reports, snapshots }))
+}
+
+async fn masters(State(routes): State<Arc<Routes>>, request: Request) -> Response {
+    let (mut parts, _) = request.into_parts();
+    match routes.service.api.authorize(&mut parts, Permission::Authenticated) {
+        Ok(()) => respond(routes.masters()),
+        Err(status) => failure(&status),
+    }
+}
+
+async fn status(State(routes): State<Arc<Routes>>, request: Request) -> Response {
+    let (mut parts, _) = request.into_parts();
+    match routes.service.api.authorize(&mut parts, Permission::GetPath) {
+        Ok(()) => respond(routes.status().await),
+        Err(status) => failure(&status),
+    }
+}
+
+async fn snapshot(State(routes): State<Arc<Routes>>, request: Request) -> Response {
+    let (mut parts, _) = request.into_parts();
+    // Not the path's permission: roles for monitoring often have `get` on every path.
+    match routes.service.api.authorize(&mut parts, Permission::Administrator) {
+        Ok(()) => respond(routes.snapshot().await),
+        Err(status) => failure(&status),
+    }
+}
+
+fn respond(result: Result<Response>) -> Response {
+    result.unwrap_or_else(|error| failure(&Status::unavailable(format!("{error:#}"))))
+}
+
+fn failure(status: &Status) -> Response {
+    let code = StatusCode::from_u16(status.http_code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    (code, [(header::CONTENT_TYPE, "application/json")], status.to_json()).into_response()
+}
+
+impl Routes {
+    fn masters(&self) -> Result<Response> {
+        let rows = self.service.store.view().prefix(MASTERS.as_bytes(), b"", usize::MAX, 0)?.kvs;
+        Ok(Json(api_addresses(&rows, self.service.api_address)?).into_response())
+    }
+
+    async fn status(&self) -> Result<Response> {
+        let _turn = self.reports.try_acquire().ok().context("too many status requests are in progress: try again")?;
+        let mut report = StoreReport::gather(&Target::of_master(&self.dir, &self.master)?).await?;
+        report.reporter_applied = Some(self.service.store.status().applied_index);
+        Ok(Json(report).into_response())
+    }
+
+    async fn snapshot(&self) -> Result<Response> {
+        let turn = self.snapshots.clone().try_acquire_owned().ok();
+        let turn =
+            turn.with_context(|| format!("{SNAPSHOTS_MAX} snapshots are being sent already: try again later"))?;
+        let access = Target::of_master(&self.dir, &self.master)?.access;
+        let response =
+            access.snapshots(&self.master.url(self.master.ports.client))?.snapshot(SnapshotRequest {}).await?;
+        let up_to_date = response.metadata().get(SNAPSHOT_UP_TO_DATE).is_some_and(|value| value == "true");
+        tracing::info!(up_to_date, "sending a snapshot to an administrator");
+        let pieces = response.into_inner().map_ok(move |piece| {
+            let _held = &turn;
+            piece.blob
+        });
+        let headers =
+            [("content-type", "application/octet-stream".to_owned()), (SNAPSHOT_UP_TO_DATE, up_to_date.to_string())];
+        Ok((headers, Body::from_stream(pieces)).into_response())
+    }
+}
