@@ -27,6 +27,7 @@ mod python_client;
 mod real_machines;
 mod real_software;
 mod recovery;
+mod remote_access;
 mod rolling_upgrade;
 mod services;
 mod simulated_nodes;
