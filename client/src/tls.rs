@@ -56,6 +56,11 @@ impl ServerCertificate {
         *self.0.write() = key;
         Ok(())
     }
+
+    /// The certificate that is shown now, in DER.
+    pub fn leaf(&self) -> Option<Vec<u8>> {
+        self.0.read().cert.first().map(|certificate| certificate.to_vec())
+    }
 }
 
 impl ResolvesServerCert for ServerCertificate {

@@ -13,7 +13,8 @@ use clap::{Args, Parser, Subcommand};
 use crate::{
     agent, clock_offset,
     commands::{
-        credential, image, kubeconfig, leave, proxy, recover, revoke, rotate, snapshot, status, store_status, token,
+        credential, doctor, image, kubeconfig, leave, proxy, recover, revoke, rotate, snapshot, status, store_status,
+        token,
     },
     scheduler_config::SchedulerConfig,
     server, up,
@@ -63,6 +64,8 @@ enum Command {
     Install(InstallArgs),
     /// Stop this machine's services and remove its pods; data stays unless purged
     Uninstall(UninstallArgs),
+    /// Check this machine or a cluster, and name the fix for each problem
+    Doctor(doctor::DoctorArgs),
     /// Run a master: the store, the API server, controllers and scheduler
     Server(Box<ServerArgs>),
     /// Run a node agent
@@ -323,6 +326,7 @@ pub fn main() -> ExitCode {
 fn run(command: Command) -> Result<bool> {
     let done = match command {
         Command::Chaos(args) => return in_runtime(crate::chaos::command(args, &mut say)),
+        Command::Doctor(args) => return in_runtime(doctor::run(args, &mut say)),
         Command::Up(args) => in_runtime(up::run(args, &mut say)),
         Command::Simulate(args) => crate::simulate::run(args, &mut say),
         Command::Down(args) => up::down(&args.dir, &mut say),

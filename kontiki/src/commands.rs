@@ -4,6 +4,7 @@ pub(crate) mod admin;
 pub(crate) mod api_access;
 pub(crate) mod connection;
 pub(crate) mod credential;
+pub(crate) mod doctor;
 pub(crate) mod image;
 pub(crate) mod kubeconfig;
 pub(crate) mod leave;

@@ -10,6 +10,7 @@ mod api_errors;
 pub mod cgroup;
 mod changes;
 mod config;
+mod diagnosis;
 mod dns;
 mod fence;
 mod files;
@@ -32,6 +33,7 @@ mod sys;
 mod volumes;
 
 pub use config::{Config, ServerTls};
+pub use diagnosis::test_runtime;
 pub use options::{
     ImageOptions, NetworkOptions, Options, PodRouting, ProtectionOptions, SecurityOptions, ServiceOptions,
 };

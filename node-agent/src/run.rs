@@ -156,6 +156,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     let routes = streaming.clone().router().merge(sampler.clone().router());
     spawn("stats", Box::pin(until(stop.clone(), sampler.run())));
     let routes = routes.merge(network::monitor::router(context.clone()));
+    let routes = routes.merge(crate::diagnosis::router(config.clone()));
     spawn("server", Box::pin(server.run(api, routes, stop.clone())));
     let readiness = Arc::new(watch::Sender::new(Readiness::starting()));
     spawn("status", Box::pin(report_status(context.clone(), own, readiness.subscribe(), stop.clone())));

@@ -10,6 +10,7 @@ mod chaos_cuts;
 mod credentials;
 mod disk_errors;
 mod disk_full;
+mod doctor;
 mod drain;
 mod egress;
 mod expensive_bodies;

@@ -101,6 +101,8 @@ fn a_pod_talks_to_a_pod_on_the_other_worker_and_sees_nothing_of_its_host() {
     });
     let logs = kubectl.ok("logs client");
     assert!(logs.contains("/hello") && logs.contains("on-w2"), "{logs}");
+
+    crate::doctor::finds_planted_faults(&cluster);
 }
 
 fn words(kubectl: &Kubectl, command: &str) -> BTreeSet<String> {

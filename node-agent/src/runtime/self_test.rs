@@ -1,15 +1,16 @@
 //! The runtime's self-test: a container must run successfully before the node becomes Ready.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::image::PullPolicy;
+use crate::image::{Images, PullPolicy};
 use crate::node_status::Readiness;
 use crate::pod::context::Context;
-use crate::runtime::{AppArmor, ContainerOptions, ContainerSpec, ContainerState, SandboxSpec, Security};
+use crate::runtime::{AppArmor, ContainerOptions, ContainerSpec, ContainerState, Runtime, SandboxSpec, Security};
 
 /// On every node, without a registry.
 const IMAGE: &str = "kontiki.io/demo:1";
@@ -22,11 +23,10 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// Tries until it has worked once.
 pub(crate) async fn run(context: Arc<Context>, readiness: Arc<watch::Sender<Readiness>>, shutdown: CancellationToken) {
     loop {
-        let tried = tokio::select! {
-            tried = tokio::time::timeout(LIMIT, try_once(&context)) => tried,
+        let result = tokio::select! {
+            result = once(&context.runtime, &context.images, &context.config.run_dir) => result,
             () = shutdown.cancelled() => return,
         };
-        let result = tried.unwrap_or_else(|_| Err(format!("the probe container took longer than {LIMIT:?}")));
         if let Err(why) = &result {
             tracing::warn!(why, "this node cannot run containers");
         }
@@ -42,21 +42,25 @@ pub(crate) async fn run(context: Arc<Context>, readiness: Arc<watch::Sender<Read
     }
 }
 
-async fn try_once(context: &Context) -> Result<(), String> {
-    // What an earlier try has left would be in the way.
-    remove(context).await?;
-    let result = start_and_stop(context).await;
-    remove(context).await?;
-    result
+/// Runs one container and removes it. Its log goes to `run_dir`.
+pub(crate) async fn once(runtime: &Runtime, images: &Images, run_dir: &Path) -> Result<(), String> {
+    let test = async {
+        // What an earlier try has left would be in the way.
+        remove(runtime).await?;
+        let result = start_and_stop(runtime, images, run_dir).await;
+        remove(runtime).await?;
+        result
+    };
+    let tried = tokio::time::timeout(LIMIT, test).await;
+    tried.unwrap_or_else(|_| Err(format!("the probe container took longer than {LIMIT:?}")))
 }
 
-async fn remove(context: &Context) -> Result<(), String> {
-    context.runtime.remove_pod_sandbox(UID).await.map_err(|error| format!("cannot remove the probe: {error}"))
+pub(crate) async fn remove(runtime: &Runtime) -> Result<(), String> {
+    runtime.remove_pod_sandbox(UID).await.map_err(|error| format!("cannot remove the probe: {error}"))
 }
 
-async fn start_and_stop(context: &Context) -> Result<(), String> {
-    let image = context
-        .images
+async fn start_and_stop(runtime: &Runtime, images: &Images, run_dir: &Path) -> Result<(), String> {
+    let image = images
         .ensure(IMAGE, PullPolicy::Never, &[])
         .await
         .map_err(|error| format!("no image for the probe container: {error}"))?
@@ -67,8 +71,8 @@ async fn start_and_stop(context: &Context) -> Result<(), String> {
         name: UID.to_owned(),
         ..SandboxSpec::default()
     };
-    context.runtime.run_pod_sandbox(sandbox).await.map_err(|error| format!("cannot create a sandbox: {error}"))?;
-    let log = context.config.run_dir.join("readiness-probe.log");
+    runtime.run_pod_sandbox(sandbox).await.map_err(|error| format!("cannot create a sandbox: {error}"))?;
+    let log = run_dir.join("readiness-probe.log");
     let spec = ContainerSpec {
         args: vec!["exit".to_owned(), "0".to_owned()],
         security: Security { run_as_user: Some(65534), allow_privilege_escalation: false, ..Security::default() },
@@ -76,10 +80,10 @@ async fn start_and_stop(context: &Context) -> Result<(), String> {
     };
     // This also loads the default AppArmor profile, before any pod has to wait for that.
     let options = ContainerOptions { apparmor: AppArmor::DefaultIfAvailable, ..ContainerOptions::default() };
-    let started = context.runtime.start_container_with(UID, spec, options).await;
+    let started = runtime.start_container_with(UID, spec, options).await;
     started.map_err(|error| format!("cannot start a container: {error}"))?;
     loop {
-        let sandbox = context.runtime.pod(UID).ok_or("the probe's sandbox vanished")?;
+        let sandbox = runtime.pod(UID).ok_or("the probe's sandbox vanished")?;
         match sandbox.containers.first().map(|container| &container.state) {
             Some(ContainerState::Exited(exit)) if exit.code == 0 => return Ok(()),
             Some(ContainerState::Exited(exit)) => return Err(format!("the probe container exited with {}", exit.code)),

@@ -12,7 +12,7 @@ pub(super) fn check(host: &Host, plan: &Plan) -> Vec<Finding> {
     let mut findings = vec![if runs("firewalld") {
         firewalld(host, &ports, plan.pods)
     } else if host.read("/etc/ufw/ufw.conf").lines().any(|line| line.trim() == "ENABLED=yes") {
-        ufw(host, &ports, plan.pods)
+        ufw(host, &ports)
     } else {
         policies(host, &ports, plan.pods)
     }];
@@ -31,7 +31,8 @@ fn missing(firewall: &str, commands: &[String]) -> Finding {
     Finding::warning("firewall", message, format!("run `{}`", commands.join(" && ")))
 }
 
-fn ufw(host: &Host, ports: &[Port], pods: bool) -> Finding {
+/// The agent adds the rules for pods and for VXLAN, the only UDP port, to iptables.
+fn ufw(host: &Host, ports: &[Port]) -> Finding {
     // After the prefix: action, protocol, destination ports, destination, source ports, source, direction.
     let file = host.read("/etc/ufw/user.rules");
     let rules = file.lines().filter_map(|line| line.strip_prefix("### tuple ### allow "));
@@ -42,11 +43,8 @@ fn ufw(host: &Host, ports: &[Port], pods: bool) -> Finding {
             ["any", port.protocol].contains(&rule[0]) && numbers.any(|it| it.parse() == Ok(port.number))
         })
     };
-    let closed = ports.iter().filter(|port| !allows(port));
-    let mut commands: Vec<String> = closed.map(|port| format!("ufw allow {port}")).collect();
-    if pods && !rules.iter().any(|rule| rule.get(4) == Some(&PODS)) {
-        commands.push(format!("ufw allow from {PODS}"));
-    }
+    let closed = ports.iter().filter(|port| port.protocol == "tcp" && !allows(port));
+    let commands: Vec<String> = closed.map(|port| format!("ufw allow {port}")).collect();
     missing("ufw", &commands)
 }
 
@@ -67,7 +65,7 @@ fn firewalld(host: &Host, ports: &[Port], pods: bool) -> Finding {
     missing("firewalld", &commands)
 }
 
-/// Looks for base chains that drop by default. The agent itself handles iptables' FORWARD chain.
+/// Looks for base chains that drop by default. The agent itself adds the rules for pods and VXLAN to iptables' chains.
 fn policies(host: &Host, ports: &[Port], pods: bool) -> Finding {
     if !host.is_root {
         return Finding::skipped("firewall", "only root can read the packet filter's rules");
@@ -76,18 +74,19 @@ fn policies(host: &Host, ports: &[Port], pods: bool) -> Finding {
     let (mut chain, mut input, mut forward) = ("", false, false);
     for line in chains.lines().map(str::trim) {
         chain = line.strip_prefix("chain ").unwrap_or(chain);
-        input |= line.contains("hook input") && line.contains("policy drop");
+        input |= line.contains("hook input") && line.contains("policy drop") && !chain.starts_with("INPUT");
         forward |= line.contains("hook forward") && line.contains("policy drop") && !chain.starts_with("FORWARD");
     }
     // iptables-legacy would load its modules and create the table if it were asked without one.
     let mut programs = vec!["iptables-nft"];
     programs.extend(host.read("/proc/net/ip_tables_names").contains("filter").then_some("iptables-legacy"));
-    input |= programs.iter().any(|it| (host.run)(it, &["-S", "INPUT"]).is_ok_and(|it| it.contains("-P INPUT DROP")));
+    let iptables =
+        programs.iter().any(|it| (host.run)(it, &["-S", "INPUT"]).is_ok_and(|it| it.contains("-P INPUT DROP")));
     let mut needs = Vec::new();
-    if input {
-        let ports: Vec<String> = ports.iter().map(Port::to_string).collect();
+    if input || iptables {
+        let ports: Vec<String> = ports.iter().filter(|it| input || it.protocol == "tcp").map(Port::to_string).collect();
         needs.push(format!("the input chain accepts {} from the cluster's machines", ports.join(", ")));
-        needs.extend(pods.then(|| format!("the input chain accepts packets from {PODS}")));
+        needs.extend((input && pods).then(|| format!("the input chain accepts packets from {PODS}")));
     }
     needs.extend((forward && pods).then(|| format!("the forward chain accepts packets from and to {PODS}")));
     if needs.is_empty() {
@@ -113,12 +112,11 @@ mod tests {
             let (host, _dir) = fake(&[("/etc/ufw/ufw.conf", enabled), ("/etc/ufw/user.rules", rules)]);
             check(&host, &plan()).remove(0)
         };
-        let tcp = "### tuple ### allow tcp 2379,2380,6443,10250 0.0.0.0/0 any 0.0.0.0/0 in\n";
+        let some = "### tuple ### allow tcp 2379,2380 0.0.0.0/0 any 0.0.0.0/0 in\n";
         of("ENABLED=no\n", "").assert(Level::Ok, &["no firewall"]);
-        of("ENABLED=yes\n", tcp).assert(Level::Warning, &["`ufw allow 8472/udp && ufw allow from 10.244.0.0/16`"]);
-        let rest = "### tuple ### allow any 8472 0.0.0.0/0 any 0.0.0.0/0 in\n\
-                    ### tuple ### allow any any 0.0.0.0/0 any 10.244.0.0/16 in\n";
-        of("ENABLED=yes\n", &[tcp, rest].concat()).assert(Level::Ok, &["ufw"]);
+        of("ENABLED=yes\n", some).assert(Level::Warning, &["`ufw allow 6443/tcp && ufw allow 10250/tcp`"]);
+        let rest = "### tuple ### allow any 6443,10250 0.0.0.0/0 any 10.0.0.0/24 in\n";
+        of("ENABLED=yes\n", &[some, rest].concat()).assert(Level::Ok, &["ufw"]);
     }
 
     #[test]

@@ -72,7 +72,7 @@ fn conflict(host: &Host, port: Port) -> Option<Finding> {
         Some((_, name)) if name.starts_with("kontiki") => None,
         Some((id, name)) => Some((format!("{name} (pid {id})"), format!("stop {name}"))),
         // The kernel holds the socket of a VXLAN link.
-        None if port == VXLAN && host.list("/sys/class/net").iter().any(|link| is_ours(link)) => None,
+        None if port == VXLAN && host.list("/sys/class/net").iter().any(|link| link.starts_with("kontiki-")) => None,
         None if port == VXLAN => {
             Some(("a tunnel".to_owned(), "delete the link that `ip -d link show type vxlan` lists".to_owned()))
         }
@@ -88,10 +88,6 @@ fn conflict(host: &Host, port: Port) -> Option<Finding> {
         Port { number: 10250, .. } | VXLAN => Finding::failed("ports", message, stop),
         _ => Finding::failed("ports", message, format!("{stop}, or use --api-port, --client-port or --peer-port")),
     })
-}
-
-fn is_ours(link: &str) -> bool {
-    link.starts_with("kt") || link.starts_with("kontiki")
 }
 
 /// The inodes of the sockets that listen on `port`.
@@ -144,7 +140,7 @@ mod tests {
             check(&host, &node_ports()).remove(0)
         };
         of("/sys/class/net/flannel.1").assert(Level::Failed, &["type vxlan"]);
-        of("/sys/class/net/kontiki-vxlan").assert(Level::Ok, &[]);
+        of("/sys/class/net/kontiki-3f6c").assert(Level::Ok, &[]);
     }
 
     #[test]
