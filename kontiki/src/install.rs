@@ -3,10 +3,11 @@
 //! The join happens in this process, before anything is installed: a wrong token or address leaves nothing behind, and no token is
 //! stored. A service that then fails to start is removed again, or gets its former configuration back.
 
-use std::{fs, path::Path};
+use std::{ffi::OsString, fs, path::Path};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use nix::fcntl::{Flock, FlockArg};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
     agent,
@@ -43,16 +44,23 @@ pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<
     let manager = Manager::of_this_machine()?;
     let mut plan = Plan::new(args)?;
     checks::run(&mut plan, &manager, say).await?;
-    let stop = shutdown::on_signal();
+    let modules = if plan.agent.is_some() { preflight::load_modules()? } else { Vec::new() };
+    let (stop, mut hangup) = (shutdown::on_signal(), signal(SignalKind::hangup())?);
     let mut installation = Installation {
         is_new_master: plan.server.as_ref().is_some_and(|args| !args.dir.join("master.json").exists()),
         is_new_node: plan.agent.as_ref().is_some_and(|args| !args.dir.join("node.json").exists()),
+        former_files: Service::ALL.map(|service| plan.dir(service).map(names_in).unwrap_or_default()),
+        modules,
         plan: &plan,
         manager: &manager,
         started: Vec::new(),
     };
-    let installed = stop.run_until_cancelled(installation.run(say)).await;
-    match installed.unwrap_or_else(|| Err(anyhow!("interrupted"))) {
+    let installed = tokio::select! {
+        installed = installation.run(say) => installed,
+        () = stop.cancelled() => Err(anyhow!("interrupted")),
+        _ = hangup.recv() => Err(anyhow!("the terminal was closed")),
+    };
+    match installed {
         Ok(()) => output::finish(&plan, &manager, say).await,
         Err(error) => {
             let outcome = installation.undo(error.is::<Exited>()).await;
@@ -72,6 +80,11 @@ fn lock() -> Result<Flock<fs::File>> {
         .map_err(|_| anyhow!("another `kontiki install` or `kontiki uninstall` is running: wait until it ends"))
 }
 
+/// The entries of a directory; none if it does not exist.
+fn names_in(dir: &Path) -> Vec<OsString> {
+    dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.file_name()).collect()
+}
+
 /// Writes a file, and creates its directory.
 fn write(path: &str, text: &str, mode: u32) -> Result<()> {
     let path = Path::new(path);
@@ -87,6 +100,10 @@ struct Installation<'a> {
     manager: &'a Manager,
     is_new_master: bool,
     is_new_node: bool,
+    /// What the master's and the node's directories held before. Undoing never deletes it.
+    former_files: [Vec<OsString>; 2],
+    /// The kernel modules to load at boot.
+    modules: Vec<&'static str>,
     /// The services that it started, each with its former stamp if it was installed before.
     started: Vec<(Service, Option<String>)>,
 }
@@ -121,11 +138,10 @@ impl Installation<'_> {
     }
 
     async fn node(&mut self, args: &AgentArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
-        let modules = preflight::load_modules()?;
         let node = agent::own_node(args).await?;
         let verb = self.start(Service::Agent, &args.dir, &["node.json", "pki/client.crt"], say).await?;
-        if !modules.is_empty() {
-            write(MODULES, &format!("{}\n", modules.join("\n")), 0o644)?;
+        if !self.modules.is_empty() {
+            write(MODULES, &format!("{}\n", self.modules.join("\n")), 0o644)?;
         }
         readiness::node(self.manager, args, &node, say).await?;
         say(&format!("Node {} {verb} Ready", node.name));
@@ -146,6 +162,7 @@ impl Installation<'_> {
         }
         let mut inputs = self.plan.config.flags_of(service);
         inputs.push(self.manager.program_identity()?);
+        inputs.extend(self.plan.files_of(service).into_iter().map(|file| fs::read_to_string(file).unwrap_or_default()));
         inputs.extend(identity.iter().map(|name| fs::read_to_string(dir.join(name)).unwrap_or_default()));
         let stamp = join::token::hash(&serde_json::to_vec(&inputs)?);
         let former = fs::read_to_string(dir.join(STAMP)).ok();
@@ -155,10 +172,13 @@ impl Installation<'_> {
             return Ok("is unchanged and");
         }
         say(&format!("{} kontiki-{}", if is_running { "Restarting" } else { "Starting" }, service.name()));
-        self.started.push((service, former));
+        // A packaged unit may have been enabled by hand.
+        self.started.push((service, former.or(is_running.then(String::new))));
+        // Until the restart is done, the running process matches no stamp.
+        files::write_durably(&dir.join(STAMP), b"", 0o600)?;
         self.manager.install(service)?;
-        files::write_durably(&dir.join(STAMP), stamp.as_bytes(), 0o600)?;
         self.manager.restart(service).await?;
+        files::write_durably(&dir.join(STAMP), stamp.as_bytes(), 0o600)?;
         Ok("is")
     }
 
@@ -179,8 +199,8 @@ impl Installation<'_> {
         for (service, former) in self.started.iter().rev() {
             match (service, former, &plan.server, &plan.agent) {
                 (_, Some(stamp), ..) => {
-                    files::write_durably(&plan.dir(*service)?.join(STAMP), stamp.as_bytes(), 0o600)?;
                     self.manager.restart(*service).await?;
+                    files::write_durably(&plan.dir(*service)?.join(STAMP), stamp.as_bytes(), 0o600)?;
                     outcome = "The former configuration is back in force.".to_owned();
                 }
                 (Service::Agent, None, _, Some(args)) => uninstall::remove_node(self.manager, args).await?,
@@ -199,19 +219,20 @@ impl Installation<'_> {
 
     /// Deletes the new identities that no cluster knows. The others are kept for the next attempt, which the result says.
     fn discard_identities(&self, has_left: bool) -> Result<String> {
+        let [of_master, of_node] = &self.former_files;
         let mut kept = Vec::new();
         let mut is_forgotten = false;
         if let Some(args) = self.plan.server.as_ref().filter(|_| self.is_new_master) {
             is_forgotten = has_left || Master::load(&args.dir)?.is_none_or(|master| master.first);
             if is_forgotten {
-                uninstall::remove_data(&args.dir, &[])?;
+                uninstall::remove_data(&args.dir, of_master)?;
             } else {
                 kept.push(args.dir.display().to_string());
             }
         }
         if let Some(args) = self.plan.agent.as_ref().filter(|_| self.is_new_node) {
             match Node::load(&args.dir)? {
-                Some(_) if is_forgotten => uninstall::remove_data(&args.dir, &checks::PREPARED)?,
+                Some(_) if is_forgotten => uninstall::remove_data(&args.dir, of_node)?,
                 Some(_) => kept.push(args.dir.display().to_string()),
                 None => {}
             }

@@ -120,7 +120,10 @@ fn mistakes_install_nothing(site: &Site) {
         let said = host.run(&site.with_tokens(line));
         assert!(!said.success && said.err.contains("did you mean \"max-pods\"?"), "{line}:\n{}", said.all());
     }
-    host.ok("rm -r /etc/kontiki");
+    host.ok("rm -r /etc/kontiki; mkdir -p /var/lib/kontiki/server/data");
+    let said = host.run("kontiki install server --init");
+    assert!(!said.success && said.err.contains("holds data"), "{}", said.all());
+    host.ok("cd /var/lib; rmdir -p kontiki/server/data");
 }
 
 /// The node port of `m1` leads to every pod, and some are on the other network.

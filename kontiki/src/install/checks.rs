@@ -21,10 +21,10 @@ use crate::{
     up::preflight,
 };
 
-/// What a user may put into a node's directory before installing.
-pub(super) const PREPARED: [&str; 2] = ["images", "registries.yaml"];
-/// What an interrupted start or a new file system leaves in a directory.
-const LEFTOVERS: [&str; 4] = ["lock", "pki", "master.key", "lost+found"];
+/// What a new master's directory may hold, from a refused start or a new file system.
+const OF_NEW_MASTER: &[&str] = &["lock", "lost+found"];
+/// What a new node's may hold: what a user prepares for images, and the keys of an interrupted join.
+const OF_NEW_NODE: &[&str] = &["images", "registries.yaml", "pki", "lost+found"];
 pub(super) const DATA_DIR: &str = "/var/lib/kontiki";
 const OTHER_CLUSTER: &str = "`kontiki uninstall --purge` deletes its data, so that it can join another";
 
@@ -73,7 +73,7 @@ async fn master(
             args.init || args.join.is_some(),
             "say which cluster: --init creates one, and --join https://<master>:6443 --token <token> joins one"
         );
-        check_empty(&args.dir, "--dir")?;
+        check_empty(&args.dir, OF_NEW_MASTER, "--dir")?;
         machine::name(args.master.name.as_deref())?;
         let toward_master = reach(args.join.as_deref(), token).await?;
         args.master.advertise_address = Some(given.or(toward_master).map_or_else(machine::address, Ok)?);
@@ -101,7 +101,10 @@ async fn node(
         check_address(address, "--node-address")?;
     }
     let Some(node) = Node::load(&args.dir)? else {
-        check_empty(&args.dir, if master.is_some() { "--agent-dir" } else { "--dir" })?;
+        // The default directory may also hold the certificates of registries.
+        if args.dir != Path::new(DATA_DIR).join("agent") {
+            check_empty(&args.dir, OF_NEW_NODE, if master.is_some() { "--agent-dir" } else { "--dir" })?;
+        }
         if master.is_none() {
             ensure!(args.join.is_some(), "say which cluster: --join https://<master>:6443 --token <token>");
             let toward_master = reach(args.join.as_deref(), token).await?;
@@ -143,13 +146,11 @@ fn is_of(token: Option<&Token>, dir: &Path) -> bool {
 }
 
 /// `uninstall --purge` deletes a service's directory, so it must not begin with files of others.
-fn check_empty(dir: &Path, flag: &str) -> Result<()> {
-    if dir.starts_with(DATA_DIR) && dir != Path::new(DATA_DIR) {
-        return Ok(());
-    }
-    let mut names = dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.file_name());
-    match names.find(|name| !PREPARED.iter().chain(&LEFTOVERS).any(|known| name == known)) {
-        Some(name) => bail!("{} holds {}: name an empty directory with {flag}", dir.display(), name.display()),
+fn check_empty(dir: &Path, allowed: &[&str], flag: &str) -> Result<()> {
+    match super::names_in(dir).into_iter().find(|name| !allowed.iter().any(|known| name == known)) {
+        Some(name) => {
+            bail!("{} holds {}: move that away, or name an empty directory with {flag}", dir.display(), name.display())
+        }
         None => Ok(()),
     }
 }
@@ -177,10 +178,10 @@ mod tests {
     #[test]
     fn a_directory_with_files_of_others_is_refused() {
         let dir = tempfile::tempdir().unwrap();
-        check_empty(&dir.path().join("new"), "--dir").unwrap();
+        check_empty(&dir.path().join("new"), OF_NEW_NODE, "--dir").unwrap();
         fs::create_dir(dir.path().join("images")).unwrap();
-        check_empty(dir.path(), "--dir").unwrap();
+        check_empty(dir.path(), OF_NEW_NODE, "--dir").unwrap();
         fs::write(dir.path().join("thesis.tex"), "").unwrap();
-        assert!(check_empty(dir.path(), "--dir").unwrap_err().to_string().contains("thesis.tex"));
+        assert!(check_empty(dir.path(), OF_NEW_NODE, "--dir").unwrap_err().to_string().contains("thesis.tex"));
     }
 }

@@ -72,6 +72,18 @@ impl Plan {
         Ok(Self { former_text, text, config, server, agent, disabled_agent })
     }
 
+    /// The files that a service's flags name.
+    pub(super) fn files_of(&self, service: Service) -> Vec<&str> {
+        let names_file =
+            |flag: &clap::Arg| flag.get_value_names().is_some_and(|names| names.iter().any(|it| it.as_str() == "FILE"));
+        service
+            .flags()
+            .iter()
+            .filter(|(_, flag)| names_file(flag))
+            .filter_map(|(key, _)| self.config.get(key))
+            .collect()
+    }
+
     /// The directory of a service that is to run.
     pub(super) fn dir(&self, service: Service) -> Result<&Path> {
         let dir = match service {

@@ -1,6 +1,6 @@
 //! `kontiki uninstall`: stops the services and removes pods, mounts, links and rules. Data and configuration stay unless purged.
 
-use std::{fs, path::Path};
+use std::{ffi::OsString, fs, path::Path};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use kube::api::DeleteParams;
@@ -111,7 +111,7 @@ pub(super) async fn leave(dir: &Path, agent: Option<&AgentArgs>) -> Result<()> {
 }
 
 /// Deletes a directory's contents except for the entries named in `kept`, and the directory too if that is possible.
-pub(super) fn remove_data(dir: &Path, kept: &[&str]) -> Result<()> {
+pub(super) fn remove_data(dir: &Path, kept: &[OsString]) -> Result<()> {
     let Ok(real) = fs::canonicalize(dir) else { return Ok(()) };
     let mounts = down::mounts_below(&real);
     if let Some((mount, _)) = mounts.iter().find(|(mount, _)| *mount != real) {
@@ -119,7 +119,7 @@ pub(super) fn remove_data(dir: &Path, kept: &[&str]) -> Result<()> {
     }
     ensure!(real.parent().is_some(), "refusing to delete /");
     let mut entries: Vec<_> = fs::read_dir(&real)?.collect::<Result<_, _>>()?;
-    entries.retain(|entry| !kept.iter().any(|name| entry.file_name() == *name));
+    entries.retain(|entry| !kept.contains(&entry.file_name()));
     // The identity goes last: it shows a repeated command that the directory is ours.
     entries.sort_by_key(|entry| ["master.json", "node.json"].iter().any(|name| entry.file_name() == *name));
     for entry in entries {
