@@ -13,7 +13,7 @@ use super::{
     services::LOG_DIR,
 };
 use crate::{
-    cli::config::Service,
+    cli::{ServerArgs, config::Service},
     commands::admin::Admin,
     files,
     join::token::{Record, Role, Token},
@@ -60,7 +60,7 @@ pub(super) async fn finish(plan: &Plan, manager: &Manager, say: &mut dyn FnMut(&
         if write_kubeconfig(&args.dir, &master)? { String::new() } else { format!(" --kubeconfig {KUBECONFIG}") };
     say(&format!("\nUse the cluster on this machine:\n  sudo kubectl{flag} get nodes"));
     say("Or from another machine, with this file:\n  sudo kontiki kubeconfig > admin.yaml");
-    say(&join_lines(&args.dir, &master).await);
+    say(&join_lines(args, &master).await);
     Ok(())
 }
 
@@ -98,15 +98,18 @@ pub(super) fn remove_kubeconfig() -> Result<()> {
 }
 
 /// The commands for further machines. The shell's own `echo` keeps the token out of the process list.
-async fn join_lines(dir: &Path, master: &Master) -> String {
+async fn join_lines(args: &ServerArgs, master: &Master) -> String {
+    // Every master needs the same.
+    let names = args.tls_san.iter().map(|name| format!(" --tls-san '{name}'"));
+    let shared: String = names.chain(args.api_vip.map(|address| format!(" --api-vip {address}"))).collect();
     let url = master.url(master.ports.api);
     let mut text = String::new();
-    for (role, file, service, what) in [
-        (Role::Master, "master", "server", "Add a master (three tolerate one failure)"),
-        (Role::Node, "node", "agent", "Add a node"),
+    for (role, file, service, flags, what) in [
+        (Role::Master, "master", "server", shared.as_str(), "Add a master (three tolerate one failure)"),
+        (Role::Node, "node", "agent", "", "Add a node"),
     ] {
-        let line = |token: &str| format!("echo {token} | sudo kontiki install {service} --join {url} --token -");
-        text.push_str(&match first_token(dir, file, role).await {
+        let line = |token: &str| format!("echo {token} | sudo kontiki install {service} --join {url} --token -{flags}");
+        text.push_str(&match first_token(&args.dir, file, role).await {
             Some(token) => format!("\n{what}:\n  {}", line(&token.to_string())),
             None => {
                 format!("\n{what}, with a TOKEN from `sudo kontiki token create --role {file}`:\n  {}", line("TOKEN"))
