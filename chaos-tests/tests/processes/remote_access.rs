@@ -147,6 +147,7 @@ fn everything_moves_when_the_leader_is_killed(site: &mut Site) {
     only_another_holds_the_address(site, leader);
     let status = site.ok("kontiki status --kubeconfig admin.yaml");
     assert!(status.contains(&format!("Restart: wait; m{leader} does not respond")), "{status}");
+    assert!(site.on(leader, "kontiki status").out.contains("Restart: wait"), "its directory leads to the others");
     site.start(leader);
     assert!(site.ok("kontiki status --kubeconfig admin.yaml --wait 1m").contains("Restart: safe"));
 }

@@ -12,6 +12,7 @@ use store::mvccpb::KeyValue;
 use tonic::transport::Channel;
 
 use crate::{
+    cli::config::{self, Config},
     etcd,
     pki::{
         self, Authority, Leaf, Pair,
@@ -28,6 +29,17 @@ const SERVER_DIR: &str = "/var/lib/kontiki/server";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a transaction is repeated when another changed its rows first.
 const RACES_MAX: usize = 32;
+
+/// The directory of this machine's master: by the environment, by the configuration file, or the default.
+pub(crate) fn server_dir() -> PathBuf {
+    let configured = || {
+        let file = std::env::var_os(config::VARIABLE).map_or_else(|| config::PATH.into(), PathBuf::from);
+        // Only root can read it.
+        let (_, config) = Config::read(&file).ok()??;
+        config.get("server-dir").map(PathBuf::from)
+    };
+    std::env::var_os("KONTIKI_SERVER_DIR").map(PathBuf::from).or_else(configured).unwrap_or_else(|| SERVER_DIR.into())
+}
 
 /// A master's directory, as read.
 #[derive(Clone)]
@@ -78,7 +90,7 @@ impl Admin {
     /// Connects with a master's directory or that of a cluster of `kontiki up`.
     pub(crate) async fn connect(dir: Option<&Path>) -> Result<Self> {
         let local = std::env::var_os("KONTIKI_DIR").map_or_else(|| ".kontiki".into(), PathBuf::from);
-        let dirs = dir.map_or_else(|| vec![SERVER_DIR.into(), local], |dir| vec![dir.to_owned()]);
+        let dirs = dir.map_or_else(|| vec![server_dir(), local], |dir| vec![dir.to_owned()]);
         for dir in &dirs {
             if let Some(master) = MasterDir::load(dir)? {
                 return Self::through(master, Cluster::around(dir)).await;

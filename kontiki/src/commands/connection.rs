@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use http::StatusCode;
 
 use super::{
+    admin,
     api_access::{ApiAccess, Refusal},
     kubeconfig::load::{self, Merged},
     proxy::portable,
@@ -20,14 +21,13 @@ use crate::{
     cli::TargetArgs,
     etcd,
     pki::{Pair, identity::Master},
-    server::admin_routes::STATUS_PATH,
+    server::{Peers, admin_routes::STATUS_PATH},
     up::cluster::Cluster,
 };
 
 const NOT_KONTIKI: &str = "the context is not for a Kontiki cluster: choose another with --context or --kubeconfig, or \
                            start a cluster with `kontiki up`";
 const LOCAL_DIR: &str = ".kontiki";
-const SERVER_DIR: &str = "/var/lib/kontiki/server";
 
 /// Neither the flags nor the defaults lead to a Kontiki cluster.
 #[derive(Debug, thiserror::Error)]
@@ -76,7 +76,7 @@ impl Connection {
             }
         }
         let has_variable = first_error.is_some();
-        let server = std::env::var_os("KONTIKI_SERVER_DIR").map_or_else(|| SERVER_DIR.into(), PathBuf::from);
+        let server = admin::server_dir();
         for dir in [Path::new(LOCAL_DIR), &server] {
             match Self::of_directory(dir) {
                 Ok(Some(found)) => return Ok(found),
@@ -124,7 +124,7 @@ impl Connection {
         match self {
             Self::Local(cluster, _) => Merged::read(&[cluster.dir.join("kubeconfig")])?.access(Some("kontiki")),
             Self::Master(dir, master, _) => Ok(ApiAccess {
-                servers: vec![master.url(master.ports.api)],
+                servers: [vec![master.url(master.ports.api)], Peers::load(dir).apis].concat(),
                 authority: Pair::load(&dir.join("pki"), "cluster-ca")?.cert,
                 identity: Some(Pair::load(&dir.join("pki"), "admin")?),
                 token: None,
@@ -136,7 +136,13 @@ impl Connection {
     /// The state of every member. This needs no quorum.
     pub(crate) async fn store_report(&self) -> Result<StoreReport> {
         let access = match self {
-            Self::Local(_, target) | Self::Master(_, _, target) => return StoreReport::gather(target).await,
+            Self::Local(_, target) => return StoreReport::gather(target).await,
+            Self::Master(dir, _, own) => {
+                // This master may be the one that is down.
+                let others = Peers::load(dir).stores.into_iter().map(|url| ("another master".to_owned(), url));
+                let masters = own.masters.iter().cloned().chain(others).collect();
+                return StoreReport::gather(&Target { access: own.access.clone(), masters }).await;
+            }
             Self::Remote(access) => access,
         };
         let replies = ask_masters(access).await?;

@@ -83,15 +83,15 @@ impl From<Departure> for Loss {
 /// Where the other masters were last.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Peers {
+pub(crate) struct Peers {
     /// URLs of their etcd ports.
-    stores: Vec<String>,
+    pub(crate) stores: Vec<String>,
     /// URLs of their API servers.
-    apis: Vec<String>,
+    pub(crate) apis: Vec<String>,
 }
 
 impl Peers {
-    fn load(dir: &Path) -> Self {
+    pub(crate) fn load(dir: &Path) -> Self {
         // Without the file there is nobody to ask, and that is said where somebody would be asked.
         fs::read(dir.join(PEERS)).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
     }
