@@ -22,6 +22,8 @@ pub(crate) type Told = (Meaning, Arc<Event>);
 /// What an audience watches.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Topic {
+    /// The one node whose objects are selected, or empty. It comes first, so that the topics of a node are adjacent.
+    pub(super) node: Box<str>,
     namespace: Box<str>,
     selectors: Box<str>,
 }
@@ -29,7 +31,13 @@ pub(crate) struct Topic {
 impl Topic {
     /// What is selected in a namespace; in all of them when that is empty.
     pub(crate) fn new(namespace: &str, selection: &Selection) -> Self {
-        Self { namespace: namespace.into(), selectors: selection.text().into() }
+        let node = selection.node().unwrap_or_default().into();
+        Self { node, namespace: namespace.into(), selectors: selection.text().into() }
+    }
+
+    /// Sorts before all other topics of this node.
+    pub(super) fn first_of(node: &str) -> Self {
+        Self { node: node.into(), ..Self::default() }
     }
 }
 

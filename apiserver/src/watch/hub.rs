@@ -5,7 +5,7 @@
 //! [`Audience`], so unrelated events cost them nothing.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -31,6 +31,8 @@ use crate::registry::{
 
 const RING_BYTES: usize = 8 << 20;
 const RING_EVENTS: usize = 16_384;
+/// One batch in this many goes to the audiences of all nodes, so that they drop old events and the ended ones are removed.
+const SWEEP_EVERY: u64 = 64;
 
 /// One change of one object.
 pub(crate) struct Event {
@@ -124,14 +126,16 @@ impl Hub {
 
     async fn feed(self: Arc<Self>, shutdown: CancellationToken) {
         let mut rows = self.rows(self.ring.lock().reached + 1);
-        loop {
+        for turn in 0_u64.. {
             let item = tokio::select! {
                 () = shutdown.cancelled() => return,
                 () = self.resource.gone.cancelled() => return,
                 item = rows.next() => item,
             };
             match item.and_then(complete) {
-                Ok(WatchItem::Events(batch)) => self.publish(&self.events(&batch), batch.revision),
+                Ok(WatchItem::Events(batch)) => {
+                    self.publish(&self.events(&batch), batch.revision, turn.is_multiple_of(SWEEP_EVERY))
+                }
                 Ok(WatchItem::Progress(revision)) => self.ring.lock().reached = revision,
                 Err(store::Error::Compacted { .. }) => rows = self.restart(),
                 Err(error) => return tracing::debug!(%error, resource = self.resource.kind.plural, "watch ended"),
@@ -140,10 +144,23 @@ impl Hub {
     }
 
     /// Tells events. Audiences have them before the ring says how far everything is told.
-    fn publish(&self, events: &[Arc<Event>], reached: i64) {
+    fn publish(&self, events: &[Arc<Event>], reached: i64, sweep: bool) {
         let mut audiences = self.audiences.lock();
         let first = self.ring.lock().first;
-        audiences.retain(|_, audience| audience.upgrade().inspect(|audience| audience.tell(events, first)).is_some());
+        let tell = |audience: &Weak<Audience>| audience.upgrade().inspect(|audience| audience.tell(events, first));
+        if sweep || audiences.last_key_value().is_none_or(|(topic, _)| topic.node.is_empty()) {
+            audiences.retain(|_, audience| tell(audience).is_some());
+        } else {
+            // Every agent watches the pods of its node. A pod's change must not cost more with each of them.
+            let objects = events.iter().flat_map(|event| event.object.iter().chain(&event.previous));
+            let nodes = objects.filter_map(|object| self.resource.field(object.header(), "spec.nodeName"));
+            for node in nodes.chain([""]).collect::<BTreeSet<&str>>() {
+                let of_node = audiences.range(Topic::first_of(node)..).take_while(|(topic, _)| *topic.node == *node);
+                for (_, audience) in of_node {
+                    tell(audience);
+                }
+            }
+        }
         self.ring.lock().push(events, reached);
     }
 

@@ -48,6 +48,42 @@ async fn objects_enter_and_leave_a_selection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn watches_of_one_node_and_of_all_nodes_each_get_their_pods() {
+    const PODS: &str = "/api/v1/namespaces/default/pods";
+    let api = Fixture::start().await;
+    let account = json!({ "apiVersion": "v1", "kind": "ServiceAccount", "metadata": { "name": "own" } });
+    api.post("/api/v1/namespaces/default/serviceaccounts", &account).await.expect(201);
+    let mut watches = Vec::new();
+    for (fields, expected) in [
+        ("spec.nodeName%3Dn1", vec!["ADDED a", "DELETED a"]),
+        ("spec.nodeName%3Dn2", vec!["ADDED b"]),
+        ("spec.nodeName%3D", vec!["ADDED a", "DELETED a"]),
+        ("", vec!["ADDED a", "MODIFIED a", "ADDED b", "DELETED a"]),
+    ] {
+        let path = format!("{PODS}?watch=true&resourceVersion=0&fieldSelector={fields}");
+        watches.push((api.watch(&path).await, expected));
+    }
+    let pod = |name: &str, node: &str| {
+        let spec =
+            json!({ "nodeName": node, "serviceAccountName": "own", "containers": [{ "name": "c", "image": "i" }] });
+        json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": name }, "spec": spec })
+    };
+    api.post(PODS, &pod("a", "")).await.expect(201);
+    let binding =
+        json!({ "apiVersion": "v1", "kind": "Binding", "metadata": { "name": "a" }, "target": { "name": "n1" } });
+    api.post(&format!("{PODS}/a/binding"), &binding).await.expect(201);
+    api.post(PODS, &pod("b", "n2")).await.expect(201);
+    api.delete(&format!("{PODS}/a?gracePeriodSeconds=0")).await.expect(200);
+    for (mut events, expected) in watches {
+        for expected in expected {
+            let event = events.next().await.unwrap();
+            let (kind, name) = (event["type"].as_str().unwrap(), event["object"]["metadata"]["name"].as_str().unwrap());
+            assert_eq!(format!("{kind} {name}"), expected);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_slow_watch_that_falls_behind_again_is_told_everything_once() {
     // More than is kept at hand, each time.
     const ROUND: usize = 24;

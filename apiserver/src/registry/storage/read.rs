@@ -71,6 +71,11 @@ impl Selection {
         self.fields.required("metadata.name")
     }
 
+    /// The one node whose objects are meant, if only one is.
+    pub(crate) fn node(&self) -> Option<&str> {
+        self.fields.required("spec.nodeName")
+    }
+
     /// True when the object is meant.
     pub(crate) fn matches(&self, object: &StoredObject) -> bool {
         let header = object.header();
