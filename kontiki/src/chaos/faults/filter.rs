@@ -12,7 +12,7 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::Lost;
+use super::{Lost, record};
 use crate::up::cluster::{Cluster, Host};
 
 /// The table's name in the host's namespace.
@@ -100,7 +100,7 @@ fn nft(cluster: &Cluster, host: &str, rules: &str) -> Result<()> {
     let mut child = Command::new("ip")
         .args(["netns", "exec", &netns, "nft", "-f", "-"])
         .stdin(Stdio::piped())
-        .stdout(Stdio::null())
+        .stdout(record::child_lock(cluster)?)
         .stderr(Stdio::piped())
         // Ctrl-C must not end what heals.
         .process_group(0)

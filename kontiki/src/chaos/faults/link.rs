@@ -7,6 +7,7 @@ use std::{os::unix::process::CommandExt as _, process::Command};
 
 use anyhow::{Context as _, Result, ensure};
 
+use super::record;
 use crate::up::{cluster::Cluster, network::FABRIC};
 
 /// What a slow link carries: less than a busy master sends.
@@ -15,13 +16,13 @@ const SLOW: [&str; 6] = ["rate", "1mbit", "burst", "8kb", "latency", "300ms"];
 /// Plugs a host's cable in or pulls it.
 pub(crate) fn set(cluster: &Cluster, host: &str, up: bool) -> Result<()> {
     let (fabric, port) = (cluster.netns(FABRIC), port(host));
-    run("ip", &["-n", &fabric, "link", "set", &port, if up { "up" } else { "down" }]).map(drop)
+    run(cluster, "ip", &["-n", &fabric, "link", "set", &port, if up { "up" } else { "down" }]).map(drop)
 }
 
 /// How often the host has seen its link come or go (`carrier_changes` of sysfs).
 pub(crate) fn changes(cluster: &Cluster, host: &str) -> Result<u64> {
     let netns = cluster.netns(host);
-    let text = run("ip", &["netns", "exec", &netns, "cat", "/sys/class/net/eth0/carrier_changes"])?;
+    let text = run(cluster, "ip", &["netns", "exec", &netns, "cat", "/sys/class/net/eth0/carrier_changes"])?;
     text.trim().parse().context("carrier_changes is not a number")
 }
 
@@ -29,7 +30,7 @@ pub(crate) fn changes(cluster: &Cluster, host: &str) -> Result<u64> {
 pub(crate) fn slow(cluster: &Cluster, host: &str) -> Result<()> {
     for (netns, device) in ends(cluster, host) {
         let shape = ["-n", &netns, "qdisc", "replace", "dev", &device, "root", "tbf"];
-        run("tc", &[&shape[..], &SLOW[..]].concat())?;
+        run(cluster, "tc", &[&shape[..], &SLOW[..]].concat())?;
     }
     Ok(())
 }
@@ -37,8 +38,8 @@ pub(crate) fn slow(cluster: &Cluster, host: &str) -> Result<()> {
 /// Takes the limits off, where there are any.
 pub(crate) fn unslow(cluster: &Cluster, host: &str) -> Result<()> {
     for (netns, device) in ends(cluster, host) {
-        if run("tc", &["-n", &netns, "qdisc", "show", "dev", &device, "root"])?.contains("tbf") {
-            run("tc", &["-n", &netns, "qdisc", "del", "dev", &device, "root"])?;
+        if run(cluster, "tc", &["-n", &netns, "qdisc", "show", "dev", &device, "root"])?.contains("tbf") {
+            run(cluster, "tc", &["-n", &netns, "qdisc", "del", "dev", &device, "root"])?;
         }
     }
     Ok(())
@@ -48,7 +49,7 @@ pub(crate) fn unslow(cluster: &Cluster, host: &str) -> Result<()> {
 pub(crate) fn held_back(cluster: &Cluster, host: &str) -> Result<u64> {
     let mut total = 0;
     for (netns, device) in ends(cluster, host) {
-        total += overlimits(&run("tc", &["-n", &netns, "-s", "qdisc", "show", "dev", &device, "root"])?);
+        total += overlimits(&run(cluster, "tc", &["-n", &netns, "-s", "qdisc", "show", "dev", &device, "root"])?);
     }
     Ok(total)
 }
@@ -69,10 +70,15 @@ fn ends(cluster: &Cluster, host: &str) -> [(String, String); 2] {
     [(cluster.netns(FABRIC), port(host)), (cluster.netns(host), "eth0".to_owned())]
 }
 
-fn run(program: &str, arguments: &[&str]) -> Result<String> {
+fn run(cluster: &Cluster, program: &str, arguments: &[&str]) -> Result<String> {
     let hint = || format!("cannot run `{program}`: install iproute2 (`apt-get install iproute2`)");
     // Of a group of its own: Ctrl-C must not end what heals.
-    let output = Command::new(program).args(arguments).process_group(0).output().with_context(hint)?;
+    let output = Command::new(program)
+        .args(arguments)
+        .stdin(record::child_lock(cluster)?)
+        .process_group(0)
+        .output()
+        .with_context(hint)?;
     let said = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{program} {}: {}", arguments.join(" "), said.trim());
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())

@@ -184,6 +184,9 @@ pub(crate) fn heal_one(cluster: &Cluster, fault: &[Undo]) -> Result<Vec<Child>> 
 
 fn undo(cluster: &Cluster, wanted: impl Fn(&Undo) -> bool) -> Result<(Vec<Undo>, Vec<Child>)> {
     let all = load(cluster)?;
+    if !all.is_empty() {
+        wait_for_children(cluster)?;
+    }
     let started = apply_all(cluster, all.iter().filter(|one| wanted(one)))?;
     if !all.is_empty() {
         save(cluster, &[])?;
@@ -205,18 +208,38 @@ fn apply_all<'a>(cluster: &Cluster, all: impl Iterator<Item = &'a Undo>) -> Resu
     Ok(started)
 }
 
+/// A locked file to give a child process as a stream that it does not use. The child can outlive a killed run and inject its
+/// fault late, so healing waits until every such file is closed.
+pub(super) fn child_lock(cluster: &Cluster) -> Result<File> {
+    let file = open_lock(cluster, "children.lock")?;
+    file.lock_shared().context("cannot lock children.lock")?;
+    Ok(file)
+}
+
+fn wait_for_children(cluster: &Cluster) -> Result<()> {
+    let (file, deadline) = (open_lock(cluster, "children.lock")?, Instant::now() + KILL_PATIENCE);
+    while file.try_lock().is_err() {
+        ensure!(Instant::now() < deadline, "an `ip`, `tc` or `nft` of an earlier run hangs: end it, then heal again");
+        pause();
+    }
+    file.unlock().context("cannot unlock children.lock")
+}
+
+fn open_lock(cluster: &Cluster, name: &str) -> Result<File> {
+    let path = folder(cluster)?.join(name);
+    let file = OpenOptions::new().write(true).create(true).truncate(false).open(&path);
+    file.with_context(|| format!("cannot open {}", path.display()))
+}
+
 /// Held while faults are injected or healed: one command at a time. The kernel lets go of it when its holder ends.
 pub(crate) struct Hold(#[allow(dead_code, reason = "held, not read")] Flock<File>);
 
 /// Takes hold of a cluster, unless another command holds it.
 pub(crate) fn hold(cluster: &Cluster) -> Result<Option<Hold>> {
-    let path = folder(cluster)?.join("lock");
-    let file = OpenOptions::new().write(true).create(true).truncate(false).open(&path);
-    let file = file.with_context(|| format!("cannot open {}", path.display()))?;
-    match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
+    match Flock::lock(open_lock(cluster, "lock")?, FlockArg::LockExclusiveNonblock) {
         Ok(lock) => Ok(Some(Hold(lock))),
         Err((_, Errno::EWOULDBLOCK)) => Ok(None),
-        Err((_, error)) => Err(error).with_context(|| format!("cannot lock {}", path.display())),
+        Err((_, error)) => Err(error).with_context(|| format!("cannot lock {}/chaos/lock", cluster.dir.display())),
     }
 }
 
@@ -285,6 +308,19 @@ mod tests {
         add(&cluster, &[Undo::Start("m9".into(), "server".into())]).unwrap();
         assert!(heal(&cluster).unwrap_err().to_string().contains("m9"));
         assert_eq!(load(&cluster).unwrap().len(), 1);
+    }
+
+    #[test]
+    fn healing_waits_for_the_children_of_a_killed_run() {
+        let dir = tempfile::tempdir().unwrap();
+        let (cluster, late) = (cluster(dir.path()), dir.path().join("late"));
+        let mut command = std::process::Command::new("sh");
+        command.args(["-c", "sleep 0.2; touch \"$0\""]).arg(&late).stdin(child_lock(&cluster).unwrap());
+        let mut child = command.spawn().unwrap();
+        drop(command);
+        wait_for_children(&cluster).unwrap();
+        assert!(late.exists());
+        child.wait().unwrap();
     }
 
     #[test]
