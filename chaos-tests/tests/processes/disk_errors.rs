@@ -128,7 +128,11 @@ fn a_master_whose_disk_stalls_is_not_ready_and_the_others_go_on() {
     let stall = disk.stall();
 
     go_on(&[&through_others]);
-    assert_ne!(cluster.leader(), "m3", "leadership is handed over");
+    // Two followers are a quorum, so writes go on even before leadership moves.
+    eventually_blocking(
+        PATIENCE,
+        || if cluster.leader() == "m3" { Err("leadership is not handed over") } else { Ok(()) },
+    );
     let kubectl = cluster.kubectl("kubectl").against("m3");
     let ready = || run(&mut kubectl.command("get --raw /readyz/etcd-readiness"));
     eventually_blocking(PATIENCE, || {
