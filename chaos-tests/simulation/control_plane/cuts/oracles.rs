@@ -14,6 +14,9 @@ pub(super) const SERVICE: &str = "a Service created during the cut works";
 
 /// The longest that a user waits for a successful write, in simulated time.
 const WRITE_GAP_MAX: Duration = Duration::from_millis(1500);
+/// The same after clients reached no master. They close no connection while no master responds, so a request that was sent during
+/// the cut waits for TCP's next retransmission, or at most for the balancer's HTTP/2 ping to time out.
+const RECONNECT_GAP_MAX: Duration = Duration::from_secs(6);
 /// From the start of a cut until every node routes a new Service. It must not grow from one failover to the next.
 const SERVICE_DELAY_MAX: Duration = Duration::from_secs(3);
 /// How soon after healing a group that reached no master is served: a watch backs off for up to 5 s.
@@ -60,13 +63,14 @@ impl Seen {
     pub(super) fn violations(&self) -> Vec<String> {
         let Self { scope, before, after, .. } = self;
         let wait = self.longest_wait();
+        let wait_max = if *scope == Scope::AllMasters(Group::Clients) { RECONNECT_GAP_MAX } else { WRITE_GAP_MAX };
         let is_routed = |at: Instant| at <= self.began + SERVICE_DELAY_MAX || matches!(scope, Scope::AllMasters(_));
         let nodes_are_silent = *scope == Scope::AllMasters(Group::Nodes);
         let (was_ready, is_ready) = (&before.ready, &after.ready);
         let stay_ready = if nodes_are_silent { was_ready.keys().eq(is_ready.keys()) } else { was_ready == is_ready };
         let checks = [
             (TAKES_EFFECT, self.untouched.is_empty(), format!("it held back nothing of {:?}", self.untouched)),
-            (KUBECTL, wait <= WRITE_GAP_MAX, format!("no command succeeded for {wait:?}")),
+            (KUBECTL, wait <= wait_max, format!("no command succeeded for {wait:?}")),
             (NODES_READY, stay_ready, format!("{was_ready:?} became {is_ready:?}")),
             (
                 NO_EVICTION,
