@@ -93,7 +93,7 @@ fn the_commands_work_through_a_kubeconfig(site: &Site) {
     assert!(masters.iter().all(is_current) && status["restart"]["safe"] == true, "{status:#}");
     assert_eq!(status["apiVip"], "10.77.0.100");
 
-    site.ok("mkdir .kube && cp admin.yaml .kube/config");
+    site.ok("mkdir -p .kube && cp admin.yaml .kube/config");
     assert_eq!(site.ok("kontiki store status").matches(" follower ").count(), 2);
     assert!(site.ok("kontiki snapshot save backup && kontiki snapshot verify backup").contains("m1, m2, m3"));
     let mode = fs::metadata(site.home().join("backup")).expect("the snapshot").permissions().mode();
