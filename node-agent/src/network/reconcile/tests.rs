@@ -217,7 +217,7 @@ fn each_peer_gets_a_direct_route_or_the_tunnel() {
     let gone = a.host.sh(state);
     assert!(!gone.contains("192.168.2.9") && !gone.contains("10.244.3.0"), "{gone}");
     a.clean_up();
-    let left = a.host.sh(&format!("ip link; {state}"));
+    let left = a.host.sh(&format!("nft delete table ip t; ip link; {state}"));
     assert!(!left.contains("kontiki") && !left.contains(": kt") && !left.contains("10.244."), "{left}");
 }
 
@@ -253,7 +253,7 @@ fn what_another_program_removes_is_restored() {
     );
     let before = a.host.sh(&state);
     for damage in [
-        "ip route flush proto 75; echo 0 >/proc/sys/net/ipv4/ip_forward; iptables-nft -F INPUT".to_owned(),
+        "ip route flush proto 75; echo 0 >/proc/sys/net/ipv4/ip_forward; iptables-nft -D INPUT 2".to_owned(),
         format!("ip link del {tunnel}; ip link del {link}; nft flush table ip {table}"),
         format!("ip link set {tunnel} down; ip link set {link} down; nft flush set ip {table} nodes"),
         format!(
