@@ -29,7 +29,7 @@ spec:
       tolerations: [{key: kontiki.io/simulated, operator: Exists}]
       containers: [{name: web, image: example.invalid/web}]
 "#;
-const OTHER_NODE: &str = "{apiVersion: v1, kind: Node, metadata: {name: simulated-9}}";
+const OTHER_NODE: &str = "apiVersion: v1\nkind: Node\nmetadata: {name: simulated-9}";
 
 fn simulate(kubeconfig: &Path, words: &str) -> Command {
     let mut command = Command::new(program());
