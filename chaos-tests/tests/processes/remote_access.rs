@@ -118,7 +118,10 @@ fn a_user_has_only_what_is_granted(site: &Site) {
     site.eventually("kontiki snapshot save granted --kubeconfig alice.yaml");
     admin("delete clusterrolebinding ops monitor");
 
-    site.ok("grep -v -e client-certificate -e client-key plain.yaml > anonymous.yaml");
+    site.ok("cp plain.yaml anonymous.yaml");
+    for field in ["client-certificate-data", "client-key-data"] {
+        site.ok(&format!("kubectl --kubeconfig anonymous.yaml config unset users.kontiki-certificate.{field}"));
+    }
     fails_with(&site.laptop("kontiki snapshot save stolen --kubeconfig anonymous.yaml"), "system:anonymous");
     for command in ["kubectl get --raw /version", "kontiki status"] {
         eventually_blocking(PATIENCE, || {

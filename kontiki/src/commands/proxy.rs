@@ -78,6 +78,7 @@ async fn follow_portable(id: &str, first: Portable, masters: &Masters) {
     let modified =
         || first.files.iter().map(|file| file.metadata().and_then(|it| it.modified()).ok()).collect::<Vec<_>>();
     let (mut misses, mut checked) = (0, None);
+    let mut remembered = portable::discovered_masters(id);
     while misses < MISSES_MAX {
         tokio::time::sleep(RELOAD_EVERY).await;
         let now = Some(modified());
@@ -90,8 +91,10 @@ async fn follow_portable(id: &str, first: Portable, masters: &Masters) {
         }
         let ready = masters.list().into_iter().filter(|(_, health)| *health == Health::Ready);
         let ready: Vec<SocketAddr> = ready.map(|(address, _)| address).collect();
-        if !ready.is_empty() {
+        // A master that is down is forgotten only when a new one appears: this machine may be the one that is offline.
+        if ready.iter().any(|address| !remembered.contains(address)) {
             portable::remember_masters(id, &ready);
+            remembered = ready;
         }
     }
 }
