@@ -27,8 +27,8 @@ use super::{
 
 pub(super) const NODES: &str = "/api/v1/nodes";
 pub(super) const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
-/// Each renewal under way needs a connection.
-const RENEWALS_MAX: usize = 128;
+/// Each renewal under way needs a connection, and a process may be limited to 1,024 files.
+const RENEWALS_MAX: usize = 512;
 
 fn name(number: u16) -> String {
     format!("{NAME_PREFIX}{number}")
@@ -187,7 +187,8 @@ impl Nodes {
     async fn renew(&self, name: &str) -> Result<bool, Failure> {
         let _turn = self.renewals.acquire().await;
         let patch = json!({"spec": {"renewTime": MicroTime(api::clock::now())}}).to_string();
-        match self.api.send_within(self.lease_interval, Method::PATCH, &format!("{LEASES}/{name}"), &patch).await {
+        // Giving up closes the connection, and new handshakes would only add to the load of a slow server.
+        match self.api.send_within(self.lease_interval * 2, Method::PATCH, &format!("{LEASES}/{name}"), &patch).await {
             Err(failure) if failure.is_not_found() => {}
             renewed => return renewed.map(|_| true),
         }
