@@ -143,7 +143,7 @@ async fn check_nodes(kube: &kube::Client, chosen: &[String], report: &mut Report
         ensure!(all.iter().any(|node| node.name == *name), "there is no node {name:?}: see `kontiki status`");
     }
     findings.extend(nodes::conditions(&all));
-    let nodes::Agents { hosts, mut responding, findings: of_agents } = nodes::ask_agents(kube, &all).await;
+    let nodes::Agents { hosts, mut responding, unreachable, findings: of_agents } = nodes::ask_agents(kube, &all).await;
     findings.extend(of_agents);
     responding.retain(|name| chosen.is_empty() || chosen.contains(name));
     if responding.len() > ROWS_MAX {
@@ -153,7 +153,8 @@ async fn check_nodes(kube: &kube::Client, chosen: &[String], report: &mut Report
     } else if responding.is_empty() {
         findings.push(Finding::skipped("traffic", "no node can probe pod traffic and DNS"));
     }
-    let ready: BTreeSet<&str> = all.iter().filter(|node| node.ready).map(|node| node.name.as_str()).collect();
+    let ready = all.iter().filter(|node| node.ready && !unreachable.contains(&node.name));
+    let ready: BTreeSet<&str> = ready.map(|node| node.name.as_str()).collect();
     let (matrix, of_matrix) = matrix::measure(kube, &responding, &ready).await;
     findings.extend(of_matrix);
     report.matrix = matrix;

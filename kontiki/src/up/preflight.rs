@@ -38,6 +38,7 @@ pub(crate) fn machine(plan: &Plan) -> Findings {
     let mut findings = vec![kernel::root(&host)];
     if plan.pods {
         findings.extend(for_pods(&host));
+        findings.push(ports::default_route(&host));
     }
     findings.extend(plan.address.map(ports::address));
     findings.extend(ports::check(&host, &plan.ports));

@@ -20,7 +20,7 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 use super::hosts::{self, Host};
 use crate::{
     commands::{
-        api_access::ApiAccess,
+        api_access::{ApiAccess, Refusal},
         store_report::{MemberReport, Role, StoreReport},
     },
     up::preflight::Finding,
@@ -33,7 +33,10 @@ const START: &str = "`systemctl start kontiki-server`, or `kontiki up`";
 
 /// The finding when there is no report of the store at all.
 pub(super) fn unreachable(error: &anyhow::Error) -> Finding {
-    let fix = format!("start the masters ({START}) and open their ports to this machine; use an admin's credentials");
+    let fix = match error.is::<Refusal>() {
+        true => "use an admin's kubeconfig, from `kontiki kubeconfig` on a master".to_owned(),
+        false => format!("start the masters ({START}), and open their ports to this machine"),
+    };
     Finding::failed("masters", format!("{error:#}"), fix)
 }
 
@@ -44,12 +47,18 @@ pub(super) fn judge(store: &StoreReport) -> (bool, Vec<Finding>) {
     }
     let in_contact = |member: &&MemberReport| member.voter && matches!(member.role, Role::Leader | Role::Follower);
     let (voters, up) = (store.voters(), store.members.iter().filter(in_contact).count());
+    let responding = store.members.iter().filter(|member| member.voter && member.role != Role::Silent).count();
     let needed = voters / 2 + 1;
     let state = format!("{up} of {voters} voting masters are up");
     let quorum = match up.checked_sub(needed) {
+        None if responding >= needed => Finding::failed(
+            "quorum",
+            format!("{responding} of {voters} voting masters respond, but only {up} have a leader"),
+            "let the masters reach each other's Raft port in both directions",
+        ),
         None => Finding::failed(
             "quorum",
-            format!("{state}, and {needed} are needed"),
+            format!("{responding} of {voters} voting masters respond, and {needed} are needed"),
             format!("start the others ({START}); if they are lost for good, see `kontiki recover --help`"),
         ),
         Some(0) => Finding::warning(
@@ -64,14 +73,18 @@ pub(super) fn judge(store: &StoreReport) -> (bool, Vec<Finding>) {
         ),
         Some(margin) => Finding::ok("quorum", format!("{state}; {margin} more may fail")),
     };
-    let mut problems: Vec<Finding> = store.members.iter().filter_map(member).collect();
+    // Without a quorum, having no leader is no fault of a member's own.
+    let members = store.members.iter().filter(|member| up >= needed || member.role != Role::NoLeader);
+    let mut problems: Vec<Finding> = members.filter_map(member).collect();
     // The check of certificates reports the CA's expiry.
     for warning in store.warnings.iter().filter(|warning| !warning.contains("renew-authorities")) {
         let (message, fix) = warning.rsplit_once(". ").unwrap_or((warning.as_str(), "see `kontiki status`"));
         problems.push(Finding::warning("masters", message, fix));
     }
-    let well = hosts::or_ok(problems, "masters", "all respond, have caught up and have no alarm".to_owned());
-    (up >= needed, [vec![quorum], well].concat())
+    if up >= needed {
+        problems = hosts::or_ok(problems, "masters", "all respond, have caught up and have no alarm".to_owned());
+    }
+    (up >= needed, [vec![quorum], problems].concat())
 }
 
 fn member(member: &MemberReport) -> Option<Finding> {
@@ -186,6 +199,18 @@ mod tests {
         of(1, 0).1[0].assert(Level::Warning, &["three"]);
         of(1, 2).1[0].assert(Level::Failed, &["2 are needed", "kontiki recover"]);
         assert!(of(2, 1).0 && !of(2, 2).0);
+    }
+
+    #[test]
+    fn masters_without_a_leader_are_told_apart_from_dead_ones() {
+        let of = |up, down| {
+            let mut store = store(up, down);
+            store.members.iter_mut().take(up).for_each(|member| member.role = Role::NoLeader);
+            judge(&store).1
+        };
+        of(3, 0)[0].assert(Level::Failed, &["3 of 3 voting masters respond", "Raft port"]);
+        of(1, 2)[0].assert(Level::Failed, &["1 of 3 voting masters respond", "start the others"]);
+        assert_eq!((of(3, 0).len(), of(1, 2).len()), (1, 3));
     }
 
     #[test]

@@ -103,6 +103,7 @@ pub(super) struct Agents {
     pub(super) hosts: Vec<Host>,
     /// The names of those that can test traffic.
     pub(super) responding: Vec<String>,
+    pub(super) unreachable: Vec<String>,
     pub(super) findings: Vec<Finding>,
 }
 
@@ -124,11 +125,14 @@ pub(super) async fn ask_agents(kube: &kube::Client, nodes: &[Node]) -> Agents {
         match refusal(&error) {
             (Some(404), _) => old.push(node.name.as_str()),
             (Some(403), _) => forbidden = true,
-            (_, why) => agents.findings.push(Finding::failed(
-                "agents",
-                format!("the masters cannot reach node {}, so `kubectl logs` and `exec` fail: {why}", node.name),
-                format!("allow TCP port 10250 from the masters to {}, and check that its agent runs", node.name),
-            )),
+            (_, why) => {
+                agents.unreachable.push(node.name.clone());
+                agents.findings.push(Finding::failed(
+                    "agents",
+                    format!("the masters cannot reach node {}, so `kubectl logs` and `exec` fail: {why}", node.name),
+                    format!("check that the agent of {} runs, and allow TCP port 10250 from the masters", node.name),
+                ));
+            }
         }
     }
     if !old.is_empty() {

@@ -1,5 +1,7 @@
 //! Finds firewalls and Docker, and names the rules that Kontiki needs from them.
 
+use std::fs;
+
 use super::{Finding, Host, Plan, Port};
 
 /// The default cluster CIDR; a machine does not know its cluster's before it joins.
@@ -7,7 +9,10 @@ const PODS: &str = "10.244.0.0/16";
 
 pub(super) fn check(host: &Host, plan: &Plan) -> Vec<Finding> {
     let processes = host.processes();
-    let runs = |program: &str| processes.iter().any(|(_, name)| name == program);
+    // A program in a container does not filter this machine's packets.
+    let namespace = |process: &str| fs::read_link(host.path(&format!("/proc/{process}/ns/net"))).ok();
+    let is_here = |id: &u32| namespace(&id.to_string()).is_none_or(|other| Some(other) == namespace("self"));
+    let runs = |program: &str| processes.iter().any(|(id, name)| name == program && is_here(id));
     let ports: Vec<Port> = plan.ports.iter().copied().filter(Port::is_remote).collect();
     let mut findings = vec![if runs("firewalld") {
         firewalld(host, &ports, plan.pods)
@@ -128,6 +133,13 @@ mod tests {
         findings[1].assert(Level::Ok, &["Docker"]);
         host.run = |_, _| Ok("yes".into());
         check(&host, &plan())[0].assert(Level::Ok, &["firewalld"]);
+    }
+
+    #[test]
+    fn a_firewall_in_another_network_namespace_does_not_count() {
+        let (host, _dir) = fake(&[("/proc/9/comm", "firewalld\n"), ("/proc/9/ns/pid", "")]);
+        std::os::unix::fs::symlink("net:[7]", host.path("/proc/9/ns/net")).unwrap();
+        check(&host, &plan())[0].assert(Level::Ok, &["no firewall"]);
     }
 
     #[test]

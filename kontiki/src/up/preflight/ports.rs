@@ -1,4 +1,4 @@
-//! Checks that the machine has its address, and that no other program listens on its ports.
+//! Checks that the machine has its address and a default route, and that no other program listens on its ports.
 
 use std::{
     fmt, fs,
@@ -56,6 +56,17 @@ pub(super) fn address(address: IpAddr) -> Finding {
     }
     let fix = "use an address that `ip address` lists; a public address behind NAT goes in --tls-san";
     Finding::failed("address", format!("{address} is not an address of this machine"), fix)
+}
+
+/// Without a default route, the kernel refuses the node's own connections to Services before they are translated.
+pub(super) fn default_route(host: &Host) -> Finding {
+    // The columns begin with the link and the destination; the eighth is the mask.
+    let table = host.read("/proc/net/route");
+    if table.lines().any(|line| line.split_whitespace().nth(7) == Some("00000000")) {
+        return Finding::ok("route", "there is a default route");
+    }
+    let message = "there is no default route, so this machine and its hostNetwork pods cannot reach Services";
+    Finding::warning("route", message, "run `ip route add default via GATEWAY`, or `dev LINK` without a router")
 }
 
 pub(super) fn check(host: &Host, ports: &[Port]) -> Vec<Finding> {
@@ -149,6 +160,17 @@ mod tests {
         let (host, port) = (Host::this(), Port::tcp(listener.local_addr().unwrap().port(), "a test"));
         let owners: Vec<_> = listeners(&host, port).iter().filter_map(|inode| owner(&host, inode)).collect();
         assert!(!owners.is_empty());
+    }
+
+    #[test]
+    fn a_missing_default_route_is_a_warning() {
+        let of = |destination: &str, mask: &str| {
+            let table = format!("eth0\t{destination}\t00000000\t0001\t0\t0\t0\t{mask}\t0\t0\t0\n");
+            let (host, _dir) = fake(&[("/proc/net/route", table.as_str())]);
+            default_route(&host)
+        };
+        of("00000000", "00000000").assert(Level::Ok, &[]);
+        of("0000000A", "00FFFFFF").assert(Level::Warning, &["ip route add default"]);
     }
 
     #[test]
