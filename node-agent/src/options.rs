@@ -21,7 +21,7 @@ pub struct Options {
     /// Sysctls beyond the safe set that pods may set; names, or prefixes that end in `*`
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub allowed_unsafe_sysctls: Vec<String>,
-    /// Other nodes run on this machine: report only the usage below --cgroup-root as this node's
+    /// Other nodes run on this machine: report only the usage of this agent and its pods as this node's
     #[arg(long)]
     pub shared_machine: bool,
     /// Images and registries.

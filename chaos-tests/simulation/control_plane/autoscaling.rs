@@ -45,6 +45,8 @@ use crate::{
 
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 const AUTOSCALERS: &str = "/apis/autoscaling/v2/namespaces/default/horizontalpodautoscalers";
+const REPLICAS: (&str, &str) = (DEPLOYMENTS, "/spec/replicas");
+const ACTIVE: (&str, &str) = (AUTOSCALERS, "/status/conditions/1/reason");
 const MIN_REPLICAS: i64 = 1;
 const MAX_REPLICAS: i64 = 3;
 /// The scale-down stabilization window.
@@ -154,12 +156,12 @@ impl Scenario {
         .await
     }
 
-    async fn play(&self, victims: &Victims, schedule: Schedule, rng: &Rng) -> Result<(), String> {
-        let (replicas, active) = ((DEPLOYMENTS, "/spec/replicas"), (AUTOSCALERS, "/status/conditions/1/reason"));
+    /// The load rises, and then varies during faults.
+    async fn rise_and_vary(&self, victims: &Victims, schedule: Schedule, rng: &Rng) -> Result<(), String> {
         self.set_up().await?;
-        self.expect("an autoscaler gets metrics", RECOVERY, active, json!("ValidMetricFound")).await?;
+        self.expect("an autoscaler gets metrics", RECOVERY, ACTIVE, json!("ValidMetricFound")).await?;
         self.set_load(Load::Busy);
-        self.expect("an autoscaler reacts in time", REACTION, replicas, json!(MAX_REPLICAS)).await?;
+        self.expect("an autoscaler reacts in time", REACTION, REPLICAS, json!(MAX_REPLICAS)).await?;
         let vary = async {
             self.set_load(Load::Idle);
             loop {
@@ -172,17 +174,22 @@ impl Scenario {
             _ = faults::torment(victims, schedule, TORMENT) => {}
             () = vary => {}
         }
+        Ok(())
+    }
+
+    /// The load is high, then unknown, then low.
+    async fn recover_and_fall(&self) -> Result<(), String> {
         self.set_load(Load::Busy);
         let recovers = "an autoscaler recovers";
         self.expect(recovers, RECOVERY, (DEPLOYMENTS, "/status/readyReplicas"), json!(MAX_REPLICAS)).await?;
         self.expect(recovers, RECOVERY, (AUTOSCALERS, "/status/conditions/2/reason"), json!("TooManyReplicas")).await?;
         self.set_load(Load::Unreported);
         let holds = "missing metrics give a condition and no scale-down";
-        self.expect(holds, RECOVERY, active, json!("FailedGetResourceMetric")).await?;
+        self.expect(holds, RECOVERY, ACTIVE, json!("FailedGetResourceMetric")).await?;
         sleep(WINDOW + WRITE_DELAY).await;
-        self.expect(holds, WRITE_DELAY, replicas, json!(MAX_REPLICAS)).await?;
+        self.expect(holds, WRITE_DELAY, REPLICAS, json!(MAX_REPLICAS)).await?;
         self.set_load(Load::Idle);
-        self.expect("an autoscaler scales down", RECOVERY, replicas, json!(MIN_REPLICAS)).await
+        self.expect("an autoscaler scales down", RECOVERY, REPLICAS, json!(MIN_REPLICAS)).await
     }
 }
 
@@ -205,7 +212,12 @@ async fn simulate(seed: u64, schedule: Schedule, defect: Option<Defect>) -> Resu
     (0..NODES).for_each(|node| nodes.start(FIRST_NODE + node));
     let client = Client::new(&cluster, rng.fork(), FIRST_WATCHER, UserInfo::new("user", [MASTERS]), "user");
     let victims = Victims { cluster: cluster.clone(), masters, nodes };
-    let played = Scenario { client, agents }.play(&victims, schedule, &rng.fork()).await;
+    let scenario = Scenario { client, agents };
+    let mut played = scenario.rise_and_vary(&victims, schedule, &rng.fork()).await;
+    // The planted bug shows during the faults.
+    if played.is_ok() && defect.is_none() {
+        played = scenario.recover_and_fall().await;
+    }
     stop.cancel();
     while observers.join_next().await.is_some() {}
     if let Some(failure) = cluster.failures().first() {
@@ -246,7 +258,7 @@ fn an_autoscaler_keeps_its_promises_under_faults() {
 #[test]
 fn a_new_leader_that_forgets_the_window_is_found() {
     let schedule = |seed: u64| draw_from(&Rng::new(!seed), TORMENT / 6, |_| Fault::Store(TransferLeader));
-    let catch = |_: Defect| Catch { by: &[KEEPS_WINDOW], first_seed: 1 };
+    let catch = |_: Defect| Catch { by: &[KEEPS_WINDOW], first_seed: 2 };
     let planted = |seed: u64, defect: Defect| run(seed, schedule(seed), Some(defect));
     assert_found("autoscaler-planted", &[Defect::ForgetRecommendations], catch, planted);
 }

@@ -70,11 +70,35 @@ impl Sample {
         pods.sort_by(|a, b| (&a.namespace, &a.name).cmp(&(&b.namespace, &b.name)));
         Self {
             time: apimachinery::clock::now(),
-            node: Usage::new(context.runtime.node_statistics(!context.options.shared_machine), None),
+            node: Usage::new(read_node(context), None),
             interfaces: network::interfaces("self"),
             pods,
         }
     }
+}
+
+/// The whole machine or, on a shared one, the pods and this process.
+fn read_node(context: &Context) -> Statistics {
+    let mut node = context.runtime.node_statistics(!context.options.shared_machine);
+    if context.options.shared_machine {
+        let read = |file: &str| std::fs::read_to_string(file).unwrap_or_default();
+        let (cpu_nanos, anonymous) = process_usage(&read("/proc/self/stat"), &read("/proc/self/status"));
+        node.basic.cpu_nanos += cpu_nanos;
+        node.basic.memory_usage += anonymous;
+        node.basic.memory_working_set += anonymous;
+        node.basic.memory_rss += anonymous;
+    }
+    node
+}
+
+/// The CPU time in nanoseconds and the anonymous memory in bytes, from a process's `stat` and `status`.
+pub(super) fn process_usage(stat: &str, status: &str) -> (u64, u64) {
+    // The user and system time, in hundredths of a second, are the 12th and 13th field after the name.
+    let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
+    let ticks: u64 = fields.skip(11).take(2).filter_map(|field| field.parse::<u64>().ok()).sum();
+    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap_or_default();
+    let kibibytes: u64 = line.trim_end_matches("kB").trim().parse().unwrap_or(0);
+    (ticks * 10_000_000, kibibytes * 1024)
 }
 
 /// `None` for a pod without a running container.

@@ -64,6 +64,13 @@ fn a_young_container_has_the_average_since_its_start() {
 }
 
 #[test]
+fn the_agents_own_usage_is_read_whatever_its_name() {
+    let stat = "7 (a) b) S 1 7 7 0 -1 4194560 900 0 0 0 150 50 9 9 20 0 3";
+    let usage = super::sample::process_usage(stat, "VmRSS:\t 9000 kB\nRssAnon:\t 2048 kB\n");
+    assert_eq!(usage, (2_000_000_000, 2 << 20));
+}
+
+#[test]
 fn the_formats_have_the_kubelets_names() {
     let mut sample = sample(Instant::now(), 8, 0, 2500);
     Rates::default().fill_in(&mut sample);
