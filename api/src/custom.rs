@@ -64,6 +64,10 @@ impl Custom {
         self.slot
     }
 
+    pub(crate) fn has_default_status(&self) -> bool {
+        self.slot.load().property("status").is_some_and(|status| status.default.is_some())
+    }
+
     pub(crate) fn default(&self, body: &mut Struct) {
         let schema = self.slot.load();
         let mut added = crate::size::Size::default();

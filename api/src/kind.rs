@@ -444,8 +444,7 @@ impl Kind {
     pub fn prepare_for_create(&self, object: &mut Object) {
         if self.has_status() && !self.created_with_status {
             object.body.remove("status");
-            if let Some(custom) = self.custom {
-                // The status may have a default.
+            if let Some(custom) = self.custom.filter(|custom| custom.has_default_status()) {
                 custom.default(&mut object.body);
             }
         }

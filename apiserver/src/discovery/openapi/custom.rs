@@ -129,7 +129,7 @@ fn simplify(schema: &mut Value) {
     let Some(fields) = schema.as_object_mut() else { return };
     fields.insert("required".to_owned(), required.into());
     fields.retain(|word, value| match word.as_str() {
-        "allOf" | "anyOf" | "oneOf" | "not" | "nullable" => false,
+        "allOf" | "anyOf" | "oneOf" | "not" | "nullable" | "default" => false,
         "properties" | "items" => !is_open,
         "type" => !is_untyped,
         "required" => !requires_nothing,

@@ -146,6 +146,7 @@ fn every_object_that_the_api_accepts_can_be_read() {
         is_readable::<apps::v1::Deployment>(),
         is_readable::<apps::v1::ReplicaSet>(),
         is_readable::<apps::v1::StatefulSet>(),
+        is_readable::<k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscaler>(),
         is_readable::<batch::v1::CronJob>(),
         is_readable::<batch::v1::Job>(),
         is_readable::<k8s_openapi::api::certificates::v1::CertificateSigningRequest>(),
