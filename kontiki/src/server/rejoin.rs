@@ -97,6 +97,21 @@ impl Peers {
     }
 }
 
+/// The URLs of the other masters' etcd ports, as last known. Before its first start, a master knows only their hosts.
+pub(crate) fn other_stores(dir: &Path, master: &Master) -> Vec<String> {
+    let known = Peers::load(dir).stores;
+    if !known.is_empty() {
+        return known;
+    }
+    let hosts = master.introduced.values().filter_map(|url| Some(url.rsplit_once(':')?.0));
+    hosts.map(|host| format!("{host}:{}", master.ports.client)).collect()
+}
+
+/// The addresses of the other masters' API servers, as last known.
+pub(crate) fn other_apis(dir: &Path) -> Vec<std::net::SocketAddr> {
+    Peers::load(dir).apis.iter().filter_map(|url| url.strip_prefix("https://")?.parse().ok()).collect()
+}
+
 /// Notes that this member's data is there from now on.
 pub(super) fn remember_start(dir: &Path, master: &Master) -> Result<()> {
     let (path, id) = (dir.join(STARTED), started(master));
