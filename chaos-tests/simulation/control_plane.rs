@@ -64,6 +64,8 @@ const WATCHED: [(&str, &str); 3] = [
 ];
 /// How long faults are injected.
 const TORMENT: Duration = Duration::from_secs(30);
+/// For a run with a planted defect.
+const SHORT_TORMENT: Duration = Duration::from_secs(10);
 /// How soon after the last fault everything is as it should be.
 const RECOVERY: Duration = Duration::from_secs(90);
 /// For how long users work then, with nothing wrong.
@@ -156,20 +158,15 @@ async fn simulate(
     let user = |id| User::new(&cluster, rng.fork(), journal.clone(), id, started);
     let mut users: Vec<User> = (0..USERS).filter(|_| defect.is_none()).map(user).collect();
     let victims = Victims { cluster: cluster.clone(), masters, nodes };
-    let (injected, healed) = work_during(&mut users, async {
-        let (done, team) = (CancellationToken::new(), Team::new(&cluster, rng.fork()));
-        let working = tokio::spawn(team.run(done.clone()));
-        let injected = faults::torment(&victims, schedule, TORMENT).await;
-        let healed = started.elapsed();
-        done.cancel();
-        working.await.expect("the team's task does not break");
-        (injected, healed)
-    })
-    .await;
+    // The other users are enough to expose their bugs.
+    let team = planted.is_none().then(|| Team::new(&cluster, rng.fork()));
+    let (during, calm_for) = if defect.is_some() { (SHORT_TORMENT, Duration::ZERO) } else { (TORMENT, CALM) };
+    let (injected, healed) = work_during(&mut users, torment(&victims, team, schedule, during)).await;
+    let healed = healed - started;
     let settled = settle(&cluster, &truth, &victims.nodes).await;
     let calm = started.elapsed();
     let rests = if settled.is_ok() {
-        work_during(&mut users, tokio::time::sleep(CALM)).await;
+        work_during(&mut users, tokio::time::sleep(calm_for)).await;
         rests(&cluster, &truth, &victims.nodes, &logs).await
     } else {
         Ok(())
@@ -194,6 +191,19 @@ async fn simulate(
         return Err(violations.join("\n"));
     }
     Ok(report(&evidence, &story, &victims, (injected, calm - healed), leaders.lock().len() as u64))
+}
+
+/// Injects the faults while the team works. Also returns when they were healed.
+async fn torment(victims: &Victims, team: Option<Team>, schedule: Schedule, during: Duration) -> (Injected, Instant) {
+    let done = CancellationToken::new();
+    let working = team.map(|team| tokio::spawn(team.run(done.clone())));
+    let injected = faults::torment(victims, schedule, during).await;
+    let healed = Instant::now();
+    done.cancel();
+    if let Some(working) = working {
+        working.await.expect("the team's task does not break");
+    }
+    (injected, healed)
 }
 
 /// What the run was like.

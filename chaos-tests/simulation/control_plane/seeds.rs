@@ -13,7 +13,7 @@ use super::{
 use crate::{
     faults::{
         Fault::{Compact, PauseLeader, TransferLeader},
-        draw_from,
+        Step, draw_from,
     },
     rng::Rng,
     seeds::{Catch, Choice, Seeds, WATCHES, assert_found, assert_repeatable, is_slow, survey},
@@ -74,13 +74,17 @@ fn every_defect_planted_for_the_team_is_found() {
         Catch { by, first_seed }
     };
     let run = |seed: u64, defect: Defect| {
-        let faults = [Fault::Store(TransferLeader), Fault::CachesLag];
-        let needs_faults = defect == Defect::ScheduleByOldCaches;
-        let schedule =
-            if needs_faults { draw_from(&Rng::new(!seed), TORMENT, |rng| *rng.pick(&faults)) } else { Vec::new() };
+        let schedule = if defect == Defect::ScheduleByOldCaches { lag_and_change_leaders(seed) } else { Vec::new() };
         run_defective(seed, schedule, defect)
     };
     assert_found("control-plane-defects", &DEFECTS.map(|(defect, ..)| defect), catch, run);
+}
+
+/// Leaders change in quick succession while most caches lag.
+fn lag_and_change_leaders(seed: u64) -> Schedule {
+    let rng = Rng::new(!seed);
+    let faults = [Fault::CachesLag, Fault::Store(TransferLeader)].into_iter().cycle().take(80);
+    faults.map(|fault| Step { pause: rng.millis(100..300), fault, seed: rng.bits(), heals: false }).collect()
 }
 
 fn catch(bug: Planted) -> Catch {
