@@ -56,7 +56,7 @@ pub(crate) use certificates::{issue_all, renew_authorities};
 pub(crate) use creation::{check_unchanged, describe, ensure_empty, save};
 use credentials::CredentialManager;
 use rejoin::Loss;
-pub(crate) use rejoin::{Peers, give_up as give_up_rejoining};
+pub(crate) use rejoin::{Peers, give_up as give_up_rejoining, other_apis, other_stores};
 
 /// The tokens of a new cluster are good for this long and for this many machines.
 const FIRST_TOKENS_HOURS: u32 = 24;

@@ -173,6 +173,8 @@ fn settings_change_and_pods_stay(site: &Site) {
 }
 
 fn machines_are_removed(site: &Site, before: &[String]) {
+    // So `m3` leaves through the others, and `m2` by itself.
+    site.host("m3").ok("kontiki uninstall");
     site.follow("Remove a machine");
     let w1 = site.host("w1");
     assert!(w1.files().contains("/var/lib/kontiki/agent") && w1.files().contains("config.yaml"));

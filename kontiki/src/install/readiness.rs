@@ -53,9 +53,11 @@ impl Connection {
         Ok(Self { masters: Masters::start(addresses, tls, stop.clone()), _stop_probing: stop.drop_guard() })
     }
 
-    /// As the administrator, beginning with the master of this directory.
+    /// As the administrator, through the master of this directory or those that it knows.
     pub(super) fn as_admin(dir: &Path, master: &Master) -> Result<Self> {
-        Self::open(dir, "admin", vec![SocketAddr::new(master.address, master.ports.api)])
+        let mut addresses = crate::server::other_apis(dir);
+        addresses.push(SocketAddr::new(master.address, master.ports.api));
+        Self::open(dir, "admin", addresses)
     }
 
     pub(super) fn nodes(&self) -> Api<v1::Node> {

@@ -23,6 +23,7 @@ use crate::{
     commands::{self, admin::MasterDir},
     files,
     pki::identity::Node,
+    server,
     up::down,
 };
 
@@ -92,12 +93,23 @@ pub(super) async fn remove_master(manager: &Manager, args: &ServerArgs) -> Resul
     files::remove_durably(&args.dir.join(STAMP))
 }
 
-/// Takes a running master and the Node of its stopped agent out of the cluster. The only master has nobody to tell.
+/// Takes a master, running or not, and the Node of its stopped agent out of the cluster. The only master has nobody to tell.
 pub(super) async fn leave(dir: &Path, agent: Option<&AgentArgs>) -> Result<()> {
     let own = MasterDir::load(dir)?.context("there is no master")?;
-    let members = own.etcd_access()?.members(&own.master.url(own.master.ports.client), true).await;
-    let Ok(members) = members else { bail!("it does not run, or has no quorum") };
-    if members.len() == 1 {
+    let (access, own_url) = (own.etcd_access()?, own.master.url(own.master.ports.client));
+    let others = server::other_stores(dir, &own.master);
+    let mut found = None;
+    for url in [&own_url].into_iter().chain(&others) {
+        if let Ok(members) = access.members(url, true).await {
+            found = Some((url, members));
+            break;
+        }
+    }
+    let Some((url, members)) = found else {
+        ensure!(others.is_empty(), "no master with a quorum responds");
+        return Ok(());
+    };
+    if members.iter().all(|member| member.id == own.master.member_id) {
         return Ok(());
     }
     if let Some(node) = agent.map(|agent| Node::load(&agent.dir)).transpose()?.flatten() {
@@ -107,7 +119,12 @@ pub(super) async fn leave(dir: &Path, agent: Option<&AgentArgs>) -> Result<()> {
             deleted => deleted.map(drop).context("cannot delete its Node")?,
         }
     }
-    commands::leave::run(dir).await.map(drop)
+    if *url == own_url {
+        commands::leave::run(dir).await?;
+    } else if members.iter().any(|member| member.id == own.master.member_id) {
+        access.remove_member(url, own.master.member_id).await?;
+    }
+    Ok(())
 }
 
 /// Deletes a directory's contents except for the entries named in `kept`, and the directory too if that is possible.
