@@ -202,16 +202,8 @@ fn recommend(view: &View<'_>, outcome: &mut Outcome) -> Option<(i32, String)> {
 }
 
 fn report_selector(problem: &SelectorProblem, outcome: &mut Outcome) {
-    let (reason, message) = match problem {
-        SelectorProblem::Missing => {
-            outcome.note(Severity::Warning, "SelectorRequired", "selector is required".to_owned());
-            return outcome.set(
-                SCALING_ACTIVE,
-                false,
-                "InvalidSelector",
-                "the HPA target's scale is missing a selector",
-            );
-        }
+    let (reason, error) = match problem {
+        SelectorProblem::Missing => ("SelectorRequired", "selector is required".to_owned()),
         SelectorProblem::Invalid(error) => (
             "InvalidSelector",
             format!("couldn't convert selector into a corresponding internal selector object: {error}"),
@@ -221,8 +213,13 @@ fn report_selector(problem: &SelectorProblem, outcome: &mut Outcome) {
             format!("pods by selector {selector} are controlled by multiple HPAs: [{}]", autoscalers.join(" ")),
         ),
     };
-    outcome.note(Severity::Warning, reason, message.clone());
-    outcome.set(SCALING_ACTIVE, false, reason, message);
+    if *problem == SelectorProblem::Missing {
+        outcome.set(SCALING_ACTIVE, false, "InvalidSelector", "the HPA target's scale is missing a selector");
+    } else {
+        outcome.set(SCALING_ACTIVE, false, reason, error.clone());
+    }
+    outcome.note(Severity::Warning, reason, error.clone());
+    outcome.note(Severity::Warning, "FailedComputeMetricsReplicas", error);
 }
 
 /// Applies the stabilization windows, then the policies and bounds.

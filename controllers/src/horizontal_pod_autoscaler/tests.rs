@@ -218,6 +218,23 @@ fn the_bounds_hold_without_metrics_and_zero_replicas_disable_scaling() {
     assert_eq!(condition(&outcome, SCALING_ACTIVE).1, "ScalingDisabled");
 }
 
+#[test]
+fn an_unusable_selector_stops_scaling_with_upstreams_condition_and_events() {
+    let autoscaler = autoscaler(&[utilization("cpu", 50)], &Value::Null);
+    let ambiguous = SelectorProblem::Ambiguous("app=web".to_owned(), vec!["shop/a".to_owned(), "shop/b".to_owned()]);
+    for (problem, reason, event) in [
+        (SelectorProblem::Missing, "InvalidSelector", "SelectorRequired"),
+        (SelectorProblem::Invalid("bad".to_owned()), "InvalidSelector", "InvalidSelector"),
+        (ambiguous, "AmbiguousSelector", "AmbiguousSelector"),
+    ] {
+        let view = View { pods: Err(problem), ..view(&autoscaler, 2, &[Ready(0); 2]) };
+        let outcome = reconcile(&view, &mut History::default());
+        assert_eq!((&outcome.rescale, condition(&outcome, SCALING_ACTIVE).1), (&None, reason));
+        let events = Vec::from_iter(outcome.notes.iter().map(|note| note.reason.as_str()));
+        assert_eq!(events, [event, "FailedComputeMetricsReplicas"]);
+    }
+}
+
 /// Seconds since the start, the recommendation, the replicas afterwards, and the reason of a condition.
 type Step = (u64, i32, i32, &'static str);
 
