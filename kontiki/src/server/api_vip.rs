@@ -99,6 +99,7 @@ impl Holder {
     /// Returns when the store has stopped.
     async fn follow(&mut self, store: &Store) {
         let (mut leadership, mut quorum) = (store.leadership(), store.quorum());
+        let mut last_term = None;
         loop {
             // At first, this removes what a crashed process has left.
             self.release().await;
@@ -107,13 +108,14 @@ impl Holder {
                 return;
             }
             let term = leadership.borrow().term;
+            let is_elected = last_term.replace(term) != Some(term);
             let lost_leadership = async { leadership.wait_for(|now| !now.acting || now.term != term).await.is_ok() };
             let lost_quorum = async { quorum.wait_for(|has| !*has).await.is_ok() };
             let goes_on = tokio::select! {
                 biased;
                 goes_on = lost_leadership => goes_on,
                 goes_on = lost_quorum => goes_on,
-                () = self.hold(store) => true,
+                () = self.hold(store, is_elected) => true,
             };
             if !goes_on {
                 return;
@@ -122,12 +124,13 @@ impl Holder {
         }
     }
 
-    /// Keeps the address until it is cancelled.
-    async fn hold(&mut self, store: &Store) {
+    /// Keeps the address until it is cancelled. `is_elected`: a quorum has just confirmed this leader.
+    async fn hold(&mut self, store: &Store, mut is_elected: bool) {
         let (since, mut announced) = (Instant::now(), None::<Instant>);
         loop {
             // A leader that was paused does not know yet that it was replaced, and must not draw the traffic back.
-            let is_confirmed = matches!(timeout(CONFIRM_TIMEOUT, store.read_index()).await, Ok(Ok(_)));
+            let is_confirmed = std::mem::take(&mut is_elected)
+                || matches!(timeout(CONFIRM_TIMEOUT, store.read_index()).await, Ok(Ok(_)));
             let is_new = since.elapsed() < TAKEOVER;
             if is_confirmed && store.leadership().borrow().acting {
                 let announces = is_new || announced.is_none_or(|at| at.elapsed() >= ANNOUNCE_EVERY);
