@@ -13,7 +13,7 @@ use std::{
 use chaos_tests::{
     Cluster,
     cluster::{Kubectl, PATIENCE},
-    command::{run, succeed},
+    command::succeed,
 };
 use nix::{
     sched::{CloneFlags, setns},
@@ -151,24 +151,6 @@ fn a_service_is_reached_from_everywhere_and_leads_to_the_pods_that_are_ready() {
     for client in &clients {
         becomes(client, service, &names(&kubectl), PATIENCE);
     }
-    works_through_vxlan_and_repairs_itself(&cluster, &kubectl, service);
-}
-
-/// Running pods move to the tunnel, and another program then removes a node's rules and routes.
-fn works_through_vxlan_and_repairs_itself(cluster: &Cluster, kubectl: &Kubectl, service: SocketAddr) {
-    cluster.kontiki("up", &["--agent-arg=--pod-routing=vxlan"]);
-    let probes_succeed = |node: &str| {
-        eventually_blocking(PATIENCE, || {
-            let said = run(&mut kubectl.command(&format!("get --raw /api/v1/nodes/{node}/proxy/network")));
-            let is_well = said.out.contains(r#""path":"vxlan""#) && said.out.matches(r#""ok":true"#).count() == 3;
-            if is_well { Ok(()) } else { Err(said.all()) }
-        });
-    };
-    probes_succeed("w1");
-    probes_succeed("w2");
-    let damage = "nft flush ruleset; ip route flush proto 75; echo 0 >/proc/sys/net/ipv4/ip_forward";
-    succeed(Command::new("ip").args(["netns", "exec", &format!("kontiki-{}-w1", cluster.tag()), "sh", "-ec", damage]));
-    reaches_from_everywhere(cluster, kubectl, service, &names(kubectl));
 }
 
 /// Clients of the API read where the pods are.

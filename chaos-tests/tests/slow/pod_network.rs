@@ -1,26 +1,66 @@
-//! A node reports the pods that it cannot reach, and stays Ready.
+//! Agents move running pods to VXLAN, restore what was removed, and report the pods that they cannot reach.
 
 use std::process::Command;
 
-use chaos_tests::{Cluster, cluster::PATIENCE, command::succeed};
+use chaos_tests::{
+    Cluster,
+    cluster::PATIENCE,
+    command::{run, succeed},
+};
 use testing::eventually_blocking;
 
 use crate::program;
+
+fn on(cluster: &Cluster, host: &str, script: &str) -> Command {
+    let mut command = Command::new("ip");
+    command.args(["netns", "exec", &format!("kontiki-{}-{host}", cluster.tag()), "sh", "-ec", script]);
+    command
+}
+
+#[test]
+fn services_work_through_vxlan_and_after_their_rules_were_removed() {
+    let cluster = Cluster::up(program(), &["--masters", "1"]);
+    let kubectl = cluster.kubectl("kubectl");
+    kubectl.ok(r#"run web --image=kontiki.io/demo:1 --overrides={"spec":{"nodeName":"w2"}}"#);
+    kubectl.ok("expose pod web --type=NodePort --port=80 --target-port=8080");
+    kubectl.ok("wait --for=condition=Ready pod/web --timeout=60s");
+    let service = kubectl.ok("get service web -o jsonpath={.spec.clusterIP}");
+    let port = kubectl.ok("get service web -o jsonpath={.spec.ports[0].nodePort}");
+    let node_port = format!("{}:{port}", kubectl.ok("get node w1 -o jsonpath={.status.addresses[0].address}"));
+    let master = cluster.masters().swap_remove(0).0;
+    let works = || {
+        for node in ["w1", "w2"] {
+            eventually_blocking(PATIENCE, || {
+                let said = run(&mut kubectl.command(&format!("get --raw /api/v1/nodes/{node}/proxy/network")));
+                let is_well = said.out.contains(r#""path":"vxlan""#) && said.out.matches(r#""ok":true"#).count() == 3;
+                if is_well { Ok(()) } else { Err(said.all()) }
+            });
+        }
+        for (host, target) in [("w1", &service), (master.as_str(), &node_port)] {
+            eventually_blocking(PATIENCE, || {
+                let said =
+                    run(&mut on(&cluster, host, &format!("curl -sS --noproxy '*' --max-time 2 http://{target}/")));
+                if said.out.contains("pod: web") { Ok(()) } else { Err(said.all()) }
+            });
+        }
+    };
+    cluster.kontiki("up", &["--agent-arg=--pod-routing=vxlan"]);
+    works();
+    for host in ["w1", "w2"] {
+        succeed(&mut on(
+            &cluster,
+            host,
+            "nft flush ruleset; ip route flush proto 75; echo 0 >/proc/sys/net/ipv4/ip_forward",
+        ));
+    }
+    works();
+}
 
 #[test]
 fn a_firewall_is_reported_with_the_rule_that_cures_it() {
     let cluster = Cluster::up(program(), &["--masters", "1", "--agent-arg=--pod-routing=vxlan"]);
     let kubectl = cluster.kubectl("kubectl");
-    let on_w2 = |script: &str| {
-        succeed(Command::new("ip").args([
-            "netns",
-            "exec",
-            &format!("kontiki-{}-w2", cluster.tag()),
-            "sh",
-            "-ec",
-            script,
-        ]))
-    };
+    let on_w2 = |script: &str| succeed(&mut on(&cluster, "w2", script));
     let condition = |node: &str, kind: &str, field: &str| {
         kubectl.ok(&format!(r#"get node {node} -o jsonpath={{.status.conditions[?(@.type=="{kind}")].{field}}}"#))
     };

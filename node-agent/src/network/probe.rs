@@ -17,6 +17,7 @@ use std::time::Duration;
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
+use parking_lot::Mutex;
 use tokio::net::UdpSocket;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -36,6 +37,9 @@ const TRY: Duration = Duration::from_secs(1);
 /// So many targets are probed at once, and their responses read before the next ones are.
 const BURST: usize = 16;
 const BURST_PAUSE: Duration = Duration::from_millis(5);
+/// A node sends "host unreachable" to one address about every other second, and each probe in between delays the next one. So
+/// such a response is good for this long, and the node is not probed meanwhile.
+const RATIONED: Duration = Duration::from_secs(4);
 /// The ICMP type "destination unreachable", and its codes.
 const UNREACHABLE: u8 = 3;
 const HOST_UNREACHABLE: u8 = 1;
@@ -55,6 +59,8 @@ pub(super) enum Outcome {
 pub(super) struct Prober {
     cidr: Cidr,
     namespaces: [File; 2],
+    /// The pod CIDRs whose nodes responded themselves, and when.
+    rationed: Mutex<BTreeMap<Cidr, Instant>>,
 }
 
 /// The address that is probed in a pod CIDR, if it is an IPv4 range with room for pods.
@@ -79,7 +85,7 @@ impl Prober {
                 // Every node probes this one: the kernel must not ration its responses.
                 let create = || netns::unnamed(|| sysctl::ensure("icmp_ratemask", "0"));
                 let both = tokio::task::spawn_blocking(move || io::Result::Ok([create()?, create()?]));
-                Self { cidr, namespaces: both.await.map_err(io::Error::other)?? }
+                Self { cidr, namespaces: both.await.map_err(io::Error::other)??, rationed: Mutex::default() }
             }
         };
         let prober = slot.insert(prober);
@@ -101,6 +107,14 @@ impl Prober {
         let mut pending: BTreeMap<Ipv4Addr, Cidr> =
             nodes.keys().filter_map(|cidr| Some((target(cidr)?, *cidr))).collect();
         let mut outcomes: BTreeMap<Cidr, Outcome> = pending.values().map(|cidr| (*cidr, Outcome::Lost)).collect();
+        self.rationed.lock().retain(|_, at| at.elapsed() < RATIONED);
+        pending.retain(|_, cidr| {
+            let is_known = self.rationed.lock().contains_key(cidr);
+            if is_known {
+                outcomes.insert(*cidr, Outcome::Reached);
+            }
+            !is_known
+        });
         let large = vec![0; usize::try_from(mtu).map_err(io::Error::other)?.saturating_sub(HEADERS)];
         let mut packet = [0; 128];
         for _ in 0..TRIES {
@@ -117,6 +131,9 @@ impl Prober {
                     let Some(cidr) = pending.get(&error.target).copied() else { continue };
                     let Some(outcome) = nodes.get(&cidr).and_then(|node| error.shows(&cidr, *node)) else { continue };
                     outcomes.insert(cidr, outcome);
+                    if error.code == HOST_UNREACHABLE {
+                        self.rationed.lock().insert(cidr, Instant::now());
+                    }
                     if outcome == Outcome::Reached {
                         pending.remove(&error.target);
                     }

@@ -195,6 +195,10 @@ fn each_peer_gets_a_direct_route_or_the_tunnel() {
     ]);
     assert_eq!(a.diagnose(&["b", "c"]), json!({ "mtu": 1450, "local": { "ok": true }, "dns": null, "peers": peers }));
 
+    for _ in 0..5 {
+        assert_eq!(a.diagnose(&["b"])["peers"][0]["ok"], true, "the kernel rations the responses of `b`");
+    }
+
     // The node's connections to a Service have its own address as their source.
     let pod = c.pod();
     let listener = inside(&pod.namespace, || TcpListener::bind("0.0.0.0:80").unwrap());
