@@ -74,12 +74,12 @@ const ROOM_MAX: usize = 64 << 10;
 #[derive(Clone, Debug)]
 pub(crate) struct Step<F> {
     /// After the one before.
-    pause: Duration,
-    fault: F,
+    pub(crate) pause: Duration,
+    pub(crate) fault: F,
     /// Decides what the fault leaves open.
-    seed: u64,
+    pub(crate) seed: u64,
     /// The network is whole again afterwards.
-    heals: bool,
+    pub(crate) heals: bool,
 }
 
 /// The faults of a run, in their order.

@@ -484,3 +484,21 @@ async fn kubectl_works_with_custom_resources() {
     assert!(gone.contains("crontabs") && !gone.contains("No resources found"), "{gone}");
     cluster.shutdown.cancel();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_scale_shows_a_status_that_no_schema_names() {
+    let api = Fixture::start().await;
+    let mut definition = definition();
+    let scale = definition["spec"]["versions"][0]["subresources"]["scale"].take();
+    let schema = definition["spec"]["versions"][1]["schema"].take();
+    definition["spec"]["versions"] = json!([{ "name": "v1", "served": true, "storage": true, "subresources": { "scale": scale }, "schema": schema }]);
+    api.post(DEFINITIONS, &definition).await.expect(201);
+    let mut object = cron_tab("a");
+    object["status"] = json!({ "replicas": 2, "selector": "h=a" });
+    testing::eventually(SOON, async || {
+        let answer = api.post(CRON_TABS, &object).await;
+        if answer.code == StatusCode::CREATED { Ok(()) } else { Err(answer.text()) }
+    })
+    .await;
+    assert_eq!(api.get(&format!("{CRON_TAB}/scale")).await.expect(200)["status"], object["status"]);
+}

@@ -136,8 +136,10 @@ fn scale(object: &Object, revision: i64, expected: &Expected<'_>, fields: &Scale
     if let Some(replicas) = object.body.i64_at(fields.replicas) {
         scale.set("spec.replicas", replicas);
     }
-    scale.set("status.replicas", object.body.i64_at(fields.status_replicas).unwrap_or_default());
-    match object.at(fields.selector).filter(|_| !fields.selector.is_empty()) {
+    // The status of a custom resource without a schema is one of its unknown fields.
+    let at = |path: &str| path.split_once('.').and_then(|(first, rest)| object.body.member(first)?.at(rest));
+    scale.set("status.replicas", at(fields.status_replicas).and_then(Node::as_i64).unwrap_or_default());
+    match at(fields.selector) {
         // A custom resource has it as text.
         Some(Node::Str(selector)) => scale.set("status.selector", &**selector),
         Some(selector) => {
