@@ -59,7 +59,7 @@ pub(crate) fn finds_planted_faults(cluster: &Cluster) {
     fs::remove_file(cluster.dir().join("hosts/w2/clock")).expect("it was written");
     plant(cluster, "w2", "forward", &format!("ip saddr {w1} drop"));
     plant(cluster, "w1", "input", "accept");
-    fails_with(cluster, &["traffic: w1 -> w2, w2 -> w1: no response"]);
+    fails_with(cluster, &["traffic: w1 -> w2: no response", "traffic: w2 -> w1: no response"]);
 
     plant(cluster, "w2", "input", "tcp dport 10250 reject with tcp reset");
     fails_with(cluster, &["agents: the masters cannot reach node w2"]);
