@@ -36,16 +36,17 @@ rm -rf /etc/kontiki /etc/modules-load.d/kontiki.conf /etc/resolv.conf /root/.kub
 touch /etc/resolv.conf
 echo "$3" > /proc/sys/kernel/hostname
 ip link set lo up
+cut -d ' ' -f 5 /proc/self/mountinfo > /run/mounts-at-boot
 echo booted
 read -r line
 "#;
 
-/// Everything that `uninstall` must leave as it found it.
+/// Everything that `uninstall` must leave as it found it. The mounts that the machine inherited come and go with other tests.
 const STATE: &str = r#"
 for process in /proc/[0-9]*; do
     case "$(tr '\0' ' ' 2>/dev/null < $process/cmdline)" in "" | bash*) ;; *) cat $process/comm ;; esac
 done
-cut -d ' ' -f 5 /proc/self/mountinfo
+cut -d ' ' -f 5 /proc/self/mountinfo | grep -vxFf /run/mounts-at-boot | grep -v '//deleted$'
 ip -brief link | cut -d ' ' -f 1
 ip -4 route show table all
 ip -4 rule
