@@ -108,8 +108,6 @@ fn mistakes_install_nothing(site: &Site) {
         (format!("{agent} --node-label node-role.kubernetes.io/worker="), "kubectl label"),
         ("kontiki install server".to_owned(), "--init"),
         (format!("unshare --mount sh -c '{HIDE_CGROUPS}; {agent}'"), "cgroup"),
-        // Only the running agent finds this one, after the master has been installed.
-        ("kontiki install server --init --eviction-hard nonsense".to_owned(), "--eviction-hard"),
     ] {
         let said = host.run(&site.with_tokens(&line));
         assert!(!said.success && said.err.contains(fix), "{line}:\n{}", said.all());
@@ -159,13 +157,7 @@ fn settings_change_and_pods_stay(site: &Site) {
     let containers = || site.kubectl("get pods -o 'jsonpath={.items[*].status.containerStatuses[*].containerID}'");
     let before = containers();
     site.follow("Change settings");
-    let (m2, w1) = (site.host("m2"), site.host("w1"));
-    m2.ok("kubectl --tls-server-name api.example.com get --raw /readyz");
-    w1.ok("ip address add 10.0.1.12/24 dev eth0; kontiki install agent --node-address 10.0.1.12");
-    assert!(site.node_field("w1", ".status.addresses").contains("10.0.1.12"));
-    let said = w1.run("kontiki install agent --eviction-hard nonsense");
-    assert!(!said.success && said.err.contains("former configuration"), "{}", said.all());
-    w1.ok("kontiki install agent");
+    site.host("m2").ok("kubectl --tls-server-name api.example.com get --raw /readyz");
     assert_eq!(site.node_field("m2", ".metadata.labels.disk"), "ssd");
     assert_eq!(site.node_field("w1", ".status.capacity.pods"), "50");
     assert!(site.node_field("w1", ".spec.taints").contains("slow"));
@@ -178,7 +170,7 @@ fn machines_are_removed(site: &Site, before: &[String]) {
     site.follow("Remove a machine");
     let w1 = site.host("w1");
     assert!(w1.files().contains("/var/lib/kontiki/agent") && w1.files().contains("config.yaml"));
-    w1.ok("kontiki install agent; kontiki uninstall --purge; ip address delete 10.0.1.12/24 dev eth0");
+    w1.ok("kontiki uninstall --purge");
     assert!(!site.host("m1").ok("kontiki store status").contains(" m3 "));
     assert_eq!(site.kubectl("get nodes -o name"), "node/m1\nnode/m2\nnode/w1\n");
     for name in ["m2", "m1", "m1"] {

@@ -5,6 +5,9 @@ mod chaos_cuts;
 mod chaos_limits;
 mod chaos_together;
 mod fairness;
+#[path = "../processes/real_machines/hosts.rs"]
+mod hosts;
+mod install;
 mod latency;
 mod leader_losses;
 mod lost_nodes;

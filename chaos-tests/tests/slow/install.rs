@@ -1,0 +1,45 @@
+//! `kontiki install` when a service does not start, when a node's address changes, and after `kontiki uninstall`.
+
+use chaos_tests::offline::close_network;
+
+use crate::hosts::Host;
+
+/// Only a running agent finds this mistake.
+const BAD_FLAG: &str = "--eviction-hard nonsense";
+
+#[test]
+fn a_failed_install_is_undone_and_a_node_can_move_and_return() {
+    close_network();
+    let (m1, w1) = (Host::boot("m1", 0, 1), Host::boot("w1", 1, 11));
+    let fails_without_a_trace = |host: &Host, line: String| {
+        let (before, said) = (host.state(), host.run(&line));
+        assert!(!said.success && said.err.contains("Nothing was installed"), "{line}:\n{}", said.all());
+        assert_eq!((host.files(), host.state()), (String::new(), before), "{line}");
+    };
+    fails_without_a_trace(&m1, format!("kontiki install server --init {BAD_FLAG}"));
+    m1.ok("unset KONTIKI_CGROUP_ROOT; kontiki install server --init --disable-agent");
+    let join = |role: &str| {
+        let token = m1.ok(&format!("kontiki token create --role {role}"));
+        format!("--join https://10.0.0.1:6443 --token {}", token.trim())
+    };
+    fails_without_a_trace(&w1, format!("kontiki install server {} {BAD_FLAG}", join("master")));
+    assert!(!m1.ok("kontiki store status").contains(" w1 "), "the master that was undone is still a member");
+
+    let install = format!("kontiki install agent {}", join("node"));
+    w1.ok(&install);
+    let agent = w1.pid("agent");
+    w1.ok(&install);
+    assert_eq!(w1.pid("agent"), agent, "repeating the line restarted the agent");
+    let said = w1.run(&format!("kontiki install agent {BAD_FLAG}"));
+    assert!(!said.success && said.err.contains("former configuration"), "{}", said.all());
+    assert!(!w1.ok("kontiki install agent; cat /etc/kontiki/config.yaml").contains("nonsense"));
+
+    let addresses = || m1.ok("kubectl get nodes -o 'jsonpath={.items[*].status.addresses[*].address}'");
+    // As with a new DHCP lease.
+    w1.ok("kontiki uninstall; ip address flush dev eth0; ip address add 10.0.1.12/24 dev eth0");
+    w1.ok("ip route replace default via 10.0.1.254; kontiki install agent");
+    assert_eq!(addresses(), "10.0.1.12 w1");
+    w1.ok("ip address add 10.0.1.13/24 dev eth0; kontiki install agent --node-address 10.0.1.13");
+    assert_eq!(addresses(), "10.0.1.13 w1");
+    assert_eq!(m1.ok("kubectl get --raw /api/v1/nodes/w1/proxy/healthz").trim(), "ok");
+}
