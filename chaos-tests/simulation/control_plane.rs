@@ -64,12 +64,12 @@ const WATCHED: [(&str, &str); 3] = [
 ];
 /// How long faults are injected.
 const TORMENT: Duration = Duration::from_secs(30);
-/// For a run with a planted defect.
-const SHORT_TORMENT: Duration = Duration::from_secs(10);
 /// How soon after the last fault everything is as it should be.
 const RECOVERY: Duration = Duration::from_secs(90);
 /// For how long users work then, with nothing wrong.
 const CALM: Duration = Duration::from_secs(6);
+/// These three times in a run with a planted defect.
+const SHORT_RUN: [Duration; 3] = [Duration::from_secs(10), Duration::from_secs(5), Duration::ZERO];
 /// For how long it stays so when they rest.
 const STABLE: Duration = Duration::from_secs(6);
 /// Large enough for what every cluster begins with, small enough for snapshots within a minute.
@@ -160,10 +160,10 @@ async fn simulate(
     let victims = Victims { cluster: cluster.clone(), masters, nodes };
     // The other users are enough to expose their bugs.
     let team = planted.is_none().then(|| Team::new(&cluster, rng.fork()));
-    let (during, calm_for) = if defect.is_some() { (SHORT_TORMENT, Duration::ZERO) } else { (TORMENT, CALM) };
+    let [during, recovery, calm_for] = if defect.is_some() { SHORT_RUN } else { [TORMENT, RECOVERY, CALM] };
     let (injected, healed) = work_during(&mut users, torment(&victims, team, schedule, during)).await;
     let healed = healed - started;
-    let settled = settle(&cluster, &truth, &victims.nodes).await;
+    let settled = settle(&cluster, &truth, &victims.nodes, recovery).await;
     let calm = started.elapsed();
     let rests = if settled.is_ok() {
         work_during(&mut users, tokio::time::sleep(calm_for)).await;
@@ -290,8 +290,8 @@ async fn until_ready(cluster: &Cluster, rng: &Rng) -> Result<(), String> {
 }
 
 /// Waits until all members have the same, and it is what it should be.
-async fn settle(cluster: &Cluster, truth: &Truth, nodes: &Nodes) -> Result<(), String> {
-    within(RECOVERY, Duration::from_millis(250), async || {
+async fn settle(cluster: &Cluster, truth: &Truth, nodes: &Nodes, deadline: Duration) -> Result<(), String> {
+    within(deadline, Duration::from_millis(250), async || {
         let members: Vec<Option<Store>> = cluster.places().into_iter().map(|place| cluster.member(place)).collect();
         let revisions: Vec<Option<i64>> =
             members.iter().map(|member| member.as_ref().map(|store| store.view().revision())).collect();
@@ -326,7 +326,7 @@ async fn rests(cluster: &Cluster, truth: &Truth, nodes: &Nodes, logs: &[Log]) ->
         Err(format!("the end state is stable: {key} was still written at {revision}"))
     })
     .await?;
-    settle(cluster, truth, nodes).await?;
+    settle(cluster, truth, nodes, RECOVERY).await?;
     let story = truth.story();
     let last = |kind: &str| {
         let of_kind = |changes: &[crate::truth::Change]| {

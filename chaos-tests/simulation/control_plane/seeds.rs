@@ -64,7 +64,7 @@ const DEFECTS: [(Defect, &[&str], u64); 6] = [
     (Defect::CollectLivePods, &["only surplus terminated pods are collected"], 1),
     (Defect::CleanPendingRequests, &["only old signing requests are deleted"], 1),
     (Defect::BindBeforeVictimsEnd, &["no node is overcommitted"], 1),
-    (Defect::ScheduleByOldCaches, &["no node is overcommitted"], 1),
+    (Defect::ScheduleByOldCaches, &["no node is overcommitted"], 2),
 ];
 
 #[test]
