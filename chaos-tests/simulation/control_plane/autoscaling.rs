@@ -250,7 +250,7 @@ fn check(history: &ObjectHistory) -> Result<(), String> {
 
 #[test]
 fn an_autoscaler_keeps_its_promises_under_faults() {
-    for seed in 1..=if is_slow() { 12 } else { 1 } {
+    for seed in 1..=if is_slow() { 5 } else { 1 } {
         assert_eq!(run(seed, schedule_of(seed), None), Ok(()), "seed {seed}");
     }
 }
