@@ -7,6 +7,7 @@ use client::{Balancer, Masters, masters::Health};
 use k8s_openapi::api::core::v1;
 use kube::Api;
 use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
     time::{Instant, sleep, timeout},
 };
@@ -95,17 +96,28 @@ pub(super) async fn node(manager: &Manager, args: &AgentArgs, node: &Node, say: 
     let connection = Connection::open(&args.dir, "client", masters)?;
     let nodes = connection.nodes();
     let check = async || {
-        TcpStream::connect((node.address, agent::KUBELET_PORT)).await.context("it does not listen yet")?;
+        accepts(SocketAddr::new(node.address, agent::KUBELET_PORT)).await.context("it has not registered its Node")?;
         let found = nodes.get_opt(&node.name).await.context("the masters do not serve its Node")?;
         let status = found.context("its Node is not registered")?.status.unwrap_or_default();
         let ready = status.conditions.into_iter().flatten().find(|condition| condition.type_ == "Ready");
         let ready = ready.context("its Node has no status")?;
         ensure!(ready.status == "True", "its Node is not Ready: {}", ready.message.unwrap_or_default());
+        // After a restart, the status may still be the former process's.
+        let pods = status.capacity.as_ref().and_then(|capacity| capacity.get("pods")?.0.parse::<u32>().ok());
+        ensure!(pods == Some(args.max_pods), "its Node does not show --max-pods yet");
         let address = node.address.to_string();
         ensure!(status.addresses.iter().flatten().any(|it| it.address == address), "its Node has another address");
         anyhow::Ok(())
     };
     until(manager, Service::Agent, say, check).await
+}
+
+/// Waits until a server accepts a connection and closes it. The agent listens from its start, but accepts only once it has checked
+/// its flags and registered.
+async fn accepts(address: SocketAddr) -> std::io::Result<()> {
+    let mut connection = TcpStream::connect(address).await?;
+    connection.shutdown().await?;
+    connection.take(64).read_to_end(&mut Vec::new()).await.map(drop)
 }
 
 async fn until(
@@ -117,7 +129,7 @@ async fn until(
     let (start, name, mut has_said) = (Instant::now(), service.name(), false);
     loop {
         let checked = tokio::select! {
-            checked = timeout(REQUEST_TIMEOUT, check()) => checked.unwrap_or_else(|_| Err(anyhow!("no master responds"))),
+            checked = timeout(REQUEST_TIMEOUT, check()) => checked.unwrap_or_else(|_| Err(anyhow!("it does not respond, or reaches no master"))),
             exited = exit_of(manager, service) => return Err(exited?.into()),
         };
         let reason = match checked {
