@@ -92,7 +92,7 @@ fn catch(bug: Planted) -> Catch {
     let (by, first_seed): (&[&str], u64) = match bug {
         Planted::ActUnfenced => (&["one leader acts"], 2),
         Planted::ForgetOwnWrites => (&[NO_SURPLUS], 1),
-        Planted::ResumeTooLate => (&[WATCHES], 1),
+        Planted::ResumeTooLate => (&[WATCHES], 2),
         Planted::BookmarkAhead => (&[WATCHES], 1),
         Planted::OverwriteOthers => (&["acknowledged writes are there"], 2),
         Planted::ActByOldCaches => (&[NO_SURPLUS], 3),
