@@ -29,6 +29,8 @@ pub(super) const NODES: &str = "/api/v1/nodes";
 pub(super) const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 /// Each renewal under way needs a connection, and a process may be limited to 1,024 files.
 const RENEWALS_MAX: usize = 512;
+/// Nodes renew in this many groups, spread evenly over the interval. The server commits a group's writes together.
+const RENEWAL_GROUPS: u32 = 30;
 
 fn name(number: u16) -> String {
     format!("{NAME_PREFIX}{number}")
@@ -47,6 +49,7 @@ pub(super) struct Nodes {
     /// The cluster's Kubernetes version, which the nodes report as their own.
     version: String,
     lease_interval: Duration,
+    started: Instant,
     renewals: Semaphore,
 }
 
@@ -67,6 +70,7 @@ impl Nodes {
         Ok(Self {
             version: format!("{}+simulated", version.split('+').next().unwrap_or_default()),
             lease_interval: Duration::from_secs(seconds.into()),
+            started: Instant::now(),
             renewals: Semaphore::new(RENEWALS_MAX),
             api,
             args,
@@ -165,20 +169,19 @@ impl Nodes {
 
     /// Renews a node's lease until the node is deleted.
     pub(super) async fn hold_lease(self: Arc<Self>, number: u16) {
-        // Nodes that were registered in a burst renew at evenly spread times.
-        let offset = self.lease_interval * (u32::from(number) * 61 % 100 + 1) / 100;
-        let mut turns = interval_at(Instant::now() + offset, self.lease_interval);
+        let offset = self.lease_interval * (u32::from(number) % RENEWAL_GROUPS) / RENEWAL_GROUPS;
+        let mut turns = interval_at(self.started + offset, self.lease_interval);
         turns.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let name = name(number);
         loop {
             turns.tick().await;
-            match self.renew(&name).await {
-                Ok(true) => {}
-                Ok(false) => return,
-                Err(failure) => {
-                    self.api.note(failure);
-                    turns.reset_after(RETRY);
+            loop {
+                match self.renew(&name).await {
+                    Ok(true) => break,
+                    Ok(false) => return,
+                    Err(failure) => self.api.note(failure),
                 }
+                sleep(RETRY).await;
             }
         }
     }
