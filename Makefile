@@ -14,7 +14,7 @@ endif
 BUILD := release
 # The shim is no member of the workspace.
 SHIM := node-agent/shim/Cargo.toml
-SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 dist gate link-static make-fixtures package stock systemd-test test-images vm-image vm-test) \
+SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 dist gate link-static make-fixtures package rustc-wrapper stock systemd-test test-images vm-image vm-test) \
 	$(wildcard chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run)
 
 .PHONY: up down status test test-slow lint bench build dist profile chaos evidence
