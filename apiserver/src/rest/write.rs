@@ -147,6 +147,16 @@ fn definition(call: &Call) -> Result<Within> {
     Ok(Within { key, revision: row.mod_revision })
 }
 
+/// What the server sets between mutating admission and validation.
+fn prepare_admitted(call: &Call, name: &str, object: &mut Object, old: Option<&Object>, is_applied: bool) {
+    prepare::distinct_owners(call, object, " after mutating admission happens");
+    let Some(old) = old else { return prepare::create(call, name, object) };
+    prepare::update(call, object, old);
+    if is_applied {
+        managed_fields::keep_times_if_unchanged(object, old);
+    }
+}
+
 async fn attempt(
     call: &Call,
     name: &str,
@@ -176,14 +186,7 @@ async fn attempt(
     let change = call.change(name, operation, old);
     let within = within(call, old).await?;
     admission::mutate(&change, &mut object).await?;
-    prepare::distinct_owners(call, &mut object, " after mutating admission happens");
-    match old {
-        None => prepare::create(call, name, &mut object),
-        Some(old) => prepare::update(call, &mut object, old),
-    }
-    if owned && let Some(old) = old {
-        managed_fields::keep_times_if_unchanged(&mut object, old);
-    }
+    prepare_admitted(call, name, &mut object, old, owned);
     prepare::validate(call, &object, old)?;
     if call.info.subresource.is_empty() {
         kind.advise(&object, old).into_iter().for_each(|warning| call.warn(warning));

@@ -105,8 +105,9 @@ fn condition<'a>(outcome: &'a Outcome, kind: &str) -> (&'a str, &'a str, &'a str
 
 #[test]
 fn one_metric_asks_for_as_many_replicas_as_upstream() {
+    type Case<'a> = (&'a str, Value, i32, &'a [State], Option<i32>);
     let cpu = |percent| utilization("cpu", percent);
-    let cases: &[(&str, Value, i32, &[State], Option<i32>)] = &[
+    let cases: &[Case<'_>] = &[
         ("up", cpu(30), 3, &[Ready(300), Ready(500), Ready(700)], Some(5)),
         ("down", cpu(50), 5, &[Ready(100), Ready(300), Ready(500), Ready(250), Ready(250)], Some(3)),
         ("within the tolerance", cpu(100), 3, &[Ready(1010), Ready(1030), Ready(1020)], Some(3)),
