@@ -195,9 +195,9 @@ impl Cluster {
         found
     }
 
-    /// Sends a signal to a host's `server` or `agent`.
+    /// Sends a signal to a host's `server` or `agent`. SIGKILL and SIGSTOP have taken effect when this returns.
     pub fn signal(&self, host: &str, role: &str, signal: Signal) {
-        kill(self.pid(host, role), signal).expect("the process can be signalled");
+        deliver(self.pid(host, role), signal);
     }
 
     /// Cuts a host off: its interface goes down in its own namespace. [`Cluster::mend`] undoes it.
@@ -249,6 +249,24 @@ impl Cluster {
     }
 }
 
+/// kill(2) returns before the process's threads have stopped or exited; until then they still respond to requests.
+fn deliver(pid: Pid, signal: Signal) {
+    kill(pid, signal).expect("the process can be signalled");
+    let final_states: &[char] = match signal {
+        Signal::SIGSTOP => &['T', 'Z', 'X'],
+        Signal::SIGKILL => &['Z', 'X'],
+        _ => return,
+    };
+    eventually_blocking(PATIENCE, || {
+        let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+        let mut stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
+        // proc(5): the state is the first field after the name in brackets.
+        let is_final =
+            |stat: &str| stat.rsplit_once(')').is_some_and(|(_, rest)| rest.trim_start().starts_with(final_states));
+        stats.find(|stat| !is_final(stat)).map_or(Ok(()), |stat| Err(format!("after {signal}: {stat}")))
+    });
+}
+
 /// A master that was started by hand. `ip netns exec` becomes the program, so its process is the master's.
 pub struct Server {
     child: Child,
@@ -267,7 +285,7 @@ impl Server {
     /// When it is gone.
     pub fn signal(&self, signal: Signal) {
         let pid = Pid::from_raw(i32::try_from(self.child.id()).expect("a process id"));
-        kill(pid, signal).expect("the process can be signalled");
+        deliver(pid, signal);
     }
 
     /// Waits until it has ended by itself, and tells whether with success.

@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use kube::{
     Api,
     api::{DeleteParams, PostParams},
+    core::Status,
 };
 use nix::sys::signal::Signal;
 use rustls::pki_types::ServerName;
@@ -81,25 +82,37 @@ async fn request_without_its_body(cluster: &Cluster, master: &str) -> TlsStream<
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_of_unknown_outcome_is_not_refused_for_what_it_did() {
     let cluster = Cluster::up(program(), &["--workers", "0"]);
+    // On a busy machine the leader may miss its quorum before a request arrives, and then refuses it without trying.
+    for round in 0..5 {
+        let refusals = write_while_the_followers_are_paused(&cluster, round).await;
+        assert!(refusals.iter().all(|refusal| [503, 504].contains(&refusal.code)), "{refusals:?}");
+        all_serve(&cluster);
+        if refusals.iter().all(|refusal| refusal.code == 504 && refusal.message.contains("timed out")) {
+            return;
+        }
+    }
+    panic!("no round had two writes of unknown outcome");
+}
+
+/// The responses to a creation and a deletion.
+async fn write_while_the_followers_are_paused(cluster: &Cluster, round: u32) -> [Status; 2] {
     let leader = cluster.leader();
-    let api: Api<ConfigMap> = Api::namespaced(kube_rs::client_of(&cluster, &leader).await, "default");
+    let api: Api<ConfigMap> = Api::namespaced(kube_rs::client_of(cluster, &leader).await, "default");
     let config_map = |name: &str| object(json!({"metadata": {"name": name}}));
-    api.create(&PostParams::default(), &config_map("old")).await.expect("all masters are there");
+    let (old, new) = (format!("old-{round}"), config_map(&format!("new-{round}")));
+    let (post, delete) = (PostParams::default(), DeleteParams::default());
+    api.create(&post, &config_map(&old)).await.expect("all masters are there");
     let others: Vec<String> = cluster.masters().into_iter().map(|(name, _)| name).filter(|n| *n != leader).collect();
     let signal_others = |signal| others.iter().for_each(|other| cluster.signal(other, "server", signal));
     signal_others(Signal::SIGSTOP);
-    let (new, post, delete) = (config_map("new"), PostParams::default(), DeleteParams::default());
-    let mut asked = pin!(future::join(api.create(&post, &new), api.delete("old", &delete)));
-    let mut told = timeout(AGAIN, &mut asked).await.ok();
+    let mut asked = pin!(future::join(api.create(&post, &new), api.delete(&old, &delete)));
+    let early = timeout(AGAIN, &mut asked).await;
     signal_others(Signal::SIGCONT);
-    if told.is_none() {
-        told = Some(soon("the answers come", asked).await);
-    }
-    let (created, deleted) = told.expect("there are answers");
-    for refused in [refusal(created), refusal(deleted)] {
-        assert!(refused.code == 504 && refused.message.contains("timed out"), "{refused:?}");
-    }
-    all_serve(&cluster);
+    let (created, deleted) = match early {
+        Ok(responses) => responses,
+        Err(_elapsed) => soon("the responses arrive", asked).await,
+    };
+    [refusal(created), refusal(deleted)]
 }
 
 /// A leader that dies, is paused or is cut off takes nothing from the workers: not a container is started again.

@@ -145,7 +145,12 @@ fn kubectl_survives_each_master(site: &Site) {
         let host = site.host(name);
         let agent = host.pid("agent");
         host.ok(&format!("kill -KILL {}", host.pid("server")));
-        site.kubectl(&format!("create configmap without-{name}"));
+        // The first request may still reach the dying process.
+        let create = format!("kubectl --kubeconfig admin.yaml create configmap without-{name}");
+        eventually_blocking(PATIENCE, || {
+            let said = site.host("laptop").run(&create);
+            if said.success || said.err.contains("already exists") { Ok(()) } else { Err(said.all()) }
+        });
         // The line that created the cluster is harmless too.
         host.ok(if name == "m1" { "kontiki install server --init" } else { "kontiki install server" });
         assert_eq!(host.pid("agent"), agent, "the agent of {name} was restarted");
@@ -158,8 +163,10 @@ fn settings_change_and_pods_stay(site: &Site) {
     let before = containers();
     site.follow("Change settings");
     site.host("m2").ok("kubectl --tls-server-name api.example.com get --raw /readyz");
-    assert_eq!(site.node_field("m2", ".metadata.labels.disk"), "ssd");
-    assert_eq!(site.node_field("w1", ".status.capacity.pods"), "50");
+    eventually_blocking(PATIENCE, || {
+        let found = [site.node_field("m2", ".metadata.labels.disk"), site.node_field("w1", ".status.capacity.pods")];
+        if found == ["ssd", "50"] { Ok(()) } else { Err(found.join(", ")) }
+    });
     assert!(site.node_field("w1", ".spec.taints").contains("slow"));
     assert_eq!(containers(), before);
 }

@@ -139,7 +139,12 @@ fn everything_moves_when_the_leader_is_killed(site: &mut Site) {
         if whole >= 2 { Ok(()) } else { Err(known) }
     });
     let leader = site.leader_among(&[1, 2, 3]);
-    assert_eq!(site.holders(), [leader]);
+    eventually_blocking(PATIENCE, || {
+        let holders = site.holders();
+        let peers = fs::read_to_string(site.server_dir(leader).join("peers.json")).unwrap_or_default();
+        let knows_both_others = peers.matches(":6443").count() == 2;
+        if holders == [leader] && knows_both_others { Ok(()) } else { Err(format!("held by {holders:?}; {peers}")) }
+    });
     let begun = Instant::now();
     site.kill(leader);
     wait_for_the_address(site, begun, "killed");

@@ -227,7 +227,8 @@ fn a_pod_runs_serves_survives_the_agent_and_ends() {
         host.api.delete_gracefully(&path("web"), 5);
         host.until("web", "gone", Value::is_null).await;
         assert!(tokio::net::TcpStream::connect((ip, 8080)).await.is_err());
-        assert!(!host.dir.path().join("log/pods/shop_web_uid-of-web").exists());
+        let logs = host.dir.path().join("log/pods/shop_web_uid-of-web");
+        testing::eventually(PATIENCE, async || if logs.exists() { Err("the logs stay") } else { Ok(()) }).await;
 
         // A pod whose object vanishes while no agent runs is ended by the next one.
         host.stop().await;

@@ -37,8 +37,9 @@ pub(super) fn victims(evidence: &Evidence) -> Result<(), String> {
             let highest = nominated.entry(node).or_insert(i64::MIN);
             *highest = pod.priority().max(*highest);
         }
-        let is_outranked =
-            pod.node().and_then(|node| nominated.get(node)).is_some_and(|highest| *highest > pod.priority());
+        // A pod whose binding has an unknown outcome keeps its room in the scheduler, on a node that the history does not show.
+        let highest = pod.node().map_or_else(|| nominated.values().max(), |node| nominated.get(node));
+        let is_outranked = highest.is_some_and(|highest| *highest > pod.priority());
         if is_preemption(event) && !(is_outranked && needs_seat(pod)) {
             return Err(format!("{} was preempted at {} and makes room for nobody", event.key, event.revision));
         }
