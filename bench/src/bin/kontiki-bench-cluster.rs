@@ -34,13 +34,13 @@ struct Arguments {
     /// The same on Kubernetes
     #[arg(long, default_value_t = 1000, value_parser = positive())]
     kubernetes_pods: usize,
-    /// The masters of the large cluster; with fewer than three, no leader is killed
-    #[arg(long, default_value_t = 3, value_parser = positive())]
-    large_masters: usize,
-    /// The nodes of the large cluster
-    #[arg(long, default_value_t = 5000, value_parser = positive())]
-    large_nodes: usize,
-    /// The pods of the large cluster
+    /// The masters of each large cluster; with fewer than three, no leader is killed
+    #[arg(long, value_delimiter = ',', default_value = "1,3", value_parser = positive())]
+    large_masters: Vec<usize>,
+    /// The nodes of each large cluster
+    #[arg(long, value_delimiter = ',', default_value = "5000,1500", value_parser = positive())]
+    large_nodes: Vec<usize>,
+    /// The pods of a large cluster
     #[arg(long, default_value_t = 150_000, value_parser = positive())]
     large_pods: usize,
 }
@@ -51,7 +51,7 @@ enum Part {
     Kontiki,
     /// Scheduling on Kubernetes' own control plane
     Kubernetes,
-    /// The large Kontiki cluster
+    /// The large Kontiki clusters
     Large,
 }
 
@@ -77,11 +77,12 @@ fn main() -> Result<()> {
 async fn run(arguments: &Arguments) -> Result<()> {
     let mut parts = vec![(Part::Kontiki, arguments.pods), (Part::Kubernetes, arguments.kubernetes_pods)];
     parts.retain(|(part, _)| arguments.only.contains(part));
-    let size =
-        large::Size { masters: arguments.large_masters, nodes: arguments.large_nodes, pods: arguments.large_pods };
+    let Arguments { large_masters, large_nodes, large_pods, .. } = arguments;
+    anyhow::ensure!(large_masters.len() == large_nodes.len(), "give as many --large-masters as --large-nodes");
     let fit = |pods: usize| arguments.nodes.iter().all(|nodes| 2 * pods <= nodes * PODS_PER_NODE);
     anyhow::ensure!(parts.iter().all(|(_, pods)| fit(*pods)), "use at most 55 --pods or --kubernetes-pods per node");
-    anyhow::ensure!(size.pods < size.nodes * PODS_PER_NODE, "use fewer than 110 --large-pods per node");
+    let has_room = |nodes: &usize| *large_pods < nodes * PODS_PER_NODE;
+    anyhow::ensure!(large_nodes.iter().all(has_room), "use fewer than 110 --large-pods per node");
     if !parts.is_empty() {
         say(
             "| nodes | control plane | pods bound | CPU time per pod | with anti-affinity | CPU time per pod | idle cores |",
@@ -94,7 +95,8 @@ async fn run(arguments: &Arguments) -> Result<()> {
             say(&row.with_context(|| format!("measuring {part:?} with {nodes} nodes"))?);
         }
     }
-    if arguments.only.contains(&Part::Large) {
+    for (&masters, &nodes) in large_masters.iter().zip(large_nodes).filter(|_| arguments.only.contains(&Part::Large)) {
+        let size = large::Size { masters, nodes, pods: *large_pods };
         say(&format!("\n| {} masters, {} nodes, {} pods | result |\n|---|---|", size.masters, size.nodes, size.pods));
         let mut report = |what: &str, result: String| say(&format!("| {what} | {result} |"));
         large::run(&arguments.kontiki, simulator(arguments), size, &mut report).await?;
