@@ -82,8 +82,8 @@ impl Runner {
             }
             self.metrics.end(began);
             self.queue.done(&item);
-            // A long queue of keys that need no write would otherwise keep this thread from serving requests.
-            tokio::task::coop::consume_budget().await;
+            // A reconcile can take milliseconds, and these threads also serve requests, among them the nodes' lease renewals.
+            tokio::task::yield_now().await;
         }
     }
 
@@ -140,8 +140,55 @@ fn plan_or_report(controller: &Controller, context: &Context<'_>, item: &Item) -
 
 #[cfg(test)]
 mod tests {
+    use std::convert::Infallible;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use apimachinery::env::Surroundings;
+    use client::{Key, work_queue::BackOff};
+    use kube::client::Body;
+
     use super::*;
+    use crate::runtime::Settings;
+    use crate::runtime::caches::resources::NODES;
     use crate::testing::{caches, plan_for};
+
+    #[tokio::test]
+    async fn other_tasks_run_between_the_reconciles_of_a_long_queue() {
+        const KEYS: usize = 500;
+        static RECONCILES: AtomicUsize = AtomicUsize::new(0);
+        static COUNTING: Controller = Controller {
+            name: "counting",
+            component: "counting",
+            workers: 1,
+            watches: &[],
+            reconcile: |_, _| {
+                RECONCILES.fetch_add(1, Ordering::Relaxed);
+                Plan::default()
+            },
+        };
+        let server =
+            tower::service_fn(async |_: http::Request<Body>| Ok::<_, Infallible>(http::Response::new(Body::empty())));
+        let acting = Acting {
+            caches: caches("{apiVersion: v1, kind: Node, metadata: {name: a}}"),
+            settings: Settings::default(),
+            surroundings: Surroundings::real(),
+            client: kube::Client::new(server, "default"),
+            watching_since: Mutex::new(Instant::now()),
+        };
+        let queue = WorkQueue::new(BackOff::default());
+        (0..KEYS).for_each(|number| queue.add(Item::new(NODES, Key::new("", number.to_string()))));
+        let (recorder, _writer) = EventRecorder::new("counting", "host");
+        tokio::spawn(Runner::new(&COUNTING, Arc::new(acting), queue, recorder).run());
+        let other = tokio::spawn(async {
+            let mut seen = 0;
+            while seen < KEYS {
+                tokio::task::yield_now().await;
+                let before = std::mem::replace(&mut seen, RECONCILES.load(Ordering::Relaxed));
+                assert!(seen - before <= 2, "{} reconciles in a row", seen - before);
+            }
+        });
+        other.await.unwrap();
+    }
 
     #[test]
     fn an_object_that_makes_its_controller_panic_is_counted_and_skipped() {
