@@ -16,6 +16,7 @@ use crate::{
 
 mod certificates;
 mod joining;
+pub(crate) mod known_masters;
 
 use certificates::{Certificates, Link, Standing};
 pub(crate) use joining::own_node;
@@ -44,7 +45,7 @@ pub(crate) async fn run(args: AgentArgs) -> Result<()> {
     // The link outlasts the signal: the agent reports while it terminates its pods.
     let link_stop = tokio_util::sync::CancellationToken::new();
     let _link_guard = link_stop.clone().drop_guard();
-    let link = Link::start(node.master_addresses()?, &certificates, link_stop)?;
+    let link = Link::start(known_masters::all(&args.dir, &node)?, &certificates, link_stop)?;
     let (serving, verifier) = (certificates.server()?, certificates.verifier()?);
     let client_ca = certificates.trust.authorities.clone().into_bytes();
     let config = config(&args, &node, link.client(), node_agent::ServerTls { certificate: serving.clone(), client_ca });
@@ -52,6 +53,7 @@ pub(crate) async fn run(args: AgentArgs) -> Result<()> {
     let mut options = args.options;
     options.register_with_taints = args.node_taints;
     options.client_verifier = Some(verifier.clone());
+    renewal.spawn(known_masters::keep(args.dir.clone(), link.masters.clone()));
     renewal.spawn(certificates.keep(link, serving, verifier));
     let stop = crate::systemd::supervise_agent(&mut options.service, stop);
     node_agent::run_with(config, options, stop).await.context("the agent stopped")
@@ -59,7 +61,7 @@ pub(crate) async fn run(args: AgentArgs) -> Result<()> {
 
 /// Whether the masters that the node knows accept its certificate.
 pub(crate) async fn is_accepted(dir: &Path, node: &Node) -> bool {
-    let standing = async { Certificates::load(dir)?.standing(node.master_addresses()?).await };
+    let standing = async { Certificates::load(dir)?.standing(known_masters::all(dir, node)?).await };
     matches!(standing.await, Ok(Standing::Accepted))
 }
 

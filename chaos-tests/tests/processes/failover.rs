@@ -1,8 +1,8 @@
 //! What clients and pods see when the leader goes away. Repeated losses under writers are in `tests/slow`.
 
-use std::{pin::pin, time::Duration};
+use std::{fs, pin::pin, time::Duration};
 
-use chaos_tests::{Cluster, chaos::all_serve, cluster::PATIENCE};
+use chaos_tests::{Cluster, chaos::all_serve, cluster::PATIENCE, command::succeed};
 use futures_util::future;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::{
@@ -133,6 +133,29 @@ fn pods_do_not_notice_that_leaders_are_lost() {
         all_serve(&cluster);
         assert_eq!(pods(), before, "the same containers run");
     }
+}
+
+#[test]
+fn an_agent_starts_while_the_master_of_its_join_is_down() {
+    let cluster = Cluster::up(program(), &["--workers", "1"]);
+    let dir = cluster.host_dir("w1", "agent");
+    eventually_blocking(PATIENCE, || {
+        let known = fs::read_to_string(dir.join("masters.json")).unwrap_or_default();
+        if known.matches(":6443").count() == 3 { Ok(()) } else { Err(known) }
+    });
+    succeed(&mut cluster.chaos(&["kill", "w1"]));
+    let identity = fs::read(dir.join("node.json")).expect("the node's identity");
+    let mut identity: serde_json::Value = serde_json::from_slice(&identity).expect("JSON");
+    identity["masters"] = json!([format!("{}:6443", cluster.masters()[0].1)]);
+    fs::write(dir.join("node.json"), identity.to_string()).expect("the identity is written");
+    cluster.signal("m1", "server", Signal::SIGKILL);
+    another_leads(&cluster, "m1");
+    succeed(&mut cluster.chaos(&["heal"]));
+
+    let kubectl = cluster.kubectl("kubectl").against("m2");
+    kubectl.ok("run after --image=kontiki.io/demo:1");
+    kubectl.ok("wait --for=condition=Ready pod/after --timeout=60s");
+    assert!(!cluster.runs("m1", "server"));
 }
 
 /// The leader goes, another one is found, and the old one comes back.

@@ -37,7 +37,7 @@ const TRUST: &str = "trust.json";
 
 /// The way to the masters.
 pub(super) struct Link {
-    masters: Masters,
+    pub(super) masters: Masters,
     balancer: Arc<Mutex<Balancer>>,
 }
 

@@ -139,7 +139,8 @@ fn moved(args: &AgentArgs, via: Option<&Via>, mut node: Node) -> Result<Node> {
 }
 
 async fn join_if_refused(args: &AgentArgs, via: &Via, node: Node, certificates: &Certificates) -> Result<Node> {
-    let masters = if args.masters.is_empty() { node.master_addresses()? } else { args.masters.clone() };
+    let masters =
+        if args.masters.is_empty() { super::known_masters::all(&args.dir, &node)? } else { args.masters.clone() };
     let names_other_ca = || token(args).is_ok_and(|token| !token.pins_one_of(&certificates.client_authority()));
     match certificates.standing(masters).await? {
         Standing::Revoked(why) => {

@@ -92,7 +92,8 @@ pub(super) async fn master(
 }
 
 pub(super) async fn node(manager: &Manager, args: &AgentArgs, node: &Node, say: &mut dyn FnMut(&str)) -> Result<()> {
-    let masters = if args.masters.is_empty() { node.master_addresses()? } else { args.masters.clone() };
+    let masters =
+        if args.masters.is_empty() { agent::known_masters::all(&args.dir, node)? } else { args.masters.clone() };
     let connection = Connection::open(&args.dir, "client", masters)?;
     let nodes = connection.nodes();
     let check = async || {
