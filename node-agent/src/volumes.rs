@@ -6,8 +6,11 @@
 mod atomic_writer;
 mod empty_dir;
 mod host_path;
+mod mount_point;
 mod mounts;
 mod payload;
+mod plugin;
+mod plugins;
 mod projected;
 mod service_account_token;
 mod sub_path;
