@@ -125,6 +125,10 @@ pub struct PodNetwork {
     /// Locked for a whole round of probes.
     prober: tokio::sync::Mutex<Option<probe::Prober>>,
     pub(crate) health: watch::Sender<monitor::Health>,
+    /// The node's addresses, at most one of each family, the primary one first.
+    pub(crate) node_ips: watch::Sender<Vec<IpAddr>>,
+    /// The names of nodes that have stopped responding. The service proxy avoids their endpoints.
+    pub(crate) silent_nodes: watch::Sender<BTreeSet<String>>,
 }
 
 impl PodNetwork {
@@ -169,6 +173,8 @@ impl PodNetwork {
             peers: Mutex::default(),
             prober: tokio::sync::Mutex::default(),
             health: watch::Sender::new(monitor::Health::Unknown),
+            node_ips: watch::Sender::new(vec![settings.node_ip]),
+            silent_nodes: watch::Sender::new(BTreeSet::new()),
             settings,
         })
     }
@@ -180,6 +186,11 @@ impl PodNetwork {
         }
         self.pool.lock().set_cidrs(cidrs);
         Ok(())
+    }
+
+    /// The node's addresses, at most one of each family, the primary one first.
+    pub(crate) fn node_addresses(&self) -> Vec<IpAddr> {
+        self.node_ips.borrow().clone()
     }
 
     /// Whether an address is one that pods of this node may have.

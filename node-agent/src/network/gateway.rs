@@ -88,7 +88,7 @@ impl Gateway {
     /// `guarded` are the interfaces that forward only for the sake of gateways.
     fn rules(&self, guarded: &BTreeSet<String>) -> Batch {
         let r0 = Register(0);
-        let inside = Step::Within(r0, self.network, 24);
+        let inside = Step::Within(r0, self.network.into(), 24);
         let mut batch = Batch::new(&self.table());
         batch.renew_table();
         batch.add_base_chain("postrouting", Hook::Postrouting);

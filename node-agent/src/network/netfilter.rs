@@ -8,6 +8,7 @@ mod message;
 pub(crate) mod nf_tables;
 
 use std::io;
+use std::net::IpAddr;
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use nix::errno::Errno;
@@ -24,6 +25,37 @@ const PART_BYTES_MAX: usize = 64 << 10;
 
 /// The generation of the header of all these messages (`NFNETLINK_V0`), and where its subsystems' numbers stand.
 const SUBSYSTEM: u16 = 8;
+
+/// A version of IP.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Family {
+    V4,
+    V6,
+}
+
+impl Family {
+    pub(crate) const BOTH: [Self; 2] = [Self::V4, Self::V6];
+
+    pub(crate) fn of(address: IpAddr) -> Self {
+        if address.is_ipv4() { Self::V4 } else { Self::V6 }
+    }
+
+    /// How many 32-bit registers an address fills.
+    pub(crate) fn registers(self) -> u8 {
+        match self {
+            Self::V4 => 1,
+            Self::V6 => 4,
+        }
+    }
+}
+
+/// An address as it stands in a packet, a register or a key.
+pub(crate) fn octets(address: IpAddr) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => address.octets().to_vec(),
+        IpAddr::V6(address) => address.octets().to_vec(),
+    }
+}
 
 /// A socket to the packet filter of the network namespace it was opened in.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! The nftables chains and maps of the pod network.
 
 use std::collections::BTreeMap;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use super::Ranges;
 use crate::network::cidr::Cidr;
@@ -25,8 +25,8 @@ const R1: Register = Register(1);
 const R2: Register = Register(2);
 const R3: Register = Register(3);
 const R4: Register = Register(4);
-const LOOPBACK: Step = Step::Within(R0, Ipv4Addr::new(127, 0, 0, 0), 8);
-const MULTICAST: Step = Step::Within(R0, Ipv4Addr::new(224, 0, 0, 0), 4);
+const LOOPBACK: Step = Step::Within(R0, IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)), 8);
+const MULTICAST: Step = Step::Within(R0, IpAddr::V4(Ipv4Addr::new(224, 0, 0, 0)), 4);
 
 /// All that the IPv4 table depends on.
 #[derive(Debug, PartialEq, Eq)]
@@ -154,7 +154,7 @@ fn check_sources(batch: &mut Batch, link_prefix: &str) {
 }
 
 fn within(cidr: &Cidr) -> Option<Step> {
-    Some(Step::Within(R0, ipv4(cidr.network())?, cidr.prefix()))
+    Some(Step::Within(R0, ipv4(cidr.network())?.into(), cidr.prefix()))
 }
 
 /// A port fills the first half of a register.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use super::message::{Message, flags};
-use super::{SUBSYSTEM, Socket};
+use super::{Family, SUBSYSTEM, Socket};
 
 mod inspect;
 mod step;
@@ -45,7 +45,7 @@ const VERDICT: u32 = 0xffff_ff00;
 /// What a part of a key is; `nft list` shows it so.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Part {
-    /// An address.
+    /// An address of the table's family.
     Address,
     /// The number of a transport protocol.
     Protocol,
@@ -57,8 +57,9 @@ pub(crate) enum Part {
 
 impl Part {
     /// `nft`'s number of the type.
-    fn number(self) -> u32 {
+    fn number(self, family: u8) -> u32 {
         match self {
+            Self::Address if family == IPV6 => 8,
             Self::Address => 7,
             Self::Protocol => 12,
             Self::Port => 13,
@@ -68,8 +69,9 @@ impl Part {
 }
 
 /// The type of a key of several parts, and its length in bytes.
-fn concatenated(parts: &[Part]) -> (u32, u32) {
-    parts.iter().fold((0, 0), |(kind, length), part| (kind << 6 | part.number(), length + 4))
+fn concatenated(parts: &[Part], family: u8) -> (u32, u32) {
+    let bytes = |part: Part| if part == Part::Address && family == IPV6 { 16 } else { 4 };
+    parts.iter().fold((0, 0), |(kind, length), part| (kind << 6 | part.number(family), length + bytes(*part)))
 }
 
 /// What a set holds beside keys.
@@ -160,6 +162,11 @@ impl Batch {
         Self { family: IPV6, ..Self::new(table) }
     }
 
+    /// An empty transaction about a table of this family.
+    pub(crate) fn of(family: Family, table: &str) -> Self {
+        if family == Family::V4 { Self::new(table) } else { Self::ipv6(table) }
+    }
+
     /// Empties the table, or makes it.
     pub(crate) fn renew_table(&mut self) {
         self.discard_table();
@@ -204,17 +211,18 @@ impl Batch {
     /// Appends a rule to a chain.
     pub(crate) fn add_rule(&mut self, chain: &str, steps: &[Step]) {
         self.rules += 1;
+        let family = self.family;
         self.add(NEW_RULE, flags::CREATE | flags::APPEND, |message| {
             message.text(2, chain);
-            message.nested(4, |message| steps.iter().for_each(|step| step.write(message)));
+            message.nested(4, |message| steps.iter().for_each(|step| step.write(message, family)));
         });
     }
 
     /// Makes a set or a map.
     pub(crate) fn add_set(&mut self, name: &str, key: &[Part], values: &Values) {
         self.sets += 1;
-        let id = self.sets;
-        let (key_type, key_length) = concatenated(key);
+        let (id, family) = (self.sets, self.family);
+        let (key_type, key_length) = concatenated(key, family);
         self.add(NEW_SET, flags::CREATE, |message| {
             message.text(2, name);
             message.number(3, values.flags());
@@ -224,7 +232,7 @@ impl Batch {
                 Values::None => {}
                 Values::Chains => message.number(6, VERDICT),
                 Values::Parts(parts) | Values::Learned(parts, _) => {
-                    let (data_type, data_length) = concatenated(parts);
+                    let (data_type, data_length) = concatenated(parts, family);
                     message.number(6, data_type);
                     message.number(7, data_length);
                 }

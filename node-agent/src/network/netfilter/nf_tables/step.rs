@@ -1,11 +1,13 @@
 //! nftables expressions: load packet data into registers, compare, look up and give a verdict.
 //!
 //! Registers are 32 bits wide. A concatenated key occupies consecutive registers, and each part starts a new one.
+//! Addresses are of the table's family; one of IPv6 fills four registers.
 
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
-use super::IPV4;
+use super::IPV6;
 use crate::network::netfilter::message::Message;
+use crate::network::netfilter::octets;
 
 /// `NFT_GOTO`.
 const GOTO: i32 = -4;
@@ -68,6 +70,8 @@ pub(crate) enum Step {
     GotoBy(&'static str, Register),
     /// Goes to a chain.
     Goto(&'static str),
+    /// Goes to a chain whose name is computed.
+    GotoChain(String),
     /// Forgets the key's value (key, value).
     Forget(&'static str, Register, Register),
     /// Keeps the value by the key for some milliseconds from now on (key, value).
@@ -81,7 +85,7 @@ pub(crate) enum Step {
     /// Answers that nobody listens, as IP does.
     Unreachable,
     /// Holds when the address in the register is in the network with this prefix length; changes the register.
-    Within(Register, Ipv4Addr, u8),
+    Within(Register, IpAddr, u8),
     /// Holds when the packet came in by an interface whose name begins so; uses the first four registers.
     FromInterfaces(String),
     /// Holds when the packet came in by the interface of this name; uses the first four registers.
@@ -107,8 +111,12 @@ pub(crate) enum Step {
 }
 
 impl Step {
-    pub(super) fn write(&self, message: &mut Message) {
+    pub(super) fn write(&self, message: &mut Message, family: u8) {
         match self {
+            Self::Source(to) if family == IPV6 => payload(message, 1, 8, 16, *to),
+            Self::Destination(to) if family == IPV6 => payload(message, 1, 24, 16, *to),
+            Self::OriginalDestination(to) if family == IPV6 => connection(message, 22, true, *to),
+            Self::Unreachable if family == IPV6 => reject(message, 0, 4),
             Self::Source(to) => payload(message, 1, 12, 4, *to),
             Self::Destination(to) => payload(message, 1, 16, 4, *to),
             Self::Port(to) => payload(message, 2, 2, 2, *to),
@@ -126,26 +134,20 @@ impl Step {
             Self::Find(map, key, to) => lookup(message, map, *key, Some(to.number())),
             Self::FindPart(map, key, to, spare) => find_part(message, map, *key, *to, *spare),
             Self::GotoBy(map, key) => lookup(message, map, *key, Some(0)),
-            Self::Goto(chain) => expression(message, "immediate", |message| {
-                message.number(1, 0);
-                message.nested(2, |message| verdict(message, chain));
-            }),
+            Self::Goto(chain) => goto(message, chain),
+            Self::GotoChain(chain) => goto(message, chain),
             Self::Forget(map, key, value) => learn(message, map, 2, *key, *value, None),
             Self::Keep(map, key, value, milliseconds) => learn(message, map, 1, *key, *value, Some(*milliseconds)),
             Self::Translate(address, port) => expression(message, "nat", |message| {
                 message.number(1, 1);
-                message.number(2, u32::from(IPV4));
+                message.number(2, u32::from(family));
                 message.number(3, address.number());
                 message.number(5, port.number());
             }),
             Self::Masquerade => expression(message, "masq", |message| message.number(1, RANDOM_PORT)),
             Self::Reset => reject(message, 1, 0),
             Self::Unreachable => reject(message, 0, 3),
-            Self::Within(register, network, prefix) => {
-                let mask = u32::MAX.checked_shl(32 - u32::from(*prefix)).unwrap_or(0);
-                bitwise(message, *register, mask.to_be_bytes(), [0; 4]);
-                compare(message, *register, EQUAL, &network.octets());
-            }
+            Self::Within(register, network, prefix) => within(message, *register, *network, *prefix),
             Self::FromInterfaces(prefix) => input_name(message, prefix.as_bytes()),
             Self::FromInterface(name) => input_name(message, format!("{name:\0<16}").as_bytes()),
             Self::ToInterface(name) => {
@@ -161,7 +163,7 @@ impl Step {
             Self::Established(by) => connection_has(message, 0, 2 | 4, *by),
             Self::Mark(bits, by) => {
                 meta(message, MARK, *by);
-                bitwise(message, *by, (!bits).to_ne_bytes(), bits.to_ne_bytes());
+                bitwise(message, *by, &(!bits).to_ne_bytes(), &bits.to_ne_bytes());
                 set_mark(message, *by);
             }
             Self::Untrack => expression(message, "notrack", |_| {}),
@@ -210,18 +212,32 @@ fn connection(message: &mut Message, key: u32, directed: bool, to: Register) {
 /// Holds when a property of the connection has one of these bits.
 fn connection_has(message: &mut Message, key: u32, bits: u32, by: Register) {
     connection(message, key, false, by);
-    bitwise(message, by, bits.to_ne_bytes(), [0; 4]);
+    bitwise(message, by, &bits.to_ne_bytes(), &[0; 4]);
     compare(message, by, UNEQUAL, &[0; 4]);
 }
 
 /// `register = (register & mask) ^ xor`.
-fn bitwise(message: &mut Message, register: Register, mask: [u8; 4], xor: [u8; 4]) {
+fn bitwise(message: &mut Message, register: Register, mask: &[u8], xor: &[u8]) {
     expression(message, "bitwise", |message| {
         message.number(1, register.number());
         message.number(2, register.number());
-        message.number(3, 4);
-        message.nested(4, |message| message.put(1, &mask));
-        message.nested(5, |message| message.put(1, &xor));
+        message.number(3, u32::try_from(mask.len()).unwrap_or(0));
+        message.nested(4, |message| message.put(1, mask));
+        message.nested(5, |message| message.put(1, xor));
+    });
+}
+
+fn within(message: &mut Message, register: Register, network: IpAddr, prefix: u8) {
+    let network = octets(network);
+    let mask = u128::MAX.checked_shl(128 - u32::from(prefix)).unwrap_or(0).to_be_bytes();
+    bitwise(message, register, &mask[..network.len()], &[0; 16][..network.len()]);
+    compare(message, register, EQUAL, &network);
+}
+
+fn goto(message: &mut Message, chain: &str) {
+    expression(message, "immediate", |message| {
+        message.number(1, 0);
+        message.nested(2, |message| verdict(message, chain));
     });
 }
 
