@@ -5,8 +5,9 @@
 //! it. After a crash, partial images are removed and completed ones remain. Nothing is mounted here: the runtime stacks
 //! [`Image::layers`] itself.
 //!
-//! Images come from the built-in demo image, archives in a directory (`docker save` or OCI layout; plain, gzip or
-//! zstd), and registries. Layers are verified while they are unpacked, and the compressed form is not kept.
+//! Images come from the program itself (the demo and its own executable), archives in a directory (`docker save` or OCI
+//! layout; plain, gzip or zstd), and registries. Layers are verified while they are unpacked, and the compressed form
+//! is not kept.
 
 mod archive;
 mod attributes;
@@ -20,6 +21,7 @@ mod index;
 mod inventory;
 mod keyring;
 mod manifest;
+pub(crate) mod program;
 mod reference;
 mod registries;
 mod registry;
@@ -193,6 +195,7 @@ struct Inner {
     settings: Settings,
     store: Arc<Store>,
     importer: Importer,
+    program: program::Program,
     /// By registry, so that one that stalls holds up no other.
     permits: Mutex<HashMap<String, Weak<Semaphore>>>,
     /// Pulls under way: whoever wants the same image with the same credentials waits for the same one.
@@ -223,8 +226,8 @@ impl Images {
             }
             let importer = Importer::new(archives);
             importer.update(&store, None)?;
-            let (permits, pulls, asked, imports) = Default::default();
-            Ok(Inner { config, settings, store, importer, permits, pulls, asked, imports })
+            let (program, permits, pulls, asked, imports) = Default::default();
+            Ok(Inner { config, settings, store, importer, program, permits, pulls, asked, imports })
         };
         Ok(Self { inner: Arc::new(blocking(open).await?) })
     }
@@ -253,7 +256,7 @@ impl Images {
             // Always is the API's default for `latest`, so there it does not say that the user wants a registry.
             (None, PullPolicy::Always) => {
                 let is_archived = index.archives.values().any(|archive| archive.references.contains(&image.reference));
-                demo::is_demo(&image.reference) || (reference.is_latest() && is_archived)
+                is_built_in(&image.reference) || (reference.is_latest() && is_archived)
             }
             (None, _) => true,
             (Some(repo_digest), _) => {
@@ -290,11 +293,15 @@ impl Images {
         let reference = Reference::parse(name)?.to_string();
         let (inner, wanted) = (Arc::clone(&self.inner), reference.clone());
         let current = blocking(move || {
+            if wanted == program::REFERENCE {
+                return Ok(inner.program.current(&inner.store)?.map(Some));
+            }
             let is_behind = !demo::is_demo(&wanted) && inner.importer.is_behind(&inner.store, &wanted);
             if is_behind { Ok(None) } else { inner.store.get(&wanted).map(Some) }
         });
         let image = match current.await? {
             Some(image) => image,
+            None if reference == program::REFERENCE => self.importing(|inner| inner.program.add(&inner.store)).await?,
             None => {
                 self.importing(move |inner| {
                     inner.importer.update(&inner.store, Some(&reference))?;
@@ -399,6 +406,11 @@ impl Inner {
         let (store, settings) = (&self.store, &self.settings);
         registry::Pull { store, settings, reference, secrets, permits: &permits, plain }.run().await.map(Arc::new)
     }
+}
+
+/// Whether the agent makes this image itself.
+fn is_built_in(reference: &str) -> bool {
+    demo::is_demo(reference) || reference == program::REFERENCE
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {

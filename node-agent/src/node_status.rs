@@ -122,6 +122,7 @@ fn labels(config: &Config) -> Map<String, Value> {
         ("kubernetes.io/arch", arch),
         ("beta.kubernetes.io/os", "linux"),
         ("beta.kubernetes.io/arch", arch),
+        (crate::image::program::NODE_LABEL, env!("CARGO_PKG_VERSION")),
     ] {
         labels.insert(key.to_owned(), Value::from(value));
     }

@@ -17,7 +17,6 @@ use serde::Deserialize;
 use super::{
     Error,
     config::{CONFIG_MAX, Configuration},
-    demo,
     digest::{Digest, DigestReader},
     manifest::{self, DEPTH_MAX, Descriptor, Document, Manifest},
     reference::Reference,
@@ -283,7 +282,9 @@ fn named(names: &[String]) -> Result<Vec<String>, String> {
         return Err(format!("it contains an image without a name: {fix}"));
     }
     let reference = |name: &String| match Reference::parse(name).map_err(|error| error.to_string())?.to_string() {
-        reference if demo::is_demo(&reference) => Err(format!("{reference} is built in: give the image another name")),
+        reference if super::is_built_in(&reference) => {
+            Err(format!("{reference} is built in: give the image another name"))
+        }
         reference => Ok(reference),
     };
     names.iter().map(reference).collect()

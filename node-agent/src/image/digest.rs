@@ -78,10 +78,15 @@ impl<R: Read> DigestReader<R> {
         Self { reader, hash: ring::digest::Context::new(&ring::digest::SHA256) }
     }
 
-    /// Reads what is left, and compares.
-    pub(crate) fn verify(mut self, expected: &Digest) -> io::Result<()> {
+    /// Reads what is left, and returns the digest of all.
+    pub(crate) fn finish(mut self) -> io::Result<Digest> {
         io::copy(&mut self, &mut io::sink())?;
-        let found = Digest::finished(self.hash.finish());
+        Ok(Digest::finished(self.hash.finish()))
+    }
+
+    /// Reads what is left, and compares.
+    pub(crate) fn verify(self, expected: &Digest) -> io::Result<()> {
+        let found = self.finish()?;
         if found == *expected {
             return Ok(());
         }

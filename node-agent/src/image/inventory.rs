@@ -14,7 +14,6 @@ use std::{
 use super::{
     Error,
     archive::Archive,
-    demo,
     digest::Digest,
     importer,
     index::Index,
@@ -62,7 +61,7 @@ impl Inventory {
         for (reference, entry) in &self.index.images {
             let source = match &entry.repo_digest {
                 Some(_) => "registry",
-                None if demo::is_demo(reference) => "built-in",
+                None if super::is_built_in(reference) => "built-in",
                 None => "archive",
             };
             let (id, size) = (Some(entry.id.to_string()), Some(unpacked_size(&self.store, entry)));

@@ -166,16 +166,21 @@ impl Store {
     /// Unpacks the last of `layers`, unless it is there. The others must be unpacked and pinned.
     pub(super) fn unpack(&self, packed: impl io::Read, layers: &[Digest]) -> io::Result<()> {
         let (Some((diff, lower)), Some(chain)) = (layers.split_last(), chains(layers).pop()) else { return Ok(()) };
-        if self.has(&chain) {
+        self.fill(&chain, |to| unpack::layer(packed, to, &self.directories(lower), diff))
+    }
+
+    /// Makes the layer on top of this chain, unless it is there. `write` fills a directory and returns its size.
+    pub(super) fn fill(&self, chain: &Digest, write: impl FnOnce(&Path) -> io::Result<u64>) -> io::Result<()> {
+        if self.has(chain) {
             return Ok(());
         }
         let work = self.temporary();
         fs::create_dir_all(work.path().join("fs"))?;
-        let size = unpack::layer(packed, &work.path().join("fs"), &self.directories(lower), diff)?;
+        let size = write(&work.path().join("fs"))?;
         fs::write(work.path().join(SIZE_FILE), size.to_string())?;
-        match fs::rename(work.path(), self.snapshot(&chain)) {
+        match fs::rename(work.path(), self.snapshot(chain)) {
             // Another image with the same layer was faster.
-            Err(_) if self.has(&chain) => Ok(()),
+            Err(_) if self.has(chain) => Ok(()),
             result => result,
         }
     }
