@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::IpAddr;
 
 use super::message::{Message, flags};
-use super::{Family, SUBSYSTEM, Socket};
+use super::{Family, SUBSYSTEM, Socket, octets};
 
 mod inspect;
 mod step;
@@ -16,6 +17,8 @@ use step::verdict;
 pub(crate) use step::{Register, Step};
 
 const NF_TABLES: u16 = 10;
+/// `NFPROTO_INET`: a table for both IP versions.
+const INET: u8 = 1;
 const IPV4: u8 = 2;
 const IPV6: u8 = 10;
 /// Opens and ends a transaction (`NFNL_MSG_BATCH_BEGIN`, `NFNL_MSG_BATCH_END`).
@@ -35,18 +38,26 @@ const DELETE_SET: u16 = 11;
 const NEW_ELEMENTS: u16 = 12;
 const DELETE_ELEMENTS: u16 = 14;
 
-/// Flags of a set: it has values, its elements expire, rules add to it.
+/// Flags of a set: it holds ranges, it has values, its elements expire, rules add to it.
+const SET_INTERVAL: u32 = 0x4;
 const SET_MAP: u32 = 0x8;
 const SET_TIMEOUT: u32 = 0x10;
 const SET_EVAL: u32 = 0x20;
 /// The type of values that are verdicts.
 const VERDICT: u32 = 0xffff_ff00;
 
+/// `NFPROTO_IPV4` or `NFPROTO_IPV6`.
+fn family_number(family: Family) -> u8 {
+    if family == Family::V4 { IPV4 } else { IPV6 }
+}
+
 /// What a part of a key is; `nft list` shows it so.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Part {
-    /// An address of the table's family.
+    /// An address of the transaction's IP version.
     Address,
+    /// The name of an interface, padded with zeros to 16 bytes.
+    Interface,
     /// The number of a transport protocol.
     Protocol,
     /// A port.
@@ -56,22 +67,23 @@ pub(crate) enum Part {
 }
 
 impl Part {
-    /// `nft`'s number of the type.
-    fn number(self, family: u8) -> u32 {
+    /// `nft`'s number of the type, and the bytes that it occupies in a key.
+    fn layout(self, family: Family) -> (u32, u32) {
         match self {
-            Self::Address if family == IPV6 => 8,
-            Self::Address => 7,
-            Self::Protocol => 12,
-            Self::Port => 13,
-            Self::Number => 19,
+            Self::Address if family == Family::V4 => (7, 4),
+            Self::Address => (8, 16),
+            Self::Interface => (41, 16),
+            Self::Protocol => (12, 4),
+            Self::Port => (13, 4),
+            Self::Number => (19, 4),
         }
     }
 }
 
 /// The type of a key of several parts, and its length in bytes.
-fn concatenated(parts: &[Part], family: u8) -> (u32, u32) {
-    let bytes = |part: Part| if part == Part::Address && family == IPV6 { 16 } else { 4 };
-    parts.iter().fold((0, 0), |(kind, length), part| (kind << 6 | part.number(family), length + bytes(*part)))
+fn concatenated(parts: &[Part], family: Family) -> (u32, u32) {
+    let layouts = parts.iter().map(|part| part.layout(family));
+    layouts.fold((0, 0), |(kind, length), (number, bytes)| (kind << 6 | number, length + bytes))
 }
 
 /// What a set holds beside keys.
@@ -79,6 +91,8 @@ fn concatenated(parts: &[Part], family: u8) -> (u32, u32) {
 pub(crate) enum Values {
     /// Nothing.
     None,
+    /// Nothing, and the keys are ranges of addresses: see [`Batch::add_ranges`].
+    Ranges,
     /// A chain to go to.
     Chains,
     /// These parts.
@@ -92,6 +106,8 @@ pub(crate) enum Values {
 pub(crate) enum Value {
     /// None: the element of a set.
     None,
+    /// None, and the key is the first after a range.
+    End,
     /// The chain to go to.
     Goto(String),
     /// Bytes.
@@ -141,7 +157,10 @@ impl Hook {
 /// A transaction about one table: all of it is done at once, or nothing.
 #[derive(Debug)]
 pub(crate) struct Batch {
+    /// The table's family.
     family: u8,
+    /// The IP version of the addresses in sets and rules.
+    version: Family,
     table: String,
     messages: Vec<Message>,
     sets: u32,
@@ -153,18 +172,36 @@ pub(crate) struct Batch {
 impl Batch {
     /// An empty transaction about an IPv4 table.
     pub(crate) fn new(table: &str) -> Self {
-        let messages = vec![Message::new(BATCH_BEGIN, 0, 0, NF_TABLES)];
-        Self { family: IPV4, table: table.to_owned(), messages, sets: 0, rules: 0, element_counts: BTreeMap::new() }
+        Self::of(Family::V4, table)
     }
 
     /// An empty transaction about an IPv6 table.
     pub(crate) fn ipv6(table: &str) -> Self {
-        Self { family: IPV6, ..Self::new(table) }
+        Self::of(Family::V6, table)
     }
 
-    /// An empty transaction about a table of this family.
-    pub(crate) fn of(family: Family, table: &str) -> Self {
-        if family == Family::V4 { Self::new(table) } else { Self::ipv6(table) }
+    /// An empty transaction about a table of this IP version.
+    pub(crate) fn of(version: Family, table: &str) -> Self {
+        Self {
+            family: family_number(version),
+            version,
+            table: table.to_owned(),
+            messages: vec![Message::new(BATCH_BEGIN, 0, 0, NF_TABLES)],
+            sets: 0,
+            rules: 0,
+            element_counts: BTreeMap::new(),
+        }
+    }
+
+    /// An empty transaction about a table that sees both IP versions. Addresses are IPv4 addresses, except in
+    /// [`Self::add_set_for`] and [`Self::add_rule_for`].
+    pub(crate) fn inet(table: &str) -> Self {
+        Self { family: INET, ..Self::new(table) }
+    }
+
+    /// Whether it changes nothing. The kernel does not respond to such a transaction.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.messages.len() == 1
     }
 
     /// Empties the table, or makes it.
@@ -210,29 +247,42 @@ impl Batch {
 
     /// Appends a rule to a chain.
     pub(crate) fn add_rule(&mut self, chain: &str, steps: &[Step]) {
+        self.rule(self.version, chain, steps);
+    }
+
+    /// Appends a rule for the packets of one IP version to a chain of an `inet` table.
+    pub(crate) fn add_rule_for(&mut self, version: Family, chain: &str, steps: &[Step]) {
+        self.rule(version, chain, &[&[Step::Version(version)], steps].concat());
+    }
+
+    fn rule(&mut self, version: Family, chain: &str, steps: &[Step]) {
         self.rules += 1;
-        let family = self.family;
         self.add(NEW_RULE, flags::CREATE | flags::APPEND, |message| {
             message.text(2, chain);
-            message.nested(4, |message| steps.iter().for_each(|step| step.write(message, family)));
+            message.nested(4, |message| steps.iter().for_each(|step| step.write(message, version)));
         });
     }
 
     /// Makes a set or a map.
     pub(crate) fn add_set(&mut self, name: &str, key: &[Part], values: &Values) {
+        self.add_set_for(self.version, name, key, values);
+    }
+
+    /// Makes a set or a map with addresses of this IP version.
+    pub(crate) fn add_set_for(&mut self, version: Family, name: &str, key: &[Part], values: &Values) {
         self.sets += 1;
-        let (id, family) = (self.sets, self.family);
-        let (key_type, key_length) = concatenated(key, family);
+        let id = self.sets;
+        let (key_type, key_length) = concatenated(key, version);
         self.add(NEW_SET, flags::CREATE, |message| {
             message.text(2, name);
             message.number(3, values.flags());
             message.number(4, key_type);
             message.number(5, key_length);
             match values {
-                Values::None => {}
+                Values::None | Values::Ranges => {}
                 Values::Chains => message.number(6, VERDICT),
                 Values::Parts(parts) | Values::Learned(parts, _) => {
-                    let (data_type, data_length) = concatenated(parts, family);
+                    let (data_type, data_length) = concatenated(parts, version);
                     message.number(6, data_type);
                     message.number(7, data_length);
                 }
@@ -241,6 +291,10 @@ impl Batch {
                 message.nested(9, |message| message.number(1, *size));
             }
             message.number(10, id);
+            // A note for `nft list`, which would otherwise print the name backwards: the key is in the host's byte order.
+            if key == [Part::Interface] {
+                message.put(13, &[[0, 4].as_slice(), &1_u32.to_ne_bytes()].concat());
+            }
         });
     }
 
@@ -255,6 +309,21 @@ impl Batch {
         for some in elements.chunks(ELEMENTS_MAX) {
             self.elements(NEW_ELEMENTS, flags::CREATE, set, some.iter().copied());
         }
+    }
+
+    /// Adds ranges, each given by its first and last address, to a set of [`Values::Ranges`]. They must not overlap.
+    pub(crate) fn add_ranges(&mut self, set: &str, ranges: &[(IpAddr, IpAddr)]) {
+        let mut bounds = Vec::new();
+        for (first, last) in ranges {
+            bounds.push((octets(*first), Value::None));
+            let after = match last {
+                IpAddr::V4(last) => last.to_bits().checked_add(1).map(|bits| bits.to_be_bytes().to_vec()),
+                IpAddr::V6(last) => last.to_bits().checked_add(1).map(|bits| bits.to_be_bytes().to_vec()),
+            };
+            // A range that includes the highest address has no end.
+            bounds.extend(after.map(|after| (after, Value::End)));
+        }
+        self.add_elements(set, &bounds.iter().map(|(key, value)| (key.as_slice(), value)).collect::<Vec<_>>());
     }
 
     /// Removes elements from a set.
@@ -279,6 +348,7 @@ impl Batch {
                         message.nested(1, |message| message.put(1, key));
                         match value {
                             Value::None => {}
+                            Value::End => message.number(3, 1),
                             Value::Goto(chain) => message.nested(2, |message| verdict(message, chain)),
                             Value::Bytes(bytes) => message.nested(2, |message| message.put(1, bytes)),
                         }
@@ -301,6 +371,7 @@ impl Values {
     fn flags(&self) -> u32 {
         match self {
             Self::None => 0,
+            Self::Ranges => SET_INTERVAL,
             Self::Chains | Self::Parts(_) => SET_MAP,
             Self::Learned(..) => SET_MAP | SET_TIMEOUT | SET_EVAL,
         }

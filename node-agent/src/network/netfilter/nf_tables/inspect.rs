@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::{Batch, IPV4, NEW_CHAIN, NEW_ELEMENTS, NEW_RULE, NF_TABLES};
+use super::{Batch, INET, IPV4, NEW_CHAIN, NEW_ELEMENTS, NEW_RULE, NF_TABLES};
 use crate::network::netfilter::message::{Message, Received, attributes, find, flags};
 use crate::network::netfilter::{SUBSYSTEM, Socket};
 
@@ -10,8 +10,6 @@ const GET_CHAIN: u16 = 4;
 const GET_RULE: u16 = 7;
 const GET_ELEMENTS: u16 = 13;
 const GET_GENERATION: u16 = 16;
-/// `NFPROTO_INET`: a table for both IP versions.
-const INET: u8 = 1;
 
 /// A chain that sees IPv4 packets.
 #[derive(Debug)]

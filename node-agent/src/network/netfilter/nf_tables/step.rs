@@ -1,15 +1,16 @@
 //! nftables expressions: load packet data into registers, compare, look up and give a verdict.
 //!
 //! Registers are 32 bits wide. A concatenated key occupies consecutive registers, and each part starts a new one.
-//! Addresses are of the table's family; one of IPv6 fills four registers.
+//! An IPv6 address occupies four.
 
 use std::net::IpAddr;
 
-use super::IPV6;
+use super::family_number;
 use crate::network::netfilter::message::Message;
-use crate::network::netfilter::octets;
+use crate::network::netfilter::{Family, octets};
 
-/// `NFT_GOTO`.
+/// `NFT_JUMP` and `NFT_GOTO`.
+const JUMP: i32 = -3;
 const GOTO: i32 = -4;
 /// `NF_DROP` and `NF_ACCEPT`.
 const DROP: u32 = 0;
@@ -18,11 +19,14 @@ const ACCEPT: u32 = 1;
 const MARK: u32 = 3;
 const INPUT_NAME: u32 = 6;
 const OUTPUT_NAME: u32 = 7;
-/// `IPPROTO_UDP`.
+/// `IPPROTO_UDP` and `IPPROTO_ICMPV6`.
 const UDP: u8 = 17;
-/// `NFT_CMP_EQ` and `NFT_CMP_NEQ`.
+const ICMPV6: u8 = 58;
+/// `NFT_CMP_EQ`, `NFT_CMP_NEQ`, `NFT_CMP_LTE` and `NFT_CMP_GTE`.
 const EQUAL: u32 = 0;
 const UNEQUAL: u32 = 1;
+const AT_MOST: u32 = 3;
+const AT_LEAST: u32 = 5;
 /// `IPS_DST_NAT`.
 const DESTINATION_NAT: u32 = 0x20;
 /// `NF_NAT_RANGE_PROTO_RANDOM_FULLY`: connections that begin at the same moment do not race for one source port.
@@ -108,45 +112,57 @@ pub(crate) enum Step {
     Accept,
     /// Discards the packet.
     Drop,
+    /// Holds for packets of this IP version; uses the first register.
+    Version(Family),
+    /// As [`Self::In`], for a set whose name is computed.
+    InSet(String, Register),
+    /// Holds when the set does not have the key.
+    NotIn(String, Register),
+    /// Loads the name of the interface that the packet came in by, into four registers.
+    InputName(Register),
+    /// Loads the name of the interface that the packet leaves by, into four registers.
+    OutputName(Register),
+    /// Holds for this transport protocol; uses the first register.
+    IsProtocol(u8),
+    /// Holds when the destination port is in this range, both ends included; uses the first register.
+    Ports(u16, u16),
+    /// Holds for IPv6 neighbour solicitations and advertisements; uses the first register.
+    NeighbourDiscovery,
+    /// Calls a chain, and goes on with the next rule if that gives no verdict.
+    Jump(String),
+    /// Counts packets and bytes.
+    Count,
 }
 
 impl Step {
-    pub(super) fn write(&self, message: &mut Message, family: u8) {
+    pub(super) fn write(&self, message: &mut Message, family: Family) {
+        let either = |v4: u32, v6: u32| if family == Family::V4 { v4 } else { v6 };
         match self {
-            Self::Source(to) if family == IPV6 => payload(message, 1, 8, 16, *to),
-            Self::Destination(to) if family == IPV6 => payload(message, 1, 24, 16, *to),
-            Self::OriginalDestination(to) if family == IPV6 => connection(message, 22, true, *to),
-            Self::Unreachable if family == IPV6 => reject(message, 0, 4),
-            Self::Source(to) => payload(message, 1, 12, 4, *to),
-            Self::Destination(to) => payload(message, 1, 16, 4, *to),
+            Self::Source(to) => payload(message, 1, either(12, 8), either(4, 16), *to),
+            Self::Destination(to) => payload(message, 1, either(16, 24), either(4, 16), *to),
             Self::Port(to) => payload(message, 2, 2, 2, *to),
             Self::Protocol(to) => meta(message, 16, *to),
-            Self::OriginalDestination(to) => connection(message, 20, true, *to),
+            Self::OriginalDestination(to) => connection(message, either(20, 22), true, *to),
             Self::OriginalPort(to) => connection(message, 12, true, *to),
             Self::Translated(by) => connection_has(message, 2, DESTINATION_NAT, *by),
             Self::Equal(register, value) => compare(message, *register, EQUAL, value),
-            Self::Random(below, to) => expression(message, "numgen", |message| {
-                message.number(1, to.number());
-                message.number(2, *below);
-                message.number(3, 1);
-            }),
+            Self::Random(below, to) => random(message, *below, *to),
             Self::In(set, key) => lookup(message, set, *key, None),
+            Self::InSet(set, key) => lookup(message, set, *key, None),
+            Self::NotIn(set, key) => missing(message, set, *key),
             Self::Find(map, key, to) => lookup(message, map, *key, Some(to.number())),
             Self::FindPart(map, key, to, spare) => find_part(message, map, *key, *to, *spare),
             Self::GotoBy(map, key) => lookup(message, map, *key, Some(0)),
-            Self::Goto(chain) => goto(message, chain),
-            Self::GotoChain(chain) => goto(message, chain),
+            Self::Goto(chain) => enter(message, GOTO, chain),
+            Self::GotoChain(chain) => enter(message, GOTO, chain),
+            Self::Jump(chain) => enter(message, JUMP, chain),
             Self::Forget(map, key, value) => learn(message, map, 2, *key, *value, None),
             Self::Keep(map, key, value, milliseconds) => learn(message, map, 1, *key, *value, Some(*milliseconds)),
-            Self::Translate(address, port) => expression(message, "nat", |message| {
-                message.number(1, 1);
-                message.number(2, u32::from(family));
-                message.number(3, address.number());
-                message.number(5, port.number());
-            }),
+            Self::Translate(address, port) => translate(message, family, *address, *port),
             Self::Masquerade => expression(message, "masq", |message| message.number(1, RANDOM_PORT)),
             Self::Reset => reject(message, 1, 0),
-            Self::Unreachable => reject(message, 0, 3),
+            // The code for "port unreachable".
+            Self::Unreachable => reject(message, 0, if family == Family::V4 { 3 } else { 4 }),
             Self::Within(register, network, prefix) => within(message, *register, *network, *prefix),
             Self::FromInterfaces(prefix) => input_name(message, prefix.as_bytes()),
             Self::FromInterface(name) => input_name(message, format!("{name:\0<16}").as_bytes()),
@@ -169,6 +185,16 @@ impl Step {
             Self::Untrack => expression(message, "notrack", |_| {}),
             Self::Accept => decide(message, ACCEPT),
             Self::Drop => decide(message, DROP),
+            Self::Version(version) => meta_is(message, 15, family_number(*version)),
+            Self::InputName(to) => meta(message, INPUT_NAME, *to),
+            Self::OutputName(to) => meta(message, OUTPUT_NAME, *to),
+            Self::IsProtocol(protocol) => meta_is(message, 16, *protocol),
+            Self::Ports(first, last) => transport_between(message, 2, &first.to_be_bytes(), &last.to_be_bytes()),
+            Self::NeighbourDiscovery => {
+                meta_is(message, 16, ICMPV6);
+                transport_between(message, 0, &[135], &[136]);
+            }
+            Self::Count => expression(message, "counter", |_| {}),
         }
     }
 }
@@ -221,23 +247,9 @@ fn bitwise(message: &mut Message, register: Register, mask: &[u8], xor: &[u8]) {
     expression(message, "bitwise", |message| {
         message.number(1, register.number());
         message.number(2, register.number());
-        message.number(3, u32::try_from(mask.len()).unwrap_or(0));
+        message.number(3, u32::try_from(mask.len()).expect("a mask is no longer than an address"));
         message.nested(4, |message| message.put(1, mask));
         message.nested(5, |message| message.put(1, xor));
-    });
-}
-
-fn within(message: &mut Message, register: Register, network: IpAddr, prefix: u8) {
-    let network = octets(network);
-    let mask = u128::MAX.checked_shl(128 - u32::from(prefix)).unwrap_or(0).to_be_bytes();
-    bitwise(message, register, &mask[..network.len()], &[0; 16][..network.len()]);
-    compare(message, register, EQUAL, &network);
-}
-
-fn goto(message: &mut Message, chain: &str) {
-    expression(message, "immediate", |message| {
-        message.number(1, 0);
-        message.nested(2, |message| verdict(message, chain));
     });
 }
 
@@ -246,6 +258,65 @@ fn compare(message: &mut Message, register: Register, operation: u32, value: &[u
         message.number(1, register.number());
         message.number(2, operation);
         message.nested(3, |message| message.put(1, value));
+    });
+}
+
+/// Holds when a property of the packet, one byte long, has this value.
+fn meta_is(message: &mut Message, key: u32, value: u8) {
+    meta(message, key, Register(0));
+    compare(message, Register(0), EQUAL, &[value]);
+}
+
+/// Holds when a field of the transport header is in a range, both ends included.
+fn transport_between(message: &mut Message, offset: u32, first: &[u8], last: &[u8]) {
+    let by = Register(0);
+    payload(message, 2, offset, u32::try_from(first.len()).expect("a field is short"), by);
+    if first == last {
+        compare(message, by, EQUAL, first);
+    } else {
+        compare(message, by, AT_LEAST, first);
+        compare(message, by, AT_MOST, last);
+    }
+}
+
+fn within(message: &mut Message, register: Register, network: IpAddr, prefix: u8) {
+    let network = octets(network);
+    let mask = (!u128::MAX.checked_shr(u32::from(prefix)).unwrap_or(0)).to_be_bytes();
+    bitwise(message, register, &mask[..network.len()], &[0; 16][..network.len()]);
+    compare(message, register, EQUAL, &network);
+}
+
+fn random(message: &mut Message, below: u32, to: Register) {
+    expression(message, "numgen", |message| {
+        message.number(1, to.number());
+        message.number(2, below);
+        message.number(3, 1);
+    });
+}
+
+fn translate(message: &mut Message, family: Family, address: Register, port: Register) {
+    expression(message, "nat", |message| {
+        message.number(1, 1);
+        message.number(2, u32::from(family_number(family)));
+        message.number(3, address.number());
+        message.number(5, port.number());
+    });
+}
+
+/// Goes to a chain, or calls it.
+fn enter(message: &mut Message, code: i32, chain: &str) {
+    expression(message, "immediate", |message| {
+        message.number(1, 0);
+        message.nested(2, |message| chain_verdict(message, code, chain));
+    });
+}
+
+/// A lookup with the flag `NFT_LOOKUP_F_INV`.
+fn missing(message: &mut Message, set: &str, key: Register) {
+    expression(message, "lookup", |message| {
+        message.text(1, set);
+        message.number(2, key.number());
+        message.number(5, 1);
     });
 }
 
@@ -333,8 +404,12 @@ fn reject(message: &mut Message, kind: u32, code: u8) {
 
 /// The verdict to go to a chain.
 pub(super) fn verdict(message: &mut Message, chain: &str) {
+    chain_verdict(message, GOTO, chain);
+}
+
+fn chain_verdict(message: &mut Message, code: i32, chain: &str) {
     message.nested(2, |message| {
-        message.put(1, &GOTO.to_be_bytes());
+        message.put(1, &code.to_be_bytes());
         message.text(2, chain);
     });
 }
