@@ -10,10 +10,12 @@
 pub mod balancer;
 pub mod cache;
 mod connection;
+pub mod csi_translation;
 pub mod event_recorder;
 pub mod kube_client;
 pub mod kubeconfig;
 pub mod listener;
+pub mod local_storage;
 pub mod masters;
 pub mod matching;
 pub mod proxy;

@@ -1,0 +1,108 @@
+//! What the local storage controller and the agents tell each other, through two annotations of each Node.
+//!
+//! The agent writes a [`Report`]. The controller lists the volumes to delete. An agent can thus neither read nor change
+//! the volumes of other nodes, and needs no rights beyond a kubelet's.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+/// The name of the provisioner, and of the CSIDriver object that describes it to the scheduler.
+pub const DRIVER: &str = "local.kontiki.io";
+/// The Node annotation that holds the agent's [`Report`], as JSON.
+pub const REPORT: &str = "local.kontiki.io/report";
+/// The Node annotation that lists the handles of the volumes to delete, separated by commas.
+pub const DELETE: &str = "local.kontiki.io/delete";
+
+/// The class parameter and volume attribute that is [`IMAGE`] or [`DIRECTORY`].
+pub const TYPE: &str = "type";
+/// A preallocated file on a loop device, whose size is enforced.
+pub const IMAGE: &str = "image";
+/// A plain directory.
+pub const DIRECTORY: &str = "directory";
+/// The volume attribute that names the node.
+pub const NODE: &str = "node";
+/// The volume attribute that holds the [`Report::pool`] in which the volume was provisioned.
+pub const POOL: &str = "pool";
+
+/// The most volumes of type [`IMAGE`] on one node. It bounds the size of a [`Report`].
+pub const IMAGES_MAX: usize = 1000;
+
+/// The state of a node's local storage.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Report {
+    /// The random ID of the directory that holds the volumes. A node that has lost its disk reports another one.
+    pub pool: String,
+    /// The bytes that new images may take without causing disk pressure.
+    pub available: u64,
+    /// Why this node cannot have images, if it cannot.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unavailable: Option<String>,
+    /// The size of each image by its handle. These no longer count in `available`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub images: BTreeMap<String, u64>,
+    /// The handles in [`DELETE`] whose data is gone.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub deleted: BTreeSet<String>,
+}
+
+/// The handles in a [`DELETE`] annotation.
+pub fn handles(annotation: &str) -> BTreeSet<&str> {
+    annotation.split(',').filter(|handle| !handle.is_empty()).collect()
+}
+
+/// Whether a volume handle is safe as a file name and in a [`DELETE`] annotation.
+pub fn is_handle(handle: &str) -> bool {
+    (1..=63).contains(&handle.len()) && handle.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+}
+
+/// The size of the image for a volume of `capacity` bytes. A file system gets room for its journal and inodes on top, so
+/// that files of `capacity` bytes fit.
+pub fn image_size(capacity: u64, is_block: bool) -> u64 {
+    const MIB: u64 = 1 << 20;
+    // ext4 also keeps 2% of the blocks, at most 16 MiB, for itself.
+    let reserved = (capacity / 48).min(16 * MIB) + 6 * MIB;
+    let overhead = if is_block { 0 } else { capacity / 32 + journal_size(capacity) + reserved };
+    capacity.saturating_add(overhead).div_ceil(MIB).max(1).saturating_mul(MIB)
+}
+
+/// The size of the ext4 journal of a new volume of `capacity` bytes: a whole number of MiB.
+pub fn journal_size(capacity: u64) -> u64 {
+    (capacity >> 26).clamp(4, 256) << 20
+}
+
+/// The capacity of the largest file system volume whose image fits into `bytes`, in whole MiB.
+pub fn largest_volume(bytes: u64) -> u64 {
+    let (mut fits, mut too_large) = (0, (bytes >> 20) + 1);
+    while too_large - fits > 1 {
+        let middle = u64::midpoint(fits, too_large);
+        if image_size(middle << 20, false) <= bytes { fits = middle } else { too_large = middle }
+    }
+    fits << 20
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_largest_volume_fits_and_the_next_does_not() {
+        for bytes in [20 << 20, 100 << 20, (10 << 30) + 17, 3 << 40] {
+            let largest = largest_volume(bytes);
+            assert!(image_size(largest, false) <= bytes && image_size(largest + (1 << 20), false) > bytes, "{bytes}");
+        }
+        assert_eq!(largest_volume(0), 0);
+        assert_eq!(image_size(64 << 20, true), 64 << 20);
+        assert!(image_size(u64::MAX, false) > 1 << 62);
+    }
+
+    #[test]
+    fn a_handle_cannot_leave_its_directory_or_its_list() {
+        assert!(is_handle("pvc-0a1b"));
+        for handle in ["", "..", "a/b", "a,b", "a.img"] {
+            assert!(!is_handle(handle), "{handle}");
+        }
+    }
+}
