@@ -8,6 +8,7 @@
 //! This crate does not depend on the store or on the API server's internals.
 
 pub mod balancer;
+pub mod built_in;
 pub mod cache;
 mod connection;
 pub mod csi_translation;

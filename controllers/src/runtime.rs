@@ -74,6 +74,8 @@ pub struct Options {
     pub quorum: Option<watch::Receiver<bool>>,
     /// How many terminated pods are kept, if not [`crate::pod_gc::terminated::DEFAULT_THRESHOLD`]. With 0 or less, all are.
     pub terminated_pod_gc_threshold: Option<i32>,
+    /// The built-in components that are turned off. Their controllers still run, to remove what they have made.
+    pub disabled: client::built_in::Disabled,
 }
 
 /// What an operator may choose.
@@ -205,6 +207,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     if let Some(threshold) = options.terminated_pod_gc_threshold {
         caches.set_terminated_pod_threshold(threshold);
     }
+    caches.set_disabled(options.disabled);
     let mut feeds = JoinSet::new();
     feeds.spawn(caches.clone().run(config.source.clone(), config.reader.clone(), shutdown.clone()));
     let mut leadership = config.leadership.clone();

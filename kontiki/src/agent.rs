@@ -51,6 +51,7 @@ pub(crate) async fn run(args: AgentArgs) -> Result<()> {
     let config = config(&args, &node, link.client(), node_agent::ServerTls { certificate: serving.clone(), client_ca });
     let mut renewal = JoinSet::new();
     let mut options = args.options;
+    options.disabled = client::built_in::Disabled::union(&args.disable);
     options.register_with_taints = args.node_taints;
     options.client_verifier = Some(verifier.clone());
     renewal.spawn(known_masters::keep(args.dir.clone(), link.masters.clone()));

@@ -9,6 +9,7 @@ use std::{
 
 use anyhow::Result;
 use clap::{Args, Parser, Subcommand};
+use client::built_in::Disabled;
 
 use crate::{
     agent, clock_offset,
@@ -168,6 +169,9 @@ pub(crate) struct ServerArgs {
     /// The cluster's DNS domain; used only with --init
     #[arg(long, default_value = CLUSTER_DOMAIN)]
     pub(crate) cluster_domain: String,
+    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage; give every machine the same
+    #[arg(long, value_name = "NAME,...")]
+    pub(crate) disable: Vec<Disabled>,
     /// Enable or disable API versions, as with kube-apiserver: api/beta=true, batch/v1/cronjobs=false
     #[arg(long, value_name = "API=BOOL", value_delimiter = ',', env = "KONTIKI_RUNTIME_CONFIG")]
     pub(crate) runtime_config: Vec<String>,
@@ -266,6 +270,9 @@ pub(crate) struct AgentArgs {
     /// The parent cgroup of this node's pods
     #[arg(long, default_value = "kontiki")]
     pub(crate) cgroup_root: String,
+    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage; give every machine the same
+    #[arg(long, value_name = "NAME,...")]
+    pub(crate) disable: Vec<Disabled>,
     #[command(flatten)]
     pub(crate) options: node_agent::Options,
     /// For fault tests: a file with this process's clock offset in milliseconds

@@ -68,7 +68,10 @@ pub(crate) async fn run(args: UpArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     }
     if let Some(cluster) = &known {
         settings.save(&dir)?;
-        if settings.agent_args != former.agent_args {
+        if settings.disabled != former.disabled {
+            say("Stopping masters and agents to change --disable; pods keep running");
+            down::kill_all(|| cluster.running().into_iter().map(|(.., process)| process).collect())?;
+        } else if settings.agent_args != former.agent_args {
             say("Stopping the agents to change their flags; pods keep running");
             let agents = || cluster.running().into_iter().filter(|(_, role, _)| *role == "agent");
             down::kill_all(|| agents().map(|(.., process)| process).collect())?;

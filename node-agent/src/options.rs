@@ -39,6 +39,9 @@ pub struct Options {
     /// Readiness and graceful node shutdown.
     #[command(flatten)]
     pub service: ServiceOptions,
+    /// The built-in components that are turned off on this node.
+    #[arg(skip)]
+    pub disabled: client::built_in::Disabled,
     /// The taints that the Node object is created with. A node may not change them afterwards.
     #[arg(skip)]
     pub register_with_taints: Vec<k8s_openapi::api::core::v1::Taint>,

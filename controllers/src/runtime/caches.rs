@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use apimachinery::selector::LabelSelector;
 use apimachinery::stored::StoredObject;
+use client::built_in::{Component, Disabled};
 use client::cache::Entry;
 use client::{Cache, Key, Resource, Selection, Source};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResourceList;
@@ -140,6 +141,7 @@ struct Inner {
     grown: watch::Sender<u64>,
     /// Unset means the default.
     terminated_pod_threshold: std::sync::OnceLock<i32>,
+    disabled: RwLock<Disabled>,
 }
 
 impl Default for Caches {
@@ -156,6 +158,7 @@ impl Caches {
             served: RwLock::default(),
             grown: watch::channel(0).0,
             terminated_pod_threshold: std::sync::OnceLock::new(),
+            disabled: RwLock::default(),
         };
         let caches = Self { inner: Arc::new(inner) };
         for resource in [
@@ -264,6 +267,15 @@ impl Caches {
 
     pub(crate) fn terminated_pod_threshold(&self) -> Option<i32> {
         self.inner.terminated_pod_threshold.get().copied()
+    }
+
+    pub(crate) fn set_disabled(&self, disabled: Disabled) {
+        *self.inner.disabled.write() = disabled;
+    }
+
+    /// Whether `--disable` names this component.
+    pub fn is_disabled(&self, component: Component) -> bool {
+        self.inner.disabled.read().contains(component)
     }
 
     /// The resources served now.

@@ -292,6 +292,17 @@ mod tests {
     }
 
     #[test]
+    fn both_services_take_the_disabled_components() {
+        use client::built_in::Disabled;
+        let config = Config::parse("disable: [traefik, \"servicelb,network-policy\", \"\"]").unwrap();
+        let server: ServerArgs = config.args_of(Service::Server).unwrap();
+        let agent: AgentArgs = config.args_of(Service::Agent).unwrap();
+        assert_eq!(Disabled::union(&server.disable).to_string(), "load-balancer,ingress,network-policy");
+        assert_eq!(agent.disable, server.disable);
+        assert!(format!("{:#}", Config::parse("disable: dns").unwrap_err()).contains("the names are load-balancer"));
+    }
+
+    #[test]
     fn every_flag_has_a_variable() {
         for (key, flag) in Service::ALL.into_iter().flat_map(Service::flags) {
             let expected = format!("KONTIKI_{}", key.to_uppercase().replace('-', "_"));

@@ -104,6 +104,7 @@ pub(super) fn spawn(
     let mut options = controllers::Options::default();
     options.quorum = Some(store.quorum());
     options.terminated_pod_gc_threshold = Some(args.terminated_pod_gc_threshold);
+    options.disabled = client::built_in::Disabled::union(&args.disable);
     api.add_metrics(controllers::register_metrics);
     api.add_metrics(scheduler::register_metrics);
     api.add_counter(readable::METRIC, readable::METRIC_HELP, readable::METRIC_LABEL, readable::counts);

@@ -32,6 +32,9 @@ pub(crate) struct UpArgs {
     /// A KubeSchedulerConfiguration for every master. Kept until another is given; an empty name clears it
     #[arg(long, value_name = "FILE", value_parser = SchedulerConfig::read)]
     pub(crate) scheduler_config: Option<SchedulerConfig>,
+    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage. Remembered until --disable=
+    #[arg(long, value_name = "NAME,...")]
+    pub(crate) disable: Vec<client::built_in::Disabled>,
     /// A flag for every `kontiki agent`; repeatable. Remembered until others are given; an empty one clears them
     #[arg(long = "agent-arg", value_name = "--FLAG=VALUE", allow_hyphen_values = true)]
     pub(crate) agent_args: Vec<String>,

@@ -28,6 +28,9 @@ pub(crate) struct Settings {
     pub(crate) agent_args: Vec<String>,
     /// Where `agent_args` were given: their relative paths start there.
     pub(crate) agent_working_dir: Option<PathBuf>,
+    /// The value of `--disable` for every master and agent.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) disabled: String,
 }
 
 impl Settings {
@@ -35,9 +38,13 @@ impl Settings {
         let path = dir.join(FILE);
         let settings: Self = match fs::read(&path) {
             Ok(text) => serde_json::from_slice(&text).with_context(|| format!("{} is damaged", path.display()))?,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                Self { format: FORMAT, offline: false, agent_args: Vec::new(), agent_working_dir: None }
-            }
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Self {
+                format: FORMAT,
+                offline: false,
+                agent_args: Vec::new(),
+                agent_working_dir: None,
+                disabled: String::new(),
+            },
             Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
         };
         ensure!(
@@ -56,6 +63,9 @@ impl Settings {
     /// These settings, changed by the flags that were given.
     pub(super) fn with(&self, args: &UpArgs) -> Result<Self> {
         let mut settings = Self { offline: args.offline.unwrap_or(self.offline), ..self.clone() };
+        if !args.disable.is_empty() {
+            settings.disabled = client::built_in::Disabled::union(&args.disable).to_string();
+        }
         if !args.agent_args.is_empty() {
             settings.agent_args = agent_flags(&args.agent_args)?;
             if settings.agent_args != self.agent_args {

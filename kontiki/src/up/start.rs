@@ -63,10 +63,12 @@ fn spawn(cluster: &Cluster, host: &Host, role: &str, creates: bool, program: &Pa
     command.env(clock_offset::VARIABLE, cluster.clock_file(&host.name));
     // The settings of a Kontiki that is installed on this machine are not those of its local clusters.
     command.env(config::VARIABLE, "/dev/null").env_remove("KONTIKI_SERVER_DIR");
+    let settings = Settings::load(&cluster.dir)?;
+    // A variable, not a flag: `program` may be an earlier release, which does not know the flag.
+    command.env("KONTIKI_DISABLE", &settings.disabled);
     if role == "server" {
         command.args(server_arguments(cluster, host, &dir, creates));
     } else {
-        let settings = Settings::load(&cluster.dir)?;
         command.args(agent_arguments(cluster, host, &dir)).args(settings.agent_args);
         if let Some(working_dir) = settings.agent_working_dir.filter(|working_dir| working_dir.is_dir()) {
             command.current_dir(working_dir);
