@@ -23,6 +23,7 @@ pub mod proxy;
 pub mod readable;
 pub mod simulated;
 pub mod source;
+pub mod storage;
 pub mod tls;
 pub mod work_queue;
 

@@ -125,6 +125,9 @@ fn table() -> Vec<(Resource, &'static str)> {
         (known::SERVICE_ACCOUNTS, "ServiceAccount"),
         (known::SERVICES, "Service"),
         (known::STATEFUL_SETS, "StatefulSet"),
+        (known::CSI_DRIVERS, "CSIDriver"),
+        (known::STORAGE_CLASSES, "StorageClass"),
+        (known::VOLUME_ATTACHMENTS, "VolumeAttachment"),
         (known::VOLUME_ATTRIBUTES_CLASSES, "VolumeAttributesClass"),
     ]
 }

@@ -67,4 +67,10 @@ pub enum Defect {
     ScheduleByOldCaches,
     /// A new leader's autoscaler scales down without waiting for its stabilisation window.
     ForgetRecommendations,
+    /// The binder reserves and binds a volume without checking that it is still the version that was free.
+    BindByOldVolume,
+    /// A volume for one node is attached to a second one as soon as it is being detached from the first.
+    AttachBeforeDetached,
+    /// A volume is detached from a node that still reports it in use.
+    DetachWhileInUse,
 }

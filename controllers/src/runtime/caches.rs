@@ -89,6 +89,12 @@ pub mod resources {
     /// policy/v1
     pub const POD_DISRUPTION_BUDGETS: Resource = Resource::new("policy", "v1", "poddisruptionbudgets");
     /// storage.k8s.io/v1
+    pub const CSI_DRIVERS: Resource = Resource::new("storage.k8s.io", "v1", "csidrivers");
+    /// storage.k8s.io/v1
+    pub const STORAGE_CLASSES: Resource = Resource::new("storage.k8s.io", "v1", "storageclasses");
+    /// storage.k8s.io/v1
+    pub const VOLUME_ATTACHMENTS: Resource = Resource::new("storage.k8s.io", "v1", "volumeattachments");
+    /// storage.k8s.io/v1
     pub const VOLUME_ATTRIBUTES_CLASSES: Resource = Resource::new("storage.k8s.io", "v1", "volumeattributesclasses");
 }
 
@@ -187,6 +193,9 @@ impl Caches {
             SERVICE_ACCOUNTS,
             SERVICES,
             STATEFUL_SETS,
+            resources::CSI_DRIVERS,
+            resources::STORAGE_CLASSES,
+            resources::VOLUME_ATTACHMENTS,
             VOLUME_ATTRIBUTES_CLASSES,
         ] {
             caches.ensure(resource);

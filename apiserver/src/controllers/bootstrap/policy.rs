@@ -119,6 +119,7 @@ const CONTROLLER_MANAGER: &[Rule] = &[
     ),
     ("apps", "controllerrevisions replicasets", "create patch update"),
     ("batch", "jobs", "create patch update"),
+    ("storage.k8s.io", "volumeattachments", "create"),
     ("discovery.k8s.io", "endpointslices", "create patch update"),
     ("coordination.k8s.io", "leases", "create patch update"),
     ("authentication.k8s.io", "tokenreviews", "create"),
