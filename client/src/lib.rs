@@ -16,6 +16,7 @@ pub mod event_recorder;
 pub mod kube_client;
 pub mod kubeconfig;
 pub mod listener;
+pub mod load_balancer;
 pub mod local_storage;
 pub mod masters;
 pub mod matching;

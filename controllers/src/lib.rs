@@ -16,6 +16,7 @@
 //! | [`endpoints`] | services, their pods, endpoints | endpoints |
 //! | [`garbage_collector`] | every object with an owner, every deletion | deletes dependents, takes off finalizers |
 //! | [`job`] | jobs, their pods | pods, job status |
+//! | [`load_balancer`] | services, nodes, slices | the addresses in the status of services |
 //! | [`namespace`] | namespaces, deletions inside a terminating one | deletes contents, finalizes |
 //! | [`node_ipam`] | nodes | `spec.podCIDR(s)` |
 //! | [`node_lifecycle`] | nodes, their leases, their pods | conditions, taints, evictions; removes fenced pods |
@@ -49,6 +50,7 @@ pub mod endpoints;
 pub mod garbage_collector;
 mod horizontal_pod_autoscaler;
 pub mod job;
+pub mod load_balancer;
 pub mod namespace;
 pub mod node_ipam;
 pub mod node_lifecycle;
@@ -91,6 +93,7 @@ pub static ALL: &[&Controller] = &[
     &endpoints::CONTROLLER,
     &garbage_collector::CONTROLLER,
     &job::CONTROLLER,
+    &load_balancer::CONTROLLER,
     &namespace::CONTROLLER,
     &node_ipam::CONTROLLER,
     &node_lifecycle::CONTROLLER,

@@ -76,6 +76,8 @@ pub struct Options {
     pub terminated_pod_gc_threshold: Option<i32>,
     /// The built-in components that are turned off. Their controllers still run, to remove what they have made.
     pub disabled: client::built_in::Disabled,
+    /// The address pool of Services of type LoadBalancer, and the ports that they must not get.
+    pub load_balancer: crate::load_balancer::Options,
 }
 
 /// What an operator may choose.
@@ -208,6 +210,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
         caches.set_terminated_pod_threshold(threshold);
     }
     caches.set_disabled(options.disabled);
+    caches.set_load_balancer(options.load_balancer.clone());
     let mut feeds = JoinSet::new();
     feeds.spawn(caches.clone().run(config.source.clone(), config.reader.clone(), shutdown.clone()));
     let mut leadership = config.leadership.clone();

@@ -169,6 +169,9 @@ pub(crate) struct ServerArgs {
     /// The cluster's DNS domain; used only with --init
     #[arg(long, default_value = CLUSTER_DOMAIN)]
     pub(crate) cluster_domain: String,
+    /// Free addresses in the nodes' subnet for Services of type LoadBalancer, as FIRST-LAST or CIDR; give every master the same
+    #[arg(long, value_name = "RANGE,...")]
+    pub(crate) load_balancer_pool: Vec<controllers::load_balancer::Pool>,
     /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage; give every machine the same
     #[arg(long, value_name = "NAME,...")]
     pub(crate) disable: Vec<Disabled>,

@@ -111,6 +111,9 @@ pub(crate) fn check_flags(args: &ServerArgs) -> Result<()> {
     RuntimeConfig::parse(&args.runtime_config).context("--runtime-config")?;
     args.backups.schedule(&args.dir)?;
     args.api_vip.map_or(Ok(()), |address| api_vip::check(address, args.master.advertise_address))?;
+    if let Some(address) = args.api_vip.filter(|it| args.load_balancer_pool.iter().any(|pool| pool.contains(*it))) {
+        bail!("--load-balancer-pool contains {address}, which is the --api-vip: leave it out of the pool");
+    }
     let ports = [args.master.api_port, args.master.client_port, args.master.peer_port];
     if ports[0] == ports[1] || ports[0] == ports[2] || ports[1] == ports[2] {
         bail!("--api-port, --client-port and --peer-port must differ");

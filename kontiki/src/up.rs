@@ -76,6 +76,11 @@ pub(crate) async fn run(args: UpArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
             let agents = || cluster.running().into_iter().filter(|(_, role, _)| *role == "agent");
             down::kill_all(|| agents().map(|(.., process)| process).collect())?;
         }
+        if settings.load_balancer_pool != former.load_balancer_pool {
+            say("Stopping the masters to change the load balancer's pool; pods keep running");
+            let masters = || cluster.running().into_iter().filter(|(_, role, _)| *role == "server");
+            down::kill_all(|| masters().map(|(.., process)| process).collect())?;
+        }
         scheduler_config::change(cluster, args.scheduler_config.as_ref(), say)?;
         let expected: usize = cluster.hosts.iter().map(|h| usize::from(h.master) + usize::from(h.worker)).sum();
         if cluster.running().len() == expected && !rejoin::is_needed(cluster).await? {

@@ -17,6 +17,7 @@ mod files;
 pub mod image;
 mod image_gc;
 mod lease;
+mod load_balancer;
 pub mod network;
 mod node_status;
 mod options;

@@ -15,6 +15,7 @@ use crate::changes::{follow, follow_with_placeholders};
 use crate::config::Config;
 use crate::fence::Fences;
 use crate::image;
+use crate::load_balancer::{self, Balancers};
 use crate::network::{self, NetworkError, PodNetwork, node_routes};
 use crate::node_status::{self, Readiness};
 use crate::options::Options;
@@ -105,6 +106,7 @@ async fn open(
     Ok(Context {
         protection,
         admission,
+        balancers: Balancers::new(&config, &options),
         fences: Fences::new(&config, &runtime),
         runtime,
         images: options.images.open(&config).await?,
@@ -163,6 +165,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     spawn("probe", Box::pin(probe_and_stay(context.clone(), readiness.clone(), stop.clone())));
     spawn("protection", Box::pin(protection::run(context.clone(), stop.clone())));
     spawn("network monitor", Box::pin(until(stop.clone(), network::monitor::run(context.clone()))));
+    spawn("load balancer", Box::pin(until(stop.clone(), load_balancer::run(context.clone(), readiness.subscribe()))));
     spawn("image gc", Box::pin(image_gc::run(context.clone(), stop.clone())));
     let (sender, changes) = mpsc::channel(CHANGES_MAX);
     spawn("watch nodes", Box::pin(until(stop.clone(), follow::<Node>(node_routes::source(&config), sender))));

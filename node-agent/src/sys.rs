@@ -4,4 +4,5 @@ mod allocator;
 pub(crate) mod bpf;
 pub(crate) mod clock;
 pub(crate) mod name_service;
+pub(crate) mod packet;
 pub(crate) mod poll;

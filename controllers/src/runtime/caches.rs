@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::disruption;
 use crate::endpoint_slice::pods::selector_of;
+use crate::load_balancer;
 use crate::shared::meta::Strings;
 use crate::shared::pod_digest::PodDigest;
 
@@ -148,6 +149,7 @@ struct Inner {
     /// Unset means the default.
     terminated_pod_threshold: std::sync::OnceLock<i32>,
     disabled: RwLock<Disabled>,
+    load_balancer: RwLock<Arc<load_balancer::Options>>,
 }
 
 impl Default for Caches {
@@ -165,6 +167,7 @@ impl Caches {
             grown: watch::channel(0).0,
             terminated_pod_threshold: std::sync::OnceLock::new(),
             disabled: RwLock::default(),
+            load_balancer: RwLock::default(),
         };
         let caches = Self { inner: Arc::new(inner) };
         for resource in [
@@ -285,6 +288,14 @@ impl Caches {
     /// Whether `--disable` names this component.
     pub fn is_disabled(&self, component: Component) -> bool {
         self.inner.disabled.read().contains(component)
+    }
+
+    pub(crate) fn set_load_balancer(&self, options: load_balancer::Options) {
+        *self.inner.load_balancer.write() = Arc::new(options);
+    }
+
+    pub(crate) fn load_balancer(&self) -> Arc<load_balancer::Options> {
+        self.inner.load_balancer.read().clone()
     }
 
     /// The resources served now.

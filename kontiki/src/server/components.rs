@@ -105,6 +105,7 @@ pub(super) fn spawn(
     options.quorum = Some(store.quorum());
     options.terminated_pod_gc_threshold = Some(args.terminated_pod_gc_threshold);
     options.disabled = client::built_in::Disabled::union(&args.disable);
+    options.load_balancer = load_balancer(master, args)?;
     api.add_metrics(controllers::register_metrics);
     api.add_metrics(scheduler::register_metrics);
     api.add_counter(readable::METRIC, readable::METRIC_HELP, readable::METRIC_LABEL, readable::counts);
@@ -127,6 +128,20 @@ pub(super) fn spawn(
         Ok(())
     });
     Ok(())
+}
+
+fn load_balancer(master: &Master, args: &ServerArgs) -> Result<controllers::load_balancer::Options> {
+    let mut options = controllers::load_balancer::Options::default();
+    options.pool = controllers::load_balancer::Pool::union(&args.load_balancer_pool);
+    options.master_ports = vec![master.ports.api, master.ports.client, master.ports.peer];
+    for range in [&master.settings.service_cidr, &master.settings.cluster_cidr].into_iter().flat_map(|it| it.split(','))
+    {
+        anyhow::ensure!(
+            !options.pool.overlaps(range),
+            "--load-balancer-pool overlaps {range}, which is for Services or pods: choose free addresses in the nodes' subnet"
+        );
+    }
+    Ok(options)
 }
 
 fn client_factory(api: &ApiServer, identity: &'static Identity) -> Arc<dyn Fn(u64) -> kube::Client + Send + Sync> {

@@ -32,6 +32,9 @@ pub(crate) struct UpArgs {
     /// A KubeSchedulerConfiguration for every master. Kept until another is given; an empty name clears it
     #[arg(long, value_name = "FILE", value_parser = SchedulerConfig::read)]
     pub(crate) scheduler_config: Option<SchedulerConfig>,
+    /// Addresses for Services of type LoadBalancer; `auto` takes some of the hosts' network, `none` uses the nodes' own. Remembered
+    #[arg(long, value_name = "RANGE,...")]
+    pub(crate) load_balancer_pool: Option<String>,
     /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage. Remembered until --disable=
     #[arg(long, value_name = "NAME,...")]
     pub(crate) disable: Vec<client::built_in::Disabled>,

@@ -111,6 +111,11 @@ impl Cluster {
         Ipv4Addr::new(10, 213, self.subnet, 1)
     }
 
+    /// The addresses of the hosts' network that are for Services of type LoadBalancer.
+    pub(crate) fn load_balancer_pool(&self) -> String {
+        format!("10.213.{0}.210-10.213.{0}.250", self.subnet)
+    }
+
     /// The name of a host's network namespace.
     pub(crate) fn netns(&self, host: &str) -> String {
         format!("kontiki-{}-{host}", self.tag)

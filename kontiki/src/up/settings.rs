@@ -31,6 +31,9 @@ pub(crate) struct Settings {
     /// The value of `--disable` for every master and agent.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) disabled: String,
+    /// The value of `--load-balancer-pool` for every master; `None` is the cluster's own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) load_balancer_pool: Option<String>,
 }
 
 impl Settings {
@@ -44,6 +47,7 @@ impl Settings {
                 agent_args: Vec::new(),
                 agent_working_dir: None,
                 disabled: String::new(),
+                load_balancer_pool: None,
             },
             Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
         };
@@ -63,6 +67,16 @@ impl Settings {
     /// These settings, changed by the flags that were given.
     pub(super) fn with(&self, args: &UpArgs) -> Result<Self> {
         let mut settings = Self { offline: args.offline.unwrap_or(self.offline), ..self.clone() };
+        match args.load_balancer_pool.as_deref() {
+            None => {}
+            Some("auto") => settings.load_balancer_pool = None,
+            Some("none") => settings.load_balancer_pool = Some(String::new()),
+            Some(text) => {
+                let pool = text.parse::<controllers::load_balancer::Pool>();
+                settings.load_balancer_pool =
+                    Some(pool.map_err(|why| anyhow!("--load-balancer-pool: {why}"))?.to_string());
+            }
+        }
         if !args.disable.is_empty() {
             settings.disabled = client::built_in::Disabled::union(&args.disable).to_string();
         }

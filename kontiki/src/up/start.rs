@@ -67,6 +67,8 @@ fn spawn(cluster: &Cluster, host: &Host, role: &str, creates: bool, program: &Pa
     // A variable, not a flag: `program` may be an earlier release, which does not know the flag.
     command.env("KONTIKI_DISABLE", &settings.disabled);
     if role == "server" {
+        let pool = settings.load_balancer_pool.unwrap_or_else(|| cluster.load_balancer_pool());
+        command.env("KONTIKI_LOAD_BALANCER_POOL", pool);
         command.args(server_arguments(cluster, host, &dir, creates));
     } else {
         command.args(agent_arguments(cluster, host, &dir)).args(settings.agent_args);

@@ -29,16 +29,7 @@ impl Link {
     /// # Errors
     /// If the interfaces cannot be listed.
     pub fn towards(address: IpAddr) -> io::Result<Option<Self>> {
-        let entries: Vec<InterfaceAddress> = getifaddrs()?.collect();
-        let mut in_subnet = entries.iter().filter(|entry| {
-            let subnet = entry.address.as_ref().and_then(ip).zip(entry.netmask.as_ref().and_then(ip));
-            subnet.is_some_and(|(own, mask)| is_host_in(address, own, mask))
-        });
-        Ok(in_subnet.find_map(|found| {
-            // An IPv4 address may have a label, such as eth0:1.
-            let name = found.interface_name.split(':').next()?;
-            entries.iter().filter(|entry| entry.interface_name == name).find_map(Self::of)
-        }))
+        Ok(Interfaces::list()?.towards(address))
     }
 
     fn of(entry: &InterfaceAddress) -> Option<Self> {
@@ -59,6 +50,56 @@ impl Link {
     pub fn index(&self) -> u32 {
         self.index
     }
+
+    pub(crate) fn mac(&self) -> [u8; 6] {
+        self.mac
+    }
+
+    /// Binds a packet socket to this interface. The socket keeps its protocol.
+    pub(crate) fn bind(&self, packet_socket: &OwnedFd) -> io::Result<()> {
+        Ok(socket::bind(packet_socket.as_raw_fd(), &self.socket_address)?)
+    }
+}
+
+/// This machine's interfaces and addresses at one moment.
+pub(crate) struct Interfaces(Vec<InterfaceAddress>);
+
+impl Interfaces {
+    pub(crate) fn list() -> io::Result<Self> {
+        Ok(Self(getifaddrs()?.collect()))
+    }
+
+    /// See [`Link::towards`].
+    pub(crate) fn towards(&self, address: IpAddr) -> Option<Link> {
+        self.find(&|own, mask| is_host_in(address, own, mask))
+    }
+
+    /// The interface that has `address`.
+    pub(crate) fn with(&self, address: IpAddr) -> Option<Link> {
+        self.find(&|own, _| own == address)
+    }
+
+    /// The addresses of `link`, IPv4 first.
+    pub(crate) fn addresses(&self, link: &Link) -> Vec<IpAddr> {
+        let entries = self.0.iter().filter(|entry| device(entry) == link.name);
+        let mut addresses: Vec<IpAddr> = entries.filter_map(|entry| entry.address.as_ref().and_then(ip)).collect();
+        addresses.sort_by_key(IpAddr::is_ipv6);
+        addresses
+    }
+
+    /// The first Ethernet interface with an address and a netmask that are wanted.
+    fn find(&self, is_wanted: &dyn Fn(IpAddr, IpAddr) -> bool) -> Option<Link> {
+        let mut wanted = self.0.iter().filter(|entry| {
+            let subnet = entry.address.as_ref().and_then(ip).zip(entry.netmask.as_ref().and_then(ip));
+            subnet.is_some_and(|(own, mask)| is_wanted(own, mask))
+        });
+        wanted.find_map(|found| self.0.iter().filter(|entry| entry.interface_name == device(found)).find_map(Link::of))
+    }
+}
+
+/// The name of an entry's interface. An IPv4 address may have a label, such as eth0:1.
+fn device(entry: &InterfaceAddress) -> &str {
+    entry.interface_name.split(':').next().unwrap_or_default()
 }
 
 /// Whether `address` is one of this machine's own, with a subnet.
@@ -107,12 +148,17 @@ impl Announcer {
     /// # Errors
     /// If the link is down or gone.
     pub fn announce(&self, link: &Link, address: IpAddr) -> io::Result<()> {
-        let frame = match address {
-            IpAddr::V4(address) => gratuitous_arp(link.mac, address),
-            IpAddr::V6(address) => neighbour_advertisement(link.mac, address),
-        };
+        let frame = announcement(link.mac, address);
         socket::sendto(self.0.as_raw_fd(), &frame, &link.socket_address, MsgFlags::empty())?;
         Ok(())
+    }
+}
+
+/// The frame that says that `address` is at `mac`.
+pub(crate) fn announcement(mac: [u8; 6], address: IpAddr) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => gratuitous_arp(mac, address),
+        IpAddr::V6(address) => neighbour_advertisement(mac, address),
     }
 }
 
@@ -127,17 +173,20 @@ fn gratuitous_arp(mac: [u8; 6], address: Ipv4Addr) -> Vec<u8> {
 
 /// An advertisement to all nodes, with the override flag and the target's link-layer address.
 fn neighbour_advertisement(mac: [u8; 6], address: Ipv6Addr) -> Vec<u8> {
+    let message: [&[u8]; 4] = [&[136, 0, 0, 0, 0x20, 0, 0, 0], &address.octets(), &[2, 1], &mac];
+    icmpv6_frame((mac, address), ([0x33, 0x33, 0, 0, 0, 1], ALL_NODES), message.concat())
+}
+
+/// The frame for a neighbour discovery message of 32 bytes, whose checksum is still zero.
+pub(crate) fn icmpv6_frame(from: ([u8; 6], Ipv6Addr), to: ([u8; 6], Ipv6Addr), mut message: Vec<u8>) -> Vec<u8> {
     const LENGTH: u8 = 32;
-    let (source, destination) = (address.octets(), ALL_NODES.octets());
-    let message: [&[u8]; 4] = [&[136, 0, 0, 0, 0x20, 0, 0, 0], &source, &[2, 1], &mac];
-    let mut message = message.concat();
+    let (source, destination) = (from.1.octets(), to.1.octets());
     let summed: [&[u8]; 4] = [&source, &destination, &[0, 0, 0, LENGTH, 0, 0, 0, ICMPV6], &message];
     let sum = checksum(&summed.concat());
     message[2..4].copy_from_slice(&sum.to_be_bytes());
-    let ethernet: [&[u8]; 3] = [&[0x33, 0x33, 0, 0, 0, 1], &mac, &[0x86, 0xdd]];
     // Neighbours accept only a hop limit of 255.
-    let header = [0x60, 0, 0, 0, 0, LENGTH, ICMPV6, 255];
-    let parts: [&[u8]; 5] = [&ethernet.concat(), &header, &source, &destination, &message];
+    let header = [0x86, 0xdd, 0x60, 0, 0, 0, 0, LENGTH, ICMPV6, 255];
+    let parts: [&[u8]; 6] = [&to.0, &from.0, &header, &source, &destination, &message];
     parts.concat()
 }
 

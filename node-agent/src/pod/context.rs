@@ -20,6 +20,7 @@ use crate::config::Config;
 use crate::dns;
 use crate::fence::Fences;
 use crate::image::Images;
+use crate::load_balancer::Balancers;
 use crate::network::PodNetwork;
 use crate::node_status::Amounts;
 use crate::options::Options;
@@ -31,6 +32,7 @@ use crate::volumes::Volumes;
 pub(crate) struct Context {
     pub(crate) config: Arc<Config>,
     pub(crate) admission: Admission,
+    pub(crate) balancers: Balancers,
     pub(crate) fences: Fences,
     /// This node's own object, as the watch has brought it.
     pub(crate) node: watch::Receiver<Option<Node>>,

@@ -17,6 +17,7 @@ pub(super) fn terms_of(resource: &Resource) -> Terms<Digest> {
     match () {
         () if *resource == PODS => of_pod,
         () if *resource == NODES => of_node,
+        () if *resource == super::resources::SERVICES => crate::load_balancer::service_terms,
         () => |_| Vec::new(),
     }
 }
@@ -56,6 +57,7 @@ fn of_node(entry: &Entry<Digest>) -> Vec<String> {
     let Some(node) = decode::<Node>(&NODES, entry) else { return Vec::new() };
     let cidrs = node.spec.iter().flat_map(|spec| spec.pod_cidrs.iter().flatten().chain(&spec.pod_cidr));
     let mut terms: Vec<String> = cidrs.map(|cidr| format!("{POD_CIDR}{cidr}")).collect();
+    terms.extend(crate::load_balancer::node_terms(&node));
     if !node_lifecycle::is_well(&node) {
         terms.push(unwell(&entry.object.header().name));
     }

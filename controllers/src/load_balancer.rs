@@ -1,0 +1,261 @@
+//! The load balancer controller: gives Services of type LoadBalancer their addresses.
+//!
+//! With a [`Pool`], each Service gets addresses of its own. Without one, it gets its ports at the addresses of the ready nodes, as
+//! in k3s. The Services' statuses are the only record, so all of them are decided together, under one key.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use client::built_in::Component;
+use client::load_balancer::{self as status, CONDITION, EXCLUDE_LABEL, POOL_ADDRESS};
+use client::{Key, simulated};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service};
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::endpoint_slice::SERVICE_NAME;
+use crate::runtime::caches::resources::{ENDPOINT_SLICES, NODES, SERVICES};
+use crate::runtime::caches::{Caches, Digest, decode};
+use crate::runtime::plan::{Act, Action, Pace, Plan, normal, warning};
+use crate::runtime::{Context, Controller, Item, Occurrence, Watch};
+use crate::shared::meta;
+
+mod allocation;
+mod node_addresses;
+mod pool;
+
+pub use pool::Pool;
+
+/// The `loadBalancerClass` that names this controller. Services without a class are its own too.
+pub const CLASS: &str = "kontiki.io/load-balancer";
+
+/// Index terms of Services: those that may concern this controller, and the owner of a node port.
+const BALANCED: &str = "balanced";
+const NODE_PORT: &str = "node port ";
+/// Index terms of nodes: `<name> <address>` for each address to publish, and every address.
+const OFFERS: &str = "offers ";
+const NODE_ADDRESS: &str = "node address ";
+
+/// See the module's documentation.
+pub static CONTROLLER: Controller = Controller {
+    name: "load_balancer",
+    component: "service-controller",
+    workers: 1,
+    watches: &[
+        Watch { resource: Some(SERVICES), keys: of_service },
+        Watch { resource: Some(NODES), keys: of_node },
+        Watch { resource: Some(ENDPOINT_SLICES), keys: of_slice },
+    ],
+    reconcile: |context, _| reconcile(context),
+};
+
+/// What an operator may choose.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// The addresses to give out. If it is empty, the nodes' addresses are used.
+    pub pool: Pool,
+    /// The TCP ports that masters listen on.
+    pub master_ports: Vec<u16>,
+}
+
+/// What a Service gets. Without addresses it is pending.
+struct Outcome {
+    ingress: Vec<LoadBalancerIngress>,
+    reason: &'static str,
+    message: String,
+    /// It has not got all that it asks for.
+    is_lacking: bool,
+}
+
+impl Outcome {
+    fn pending(reason: &'static str, message: String) -> Self {
+        Self { ingress: Vec::new(), reason, message, is_lacking: true }
+    }
+}
+
+fn reconcile(context: &Context<'_>) -> Plan {
+    let caches = context.caches;
+    let (options, is_disabled) = (caches.load_balancer(), caches.is_disabled(Component::LoadBalancer));
+    let entries = caches.of(&SERVICES).by_term(BALANCED);
+    let mut services: Vec<Service> = entries.iter().filter_map(|entry| decode(&SERVICES, entry)).collect();
+    services.sort_by_cached_key(|it| (it.metadata.creation_timestamp.as_ref().map(|time| time.0), key(it)));
+    let (own, others): (Vec<&Service>, Vec<&Service>) = services.iter().partition(|it| !is_disabled && is_ours(it));
+    let mut acts: Vec<Act> = others.iter().copied().filter_map(withdraw).collect();
+    // A leader that was started without the pool must not take addresses away.
+    let (pooled, at_nodes): (Vec<&Service>, Vec<&Service>) =
+        own.into_iter().partition(|it| !options.pool.is_empty() || status::reason(it) == POOL_ADDRESS);
+    let mut outcomes = Vec::new();
+    if !pooled.is_empty() {
+        outcomes.extend(allocation::assign(&pooled, &options.pool, unavailable(caches, &others)));
+    }
+    if !at_nodes.is_empty() {
+        outcomes.extend(node_addresses::assign(&at_nodes, caches, &options.master_ports));
+    }
+    let decided = pooled.into_iter().chain(at_nodes).zip(outcomes);
+    acts.extend(decided.filter_map(|(service, outcome)| publish(service, outcome, context.now)));
+    let mut plan = Plan::default();
+    plan.step(Pace::Together, acts);
+    plan
+}
+
+fn key(service: &Service) -> Key {
+    let metadata = &service.metadata;
+    Key::new(metadata.namespace.as_deref().unwrap_or_default(), metadata.name.as_deref().unwrap_or_default())
+}
+
+fn is_ours(service: &Service) -> bool {
+    let Some(spec) = service.spec.as_ref().filter(|spec| spec.type_.as_deref() == Some("LoadBalancer")) else {
+        return false;
+    };
+    match spec.load_balancer_class.as_deref() {
+        Some(class) => class == CLASS,
+        // One that another controller has served stays with it.
+        None => status::condition(service).is_some() || status::ingress(service).is_empty(),
+    }
+}
+
+/// The addresses that a pool may contain but that are in use, each with its user.
+fn unavailable(caches: &Caches, others: &[&Service]) -> BTreeMap<IpAddr, String> {
+    let nodes = caches.of(&NODES).terms_after(NODE_ADDRESS);
+    let masters = endpoints(caches, &Key::new("default", "kubernetes")).into_iter().flat_map(|it| it.addresses);
+    let machines = nodes.into_iter().chain(masters).filter_map(|address| address.parse::<IpAddr>().ok());
+    let mut used: BTreeMap<IpAddr, String> = machines.map(|it| (it, "a machine of the cluster".to_owned())).collect();
+    for service in others {
+        used.extend(status::addresses(service).into_iter().map(|it| (it, format!("Service {}", key(service)))));
+    }
+    used
+}
+
+fn endpoints(caches: &Caches, service: &Key) -> Vec<Endpoint> {
+    let slices = caches.of(&ENDPOINT_SLICES).in_namespace(&service.namespace);
+    let own = slices.iter().filter(|slice| slice.object.header().label(SERVICE_NAME) == Some(&*service.name));
+    let decoded = own.filter_map(|slice| decode::<EndpointSlice>(&ENDPOINT_SLICES, slice));
+    decoded.flat_map(|slice| slice.endpoints.unwrap_or_default()).collect()
+}
+
+/// The write that brings the status to `outcome`, if it differs.
+fn publish(service: &Service, outcome: Outcome, now: Timestamp) -> Option<Act> {
+    let Outcome { ingress, reason, message, is_lacking } = outcome;
+    let truth = if ingress.is_empty() { "False" } else { "True" };
+    let former = status::condition(service).filter(|condition| condition.status == truth);
+    if former.is_some_and(|it| it.reason == reason && it.message == message) && status::ingress(service) == ingress {
+        return None;
+    }
+    let since =
+        former.map_or(now, |condition| condition.last_transition_time.0).strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
+    let condition =
+        json!({"type": CONDITION, "status": truth, "reason": reason, "message": message, "lastTransitionTime": since});
+    let act = Act::from(write_status(service, &ingress, Some(condition)));
+    if former.is_some_and(|condition| condition.message == message) {
+        // Only the nodes have changed.
+        return Some(act);
+    }
+    let about = meta::reference("v1", "Service", &service.metadata);
+    Some(act.say(if is_lacking { warning(&about, reason, message) } else { normal(&about, reason, message) }))
+}
+
+/// Removes what this controller has written from a Service that is no longer its own.
+fn withdraw(service: &Service) -> Option<Act> {
+    status::condition(service).map(|_| write_status(service, &[], None).into())
+}
+
+fn write_status(service: &Service, ingress: &[LoadBalancerIngress], condition: Option<Value>) -> Action {
+    let present = service.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    let conditions: Vec<Value> =
+        present.filter(|it| it.type_ != CONDITION).map(|it| json!(it)).chain(condition).collect();
+    let (ingress, conditions) =
+        (Some(ingress).filter(|it| !it.is_empty()), Some(conditions).filter(|it| !it.is_empty()));
+    let patch = json!({"status": {"loadBalancer": {"ingress": ingress}, "conditions": conditions}});
+    let patch = meta::at_revision(patch, service.metadata.resource_version.as_deref());
+    Action::Patch { resource: SERVICES, key: key(service), subresource: "status", patch }
+}
+
+fn mentions(entry: &client::cache::Entry<Digest>, word: &str) -> bool {
+    std::str::from_utf8(entry.object.json()).is_ok_and(|json| json.contains(word))
+}
+
+/// The index terms of a Service. Most have neither word, and are not decoded.
+pub(crate) fn service_terms(entry: &client::cache::Entry<Digest>) -> Vec<String> {
+    #[derive(Deserialize)]
+    struct Slim {
+        spec: Value,
+    }
+    let mut terms = Vec::new();
+    // The type, or the condition.
+    if mentions(entry, "LoadBalancer\"") {
+        terms.push(BALANCED.to_owned());
+    }
+    if mentions(entry, "odePort\"")
+        && let Some(Slim { spec }) = decode(&SERVICES, entry)
+    {
+        let ports = spec["ports"].as_array().into_iter().flatten().map(|port| &port["nodePort"]);
+        let numbers: BTreeSet<i64> = ports.chain([&spec["healthCheckNodePort"]]).filter_map(Value::as_i64).collect();
+        terms.extend(numbers.into_iter().map(|number| format!("{NODE_PORT}{number}")));
+    }
+    terms
+}
+
+/// The index terms of a node.
+pub(crate) fn node_terms(node: &Node) -> Vec<String> {
+    let Some(status) = &node.status else { return Vec::new() };
+    let of_type = |wanted: &str| -> Vec<IpAddr> {
+        let addresses = status.addresses.iter().flatten().filter(|address| address.type_ == wanted);
+        addresses.filter_map(|address| address.address.parse().ok()).collect()
+    };
+    let all = [of_type("ExternalIP"), of_type("InternalIP")].concat();
+    let mut terms: Vec<String> = all.iter().map(|address| format!("{NODE_ADDRESS}{address}")).collect();
+    let has_label = |label: &str| node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(label));
+    let is_ready = status.conditions.iter().flatten().any(|it| it.type_ == "Ready" && it.status == "True");
+    if is_ready && !has_label(EXCLUDE_LABEL) && !has_label(simulated::LABEL) {
+        let name = node.metadata.name.as_deref().unwrap_or_default();
+        // One address of each family, an external one if there is any.
+        let offered = [all.iter().find(|it| it.is_ipv4()), all.iter().find(|it| it.is_ipv6())];
+        terms.extend(offered.into_iter().flatten().map(|address| format!("{OFFERS}{name} {address}")));
+    }
+    terms
+}
+
+fn wake_all(wake: &mut dyn FnMut(Item)) {
+    wake(Item::new(SERVICES, Key::new("", "")));
+}
+
+fn has_balanced(caches: &Caches) -> bool {
+    caches.of(&SERVICES).count_by_term(BALANCED) > 0
+}
+
+fn of_service(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    if occurrence.both().any(|entry| mentions(entry, "LoadBalancer\"") || mentions(entry, "odePort\"")) {
+        wake_all(wake);
+    }
+}
+
+fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    if !has_balanced(occurrence.caches) {
+        return;
+    }
+    let [before, after] =
+        [occurrence.before, occurrence.after].map(|entry| Some(node_terms(&decode::<Node>(&NODES, entry?)?)));
+    if before != after {
+        wake_all(wake);
+    }
+}
+
+/// Without a pool, a Service with the traffic policy Local is published only at the nodes of its endpoints.
+fn of_slice(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    let caches = occurrence.caches;
+    if !has_balanced(caches) || !caches.load_balancer().pool.is_empty() {
+        return;
+    }
+    for name in occurrence.both().filter_map(|slice| slice.object.header().label(SERVICE_NAME)) {
+        let service = caches.get(&SERVICES, &Key::new(occurrence.key.namespace.clone(), name));
+        if service.is_some_and(|service| mentions(&service, "\"healthCheckNodePort\"")) {
+            wake_all(wake);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,125 @@
+//! Gives Services their ports at the nodes' own addresses. A port has one Service, which keeps it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use client::Key;
+use client::load_balancer::{self as status, NODE_ADDRESSES};
+use k8s_openapi::api::core::v1::{LoadBalancerIngress, PortStatus, Service};
+
+use super::{NODE_PORT, OFFERS, Outcome, allocation, endpoints, key};
+use crate::runtime::caches::Caches;
+use crate::runtime::caches::resources::{NODES, SERVICES};
+
+/// The reason of a Service that has its ports, but no node to be published at.
+const NO_NODES: &str = "NoNodes";
+/// A status lists at most this many nodes. The ports are open on all.
+const NODES_MAX: usize = 64;
+/// Agents also keep every port that a program listens on; these are refused even while that program is down.
+const RESERVED: [(Port<'static>, &str); 3] =
+    [(("TCP", 22), "SSH"), (("TCP", 10250), "the node agent"), (("UDP", 8472), "the pod network")];
+
+/// A protocol and a port.
+type Port<'a> = (&'a str, i32);
+
+fn ports(service: &Service) -> Vec<Port<'_>> {
+    let ports = service.spec.iter().flat_map(|spec| spec.ports.iter().flatten());
+    ports.map(|port| (port.protocol.as_deref().unwrap_or("TCP"), port.port)).collect()
+}
+
+/// The outcome for each of `services`, which are sorted by age.
+pub(super) fn assign(services: &[&Service], caches: &Caches, master_ports: &[u16]) -> Vec<Outcome> {
+    let mut users: BTreeMap<Port<'_>, String> =
+        RESERVED.into_iter().map(|(port, user)| (port, user.to_owned())).collect();
+    users.extend(master_ports.iter().map(|port| (("TCP", i32::from(*port)), "the masters".to_owned())));
+    // Ports in a status come first, then those of Services that wait for a node or an endpoint.
+    let published = services.iter().map(|service| (*service, status::granted_ports(service)));
+    let waiting = services.iter().filter(|it| status::reason(it) == NO_NODES).map(|service| (*service, ports(service)));
+    for (service, ports) in published.chain(waiting) {
+        for port in ports {
+            users.entry(port).or_insert_with(|| format!("Service {}", key(service)));
+        }
+    }
+    let offers = caches.of(&NODES).terms_after(OFFERS);
+    let offers: Vec<(&str, IpAddr)> = offers
+        .iter()
+        .filter_map(|offer| offer.split_once(' ').and_then(|(node, address)| Some((node, address.parse().ok()?))))
+        .collect();
+    services.iter().map(|&service| outcome(service, &mut users, &offers, caches)).collect()
+}
+
+fn outcome<'a>(
+    service: &'a Service,
+    users: &mut BTreeMap<Port<'a>, String>,
+    offers: &[(&str, IpAddr)],
+    caches: &Caches,
+) -> Outcome {
+    let requested = allocation::requested(service).map(|all| all.first().copied().map(allocation::not_in_pool));
+    if let Ok(Some((reason, message))) | Err((reason, message)) = requested {
+        return Outcome::pending(reason, message);
+    }
+    let own = format!("Service {}", key(service));
+    let (mut granted, mut conflict) = (Vec::new(), None);
+    for (protocol, port) in ports(service) {
+        let user = users.get(&(protocol, port)).filter(|user| **user != own).cloned();
+        match user.or_else(|| node_port_user(caches, service, port)) {
+            Some(user) => {
+                conflict = conflict.or(Some(format!("Port {port}/{protocol} of the nodes is used by {user}")))
+            }
+            None => granted.push((protocol, port)),
+        }
+    }
+    let fix =
+        "choose another port, or start the masters with --load-balancer-pool to give each Service its own address";
+    let conflict = conflict.map(|conflict| format!("{conflict}: {fix}"));
+    // A Service in use keeps its other ports when it is given one that is taken.
+    if let Some(conflict) = conflict.clone().filter(|_| granted.is_empty() || status::reason(service) != NODE_ADDRESSES)
+    {
+        return Outcome::pending("PortInUse", conflict);
+    }
+    users.extend(granted.iter().map(|port| (*port, own.clone())));
+    // With the mode Proxy, only the node that has an address translates it.
+    let entry = |ip: IpAddr| LoadBalancerIngress {
+        ip: Some(ip.to_string()),
+        ip_mode: Some("Proxy".to_owned()),
+        ..LoadBalancerIngress::default()
+    };
+    let mut ingress: Vec<LoadBalancerIngress> = addresses(service, offers, caches).into_iter().map(entry).collect();
+    let Some(first) = ingress.first_mut() else {
+        let message = if status::is_local(service) {
+            "No ready node has a ready endpoint, which externalTrafficPolicy Local needs: check the Service's pods"
+        } else {
+            "No ready node without the label node.kubernetes.io/exclude-from-external-load-balancers has an address in the \
+             Service's IP families: check `kubectl get nodes -o wide`"
+        };
+        return Outcome::pending(NO_NODES, message.to_owned());
+    };
+    let port_status = |(protocol, port): Port<'_>| PortStatus { protocol: protocol.to_owned(), port, error: None };
+    first.ports = Some(granted.into_iter().map(port_status).collect());
+    let is_lacking = conflict.is_some();
+    let message = conflict.unwrap_or_else(|| "Published at the addresses of the ready nodes".to_owned());
+    Outcome { ingress, reason: NODE_ADDRESSES, message, is_lacking }
+}
+
+fn node_port_user(caches: &Caches, service: &Service, port: i32) -> Option<String> {
+    let owners = caches.of(&SERVICES).by_term(&format!("{NODE_PORT}{port}"));
+    let other = owners.iter().map(|owner| Key::of(&owner.object)).find(|owner| *owner != key(service))?;
+    Some(format!("a node port of Service {other}"))
+}
+
+/// The addresses at which a Service is published, those of its primary family first.
+fn addresses(service: &Service, offers: &[(&str, IpAddr)], caches: &Caches) -> Vec<IpAddr> {
+    let serving: Option<BTreeSet<String>> = status::is_local(service).then(|| {
+        let all = endpoints(caches, &key(service)).into_iter();
+        let ready = all.filter(|it| it.conditions.as_ref().and_then(|conditions| conditions.ready).unwrap_or(true));
+        ready.filter_map(|endpoint| endpoint.node_name).collect()
+    });
+    let mut addresses = Vec::new();
+    for family in status::families(service) {
+        let usable = offers.iter().filter(|(node, address)| {
+            status::family(*address) == family && serving.as_ref().is_none_or(|serving| serving.contains(*node))
+        });
+        addresses.extend(usable.take(NODES_MAX).map(|(_, address)| *address));
+    }
+    addresses
+}

@@ -1,0 +1,165 @@
+//! The controller against caches in which its own writes come back.
+
+use client::SourceEvent;
+
+use super::*;
+use crate::testing::{caches, plan_for, see};
+
+const NODES_YAML: &str = "
+{apiVersion: v1, kind: Node, metadata: {name: n1}, status: {conditions: [{type: Ready, status: 'True'}], addresses: [{type: InternalIP, address: 10.0.0.1}]}}
+---
+{apiVersion: v1, kind: Node, metadata: {name: n2}, status: {conditions: [{type: Ready, status: 'True'}], addresses: [{type: InternalIP, address: 10.0.0.2}]}}
+---
+{apiVersion: v1, kind: Node, metadata: {name: n3}, status: {conditions: [{type: Ready, status: Unknown}], addresses: [{type: InternalIP, address: 10.0.0.3}]}}";
+
+struct Cluster(Caches);
+
+impl Cluster {
+    fn new(pool: &str) -> Self {
+        let cluster = Self(caches(NODES_YAML));
+        cluster.set_pool(pool);
+        cluster
+    }
+
+    fn set_pool(&self, pool: &str) {
+        self.0.set_load_balancer(Options { pool: pool.parse().unwrap(), master_ports: vec![6443] });
+    }
+
+    fn stored(&self, name: &str) -> Value {
+        let empty = json!({
+            "apiVersion": "v1", "kind": "Service", "metadata": {"name": name, "namespace": "a"},
+            "spec": {"type": "LoadBalancer", "ports": [{"port": 80}]},
+        });
+        self.0.typed(&SERVICES, &Key::new("a", name)).unwrap_or(empty)
+    }
+
+    fn store(&self, mut service: Value) {
+        service["metadata"]["resourceVersion"] = (self.0.of(&SERVICES).revision().max(10) + 1).to_string().into();
+        see(&self.0, service);
+    }
+
+    /// Creates or changes a Service, and returns what it gets.
+    fn apply(&self, name: &str, spec: &Value) -> String {
+        let mut service = self.stored(name);
+        service["spec"].as_object_mut().unwrap().extend(spec.as_object().unwrap().clone());
+        self.store(service);
+        self.shown(name)
+    }
+
+    fn delete(&self, name: &str) {
+        let object = self.0.get(&SERVICES, &Key::new("a", name)).unwrap().object.clone();
+        self.0.of(&SERVICES).apply(SourceEvent::Deleted(object, self.0.of(&SERVICES).revision() + 1));
+    }
+
+    /// A Service's addresses and condition, once the controller has nothing more to do.
+    fn shown(&self, name: &str) -> String {
+        for _ in 0..4 {
+            let plan = plan_for(&self.0, &CONTROLLER, "services all");
+            if plan.steps.is_empty() {
+                let service: Service = serde_json::from_value(self.stored(name)).unwrap();
+                let message = status::condition(&service).map_or("", |condition| &condition.message);
+                return format!("{:?} {}: {message}", status::addresses(&service), status::reason(&service));
+            }
+            for act in plan.steps.into_iter().flat_map(|step| step.acts) {
+                let Action::Patch { key, patch, .. } = act.action else { panic!("only statuses are written") };
+                let mut service = self.stored(&key.name);
+                service["status"] = patch["status"].clone();
+                self.store(service);
+            }
+        }
+        panic!("the controller does not come to rest");
+    }
+}
+
+#[track_caller]
+fn begins(shown: &str, expected: &str) {
+    assert!(shown.starts_with(expected), "{shown}");
+}
+
+#[test]
+fn without_a_pool_a_port_of_the_ready_nodes_has_one_service() {
+    let cluster = Cluster::new("");
+    begins(&cluster.apply("web", &json!({})), "[10.0.0.1, 10.0.0.2] NodeAddresses");
+    // It sorts first, and still takes nothing.
+    begins(
+        &cluster.apply("blog", &json!({})),
+        "[] PortInUse: Port 80/TCP of the nodes is used by Service a/web: choose",
+    );
+    begins(&cluster.apply("api", &json!({"ports": [{"port": 80, "protocol": "UDP"}]})), "[10.0.0.1, 10.0.0.2]");
+    let both = json!({"ports": [{"port": 80, "protocol": "UDP"}, {"port": 80}]});
+    begins(&cluster.apply("api", &both), "[10.0.0.1, 10.0.0.2] NodeAddresses: Port 80/TCP");
+    cluster.delete("api");
+    cluster.delete("web");
+    begins(&cluster.shown("blog"), "[10.0.0.1, 10.0.0.2]");
+    begins(&cluster.apply("fixed", &json!({"loadBalancerIP": "10.0.0.9"})), "[] AddressNotInPool");
+}
+
+#[test]
+fn the_ports_of_ssh_masters_agents_and_node_ports_are_refused() {
+    let cluster = Cluster::new("");
+    assert_eq!(cluster.apply("old", &json!({"type": "NodePort", "ports": [{"port": 1, "nodePort": 30080}]})), "[] : ");
+    for (port, user) in [(22, "SSH"), (6443, "the masters"), (10250, "the node agent"), (30080, "a node port of")] {
+        let shown = cluster.apply("web", &json!({"ports": [{"port": 80}, {"port": port}]}));
+        begins(&shown, &format!("[] PortInUse: Port {port}/TCP of the nodes is used by {user}"));
+    }
+}
+
+#[test]
+fn a_local_service_is_published_where_its_endpoints_are_and_keeps_its_port_meanwhile() {
+    let cluster = Cluster::new("");
+    begins(&cluster.apply("web", &json!({"externalTrafficPolicy": "Local"})), "[] NoNodes");
+    begins(&cluster.apply("blog", &json!({})), "[] PortInUse");
+    let endpoint = |node, ready| json!({"addresses": ["10.244.0.2"], "nodeName": node, "conditions": {"ready": ready}});
+    let slice = json!({
+        "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
+        "metadata": {"name": "s", "namespace": "a", "labels": {SERVICE_NAME: "web"}},
+        "endpoints": [endpoint("n1", false), endpoint("n2", true), endpoint("n3", true)],
+    });
+    see(&cluster.0, slice);
+    begins(&cluster.shown("web"), "[10.0.0.2] NodeAddresses");
+}
+
+#[test]
+fn a_pool_gives_each_service_its_own_address_until_it_is_empty() {
+    let cluster = Cluster::new("10.0.0.3-10.0.0.5");
+    assert_eq!(cluster.apply("web", &json!({})), "[10.0.0.4] PoolAddress: Assigned 10.0.0.4");
+    begins(&cluster.apply("blog", &json!({"ports": [{"port": 22}]})), "[10.0.0.5] PoolAddress");
+    begins(&cluster.apply("api", &json!({})), "[] PoolExhausted: The pool has no free IPv4 address: add a range to");
+    assert_eq!(cluster.apply("web", &json!({"type": "ClusterIP"})), "[] : ");
+    begins(&cluster.shown("api"), "[10.0.0.4]");
+    cluster.set_pool("");
+    begins(&cluster.shown("api"), "[10.0.0.4]");
+    cluster.set_pool("10.0.0.5-10.0.0.6");
+    begins(&cluster.shown("api"), "[10.0.0.6]");
+    begins(&cluster.shown("blog"), "[10.0.0.5]");
+}
+
+#[test]
+fn an_address_is_given_on_request_if_it_is_free_and_in_the_pool() {
+    let cluster = Cluster::new("10.0.0.0/28,fd00::/120");
+    begins(&cluster.apply("web", &json!({"loadBalancerIP": "10.0.0.9"})), "[10.0.0.9]");
+    for (address, expected) in [
+        ("10.0.0.9", "[] AddressInUse: 10.0.0.9 is used by Service a/web"),
+        ("10.0.0.1", "[] AddressInUse: 10.0.0.1 is used by a machine"),
+        ("10.0.1.1", "[] AddressNotInPool"),
+        ("fd00::1", "[] InvalidAddress"),
+        ("ten", "[] InvalidAddress"),
+    ] {
+        begins(&cluster.apply("blog", &json!({"loadBalancerIP": address})), expected);
+    }
+    begins(&cluster.apply("web", &json!({"ipFamilies": ["IPv4", "IPv6"]})), "[10.0.0.9, fd00::1]");
+    cluster.set_pool("10.0.0.0/28");
+    begins(&cluster.shown("web"), "[10.0.0.9] PoolAddress: Assigned 10.0.0.9 only. The pool has no free IPv6");
+}
+
+#[test]
+fn other_controllers_services_are_left_alone_and_disabling_withdraws_the_rest() {
+    let cluster = Cluster::new("10.0.0.8/29");
+    let mut foreign = cluster.stored("foreign");
+    foreign["status"] = json!({"loadBalancer": {"ingress": [{"ip": "10.0.0.8"}]}});
+    cluster.store(foreign);
+    assert_eq!(cluster.apply("classed", &json!({"loadBalancerClass": "example.com/other"})), "[] : ");
+    begins(&cluster.apply("web", &json!({"loadBalancerClass": CLASS})), "[10.0.0.9]");
+    cluster.0.set_disabled(Component::LoadBalancer.into());
+    assert_eq!((cluster.shown("web").as_str(), cluster.shown("foreign").as_str()), ("[] : ", "[10.0.0.8] : "));
+}
