@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::{
     authentication::{self, impersonation},
-    authorization::{Attributes, node::routes_view},
+    authorization::{Attributes, node::view},
     error::Result,
     flow_control::{Cost, Ticket},
     handlers::{cost, resource_metrics, verbs},
@@ -88,8 +88,8 @@ async fn serve<'a>(
     let user = impersonation::impersonate(&server.authorizer, user, &parts.headers)?;
     let ticket = ticket.insert(server.flow_control.classify(&user, &info, parts.extensions.get()));
     ticket.open(&info, &parts.uri)?;
-    // Every node may have that view; the verbs narrow their response by the same test.
-    if !routes_view::is_requested(&user, &info, &parts) {
+    // Every node may have the views; the verbs narrow their response by the same test.
+    if !view::is_requested(&user, &info, &parts) {
         authorize(server, &user, &info)?;
     }
     if !info.is_resource {

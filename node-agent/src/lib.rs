@@ -19,6 +19,7 @@ mod image_gc;
 mod lease;
 mod load_balancer;
 pub mod network;
+mod network_policy;
 mod node_status;
 mod options;
 mod pod;

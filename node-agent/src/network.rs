@@ -247,6 +247,16 @@ impl PodNetwork {
         pool.addresses(uid)
     }
 
+    /// The UIDs of the pods that have addresses.
+    pub(crate) fn attached(&self) -> Vec<String> {
+        self.pool.lock().holders().map(str::to_owned).collect()
+    }
+
+    /// The name of the node's end of the pod's link.
+    pub(crate) fn link_name(&self, uid: &str) -> String {
+        veth::link_name(&self.prefix, uid)
+    }
+
     /// Removes what belongs to none of `alive`: left-overs of a crash.
     pub async fn retain(&self, alive: &BTreeSet<String>) -> Result<(), NetworkError> {
         let mut stale: BTreeSet<String> = self.pool.lock().holders().map(str::to_owned).collect();

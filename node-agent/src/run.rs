@@ -17,6 +17,7 @@ use crate::fence::Fences;
 use crate::image;
 use crate::load_balancer::{self, Balancers};
 use crate::network::{self, NetworkError, PodNetwork, node_routes};
+use crate::network_policy::{self, NetworkPolicies};
 use crate::node_status::{self, Readiness};
 use crate::options::Options;
 use crate::pod::admission::Admission;
@@ -113,6 +114,7 @@ async fn open(
         network: PodNetwork::open_with(network_settings(&config), options.network.pod_routing, options.network.pod_mtu)
             .await?,
         volumes: Volumes::new(config.client.clone()),
+        policies: NetworkPolicies::new(&config, &options),
         services: Services::default(),
         table: PodTable::default(),
         amounts: node_status::amounts(&config.dir),
@@ -167,6 +169,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     spawn("network monitor", Box::pin(until(stop.clone(), network::monitor::run(context.clone()))));
     spawn("load balancer", Box::pin(until(stop.clone(), load_balancer::run(context.clone(), readiness.subscribe()))));
     spawn("image gc", Box::pin(image_gc::run(context.clone(), stop.clone())));
+    spawn("network policies", Box::pin(until(stop.clone(), network_policy::run(context.clone(), named.1))));
     let (sender, changes) = mpsc::channel(CHANGES_MAX);
     spawn("watch nodes", Box::pin(until(stop.clone(), follow::<Node>(node_routes::source(&config), sender))));
     spawn("nodes", Box::pin(node_routes::run(context.clone(), changes, readiness.clone(), own_sender, stop.clone())));
@@ -200,6 +203,7 @@ pub async fn clean_up(config: &Config) -> Result<(), RunError> {
     runtime.shutdown(true).await?;
     PodNetwork::open(network_settings(config)).await?.clean_up().await?;
     let services = service_proxy::clean_up(config).await.map_err(RunError::Services);
+    let policies = network_policy::clean_up(config).await.map_err(|error| RunError::Network(error.into()));
     let failed = |path: &std::path::Path| {
         let path = path.to_owned();
         move |source| RunError::Directory { path, source }
@@ -210,7 +214,7 @@ pub async fn clean_up(config: &Config) -> Result<(), RunError> {
         crate::files::remove_all(&path).map_err(failed(&path))?;
     }
     // The rest goes also where the packet filter gives no answer.
-    services
+    services.and(policies)
 }
 
 fn invalid_option(message: String) -> RunError {

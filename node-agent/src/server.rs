@@ -230,6 +230,7 @@ async fn metrics(State(api): State<Api>) -> impl IntoResponse {
          # TYPE kubelet_running_containers gauge\nkubelet_running_containers{{container_state=\"running\"}} {running}\n",
         entries.iter().filter(|entry| entry.status.phase.as_deref() == Some("Running")).count()
     ) + &client::readable::metrics_text()
+        + &crate::network_policy::metrics_text()
 }
 
 #[cfg(test)]

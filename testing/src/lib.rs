@@ -14,6 +14,7 @@ use tokio::net::TcpSocket;
 pub mod fixtures;
 pub mod kubectl;
 pub mod kubernetes;
+pub mod reachability;
 
 /// How long to wait between two looks at a condition.
 const PAUSE: Duration = Duration::from_millis(5);

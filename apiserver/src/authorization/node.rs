@@ -8,8 +8,10 @@ use serde_json::Value;
 use super::Attributes;
 use crate::{registry::storage::Storage, request::user::UserInfo};
 
+mod policy_view;
 pub(crate) mod references;
-pub(crate) mod routes_view;
+mod routes_view;
+pub(crate) mod view;
 
 /// The namespace of the nodes' Leases.
 pub(crate) const LEASE_NAMESPACE: &str = "kube-node-lease";
@@ -39,8 +41,9 @@ const ALWAYS: &[(&str, &str, &[&str])] = &[
     ("certificates.k8s.io", "clustertrustbundles", READ),
     ("node.k8s.io", "runtimeclasses", READ),
     ("storage.k8s.io", "csidrivers", READ),
-    // Beyond the kubelet's rights: the agent is also kube-proxy and the cluster's DNS.
+    // Beyond the kubelet's rights: the agent is also kube-proxy and the cluster's DNS, and enforces NetworkPolicies.
     ("discovery.k8s.io", "endpointslices", &["list", "watch"]),
+    ("networking.k8s.io", "networkpolicies", &["list", "watch"]),
 ];
 
 /// Decides for agents.

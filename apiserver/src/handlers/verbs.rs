@@ -10,7 +10,7 @@ use axum::{
 use http::{HeaderValue, Method, StatusCode, header, request::Parts};
 
 use crate::{
-    authorization::node::routes_view,
+    authorization::node::view,
     discovery::{self, openapi},
     error::Result,
     handlers::{component_statuses, health, reviews, subresources},
@@ -52,15 +52,15 @@ pub(crate) async fn serve(call: &Call, body: Body) -> Result<Response> {
     if on_object || !kind.verbs.contains(&call.info.verb) {
         return Err(Status::method_not_allowed().into());
     }
-    let is_routes_view = || routes_view::is_requested(&call.user, &call.info, &call.parts);
+    let is_view = || view::is_requested(&call.user, &call.info, &call.parts);
     match call.info.verb {
         "create" if !kind.stored => Box::pin(reviews::create(call, body)).await,
         "get" if !kind.stored => component_statuses::get(call),
         "list" if !kind.stored => Box::pin(component_statuses::list(call)).await,
         "create" => Box::pin(create::create(call, body)).await,
         "get" => get::get(call).await,
-        "list" if is_routes_view() => routes_view::list(Box::pin(list::list(call)).await?, &call.user).await,
-        "watch" if is_routes_view() => Ok(routes_view::watch(Box::pin(watch::watch(call)).await?, &call.user)),
+        "list" if is_view() => view::list(Box::pin(list::list(call)).await?, &call.user, &call.info).await,
+        "watch" if is_view() => Ok(view::watch(Box::pin(watch::watch(call)).await?, &call.user, &call.info)),
         "list" => Box::pin(list::list(call)).await,
         "watch" => Box::pin(watch::watch(call)).await,
         "update" => Box::pin(update::update(call, body)).await,

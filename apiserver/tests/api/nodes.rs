@@ -157,6 +157,43 @@ async fn an_agent_learns_only_the_routes_of_other_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_agent_learns_only_what_policies_need_of_pods_and_namespaces() {
+    let api = cluster().await;
+    let (ports, ips) =
+        (json!([{ "name": "web", "containerPort": 80, "protocol": "TCP" }]), json!([{ "ip": "10.244.1.2" }]));
+    let container = json!({ "name": "c", "image": "i", "ports": ports, "env": [{ "name": "A", "value": "hidden" }] });
+    let metadata = json!({ "name": "web", "labels": { "app": "web" }, "annotations": { "a": "hidden" } });
+    let web = json!({ "metadata": metadata, "spec": { "nodeName": "two", "containers": [container] } });
+    api.post(PODS, &web).await.expect(201);
+    let request = |user: Arc<UserInfo>, path: &str| {
+        Request::get(path).extension(user).header("kontiki-view", "policy").body(Body::empty()).unwrap()
+    };
+    let list = api.call(request(agent(), "/api/v1/pods")).await.expect(200);
+    assert_eq!(list["items"][2]["spec"], json!({ "containers": [{ "ports": ports }] }));
+    assert!(!list.to_string().contains("hidden"), "{list}");
+
+    let path =
+        format!("/api/v1/pods?watch=true&resourceVersion={}", list["metadata"]["resourceVersion"].as_str().unwrap());
+    let mut watch = api.open(request(agent(), &path)).await.into_body();
+    let status = json!({ "status": { "podIP": "10.244.1.2", "podIPs": ips, "message": "hidden" } });
+    api.merge(&format!("{PODS}/web/status"), &status).await.expect(200);
+    let line = tokio::time::timeout(SOON, watch.frame()).await.unwrap().unwrap().unwrap().into_data().unwrap();
+    let seen = &serde_json::from_slice::<Value>(&line).unwrap()["object"];
+    assert_eq!((&seen["metadata"]["labels"], &seen["status"]["podIPs"]), (&metadata["labels"], &ips));
+    assert!(!seen.to_string().contains("hidden"), "{seen}");
+
+    let namespaces = api.call(request(agent(), "/api/v1/namespaces")).await.expect(200);
+    assert_eq!(namespaces["items"][0]["metadata"]["labels"]["kubernetes.io/metadata.name"], "default");
+    for path in ["/api/v1/pods?fieldSelector=spec.serviceAccountName%3Da", "/api/v1/secrets", &format!("{PODS}/web")] {
+        api.call(request(agent(), path)).await.expect(403);
+    }
+    api.call(request(UserInfo::new("somebody", ["others"]), "/api/v1/pods")).await.expect(403);
+    let policies = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies";
+    check(&api, Method::GET, policies, &Value::Null, 200).await;
+    check(&api, Method::POST, policies, &named("open"), 403).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_gets_the_credentials_that_its_pods_mount() {
     let api = cluster().await;
     let (mine, theirs) = (uid(&api, &format!("{PODS}/mine")).await, uid(&api, &format!("{PODS}/theirs")).await);

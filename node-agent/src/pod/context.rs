@@ -22,6 +22,7 @@ use crate::fence::Fences;
 use crate::image::Images;
 use crate::load_balancer::Balancers;
 use crate::network::PodNetwork;
+use crate::network_policy::NetworkPolicies;
 use crate::node_status::Amounts;
 use crate::options::Options;
 use crate::protection::Protection;
@@ -41,6 +42,7 @@ pub(crate) struct Context {
     pub(crate) runtime: Runtime,
     pub(crate) images: Images,
     pub(crate) network: PodNetwork,
+    pub(crate) policies: NetworkPolicies,
     pub(crate) volumes: Volumes,
     pub(crate) recorder: EventRecorder,
     pub(crate) services: Services,

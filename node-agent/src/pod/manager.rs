@@ -15,6 +15,7 @@ use super::resize::Sizes;
 use super::table::Eviction;
 use super::worker::{self, Desired};
 use crate::changes::Change;
+use crate::network_policy::PodChange;
 use crate::runtime::{Event, SandboxStatus};
 
 /// The workers of this node.
@@ -55,7 +56,12 @@ impl Manager {
         loop {
             tokio::select! {
                 change = changes.recv() => match change {
-                    Some(change) => self.apply(change).await,
+                    Some(change) => {
+                        // Workers first: one that attaches its pod meanwhile then sees this version itself.
+                        let for_policies = PodChange::of(&change);
+                        self.apply(change).await;
+                        self.context.policies.observe(for_policies).await;
+                    }
                     None => break,
                 },
                 event = events.recv() => match event {

@@ -142,6 +142,8 @@ struct Worker {
     /// The pod as it was in the last round.
     seen: Arc<Pod>,
     is_judged: bool,
+    /// A NetworkPolicy names the pod as a peer, and its address has not been published yet.
+    is_new_peer: bool,
     deleted: bool,
 }
 
@@ -172,6 +174,7 @@ impl Worker {
             refresh_at: Instant::now() + REFRESH,
             seen: pod,
             is_judged: false,
+            is_new_peer: false,
             deleted: false,
             desired,
             context,
@@ -230,6 +233,7 @@ impl Worker {
             self.memory.failed = Some(failure);
             return Next::Again;
         }
+        self.publish_address(gone).await;
         // The API learns the news while the node acts; only the end of the object must come after the last word.
         let actions = plan.actions.into_iter().filter(|action| permit.allows(action));
         let (last, first): (Vec<_>, Vec<_>) = actions.partition(|a| *a == Action::DeleteObject);

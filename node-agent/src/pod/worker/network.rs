@@ -2,20 +2,26 @@
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 
 use super::Worker;
+use super::report::Reported;
 use super::sandbox::chain;
 use crate::files::write_atomically;
 use crate::network::host_ports;
 use crate::pod::host_files::{self, ClusterDns, NodeFiles, Resolver};
-use crate::pod::is_host_network;
+use crate::pod::{is_host_network, namespace};
 
 pub(super) use host_files::kernel_hostname as host_name;
 
 /// Where systemd-resolved lists the servers that it forwards to.
 const BEHIND_STUB: &str = "/run/systemd/resolve/resolv.conf";
+/// How long a new peer of a NetworkPolicy waits for its address to come back by the watch.
+const ECHO_LIMIT: Duration = Duration::from_secs(1);
+/// What other nodes then get to put the address into their rules.
+const HEAD_START: Duration = Duration::from_millis(50);
 
 impl Worker {
     /// Returns the pod's network namespace (none on the host's network) and its addresses.
@@ -24,7 +30,13 @@ impl Worker {
             return Ok((None, vec![self.context.config.node_ip]));
         }
         host_files::check_hostname(pod, &self.context.config.cluster_domain)?;
-        let attached = self.context.network.attach(&self.uid).await.map_err(|error| chain(&error))?;
+        let (network, policies) = (&self.context.network, &self.context.policies);
+        let (attached, snapshot) = tokio::join!(network.attach(&self.uid), policies.snapshot(namespace(pod)));
+        let attached = attached.map_err(|error| chain(&error))?;
+        // The labels may have changed meanwhile.
+        let latest = self.desired.borrow().pod.clone();
+        let admitted = policies.admit(&latest, snapshot).await;
+        self.is_new_peer = admitted.map_err(|why| format!("cannot enforce its NetworkPolicies: {why}"))?.is_peer;
         let mut ports = Vec::new();
         for port in host_ports::of(pod) {
             match port {
@@ -35,6 +47,24 @@ impl Worker {
         let published = self.context.network.set_host_ports(&self.uid, &ports).await;
         published.map_err(|error| format!("cannot open the pod's host ports: {error}"))?;
         Ok((Some(attached.namespace), attached.addresses))
+    }
+
+    /// Publishes the address of a new peer of a NetworkPolicy before its first container starts. Until the nodes of the policy's pods
+    /// know the address, they drop the pod's packets.
+    pub(super) async fn publish_address(&mut self, gone: bool) {
+        if !std::mem::take(&mut self.is_new_peer)
+            || self.reporter.report(&self.status, gone).await != Reported::Accepted
+        {
+            return;
+        }
+        let (mut desired, address) = (self.desired.clone(), self.status.pod_ip.clone());
+        let echo = async move {
+            let has_address = |pod: &Pod| pod.status.as_ref().is_some_and(|status| status.pod_ip == address);
+            desired.wait_for(|desired| desired.is_stopping() || has_address(&desired.pod)).await.is_ok()
+        };
+        if tokio::time::timeout(ECHO_LIMIT, echo).await.is_ok() {
+            tokio::time::sleep(HEAD_START).await;
+        }
     }
 
     /// Opens the host ports of a running pod that has none open: an agent of the first release started it.
@@ -52,7 +82,9 @@ impl Worker {
         if is_host_network(pod) {
             return Ok(());
         }
-        self.context.network.detach(&self.uid).await.map_err(|error| chain(&error))
+        self.context.network.detach(&self.uid).await.map_err(|error| chain(&error))?;
+        self.context.policies.release(&self.uid).await;
+        Ok(())
     }
 
     pub(super) fn write_host_files(&self, pod: &Pod, addresses: &[IpAddr]) -> std::io::Result<()> {

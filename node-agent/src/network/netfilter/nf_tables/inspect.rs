@@ -1,5 +1,6 @@
 //! Reads nf_tables: whether anything changed, whether a table is still whole, and which chains other programs have.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use super::{Batch, INET, IPV4, NEW_CHAIN, NEW_ELEMENTS, NEW_RULE, NF_TABLES};
@@ -22,6 +23,13 @@ pub(crate) struct Chain {
     pub(crate) filters_at: Option<u32>,
     /// Whether its policy is to drop.
     pub(crate) drops: bool,
+}
+
+impl Batch {
+    /// Makes it stand for a table with so many rules, and so many elements in these sets, for [`Socket::holds`] alone.
+    pub(crate) fn expect(&mut self, rules: usize, element_counts: BTreeMap<String, usize>) {
+        (self.rules, self.element_counts) = (rules, element_counts);
+    }
 }
 
 impl Socket {
