@@ -22,6 +22,7 @@ mod kube_rs;
 mod kubectl_versions;
 mod machine;
 mod names;
+mod network_policies;
 mod outside;
 mod packaging;
 mod python_client;

@@ -26,6 +26,7 @@ struct State {
     objects: BTreeMap<String, Value>,
     revision: u64,
     unreachable: bool,
+    serves_policies: bool,
     /// Objects whose changes no watch is told of.
     hidden: BTreeSet<String>,
     /// Patches that were refused for their resource version, by object.
@@ -55,6 +56,11 @@ impl FakeApi {
         self.state.lock().unwrap().unreachable = !reachable;
     }
 
+    /// Until this is called, it refuses NetworkPolicies, as a master of the first release does.
+    pub(crate) fn serve_policies(&self) {
+        self.state.lock().unwrap().serves_policies = true;
+    }
+
     pub(crate) fn hide_changes(&self, path: &str) {
         self.state.lock().unwrap().hidden.insert(path.to_owned());
     }
@@ -68,6 +74,9 @@ impl FakeApi {
         let mut state = self.state.lock().unwrap();
         if state.unreachable {
             return Some((503, "ServiceUnavailable"));
+        }
+        if path.ends_with("/networkpolicies") && !state.serves_policies {
+            return Some((403, "Forbidden"));
         }
         let (path, version) = (path.trim_end_matches("/status"), body["metadata"]["resourceVersion"].as_str()?);
         if state.objects.get(path)?["metadata"]["resourceVersion"] == version {
@@ -186,7 +195,8 @@ fn failure(code: u16, reason: &str) -> Response<Answer> {
     Response::builder().status(code).body(Answer::from(status.to_string())).unwrap()
 }
 
-const COLLECTIONS: [&str; 5] = ["endpointslices", "events", "nodes", "pods", "services"];
+const COLLECTIONS: &[&str] =
+    &["endpointslices", "events", "namespaces", "networkpolicies", "nodes", "pods", "services"];
 
 fn is_collection(path: &str) -> bool {
     COLLECTIONS.contains(&path.rsplit('/').next().unwrap_or_default())

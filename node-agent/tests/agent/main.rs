@@ -5,6 +5,7 @@
 
 mod fake_api;
 mod lost_cluster;
+mod network_policies;
 mod node_shutdown;
 mod protection;
 mod sidecars;
@@ -37,6 +38,7 @@ struct Host {
     lease_duration: Duration,
     /// Cancelled before `stop`, it makes the agent terminate its pods.
     machine_shutdown: CancellationToken,
+    disabled: client::built_in::Disabled,
 }
 
 impl Drop for Host {
@@ -71,6 +73,7 @@ impl Host {
             ended: false,
             lease_duration,
             machine_shutdown: CancellationToken::new(),
+            disabled: client::built_in::Disabled::default(),
         };
         host.start();
         host
@@ -109,6 +112,7 @@ impl Host {
         let mut options = node_agent::Options::default();
         self.machine_shutdown = CancellationToken::new();
         options.service.machine_shutdown = self.machine_shutdown.clone();
+        options.disabled = self.disabled;
         let run = node_agent::run_with(self.config(), options, stop.clone());
         let task = tokio::spawn(async move { run.await.unwrap() });
         self.agent = Some((stop, task));
