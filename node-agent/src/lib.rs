@@ -43,3 +43,4 @@ pub use run::{RunError, clean_up, run, run_with};
 pub use server::ServeError;
 pub use service_proxy::{Destinations, observe_services};
 pub use sys::name_service::use_builtin_name_services;
+pub use volumes::detach_loop_devices;

@@ -2,7 +2,7 @@
 //!
 //! [`run`] is several independent loops, so that a slow disk scan never delays an eviction for memory.
 
-mod disk_usage;
+pub(crate) mod disk_usage;
 mod eviction;
 mod logs;
 mod pressure;

@@ -168,6 +168,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     spawn("protection", Box::pin(protection::run(context.clone(), stop.clone())));
     spawn("network monitor", Box::pin(until(stop.clone(), network::monitor::run(context.clone()))));
     spawn("load balancer", Box::pin(until(stop.clone(), load_balancer::run(context.clone(), readiness.subscribe()))));
+    spawn("local storage", Box::pin(until(stop.clone(), volumes::report_local_storage(context.clone()))));
     spawn("image gc", Box::pin(image_gc::run(context.clone(), stop.clone())));
     spawn("network policies", Box::pin(until(stop.clone(), network_policy::run(context.clone(), named.1))));
     let (sender, changes) = mpsc::channel(CHANGES_MAX);

@@ -2,7 +2,9 @@
 
 mod allocator;
 pub(crate) mod bpf;
+pub(crate) mod child;
 pub(crate) mod clock;
+pub(crate) mod loop_device;
 pub(crate) mod name_service;
 pub(crate) mod packet;
 pub(crate) mod poll;

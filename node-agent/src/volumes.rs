@@ -26,6 +26,8 @@ use kube::Api;
 
 pub(crate) use mounts::{mount_target, of_container as container_mounts};
 use payload::{Access, Payload};
+pub use plugins::detach_loop_devices;
+pub(crate) use plugins::report_local_storage;
 pub(crate) use tmpfs::unmount_below;
 
 use crate::pod::field_ref::Facts;

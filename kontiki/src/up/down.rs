@@ -195,6 +195,7 @@ fn unescape(text: &str) -> String {
         .fold(text.to_owned(), |text, (escaped, plain)| text.replace(escaped, plain))
 }
 
+/// Also detaches the loop devices of block volumes, which no mount holds.
 fn unmount_all(dir: &Path) -> Result<()> {
     for (path, _) in mounts_below(dir) {
         match umount2(&path, MntFlags::MNT_DETACH) {
@@ -202,7 +203,7 @@ fn unmount_all(dir: &Path) -> Result<()> {
             Err(error) => return Err(error).with_context(|| format!("cannot unmount {}", path.display())),
         }
     }
-    Ok(())
+    node_agent::detach_loop_devices(dir).context("cannot detach the loop devices of local volumes")
 }
 
 #[cfg(test)]

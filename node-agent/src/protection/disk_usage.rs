@@ -15,9 +15,9 @@ const ENTRIES_MAX: i64 = 1_000_000;
 const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct DiskUsage {
-    pub(super) bytes: i64,
-    pub(super) inodes: i64,
+pub(crate) struct DiskUsage {
+    pub(crate) bytes: i64,
+    pub(crate) inodes: i64,
 }
 
 impl std::iter::Sum for DiskUsage {
@@ -27,7 +27,7 @@ impl std::iter::Sum for DiskUsage {
 }
 
 /// Blocks. What is missing or cannot be read counts as nothing.
-pub(super) fn of_tree(path: &Path) -> DiskUsage {
+pub(crate) fn of_tree(path: &Path) -> DiskUsage {
     scan(path, ENTRIES_MAX)
 }
 

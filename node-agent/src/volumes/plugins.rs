@@ -1,11 +1,91 @@
 //! The volume plugins of this node, besides CSI.
 
+mod device;
+mod git_repo;
+mod iscsi;
+mod local;
+mod loop_device;
+mod network_file_system;
+mod program;
+mod static_local;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::plugin::Plugin;
+use k8s_openapi::api::core::v1::{Pod, Secret, SecretReference};
+use kube::Api;
+
+pub(crate) use local::report_local_storage;
+pub use loop_device::detach_loop_devices;
+use network_file_system::{Kind, NetworkFileSystem};
+
+use super::VolumeError;
+use super::plugin::{Plugin, VolumeSpec};
 use crate::config::Config;
 
 /// The first plugin that recognises a volume handles it.
-pub(super) fn built_in(_config: &Arc<Config>) -> Vec<Arc<dyn Plugin>> {
-    Vec::new()
+pub(super) fn built_in(config: &Arc<Config>) -> Vec<Arc<dyn Plugin>> {
+    vec![
+        Arc::new(local::Local::new(config)),
+        Arc::new(static_local::StaticLocal),
+        Arc::new(git_repo::GitRepo),
+        Arc::new(iscsi::Iscsi::new(config)),
+        Arc::new(NetworkFileSystem::new(Kind::Nfs, config)),
+        Arc::new(NetworkFileSystem::new(Kind::GlusterFs, config)),
+        Arc::new(NetworkFileSystem::new(Kind::CephFs, config)),
+    ]
+}
+
+fn unmet(message: impl Into<String>) -> VolumeError {
+    VolumeError::Unmet(message.into())
+}
+
+/// The ID of a volume that is staged once for its PersistentVolume, or for the pod that declares it.
+fn id_by_name(spec: &VolumeSpec) -> String {
+    match &spec.inline_in {
+        Some(pod) => format!("{pod}_{}", spec.name),
+        None => spec.name.clone(),
+    }
+}
+
+/// Runs blocking work on a thread of its own. Unlike a thread of the runtime's pool, one that waits for a server or a disk
+/// does not delay the agent's exit, and may change its namespaces.
+async fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, VolumeError> + Send + 'static,
+) -> Result<T, VolumeError> {
+    let (sender, result) = tokio::sync::oneshot::channel();
+    let thread = std::thread::Builder::new().name("volume".to_owned()).spawn(move || drop(sender.send(work())));
+    thread.map_err(|error| unmet(format!("cannot start a thread: {error}")))?;
+    result.await.unwrap_or_else(|_| Err(unmet("the volume's thread panicked")))
+}
+
+/// The values of a Secret as text. A reference without a namespace means the pod's.
+async fn read_secret(
+    client: &kube::Client,
+    reference: &SecretReference,
+    pod: &Pod,
+) -> Result<BTreeMap<String, String>, VolumeError> {
+    let namespace = reference.namespace.as_deref().filter(|namespace| !namespace.is_empty());
+    let api: Api<Secret> = Api::namespaced(client.clone(), namespace.unwrap_or(crate::pod::namespace(pod)));
+    let name = reference.name.as_deref().unwrap_or_default();
+    let secret = api.get(name).await.map_err(|source| VolumeError::Api { what: format!("secret {name:?}"), source })?;
+    let values = secret.data.unwrap_or_default().into_iter();
+    Ok(values.map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned())).collect())
+}
+
+/// Refuses a value that a helper program could take for an option or a separator. Some helpers are shell scripts.
+fn check_characters(field: &str, value: &str, punctuation: &str) -> Result<(), VolumeError> {
+    let is_allowed = |character: char| character.is_ascii_alphanumeric() || punctuation.contains(character);
+    if value.is_empty() || value.starts_with('-') || !value.chars().all(is_allowed) {
+        return Err(unmet(format!(
+            "{field} {value:?} is not valid: use letters, digits and {punctuation:?}, and do not begin with \"-\""
+        )));
+    }
+    Ok(())
+}
+
+/// A name for any text that is safe in paths and options.
+fn short_hash(text: &str) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
+    Vec::from_iter(digest.as_ref().iter().take(12).map(|byte| format!("{byte:02x}"))).concat()
 }

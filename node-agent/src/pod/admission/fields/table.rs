@@ -92,9 +92,7 @@ pub(super) const TABLE: &[Entry] = &[
 
     ("VolumeMount", "bindMountOptions mountPath mountPropagation name readOnly recursiveReadOnly subPath subPathExpr", Honoured),
     ("Volume", "configMap downwardAPI emptyDir hostPath image name projected secret", Honoured),
-    ("Volume", "awsElasticBlockStore azureDisk azureFile cephfs cinder csi ephemeral fc flexVolume flocker \
-        gcePersistentDisk gitRepo glusterfs iscsi nfs persistentVolumeClaim photonPersistentDisk portworxVolume quobyte rbd \
-        scaleIO storageos vsphereVolume",
+    ("Volume", "csi ephemeral persistentVolumeClaim",
         Refused("use emptyDir, configMap, secret, projected, downwardAPI, image or hostPath")),
     ("ConfigMapVolumeSource", "defaultMode defaultUser items name optional", Honoured),
     ("DownwardAPIVolumeSource", "defaultMode defaultUser items", Honoured),
@@ -107,11 +105,28 @@ pub(super) const TABLE: &[Entry] = &[
     ("SecretVolumeSource", "defaultMode defaultUser items optional secretName", Honoured),
     ("VolumeProjection", "configMap downwardAPI secret serviceAccountToken", Honoured),
     ("VolumeProjection", "clusterTrustBundle podCertificate", Refused("put the certificates into a ConfigMap or a Secret")),
+    ("Volume", "cephfs gitRepo glusterfs iscsi nfs", Honoured),
+    ("Volume", "awsElasticBlockStore azureDisk azureFile cinder gcePersistentDisk portworxVolume vsphereVolume",
+        Elsewhere("passed to the cloud's CSI driver, as in Kubernetes")),
+    removed(0), removed(1), removed(2), removed(3), removed(4), removed(5), removed(6), removed(7),
+    ("CephFSVolumeSource", "monitors path readOnly secretFile secretRef user", Honoured),
+    ("GitRepoVolumeSource", "directory repository revision", Honoured),
+    ("GlusterfsVolumeSource", "endpoints path readOnly", Honoured),
+    ("ISCSIVolumeSource", "chapAuthSession fsType initiatorName iqn iscsiInterface lun portals readOnly secretRef targetPortal",
+        Honoured),
+    ("ISCSIVolumeSource", "chapAuthDiscovery", Elsewhere("not needed: the node logs in to the target without discovery")),
+    ("NFSVolumeSource", "path readOnly server", Honoured),
     ("ConfigMapProjection", "items name optional", Honoured),
     ("DownwardAPIProjection", "items", Honoured),
     ("SecretProjection", "items name optional", Honoured),
     ("ServiceAccountTokenProjection", "audience expirationSeconds path user", Honoured),
 ];
+
+/// The entry of a volume type that is no longer supported.
+const fn removed(index: usize) -> Entry {
+    let (field, advice) = client::csi_translation::REMOVED[index];
+    ("Volume", field, Refused(advice))
+}
 
 const SELINUX: Support =
     Elsewhere("no effect where SELinux is off, as in Kubernetes; a node where it is enforcing rejects the pod");

@@ -1,0 +1,52 @@
+//! The ext4 file system of a local volume, by e2fsprogs. All functions block.
+
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::time::Duration;
+
+use super::super::device::{self, FORMAT_TIMEOUT, MKFS_EXT4};
+use super::super::program::Program;
+use super::super::unmet;
+use crate::volumes::VolumeError;
+
+const E2FSCK: Program = Program { name: "e2fsck", package: "e2fsprogs" };
+const RESIZE2FS: Program = Program { name: "resize2fs", package: "e2fsprogs" };
+/// Killing a repair or a resize can do harm, so the limit is far beyond what they take.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+/// The superblock's `s_state`, and its bit for "the kernel has found errors".
+const STATE_OFFSET: u64 = 1024 + 58;
+const HAS_ERRORS: u8 = 2;
+
+/// Formats a new file of zeros. The layout is fixed, because `image_size` allows for it and the host's defaults vary.
+pub(super) fn format(image: &Path, capacity: u64) -> Result<(), VolumeError> {
+    let journal = format!("size={}", client::local_storage::journal_size(capacity) >> 20);
+    let mut command = MKFS_EXT4.command()?;
+    command.args(["-q", "-F", "-b", "4096", "-I", "256", "-i", "16384", "-m", "0", "-J", journal.as_str()]);
+    command.args(["-E", "nodiscard,lazy_itable_init=1,lazy_journal_init=1"]).arg(image);
+    MKFS_EXT4.run(&mut command, FORMAT_TIMEOUT)?.require(&[0]).map(drop)
+}
+
+pub(super) fn mount(device: &Path, target: &Path, options: &[String]) -> Result<(), VolumeError> {
+    // The inode tables are zeros already, and zeroing them again would punch holes into the image.
+    device::mount(device, target, "ext4", &[&["noinit_itable".to_owned()][..], options].concat())
+}
+
+/// Checks an unmounted file system in which the kernel has found errors. After a crash, mounting replays the journal.
+pub(super) fn check_if_marked(device: &Path) -> Result<(), VolumeError> {
+    let mut state = [0];
+    let read = std::fs::File::open(device).and_then(|file| file.read_exact_at(&mut state, STATE_OFFSET));
+    read.map_err(VolumeError::io(device))?;
+    if state[0] & HAS_ERRORS == 0 { Ok(()) } else { check(device) }
+}
+
+/// Checks an unmounted file system, and makes the repairs that need no decision.
+pub(super) fn check(device: &Path) -> Result<(), VolumeError> {
+    let outcome = E2FSCK.run(E2FSCK.command()?.args(["-f", "-p"]).arg(device), REPAIR_TIMEOUT)?;
+    let advice = "copy the volume's image, and run e2fsck on it yourself";
+    outcome.require(&[0, 1]).map(drop).map_err(|error| unmet(format!("{error}; {advice}")))
+}
+
+/// Grows the file system to the size of its device.
+pub(super) fn grow(device: &Path) -> Result<(), VolumeError> {
+    RESIZE2FS.run(RESIZE2FS.command()?.arg(device), REPAIR_TIMEOUT)?.require(&[0]).map(drop)
+}

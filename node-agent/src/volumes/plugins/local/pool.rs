@@ -1,0 +1,275 @@
+//! The directory that holds a node's local volumes. All functions block.
+//!
+//! | file | is |
+//! |---|---|
+//! | `pool` | the pool's random ID |
+//! | `HANDLE.ext4`, `HANDLE.block`, `HANDLE.dir` | a volume's data; it gets this name only when it is complete |
+//! | `HANDLE.new` | a volume that is being created. It is the only file that is ever formatted |
+//! | `HANDLE.used` | says that pods may have written to the volume, so it is never created again |
+//! | `HANDLE.grow` | says that the image may be larger than its device or file system |
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use apimachinery::quantity::Quantity;
+use client::local_storage::image_size;
+use ring::rand::SystemRandom;
+use rustix::fs::FallocateFlags;
+use rustix::io::Errno;
+
+use super::super::loop_device::LoopDevice;
+use super::super::unmet;
+use super::{ROOT_MODE, ext4};
+use crate::files::remove_all;
+use crate::volumes::VolumeError;
+
+const ID: &str = "pool";
+/// Images leave 15% of the disk free, or this much if that is less. Both are above the default eviction threshold.
+const KEPT_FREE_MAX: u64 = 6 << 30;
+
+#[derive(Debug, Clone)]
+pub(super) struct Pool {
+    directory: PathBuf,
+}
+
+/// What holds a volume's data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Form {
+    FileSystem,
+    Block,
+    Directory,
+}
+
+impl Form {
+    const ALL: [Self; 3] = [Self::FileSystem, Self::Block, Self::Directory];
+
+    fn extension(self) -> &'static str {
+        match self {
+            Self::FileSystem => "ext4",
+            Self::Block => "block",
+            Self::Directory => "dir",
+        }
+    }
+}
+
+impl Pool {
+    pub(super) fn of(state_dir: &Path) -> Self {
+        Self { directory: state_dir.join("local-volumes") }
+    }
+
+    fn file(&self, handle: &str, extension: &str) -> PathBuf {
+        self.directory.join(format!("{handle}.{extension}"))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        File::open(&self.directory)?.sync_all()
+    }
+
+    fn id(&self) -> io::Result<String> {
+        fs::read_to_string(self.directory.join(ID)).map(|id| id.trim().to_owned())
+    }
+
+    /// Creates the pool if it is missing, and returns its ID.
+    pub(super) fn open(&self) -> io::Result<String> {
+        match self.id() {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            result => return result,
+        }
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
+        let random = ring::rand::generate::<[u8; 8]>(&SystemRandom::new());
+        let id =
+            format!("{:016x}", u64::from_le_bytes(random.map_err(|_| io::Error::other("no randomness"))?.expose()));
+        let new = self.directory.join(".pool");
+        let mut file = File::create(&new)?;
+        writeln!(file, "{id}")?;
+        file.sync_all()?;
+        fs::rename(new, self.directory.join(ID))?;
+        self.sync()?;
+        File::open(self.directory.parent().unwrap_or(&self.directory))?.sync_all()?;
+        Ok(id)
+    }
+
+    /// The bytes that new images may take, if at least `kept_free` and the pool's own margin stay free.
+    pub(super) fn available(&self, kept_free: u64) -> io::Result<u64> {
+        let disk = rustix::fs::statvfs(&self.directory)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+        let usable = bytes(disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail);
+        Ok(bytes(disk.f_bavail).saturating_sub((usable / 100 * 15).min(KEPT_FREE_MAX).max(kept_free)))
+    }
+
+    /// The size of each image by its handle. Space that an image has given back through discards is reserved again.
+    pub(super) fn reserve_images(&self) -> io::Result<BTreeMap<String, u64>> {
+        let mut images = BTreeMap::new();
+        for entry in fs::read_dir(&self.directory)?.flatten() {
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let (Some((handle, "ext4" | "block")), Ok(image)) = (name.split_once('.'), entry.metadata()) else {
+                continue;
+            };
+            if image.blocks() * 512 < image.len() {
+                let file = File::options().write(true).open(entry.path());
+                if let Err(error) = file.and_then(|file| reserve(&file, image.len())) {
+                    tracing::debug!(image = name, %error, "cannot reserve the space of a local volume");
+                }
+            }
+            images.insert(handle.to_owned(), image.len());
+        }
+        Ok(images)
+    }
+
+    /// Deletes a volume's data. Returns false, and deletes nothing, while it is mounted or attached.
+    pub(super) fn delete(&self, handle: &str) -> io::Result<bool> {
+        for form in Form::ALL {
+            let path = self.file(handle, form.extension());
+            let is_used = match form {
+                _ if !path.try_exists()? => false,
+                Form::Directory => is_bind_mounted(&format!("/{handle}.{}", form.extension()))?,
+                Form::FileSystem | Form::Block => LoopDevice::find(&path)?.is_some(),
+            };
+            if is_used {
+                return Ok(false);
+            }
+        }
+        for extension in Form::ALL.map(Form::extension).into_iter().chain(["new", "grow", "used"]) {
+            remove_all(&self.file(handle, extension))?;
+        }
+        self.sync().map(|()| true)
+    }
+}
+
+/// Whether a directory of this name, or a part of it, is the root of a mount.
+fn is_bind_mounted(name: &str) -> io::Result<bool> {
+    let table = fs::read("/proc/self/mountinfo")?;
+    Ok(String::from_utf8_lossy(&table)
+        .lines()
+        .filter_map(|line| line.split(' ').nth(3))
+        .any(|root| root.contains(name)))
+}
+
+/// Allocates the first `bytes` of a file, and changes neither its length nor its content. Where the file system cannot do
+/// that, the file stays sparse.
+fn reserve(file: &File, bytes: u64) -> io::Result<()> {
+    match rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, 0, bytes) {
+        Ok(()) | Err(Errno::OPNOTSUPP) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// One volume of a pool. It need not exist.
+#[derive(Debug)]
+pub(super) struct Volume {
+    pub(super) pool: Pool,
+    pub(super) handle: String,
+    pub(super) form: Form,
+}
+
+impl Volume {
+    /// Its image or directory.
+    pub(super) fn path(&self) -> PathBuf {
+        self.file(self.form.extension())
+    }
+
+    fn file(&self, extension: &str) -> PathBuf {
+        self.pool.file(&self.handle, extension)
+    }
+
+    /// Creates the volume if it was provisioned in this pool and has never existed. Lost data is never replaced by an
+    /// empty volume.
+    pub(super) fn create_if_new(&self, provisioned_in: Option<&str>, capacity: u64) -> Result<(), VolumeError> {
+        let path = self.path();
+        if path.try_exists().map_err(VolumeError::io(&path))? {
+            return Ok(());
+        }
+        let is_ours = self.pool.id().is_ok_and(|id| provisioned_in == Some(id.as_str()));
+        if !is_ours || self.was_used() {
+            return Err(unmet(format!(
+                "the volume's data is missing: restore {}, or delete the claim and its pods to start with an empty volume",
+                path.display()
+            )));
+        }
+        let new = self.file("new");
+        remove_all(&new).map_err(VolumeError::io(&new))?;
+        let created = match self.form {
+            Form::Directory => create_directory(&new).map_err(VolumeError::io(&new)),
+            Form::FileSystem | Form::Block => self.create_image(&new, capacity),
+        };
+        if created.is_err() {
+            remove_all(&new).ok();
+        }
+        created?;
+        // `mark_used` makes the name durable.
+        fs::rename(&new, &path).map_err(VolumeError::io(&path))
+    }
+
+    fn create_image(&self, new: &Path, capacity: u64) -> Result<(), VolumeError> {
+        let size = image_size(capacity, self.form == Form::Block);
+        self.require_room(size)?;
+        let file = File::options().write(true).create_new(true).mode(0o600).open(new).map_err(VolumeError::io(new))?;
+        file.set_len(size).map_err(VolumeError::io(new))?;
+        if self.form == Form::FileSystem {
+            ext4::format(new, capacity)?;
+        }
+        reserve(&file, size).and_then(|()| file.sync_all()).map_err(VolumeError::io(new))
+    }
+
+    fn require_room(&self, bytes: u64) -> Result<(), VolumeError> {
+        let available = self.pool.available(0).map_err(VolumeError::io(&self.pool.directory))?;
+        if bytes <= available {
+            return Ok(());
+        }
+        let text = |bytes: u64| Quantity::from_bytes(i64::try_from(bytes >> 20 << 20).unwrap_or(i64::MAX));
+        let (needed, available, directory) = (text(bytes), text(available), self.pool.directory.display());
+        Err(unmet(format!(
+            "the volume needs {needed} in {directory}, which has room for {available}: free some space there"
+        )))
+    }
+
+    /// Grows the image for this capacity. It never shrinks.
+    pub(super) fn grow(&self, capacity: u64) -> Result<(), VolumeError> {
+        if self.form == Form::Directory {
+            return Ok(());
+        }
+        let (path, size) = (self.path(), image_size(capacity, self.form == Form::Block));
+        let old = fs::metadata(&path).map_err(VolumeError::io(&path))?.len();
+        if size <= old {
+            return Ok(());
+        }
+        self.require_room(size - old)?;
+        self.mark("grow")?;
+        let file = File::options().write(true).open(&path).map_err(VolumeError::io(&path))?;
+        let reserved = reserve(&file, size);
+        // Setting the old length frees what a failed reservation has taken.
+        let resized = file.set_len(if reserved.is_ok() { size } else { old });
+        reserved.and(resized).and_then(|()| file.sync_all()).map_err(VolumeError::io(&path))
+    }
+
+    pub(super) fn is_growing(&self) -> bool {
+        self.file("grow").exists()
+    }
+
+    pub(super) fn mark_grown(&self) -> Result<(), VolumeError> {
+        let marker = self.file("grow");
+        remove_all(&marker).map_err(VolumeError::io(&marker))
+    }
+
+    pub(super) fn was_used(&self) -> bool {
+        self.file("used").exists()
+    }
+
+    pub(super) fn mark_used(&self) -> Result<(), VolumeError> {
+        self.mark("used")
+    }
+
+    fn mark(&self, extension: &str) -> Result<(), VolumeError> {
+        let marker = self.file(extension);
+        let created = if marker.exists() { Ok(()) } else { fs::write(&marker, "") };
+        created.and_then(|()| self.pool.sync()).map_err(VolumeError::io(&marker))
+    }
+}
+
+fn create_directory(path: &Path) -> io::Result<()> {
+    fs::create_dir(path)?;
+    fs::set_permissions(path, fs::Permissions::from_mode(ROOT_MODE))
+}

@@ -1,0 +1,104 @@
+//! Reports the node's pool in an annotation of its Node, and deletes the volumes that the controller lists in another.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::event_recorder::{Note, Severity};
+use client::local_storage::{self, DELETE, REPORT, Report};
+use k8s_openapi::api::core::v1::{Node, ObjectReference};
+use kube::Api;
+use kube::api::{Patch, PatchParams};
+use serde_json::json;
+
+use super::super::device::MKFS_EXT4;
+use super::super::{loop_device, on_thread, unmet};
+use super::pool::Pool;
+use crate::api_errors::ErrorLog;
+use crate::pod::context::Context;
+use crate::volumes::VolumeError;
+
+const INTERVAL: Duration = Duration::from_secs(10);
+/// While a volume to delete is still in use, or the report could not be sent.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Runs until it is dropped.
+pub(crate) async fn run(context: Arc<Context>) {
+    let nodes: Api<Node> = Api::all(context.config.client.clone());
+    let mut own = context.node.clone();
+    let mut errors = ErrorLog::new("report the node's local storage");
+    loop {
+        let annotations = own.borrow_and_update().as_ref().map(|node| node.metadata.annotations.clone());
+        let mut pause = INTERVAL;
+        if let Some(annotations) = annotations.map(Option::unwrap_or_default) {
+            let requests = annotations.get(DELETE).cloned().unwrap_or_default();
+            let sent = annotations.get(REPORT).and_then(|report| serde_json::from_str::<Report>(report).ok());
+            match survey(&context, &requests).await {
+                Ok(report) => {
+                    if report.deleted.len() < local_storage::handles(&requests).len() {
+                        pause = RETRY;
+                    }
+                    if sent.is_none_or(|sent| differs(&sent, &report)) {
+                        let text = serde_json::to_string(&report).unwrap_or_default();
+                        let patch = Patch::Merge(json!({ "metadata": { "annotations": { REPORT: text } } }));
+                        match nodes.patch(&context.config.node_name, &PatchParams::default(), &patch).await {
+                            Ok(_) => errors.succeeded(),
+                            Err(error) => {
+                                errors.failed(&error);
+                                pause = RETRY;
+                            }
+                        }
+                    }
+                }
+                Err(error) => warn(&context, "LocalStorageFailed", error.to_string()),
+            }
+        }
+        tokio::select! {
+            () = tokio::time::sleep(pause) => {}
+            Ok(()) = own.changed() => {}
+        }
+    }
+}
+
+/// Serves the requests to delete, and describes the pool as it is then.
+async fn survey(context: &Arc<Context>, requests: &str) -> Result<Report, VolumeError> {
+    let (context, requests) = (context.clone(), requests.to_owned());
+    on_thread(move || {
+        let pool = Pool::of(&context.config.dir);
+        let failed = |error: std::io::Error| unmet(format!("cannot use the directory of local volumes: {error}"));
+        let mut report = Report::default();
+        report.pool = pool.open().map_err(failed)?;
+        report.deleted = delete(&context, &pool, &requests);
+        report.images = pool.reserve_images().map_err(failed)?;
+        let kept_free = context.amounts.storage - context.protection.allocatable(&context.amounts).storage;
+        report.available = pool.available(kept_free.unsigned_abs()).map_err(failed)?;
+        report.unavailable = MKFS_EXT4.find().err().map(|error| error.to_string()).or_else(loop_device::unavailable);
+        Ok(report)
+    })
+    .await
+}
+
+fn delete(context: &Context, pool: &Pool, requests: &str) -> BTreeSet<String> {
+    let is_deleted = |handle: &&str| {
+        pool.delete(handle).unwrap_or_else(|error| {
+            warn(context, "VolumeFailedDelete", format!("cannot delete the local volume {handle}: {error}"));
+            false
+        })
+    };
+    let handles = local_storage::handles(requests).into_iter().filter(|handle| local_storage::is_handle(handle));
+    handles.filter(is_deleted).map(str::to_owned).collect()
+}
+
+fn warn(context: &Context, reason: &str, message: String) {
+    let name = Some(context.config.node_name.clone());
+    let about =
+        ObjectReference { kind: Some("Node".to_owned()), uid: name.clone(), name, ..ObjectReference::default() };
+    context.recorder.record(Note { about, severity: Severity::Warning, reason: reason.to_owned(), message });
+}
+
+/// Free space changes all the time, so only a change of 5% and 16 MiB is worth a write.
+fn differs(sent: &Report, now: &Report) -> bool {
+    let mut expected = now.clone();
+    expected.available = sent.available;
+    expected != *sent || sent.available.abs_diff(now.available) > (now.available / 20).max(16 << 20)
+}

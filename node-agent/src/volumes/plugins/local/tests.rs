@@ -1,0 +1,151 @@
+use std::fs::{self, File};
+use std::io::{ErrorKind, Write};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde_json::json;
+use testing::eventually_blocking;
+
+use super::super::detach_loop_devices;
+use super::*;
+
+const MIB: u64 = 1 << 20;
+
+/// A pool, which is unmounted and detached when it is dropped.
+struct Node {
+    plugin: Local,
+    id: String,
+    dir: tempfile::TempDir,
+}
+
+impl Node {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let pool = Pool::of(dir.path());
+        Self { id: pool.open().unwrap(), plugin: Local { pool }, dir }
+    }
+
+    fn spec(&self, handle: &str, kind: &str, mode: &str, size: &str) -> VolumeSpec {
+        let csi =
+            json!({ "driver": DRIVER, "volumeHandle": handle, "volumeAttributes": { "type": kind, "pool": self.id } });
+        let source = json!({ "csi": csi, "volumeMode": mode, "capacity": { "storage": size } });
+        VolumeSpec { name: handle.to_owned(), source: serde_json::from_value(source).unwrap(), ..VolumeSpec::default() }
+    }
+
+    fn stage(&self, spec: &VolumeSpec) -> Result<PathBuf, String> {
+        let staging = self.dir.path().join("staging").join(&spec.name);
+        fs::create_dir_all(&staging).unwrap();
+        let staged = self.plugin.volume(spec).and_then(|volume| stage(&volume, spec, &staging));
+        staged.map(|()| staging).map_err(|error| error.to_string())
+    }
+
+    /// A process that another test is starting may have one of the volume's files open for a moment.
+    fn unstage(&self, spec: &VolumeSpec) {
+        let (volume, staging) = (self.plugin.volume(spec).unwrap(), self.dir.path().join("staging").join(&spec.name));
+        eventually_blocking(Duration::from_secs(60), || {
+            unstage(Some(&volume), &staging).map_err(|error| error.to_string())?;
+            let is_attached = volume.form != Form::Directory && LoopDevice::find(&volume.path()).unwrap().is_some();
+            if is_attached { Err("still attached".to_owned()) } else { Ok(()) }
+        });
+    }
+
+    fn files(&self) -> Vec<String> {
+        let entries = fs::read_dir(self.dir.path().join("local-volumes")).unwrap();
+        entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        crate::volumes::unmount_below(self.dir.path()).ok();
+        detach_loop_devices(self.dir.path()).ok();
+    }
+}
+
+/// Writes until the volume is full, and returns the number of MiB that fitted.
+fn fill(path: &Path) -> usize {
+    let (mut file, block) = (File::create(path).unwrap(), vec![7; 1 << 20]);
+    for written in 0..200 {
+        if let Err(error) = file.write_all(&block) {
+            assert_eq!(error.kind(), ErrorKind::StorageFull);
+            return written;
+        }
+    }
+    panic!("the size is not enforced");
+}
+
+#[test]
+fn a_volume_holds_its_size_and_not_much_more_and_grows_with_its_data() {
+    let node = Node::new();
+    let spec = node.spec("a", "image", "Filesystem", "16Mi");
+    let root = node.stage(&spec).unwrap();
+    assert_eq!(fs::read_dir(&root).unwrap().count(), 0);
+    assert_eq!(fs::metadata(&root).unwrap().permissions().mode() & 0o7777, 0o777);
+    fs::write(root.join("kept"), "data").unwrap();
+    fs::set_permissions(&root, fs::Permissions::from_mode(0o700)).unwrap();
+    assert!((16..24).contains(&fill(&root.join("filler"))));
+    assert_eq!(node.stage(&spec).unwrap(), root);
+    node.unstage(&spec);
+
+    let root = node.stage(&node.spec("a", "image", "Filesystem", "40Mi")).unwrap();
+    assert!((40..52).contains(&fill(&root.join("filler"))));
+    assert_eq!(fs::read_to_string(root.join("kept")).unwrap(), "data");
+    assert_eq!(fs::metadata(&root).unwrap().permissions().mode() & 0o7777, 0o700);
+    assert!(!root.join("lost+found").exists() && !node.files().contains(&"a.grow".to_owned()));
+}
+
+#[test]
+fn a_volume_is_deleted_only_when_it_is_not_in_use_and_leaves_nothing() {
+    let node = Node::new();
+    for (kind, mode) in [("image", "Filesystem"), ("image", "Block"), ("directory", "Filesystem")] {
+        let spec = node.spec("in-use", kind, mode, "1");
+        node.stage(&spec).unwrap();
+        assert!(!node.plugin.pool.delete("in-use").unwrap(), "{kind} {mode}");
+        assert_eq!(node.files().len(), 3);
+        node.unstage(&spec);
+        assert!(node.plugin.pool.delete("in-use").unwrap());
+        assert_eq!(node.files(), ["pool"]);
+    }
+}
+
+#[test]
+fn a_block_volume_has_one_device_which_grows_while_it_is_attached() {
+    let node = Node::new();
+    let spec = node.spec("b", "image", "Block", "4Mi");
+    node.stage(&spec).unwrap();
+    let volume = node.plugin.volume(&spec).unwrap();
+    let device = attach(&volume).unwrap().path;
+    node.stage(&spec).unwrap();
+    assert_eq!(attach(&volume).unwrap().path, device);
+    expand(&volume, 8 * MIB).unwrap();
+    assert_eq!(mount_point::statistics(&device, true).unwrap().bytes.capacity, 8 * MIB);
+    assert_eq!(node.plugin.pool.reserve_images().unwrap()["b"], 8 * MIB);
+}
+
+#[test]
+fn lost_data_is_not_replaced_by_an_empty_volume() {
+    let node = Node::new();
+    let spec = node.spec("c", "directory", "Filesystem", "1Mi");
+    node.stage(&spec).unwrap();
+    node.unstage(&spec);
+    assert!(node.stage(&node.spec("c", "image", "Block", "1Mi")).unwrap_err().contains("data is missing"));
+    fs::remove_dir(node.plugin.volume(&spec).unwrap().path()).unwrap();
+    assert!(node.stage(&spec).unwrap_err().contains("data is missing"));
+    assert!(Node::new().stage(&spec).unwrap_err().contains("data is missing"), "the node has a new disk");
+}
+
+#[test]
+fn bad_volumes_are_refused_and_leave_nothing() {
+    let node = Node::new();
+    let inline = VolumeSpec { inline_in: Some("uid".to_owned()), ..node.spec("d", "image", "Filesystem", "1Mi") };
+    for (spec, fix) in [
+        (inline, "no inline volumes"),
+        (node.spec("d.ext4", "image", "Filesystem", "1Mi"), "volumeHandle"),
+        (node.spec("d", "directory", "Block", "1Mi"), "use \"image\""),
+        (node.spec("d", "image", "Filesystem", "1Ei"), "free some space"),
+    ] {
+        let error = node.stage(&spec).unwrap_err();
+        assert!(error.contains(fix), "{error}");
+    }
+    assert_eq!(node.files(), ["pool"]);
+}
