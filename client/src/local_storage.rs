@@ -20,8 +20,6 @@ pub const TYPE: &str = "type";
 pub const IMAGE: &str = "image";
 /// A plain directory.
 pub const DIRECTORY: &str = "directory";
-/// The volume attribute that names the node.
-pub const NODE: &str = "node";
 /// The volume attribute that holds the [`Report::pool`] in which the volume was provisioned.
 pub const POOL: &str = "pool";
 

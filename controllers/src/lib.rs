@@ -17,6 +17,7 @@
 //! | [`garbage_collector`] | every object with an owner, every deletion | deletes dependents, takes off finalizers |
 //! | [`job`] | jobs, their pods | pods, job status |
 //! | [`load_balancer`] | services, nodes, slices | the addresses in the status of services |
+//! | [`local_storage`] | nodes, their claims and volumes, storage classes | local volumes, capacities, the built-in classes |
 //! | [`namespace`] | namespaces, deletions inside a terminating one | deletes contents, finalizes |
 //! | [`node_ipam`] | nodes | `spec.podCIDR(s)` |
 //! | [`node_lifecycle`] | nodes, their leases, their pods | conditions, taints, evictions; removes fenced pods |
@@ -51,6 +52,7 @@ pub mod garbage_collector;
 mod horizontal_pod_autoscaler;
 pub mod job;
 pub mod load_balancer;
+pub mod local_storage;
 pub mod namespace;
 pub mod node_ipam;
 pub mod node_lifecycle;
@@ -94,6 +96,7 @@ pub static ALL: &[&Controller] = &[
     &garbage_collector::CONTROLLER,
     &job::CONTROLLER,
     &load_balancer::CONTROLLER,
+    &local_storage::CONTROLLER,
     &namespace::CONTROLLER,
     &node_ipam::CONTROLLER,
     &node_lifecycle::CONTROLLER,

@@ -126,6 +126,7 @@ fn table() -> Vec<(Resource, &'static str)> {
         (known::SERVICES, "Service"),
         (known::STATEFUL_SETS, "StatefulSet"),
         (known::CSI_DRIVERS, "CSIDriver"),
+        (known::CSI_STORAGE_CAPACITIES, "CSIStorageCapacity"),
         (known::STORAGE_CLASSES, "StorageClass"),
         (known::VOLUME_ATTACHMENTS, "VolumeAttachment"),
         (known::VOLUME_ATTRIBUTES_CLASSES, "VolumeAttributesClass"),

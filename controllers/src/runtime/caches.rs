@@ -92,6 +92,8 @@ pub mod resources {
     /// storage.k8s.io/v1
     pub const CSI_DRIVERS: Resource = Resource::new("storage.k8s.io", "v1", "csidrivers");
     /// storage.k8s.io/v1
+    pub const CSI_STORAGE_CAPACITIES: Resource = Resource::new("storage.k8s.io", "v1", "csistoragecapacities");
+    /// storage.k8s.io/v1
     pub const STORAGE_CLASSES: Resource = Resource::new("storage.k8s.io", "v1", "storageclasses");
     /// storage.k8s.io/v1
     pub const VOLUME_ATTACHMENTS: Resource = Resource::new("storage.k8s.io", "v1", "volumeattachments");
@@ -197,6 +199,7 @@ impl Caches {
             SERVICES,
             STATEFUL_SETS,
             resources::CSI_DRIVERS,
+            resources::CSI_STORAGE_CAPACITIES,
             resources::STORAGE_CLASSES,
             resources::VOLUME_ATTACHMENTS,
             VOLUME_ATTRIBUTES_CLASSES,

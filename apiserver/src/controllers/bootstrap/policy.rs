@@ -120,6 +120,9 @@ const CONTROLLER_MANAGER: &[Rule] = &[
     ("apps", "controllerrevisions replicasets", "create patch update"),
     ("batch", "jobs", "create patch update"),
     ("storage.k8s.io", "volumeattachments", "create"),
+    // The provisioner of local volumes.
+    ("core", "persistentvolumes", "create"),
+    ("storage.k8s.io", "csidrivers csistoragecapacities storageclasses", "create"),
     ("discovery.k8s.io", "endpointslices", "create patch update"),
     ("coordination.k8s.io", "leases", "create patch update"),
     ("authentication.k8s.io", "tokenreviews", "create"),

@@ -18,6 +18,11 @@ pub(super) fn terms_of(resource: &Resource) -> Terms<Digest> {
         () if *resource == PODS => of_pod,
         () if *resource == NODES => of_node,
         () if *resource == super::resources::SERVICES => crate::load_balancer::service_terms,
+        () if *resource == super::resources::PERSISTENT_VOLUMES
+            || *resource == super::resources::PERSISTENT_VOLUME_CLAIMS =>
+        {
+            |entry| Vec::from_iter(crate::local_storage::term(entry))
+        }
         () => |_| Vec::new(),
     }
 }

@@ -1,0 +1,62 @@
+//! Tells the scheduler how much room a node has, by one CSIStorageCapacity for each class.
+
+use apimachinery::quantity::Quantity;
+use client::cache::Entry;
+use client::local_storage::{DIRECTORY, DRIVER, IMAGES_MAX, largest_volume};
+use serde_json::json;
+
+use super::{HOSTNAME, NodePlan, bytes, classes, delete, json_of, patch, text};
+use crate::runtime::caches::Digest;
+use crate::runtime::caches::resources::CSI_STORAGE_CAPACITIES;
+use crate::runtime::plan::Action;
+use crate::shared::meta::fnv1a;
+
+const DRIVER_LABEL: &str = "csi.storage.k8s.io/drivername";
+/// A directory reserves nothing, so any claim fits.
+const DIRECTORY_MAX: u64 = 1 << 60;
+
+pub(super) fn is_ours(capacity: &Entry<Digest>) -> bool {
+    capacity.object.header().label(DRIVER_LABEL) == Some(DRIVER)
+}
+
+impl NodePlan<'_> {
+    /// Why the node can take no further image, whatever its size.
+    pub(super) fn refusal_of_images(&self) -> Option<String> {
+        let unavailable = self.report.as_ref().and_then(|report| report.unavailable.clone());
+        unavailable
+            .or_else(|| (self.images >= IMAGES_MAX).then(|| format!("it has {IMAGES_MAX} volumes, the most it may")))
+    }
+
+    pub(super) fn publish_capacity(&mut self) {
+        let uid = text(&self.node["metadata"]["uid"]).to_owned();
+        let owned = self.caches.of(&CSI_STORAGE_CAPACITIES).owned_by(&uid);
+        let mut present = Vec::from_iter(owned.iter().filter(|entry| is_ours(entry)).map(json_of));
+        let largest = if self.refusal_of_images().is_some() { 0 } else { largest_volume(self.room) };
+        for class in classes::ours(self.caches).iter().filter(|_| self.report.is_some()) {
+            let Ok(kind) = classes::volume_type(class) else { continue };
+            let (free, maximum) =
+                if kind == DIRECTORY { (self.room >> 20 << 20, DIRECTORY_MAX) } else { (largest, largest) };
+            let quantity = |bytes: u64| Quantity::from_bytes(i64::try_from(bytes).unwrap_or(i64::MAX)).to_string();
+            let mut body = json!({"capacity": quantity(free), "maximumVolumeSize": quantity(maximum)});
+            let class = text(&class["metadata"]["name"]);
+            if let Some(index) = present.iter().position(|capacity| capacity["storageClassName"] == class) {
+                let old = present.swap_remove(index);
+                if (bytes(&old["capacity"]), bytes(&old["maximumVolumeSize"])) != (free, maximum) {
+                    self.acts.push(patch(CSI_STORAGE_CAPACITIES, &old, "", body));
+                }
+                continue;
+            }
+            body["apiVersion"] = "storage.k8s.io/v1".into();
+            body["kind"] = "CSIStorageCapacity".into();
+            body["metadata"] = json!({
+                "name": (format!("local-{uid}-{:08x}", fnv1a(&[class.as_bytes()]))), "namespace": "kube-system",
+                "labels": {DRIVER_LABEL: DRIVER},
+                "ownerReferences": [{"apiVersion": "v1", "kind": "Node", "name": self.name, "uid": uid}],
+            });
+            body["storageClassName"] = class.into();
+            body["nodeTopology"] = json!({"matchLabels": {HOSTNAME: self.name}});
+            self.acts.push(Action::Create { resource: CSI_STORAGE_CAPACITIES, body }.into());
+        }
+        self.acts.extend(present.iter().map(|unused| delete(CSI_STORAGE_CAPACITIES, unused)));
+    }
+}

@@ -1,0 +1,133 @@
+//! The built-in classes and the CSIDriver object.
+//!
+//! They are created when a node first reports local storage, and if they are missing when a leader starts. So an administrator
+//! can replace a class without racing the controller.
+
+use client::Key;
+use client::built_in::Component;
+use client::local_storage::{DIRECTORY, DRIVER, IMAGE, TYPE};
+use client::storage::WAIT_FOR_FIRST_CONSUMER;
+use serde_json::{Value, json};
+
+use super::{annotation, delete, json_of, patch, reporting_nodes, text};
+use crate::runtime::caches::Caches;
+use crate::runtime::caches::resources::{CSI_DRIVERS, STORAGE_CLASSES};
+use crate::runtime::plan::{Act, Action, Pace, Plan};
+
+pub(super) const DEFAULT: &str = "local";
+/// The name of k3s' class, which also has plain directories.
+pub(super) const DIRECTORIES: &str = "local-path";
+const IS_DEFAULT: &str = "storageclass.kubernetes.io/is-default-class";
+const IS_DEFAULT_BETA: &str = "storageclass.beta.kubernetes.io/is-default-class";
+/// On the built-in default class, while another class is the default.
+const YIELDED: &str = "local.kontiki.io/yielded-default";
+/// The label of the classes that this controller has created.
+const BUILT_IN: &str = "local.kontiki.io/built-in";
+
+/// The type of a class's volumes. The error says why the class cannot be used.
+pub(super) fn volume_type(class: &Value) -> Result<&str, String> {
+    let name = text(&class["metadata"]["name"]);
+    if class["volumeBindingMode"] != WAIT_FOR_FIRST_CONSUMER {
+        return Err(format!("the class {name} must have the volumeBindingMode {WAIT_FOR_FIRST_CONSUMER}"));
+    }
+    for (key, value) in class["parameters"].as_object().into_iter().flatten() {
+        if !matches!((key.as_str(), text(value)), (TYPE, IMAGE | DIRECTORY) | ("csi.storage.k8s.io/fstype", "ext4")) {
+            return Err(format!(
+                "the class {name} has the unknown parameter {key}={value}: use {TYPE}={IMAGE} or {DIRECTORY}"
+            ));
+        }
+    }
+    Ok(class["parameters"][TYPE].as_str().unwrap_or(IMAGE))
+}
+
+/// The classes of this provisioner, also those of users.
+pub(super) fn ours(caches: &Caches) -> Vec<Value> {
+    caches.of(&STORAGE_CLASSES).list().iter().map(json_of).filter(|class| class["provisioner"] == DRIVER).collect()
+}
+
+fn is_wanted(caches: &Caches) -> bool {
+    !caches.is_disabled(Component::LocalStorage) && reporting_nodes(caches).next().is_some()
+}
+
+fn is_default(class: &Value) -> bool {
+    [IS_DEFAULT, IS_DEFAULT_BETA].iter().any(|mark| annotation(class, mark) == "true")
+}
+
+fn has_other_default(caches: &Caches) -> bool {
+    let classes = caches.of(&STORAGE_CLASSES).list();
+    classes.iter().any(|class| &*class.object.header().name != DEFAULT && is_default(&json_of(class)))
+}
+
+fn default_marks(yields: bool) -> Value {
+    json!({IS_DEFAULT: ((!yields).to_string()), YIELDED: (yields.then_some("true"))})
+}
+
+/// Without the CSIDriver, volumes would wait to be attached. It stays when local storage is disabled, for the existing ones.
+pub(super) fn ensure_driver(caches: &Caches) -> Plan {
+    let mut plan = Plan::default();
+    if caches.get(&CSI_DRIVERS, &Key::new("", DRIVER)).is_none() && is_wanted(caches) {
+        let body = json!({
+            "apiVersion": "storage.k8s.io/v1", "kind": "CSIDriver", "metadata": {"name": DRIVER},
+            "spec": {
+                "attachRequired": false, "storageCapacity": true, "fsGroupPolicy": "File", "volumeLifecycleModes": ["Persistent"],
+            },
+        });
+        plan.act(Action::Create { resource: CSI_DRIVERS, body });
+    }
+    plan
+}
+
+/// Creates the built-in classes that are missing.
+pub(super) fn create(caches: &Caches) -> Plan {
+    let mut plan = Plan::default();
+    let classes = [
+        (DEFAULT, IMAGE, "Volumes on the pod's node, whose size is reserved and enforced."),
+        (DIRECTORIES, DIRECTORY, "Directories on the pod's node. Their size is neither reserved nor enforced."),
+    ];
+    for (name, kind, description) in classes {
+        if caches.get(&STORAGE_CLASSES, &Key::new("", name)).is_some() || !is_wanted(caches) {
+            continue;
+        }
+        let mut annotations = json!({"kubernetes.io/description": description});
+        if name == DEFAULT {
+            let yields = has_other_default(caches);
+            annotations[IS_DEFAULT] = (!yields).to_string().into();
+            if yields {
+                annotations[YIELDED] = "true".into();
+            }
+        }
+        let body = json!({
+            "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
+            "metadata": {"name": name, "labels": {BUILT_IN: "true"}, "annotations": annotations},
+            "provisioner": DRIVER, "parameters": {TYPE: kind}, "reclaimPolicy": "Delete",
+            "volumeBindingMode": WAIT_FOR_FIRST_CONSUMER, "allowVolumeExpansion": true,
+        });
+        plan.act(Action::Create { resource: STORAGE_CLASSES, body });
+    }
+    plan
+}
+
+/// Removes the built-in classes if they are disabled, and lets a user's default class win for as long as there is one.
+pub(super) fn adjust(caches: &Caches) -> Plan {
+    let mut acts: Vec<Act> = Vec::new();
+    for class in ours(caches).iter().filter(|class| class["metadata"]["labels"][BUILT_IN] == "true") {
+        if caches.is_disabled(Component::LocalStorage) {
+            acts.push(delete(STORAGE_CLASSES, class));
+        } else if class["metadata"]["name"] == DEFAULT {
+            let yields = has_other_default(caches);
+            let is_due =
+                if yields { annotation(class, IS_DEFAULT) == "true" } else { !annotation(class, YIELDED).is_empty() };
+            if is_due {
+                acts.push(patch(
+                    STORAGE_CLASSES,
+                    class,
+                    "",
+                    json!({"metadata": {"annotations": default_marks(yields)}}),
+                ));
+            }
+        }
+    }
+    let mut plan = Plan::default();
+    plan.step(Pace::Together, acts);
+    plan
+}

@@ -1,0 +1,212 @@
+use client::built_in::Component;
+use client::local_storage::image_size;
+
+use super::*;
+use crate::testing::{caches, plan_for, see};
+
+const GIB: u64 = 1 << 30;
+
+fn node(report: &Value) -> Value {
+    let metadata = json!({"name": "n1", "uid": "n1-uid", "annotations": {REPORT: (report.to_string())}});
+    json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata})
+}
+
+fn claim(name: &str, size: &str) -> Value {
+    let annotations = json!({PROVISIONER: DRIVER, SELECTED_NODE: "n1"});
+    json!({
+        "apiVersion": "v1", "kind": "PersistentVolumeClaim",
+        "metadata": {"name": name, "namespace": "a", "uid": name, "annotations": annotations},
+        "spec": {"storageClassName": "local", "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}},
+    })
+}
+
+/// Plans for an item, shows the caches what that creates, and returns the plan as text.
+fn run(caches: &Caches, item: &str) -> String {
+    let plan = plan_for(caches, &CONTROLLER, item);
+    for act in plan.steps.iter().flat_map(|step| &step.acts) {
+        if let Action::Create { body, .. } = &act.action {
+            see(caches, body.clone());
+        }
+    }
+    plan.to_string()
+}
+
+#[track_caller]
+fn assert_plans(caches: &Caches, item: &str, expected: &str) {
+    let plan = run(caches, item);
+    assert!(plan.contains(expected), "{plan}");
+}
+
+/// A node with room for 3 GiB, the built-in classes, and their capacities.
+fn cluster() -> Caches {
+    let caches = caches("");
+    see(&caches, node(&json!({"pool": "p", "available": image_size(3 * GIB, false)})));
+    run(&caches, "storageclasses *");
+    run(&caches, "nodes n1");
+    caches
+}
+
+fn object(caches: &Caches, resource: &client::Resource, name: &str) -> Value {
+    json_of(&caches.get(resource, &Key::new("", name)).unwrap())
+}
+
+/// Shows the caches a newer revision of an object.
+fn update(caches: &Caches, mut object: Value) {
+    static REVISION: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(11);
+    object["metadata"]["resourceVersion"] =
+        REVISION.fetch_add(1, std::sync::atomic::Ordering::Relaxed).to_string().into();
+    see(caches, object);
+}
+
+/// A cluster with the claim `a/data` of 1 GiB, bound to the volume `pvc-data`.
+fn bound() -> (Caches, Value) {
+    let (caches, mut claim) = (cluster(), claim("data", "1Gi"));
+    see(&caches, claim.clone());
+    run(&caches, "nodes n1");
+    claim["spec"]["volumeName"] = "pvc-data".into();
+    claim["status"] = json!({"phase": "Bound", "capacity": {"storage": "1Gi"}});
+    update(&caches, claim.clone());
+    (caches, claim)
+}
+
+/// A cluster whose volume `pvc-data` has been released.
+fn released(policy: &str) -> (Caches, Value) {
+    let (caches, _) = bound();
+    caches.of(&PERSISTENT_VOLUME_CLAIMS).apply(client::SourceEvent::Reset(Vec::new(), 11));
+    let mut volume = object(&caches, &PERSISTENT_VOLUMES, "pvc-data");
+    volume["spec"]["persistentVolumeReclaimPolicy"] = policy.into();
+    volume["status"] = json!({"phase": "Released"});
+    update(&caches, volume.clone());
+    (caches, volume)
+}
+
+#[test]
+fn the_classes_come_with_the_first_node_and_go_when_they_are_disabled() {
+    let caches = caches("");
+    assert_plans(&caches, "storageclasses *", "nothing to do");
+    see(&caches, node(&json!({"pool": "p"})));
+    assert_plans(&caches, "csidrivers local.kontiki.io", "create csidrivers");
+    assert_plans(&caches, "storageclasses *", r#"is-default-class":"true""#);
+    assert_plans(&caches, "storageclasses *", "nothing to do");
+    caches.set_disabled(Component::LocalStorage.into());
+    assert_eq!(run(&caches, "storageclasses local").matches("delete storageclasses").count(), 2);
+}
+
+#[test]
+fn a_users_default_class_wins_while_it_is_the_default() {
+    let own = |is_default: &str| {
+        let metadata =
+            json!({"name": "own", "annotations": {"storageclass.kubernetes.io/is-default-class": is_default}});
+        json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": metadata, "provisioner": "other"})
+    };
+    let fresh = cluster();
+    assert_plans(&fresh, "storageclasses local", "nothing to do");
+    see(&fresh, own("true"));
+    assert_plans(&fresh, "storageclasses local", r#"is-default-class":"false""#);
+
+    let upgraded = caches("");
+    see(&upgraded, own("true"));
+    see(&upgraded, node(&json!({"pool": "p"})));
+    assert_plans(&upgraded, "storageclasses *", r#"is-default-class":"false""#);
+    assert_plans(&upgraded, "storageclasses local", "nothing to do");
+    update(&upgraded, own("false"));
+    assert_plans(&upgraded, "storageclasses local", r#"is-default-class":"true""#);
+}
+
+#[test]
+fn room_is_promised_once() {
+    let caches = cluster();
+    assert_plans(&caches, "nodes n1", "nothing to do");
+    see(&caches, claim("first", "2Gi"));
+    see(&caches, claim("second", "2Gi"));
+    assert_plans(&caches, "nodes n1", "create persistentvolumes pvc-first");
+    // The node has not created the image yet, and later it has.
+    assert_plans(
+        &caches,
+        "nodes n1",
+        r#"a/second {"metadata":{"annotations":{"volume.kubernetes.io/selected-node":null}"#,
+    );
+    let images = json!({"pvc-first": image_size(2 * GIB, false)});
+    update(&caches, node(&json!({"pool": "p", "available": image_size(2 * GIB, false), "images": images})));
+    assert_plans(&caches, "nodes n1", "create persistentvolumes pvc-second");
+    assert_plans(&caches, "nodes n1", r#""maximumVolumeSize":"0""#);
+}
+
+#[test]
+fn a_claim_that_cannot_be_served_is_told_the_fix() {
+    let caches = cluster();
+    for (field, value, fix) in [
+        ("accessModes", json!(["ReadWriteMany"]), "use the access mode ReadWriteOnce"),
+        ("selector", json!({}), "remove the selector"),
+        ("dataSource", json!({"kind": "PersistentVolumeClaim", "name": "b"}), "copy the data"),
+        ("resources", json!({"requests": {"storage": "1Ti"}}), "no node has room for 1Ti, the most is 3Gi"),
+    ] {
+        let mut claim = claim("data", "1Gi");
+        claim["spec"][field] = value;
+        update(&caches, claim.clone());
+        assert!(!run(&caches, "nodes n1").contains("create"));
+        claim["metadata"]["annotations"] = json!({});
+        update(&caches, claim);
+        assert_plans(&caches, "persistentvolumeclaims a/data", fix);
+    }
+    update(&caches, node(&json!({"pool": "p", "unavailable": "install e2fsprogs"})));
+    assert_plans(&caches, "persistentvolumeclaims a/data", "on n1, install e2fsprogs");
+}
+
+#[test]
+fn a_volume_grows_if_the_node_has_room() {
+    let (caches, mut claim) = bound();
+    claim["spec"]["resources"]["requests"]["storage"] = "4Gi".into();
+    update(&caches, claim.clone());
+    assert_plans(&caches, "nodes n1", "VolumeResizeFailed");
+    claim["spec"]["resources"]["requests"]["storage"] = "3Gi".into();
+    update(&caches, claim);
+    assert_plans(&caches, "nodes n1", r#""spec":{"capacity":{"storage":"3Gi"}}"#);
+    let mut volume = object(&caches, &PERSISTENT_VOLUMES, "pvc-data");
+    volume["spec"]["capacity"]["storage"] = "3Gi".into();
+    update(&caches, volume);
+    assert_plans(&caches, "nodes n1", "NodeResizePending");
+}
+
+#[test]
+fn a_volume_goes_only_after_its_data() {
+    let (caches, mut volume) = released("Delete");
+    let plan = run(&caches, "nodes n1");
+    assert!(plan.contains(r#""local.kontiki.io/delete":"pvc-data""#) && !plan.contains("persistentvolumes"), "{plan}");
+    update(&caches, node(&json!({"pool": "p", "deleted": ["pvc-data"]})));
+    assert_plans(&caches, "nodes n1", "delete persistentvolumes pvc-data");
+    volume["metadata"]["deletionTimestamp"] = crate::testing::NOW.into();
+    update(&caches, volume);
+    assert_plans(&caches, "nodes n1", r#""finalizers":[]"#);
+    update(&caches, node(&json!({"pool": "p"})));
+    assert!(!run(&caches, "nodes n1").contains("finalizers"));
+}
+
+#[test]
+fn data_that_is_retained_or_shared_is_not_deleted() {
+    let (caches, mut volume) = released("Retain");
+    volume["metadata"]["deletionTimestamp"] = crate::testing::NOW.into();
+    update(&caches, volume);
+    let plan = run(&caches, "nodes n1");
+    assert!(plan.contains(r#""finalizers":[]"#) && !plan.contains(DELETE), "{plan}");
+
+    let (caches, mut twin) = released("Delete");
+    twin["metadata"]["name"] = "imported".into();
+    twin["status"]["phase"] = "Available".into();
+    update(&caches, twin);
+    assert!(!run(&caches, "nodes n1").contains(DELETE));
+}
+
+#[test]
+fn a_claim_says_that_its_node_or_disk_is_gone() {
+    let (caches, _) = bound();
+    update(&caches, node(&json!({"pool": "another"})));
+    assert_plans(&caches, "nodes n1", "VolumeNodeGone on data: node n1 has been reinstalled");
+    caches.of(&NODES).apply(client::SourceEvent::Reset(Vec::new(), 11));
+    assert_plans(&caches, "nodes n1", "VolumeNodeGone on data: node n1 no longer exists");
+
+    let (caches, _) = released("Delete");
+    update(&caches, node(&json!({"pool": "another"})));
+    let plan = run(&caches, "nodes n1");
+    assert!(plan.contains("kubectl delete pv pvc-data") && !plan.contains(DELETE), "{plan}");
+}

@@ -1,0 +1,191 @@
+//! A node's existing volumes: expansion, deletion, and warnings when the node or its disk is gone.
+
+use std::collections::BTreeSet;
+
+use client::local_storage::{DIRECTORY, DRIVER, POOL, TYPE, image_size, is_handle};
+use serde_json::{Value, json};
+
+use super::claims::REPEAT;
+use super::{NodePlan, about, bytes, delete, is_block, json_of, patch, size, text};
+use crate::runtime::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
+use crate::runtime::plan::{key_of, normal, warning};
+
+/// Keeps a volume that is deleted before its claim until its data is gone.
+pub(super) const FINALIZER: &str = "local.kontiki.io/delete-data";
+const RESIZE_PENDING: &str = "FileSystemResizePending";
+
+fn is_provisioned(volume: &Value) -> bool {
+    volume["spec"]["csi"]["driver"] == DRIVER
+}
+
+fn is_image(volume: &Value) -> bool {
+    is_provisioned(volume) && volume["spec"]["csi"]["volumeAttributes"][TYPE] != DIRECTORY
+}
+
+fn handle(volume: &Value) -> &str {
+    text(&volume["spec"]["csi"]["volumeHandle"])
+}
+
+fn capacity(volume: &Value) -> u64 {
+    bytes(&volume["spec"]["capacity"]["storage"])
+}
+
+fn is_deleting(volume: &Value) -> bool {
+    !volume["metadata"]["deletionTimestamp"].is_null()
+}
+
+impl NodePlan<'_> {
+    /// Takes from the node's room what it has not created or grown yet.
+    pub(super) fn count_promises(&mut self, volumes: &[Value]) {
+        let Some(report) = &self.report else { return };
+        for volume in volumes.iter().filter(|volume| is_image(volume) && !report.deleted.contains(handle(volume))) {
+            if self.loss_of(volume).is_none() {
+                let present = report.images.get(handle(volume)).copied();
+                let promised = image_size(capacity(volume), is_block(volume)).saturating_sub(present.unwrap_or(0));
+                self.room = self.room.saturating_sub(promised);
+                self.images += usize::from(present.is_none());
+            }
+        }
+    }
+
+    /// Does what each volume needs, and returns the list of those whose data the node must delete.
+    pub(super) fn tend_volumes(&mut self, volumes: &[Value], now: &str) -> String {
+        let mut to_delete = BTreeSet::new();
+        for volume in volumes {
+            let reference = &volume["spec"]["claimRef"];
+            let claim = self.caches.get(&PERSISTENT_VOLUME_CLAIMS, &key_of(reference));
+            if let Some(claim) = claim.filter(|claim| *claim.object.header().uid == *text(&reference["uid"])) {
+                let claim = json_of(&claim);
+                self.warn_of_loss(volume, &claim);
+                if is_provisioned(volume) && claim["status"]["phase"] == "Bound" {
+                    self.expand(volume, &claim, now);
+                }
+            } else if is_provisioned(volume) && self.reclaim(volume, volumes) {
+                to_delete.insert(handle(volume));
+            }
+        }
+        Vec::from_iter(to_delete).join(",")
+    }
+
+    /// Why the node cannot have the volume's data any more.
+    fn loss_of(&self, volume: &Value) -> Option<String> {
+        let name = self.name;
+        if self.node.is_null() {
+            return Some(format!("node {name} no longer exists"));
+        }
+        let pool = volume["spec"]["csi"]["volumeAttributes"][POOL].as_str()?;
+        let report = self.report.as_ref()?;
+        (report.pool != pool && !report.images.contains_key(handle(volume)))
+            .then(|| format!("node {name} has been reinstalled, or its disk is not mounted"))
+    }
+
+    fn is_unreachable(&self) -> bool {
+        let mut conditions = self.node["status"]["conditions"].as_array().into_iter().flatten();
+        conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "Unknown")
+    }
+
+    fn warn_of_loss(&mut self, volume: &Value, claim: &Value) {
+        let (reason, state) = match self.loss_of(volume) {
+            Some(loss) => ("VolumeNodeGone", loss),
+            None if self.is_unreachable() => ("VolumeNodeUnreachable", format!("node {} is unreachable", self.name)),
+            None => return,
+        };
+        let message = format!(
+            "{state}, and this claim's data is only there, so its pods cannot run elsewhere. Bring the node back with its disk, \
+             or give up the data: delete this claim and then its pods, which a StatefulSet recreates with an empty volume"
+        );
+        self.plan.notes.push(warning(&about(claim), reason, message));
+        self.plan.wake(REPEAT);
+    }
+
+    /// Takes the next step for a volume without a claim, and returns whether the node must delete its data.
+    fn reclaim(&mut self, volume: &Value, all: &[Value]) -> bool {
+        let phase = text(&volume["status"]["phase"]);
+        let has_twin = || all.iter().filter(|other| handle(other) == handle(volume)).count() > 1;
+        let is_due = phase == "Released" && volume["spec"]["persistentVolumeReclaimPolicy"] == "Delete";
+        if !is_due || !is_handle(handle(volume)) || has_twin() {
+            // The binder has yet to release a volume that is still Bound or Pending.
+            if matches!(phase, "Released" | "Available" | "Failed") {
+                self.let_go(volume);
+            }
+            return false;
+        }
+        if let Some(loss) = self.loss_of(volume) {
+            let message = format!(
+                "cannot delete the data, because {loss}. It is deleted if the node returns; to forget it, run `kubectl delete pv {}`",
+                text(&volume["metadata"]["name"])
+            );
+            self.plan.notes.push(warning(&about(volume), "VolumeFailedDelete", message));
+            self.plan.wake(REPEAT);
+            self.let_go(volume);
+            return false;
+        }
+        if self.report.as_ref().is_some_and(|report| report.deleted.contains(handle(volume))) {
+            match is_deleting(volume) {
+                true => self.let_go(volume),
+                false => self.acts.push(delete(PERSISTENT_VOLUMES, volume)),
+            }
+        } else if self.is_unreachable() {
+            let message =
+                format!("the data is deleted when node {} returns; if it will not, delete the Node", self.name);
+            self.plan.notes.push(warning(&about(volume), "VolumeFailedDelete", message));
+            self.plan.wake(REPEAT);
+        }
+        true
+    }
+
+    /// Removes the finalizer of a volume that is being deleted.
+    fn let_go(&mut self, volume: &Value) {
+        let finalizers = volume["metadata"]["finalizers"].as_array().into_iter().flatten();
+        let (own, others): (Vec<&Value>, Vec<&Value>) = finalizers.partition(|finalizer| **finalizer == FINALIZER);
+        if is_deleting(volume) && !own.is_empty() {
+            self.acts.push(patch(PERSISTENT_VOLUMES, volume, "", json!({"metadata": {"finalizers": others}})));
+        }
+    }
+
+    /// First raises the volume's capacity, then asks the node to grow it.
+    fn expand(&mut self, volume: &Value, claim: &Value, now: &str) {
+        let (request, status) = (&claim["spec"]["resources"]["requests"]["storage"], &claim["status"]);
+        let current = &volume["spec"]["capacity"]["storage"];
+        if bytes(request) <= bytes(&status["capacity"]["storage"]) {
+            return;
+        }
+        if bytes(request) > bytes(current) {
+            return self.raise_capacity(volume, claim, request);
+        }
+        let is_asked = bytes(&status["allocatedResources"]["storage"]) == bytes(current)
+            && !status["allocatedResourceStatuses"]["storage"].is_null();
+        let change = if !is_image(volume) {
+            json!({"capacity": {"storage": current}})
+        } else if is_asked {
+            return;
+        } else {
+            let mut conditions = status["conditions"].as_array().cloned().unwrap_or_default();
+            conditions.retain(|condition| condition["type"] != RESIZE_PENDING);
+            conditions.push(json!({
+                "type": RESIZE_PENDING, "status": "True", "lastTransitionTime": now,
+                "message": "Waiting for the node to grow the volume, which it does when a pod uses it.",
+            }));
+            json!({
+                "allocatedResources": {"storage": current}, "allocatedResourceStatuses": {"storage": "NodeResizePending"},
+                "conditions": conditions,
+            })
+        };
+        self.acts.push(patch(PERSISTENT_VOLUME_CLAIMS, claim, "status", json!({"status": change})));
+    }
+
+    fn raise_capacity(&mut self, volume: &Value, claim: &Value, request: &Value) {
+        let [old, new] = [capacity(volume), bytes(request)].map(|capacity| image_size(capacity, is_block(volume)));
+        let more = if is_image(volume) { new - old } else { 0 };
+        let Some(left) = self.room.checked_sub(more) else {
+            let (name, room) = (self.name, size(self.room));
+            let message = format!("node {name} has room for {room} more: free some disk space there, or request less");
+            self.plan.notes.push(warning(&about(claim), "VolumeResizeFailed", message));
+            return self.plan.wake(REPEAT);
+        };
+        self.room = left;
+        let note = normal(&about(claim), "Resizing", format!("Growing the volume to {}", text(request)));
+        self.acts
+            .push(patch(PERSISTENT_VOLUMES, volume, "", json!({"spec": {"capacity": {"storage": request}}})).say(note));
+    }
+}
