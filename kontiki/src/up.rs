@@ -40,7 +40,7 @@ pub(crate) use args::UpArgs;
 use cluster::{Cluster, Host};
 use process::Process;
 use readiness::Watcher;
-use settings::Settings;
+pub(crate) use settings::Settings;
 
 /// Held while a free subnet is chosen and taken.
 const LOCK: &str = "/run/lock/kontiki-up.lock";

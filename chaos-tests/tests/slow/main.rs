@@ -4,6 +4,7 @@ mod chaos_clock;
 mod chaos_cuts;
 mod chaos_limits;
 mod chaos_together;
+mod chaos_traffic;
 mod fairness;
 #[path = "../processes/real_machines/hosts.rs"]
 mod hosts;

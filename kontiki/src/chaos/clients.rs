@@ -6,6 +6,7 @@ pub(crate) mod probes;
 pub(crate) mod registers;
 pub(crate) mod service;
 pub(crate) mod session;
+pub(crate) mod traffic;
 pub(crate) mod user;
 pub(crate) mod watchers;
 pub(crate) mod workload;

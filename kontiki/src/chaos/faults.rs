@@ -26,6 +26,7 @@ pub(crate) mod link;
 pub(crate) mod process;
 pub(crate) mod record;
 mod steering;
+pub(crate) mod traffic;
 pub(crate) mod upgrade;
 pub(crate) mod victims;
 
@@ -60,6 +61,8 @@ pub(crate) enum Target {
     Masters,
     /// Any worker.
     Worker,
+    /// The worker that holds the address of a way into the cluster.
+    Holder(traffic::Entry),
     /// All workers that are not masters.
     Nodes,
     /// All hosts at once.
@@ -99,6 +102,10 @@ pub(crate) enum Action {
     Upgrade,
     /// The clock of its processes is moved.
     Clock(Moved),
+    /// The pods that serve the requests from outside are replaced by a rolling update.
+    RollBackend,
+    /// The Ingress for these requests is changed again and again.
+    ChangeRoutes,
 }
 
 /// Which packets a host loses.
@@ -122,14 +129,14 @@ impl Fault {
     /// How many masters a cluster needs so that this fault can be made.
     pub(crate) fn masters_min(&self) -> usize {
         match (self.target, self.action) {
-            (Target::Masters | Target::Worker | Target::Nodes | Target::Every, _) => 1,
+            (Target::Masters | Target::Worker | Target::Holder(_) | Target::Nodes | Target::Every, _) => 1,
             _ => 3,
         }
     }
 
     /// Whether it hits workers.
     pub(crate) fn needs_worker(&self) -> bool {
-        self.target == Target::Worker
+        matches!(self.target, Target::Worker | Target::Holder(_))
     }
 
     /// Whether it needs a worker that is not a master.
@@ -154,7 +161,7 @@ impl Fault {
             Action::Slow => Some(("tc", "iproute2")),
             Action::Kill | Action::Stop | Action::PowerOff | Action::Pause | Action::Flap | Action::Transfer => None,
             Action::LimitDescriptors | Action::LimitMemory | Action::SlowDisk => None,
-            Action::Upgrade | Action::Clock(_) => None,
+            Action::Upgrade | Action::Clock(_) | Action::RollBackend | Action::ChangeRoutes => None,
         }
     }
 
@@ -163,6 +170,7 @@ impl Fault {
         match self.action {
             Action::LimitMemory => cgroup::lacks(cluster, Short::Memory),
             Action::SlowDisk => cgroup::lacks(cluster, Short::Disk),
+            _ if self.is_of_traffic() => self.lacks_for_traffic(cluster),
             _ => None,
         }
     }
@@ -184,7 +192,7 @@ const fn fault(
     Fault { name, about, target, action, lasts: Duration::from_millis(lasts_ms), unseats }
 }
 
-/// The faults of `--faults all`, by name. The [`cuts`] take minutes and are asked for separately.
+/// The faults of `--faults all`, by name. The [`cuts`] and those of [`traffic`] are asked for separately.
 #[rustfmt::skip]
 pub(crate) const ALL: &[Fault] = &[
     fault("agent-kill", "kill -9 the agent of a worker; its pods must keep running", Target::Worker, Action::Kill, 2500, false),
@@ -221,7 +229,7 @@ pub(crate) const DEFAULT: &str = "kill-leader,kill-follower,pause-leader,partiti
 
 /// Every fault that can be named.
 pub(crate) fn named() -> impl Iterator<Item = &'static Fault> {
-    ALL.iter().chain(cuts::ALL)
+    ALL.iter().chain(cuts::ALL).chain(traffic::ALL)
 }
 
 /// The fault of this name.

@@ -16,6 +16,7 @@ mod new_service_works;
 mod no_evictions;
 mod nodes_stay_ready;
 mod one_leader;
+mod outside_traffic;
 mod pods_untouched;
 mod recovery;
 mod run_completed;
@@ -47,6 +48,7 @@ const ALL: &[(&str, Check)] = &[
     ("kubectl works during a cut", kubectl_responds::check),
     ("a Service created during a cut works", new_service_works::check),
     ("a Service leads to pods that live", live_endpoints::check),
+    ("requests from outside succeed, within 1 s of a power cut too", outside_traffic::check),
     ("writes and probes go on soon", bounded_outages::check),
     ("the user's workload runs on", users_workload::check),
     ("every fault bit", faults_took_effect::check),

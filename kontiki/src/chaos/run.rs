@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
+use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use tokio::{task::block_in_place, time::sleep};
 
@@ -17,6 +18,7 @@ use super::{
         registers::Registers,
         service::{Asked, Service},
         session::Session,
+        traffic::{self, Traffic},
         watchers::{Heard, Watchers},
         workload::{Ended, Workload},
         writer::{History, Writer},
@@ -87,6 +89,7 @@ pub(crate) async fn run(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<boo
         stop: stop.clone(),
         program,
         victim: plan.victim.as_deref(),
+        traffic: clients.traffic.as_ref(),
         done: Mutex::new(Done::default()),
     };
     let driven = driver.run(&plan.schedule, say).await;
@@ -104,6 +107,8 @@ pub(crate) async fn run(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<boo
     let mut evidence = collected.context("the cluster was healed, but the run cannot be evaluated")?;
     errors.extend(cleaned.err().map(|error| format!("cannot remove what it wrote: {error:#}")));
     (evidence.containers.0, evidence.live_pods.0, evidence.nodes.0) = before;
+    evidence.containers.0.retain(|pod, _| !traffic::is_backend(pod));
+    evidence.live_pods.0.retain(|pod| !traffic::is_backend(pod));
     evidence.errors = errors;
     report(args, &plan, &evidence, &cluster, began, say)
 }
@@ -121,6 +126,7 @@ struct Clients {
     api: Writer,
     registers: Registers,
     service: Option<Service>,
+    traffic: Option<Traffic>,
     probers: Vec<Prober>,
     workload: Option<Workload>,
 }
@@ -132,7 +138,10 @@ impl Clients {
             cluster.masters().map(|host| (host.name.clone(), host.address.to_string())).collect();
         let watchers = session.watch().await?;
         let service = Service::start(session, cluster).await?;
+        let needs_traffic = plan.schedule.iter().any(|planned| planned.fault.is_of_traffic());
+        let traffic = OptionFuture::from(needs_traffic.then(|| Traffic::start(session, cluster))).await;
         let clients = Self {
+            traffic: traffic.transpose().context("cannot send requests from outside")?,
             watchers,
             etcd: Writer::through_etcd(&cluster.dir, &masters, &session.place)?,
             api: Writer::through_kubeconfig(&cluster.dir, &session.place)?,
@@ -166,6 +175,7 @@ impl Clients {
             sleep(PAUSE).await;
         }
         let operations = self.registers.finish().await;
+        let traffic = OptionFuture::from(self.traffic.map(Traffic::finish)).await.transpose()?.unwrap_or_default();
         let Self { watchers, etcd, api, service, probers, workload, .. } = self;
         // Threads are joined: each looks at its flag after the request that it has under way.
         block_in_place(|| {
@@ -174,6 +184,7 @@ impl Clients {
                 etcd: etcd.finish(),
                 api: api.finish(),
                 operations,
+                traffic,
                 service: service.map(Service::finish),
                 probes: probers.into_iter().map(Prober::finish).collect(),
                 workload: workload.map(Workload::finish).transpose()?,
@@ -188,6 +199,7 @@ struct Finished {
     api: History,
     operations: Vec<crate::chaos::clients::registers::Operation>,
     service: Option<Asked>,
+    traffic: Vec<Probed>,
     probes: Vec<Probed>,
     workload: Option<Ended>,
 }
@@ -225,6 +237,7 @@ async fn collect(
         live_pods: (Default::default(), session.live_pods().await?),
         nodes: (Default::default(), session.nodes().await?),
         service: clients.service,
+        traffic: clients.traffic,
         probes: clients.probes,
         workload: clients.workload,
         errors: Vec::new(),

@@ -46,7 +46,7 @@ pub(crate) struct VictimArgs {
 /// Flags of `kontiki chaos run`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RunArgs {
-    /// Which faults, by name (`kontiki chaos list`), `cuts` for all cuts between clients, nodes and masters, or `all` for the others that this cluster can take
+    /// Which faults, by name (`kontiki chaos list`), `cuts` for all cuts between clients, nodes and masters, `traffic` for those under load from outside, or `all` for the others that this cluster can take
     #[arg(long, value_delimiter = ',', default_value = chaos::DEFAULT_FAULTS)]
     pub(crate) faults: Vec<String>,
     /// The duration of the run

@@ -60,6 +60,10 @@ impl Settings {
         Ok(settings)
     }
 
+    pub(crate) fn disables(&self, component: client::built_in::Component) -> bool {
+        self.disabled.parse::<client::built_in::Disabled>().is_ok_and(|disabled| disabled.contains(component))
+    }
+
     pub(super) fn save(&self, dir: &Path) -> Result<()> {
         files::write_durably(&dir.join(FILE), &serde_json::to_vec_pretty(self)?, 0o600)
     }

@@ -80,6 +80,7 @@ impl Injection {
         let processes = match fault.action {
             Action::Filter(_) | Action::Cut(_) | Action::Flap | Action::Slow => Vec::new(),
             Action::Transfer | Action::Upgrade | Action::Clock(_) => Vec::new(),
+            Action::RollBackend | Action::ChangeRoutes => Vec::new(),
             _ => hosts.iter().map(|host| process::of(cluster, host, fault.role())).collect::<Result<_>>()?,
         };
         let mut this = Self {
@@ -140,7 +141,7 @@ impl Injection {
             Action::Slow => hosts(Undo::Unslow),
             Action::Clock(_) => hosts(Undo::SetClock),
             // An upgrade writes down each step of its own.
-            Action::Transfer | Action::Upgrade => Vec::new(),
+            Action::Transfer | Action::Upgrade | Action::RollBackend | Action::ChangeRoutes => Vec::new(),
             Action::LimitDescriptors => {
                 let limits = self.processes.iter().zip(&self.before.descriptors);
                 limits.map(|(process, limit)| Undo::Descriptors(*process, *limit)).collect()
@@ -187,7 +188,7 @@ impl Injection {
             }
             Action::SlowDisk => self.confine(cluster, Short::Disk),
             Action::Clock(moved) => self.move_clocks(cluster, moved, 0),
-            Action::Upgrade => Ok(()),
+            Action::Upgrade | Action::RollBackend | Action::ChangeRoutes => Ok(()),
         }
     }
 
@@ -221,6 +222,8 @@ impl Injection {
 
     async fn power_off(&self, cluster: &Cluster) -> Result<()> {
         for host in &self.hosts {
+            // Otherwise its kernel would go on answering and forwarding.
+            link::set(cluster, host, false)?;
             let (cluster, host) = (cluster.clone(), host.clone());
             tokio::task::spawn_blocking(move || power_off(&cluster, &host)).await??;
         }
@@ -333,6 +336,7 @@ impl Injection {
                 Ok(format!("{} was ended by the kernel for want of memory", listed(&self.processes)))
             }
             Action::Upgrade => bail!("nothing was upgraded"),
+            Action::RollBackend | Action::ChangeRoutes => bail!("it did not come to its end"),
             Action::Clock(_) => self.clocks.proof(&self.hosts),
             Action::SlowDisk => {
                 ensure!(self.processes.iter().all(Process::is_alive), "a process did not survive it");
@@ -372,10 +376,11 @@ fn known<'a>(cluster: &'a Cluster, host: &str) -> Result<&'a Host> {
     cluster.hosts.iter().find(|known| known.name == host).with_context(|| format!("there is no host {host}"))
 }
 
-/// Starts whatever runs on a host.
+/// Plugs a host in, and starts whatever runs on it.
 fn starts(cluster: &Cluster, host: &str) -> Vec<Undo> {
     let running = cluster.running().into_iter().filter(|(name, ..)| name == host);
-    running.map(|(name, role, _)| Undo::Start(name, role.to_owned())).collect()
+    let starts = running.map(|(name, role, _)| Undo::Start(name, role.to_owned()));
+    std::iter::once(Undo::PlugIn(host.to_owned())).chain(starts).collect()
 }
 
 fn listed(processes: &[Process]) -> String {

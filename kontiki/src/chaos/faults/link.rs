@@ -3,7 +3,7 @@
 //! They act on the veth peer in the bridge's namespace, so the host keeps its address and routes, as with an unplugged
 //! cable.
 
-use std::{os::unix::process::CommandExt as _, process::Command};
+use std::{net::IpAddr, os::unix::process::CommandExt as _, process::Command};
 
 use anyhow::{Context as _, Result, ensure};
 
@@ -24,6 +24,18 @@ pub(crate) fn changes(cluster: &Cluster, host: &str) -> Result<u64> {
     let netns = cluster.netns(host);
     let text = run(cluster, "ip", &["netns", "exec", &netns, "cat", "/sys/class/net/eth0/carrier_changes"])?;
     text.trim().parse().context("carrier_changes is not a number")
+}
+
+/// The worker at which this machine's neighbour table has `address`.
+pub(crate) fn neighbour(cluster: &Cluster, address: IpAddr) -> Result<Option<String>> {
+    let entry = run(cluster, "ip", &["neigh", "show", &address.to_string(), "dev", &cluster.interface()])?;
+    let Some(mac) = entry.split_ascii_whitespace().skip_while(|word| *word != "lladdr").nth(1) else { return Ok(None) };
+    for host in cluster.workers() {
+        if run(cluster, "ip", &["-n", &cluster.netns(&host.name), "-o", "link", "show", "eth0"])?.contains(mac) {
+            return Ok(Some(host.name.clone()));
+        }
+    }
+    Ok(None)
 }
 
 /// Lets the link carry little, both ways.

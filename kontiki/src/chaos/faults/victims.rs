@@ -42,6 +42,8 @@ pub(crate) fn victims(
         }
         Target::Masters => masters,
         Target::Worker => one(names(cluster.workers().collect())),
+        // Only the clients know.
+        Target::Holder(_) => return None,
         Target::Each => {
             let mut each = followers;
             each.push(leader?.to_owned());

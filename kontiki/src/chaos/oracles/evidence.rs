@@ -44,6 +44,8 @@ pub(crate) struct Evidence {
     pub(crate) nodes: (BTreeMap<String, Option<String>>, BTreeMap<String, Option<String>>),
     /// The run's own Service, where the cluster has workers.
     pub(crate) service: Option<Asked>,
+    /// The requests through the run's LoadBalancer and Ingress, if a fault needs them.
+    pub(crate) traffic: Vec<Probed>,
     pub(crate) probes: Vec<Probed>,
     pub(crate) workload: Option<Ended>,
     /// What went wrong with the run itself.
@@ -264,6 +266,7 @@ pub(crate) mod sample {
             containers: (pods.clone(), pods),
             nodes: ([ready("w1")].into(), [ready("w1")].into()),
             service: Some(Asked { clients: vec![Probed { name: "w1".into(), samples: looks(epoch, 100) }] }),
+            traffic: Vec::new(),
             probes: vec![Probed { name: "web".into(), samples: looks(epoch, 200) }],
             workload: None,
             errors: Vec::new(),

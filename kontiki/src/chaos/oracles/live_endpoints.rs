@@ -42,7 +42,7 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
 }
 
 /// When connections may fail for this fault.
-fn excused(evidence: &Evidence, one: &Injected) -> Option<(Instant, Instant)> {
+pub(super) fn excused(evidence: &Evidence, one: &Injected) -> Option<(Instant, Instant)> {
     let fault = one.planned.fault;
     let loses_pods = matches!(fault.action, Action::PowerOff | Action::Filter(_) | Action::Flap | Action::Slow);
     let runs_pods = |host: &String| evidence.nodes.0.contains_key(host);

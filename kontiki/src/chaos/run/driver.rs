@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::schedule::Planned;
 use crate::{
     chaos::{
-        clients::{observer::Observer, session::Session, user::User},
+        clients::{observer::Observer, session::Session, traffic::Traffic, user::User},
         faults::{Action, Fault, Target, injection::Injection, record, upgrade::Upgrade, victims::victims},
         oracles::evidence::Injected,
     },
@@ -45,6 +45,8 @@ pub(crate) struct Driver<'a> {
     pub(crate) program: PathBuf,
     /// The one master that cuts hit, if the user named one.
     pub(crate) victim: Option<&'a str>,
+    /// The load from outside, if a fault needs it.
+    pub(crate) traffic: Option<&'a Traffic>,
     pub(crate) done: Mutex<Done>,
 }
 
@@ -79,7 +81,7 @@ impl Driver<'_> {
                 .into_iter()
                 .collect::<Result<_>>()?;
             let mut made: Vec<Injected> = made.into_iter().flatten().collect();
-            let recovered = self.recovered().await;
+            let recovered = if self.serves_again(&made, say).await { self.recovered().await } else { None };
             for one in &mut made {
                 one.recovered = recovered;
                 let told = outcome(&one.proof, recovered.map(|at| at.saturating_duration_since(one.healed)));
@@ -165,6 +167,7 @@ impl Driver<'_> {
                 turns.extend(hosts.iter().cloned());
                 hosts
             }
+            (Target::Holder(entry), _) => vec![self.traffic?.holder(self.cluster, entry)?],
             (target, _) => of(target, &done.taken)?,
         };
         if fault.target != Target::Every {
@@ -183,8 +186,10 @@ impl Driver<'_> {
     ) -> Result<String> {
         let until = tokio::time::Instant::from_std(began + lasts);
         let work = async {
-            match injection.fault.action {
-                Action::Upgrade => self.upgrade(&injection.hosts).await.map(Some),
+            match (injection.fault.action, self.traffic) {
+                (Action::Upgrade, _) => self.upgrade(&injection.hosts).await.map(Some),
+                (Action::RollBackend, Some(traffic)) => traffic.roll(self.session).await.map(Some),
+                (Action::ChangeRoutes, Some(traffic)) => traffic.change_routes(self.session).await.map(Some),
                 _ => injection.work(self.cluster, &self.session.kube, until).await.map(|()| None),
             }
         };
@@ -242,6 +247,18 @@ impl Driver<'_> {
         done.started.extend(started);
         // Those that were killed again are not left as zombies.
         done.started.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
+    }
+
+    /// Waits for the pods of a worker that lost power: the next power cut would otherwise hit the only ones that serve.
+    async fn serves_again(&self, made: &[Injected], say: &Say<'_>) -> bool {
+        let cut = made.iter().find(|one| one.planned.fault.action == Action::PowerOff);
+        let Some((traffic, cut)) = self.traffic.zip(cut) else { return true };
+        let at = jiff::Timestamp::now().checked_sub(cut.began.elapsed()).unwrap_or_default();
+        let Some(Err(why)) = self.stop.run_until_cancelled(traffic.settle(self.session, &cut.hosts, at)).await else {
+            return true;
+        };
+        say.borrow_mut()(&format!("          {why:#}"));
+        false
     }
 
     /// When all masters follow one leader and all processes run; none when that takes too long.

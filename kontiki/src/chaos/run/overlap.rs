@@ -28,7 +28,7 @@ pub(crate) fn may_overlap(first: &Fault, second: &Fault, size: Size) -> bool {
     let is_moved = |fault: &&Fault| matches!(fault.action, Action::Clock(_));
     first.name != second.name
         // A cut must go unnoticed, which a second fault would spoil.
-        && faults.iter().all(|fault| fault.cut().is_none())
+        && faults.iter().all(|fault| fault.cut().is_none() && !fault.is_of_traffic())
         && faults.iter().all(|fault| fault.target != Target::Each)
         && faults.iter().filter(|fault| is_moved(fault)).count() < 2
         && on_workers <= size.workers
@@ -44,6 +44,7 @@ pub(crate) fn may_overlap(first: &Fault, second: &Fault, size: Size) -> bool {
 pub(crate) fn masters_taken(fault: &Fault, size: Size) -> usize {
     match (fault.target, fault.action) {
         (_, Action::Transfer | Action::Clock(_)) | (Target::Worker | Target::Nodes | Target::Every, _) => 0,
+        (Target::Holder(_), _) => 0,
         (_, Action::Cut(cut)) if cut.from == Group::Nodes => 0,
         (Target::Leader | Target::Follower | Target::Master | Target::EachMaster | Target::Each, _) => 1,
         (Target::Majority, _) => size.masters / 2 + 1,

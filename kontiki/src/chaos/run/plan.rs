@@ -10,7 +10,7 @@ use crate::{
     chaos::{
         Usage,
         clients::probes::Probe,
-        faults::{self, Action, Fault, Target, cuts},
+        faults::{self, Action, Fault, Target, cuts, traffic},
         oracles::evidence::Limits,
     },
     cli::RunArgs,
@@ -100,12 +100,15 @@ impl Plan {
     }
 }
 
-/// The faults of these names; one that is lacking something is refused by name, and left out of `all` and `cuts`.
+/// The faults of these names; one that is lacking something is refused by name, and left out of a group.
 fn chosen(names: &[String], lacks: impl Fn(&Fault) -> Option<String>) -> Result<Vec<&'static Fault>, Usage> {
-    let groups = [("all", faults::ALL), (cuts::GROUP, cuts::ALL)];
+    let groups = [("all", faults::ALL), (cuts::GROUP, cuts::ALL), (traffic::GROUP, traffic::ALL)];
     let named_groups = groups.iter().filter(|(group, _)| names.iter().any(|name| name == group));
     let mut chosen: Vec<&'static Fault> =
         named_groups.flat_map(|(_, faults)| *faults).filter(|fault| lacks(fault).is_none()).collect();
+    if names.iter().any(|name| name == traffic::GROUP) && !chosen.iter().any(|fault| fault.is_of_traffic()) {
+        return Err(Usage(traffic::ALL.iter().find_map(&lacks).unwrap_or_default()));
+    }
     // `all` covers its own members: one that is also named is still left out if it cannot be made.
     let has_all = names.iter().any(|name| name == "all");
     let is_covered = |name: &str| has_all && faults::ALL.iter().any(|fault| fault.name == name);
@@ -180,6 +183,9 @@ fn lacks(cluster: &Cluster, fault: &Fault) -> Option<String> {
     }
     if fault.needs_node() && cluster.workers().all(|host| host.master) {
         return Some("a worker that is not a master, and this cluster has none".to_owned());
+    }
+    if matches!(fault.target, Target::Holder(_)) && workers < 2 {
+        return Some(format!("2 workers, and this cluster has {workers}"));
     }
     (fault.needs_worker() && workers == 0).then(|| "a worker, and this cluster has none".to_owned())
 }
@@ -285,6 +291,8 @@ mod tests {
                 "kill,agent-pause has none",
             ),
             (args(&["cut-nodes"]), cluster(3, 0), "cut-nodes needs a worker that is not a master"),
+            (args(&["reboot-ingress"]), cluster(3, 1), "reboot-ingress needs 2 workers"),
+            (args(&["traffic"]), cluster(3, 0), "needs a worker"),
             (args(&["cut-master"]), cluster(3, 0), "did you mean cut-masters?"),
             (RunArgs { victim: Some("m1".into()), ..args(&["pause"]) }, cluster(3, 0), "such as cut-masters"),
             (RunArgs { victim: Some("w1".into()), ..args(&["cut-nodes"]) }, cluster(3, 1), "one of m1, m2, m3"),

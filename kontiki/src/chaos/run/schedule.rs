@@ -78,8 +78,12 @@ pub(crate) fn draw(
             if number > 0 {
                 begins += ends.saturating_sub(begins).mul_f64(random.random_range(BESIDE));
             }
-            // A cut needs its full length to outlast a node's grace period.
-            let lasts = if fault.cut().is_some() { fault.lasts } else { part(fault.lasts, &mut random) };
+            // A cut needs its full length to outlast a node's grace period, and a holder's power cut to show a long outage.
+            let lasts = if fault.cut().is_some() || fault.is_of_traffic() {
+                fault.lasts
+            } else {
+                part(fault.lasts, &mut random)
+            };
             planned.push(Planned { at: begins, fault, lasts, pick: random.random(), beside: number > 0 });
             ends = ends.max(begins + fault.preparation() + lasts);
         }
