@@ -20,6 +20,7 @@ mod kube_apiserver;
 mod kube_controller;
 mod kube_rs;
 mod kubectl_versions;
+mod load_balancer;
 mod machine;
 mod names;
 mod network_policies;

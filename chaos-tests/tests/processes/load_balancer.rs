@@ -1,0 +1,167 @@
+//! Services of type LoadBalancer, reached from this machine: the example of the docs, failover, and the nodes' own addresses.
+
+use std::{
+    collections::BTreeSet,
+    io::{self, Read as _, Write as _},
+    net::{IpAddr, SocketAddr, TcpStream},
+    process::Command,
+    time::Duration,
+};
+
+use chaos_tests::{
+    Cluster,
+    cluster::{Kubectl, PATIENCE},
+    command::{run, succeed},
+};
+use nix::sys::signal::Signal;
+use testing::eventually_blocking;
+
+use crate::program;
+
+const PAGE: &str = include_str!("../../../docs/how-to/load-balancer.md");
+const TIMEOUT: Duration = Duration::from_millis(700);
+
+#[test]
+fn a_load_balancer_is_reached_from_outside_and_moves_without_the_masters() {
+    let cluster = Cluster::up(program(), &["--masters", "1"]);
+    let kubectl = cluster.kubectl("kubectl");
+    follow(&cluster, PAGE, "pod: web-");
+    let web = addresses(&kubectl, "web")[0];
+    takes_a_requested_address_and_keeps_the_clients(&kubectl, web);
+    survives_its_holder(&cluster, &kubectl, web);
+    uses_the_nodes_addresses_without_a_pool(&cluster, &kubectl);
+
+    cluster.kontiki("up", &["--disable=servicelb"]);
+    shows(&kubectl, "get service web -o jsonpath=({.status.loadBalancer.ingress}{.status.conditions})", "()");
+}
+
+/// Runs the first block of commands of a page. Its last line is repeated until it prints `expected`.
+fn follow(cluster: &Cluster, page: &str, expected: &str) {
+    let block = page.split("```\n").nth(1).expect("the page has an example");
+    let (setup, last) = block.trim_end().rsplit_once('\n').expect("several commands");
+    let shell = |script: &str| {
+        let mut command = Command::new("timeout");
+        command.args(["60", "sh", "-ec", script]).env("no_proxy", "*");
+        command.env("KUBECONFIG", cluster.dir().join("kubeconfig")).env("HOME", cluster.dir().join("home"));
+        command
+    };
+    succeed(&mut shell(setup));
+    eventually_blocking(PATIENCE, || {
+        let said = run(&mut shell(last));
+        if said.out.contains(expected) { Ok(()) } else { Err(said.all()) }
+    });
+}
+
+fn get(address: IpAddr, port: u16) -> io::Result<String> {
+    let mut connection = TcpStream::connect_timeout(&SocketAddr::new(address, port), TIMEOUT)?;
+    connection.set_read_timeout(Some(TIMEOUT))?;
+    connection.write_all(b"GET / HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n")?;
+    let mut response = String::new();
+    connection.read_to_string(&mut response)?;
+    Ok(response)
+}
+
+/// Waits until many responses in a row contain `expected`.
+#[track_caller]
+fn serves(address: IpAddr, port: u16, expected: &str) {
+    eventually_blocking(PATIENCE, || {
+        (0..20).try_for_each(|_| match get(address, port) {
+            Ok(response) if response.contains(expected) => Ok(()),
+            other => Err(format!("{address} port {port}: {other:?}")),
+        })
+    });
+}
+
+#[track_caller]
+fn fails(address: IpAddr, port: u16, kind: io::ErrorKind) {
+    eventually_blocking(PATIENCE, || match get(address, port) {
+        Err(error) if error.kind() == kind => Ok(()),
+        other => Err(format!("{address} port {port}: {other:?}")),
+    });
+}
+
+#[track_caller]
+fn shows(kubectl: &Kubectl, command: &str, expected: &str) {
+    eventually_blocking(PATIENCE, || {
+        let shown = kubectl.ok(command);
+        if shown.contains(expected) { Ok(()) } else { Err(shown) }
+    });
+}
+
+fn addresses(kubectl: &Kubectl, service: &str) -> Vec<IpAddr> {
+    let listed = kubectl.ok(&format!("get service {service} -o jsonpath={{.status.loadBalancer.ingress[*].ip}}"));
+    listed.split_whitespace().map(|address| address.parse().expect("an address")).collect()
+}
+
+/// Another address of the hosts' network.
+fn beside(address: IpAddr, last: u8) -> IpAddr {
+    let IpAddr::V4(address) = address else { panic!("the first address is IPv4") };
+    let [a, b, c, _] = address.octets();
+    IpAddr::from([a, b, c, last])
+}
+
+fn takes_a_requested_address_and_keeps_the_clients(kubectl: &Kubectl, web: IpAddr) {
+    let (fixed, machine) = (beside(web, 240), beside(web, 1));
+    let local = r#"--overrides={"spec":{"externalTrafficPolicy":"Local"}}"#;
+    kubectl.ok(&format!(
+        "expose deployment web --name=fixed --type=LoadBalancer --port=80 --target-port=8080 --load-balancer-ip={fixed} {local}"
+    ));
+    serves(fixed, 80, &format!("{machine}\n"));
+    // The node's own ports are not reachable at the address.
+    fails(fixed, 10250, io::ErrorKind::ConnectionRefused);
+    let port = kubectl.ok("get service fixed -o jsonpath={.spec.healthCheckNodePort}");
+    serves(beside(web, 101), port.parse().expect("a port"), "localEndpoints");
+
+    let allow = |range: &str| {
+        kubectl.ok(&format!(r#"patch service fixed -p {{"spec":{{"loadBalancerSourceRanges":["{range}"]}}}}"#));
+    };
+    allow("192.0.2.0/24");
+    fails(fixed, 80, io::ErrorKind::TimedOut);
+    allow(&format!("{machine}/32"));
+    serves(fixed, 80, "pod: web-");
+    kubectl.ok("delete service fixed");
+}
+
+/// With the master paused, the API calls the cut node's pods ready for good.
+fn survives_its_holder(cluster: &Cluster, kubectl: &Kubectl, web: IpAddr) {
+    let nodes = kubectl.ok("get pods -l app=web -o jsonpath={.items[*].spec.nodeName}");
+    assert_eq!(nodes.split_whitespace().collect::<BTreeSet<_>>().len(), 2, "{nodes}");
+    let events = "get events --field-selector=involvedObject.name=web,reason=Announced -o jsonpath={.items[*].message}";
+    shows(kubectl, events, &format!("announces {web} on eth0"));
+    let all = addresses(kubectl, "web");
+    cluster.signal("m1", "server", Signal::SIGSTOP);
+    // One of the two is the holder.
+    for host in ["w1", "w2"] {
+        cluster.cut(host);
+        all.iter().for_each(|address| serves(*address, 80, "pod: web-"));
+        cluster.mend(host);
+    }
+    cluster.signal("m1", "server", Signal::SIGCONT);
+}
+
+fn uses_the_nodes_addresses_without_a_pool(cluster: &Cluster, kubectl: &Kubectl) {
+    let workers = [101, 102].map(|last| beside(addresses(kubectl, "web")[0], last));
+    cluster.kontiki("up", &["--load-balancer-pool=none"]);
+    kubectl.ok("delete service web");
+    let expose = |name: &str, port: u16| {
+        kubectl
+            .ok(&format!("expose deployment web --name={name} --type=LoadBalancer --port={port} --target-port=8080"));
+    };
+    expose("web", 8000);
+    let listed = "get service web -o jsonpath={.status.loadBalancer.ingress[*].ip}";
+    shows(kubectl, listed, &format!("{} {}", workers[0], workers[1]));
+    workers.iter().for_each(|worker| serves(*worker, 8000, "pod: web-"));
+    for (name, port, user) in [("second", 8000, "Service default/web"), ("api", 6443, "the masters")] {
+        expose(name, port);
+        shows(kubectl, &format!("describe service {name}"), &format!("Port {port}/TCP of the nodes is used by {user}"));
+    }
+
+    // As an SSH server on an unusual port would.
+    let pod = r#"--overrides={"spec":{"hostNetwork":true,"nodeName":"w1"}}"#;
+    kubectl.ok(&format!("run program --image=kontiki.io/demo:1 --env=PORT=2222 --env=POD_NAME=program {pod}"));
+    serves(workers[0], 2222, "pod: program");
+    expose("greedy", 2222);
+    shows(kubectl, "describe service greedy", "Port 2222/TCP is not opened on node w1");
+    serves(workers[1], 2222, "pod: web-");
+    serves(workers[0], 2222, "pod: program");
+}
