@@ -129,14 +129,23 @@ fn survives_its_holder(cluster: &Cluster, kubectl: &Kubectl, web: IpAddr) {
     let events = "get events --field-selector=involvedObject.name=web,reason=Announced -o jsonpath={.items[*].message}";
     shows(kubectl, events, &format!("announces {web} on eth0"));
     let all = addresses(kubectl, "web");
+    all.iter().for_each(|address| serves(*address, 80, "pod: web-"));
+    let first = holder(cluster, web);
     cluster.signal("m1", "server", Signal::SIGSTOP);
-    // One of the two is the holder.
-    for host in ["w1", "w2"] {
-        cluster.cut(host);
-        all.iter().for_each(|address| serves(*address, 80, "pod: web-"));
-        cluster.mend(host);
-    }
+    cluster.cut(first);
+    all.iter().for_each(|address| serves(*address, 80, "pod: web-"));
+    assert_ne!(holder(cluster, web), first);
+    cluster.mend(first);
     cluster.signal("m1", "server", Signal::SIGCONT);
+}
+
+/// The worker at which this machine's neighbour table has `address`.
+fn holder(cluster: &Cluster, address: IpAddr) -> &'static str {
+    let ip = |words: String| succeed(Command::new("ip").args(words.split(' ')));
+    let entry = ip(format!("neigh show {address}"));
+    let mac = entry.split_whitespace().skip_while(|word| *word != "lladdr").nth(1).expect("the address is resolved");
+    let has_it = |host: &&str| ip(format!("-n kontiki-{}-{host} link show eth0", cluster.tag())).contains(mac);
+    ["w1", "w2"].into_iter().find(has_it).expect("a worker has the address")
 }
 
 fn uses_the_nodes_addresses_without_a_pool(cluster: &Cluster, kubectl: &Kubectl) {
