@@ -63,6 +63,8 @@ struct Shared {
 struct State {
     node: String,
     node_addresses: Vec<IpAddr>,
+    /// The `hostPort`s of this node's pods, at the last check.
+    pod_ports: BTreeSet<Port>,
     /// By its label, or by `--disable`.
     is_excluded: bool,
     /// All Services have been observed.
@@ -188,7 +190,7 @@ impl State {
             Some(former) if former.addresses == addresses && former.granted == granted => {
                 (former.busy, former.reported)
             }
-            Some(_) | None => (host_ports::busy(&addresses, &granted), BTreeSet::new()),
+            Some(_) | None => (host_ports::busy(&addresses, &granted, &self.pod_ports), BTreeSet::new()),
         };
         let exposure = Exposure { addresses: addresses.clone(), exclusive: false, ports: Some(&granted - &busy) };
         self.has_changed |= busy != reported;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use k8s_openapi::api::core::v1::Pod;
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
 
@@ -24,9 +25,20 @@ pub(super) fn text((protocol, port): Port) -> String {
     format!("{port}/{name}")
 }
 
-/// The TCP and UDP ports among `ports` that are in use at any of `addresses`.
-pub(super) fn busy(addresses: &[IpAddr], ports: &BTreeSet<Port>) -> BTreeSet<Port> {
-    let is_busy = |port: &Port| addresses.iter().any(|address| try_bind(*address, *port) == Err(Errno::ADDRINUSE));
+/// The `hostPort`s of a pod that has not ended. No socket listens on them.
+pub(super) fn of_pod(pod: &Pod) -> Vec<Port> {
+    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
+    let spec = pod.spec.iter().filter(|_| !matches!(phase, Some("Succeeded" | "Failed")));
+    let containers = spec.flat_map(|spec| spec.containers.iter().chain(spec.init_containers.iter().flatten()));
+    let ports = containers.flat_map(|container| container.ports.iter().flatten());
+    ports.filter_map(|port| parse((port.protocol.as_deref().unwrap_or("TCP"), port.host_port?))).collect()
+}
+
+/// Those of `ports` that pods have, or that a TCP or UDP socket has at any of `addresses`.
+pub(super) fn busy(addresses: &[IpAddr], ports: &BTreeSet<Port>, of_pods: &BTreeSet<Port>) -> BTreeSet<Port> {
+    let is_busy = |port: &Port| {
+        addresses.iter().any(|address| of_pods.contains(port) || try_bind(*address, *port) == Err(Errno::ADDRINUSE))
+    };
     ports.iter().copied().filter(is_busy).collect()
 }
 
@@ -41,4 +53,22 @@ fn try_bind(address: IpAddr, (protocol, port): Port) -> Result<(), Errno> {
     // For TCP, only a listener counts then, and a server that starts at this moment can still bind.
     sockopt::set_socket_reuseaddr(&socket, protocol == TCP)?;
     bind(&socket, &SocketAddr::new(address, port))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_host_port_of_a_running_pod_is_busy() {
+        let ports = json!([{"containerPort": 1, "hostPort": 80, "protocol": "SCTP"}, {"containerPort": 81}]);
+        let busy_in = |phase: &str| {
+            let pod = json!({"spec": {"containers": [{"name": "c", "ports": ports}]}, "status": {"phase": phase}});
+            let of_pods: BTreeSet<Port> = of_pod(&serde_json::from_value(pod).unwrap()).into_iter().collect();
+            busy(&[IpAddr::from([127, 0, 0, 1])], &[(132, 80), (132, 81)].into(), &of_pods)
+        };
+        assert_eq!((busy_in("Running"), busy_in("Failed")), (BTreeSet::from([(132, 80)]), BTreeSet::new()));
+    }
 }

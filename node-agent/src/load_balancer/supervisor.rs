@@ -90,9 +90,13 @@ impl Supervisor {
             (state.is_excluded, state.node_addresses) = (is_excluded, addresses);
             state.outdated.extend(state.at_nodes.keys().cloned());
         }
+        if is_due {
+            state.pod_ports =
+                self.context.table.all().iter().flat_map(|entry| host_ports::of_pod(&entry.pod)).collect();
+        }
         for (key, service) in &mut state.at_nodes {
             if is_due {
-                let busy = host_ports::busy(&service.addresses, &service.granted);
+                let busy = host_ports::busy(&service.addresses, &service.granted, &state.pod_ports);
                 if std::mem::replace(&mut service.busy, busy) != service.busy {
                     state.outdated.insert(key.clone());
                 }
@@ -100,7 +104,7 @@ impl Supervisor {
             for port in service.busy.difference(&service.reported) {
                 let (port, node) = (host_ports::text(*port), &state.node);
                 let message = format!(
-                    "Port {port} is not opened on node {node}, because a program there listens on it: stop that program, \
+                    "Port {port} is not opened on node {node}, because a program or a hostPort there uses it: stop that, \
                      choose another port, or start the masters with --load-balancer-pool"
                 );
                 record(&self.context, service.about.clone(), Severity::Warning, "HostPortInUse", message);
