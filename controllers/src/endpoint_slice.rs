@@ -2,9 +2,10 @@
 //!
 //! Slices are labelled with their Service and this controller, and are owned by the Service. An unchanged slice is not
 //! written, and an endpoint never moves between slices. Services without a selector and ExternalName Services are
-//! ignored. Topology hints are not implemented. [`mirroring`] creates the slices for hand-written Endpoints.
+//! ignored. [`mirroring`] creates the slices for hand-written Endpoints.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use client::Key;
 use k8s_openapi::api::core::v1::{Pod, Service};
@@ -19,6 +20,7 @@ use crate::runtime::plan::{Act, Action, Pace, Plan};
 use crate::runtime::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::shared::meta::{self, Names, Strings};
 
+mod hints;
 pub mod mirroring;
 mod packing;
 mod planted;
@@ -35,6 +37,8 @@ const MANAGER: &str = "endpointslice-controller.k8s.io";
 /// The label of what belongs to a Service that has no address.
 pub(crate) const HEADLESS: &str = "service.kubernetes.io/headless";
 const ZONE: &str = "topology.kubernetes.io/zone";
+/// Hints that depend on the zones' CPU are computed again after this time.
+const CAPACITY_CHECK: Duration = Duration::from_secs(30);
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {
@@ -66,6 +70,10 @@ pub struct View<'a> {
 
 /// Decides.
 pub fn reconcile(view: &View<'_>) -> Plan {
+    reconcile_with(view, &hints::Capacity::new())
+}
+
+fn reconcile_with(view: &View<'_>, capacity: &hints::Capacity) -> Plan {
     let mut plan = Plan::default();
     let service = view.service;
     if pods::selector(service).is_none() || service.metadata.deletion_timestamp.is_some() {
@@ -83,7 +91,9 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     let (mut writes, mut deletions) = (Vec::new(), Vec::new());
     for family in &families {
         let existing: Vec<&EndpointSlice> = view.slices.iter().filter(|slice| slice.address_type == *family).collect();
-        let packed = pack(&existing, pods::groups(service, view.pods, view.zones, family));
+        let mut groups = pods::groups(service, view.pods, view.zones, family);
+        hints::add(service, capacity, &mut groups);
+        let packed = pack(&existing, groups);
         for slot in packed.slots {
             writes.extend(write(&metadata, family, slot, &mut names));
         }
@@ -166,7 +176,14 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     }
     let view =
         View { service: &service, pods: &pods, zones: &zones(caches, &pods), slices: &slices, seed: context.seed };
-    Some(reconcile(&view))
+    if !hints::is_auto(&service) {
+        return Some(reconcile(&view));
+    }
+    let nodes = caches.of(&NODES).list();
+    let capacity = hints::capacity(nodes.iter().filter_map(|node| decode(&NODES, node)));
+    let mut plan = reconcile_with(&view, &capacity.unwrap_or_default());
+    plan.wake(CAPACITY_CHECK);
+    Some(plan)
 }
 
 fn is_ours(slice: &Cached) -> bool {
