@@ -93,8 +93,11 @@ async fn make_defaults(writer: &Writer, server: &Server) {
         let objects = defaults::objects(server).into_iter().chain(policy::aggregated_roles());
         let created = join_all(objects.map(|object| writer.create(object))).await;
         let named = make_name_service(writer, server).await;
+        // The masters may have been given a second range since the object was created.
+        let ranges = &server.config.service_cidrs;
+        let is_current = ranges.len() < 2 || writer.ensure(defaults::service_cidr(ranges)).await;
         let roles = controller_roles::objects().into_iter().chain(namespaced_roles::objects());
-        if all(writer, roles.collect()).await && named && created.into_iter().all(|created| created) {
+        if all(writer, roles.collect()).await && named && is_current && created.into_iter().all(|created| created) {
             return;
         }
         tokio::time::sleep(RETRY).await;

@@ -16,9 +16,12 @@ use crate::{error::Error, registry::storage::Storage};
 
 const ROOT: &str = "/kontiki/claims/";
 
-/// The key of a Service's address.
+/// The key of a Service's address, the same for every spelling of it.
 pub(crate) fn address(address: &str) -> String {
-    format!("{ROOT}service-address/{address}")
+    match address.parse::<std::net::Ipv6Addr>() {
+        Ok(canonical) => format!("{ROOT}service-address/{canonical}"),
+        Err(_) => format!("{ROOT}service-address/{address}"),
+    }
 }
 
 /// The key of a Service's node port.

@@ -1,5 +1,7 @@
 //! Chooses a Service's IP families from its request and the cluster's service CIDRs.
 
+use std::net::IpAddr;
+
 use api::{
     Node, Object,
     validation::{Errors, Path},
@@ -51,7 +53,19 @@ pub(super) fn choose(service: &Object, old: Option<&Object>, ranges: &[Cidr]) ->
     for asked in &asked {
         chosen.extend(ranges.iter().find(|range| name(range) == *asked));
     }
-    let both = matches!(service.str_at("spec.ipFamilyPolicy"), "PreferDualStack" | "RequireDualStack");
+    // An address that was given without its family implies it.
+    let given = service.body.items_at("spec.clusterIPs").iter().take(if is_reduced { 1 } else { 2 }).skip(asked.len());
+    for address in given.filter_map(|address| address.as_str()?.parse::<IpAddr>().ok()) {
+        chosen.extend(ranges.iter().find(|range| range.is_ipv4() == address.is_ipv4()));
+    }
+    chosen.dedup();
+    let both = match service.str_at("spec.ipFamilyPolicy") {
+        // A Service from before the cluster had a second range stays as it is through unrelated updates.
+        policy @ "PreferDualStack" => !old.is_some_and(|old| {
+            old.str_at("spec.ipFamilyPolicy") == policy && old.at("spec.ipFamilies") == service.at("spec.ipFamilies")
+        }),
+        policy => policy == "RequireDualStack",
+    };
     for range in ranges {
         let another = chosen.iter().all(|own| own.is_ipv4() != range.is_ipv4());
         if chosen.is_empty() || (both && another) {
@@ -115,6 +129,11 @@ mod tests {
             let chosen = choose(&service(policy, asked), None, &ranges).unwrap();
             assert_eq!(chosen.iter().map(name).collect::<Vec<_>>(), want, "{policy} {asked:?}");
         }
+        let mut pinned = service("", &[]);
+        pinned.set("spec.clusterIPs", vec!["fd00::7"]);
+        assert_eq!(choose(&pinned, None, &ranges), Ok(vec![ranges[1]]), "an address implies its family");
+        let earlier = service("PreferDualStack", &["IPv4"]);
+        assert_eq!(choose(&earlier, Some(&earlier), &ranges), Ok(vec![ranges[0]]), "an update adds no family");
         let both = ["IPv6", "IPv4"];
         assert_eq!(choose(&service("SingleStack", &both), None, &ranges).unwrap_err().len(), 1);
         let mut free = service("PreferDualStack", &["IPv6"]);

@@ -41,7 +41,7 @@ fn priority_classes() -> Vec<Value> {
 }
 
 /// The range from which the masters give addresses to Services.
-fn service_cidr(ranges: &[Cidr]) -> Value {
+pub(super) fn service_cidr(ranges: &[Cidr]) -> Value {
     let ranges: Vec<String> = ranges.iter().map(Cidr::to_string).collect();
     json!({
         "apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR", "metadata": { "name": "kubernetes" },
