@@ -26,8 +26,8 @@ use crate::network::own_addresses;
 use crate::pod::context::Context;
 use crate::server::accept;
 use upstream::{Transport, Upstream};
-pub(crate) use zone::Zone;
 use zone::{Found, TTL};
+pub(crate) use zone::{Zone, endpoint_address};
 
 /// The Service by which pods find names.
 pub(crate) const SERVICE: (&str, &str) = ("kube-system", "kube-dns");
@@ -43,6 +43,8 @@ const LISTEN: u16 = 10053;
 const TRIES: usize = 8;
 /// How long the list of the host's addresses is good.
 const ADDRESSES_GOOD: Duration = Duration::from_secs(1);
+/// A new IPv6 address cannot be bound before duplicate address detection has ended.
+const BIND_RETRY: Duration = Duration::from_secs(1);
 /// Aliases that lead to each other.
 const ALIASES_MAX: usize = 8;
 /// How long a connection may be silent.
@@ -81,8 +83,47 @@ impl Server {
         self.port
     }
 
-    /// Answers the pods of this node, and the node.
+    /// Answers the pods of this node, and the node, at each of the node's addresses.
     pub(crate) async fn run(self, context: Arc<Context>, zone: Zone, shutdown: CancellationToken) {
+        let (port, mut addresses) = (self.port, context.network.node_ips.subscribe());
+        let second = async {
+            loop {
+                let address = addresses.borrow_and_update().get(1).copied();
+                tokio::select! {
+                    () = Self::answer_at(address, port, &context, &zone, &shutdown) => {}
+                    _ = addresses.changed() => {}
+                }
+            }
+        };
+        tokio::select! {
+            () = self.answer(context.clone(), zone.clone(), shutdown.clone()) => {}
+            _ = second => {}
+        }
+    }
+
+    /// Answers at the node's second address, if it has one, until it is dropped.
+    async fn answer_at(
+        address: Option<IpAddr>,
+        port: u16,
+        context: &Arc<Context>,
+        zone: &Zone,
+        stop: &CancellationToken,
+    ) {
+        let mut is_logged = false;
+        while let Some(address) = address.filter(|_| !stop.is_cancelled()) {
+            match Self::bind_at((address, port)).await {
+                Ok(server) => server.answer(context.clone(), zone.clone(), stop.clone()).await,
+                Err(error) if !is_logged => {
+                    is_logged = true;
+                    tracing::warn!(%error, %address, port, "cannot serve DNS at the node's second address yet");
+                }
+                Err(_) => tokio::time::sleep(BIND_RETRY).await,
+            }
+        }
+        std::future::pending().await
+    }
+
+    async fn answer(self, context: Arc<Context>, zone: Zone, shutdown: CancellationToken) {
         let own = OwnAddresses::default();
         let upstream = Upstream::new(context.options.network.resolver_file().to_owned(), PORT);
         let is_near = move |from: IpAddr| context.network.is_pod(from) || own.contain(from);
@@ -311,7 +352,7 @@ impl Resolver {
     /// Asks others. What they do not say is a failure, never a "no".
     async fn go_on(&self, asked: Asked, question: &[u8], transport: Transport) -> Answer {
         let (mut answer, result) = match asked {
-            Asked::Whole(answer) => match self.upstream.ask(question, transport, self.zone.server()).await {
+            Asked::Whole(answer) => match self.upstream.ask(question, transport, &self.zone.servers()).await {
                 Ok(bytes) => return Answer::Passed(bytes),
                 Err(error) => (answer, Err(error)),
             },
@@ -336,13 +377,13 @@ impl Resolver {
         question.metadata.recursion_desired = true;
         question.add_query(query.clone());
         let question = question.to_vec().map_err(io::Error::other)?;
-        let own = self.zone.server();
-        let answer = self.upstream.ask(&question, Transport::Udp, own).await?;
+        let own = self.zone.servers();
+        let answer = self.upstream.ask(&question, Transport::Udp, &own).await?;
         let answer = Message::from_vec(&answer).map_err(io::Error::other)?;
         if !answer.metadata.truncation {
             return Ok(answer);
         }
-        let whole = self.upstream.ask(&question, Transport::Tcp, own).await?;
+        let whole = self.upstream.ask(&question, Transport::Tcp, &own).await?;
         Message::from_vec(&whole).map_err(io::Error::other)
     }
 }

@@ -18,6 +18,7 @@ pub(crate) mod monitor;
 pub(crate) mod netfilter;
 pub(crate) mod netlink;
 pub(crate) mod netns;
+mod node_address;
 pub(crate) mod node_routes;
 mod probe;
 mod reconcile;
@@ -45,12 +46,15 @@ pub use address_pool::AllocateError;
 use cidr::Cidr;
 use firewall::Firewall;
 use host_ports::HostPort;
+use netfilter::Family;
 use netlink::Host;
 
 /// Marks the routes of Kontiki in the routing table, so that no other route is ever touched.
 const ROUTE_PROTOCOL: RouteProtocol = RouteProtocol::Other(75);
 /// The MTU assumed for the path between nodes, unless the uplink's is smaller. Jumbo frames seldom cross routers.
 const DEFAULT_MTU: u32 = 1500;
+/// A link with a smaller MTU has no IPv6.
+const IPV6_MTU_MIN: u32 = 1280;
 
 /// What went wrong in the pod network.
 #[derive(Debug, thiserror::Error)]
@@ -114,6 +118,8 @@ pub struct PodNetwork {
     mtu: u32,
     /// The node's address if this host has it: the source of what the host sends to pods.
     source: Option<IpAddr>,
+    /// The node's address of the other IP family, if one was given.
+    second_address: Option<IpAddr>,
     /// The name of the link that has the node's address.
     uplink: Option<String>,
     routing: PodRouting,
@@ -166,6 +172,7 @@ impl PodNetwork {
             host,
             mtu: mtu.unwrap_or(path_mtu.saturating_sub(overhead)),
             source: uplink_mtu.map(|_| settings.node_ip).filter(|address| !address.is_loopback()),
+            second_address: None,
             uplink,
             routing,
             tunnel: vxlan::link_name(&settings.agent),
@@ -181,6 +188,7 @@ impl PodNetwork {
 
     /// Sets the ranges pods get their addresses from, and makes their unused addresses answer "unreachable".
     pub async fn set_pod_cidrs(&self, cidrs: Vec<Cidr>) -> Result<(), NetworkError> {
+        self.prepare_ipv6(&cidrs)?;
         for cidr in &cidrs {
             routes::refuse_unused(&self.host, *cidr).await?;
         }
@@ -188,9 +196,27 @@ impl PodNetwork {
         Ok(())
     }
 
+    /// Turns IPv6 forwarding on if pods are to have IPv6, or says why they cannot.
+    fn prepare_ipv6(&self, own: &[Cidr]) -> io::Result<()> {
+        let Some(cidr) = own.iter().find(|cidr| cidr.network().is_ipv6()) else { return Ok(()) };
+        let why = if !sysctl::new_links_have_ipv6() {
+            "IPv6 is disabled: set net.ipv6.conf.default.disable_ipv6=0, and boot without ipv6.disable".to_owned()
+        } else if self.mtu < IPV6_MTU_MIN {
+            format!("the pods' MTU is {}: IPv6 needs a --pod-mtu of at least {IPV6_MTU_MIN}", self.mtu)
+        } else {
+            return sysctl::ensure_ipv6_forwarding(|link| link.starts_with(&self.prefix) || link == self.tunnel);
+        };
+        Err(io::Error::other(format!("the node has the pod CIDR {cidr}, but {why}")))
+    }
+
     /// The node's addresses, at most one of each family, the primary one first.
     pub(crate) fn node_addresses(&self) -> Vec<IpAddr> {
         self.node_ips.borrow().clone()
+    }
+
+    /// What the names of the node's ends of pods' links begin with.
+    pub(crate) fn pod_link_prefix(&self) -> &str {
+        &self.prefix
     }
 
     /// Whether an address is one that pods of this node may have.
@@ -220,9 +246,9 @@ impl PodNetwork {
         if ports.is_empty() && !self.has_host_ports(uid) {
             return Ok(());
         }
-        let address = self.addresses(uid).into_iter().flatten().find_map(ipv4);
+        let addresses = self.addresses(uid).unwrap_or_default();
         let (uid, ports) = (uid.to_owned(), ports.to_vec());
-        self.with_firewall(move |firewall| firewall.set_host_ports(&uid, address, ports)).await
+        self.with_firewall(move |firewall| firewall.set_host_ports(&uid, &addresses, ports)).await
     }
 
     async fn with_firewall(&self, work: impl FnOnce(&Firewall) -> io::Result<()> + Send + 'static) -> io::Result<()> {
@@ -302,6 +328,11 @@ fn ipv4(address: IpAddr) -> Option<std::net::Ipv4Addr> {
         IpAddr::V4(address) => Some(address),
         IpAddr::V6(_) => None,
     }
+}
+
+/// The IP families that the kernel has.
+pub(crate) fn families() -> impl Iterator<Item = Family> {
+    Family::BOTH.into_iter().filter(|family| *family == Family::V4 || Path::new("/proc/sys/net/ipv6/conf").exists())
 }
 
 /// The addresses of this host's interfaces.

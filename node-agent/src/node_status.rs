@@ -145,6 +145,7 @@ pub(crate) async fn run(
     }
     let mut pressures = context.protection.subscribe();
     let mut network = context.network.health.subscribe();
+    let mut addresses = context.network.node_ips.subscribe();
     let mut errors = ErrorLog::new("report the node's status");
     loop {
         let ready = readiness.borrow_and_update().clone();
@@ -166,6 +167,7 @@ pub(crate) async fn run(
             Ok(()) = own.changed() => {}
             Ok(()) = pressures.changed() => {}
             Ok(()) = network.changed() => {}
+            Ok(()) = addresses.changed() => {}
             () = shutdown.cancelled() => return,
         }
     }
@@ -219,6 +221,17 @@ fn patch(old: &NodeStatus, new: &NodeStatus) -> Option<Value> {
             new.entry(name).or_insert(Value::Null);
         }
     }
+    // Addresses are merged by their type, and a dual-stack node has two of one type. Those of other types are not the agent's.
+    if let (Some(Value::Array(new)), Some(Value::Array(old))) = (changed.get_mut("addresses"), old.get("addresses")) {
+        let foreign = old.iter().filter(|address| new.iter().all(|own| own["type"] != address["type"]));
+        let foreign: Vec<Value> = foreign.cloned().collect();
+        new.extend(foreign);
+        if new == old {
+            changed.remove("addresses");
+        } else {
+            new.push(json!({ "$patch": "replace" }));
+        }
+    }
     // Extended resources in the capacity belong to whoever put them there.
     if let Some(Value::Object(capacity)) = changed.get_mut("capacity") {
         capacity.retain(|name, _| !is_extended(name));
@@ -241,11 +254,11 @@ fn status(context: &Context, old: &NodeStatus, readiness: &Readiness, now: Times
     };
     let user_namespaces = context.runtime.supports_user_namespaces();
     let features = json!({ "recursiveReadOnlyMounts": true, "userNamespaces": user_namespaces });
+    let internal =
+        context.network.node_addresses().into_iter().map(|ip| json!({ "type": "InternalIP", "address": ip }));
+    let addresses: Vec<Value> = internal.chain([json!({ "type": "Hostname", "address": config.node_name })]).collect();
     let said = json!({
-        "addresses": [
-            { "type": "InternalIP", "address": config.node_ip.to_string() },
-            { "type": "Hostname", "address": config.node_name },
-        ],
+        "addresses": addresses,
         "capacity": resources(amounts.cpus * 1000, amounts.memory, amounts.storage),
         "allocatable": resources(allocatable.milli_cpu, allocatable.memory, allocatable.storage),
         "daemonEndpoints": { "kubeletEndpoint": { "Port": config.listen.port() } },

@@ -112,6 +112,8 @@ async fn open(
         runtime,
         images: options.images.open(&config).await?,
         network: PodNetwork::open_with(network_settings(&config), options.network.pod_routing, options.network.pod_mtu)
+            .await?
+            .with_second_address(options.network.second_node_ip)
             .await?,
         volumes: Volumes::new(config.client.clone()),
         policies: NetworkPolicies::new(&config, &options),

@@ -2,21 +2,21 @@
 //!
 //! A connection to a Service is translated to one of its endpoints, whether it comes from a local pod, the node, or
 //! (for node ports and external IPs) elsewhere. Without a ready endpoint it is refused immediately. The agent owns one
-//! nftables table, and each update is one atomic transaction of a few elements. Established connections survive updates
-//! and agent restarts.
+//! nftables table for each IP version, and each update is one atomic transaction of a few elements. Established
+//! connections survive updates and agent restarts.
 //!
-//! IPv6 Services, node ports on loopback addresses, `loadBalancerSourceRanges` and topology-aware routing are not
-//! supported. The node needs some route to a Service's address; a default route is enough.
+//! The node needs some route to a Service's address; a default route is enough.
 
 mod claims;
 mod frontends;
 mod health_checks;
+mod kernel;
+mod loopback;
 mod observed;
 mod ruleset;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,21 +24,21 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use sha2::{Digest, Sha256};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::changes::Change;
 use crate::config::Config;
 use crate::dns::Zone;
-use crate::network::netfilter::Socket;
-use crate::network::netfilter::conntrack::Flow;
-use crate::network::netfilter::nf_tables::Batch;
+use crate::load_balancer::Balancers;
 use crate::pod::context::{Context, Services};
-use frontends::{Backends, Frontend, Place, Protocol, Proxied};
+use claims::{Claims, Update};
+use frontends::{Place, Proxied};
 use health_checks::HealthChecks;
+use kernel::Kernel;
+use loopback::Loopback;
 pub use observed::{Destinations, observe_services};
-use ruleset::Ruleset;
 
 /// A table that someone removed or emptied is made again after this time.
 const RESYNC: Duration = Duration::from_secs(2);
@@ -48,6 +48,8 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(100);
 /// The label with the name of a slice's Service.
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
+/// The label with a node's zone.
+const ZONE: &str = "topology.kubernetes.io/zone";
 
 /// Namespace and name.
 type Key = (String, String);
@@ -61,24 +63,59 @@ pub(crate) async fn run(
     slices: mpsc::Receiver<Change<EndpointSlice>>,
     shutdown: CancellationToken,
 ) {
-    let place = Place { dns_port: Some(dns_port), ..Place::of(&context.config) };
-    let filter = HealthChecks::new(Kernel::new(table(&context.config)), &place);
-    let known = Known { zone: Some(zone), ..Known::new(place) };
-    follow(filter, known, &context.services, (services, slices), shutdown).await;
+    let (sender, places) = watch::channel(place(&context, dns_port));
+    let kernel = Kernel::new(&table(&context.config), context.network.pod_link_prefix());
+    let filter = Loopback::new(HealthChecks::new(kernel));
+    let known =
+        Known { zone: Some(zone), balancers: context.balancers.clone(), ..Known::new(place(&context, dns_port)) };
+    tokio::select! {
+        () = follow(filter, known, &context.services, (services, slices, places), shutdown) => {}
+        () = follow_place(&context, dns_port, sender) => {}
+    }
+}
+
+fn place(context: &Context, dns_port: u16) -> Place {
+    let zone = context.node.borrow().as_ref().and_then(|node| node.metadata.labels.as_ref()?.get(ZONE).cloned());
+    Place {
+        node: context.config.node_name.clone(),
+        addresses: context.network.node_addresses(),
+        zone,
+        silent_nodes: context.network.silent_nodes.borrow().clone(),
+        kubelet_port: context.config.listen.port(),
+        dns_port: Some(dns_port),
+    }
+}
+
+/// Keeps `sender` up to date until it is dropped.
+async fn follow_place(context: &Context, dns_port: u16, sender: watch::Sender<Place>) {
+    let mut node = context.node.clone();
+    let (mut addresses, mut silent) = (context.network.node_ips.subscribe(), context.network.silent_nodes.subscribe());
+    loop {
+        let now = place(context, dns_port);
+        sender.send_if_modified(|place| std::mem::replace(place, now) != *place);
+        tokio::select! {
+            Ok(()) = node.changed() => {}
+            _ = addresses.changed() => {}
+            _ = silent.changed() => {}
+        }
+    }
 }
 
 /// What the proxy programs.
 trait Filter {
-    /// Brings it to what is known. With `check`, looks whether it is still whole.
-    fn sync(&mut self, known: &Known, check: bool) -> impl Future<Output = io::Result<()>> + Send;
+    /// Brings it to what is known, of which `update` is new. With `check`, looks whether it is still whole.
+    fn sync(&mut self, known: &Known, update: Update, check: bool) -> impl Future<Output = io::Result<()>> + Send;
 }
+
+/// What the proxy follows.
+type Inputs = (mpsc::Receiver<Change<Service>>, mpsc::Receiver<Change<EndpointSlice>>, watch::Receiver<Place>);
 
 /// Programs a filter with what the API says, change after change. All Services are kept in `all`.
 async fn follow(
     mut filter: impl Filter,
     mut known: Known,
     all: &Services,
-    (mut services, mut slices): (mpsc::Receiver<Change<Service>>, mpsc::Receiver<Change<EndpointSlice>>),
+    (mut services, mut slices, mut places): Inputs,
     shutdown: CancellationToken,
 ) {
     let mut retry = RETRY;
@@ -93,6 +130,8 @@ async fn follow(
                 Some(change) => known.take_slice(change),
                 None => return,
             },
+            keys = known.balancers.changed() => known.changed.extend(keys),
+            Ok(()) = places.changed() => known.take_place(places.borrow_and_update().clone()),
             () = tokio::time::sleep_until(next), if known.is_whole() => {}
             () = shutdown.cancelled() => return,
         }
@@ -106,9 +145,9 @@ async fn follow(
         if !known.is_whole() {
             continue;
         }
-        known.refresh(all);
+        let update = known.refresh(all);
         let is_due = Instant::now() >= next;
-        let pause = match filter.sync(&known, is_due).await {
+        let pause = match filter.sync(&known, update, is_due).await {
             Ok(()) => {
                 retry = RETRY;
                 // Changes come often, and must not put the check off.
@@ -131,16 +170,7 @@ async fn follow(
 /// Takes everything of this agent out of the packet filter.
 pub(crate) async fn clean_up(config: &Config) -> io::Result<()> {
     let table = table(config);
-    let remove = move || {
-        let mut socket = Socket::open()?;
-        if socket.has_table(&table)? {
-            let mut batch = Batch::new(&table);
-            batch.delete_table();
-            socket.commit(batch)?;
-        }
-        Ok(())
-    };
-    tokio::task::spawn_blocking(remove).await.map_err(io::Error::other)?
+    tokio::task::spawn_blocking(move || kernel::remove(&table)).await.map_err(io::Error::other)?
 }
 
 /// The name of this agent's table: several agents may stand in one network namespace.
@@ -163,8 +193,8 @@ struct Known {
     /// Services to read again.
     changed: BTreeSet<Key>,
     proxied: BTreeMap<Key, Proxied>,
-    /// Grows whenever `proxied` may have changed.
-    version: u64,
+    claims: Claims,
+    balancers: Balancers,
 }
 
 impl Known {
@@ -178,7 +208,8 @@ impl Known {
             by_service: BTreeMap::new(),
             changed: BTreeSet::new(),
             proxied: BTreeMap::new(),
-            version: 0,
+            claims: Claims::default(),
+            balancers: Balancers::default(),
         }
     }
 
@@ -239,13 +270,28 @@ impl Known {
         self.changed.insert(service);
     }
 
+    fn take_place(&mut self, place: Place) {
+        let before = std::mem::replace(&mut self.place, place);
+        if (&before.addresses, &before.zone) != (&self.place.addresses, &self.place.zone) {
+            self.changed.extend(self.proxied.keys().cloned());
+        }
+        let nodes: BTreeSet<&String> = before.silent_nodes.symmetric_difference(&self.place.silent_nodes).collect();
+        let is_affected = |slice: &&EndpointSlice| {
+            let endpoints = slice.endpoints.iter().flatten();
+            endpoints.filter_map(|endpoint| endpoint.node_name.as_ref()).any(|node| nodes.contains(node))
+        };
+        self.changed.extend(self.slices.values().filter(is_affected).filter_map(service_of));
+    }
+
     /// Reads what has changed.
-    fn refresh(&mut self, services: &Services) {
+    fn refresh(&mut self, services: &Services) -> Update {
         for key in std::mem::take(&mut self.changed) {
-            self.version += 1;
+            if let Some(before) = self.proxied.remove(&key) {
+                self.claims.remove(&key, &before);
+            }
             let Some(service) = services.get(&key) else {
-                self.proxied.remove(&key);
                 self.zone.iter().for_each(|zone| zone.remove(&key));
+                self.balancers.forget(&key);
                 continue;
             };
             let names = self.by_service.get(&key).into_iter().flatten();
@@ -253,18 +299,18 @@ impl Known {
             if let Some(zone) = &self.zone {
                 zone.set(&key, &service, slices.clone());
             }
-            let proxied = frontends::of(&service, slices, &self.place);
+            let exposure = self.balancers.observe(&key, &service, slices.clone());
+            let proxied = frontends::of(&service, slices, &exposure, &self.place);
+            self.claims.add(&key, &proxied);
             self.proxied.insert(key, proxied);
         }
         self.zone.iter().for_each(Zone::complete);
-    }
-
-    /// Who answers at each place.
-    fn places(&self) -> BTreeMap<Frontend, &Backends> {
+        self.balancers.complete();
         let api = self.proxied.get(&("default".to_owned(), "kubernetes".to_owned()));
         let masters = api.into_iter().flat_map(|api| api.frontends.values()).flat_map(|api| &api.endpoints).copied();
-        let kubelet = self.place.address.map(|address| (address, self.place.kubelet_port));
-        claims::settle(self.proxied.values(), &masters.chain(kubelet).collect())
+        let kubelet = self.place.addresses.iter().map(|address| (*address, self.place.kubelet_port));
+        self.claims.reserve(masters.chain(kubelet).collect());
+        self.claims.take_update()
     }
 }
 
@@ -275,113 +321,6 @@ fn key(metadata: &ObjectMeta) -> Key {
 fn service_of(slice: &EndpointSlice) -> Option<Key> {
     let name = slice.metadata.labels.as_ref()?.get(SERVICE_NAME)?;
     Some((slice.metadata.namespace.clone().unwrap_or_default(), name.clone()))
-}
-
-/// Frontends that are reached by datagrams, and who answers there.
-type Datagrams = BTreeMap<Frontend, BTreeSet<(Ipv4Addr, u16)>>;
-
-/// The endpoints of all that is reached by datagrams.
-fn datagrams(places: &BTreeMap<Frontend, &Backends>) -> Datagrams {
-    let by_datagram = places.iter().filter(|(frontend, _)| frontend.protocol == Protocol::UDP);
-    by_datagram.map(|(frontend, backends)| (*frontend, backends.endpoints.clone())).collect()
-}
-
-/// Those whose endpoints have changed, with the endpoints they have now.
-fn changed_datagrams(before: &Datagrams, now: &Datagrams) -> Datagrams {
-    let mut changed: Datagrams = before.keys().map(|frontend| (*frontend, BTreeSet::new())).collect();
-    changed.extend(now.iter().map(|(frontend, endpoints)| (*frontend, endpoints.clone())));
-    changed.retain(|frontend, _| before.get(frontend) != now.get(frontend));
-    changed
-}
-
-/// Whether a flow goes on to someone who does not answer there any more. The kernel would keep it so as long as the client
-/// sends, since datagrams have no end.
-fn is_stale(flow: &Flow, changed: &Datagrams) -> bool {
-    let frontend = Frontend { address: flow.to.0, protocol: Protocol(flow.protocol), port: flow.to.1 };
-    changed.get(&frontend).is_some_and(|endpoints| !endpoints.contains(&flow.answered_by))
-}
-
-/// The packet filter, and what stands in it.
-struct Kernel {
-    table: String,
-    socket: Option<Socket>,
-    /// `None`: nobody knows, and all of it is made again.
-    present: Option<Ruleset>,
-    datagrams: Datagrams,
-    /// The version of what is known, and the generation of nf_tables, at the last check.
-    checked: Option<(u64, u32)>,
-}
-
-impl Kernel {
-    fn new(table: String) -> Self {
-        Self { table, socket: None, present: None, datagrams: Datagrams::new(), checked: None }
-    }
-}
-
-impl Filter for Kernel {
-    async fn sync(&mut self, known: &Known, check: bool) -> io::Result<()> {
-        // While neither the Services nor the kernel's rules change, a check is this one request.
-        let now = match &mut self.socket {
-            Some(socket) if check => socket.generation().ok().map(|generation| (known.version, generation)),
-            Some(_) | None => None,
-        };
-        if now.is_some() && self.checked.take() == now {
-            self.checked = now;
-            return Ok(());
-        }
-        let places = known.places();
-        let wanted = Ruleset::of(known.proxied.values(), &places);
-        let datagrams = datagrams(&places);
-        let changed = changed_datagrams(&self.datagrams, &datagrams);
-        let all = changed_datagrams(&Datagrams::new(), &datagrams);
-        let mut socket = match self.socket.take() {
-            Some(socket) => socket,
-            None => Socket::open()?,
-        };
-        // Whatever fails, what stands there is not known afterwards.
-        let (table, present) = (self.table.clone(), self.present.take());
-        let work = move || {
-            let is_new = program(&mut socket, &table, present, &wanted, check)?;
-            // While there was no table, flows began that lead nowhere.
-            let changed = if is_new { all } else { changed };
-            let forgotten = if changed.is_empty() { Ok(0) } else { socket.forget(|flow| is_stale(flow, &changed)) };
-            Ok::<_, io::Error>((socket, wanted, forgotten))
-        };
-        let (socket, reached, forgotten) = tokio::task::spawn_blocking(work).await.map_err(io::Error::other)??;
-        self.present = Some(reached);
-        match forgotten {
-            Ok(_) => {
-                self.socket = Some(socket);
-                self.datagrams = datagrams;
-                self.checked = now;
-            }
-            Err(error) => tracing::warn!(%error, "cannot delete the conntrack entries of removed endpoints"),
-        }
-        Ok(())
-    }
-}
-
-/// One transaction, if anything is to be done; whether that made the table again.
-fn program(
-    socket: &mut Socket,
-    table: &str,
-    present: Option<Ruleset>,
-    wanted: &Ruleset,
-    check: bool,
-) -> io::Result<bool> {
-    let present = match present {
-        Some(present) if check && !socket.holds(&present.whole(table))? => {
-            tracing::warn!(table, "another program changed the rules of Services; restoring them");
-            None
-        }
-        present => present,
-    };
-    let batch = match &present {
-        Some(present) => wanted.after(present, table),
-        None => Some(wanted.whole(table)),
-    };
-    batch.map_or(Ok(()), |batch| socket.commit(batch))?;
-    Ok(present.is_none())
 }
 
 #[cfg(test)]

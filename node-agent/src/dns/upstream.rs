@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -41,15 +41,10 @@ impl Upstream {
     }
 
     /// The answer of the first server that gives one, as it is. `own` leads back here, whatever the file says.
-    pub(super) async fn ask(
-        &self,
-        question: &[u8],
-        transport: Transport,
-        own: Option<Ipv4Addr>,
-    ) -> io::Result<Vec<u8>> {
+    pub(super) async fn ask(&self, question: &[u8], transport: Transport, own: &[IpAddr]) -> io::Result<Vec<u8>> {
         // The file is small, and may change at any time.
         let file = tokio::fs::read_to_string(&self.file).await?;
-        let mut servers: Vec<IpAddr> = servers(&file).filter(|server| Some(*server) != own.map(IpAddr::V4)).collect();
+        let mut servers: Vec<IpAddr> = servers(&file).filter(|server| !own.contains(server)).collect();
         let last = *self.last.lock();
         servers.sort_by_key(|server| Some(*server) != last);
         let mut why = io::Error::new(io::ErrorKind::NotFound, "the node has no resolver");

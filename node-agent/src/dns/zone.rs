@@ -7,12 +7,13 @@
 //! 10-244-1-7.shop.pod.cluster.local       A    what it says
 //! 7.0.96.10.in-addr.arpa                  PTR  back to the name
 //! ```
+//! IPv6 addresses have AAAA records in place of A, labels such as `fd00-42--7`, and PTR records under `ip6.arpa`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
-use hickory_proto::rr::rdata::{A, PTR, SOA, SRV, TXT};
+use hickory_proto::rr::rdata::{A, AAAA, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
@@ -37,7 +38,7 @@ struct Known {
     /// Before everything was listed once, a name that is missing may well exist.
     is_whole: bool,
     services: BTreeMap<Key, Entry>,
-    pointers: HashMap<Ipv4Addr, BTreeSet<Name>>,
+    pointers: HashMap<IpAddr, BTreeSet<Name>>,
 }
 
 /// A Service, as names see it.
@@ -46,12 +47,12 @@ struct Entry {
     /// Its ready pods, which have names below it.
     pods: Vec<PodName>,
     /// Where names lead back to it or to its pods.
-    pointers: Vec<(Ipv4Addr, Name)>,
+    pointers: Vec<(IpAddr, Name)>,
 }
 
 enum At {
-    /// One address, behind which the service proxy chooses.
-    Address { address: Ipv4Addr, ports: Vec<Port> },
+    /// One address of each of its families, behind which the service proxy chooses.
+    Address { addresses: BTreeSet<IpAddr>, ports: Vec<Port> },
     /// Its pods themselves.
     Pods,
     /// Another name, outside of the cluster as a rule.
@@ -60,7 +61,7 @@ enum At {
 
 struct PodName {
     label: String,
-    address: Ipv4Addr,
+    address: IpAddr,
     ports: Vec<Port>,
 }
 
@@ -120,11 +121,11 @@ impl Zone {
     }
 
     /// Where pods ask for names.
-    pub(crate) fn server(&self) -> Option<Ipv4Addr> {
+    pub(crate) fn servers(&self) -> Vec<IpAddr> {
         let (namespace, name) = super::SERVICE;
-        match self.known.read().services.get(&(namespace.to_owned(), name.to_owned()))?.at {
-            At::Address { address, .. } => Some(address),
-            At::Pods | At::Alias(_) => None,
+        match self.known.read().services.get(&(namespace.to_owned(), name.to_owned())).map(|entry| &entry.at) {
+            Some(At::Address { addresses, .. }) => addresses.iter().copied().collect(),
+            Some(At::Pods | At::Alias(_)) | None => Vec::new(),
         }
     }
 
@@ -160,10 +161,12 @@ impl Zone {
                 true => Found::Nothing,
                 false => Found::NoName,
             },
-            [address, _, "pod"] => match address.replace('-', ".").parse() {
-                Ok(address) => addresses(kind, vec![record(RData::A(A(address)))]),
-                Err(_) => Found::NoName,
-            },
+            [address, _, "pod"] => {
+                match address.replace('-', ".").parse::<IpAddr>().or_else(|_| address.replace('-', ":").parse()) {
+                    Ok(address) => addresses(name, kind, &[address].into()),
+                    Err(_) => Found::NoName,
+                }
+            }
             [before @ .., service, namespace, "svc"] => {
                 let key = ((*namespace).to_owned(), (*service).to_owned());
                 match known.services.get(&key) {
@@ -177,13 +180,9 @@ impl Zone {
 
     /// The name of a Service itself, of one of its pods, or of a port.
     fn find_below(&self, name: &Name, kind: RecordType, before: &[&str], key: &Key, entry: &Entry) -> Found {
-        let record = |data| Record::from_rdata(name.clone(), TTL, data);
-        let at = |addresses: BTreeSet<Ipv4Addr>| match addresses.is_empty() {
-            true => Found::NoName,
-            false => self::addresses(kind, addresses.into_iter().map(|address| record(RData::A(A(address)))).collect()),
-        };
+        let at = |found: BTreeSet<IpAddr>| if found.is_empty() { Found::NoName } else { addresses(name, kind, &found) };
         match (before, &entry.at) {
-            ([], At::Address { address, .. }) => addresses(kind, vec![record(RData::A(A(*address)))]),
+            ([], At::Address { addresses, .. }) => self::addresses(name, kind, addresses),
             ([], At::Alias(target)) => Found::Alias(target.clone()),
             ([], At::Pods) => at(entry.pods.iter().map(|pod| pod.address).collect()),
             ([protocol], _) if protocol.starts_with('_') => Found::Nothing,
@@ -204,17 +203,16 @@ impl Zone {
         let (namespace, service) = (key.0.as_str(), key.1.as_str());
         let mut hosts = Vec::new();
         match &entry.at {
-            At::Address { address, ports } => {
-                let number = ports.iter().find(is_asked).map(|port| port.number);
-                hosts.extend(
-                    number.zip(self.name(&[service, namespace, "svc"])).map(|(port, host)| (port, host, address)),
-                );
+            At::Address { addresses, ports } => {
+                let host =
+                    ports.iter().find(is_asked).map(|port| port.number).zip(self.name(&[service, namespace, "svc"]));
+                hosts.extend(addresses.iter().filter_map(|address| host.clone().zip(Some(*address))));
             }
             At::Pods => {
                 for pod in &entry.pods {
                     let number = pod.ports.iter().find(is_asked).map(|port| port.number);
                     let host = self.name(&[&pod.label, service, namespace, "svc"]);
-                    hosts.extend(number.zip(host).map(|(port, host)| (port, host, &pod.address)));
+                    hosts.extend(number.zip(host).zip(Some(pod.address)));
                 }
             }
             At::Alias(_) => {}
@@ -225,20 +223,22 @@ impl Zone {
         if !matches!(kind, RecordType::SRV | RecordType::ANY) {
             return Found::Nothing;
         }
-        let weight = u16::try_from(100 / hosts.len()).unwrap_or(1).max(1);
-        let answer = |(port, host, _): &(u16, Name, _)| {
+        // A host with an address of each family is named once.
+        let mut seen = BTreeSet::new();
+        let named: Vec<&(u16, Name)> = hosts.iter().map(|(host, _)| host).filter(|host| seen.insert(*host)).collect();
+        let weight = u16::try_from(100 / named.len()).unwrap_or(1).max(1);
+        let answer = |(port, host): &(u16, Name)| {
             Record::from_rdata(name.clone(), TTL, RData::SRV(SRV::new(0, weight, *port, host.clone())))
         };
-        let answers = hosts.iter().map(answer).collect();
-        let address = |(_, host, address): (u16, Name, &Ipv4Addr)| Record::from_rdata(host, TTL, RData::A(A(*address)));
-        Found::Records { answers, further: hosts.into_iter().map(address).collect() }
+        let further = hosts.iter().map(|((_, host), address)| address_record(host, *address)).collect();
+        Found::Records { answers: named.into_iter().map(answer).collect(), further }
     }
 
     fn find_pointer(&self, name: &Name, kind: RecordType) -> Found {
         let Ok(range) = name.parse_arpa_name() else { return Found::Elsewhere };
-        let IpAddr::V4(address) = range.addr() else { return Found::Elsewhere };
+        let address = range.addr();
         let known = self.known.read();
-        let Some(names) = known.pointers.get(&address).filter(|_| range.prefix_len() == 32) else {
+        let Some(names) = known.pointers.get(&address).filter(|_| range.prefix_len() == range.max_prefix_len()) else {
             return Found::Elsewhere;
         };
         if !matches!(kind, RecordType::PTR | RecordType::ANY) {
@@ -269,11 +269,12 @@ impl Zone {
         let (pods, names) = self.pods(key, slices);
         if spec.cluster_ip.as_deref() != Some("None") {
             let listed = spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip);
-            let address = listed.filter_map(|address| address.parse().ok()).next()?;
+            let addresses: BTreeSet<IpAddr> = listed.filter_map(|address| address.parse().ok()).collect();
+            let own = self.name(&[name, namespace, "svc"]).filter(|_| !addresses.is_empty())?;
             let ports = spec.ports.iter().flatten();
             let ports = ports.filter_map(|own| port(own.name.as_deref(), own.protocol.as_deref(), own.port)).collect();
-            let pointers = self.name(&[name, namespace, "svc"]).map(|own| (address, own)).into_iter().collect();
-            return Some(Entry { at: At::Address { address, ports }, pods, pointers });
+            let pointers = addresses.iter().map(|address| (*address, own.clone())).collect();
+            return Some(Entry { at: At::Address { addresses, ports }, pods, pointers });
         }
         Some(Entry { at: At::Pods, pods, pointers: names })
     }
@@ -283,25 +284,19 @@ impl Zone {
         &self,
         (namespace, name): &Key,
         slices: impl Iterator<Item = &'a EndpointSlice>,
-    ) -> (Vec<PodName>, Vec<(Ipv4Addr, Name)>) {
+    ) -> (Vec<PodName>, Vec<(IpAddr, Name)>) {
         let (mut pods, mut pointers) = (Vec::new(), Vec::new());
-        for slice in slices.filter(|slice| slice.address_type == "IPv4") {
+        for slice in slices {
             let ports = slice.ports.iter().flatten();
             let ports = ports.filter_map(|own| port(own.name.as_deref(), own.protocol.as_deref(), own.port?));
             let ports: Vec<Port> = ports.collect();
             for endpoint in slice.endpoints.iter().flatten().filter(|endpoint| is_ready(endpoint)) {
-                let Some(address) = endpoint.addresses.first().and_then(|address| address.parse::<Ipv4Addr>().ok())
-                else {
-                    continue;
-                };
-                if client::simulated::is_endpoint(endpoint.node_name.as_deref(), address) {
-                    continue;
-                }
+                let Some(address) = endpoint_address(slice, endpoint) else { continue };
                 let given = endpoint.hostname.clone().filter(|hostname| !hostname.is_empty());
                 if let Some(host) = given.as_deref().and_then(|host| self.name(&[host, name, namespace, "svc"])) {
                     pointers.push((address, host));
                 }
-                let label = given.unwrap_or_else(|| address.to_string().replace('.', "-"));
+                let label = given.unwrap_or_else(|| address.to_string().replace(['.', ':'], "-"));
                 pods.push(PodName { label, address, ports: ports.clone() });
             }
         }
@@ -327,12 +322,32 @@ fn one(answer: Record) -> Found {
     Found::Records { answers: vec![answer], further: Vec::new() }
 }
 
-/// Addresses are answers to who asks for addresses of IPv4.
-fn addresses(kind: RecordType, answers: Vec<Record>) -> Found {
-    match kind {
-        RecordType::A | RecordType::ANY if !answers.is_empty() => Found::Records { answers, further: Vec::new() },
-        _ => Found::Nothing,
-    }
+/// The addresses of the family that is asked for.
+fn addresses(name: &Name, kind: RecordType, addresses: &BTreeSet<IpAddr>) -> Found {
+    let records = addresses.iter().map(|address| address_record(name, *address));
+    let answers: Vec<Record> =
+        records.filter(|record| kind == RecordType::ANY || kind == record.record_type()).collect();
+    if answers.is_empty() { Found::Nothing } else { Found::Records { answers, further: Vec::new() } }
+}
+
+fn address_record(name: &Name, address: IpAddr) -> Record {
+    let data = match address {
+        IpAddr::V4(address) => RData::A(A(address)),
+        IpAddr::V6(address) => RData::AAAA(AAAA(address)),
+    };
+    Record::from_rdata(name.clone(), TTL, data)
+}
+
+/// An endpoint's address, if it is of its slice's type. Pods of simulated nodes have none that leads anywhere.
+pub(crate) fn endpoint_address(slice: &EndpointSlice, endpoint: &Endpoint) -> Option<IpAddr> {
+    let address = endpoint.addresses.first()?.parse::<IpAddr>().ok()?;
+    let is_usable = match address {
+        IpAddr::V4(address) => {
+            slice.address_type == "IPv4" && !client::simulated::is_endpoint(endpoint.node_name.as_deref(), address)
+        }
+        IpAddr::V6(_) => slice.address_type == "IPv6",
+    };
+    is_usable.then_some(address)
 }
 
 fn is_ready(endpoint: &Endpoint) -> bool {
@@ -436,6 +451,42 @@ mod tests {
             ("nonsense.cluster.local.", A, "NoName"),
         ] {
             assert_eq!(said(&zone, name, kind), expected, "{name} {kind}");
+        }
+    }
+
+    #[test]
+    fn each_family_has_its_records() {
+        use RecordType::{A, AAAA, PTR, SRV};
+        let zone = Zone::new("cluster.local");
+        let ports = json!([{ "name": "http", "port": 80 }]);
+        put(&zone, "both", json!({ "clusterIPs": ["fd43::7", "10.96.0.7"], "ports": ports }), &[]);
+        put(&zone, "six", json!({ "clusterIP": "fd43::8" }), &[]);
+        let slice = |family: &str, named: &str, other: &str| {
+            let endpoints = json!([{ "addresses": [named], "hostname": "db-0" }, { "addresses": [other] }]);
+            json!({ "addressType": family, "endpoints": endpoints })
+        };
+        let slices = [slice("IPv4", "10.244.1.2", "10.244.1.3"), slice("IPv6", "fd42::2", "fd42::3")];
+        put(&zone, "db", json!({ "clusterIP": "None" }), &slices);
+        zone.complete();
+        for (name, kind, expected) in [
+            ("both.shop.svc", A, "10.96.0.7"),
+            ("both.shop.svc", AAAA, "fd43::7"),
+            ("six.shop.svc", A, "Nothing"),
+            ("_http._tcp.both.shop.svc", SRV, "0 100 80 both.shop.svc.cluster.local. + 10.96.0.7, fd43::7"),
+            ("db.shop.svc", AAAA, "fd42::2, fd42::3"),
+            ("db-0.db.shop.svc", A, "10.244.1.2"),
+            ("db-0.db.shop.svc", AAAA, "fd42::2"),
+            ("fd42--3.db.shop.svc", AAAA, "fd42::3"),
+            ("fd42--9.shop.pod", AAAA, "fd42::9"),
+            ("fd42--9.shop.pod", A, "Nothing"),
+        ] {
+            assert_eq!(said(&zone, &format!("{name}.cluster.local."), kind), expected, "{name} {kind}");
+        }
+        for (address, expected) in
+            [("fd43::7", "both.shop.svc.cluster.local."), ("fd42::2", "db-0.db.shop.svc.cluster.local.")]
+        {
+            let name = Name::from(address.parse::<IpAddr>().unwrap());
+            assert_eq!(said(&zone, &name.to_ascii(), PTR), expected);
         }
     }
 

@@ -2,8 +2,8 @@
 
 use super::cidr::Cidr;
 use super::iptables;
-use super::netfilter::Socket;
 use super::netfilter::nf_tables::Chain;
+use super::netfilter::{Family, Socket};
 use super::vxlan::PORT;
 
 /// `NF_INET_LOCAL_IN` and `NF_INET_FORWARD`.
@@ -41,7 +41,12 @@ impl Firewalls {
         let ranges =
             (0..=own.prefix().min(CLUSTER_PREFIX)).rev().filter_map(|prefix| Cidr::around(own.network(), prefix));
         let mut ranges = ranges.filter(|range| others.iter().all(|other| range.contains(other.network())));
-        Self { chains, has_legacy_iptables: iptables::uses_legacy(), link_prefix, pods: ranges.next().unwrap_or(own) }
+        Self {
+            chains,
+            has_legacy_iptables: iptables::uses_legacy(Family::V4),
+            link_prefix,
+            pods: ranges.next().unwrap_or(own),
+        }
     }
 
     /// The shell commands that let the traffic pass, or `None` if no firewall was found.

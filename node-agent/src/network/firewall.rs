@@ -8,7 +8,7 @@ mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -18,14 +18,16 @@ use serde::{Deserialize, Serialize};
 use super::cidr::Cidr;
 use super::host_ports::{self, HostPort, Targets};
 use super::iptables::{self, Exceptions, FORWARD, INPUT, SERVICE_MARK};
-use super::netfilter::Socket;
 use super::netfilter::nf_tables::Batch;
-use super::{Settings, own_addresses, sysctl, veth, vxlan};
+use super::netfilter::{Family, Socket};
+use super::{Settings, families, own_addresses, sysctl, veth, vxlan};
 use crate::files::write_atomically;
 use rules::Rules;
 
 /// The format of `host-ports.json`.
 const FORMAT: u32 = 1;
+/// The format while it holds an IPv6 address, which earlier releases cannot read.
+const FORMAT_IPV6: u32 = 2;
 /// The legacy backend of iptables does not tell when it changes, and reading it takes its lock: it is read only so often.
 const LEGACY_CHECK: Duration = Duration::from_secs(5);
 
@@ -38,6 +40,12 @@ pub(super) struct Ranges {
     pub(super) direct: BTreeSet<Cidr>,
     /// The addresses that may send VXLAN packets; none if this node has no VXLAN device.
     pub(super) nodes: BTreeSet<Ipv4Addr>,
+}
+
+impl Ranges {
+    fn has(&self, family: Family) -> bool {
+        self.own.iter().any(|cidr| Family::of(cidr.network()) == family)
+    }
 }
 
 /// One agent's rules. Its methods block, except for [`Firewall::has_host_ports`].
@@ -64,7 +72,9 @@ struct Record {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Published {
-    address: Ipv4Addr,
+    address: IpAddr,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    second_address: Option<IpAddr>,
     ports: Vec<HostPort>,
 }
 
@@ -80,10 +90,20 @@ struct Kernel {
     iptables: Option<(u32, Instant, bool)>,
 }
 
+impl Published {
+    fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        [self.address].into_iter().chain(self.second_address)
+    }
+}
+
 impl Record {
     fn targets(&self) -> Targets {
         let of = |pod: &Published| -> Targets {
-            pod.ports.iter().map(|port| (port.listener, (pod.address, port.container_port))).collect()
+            let target = |port: &HostPort| {
+                let address = pod.addresses().find(|own| own.is_ipv4() == port.listener.address.is_ipv4())?;
+                Some((port.listener, (address, port.container_port)))
+            };
+            pod.ports.iter().filter_map(target).collect()
         };
         self.pods.values().flat_map(of).collect()
     }
@@ -96,7 +116,9 @@ impl Firewall {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             // The file is not synced: a power cut may leave it empty, and ends the pods too.
             Ok(bytes) if !bytes.is_empty() => {
-                let known = serde_json::from_slice(&bytes).ok().filter(|record: &Record| record.format == FORMAT);
+                let known = serde_json::from_slice(&bytes)
+                    .ok()
+                    .filter(|record: &Record| matches!(record.format, FORMAT | FORMAT_IPV6));
                 let why = "is damaged or of a later release: remove it, and recreate the pods that have host ports";
                 known.ok_or_else(|| io::Error::other(format!("{} {why}", path.display())))?
             }
@@ -116,17 +138,20 @@ impl Firewall {
         self.record.lock().pods.contains_key(uid)
     }
 
-    /// Replaces the host ports of the pod at `address`.
-    pub(super) fn set_host_ports(&self, uid: &str, address: Option<Ipv4Addr>, ports: Vec<HostPort>) -> io::Result<()> {
+    /// Replaces the host ports of the pod at `addresses`.
+    pub(super) fn set_host_ports(&self, uid: &str, addresses: &[IpAddr], ports: Vec<HostPort>) -> io::Result<()> {
         let mut kernel = self.kernel.lock();
         let mut record = self.record.lock().clone();
         if ports.is_empty() {
             record.pods.remove(uid);
         } else {
-            let address = address.ok_or_else(|| io::Error::other("host ports need a pod with an IPv4 address"))?;
+            let address =
+                *addresses.first().ok_or_else(|| io::Error::other("host ports need a pod with an address"))?;
             self.route_localnet(uid)?;
-            record.pods.insert(uid.to_owned(), Published { address, ports });
+            record.pods.insert(uid.to_owned(), Published { address, second_address: addresses.get(1).copied(), ports });
         }
+        let is_ipv4 = record.pods.values().flat_map(Published::addresses).all(|address| address.is_ipv4());
+        record.format = if is_ipv4 { FORMAT } else { FORMAT_IPV6 };
         self.program(&mut kernel, record.targets())?;
         write_atomically(&self.path, &serde_json::to_vec(&record)?, 0o600)?;
         *self.record.lock() = record;
@@ -141,6 +166,7 @@ impl Firewall {
     /// Brings the rules to `ranges`, and restores what somebody removed.
     pub(super) fn sync(&self, ranges: Ranges) -> io::Result<()> {
         let mut kernel = self.kernel.lock();
+        let used: Vec<Family> = families().filter(|family| *family == Family::V4 || ranges.has(*family)).collect();
         kernel.ranges = Some(ranges);
         let record = self.record.lock().clone();
         self.program(&mut kernel, record.targets())?;
@@ -149,11 +175,12 @@ impl Firewall {
         drop(kernel);
         let generation = Socket::open()?.generation()?;
         let is_due = last.is_none_or(|(seen, at, failed)| {
-            seen != generation || (at.elapsed() >= LEGACY_CHECK && (failed || iptables::uses_legacy()))
+            seen != generation
+                || (at.elapsed() >= LEGACY_CHECK && (failed || used.iter().copied().any(iptables::uses_legacy)))
         });
         if is_due {
-            let [forward, input] = self.exceptions().map(|exceptions| exceptions.add());
-            let error = forward.and(input).err();
+            let exceptions = used.iter().flat_map(|family| self.exceptions(*family));
+            let error = exceptions.filter_map(|exceptions| exceptions.add().err()).reduce(|first, _| first);
             if let Some(error) = error.as_ref().filter(|_| last.is_none_or(|(_, _, failed)| !failed)) {
                 tracing::warn!(%error, "cannot add rules to iptables: if its FORWARD policy is DROP, pods are cut off");
             }
@@ -167,11 +194,11 @@ impl Firewall {
         let mut kernel = self.kernel.lock();
         *kernel = Kernel::default();
         let mut socket = Socket::open()?;
-        for mut batch in [Batch::new(&self.table)].into_iter().chain(has_ipv6().then(|| Batch::ipv6(&self.table))) {
+        for mut batch in families().map(|family| Batch::of(family, &self.table)) {
             batch.discard_table();
             socket.commit(batch)?;
         }
-        self.exceptions().iter().try_for_each(Exceptions::remove)
+        families().flat_map(|family| self.exceptions(family)).try_for_each(|exceptions| exceptions.remove())
     }
 
     fn program(&self, kernel: &mut Kernel, host_ports: Targets) -> io::Result<()> {
@@ -179,27 +206,32 @@ impl Firewall {
         let wanted = Rules { ranges, host_ports };
         let mut socket = Socket::open()?;
         let generation = socket.generation().map_err(explain)?;
-        let table = |rules: &Rules| rules.ipv4_table(&self.table, &self.link_prefix, &self.tunnel);
+        let table = |rules: &Rules, family| rules.table(family, &self.table, &self.link_prefix, &self.tunnel);
         let mut before = kernel.present.take();
-        if let Some(rules) = before.as_ref().filter(|_| kernel.checked != Some(generation)) {
-            let ipv6_is_whole = !has_ipv6() || socket.holds(&rules::ipv6_table(&self.table, &self.link_prefix))?;
-            if !(ipv6_is_whole && socket.holds(&table(rules))?) {
+        for family in families().filter(|_| kernel.checked != Some(generation)) {
+            if let Some(rules) = &before
+                && !socket.holds(&table(rules, family))?
+            {
                 tracing::warn!(table = self.table, "another program changed the pod network's rules; restoring them");
                 before = None;
             }
         }
         kernel.checked = Some(generation);
-        if before.as_ref() != Some(&wanted) {
-            socket.commit(table(&wanted)).map_err(explain)?;
-        }
-        if before.is_none() && has_ipv6() {
-            socket.commit(rules::ipv6_table(&self.table, &self.link_prefix)).map_err(explain)?;
+        // The table of a family that pods do not have never changes.
+        let is_used = |rules: &Rules, family| family == Family::V4 || rules.ranges.has(family);
+        for family in families() {
+            let differs = |before: &Rules| *before != wanted && (is_used(before, family) || is_used(&wanted, family));
+            if before.as_ref().is_none_or(differs) {
+                socket.commit(table(&wanted, family)).map_err(explain)?;
+            }
         }
         let before = before.map(|rules| rules.host_ports).unwrap_or_default();
         let changed = host_ports::changed_udp_ports(&before, &wanted.host_ports);
-        if !changed.is_empty() {
+        for family in families().filter(|family| !changed.is_empty() && is_used(&wanted, *family)) {
             let own = own_addresses();
-            if let Err(error) = socket.forget(|flow| host_ports::is_stale(flow, &changed, &own, &wanted.host_ports)) {
+            if let Err(error) =
+                socket.forget(family, |flow| host_ports::is_stale(flow, &changed, &own, &wanted.host_ports))
+            {
                 tracing::warn!(%error, "cannot delete the conntrack entries of changed host ports");
             }
         }
@@ -207,25 +239,20 @@ impl Firewall {
         Ok(())
     }
 
-    fn exceptions(&self) -> [Exceptions; 2] {
+    fn exceptions(&self, family: Family) -> [Exceptions; 2] {
         let prefix = &self.link_prefix;
         let marked = format!("-m mark --mark {SERVICE_MARK:#x}/{SERVICE_MARK:#x}");
         // Pods reach the node only through a Service: cluster DNS, a local API server, a pod on the host's network.
-        let input = vec![
-            format!("-i {prefix}+ -m conntrack --ctstate DNAT"),
-            format!("-p udp --dport {} {marked}", vxlan::PORT),
-        ];
+        let mut input = vec![format!("-i {prefix}+ -m conntrack --ctstate DNAT")];
+        input.extend((family == Family::V4).then(|| format!("-p udp --dport {} {marked}", vxlan::PORT)));
         let forward = vec![format!("-i {prefix}+"), format!("-o {prefix}+"), marked];
         [(FORWARD, forward), (INPUT, input)].map(|(chain, matches)| Exceptions {
+            family,
             chain,
             comment: self.table.clone(),
             matches,
         })
     }
-}
-
-fn has_ipv6() -> bool {
-    std::path::Path::new("/proc/sys/net/ipv6/conf").exists()
 }
 
 /// Names the usual cause of a refused transaction.

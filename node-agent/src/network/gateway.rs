@@ -9,8 +9,8 @@ use std::path::PathBuf;
 
 use super::firewall::explain;
 use super::iptables::{Exceptions, FORWARD};
-use super::netfilter::Socket;
 use super::netfilter::nf_tables::{Batch, Hook, Register, Step};
+use super::netfilter::{Family, Socket};
 use forwarding::Forwarding;
 
 /// Forwarding and masquerading for one private network, in the network namespace of the calling thread.
@@ -106,6 +106,11 @@ impl Gateway {
     fn exceptions(&self) -> Exceptions {
         let interface = &self.interface;
         let responses = format!("-o {interface} -m conntrack --ctstate RELATED,ESTABLISHED");
-        Exceptions { chain: FORWARD, comment: self.table(), matches: vec![format!("-i {interface}"), responses] }
+        Exceptions {
+            family: Family::V4,
+            chain: FORWARD,
+            comment: self.table(),
+            matches: vec![format!("-i {interface}"), responses],
+        }
     }
 }

@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use super::netfilter::Socket;
+use super::netfilter::{Family, Socket};
 
 /// The bit of the packet mark that the service proxy sets on forwarded packets of node ports and external addresses.
 pub(crate) const SERVICE_MARK: u32 = 0x4000;
@@ -23,6 +23,8 @@ pub(super) const INPUT: &str = "INPUT";
 /// Rules that accept packets.
 #[derive(Debug)]
 pub(super) struct Exceptions {
+    /// Whether they are for iptables or for ip6tables.
+    pub(super) family: Family,
     /// [`FORWARD`], or [`INPUT`], which gets the rules only while its policy is DROP.
     pub(super) chain: &'static str,
     /// Tells these rules from everybody else's.
@@ -34,7 +36,7 @@ pub(super) struct Exceptions {
 impl Exceptions {
     /// Appends the rules that are missing.
     pub(super) fn add(&self) -> io::Result<()> {
-        for_each_backend(|program| {
+        for_each_backend(self.family, |program| {
             let listed = Command::new(program).args(["-w", LOCK_SECONDS, "-S", self.chain]).output()?.stdout;
             let listed = String::from_utf8_lossy(&listed);
             let is_needed = self.chain == FORWARD || listed.contains("-P INPUT DROP");
@@ -52,7 +54,7 @@ impl Exceptions {
 
     /// Deletes the rules that are there.
     pub(super) fn remove(&self) -> io::Result<()> {
-        for_each_backend(|program| {
+        for_each_backend(self.family, |program| {
             for rule in &self.matches {
                 while self.exists(program, rule)? {
                     self.change(program, "-D", rule)?;
@@ -86,22 +88,24 @@ impl Exceptions {
 }
 
 /// A host may use both backends; one that fails does not keep the other from getting its rules.
-fn for_each_backend(work: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
-    let results: Vec<_> = programs()?.iter().map(|program| work(program)).collect();
+fn for_each_backend(family: Family, work: impl Fn(&Path) -> io::Result<()>) -> io::Result<()> {
+    let results: Vec<_> = programs(family)?.iter().map(|program| work(program)).collect();
     results.into_iter().collect()
 }
 
 /// Whether the legacy backend has a filter table in this network namespace.
-pub(super) fn uses_legacy() -> bool {
-    let tables = std::fs::read_to_string("/proc/thread-self/net/ip_tables_names").unwrap_or_default();
+pub(super) fn uses_legacy(family: Family) -> bool {
+    let file = if family == Family::V4 { "ip_tables_names" } else { "ip6_tables_names" };
+    let tables = std::fs::read_to_string(format!("/proc/thread-self/net/{file}")).unwrap_or_default();
     tables.lines().any(|table| table == "filter")
 }
 
 /// The program of each backend that has a filter table in this network namespace.
-fn programs() -> io::Result<Vec<PathBuf>> {
-    let nft = Socket::open()?.has_table("filter")?;
-    let used = [("iptables-legacy", uses_legacy()), ("iptables-nft", nft)].into_iter().filter(|(_, is_used)| *is_used);
-    Ok(used.filter_map(|(name, _)| find(name).or_else(|| find("iptables"))).collect())
+fn programs(family: Family) -> io::Result<Vec<PathBuf>> {
+    let nft = Socket::open()?.has_table_in(family, "filter")?;
+    let plain = if family == Family::V4 { "iptables" } else { "ip6tables" };
+    let used = [("legacy", uses_legacy(family)), ("nft", nft)].into_iter().filter(|(_, is_used)| *is_used);
+    Ok(used.filter_map(|(backend, _)| find(&format!("{plain}-{backend}")).or_else(|| find(plain))).collect())
 }
 
 fn find(name: &str) -> Option<PathBuf> {

@@ -33,7 +33,8 @@ const RETRY: Duration = Duration::from_millis(100);
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Place {
     cidrs: Vec<Cidr>,
-    address: Option<IpAddr>,
+    /// Its internal addresses, the primary one first.
+    addresses: Vec<IpAddr>,
 }
 
 /// Where the Nodes come from. A node may not list them, but it may ask for this view: its own Node, and the pod CIDRs and internal
@@ -138,21 +139,26 @@ fn place(node: &Node) -> Place {
         texts.extend(spec.and_then(|spec| spec.pod_cidr.as_ref()));
     }
     let addresses = node.status.as_ref().and_then(|status| status.addresses.as_deref()).unwrap_or_default();
-    let internal = addresses.iter().find(|address| address.type_ == "InternalIP");
+    let internal = addresses.iter().filter(|address| address.type_ == "InternalIP");
     Place {
         cidrs: texts.into_iter().filter_map(|text| text.parse().ok()).collect(),
-        address: internal.and_then(|address| address.address.parse().ok()),
+        addresses: internal.filter_map(|address| address.address.parse().ok()).collect(),
     }
 }
 
 /// The routes of this node: to every other node that has both a range and an address of its own.
 fn peers(places: &BTreeMap<String, Place>, own_name: &str, own_address: IpAddr) -> BTreeMap<Cidr, (String, IpAddr)> {
-    let others = places.iter().filter(|(name, place)| *name != own_name && place.address != Some(own_address));
+    let others = places.iter().filter(|(name, place)| *name != own_name && !place.addresses.contains(&own_address));
+    let own = places.get(own_name).map_or(&[][..], |own| &own.cidrs);
     let mut peers = BTreeMap::new();
     for (name, place) in others {
         for cidr in &place.cidrs {
-            let on_same_family = place.address.filter(|address| address.is_ipv4() == cidr.network().is_ipv4());
-            peers.extend(on_same_family.map(|address| (*cidr, (name.clone(), address))));
+            let is_alike = |address: IpAddr| address.is_ipv4() == cidr.network().is_ipv4();
+            // A node that registered before the cluster had a second family has no use for routes of it.
+            if own.iter().any(|own| is_alike(own.network())) {
+                let address = place.addresses.iter().copied().min_by_key(|address| !is_alike(*address));
+                peers.extend(address.map(|address| (*cidr, (name.clone(), address))));
+            }
         }
     }
     peers

@@ -18,7 +18,7 @@ use crate::options::PodRouting;
 pub(crate) struct Topology {
     /// This node's pod CIDRs.
     pub(crate) own: Vec<Cidr>,
-    /// The other nodes' pod CIDRs, each with its node's name and address.
+    /// The other nodes' pod CIDRs, each with its node's name and address: of the same family, if the node has one.
     pub(crate) peers: BTreeMap<Cidr, (String, IpAddr)>,
     /// Destinations that see a pod's own address.
     pub(crate) unmasqueraded: BTreeSet<Cidr>,
@@ -46,6 +46,8 @@ pub(super) struct Peer {
 impl PodNetwork {
     /// One pass. Returns whether everything is in place, or an error if pods cannot be given a network at all.
     pub(crate) async fn reconcile(&self, topology: &Topology) -> Result<bool, NetworkError> {
+        self.prepare_ipv6(&topology.own)?;
+        self.update_node_addresses(&topology.own).await?;
         let table = Table::read(&self.host).await?;
         for cidr in topology.own.iter().filter(|cidr| !table.refuses(cidr)) {
             routes::refuse_unused(&self.host, *cidr).await?;
@@ -53,11 +55,14 @@ impl PodNetwork {
         self.pool.lock().set_cidrs(topology.own.clone());
         // The device is there even if all peers are on this link: one of them may be set to use VXLAN.
         let tunnel = topology.own.iter().find_map(|cidr| ipv4(cidr.network()));
-        let tunnel = tunnel.filter(|_| self.routing != PodRouting::Direct && !topology.peers.is_empty());
+        // It also gives a node without an IPv6 address one to reach its pods from.
+        let lacks_address = topology.own.len() > self.node_addresses().len();
+        let tunnel =
+            tunnel.filter(|_| self.routing != PodRouting::Direct && (!topology.peers.is_empty() || lacks_address));
         let mut nodes = BTreeSet::new();
         if tunnel.is_some() {
             let addresses = topology.peers.values().map(|(_, address)| *address);
-            nodes.extend(addresses.chain([self.settings.node_ip]).filter_map(ipv4));
+            nodes.extend(addresses.chain(self.node_addresses()).filter_map(ipv4));
         } else {
             veth::disconnect(&self.host, &self.tunnel).await?;
         }
@@ -70,7 +75,10 @@ impl PodNetwork {
         self.reconnect_pods(&table).await;
         let (prefix, uplink) = (self.prefix.clone(), self.uplink.clone());
         let is_used = move |link: &str| link.starts_with(&prefix) || uplink.as_deref() == Some(link);
-        self.with_firewall(move |_| sysctl::ensure_forwarding(is_used)).await?;
+        self.with_firewall(move |_| {
+            sysctl::ensure_forwarding(is_used).and_then(|()| sysctl::ensure_liberal_conntrack())
+        })
+        .await?;
         Ok(is_complete)
     }
 
@@ -80,37 +88,51 @@ impl PodNetwork {
         topology: &Topology,
         tunnel: Option<Ipv4Addr>,
     ) -> Result<Vec<Peer>, NetworkError> {
+        // A node's end of the tunnel follows from its IPv4 pod CIDR, and serves both families.
+        let mut ends: BTreeMap<&str, (Ipv4Addr, Ipv4Addr)> = BTreeMap::new();
+        for (cidr, (node, address)) in &topology.peers {
+            ends.extend(ipv4(cidr.network()).zip(ipv4(*address)).map(|end| (node.as_str(), end)));
+        }
         let peer = |(cidr, (node, address)): (&Cidr, &(String, IpAddr))| {
+            let is_routable = address.is_ipv4() == cidr.network().is_ipv4();
             let path = match self.routing {
-                _ if address.is_ipv6() => Path::Direct,
-                PodRouting::Auto if table.is_on_link(*address) => Path::Direct,
+                _ if !ends.contains_key(node.as_str()) => Path::Direct,
+                PodRouting::Auto if is_routable && table.is_on_link(*address) => Path::Direct,
                 PodRouting::Direct => Path::Direct,
                 PodRouting::Auto | PodRouting::Vxlan => Path::Vxlan,
             };
-            Peer { node: node.clone(), address: *address, cidr: *cidr, path, refused: None }
+            let refused = (path == Path::Direct && !is_routable)
+                .then(|| format!("a direct route to {cidr} needs a node address of its family: see --node-address"));
+            Peer { node: node.clone(), address: *address, cidr: *cidr, path, refused }
         };
         let mut peers: Vec<Peer> = topology.peers.iter().map(peer).collect();
         let tunnelled = peers.iter().filter(|peer| peer.path == Path::Vxlan);
-        let ends: vxlan::Ends =
-            tunnelled.filter_map(|peer| ipv4(peer.cidr.network()).zip(ipv4(peer.address))).collect();
+        let used: vxlan::Ends = tunnelled.filter_map(|peer| ends.get(peer.node.as_str()).copied()).collect();
         let index = match tunnel {
             Some(address) => {
-                let local = self.source.and_then(ipv4);
-                let device = vxlan::Device { name: &self.tunnel, address, local, mtu: self.mtu };
-                device.sync(&self.host, &ends).await.map_err(|error| vxlan::explain(&error))
+                let local = self.source.and(self.node_addresses().into_iter().find_map(ipv4));
+                let ipv6_address = topology.own.iter().map(Cidr::network).find(IpAddr::is_ipv6);
+                let device = vxlan::Device { name: &self.tunnel, address, ipv6_address, local, mtu: self.mtu };
+                device.sync(&self.host, &used).await.map_err(|error| vxlan::explain(&error))
             }
             None => Err("VXLAN needs an IPv4 pod CIDR on this node".to_owned()),
         };
         let hop = |peer: &Peer| match peer.path {
-            Path::Direct => Some((peer.cidr, Hop::Direct(peer.address))),
-            Path::Vxlan => index.as_ref().ok().map(|index| (peer.cidr, Hop::Tunnel(*index))),
+            Path::Direct => peer.refused.is_none().then_some((peer.cidr, Hop::Direct(peer.address))),
+            Path::Vxlan => {
+                let (end, _) = *ends.get(peer.node.as_str())?;
+                let gateway = if peer.cidr.network().is_ipv4() { IpAddr::V4(end) } else { vxlan::link_local(end) };
+                Some((peer.cidr, Hop::Tunnel(*index.as_ref().ok()?, gateway)))
+            }
         };
         let hops: Hops = peers.iter().filter_map(hop).collect();
         let mut refused = table.sync(&self.host, &hops).await?;
-        for peer in &mut peers {
+        for peer in peers.iter_mut().filter(|peer| peer.refused.is_none()) {
             peer.refused = match (peer.path, &index, refused.remove(&peer.cidr)) {
                 (Path::Vxlan, Err(why), _) => Some(why.clone()),
-                (Path::Direct, _, Some(_)) if peer.address.is_ipv4() && !table.is_on_link(peer.address) => {
+                (Path::Direct, _, Some(_))
+                    if ends.contains_key(peer.node.as_str()) && !table.is_on_link(peer.address) =>
+                {
                     Some("a direct route cannot cross a router: start the agents with --pod-routing=auto".to_owned())
                 }
                 (_, _, why) => why,

@@ -15,8 +15,8 @@ use super::{NetworkError, ROUTE_PROTOCOL, is_errno, routable};
 pub(super) enum Hop {
     /// The node itself, at this address.
     Direct(IpAddr),
-    /// The VXLAN device with this index.
-    Tunnel(u32),
+    /// The VXLAN device with this index, and the node's address in the tunnel.
+    Tunnel(u32, IpAddr),
 }
 
 /// The next hop for each pod CIDR.
@@ -62,13 +62,18 @@ impl Table {
         let prefix = route.header.destination_prefix_length;
         let Some(cidr) = destination.and_then(|destination| Cidr::around(destination, prefix)) else { return };
         if route.header.protocol != ROUTE_PROTOCOL {
-            if route.header.scope == RouteScope::Link && route.header.kind == RouteType::Unicast {
+            // IPv6 routes have no scope.
+            let is_link =
+                route.header.scope == RouteScope::Link || (cidr.network().is_ipv6() && gateway.is_none() && link != 0);
+            if is_link && route.header.kind == RouteType::Unicast {
                 self.links.push(cidr);
             }
             return;
         }
         if let Some(gateway) = gateway {
-            self.hops.insert(cidr, if gateway == cidr.network() { Hop::Tunnel(link) } else { Hop::Direct(gateway) });
+            let is_tunnel =
+                gateway == cidr.network() || matches!(gateway, IpAddr::V6(gateway) if gateway.is_unicast_link_local());
+            self.hops.insert(cidr, if is_tunnel { Hop::Tunnel(link, gateway) } else { Hop::Direct(gateway) });
         } else if route.header.kind == RouteType::Unreachable {
             self.unreachable.insert(cidr);
         } else {
@@ -92,6 +97,11 @@ impl Table {
         self.unreachable.contains(cidr)
     }
 
+    /// The ranges for which [`refuse_unused`] is in effect.
+    pub(super) fn own_cidrs(&self) -> Vec<Cidr> {
+        self.unreachable.iter().copied().collect()
+    }
+
     /// Brings the routes to other nodes to `wanted`, and returns those that the kernel refused, with its reason.
     pub(super) async fn sync(&self, host: &Host, wanted: &Hops) -> Result<BTreeMap<Cidr, String>, NetworkError> {
         for (cidr, route) in &self.own {
@@ -103,7 +113,10 @@ impl Table {
         for (cidr, hop) in wanted.iter().filter(|(cidr, hop)| self.hops.get(cidr) != Some(hop)) {
             let route = match hop {
                 Hop::Direct(node) => routable(to(*cidr)?.gateway(*node))?,
-                Hop::Tunnel(index) => routable(to(*cidr)?.gateway(cidr.network()))?.output_interface(*index).onlink(),
+                Hop::Tunnel(index, end) => {
+                    let route = routable(to(*cidr)?.gateway(*end))?.output_interface(*index);
+                    if end.is_ipv4() { route.onlink() } else { route }
+                }
             };
             if let Err(error) = host.handle().route().add(route.build()).replace().execute().await {
                 refused.insert(*cidr, format!("the kernel refused the route to {cidr}: {error}"));

@@ -1,15 +1,30 @@
-//! IPv4 kernel parameters of the calling thread's network namespace.
+//! Kernel parameters of the calling thread's network namespace.
 
 use std::io;
 
 const ROOT: &str = "/proc/sys/net/ipv4";
+const IPV6_LINKS: &str = "/proc/sys/net/ipv6/conf";
 
-/// Sets a parameter unless it has the value already. That of a link that is gone is skipped.
+/// Sets an IPv4 parameter unless it has the value already. That of a link that is gone is skipped.
 pub(super) fn ensure(name: &str, value: &str) -> io::Result<()> {
-    let path = format!("{ROOT}/{name}");
-    let result = std::fs::read_to_string(&path).and_then(|now| match now.trim_end() == value {
+    ensure_at(&format!("{ROOT}/{name}"), value)
+}
+
+/// The same for an IPv6 parameter of a link.
+pub(super) fn ensure_ipv6(link: &str, name: &str, value: &str) -> io::Result<()> {
+    ensure_at(&format!("{IPV6_LINKS}/{link}/{name}"), value)
+}
+
+/// Makes conntrack accept TCP segments outside the window that it expects. Such a segment would count as invalid and pass
+/// without NAT, and whoever got it would reset the connection.
+pub(super) fn ensure_liberal_conntrack() -> io::Result<()> {
+    ensure_at("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal", "1")
+}
+
+fn ensure_at(path: &str, value: &str) -> io::Result<()> {
+    let result = std::fs::read_to_string(path).and_then(|now| match now.trim_end() == value {
         true => Ok(()),
-        false => std::fs::write(&path, value),
+        false => std::fs::write(path, value),
     });
     match result {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -28,4 +43,30 @@ pub(super) fn ensure_forwarding(is_used: impl Fn(&str) -> bool) -> io::Result<()
         }
     }
     Ok(())
+}
+
+fn ipv6_is(link: &str, name: &str, value: &str) -> bool {
+    std::fs::read_to_string(format!("{IPV6_LINKS}/{link}/{name}")).is_ok_and(|now| now.trim_end() == value)
+}
+
+pub(super) fn new_links_have_ipv6() -> bool {
+    ipv6_is("default", "disable_ipv6", "0")
+}
+
+/// Turns IPv6 forwarding on. The kernel then ignores router advertisements and drops the default routes learned from them,
+/// unless a link's `accept_ra` is 2. So each link that accepts them now gets that value, except those that `is_own` selects.
+pub(super) fn ensure_ipv6_forwarding(is_own: impl Fn(&str) -> bool) -> io::Result<()> {
+    if ipv6_is("all", "forwarding", "1") {
+        return Ok(());
+    }
+    for entry in std::fs::read_dir(IPV6_LINKS)? {
+        let name = entry?.file_name();
+        let Some(link) = name.to_str().filter(|link| !matches!(*link, "all" | "default") && !is_own(link)) else {
+            continue;
+        };
+        if ipv6_is(link, "accept_ra", "1") && ipv6_is(link, "forwarding", "0") {
+            ensure_ipv6(link, "accept_ra", "2")?;
+        }
+    }
+    ensure_ipv6("all", "forwarding", "1")
 }

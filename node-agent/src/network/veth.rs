@@ -2,25 +2,29 @@
 //!
 //! Host side: a /32 (or /128) route to the pod over the pair. Pod side: the address, and a default route over a
 //! link-local gateway whose hardware address is a permanent neighbour entry equal to that of every host end.
+//! IPv6 addresses skip duplicate address detection and neighbour discovery, either of which would delay a pod by a second.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
 use futures_util::TryStreamExt;
+use netlink_packet_route::address::AddressHeaderFlags;
 use netlink_packet_route::link::{InfoData, InfoVeth, LinkAttribute};
 use netlink_packet_route::route::RouteScope;
 use rtnetlink::{Handle, LinkMessageBuilder, LinkUnspec, LinkVeth, RouteMessageBuilder};
 use sha2::{Digest, Sha256};
 
 use super::netlink::Host;
-use super::{NetworkError, ROUTE_PROTOCOL, is_errno, netns, routable};
+use super::{NetworkError, ROUTE_PROTOCOL, is_errno, netns, routable, sysctl};
 
 /// The hardware address of every host end; pods know it as their gateway's.
 const HOST_MAC: [u8; 6] = [0xee; 6];
 /// The gateway every IPv4 pod sees.
 const GATEWAY: Ipv4Addr = Ipv4Addr::new(169, 254, 1, 1);
+/// The gateway every IPv6 pod sees.
+const GATEWAY_V6: Ipv6Addr = Ipv6Addr::new(0xfe80, 0, 0, 0, 0, 0, 0, 1);
 const POD_LINK: &str = "eth0";
 
 /// The prefix of the host ends of one agent, from what makes the agent unique on the machine.
@@ -50,9 +54,14 @@ pub(crate) async fn connect(
         Some(index) => index,
         None => create_pair(host, name, namespace, mtu).await?,
     };
-    configure_pod_side(namespace, addresses).await?;
+    // No pod is the node's router.
+    sysctl::ensure_ipv6(name, "accept_ra", "0")?;
+    let pod_mac = configure_pod_side(namespace, addresses).await?;
     for address in addresses {
-        let width = if address.is_ipv4() { 32 } else { 128 };
+        if let Some(mac) = pod_mac.as_ref().filter(|_| address.is_ipv6()) {
+            host.handle().neighbours().add(index, *address).link_layer_address(mac).replace().execute().await?;
+        }
+        let width = host_prefix(*address);
         let mut route = routable(RouteMessageBuilder::<IpAddr>::new().destination_prefix(*address, width))?
             .output_interface(index)
             .scope(RouteScope::Link)
@@ -124,13 +133,25 @@ async fn create_pair(host: &Host, name: &str, namespace: &Path, mtu: u32) -> Res
     })
 }
 
-async fn configure_pod_side(namespace: &Path, addresses: &[IpAddr]) -> Result<(), NetworkError> {
+/// The prefix length of a single address.
+pub(super) fn host_prefix(address: IpAddr) -> u8 {
+    if address.is_ipv4() { 32 } else { 128 }
+}
+
+/// Gives a link a single address that is usable at once.
+pub(super) async fn add_address(handle: &Handle, index: u32, address: IpAddr) -> Result<(), NetworkError> {
+    let mut request = handle.address().add(index, address, host_prefix(address)).replace();
+    request.message_mut().header.flags.set(AddressHeaderFlags::Nodad, address.is_ipv6());
+    Ok(request.execute().await?)
+}
+
+/// Returns the pod's MAC address if it has IPv6.
+async fn configure_pod_side(namespace: &Path, addresses: &[IpAddr]) -> Result<Option<Vec<u8>>, NetworkError> {
     let (pod, _connection) = super::netlink::within(namespace).await?;
     super::netlink::set_up(&pod, "lo").await?;
     let index = super::netlink::set_up(&pod, POD_LINK).await?;
     for address in addresses {
-        let width = if address.is_ipv4() { 32 } else { 128 };
-        pod.address().add(index, *address, width).replace().execute().await?;
+        add_address(&pod, index, *address).await?;
     }
     if addresses.iter().any(IpAddr::is_ipv4) {
         let gateway = IpAddr::V4(GATEWAY);
@@ -144,9 +165,20 @@ async fn configure_pod_side(namespace: &Path, addresses: &[IpAddr]) -> Result<()
         let default = routable(routable(everywhere)?.gateway(gateway))?.output_interface(index).build();
         pod.route().add(default).replace().execute().await?;
     }
+    let mut mac = None;
+    if addresses.iter().any(IpAddr::is_ipv6) {
+        pod.neighbours().add(index, GATEWAY_V6.into()).link_layer_address(&HOST_MAC).replace().execute().await?;
+        let default = RouteMessageBuilder::<Ipv6Addr>::new().gateway(GATEWAY_V6).output_interface(index).build();
+        pod.route().add(default).replace().execute().await?;
+        let link = pod.link().get().match_index(index).execute().try_next().await?;
+        mac = link.into_iter().flat_map(|link| link.attributes).find_map(|attribute| match attribute {
+            LinkAttribute::Address(mac) => Some(mac),
+            _ => None,
+        });
+    }
     let namespace = namespace.to_owned();
     tokio::task::spawn_blocking(move || netns::within(&namespace, pod_sysctls)).await.map_err(io::Error::other)??;
-    Ok(())
+    Ok(mac)
 }
 
 /// What container runtimes give every pod: low ports and ping without privileges.

@@ -1,11 +1,12 @@
 //! The VXLAN device that carries pod traffic to nodes behind a router.
 //!
 //! Nothing is learned or flooded. A node's end of the tunnel has the first address of its pod CIDR and a MAC address derived from
-//! that, so the Node objects are enough to fill the neighbour table and the forwarding database.
+//! that, so the Node objects are enough to fill the neighbour table and the forwarding database. The outer packets are
+//! IPv4 and carry both families, so IPv6 pods need no IPv6 between their nodes.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use futures_util::TryStreamExt;
 use netlink_packet_route::AddressFamily;
@@ -40,6 +41,8 @@ pub(super) struct Device<'a> {
     pub(super) name: &'a str,
     /// The first address of the node's pod CIDR: the source of what the node itself sends through the tunnel.
     pub(super) address: Ipv4Addr,
+    /// The same for its IPv6 pod CIDR, if it has one.
+    pub(super) ipv6_address: Option<IpAddr>,
     /// The source of the outer packets, if the host has the node's address.
     pub(super) local: Option<Ipv4Addr>,
     pub(super) mtu: u32,
@@ -56,18 +59,19 @@ impl Device<'_> {
         if !link.header.flags.contains(LinkFlags::Up) || !link.attributes.contains(&LinkAttribute::Mtu(self.mtu)) {
             host.handle().link().set(LinkUnspec::new_with_index(index).mtu(self.mtu).up().build()).execute().await?;
         }
-        let address = IpAddr::V4(self.address);
-        if host
-            .list(|handle| handle.address().get().set_link_index_filter(index).set_address_filter(address).execute())
-            .await?
-            .is_empty()
-        {
-            host.handle().address().add(index, address, 32).replace().execute().await?;
+        for address in [IpAddr::V4(self.address)].into_iter().chain(self.ipv6_address) {
+            let found = host.list(|handle| {
+                handle.address().get().set_link_index_filter(index).set_address_filter(address).execute()
+            });
+            if found.await?.is_empty() {
+                veth::add_address(host.handle(), index, address).await?;
+            }
         }
         // A peer may tunnel to this node while this node has a direct route to it.
         sysctl::ensure(&format!("conf/{}/rp_filter", self.name), "2")?;
         sysctl::ensure(&format!("conf/{}/forwarding", self.name), "1")?;
-        for family in [AddressFamily::Bridge, AddressFamily::Inet] {
+        let ipv6 = self.ipv6_address.map(|_| AddressFamily::Inet6);
+        for family in [AddressFamily::Bridge, AddressFamily::Inet].into_iter().chain(ipv6) {
             sync_entries(host, index, family, ends).await?;
         }
         Ok(index)
@@ -124,17 +128,27 @@ pub(super) fn explain(error: &NetworkError) -> String {
     }
 }
 
+/// The IPv6 next hop for the end with this tunnel address.
+pub(super) fn link_local(end: Ipv4Addr) -> IpAddr {
+    Ipv6Addr::from_bits(0xfe80 << 112 | 0x4b << 32 | u128::from(end.to_bits())).into()
+}
+
 /// A locally administered MAC address that contains the tunnel address.
 fn mac(address: Ipv4Addr) -> Vec<u8> {
     [[0x02, 0x4b].as_slice(), &address.octets()].concat()
 }
 
-/// Brings the device's forwarding database (`Bridge`: MAC address to node) or its neighbour table (`Inet`: tunnel address to MAC
+/// Brings the device's forwarding database (`Bridge`: MAC address to node) or its neighbour table (`Inet`, `Inet6`: tunnel address to MAC
 /// address) to `ends`.
 async fn sync_entries(host: &Host, index: u32, family: AddressFamily, ends: &Ends) -> Result<(), NetworkError> {
     let is_fdb = family == AddressFamily::Bridge;
-    let mut missing: BTreeMap<Vec<u8>, Ipv4Addr> =
-        ends.iter().map(|(end, node)| (mac(*end), if is_fdb { *node } else { *end })).collect();
+    let address = |end: Ipv4Addr, node: Ipv4Addr| match family {
+        AddressFamily::Bridge => IpAddr::V4(node),
+        AddressFamily::Inet6 => link_local(end),
+        _ => IpAddr::V4(end),
+    };
+    let mut missing: BTreeMap<Vec<u8>, IpAddr> =
+        ends.iter().map(|(end, node)| (mac(*end), address(*end, *node))).collect();
     let entries = host.list(|handle| handle.neighbours().get().set_address_family(family).execute()).await?;
     let is_ours = |entry: &NeighbourMessage| entry.header.ifindex == index;
     for entry in entries.into_iter().filter(is_ours) {
@@ -156,23 +170,24 @@ async fn sync_entries(host: &Host, index: u32, family: AddressFamily, ends: &End
     for (mac, address) in missing {
         let neighbours = host.handle().neighbours();
         let request = match is_fdb {
-            true => neighbours.add_bridge(index, &mac).destination(address.into()).flags(NeighbourFlags::Own),
-            false => neighbours.add(index, address.into()).link_layer_address(&mac),
+            true => neighbours.add_bridge(index, &mac).destination(address).flags(NeighbourFlags::Own),
+            false => neighbours.add(index, address).link_layer_address(&mac),
         };
         request.replace().execute().await?;
     }
     Ok(())
 }
 
-/// The MAC address and the IPv4 address of an entry.
-fn read(entry: &NeighbourMessage) -> Option<(Vec<u8>, Ipv4Addr)> {
+/// The MAC address and the IP address of an entry.
+fn read(entry: &NeighbourMessage) -> Option<(Vec<u8>, IpAddr)> {
     let (mut mac, mut address) = (None, None);
     for attribute in &entry.attributes {
         match attribute {
             NeighbourAttribute::LinkLayerAddress(found) => mac = Some(found.clone()),
-            NeighbourAttribute::Destination(NeighbourAddress::Inet(found)) => address = Some(*found),
+            NeighbourAttribute::Destination(NeighbourAddress::Inet(found)) => address = Some(IpAddr::V4(*found)),
+            NeighbourAttribute::Destination(NeighbourAddress::Inet6(found)) => address = Some(IpAddr::V6(*found)),
             NeighbourAttribute::Destination(NeighbourAddress::Other(bytes)) => {
-                address = <[u8; 4]>::try_from(bytes.as_slice()).ok().map(Ipv4Addr::from);
+                address = <[u8; 4]>::try_from(bytes.as_slice()).ok().map(IpAddr::from);
             }
             _ => {}
         }

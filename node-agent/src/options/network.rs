@@ -1,5 +1,6 @@
 //! Flags for the pod network, DNS and egress.
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
@@ -34,6 +35,9 @@ pub struct NetworkOptions {
     /// The MTU of new pods [default: that of the node's link, at most 1500, less 50 unless --pod-routing is direct]
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(576..=65_485))]
     pub pod_mtu: Option<u32>,
+    /// The node's address of the other IP family. A dual-stack node without one looks on the link of its primary address.
+    #[arg(skip)]
+    pub second_node_ip: Option<IpAddr>,
 }
 
 impl NetworkOptions {

@@ -57,7 +57,7 @@ impl Context {
         let allocatable = node.as_ref().and_then(|node| node.status.as_ref()?.allocatable.as_ref());
         Facts {
             pod_ips: pod_ips.iter().map(ToString::to_string).collect(),
-            host_ip: self.config.node_ip.to_string(),
+            host_ips: self.network.node_addresses().iter().map(ToString::to_string).collect(),
             node_cpu_milli: amount(allocatable, "cpu").map_or(self.amounts.cpus * 1000, |cpu| cpu.milli_value()),
             node_memory: amount(allocatable, "memory").map_or(self.amounts.memory, |memory| memory.value()),
             node_storage: amount(allocatable, "ephemeral-storage").map_or(0, |storage| storage.value()),

@@ -11,8 +11,8 @@ use super::resources::amount;
 pub(crate) struct Facts {
     /// Addresses of the pod, the primary one first.
     pub(crate) pod_ips: Vec<String>,
-    /// Address of the node.
-    pub(crate) host_ip: String,
+    /// The same for the node.
+    pub(crate) host_ips: Vec<String>,
     /// The node's allocatable cpu, in thousandths: the limit of a container without one.
     pub(crate) node_cpu_milli: i64,
     /// The node's allocatable memory in bytes.
@@ -53,7 +53,8 @@ pub(crate) fn field(pod: &Pod, facts: &Facts, path: &str) -> Result<String, Conf
         "metadata.annotations" => lines(metadata.annotations.as_ref()),
         "spec.nodeName" => text(spec.and_then(|spec| spec.node_name.as_ref())),
         "spec.serviceAccountName" => text(spec.and_then(|spec| spec.service_account_name.as_ref())),
-        "status.hostIP" | "status.hostIPs" => facts.host_ip.clone(),
+        "status.hostIP" => facts.host_ips.first().cloned().unwrap_or_default(),
+        "status.hostIPs" => facts.host_ips.join(","),
         "status.podIP" => facts.pod_ips.first().cloned().unwrap_or_default(),
         "status.podIPs" => facts.pod_ips.join(","),
         _ => return Err(unsupported(path)),
@@ -136,7 +137,8 @@ mod tests {
 
     #[test]
     fn fields_have_values() {
-        let facts = Facts { pod_ips: vec!["10.0.0.1".into()], host_ip: "192.168.0.1".into(), ..Facts::default() };
+        let facts =
+            Facts { pod_ips: vec!["10.0.0.1".into()], host_ips: vec!["192.168.0.1".into()], ..Facts::default() };
         for (path, value) in [
             ("metadata.name", "web"),
             ("metadata.namespace", "shop"),

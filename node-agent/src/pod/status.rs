@@ -21,8 +21,8 @@ pub(crate) use patch::{adopt_foreign, patch};
 /// What the status needs beside the plan's view.
 #[derive(Debug, Clone)]
 pub(crate) struct Surroundings {
-    /// The node's address.
-    pub(crate) host_ip: IpAddr,
+    /// The node's addresses, the primary one first.
+    pub(crate) host_ips: Vec<IpAddr>,
     /// The pod's own addresses, while it has some.
     pub(crate) pod_ips: Vec<IpAddr>,
 }
@@ -87,12 +87,12 @@ pub(crate) fn seconds(time: Timestamp) -> Timestamp {
 }
 
 fn addresses(view: &View, around: &Surroundings, status: &mut PodStatus) {
-    let host_ip = around.host_ip.to_string();
-    status.host_ips = Some(vec![HostIP { ip: host_ip.clone() }]);
-    status.host_ip = Some(host_ip.clone());
+    let host_ips: Vec<String> = around.host_ips.iter().map(ToString::to_string).collect();
+    status.host_ips = Some(host_ips.iter().map(|ip| HostIP { ip: ip.clone() }).collect());
+    status.host_ip = host_ips.first().cloned();
     let has_sandbox = view.sandbox.is_some_and(|sandbox| sandbox.state == SandboxState::Ready);
     let ips = match is_host_network(view.pod) {
-        true if has_sandbox => vec![host_ip],
+        true if has_sandbox => host_ips,
         true => Vec::new(),
         false => around.pod_ips.iter().map(ToString::to_string).collect(),
     };

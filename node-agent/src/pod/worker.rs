@@ -216,7 +216,7 @@ impl Worker {
         }
         let plan = plan::plan(&view);
         let around = Surroundings {
-            host_ip: self.context.config.node_ip,
+            host_ips: self.context.network.node_addresses(),
             pod_ips: self.context.network.addresses(&self.uid).unwrap_or_default(),
         };
         let said = status::status(&view, &plan, &around);

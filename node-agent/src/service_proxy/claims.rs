@@ -1,11 +1,13 @@
-//! Resolves conflicts between Services that use the same address and port.
+//! Resolves conflicts between Services that use the same address and port, and tracks what each change affects.
 //!
 //! Anyone who can write a Service can choose its external IPs, so these have the lowest priority. They cannot capture a
-//! ClusterIP, a node port, or the addresses of API servers and agents.
+//! ClusterIP, a node port, a load balancer's address, or the addresses of API servers and agents.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
+use std::sync::Arc;
 
+use super::Key;
 use super::frontends::{Backends, Frontend, Protocol, Proxied};
 
 /// By what right a Service is reached somewhere, the strongest first.
@@ -16,59 +18,167 @@ pub(crate) enum Claim {
     Address,
     /// The cluster gave it the port of every node.
     NodePort,
+    /// A load balancer gave it the address.
+    LoadBalancer,
     /// Somebody wrote the address down.
     External,
 }
 
-/// Addresses and TCP ports of the API servers and of this agent: whoever led them elsewhere would have the node.
-pub(crate) type Reserved = BTreeSet<(Ipv4Addr, u16)>;
+/// What an address is to at least one Service; see the fields of [`Proxied`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Role {
+    ClusterIp,
+    Pooled,
+    Near,
+    Outside,
+}
 
-/// Who answers at each place. Of equal claims the first has it.
-pub(crate) fn settle<'a>(
-    services: impl Iterator<Item = &'a Proxied> + Clone,
-    reserved: &Reserved,
-) -> BTreeMap<Frontend, &'a Backends> {
-    let given: BTreeSet<Ipv4Addr> = services.clone().flat_map(|service| service.addresses.iter().copied()).collect();
-    let is_barred = |frontend: &Frontend| {
-        let is_reserved = frontend.protocol == Protocol::TCP && reserved.contains(&(frontend.address, frontend.port));
-        is_reserved || given.contains(&frontend.address)
-    };
-    let mut places = BTreeMap::new();
-    for claim in [Claim::Address, Claim::NodePort, Claim::External] {
-        let frontends = services.clone().flat_map(|service| &service.frontends);
-        for (frontend, backends) in frontends.filter(|(_, backends)| backends.claim == claim) {
-            if claim != Claim::External || !is_barred(frontend) {
-                places.entry(*frontend).or_insert(backends);
-            }
+/// Addresses and TCP ports of the API servers and of this agent: whoever led them elsewhere would have the node.
+pub(crate) type Reserved = BTreeSet<(IpAddr, u16)>;
+
+/// The present state of everything that may have changed.
+#[derive(Debug, Default)]
+pub(crate) struct Update {
+    /// `None` for a frontend that no longer exists.
+    pub(crate) frontends: Vec<(Frontend, Option<Arc<Backends>>)>,
+    /// Whether the address has the role.
+    pub(crate) roles: Vec<((Role, IpAddr), bool)>,
+}
+
+/// The claims of all Services. The cost of a change depends on the changed Service alone.
+#[derive(Debug, Default)]
+pub(crate) struct Claims {
+    /// The first claimant has the frontend.
+    claimants: BTreeMap<Frontend, BTreeMap<(Claim, Key), Arc<Backends>>>,
+    /// How many Services give an address a role.
+    roles: BTreeMap<(Role, IpAddr), usize>,
+    reserved: Reserved,
+    changed_frontends: BTreeSet<Frontend>,
+    changed_roles: BTreeSet<(Role, IpAddr)>,
+}
+
+impl Claims {
+    pub(crate) fn add(&mut self, key: &Key, service: &Proxied) {
+        for (frontend, backends) in &service.frontends {
+            self.claimants.entry(*frontend).or_default().insert((backends.claim, key.clone()), backends.clone());
+            self.changed_frontends.insert(*frontend);
+        }
+        for role in roles(service) {
+            *self.roles.entry(role).or_default() += 1;
+            self.changed_roles.insert(role);
         }
     }
-    places
+
+    /// Undoes [`Self::add`].
+    pub(crate) fn remove(&mut self, key: &Key, service: &Proxied) {
+        for (frontend, backends) in &service.frontends {
+            let claimants = self.claimants.entry(*frontend).or_default();
+            claimants.remove(&(backends.claim, key.clone()));
+            if claimants.is_empty() {
+                self.claimants.remove(frontend);
+            }
+            self.changed_frontends.insert(*frontend);
+        }
+        for role in roles(service) {
+            if let Some(count) = self.roles.remove(&role).filter(|count| *count > 1) {
+                self.roles.insert(role, count - 1);
+            }
+            self.changed_roles.insert(role);
+        }
+    }
+
+    pub(crate) fn reserve(&mut self, reserved: Reserved) {
+        let changed = reserved.symmetric_difference(&self.reserved);
+        let tcp =
+            |(address, port): &(IpAddr, u16)| Frontend { address: *address, protocol: Protocol::TCP, port: *port };
+        self.changed_roles.extend(changed.clone().map(|(address, _)| (Role::Pooled, *address)));
+        self.changed_frontends.extend(changed.map(tcp));
+        self.reserved = reserved;
+    }
+
+    /// What has changed since the last call.
+    pub(crate) fn take_update(&mut self) -> Update {
+        let (mut frontends, roles) =
+            (std::mem::take(&mut self.changed_frontends), std::mem::take(&mut self.changed_roles));
+        // A Service's own address bars or frees the external claims on all of its ports.
+        for (_, address) in roles.iter().filter(|(role, _)| matches!(role, Role::ClusterIp | Role::Pooled)) {
+            let from = self.claimants.range(Frontend { address: *address, protocol: Protocol(0), port: 0 }..);
+            frontends.extend(from.map(|(frontend, _)| *frontend).take_while(|frontend| frontend.address == *address));
+        }
+        Update {
+            frontends: frontends.into_iter().map(|frontend| (frontend, self.winner(&frontend).cloned())).collect(),
+            roles: roles.into_iter().map(|role| (role, self.holds(role))).collect(),
+        }
+    }
+
+    /// The backends of each frontend.
+    pub(crate) fn settled(&self) -> impl Iterator<Item = (Frontend, &Backends)> {
+        self.claimants.keys().filter_map(|frontend| Some((*frontend, self.winner(frontend)?.as_ref())))
+    }
+
+    fn winner(&self, frontend: &Frontend) -> Option<&Arc<Backends>> {
+        let ((claim, _), backends) = self.claimants.get(frontend)?.first_key_value()?;
+        let is_reserved =
+            frontend.protocol == Protocol::TCP && self.reserved.contains(&(frontend.address, frontend.port));
+        let is_barred = is_reserved || self.holds((Role::ClusterIp, frontend.address));
+        let wins = match claim {
+            Claim::Address | Claim::NodePort => true,
+            Claim::LoadBalancer => !is_barred,
+            Claim::External => !is_barred && !self.holds((Role::Pooled, frontend.address)),
+        };
+        wins.then_some(backends)
+    }
+
+    /// A pool that includes a master or this node by mistake does not close their other ports.
+    fn holds(&self, (role, address): (Role, IpAddr)) -> bool {
+        let is_host = || self.reserved.iter().any(|(reserved, _)| *reserved == address);
+        self.roles.contains_key(&(role, address)) && !(role == Role::Pooled && is_host())
+    }
+}
+
+fn roles(service: &Proxied) -> impl Iterator<Item = (Role, IpAddr)> {
+    let sets = [
+        (Role::ClusterIp, &service.addresses),
+        (Role::Pooled, &service.pooled),
+        (Role::Near, &service.near),
+        (Role::Outside, &service.outside),
+    ];
+    sets.into_iter().flat_map(|(role, addresses)| addresses.iter().map(move |address| (role, *address)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const CLUSTER: [u8; 4] = [10, 96, 0, 1];
+
     fn service(address: Option<[u8; 4]>, at: ([u8; 4], u16), claim: Claim, endpoint: u8) -> Proxied {
         let frontend = Frontend { address: at.0.into(), protocol: Protocol::TCP, port: at.1 };
         let endpoints = [([10, 244, 0, endpoint].into(), 80)].into();
         let backends = Backends { endpoints, claim, ..Backends::default() };
         Proxied {
-            frontends: [(frontend, backends)].into(),
-            addresses: address.into_iter().map(Ipv4Addr::from).collect(),
+            frontends: [(frontend, Arc::new(backends))].into(),
+            addresses: address.into_iter().map(IpAddr::from).collect(),
             ..Proxied::default()
         }
     }
 
+    fn key(name: &str) -> Key {
+        ("default".to_owned(), name.to_owned())
+    }
+
+    /// The port of each changed frontend, and the last byte of its endpoint.
+    fn changes(claims: &mut Claims) -> Vec<(u16, Option<String>)> {
+        let endpoint =
+            |backends: Arc<Backends>| backends.endpoints.first().unwrap().0.to_string().replace("10.244.0", "");
+        claims.take_update().frontends.into_iter().map(|(at, backends)| (at.port, backends.map(endpoint))).collect()
+    }
+
     #[test]
     fn addresses_that_somebody_wrote_down_take_nothing_away() {
-        const CLUSTER: [u8; 4] = [10, 96, 0, 1];
         const NODE: [u8; 4] = [192, 168, 77, 1];
         const MASTER: [u8; 4] = [192, 168, 77, 9];
         const ELSEWHERE: [u8; 4] = [203, 0, 113, 7];
-        let reserved = [(Ipv4Addr::from(MASTER), 6443)].into();
-        let cluster = service(Some(CLUSTER), (CLUSTER, 443), Claim::Address, 1);
-        let node_port = service(None, (NODE, 30080), Claim::NodePort, 2);
         for (at, taken) in [
             ((CLUSTER, 443), false),
             ((CLUSTER, 8443), false),
@@ -78,20 +188,52 @@ mod tests {
             ((MASTER, 80), true),
             ((ELSEWHERE, 443), true),
         ] {
-            let external = service(None, at, Claim::External, 9);
-            // It comes first, as one of a namespace early in the alphabet does.
-            let services = [external, cluster.clone(), node_port.clone()];
-            let places = settle(services.iter(), &reserved);
-            let theirs = places.values().filter(|backends| backends.claim == Claim::External).count();
-            assert_eq!((theirs == 1, places.len()), (taken, 2 + theirs), "{at:?}");
+            let mut claims = Claims::default();
+            claims.reserve([(IpAddr::from(MASTER), 6443)].into());
+            claims.add(&key("a"), &service(None, at, Claim::External, 9));
+            claims.add(&key("b"), &service(Some(CLUSTER), (CLUSTER, 443), Claim::Address, 1));
+            claims.add(&key("c"), &service(None, (NODE, 30080), Claim::NodePort, 2));
+            let theirs = claims.settled().filter(|(_, backends)| backends.claim == Claim::External).count();
+            assert_eq!((theirs == 1, claims.settled().count()), (taken, 2 + theirs), "{at:?}");
         }
     }
 
     #[test]
-    fn of_equal_claims_the_first_has_the_place() {
-        let at = ([10, 96, 0, 7], 80);
-        let both = [service(None, at, Claim::Address, 1), service(None, at, Claim::Address, 2)];
-        let places = settle(both.iter(), &Reserved::new());
-        assert_eq!(places.into_values().collect::<Vec<_>>(), both[0].frontends.values().collect::<Vec<_>>());
+    fn a_load_balancers_address_is_not_captured_on_any_port() {
+        const POOLED: [u8; 4] = [203, 0, 113, 7];
+        let mut claims = Claims::default();
+        claims.add(&key("a"), &service(None, (POOLED, 80), Claim::External, 1));
+        claims.add(&key("b"), &service(None, (POOLED, 81), Claim::External, 1));
+        claims.take_update();
+        let owner = Proxied { pooled: [POOLED.into()].into(), ..service(None, (POOLED, 80), Claim::LoadBalancer, 2) };
+        claims.add(&key("c"), &owner);
+        assert_eq!(changes(&mut claims), [(80, Some(".2".to_owned())), (81, None)]);
+    }
+
+    #[test]
+    fn of_equal_claims_the_first_wins_until_it_is_removed() {
+        let [a, b] = [1, 2].map(|endpoint| service(None, ([203, 0, 113, 7], 80), Claim::External, endpoint));
+        let mut claims = Claims::default();
+        claims.add(&key("b"), &b);
+        claims.add(&key("a"), &a);
+        assert_eq!(changes(&mut claims), [(80, Some(".1".to_owned()))]);
+        claims.remove(&key("a"), &a);
+        assert_eq!(changes(&mut claims), [(80, Some(".2".to_owned()))]);
+        assert_eq!(changes(&mut claims), []);
+    }
+
+    #[test]
+    fn an_update_has_the_claims_that_a_cluster_ip_or_a_master_bars() {
+        let mut claims = Claims::default();
+        claims.add(&key("a"), &service(None, (CLUSTER, 80), Claim::External, 1));
+        claims.add(&key("unrelated"), &service(None, ([203, 0, 113, 7], 81), Claim::External, 3));
+        claims.take_update();
+        let owner = service(Some(CLUSTER), (CLUSTER, 443), Claim::Address, 2);
+        claims.add(&key("b"), &owner);
+        assert_eq!(changes(&mut claims), [(80, None), (443, Some(".2".to_owned()))]);
+        claims.remove(&key("b"), &owner);
+        assert_eq!(changes(&mut claims), [(80, Some(".1".to_owned())), (443, None)]);
+        claims.reserve([(IpAddr::from(CLUSTER), 80)].into());
+        assert_eq!(changes(&mut claims), [(80, None)]);
     }
 }

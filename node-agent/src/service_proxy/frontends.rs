@@ -1,23 +1,33 @@
 //! Computes a Service's frontends and their endpoints on this node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
+use apimachinery::cidr::Cidr;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
-use k8s_openapi::api::discovery::v1::{EndpointPort, EndpointSlice};
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 
 use super::claims::Claim;
 use super::health_checks::HealthCheck;
-use crate::config::Config;
 use crate::dns;
+use crate::load_balancer::Exposure;
+use crate::network::netfilter::Family;
+
+/// The older way to write `loadBalancerSourceRanges`.
+const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 
 /// The node as a place of endpoints.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Place {
     /// Its name.
     pub(crate) node: String,
-    /// Node ports are open at this address; `None`: it has none of IPv4.
-    pub(crate) address: Option<Ipv4Addr>,
+    /// Node ports are open at these addresses, at most one of each family.
+    pub(crate) addresses: Vec<IpAddr>,
+    /// Its label `topology.kubernetes.io/zone`.
+    pub(crate) zone: Option<String>,
+    /// Nodes whose endpoints are used only if there are no others.
+    pub(crate) silent_nodes: BTreeSet<String>,
     /// Where the agent listens itself.
     pub(crate) kubelet_port: u16,
     /// Where the agent answers names; `None`: it does not.
@@ -25,12 +35,8 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    pub(crate) fn of(config: &Config) -> Self {
-        let address = match config.node_ip {
-            IpAddr::V4(address) => Some(address),
-            IpAddr::V6(_) => None,
-        };
-        Self { node: config.node_name.clone(), address, kubelet_port: config.listen.port(), dns_port: None }
+    fn address(&self, family: Family) -> Option<IpAddr> {
+        self.addresses.iter().copied().find(|address| Family::of(*address) == family)
     }
 }
 
@@ -56,16 +62,23 @@ impl Protocol {
 /// Where a port of a Service is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Frontend {
-    pub(crate) address: Ipv4Addr,
+    pub(crate) address: IpAddr,
     pub(crate) protocol: Protocol,
     pub(crate) port: u16,
 }
 
+/// Addresses and ports.
+pub(crate) type Endpoints = BTreeSet<(IpAddr, u16)>;
+
 /// Who answers at a frontend, and how they are reached.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Backends {
-    /// Addresses and ports; nobody listens when there are none.
-    pub(crate) endpoints: BTreeSet<(Ipv4Addr, u16)>,
+    /// Nobody listens when there are none.
+    pub(crate) endpoints: Endpoints,
+    /// The endpoints for this node and its pods, if they differ: `externalTrafficPolicy` does not apply to these clients.
+    pub(crate) inside: Option<Endpoints>,
+    /// If given, packets from other sources are dropped.
+    pub(crate) sources: Option<Vec<Cidr>>,
     /// Clients come from outside, and the answer must come back through this node.
     pub(crate) masquerade: bool,
     /// A client keeps its endpoint for so many seconds.
@@ -74,99 +87,145 @@ pub(crate) struct Backends {
     pub(crate) claim: Claim,
 }
 
+impl Backends {
+    /// Whether any client may be sent to the endpoint.
+    pub(crate) fn has(&self, endpoint: &(IpAddr, u16)) -> bool {
+        self.inside.iter().chain([&self.endpoints]).any(|endpoints| endpoints.contains(endpoint))
+    }
+}
+
 /// All that a Service means on this node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Proxied {
     /// Where it is reached.
-    pub(crate) frontends: BTreeMap<Frontend, Backends>,
+    pub(crate) frontends: BTreeMap<Frontend, Arc<Backends>>,
     /// Addresses that are its alone: nobody listens at other ports of them.
-    pub(crate) addresses: BTreeSet<Ipv4Addr>,
+    pub(crate) addresses: BTreeSet<IpAddr>,
+    /// The same for its addresses from the load balancer's pool.
+    pub(crate) pooled: BTreeSet<IpAddr>,
     /// Endpoints that may be on this node, and then reach themselves through the Service.
-    pub(crate) near: BTreeSet<Ipv4Addr>,
+    pub(crate) near: BTreeSet<IpAddr>,
     /// Endpoints that are no pods: their machines may know no way back to a pod.
-    pub(crate) outside: BTreeSet<Ipv4Addr>,
+    pub(crate) outside: BTreeSet<IpAddr>,
+    /// The frontends that are also reached on loopback.
+    pub(crate) tcp_node_ports: Vec<SocketAddr>,
     /// What balancers ask this node.
     pub(crate) health_check: Option<HealthCheck>,
 }
 
 /// An endpoint of one port of a Service.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 struct Candidate {
-    address: Ipv4Addr,
-    port: u16,
     ready: bool,
     /// On its way out, but still answering.
     lingers: bool,
     is_here: bool,
+    is_silent: bool,
+    /// If it has hints for nodes, whether they name this one.
+    for_node: Option<bool>,
+    /// If it has hints for zones, whether they name this node's.
+    for_zone: Option<bool>,
 }
 
+type Candidates = BTreeMap<(IpAddr, u16), Candidate>;
+
 /// Reads a Service and its slices.
-pub(crate) fn of<'a>(service: &Service, slices: impl Iterator<Item = &'a EndpointSlice>, place: &Place) -> Proxied {
+pub(crate) fn of<'a>(
+    service: &Service,
+    slices: impl Iterator<Item = &'a EndpointSlice>,
+    exposure: &Exposure,
+    place: &Place,
+) -> Proxied {
     let mut proxied = Proxied::default();
     let Some(spec) = service.spec.as_ref().filter(|spec| spec.type_.as_deref() != Some("ExternalName")) else {
         return proxied;
     };
-    proxied.addresses = cluster_addresses(spec);
-    if proxied.addresses.is_empty() {
-        return proxied;
-    }
-    let slices: Vec<&EndpointSlice> = slices.filter(|slice| slice.address_type == "IPv4").collect();
-    let (near, outside) = kinds_of_endpoints(&slices, place);
-    (proxied.near, proxied.outside) = (near, outside);
-    proxied.health_check = HealthCheck::of(spec, &slices, place);
-    let internal_is_local = spec.internal_traffic_policy.as_deref() == Some("Local");
-    let external_is_local = spec.external_traffic_policy.as_deref() == Some("Local");
-    let sticky_seconds = sticky_seconds(spec);
-    for port in spec.ports.iter().flatten() {
-        let Some((protocol, number)) = Protocol::of(port.protocol.as_deref()).zip(port_number(port.port)) else {
+    let slices: Vec<&EndpointSlice> = slices.collect();
+    let listed = spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip);
+    for address in listed.filter_map(|address| address.parse::<IpAddr>().ok()) {
+        if !proxied.addresses.insert(address) {
             continue;
-        };
-        let candidates = match own_dns(service, place) {
-            Some(own) if number == dns::PORT => [((own.address, own.port), own)].into(),
-            _ => candidates(&slices, port, protocol, place),
-        };
-        let mut at = |address: Ipv4Addr, port: u16, claim: Claim| {
-            let local = if claim == Claim::Address { internal_is_local } else { external_is_local };
-            let masquerade = claim != Claim::Address && !local;
-            let backends = Backends { endpoints: usable(&candidates, local), masquerade, sticky_seconds, claim };
-            proxied.frontends.entry(Frontend { address, protocol, port }).or_insert(backends);
-        };
-        for address in cluster_addresses(spec) {
-            at(address, number, Claim::Address);
         }
-        if let Some((address, node_port)) = place.address.zip(port.node_port.and_then(port_number)) {
-            at(address, node_port, Claim::NodePort);
-        }
-        for address in external_addresses(service, spec) {
-            at(address, number, Claim::External);
-        }
+        let address_type = if address.is_ipv4() { "IPv4" } else { "IPv6" };
+        let slices: Vec<_> = slices.iter().copied().filter(|slice| slice.address_type == address_type).collect();
+        // Each pod counts once: by its address of the Service's first family.
+        proxied.health_check = proxied.health_check.or_else(|| HealthCheck::of(spec, &slices, place));
+        add_kinds_of_endpoints(&mut proxied, &slices, place);
+        add_frontends(&mut proxied, (service, spec, exposure), address, &slices, place);
     }
     proxied
 }
 
-fn cluster_addresses(spec: &ServiceSpec) -> BTreeSet<Ipv4Addr> {
-    let listed = spec.cluster_ips.iter().flatten().map(String::as_str);
-    listed.chain(spec.cluster_ip.as_deref()).filter_map(|address| address.parse().ok()).collect()
+/// Adds the frontends of the family of `cluster_ip`.
+fn add_frontends(
+    proxied: &mut Proxied,
+    (service, spec, exposure): (&Service, &ServiceSpec, &Exposure),
+    cluster_ip: IpAddr,
+    slices: &[&EndpointSlice],
+    place: &Place,
+) {
+    let family = Family::of(cluster_ip);
+    let internal_is_local = spec.internal_traffic_policy.as_deref() == Some("Local");
+    let external_is_local = spec.external_traffic_policy.as_deref() == Some("Local");
+    let (sticky_seconds, sources) = (sticky_seconds(spec), source_ranges(service, spec, family));
+    let balanced = external(exposure.addresses.iter().copied(), family);
+    let external_ips = external(spec.external_ips.iter().flatten().filter_map(|text| text.parse().ok()), family);
+    proxied.pooled.extend(balanced.iter().filter(|_| exposure.exclusive));
+    for port in spec.ports.iter().flatten() {
+        let Some((protocol, number)) = Protocol::of(port.protocol.as_deref()).zip(port_number(port.port)) else {
+            continue;
+        };
+        let candidates = match own_dns(service, place, family) {
+            Some(own) if number == dns::PORT => {
+                [(own, Candidate { ready: true, is_here: true, ..Candidate::default() })].into()
+            }
+            _ => candidates(slices, port, protocol, place),
+        };
+        let mut at = |address: IpAddr, port: u16, claim: Claim, sources: Option<Vec<Cidr>>| {
+            let is_external = claim != Claim::Address;
+            let local = if is_external { external_is_local } else { internal_is_local };
+            let endpoints = usable(&candidates, local);
+            let inside = (is_external && local).then(|| usable(&candidates, false)).filter(|all| *all != endpoints);
+            let masquerade = is_external && !local;
+            let backends = Backends { endpoints, inside, sources, masquerade, sticky_seconds, claim };
+            proxied.frontends.entry(Frontend { address, protocol, port }).or_insert_with(|| Arc::new(backends));
+        };
+        at(cluster_ip, number, Claim::Address, None);
+        if let Some((address, node_port)) = place.address(family).zip(port.node_port.and_then(port_number)) {
+            at(address, node_port, Claim::NodePort, None);
+            proxied.tcp_node_ports.extend((protocol == Protocol::TCP).then_some(SocketAddr::new(address, node_port)));
+        }
+        for address in balanced.iter().filter(|_| exposure.is_open(protocol.0, number)) {
+            at(*address, number, Claim::LoadBalancer, sources.clone());
+        }
+        for address in &external_ips {
+            at(*address, number, Claim::External, None);
+        }
+    }
 }
 
-/// Addresses that lead to a node by somebody else's doing.
-fn external_addresses(service: &Service, spec: &ServiceSpec) -> BTreeSet<Ipv4Addr> {
-    let balancer = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
-    // A balancer that passes connections on by itself is not gone around.
-    let ingress = balancer
-        .and_then(|balancer| balancer.ingress.as_ref())
-        .into_iter()
-        .flatten()
-        .filter(|ingress| ingress.ip_mode.as_deref() != Some("Proxy"))
-        .filter_map(|ingress| ingress.ip.as_deref());
-    let by_hand = spec.external_ips.iter().flatten().map(String::as_str);
-    by_hand.chain(ingress).filter_map(|address| address.parse().ok()).filter(may_lead_to_a_node).collect()
+/// The addresses of a family that may lead to a node.
+fn external(addresses: impl Iterator<Item = IpAddr>, family: Family) -> Vec<IpAddr> {
+    // Connections to these stay on a machine or a link, or are no connections.
+    let stays = |address: &IpAddr| match address {
+        _ if address.is_loopback() || address.is_unspecified() || address.is_multicast() => true,
+        IpAddr::V4(address) => address.is_link_local() || address.is_broadcast(),
+        IpAddr::V6(address) => address.is_unicast_link_local(),
+    };
+    addresses.filter(|address| Family::of(*address) == family && !stays(address)).collect()
 }
 
-/// Connections to the others stay on a machine or a link, or are no connections.
-fn may_lead_to_a_node(address: &Ipv4Addr) -> bool {
-    let stays = address.is_loopback() || address.is_link_local() || address.is_unspecified();
-    !(stays || address.is_multicast() || address.is_broadcast())
+/// Who may connect to the load balancer's addresses of a family, unless everybody may.
+fn source_ranges(service: &Service, spec: &ServiceSpec, family: Family) -> Option<Vec<Cidr>> {
+    let mut texts: Vec<&str> = spec.load_balancer_source_ranges.iter().flatten().map(String::as_str).collect();
+    if texts.is_empty() {
+        let listed =
+            service.metadata.annotations.as_ref()?.get(SOURCE_RANGES).filter(|text| !text.trim().is_empty())?;
+        texts = listed.split(',').collect();
+    }
+    let ranges = texts.into_iter().filter_map(|text| text.trim().parse::<Cidr>().ok());
+    let ranges: BTreeSet<Cidr> = ranges.filter(|range| Family::of(range.address()) == family).collect();
+    ranges.iter().all(|range| range.prefix() > 0).then(|| ranges.iter().copied().collect())
 }
 
 fn sticky_seconds(spec: &ServiceSpec) -> Option<u32> {
@@ -182,20 +241,14 @@ pub(super) fn port_number(number: i32) -> Option<u16> {
 }
 
 /// Names are answered by the agent itself, unless the Service has pods for that.
-fn own_dns(service: &Service, place: &Place) -> Option<Candidate> {
+fn own_dns(service: &Service, place: &Place, family: Family) -> Option<(IpAddr, u16)> {
     let metadata = &service.metadata;
     let own = (metadata.namespace.as_deref()?, metadata.name.as_deref()?);
     let has_pods = service.spec.as_ref()?.selector.as_ref().is_some_and(|selector| !selector.is_empty());
-    let (address, port) = place.address.zip(place.dns_port).filter(|_| own == dns::SERVICE && !has_pods)?;
-    Some(Candidate { address, port, ready: true, lingers: false, is_here: true })
+    place.address(family).zip(place.dns_port).filter(|_| own == dns::SERVICE && !has_pods)
 }
 
-fn candidates(
-    slices: &[&EndpointSlice],
-    port: &ServicePort,
-    protocol: Protocol,
-    place: &Place,
-) -> BTreeMap<(Ipv4Addr, u16), Candidate> {
+fn candidates(slices: &[&EndpointSlice], port: &ServicePort, protocol: Protocol, place: &Place) -> Candidates {
     let name = port.name.as_deref().unwrap_or_default();
     let mut candidates = BTreeMap::new();
     for slice in slices {
@@ -206,41 +259,63 @@ fn candidates(
             continue;
         };
         for endpoint in slice.endpoints.iter().flatten() {
-            let Some(address) = endpoint.addresses.first().and_then(|address| address.parse().ok()) else { continue };
-            if client::simulated::is_endpoint(endpoint.node_name.as_deref(), address) {
-                continue;
+            if let Some(address) = dns::endpoint_address(slice, endpoint) {
+                candidates.insert((address, port), candidate(endpoint, place));
             }
-            let conditions = endpoint.conditions.clone().unwrap_or_default();
-            let ready = conditions.ready.unwrap_or(true);
-            let lingers = conditions.serving.unwrap_or(ready) && conditions.terminating.unwrap_or(false);
-            let is_here = endpoint.node_name.as_ref() == Some(&place.node);
-            candidates.insert((address, port), Candidate { address, port, ready, lingers, is_here });
         }
     }
     candidates
 }
 
-/// Those that are ready; when none is, those that still answer on their way out.
-fn usable(candidates: &BTreeMap<(Ipv4Addr, u16), Candidate>, local: bool) -> BTreeSet<(Ipv4Addr, u16)> {
-    let allowed = || candidates.values().filter(|candidate| candidate.is_here || !local);
-    let place = |candidate: &Candidate| (candidate.address, candidate.port);
-    let ready: BTreeSet<_> = allowed().filter(|candidate| candidate.ready).map(place).collect();
-    if ready.is_empty() { allowed().filter(|candidate| candidate.lingers).map(place).collect() } else { ready }
+fn candidate(endpoint: &Endpoint, place: &Place) -> Candidate {
+    let conditions = endpoint.conditions.clone().unwrap_or_default();
+    let ready = conditions.ready.unwrap_or(true);
+    let hints = endpoint.hints.as_ref();
+    let nodes = hints.and_then(|hints| hints.for_nodes.as_ref()).filter(|nodes| !nodes.is_empty());
+    let zones = hints.and_then(|hints| hints.for_zones.as_ref()).filter(|zones| !zones.is_empty());
+    Candidate {
+        ready,
+        lingers: conditions.serving.unwrap_or(ready) && conditions.terminating.unwrap_or(false),
+        is_here: endpoint.node_name.as_ref() == Some(&place.node),
+        is_silent: endpoint.node_name.as_ref().is_some_and(|node| place.silent_nodes.contains(node)),
+        for_node: nodes.map(|nodes| nodes.iter().any(|node| node.name == place.node)),
+        for_zone: zones.map(|zones| zones.iter().any(|zone| Some(&zone.name) == place.zone.as_ref())),
+    }
 }
 
-/// Endpoints that may be on this node, and those that are no pods.
-fn kinds_of_endpoints(slices: &[&EndpointSlice], place: &Place) -> (BTreeSet<Ipv4Addr>, BTreeSet<Ipv4Addr>) {
-    let (mut near, mut outside) = (BTreeSet::new(), BTreeSet::new());
-    for endpoint in slices.iter().flat_map(|slice| slice.endpoints.iter().flatten()) {
-        let Some(address) = endpoint.addresses.first().and_then(|address| address.parse().ok()) else { continue };
-        let target = endpoint.target_ref.as_ref().and_then(|target| target.kind.as_deref());
-        if target != Some("Pod") {
-            outside.insert(address);
-        } else if endpoint.node_name.as_ref().is_none_or(|node| *node == place.node) {
-            near.insert(address);
+/// Those that are ready, and of them the closest by their hints; when none is, those that still answer on their way out.
+fn usable(candidates: &Candidates, local: bool) -> Endpoints {
+    let select = |is_chosen: &dyn Fn(&Candidate) -> bool| -> Option<Endpoints> {
+        let chosen = candidates.iter().filter(|(_, candidate)| (candidate.is_here || !local) && is_chosen(candidate));
+        Some(chosen.map(|(endpoint, _)| *endpoint).collect::<Endpoints>()).filter(|chosen| !chosen.is_empty())
+    };
+    // Hints count only while every ready endpoint has them.
+    let hinted = |hint: fn(&Candidate) -> Option<bool>| {
+        let is_complete = !local && candidates.values().all(|candidate| !candidate.ready || hint(candidate).is_some());
+        select(&|candidate| is_complete && candidate.ready && !candidate.is_silent && hint(candidate) == Some(true))
+    };
+    hinted(|candidate| candidate.for_node)
+        .or_else(|| hinted(|candidate| candidate.for_zone))
+        .or_else(|| select(&|candidate| candidate.ready && !candidate.is_silent))
+        .or_else(|| select(&|candidate| candidate.lingers && !candidate.is_silent))
+        .or_else(|| select(&|candidate| candidate.ready))
+        .or_else(|| select(&|candidate| candidate.lingers))
+        .unwrap_or_default()
+}
+
+/// Adds the endpoints that may be on this node, and those that are no pods.
+fn add_kinds_of_endpoints(proxied: &mut Proxied, slices: &[&EndpointSlice], place: &Place) {
+    for slice in slices {
+        for endpoint in slice.endpoints.iter().flatten() {
+            let Some(address) = dns::endpoint_address(slice, endpoint) else { continue };
+            let target = endpoint.target_ref.as_ref().and_then(|target| target.kind.as_deref());
+            if target != Some("Pod") {
+                proxied.outside.insert(address);
+            } else if endpoint.node_name.as_ref().is_none_or(|node| *node == place.node) {
+                proxied.near.insert(address);
+            }
         }
     }
-    (near, outside)
 }
 
 #[cfg(test)]
@@ -254,11 +329,14 @@ mod tests {
             slices.iter().map(|slice| serde_json::from_value(slice.clone()).unwrap()).collect();
         let place = Place {
             node: "n1".to_owned(),
-            address: "192.168.77.1".parse().ok(),
+            addresses: vec!["192.168.77.1".parse().unwrap(), "fd77::1".parse().unwrap()],
+            zone: Some("z1".to_owned()),
+            silent_nodes: ["silent".to_owned()].into(),
             kubelet_port: 10250,
             dns_port: Some(1053),
         };
-        of(&service, slices.iter(), &place)
+        let exposure = crate::load_balancer::Balancers::default().observe(&Default::default(), &service, slices.iter());
+        of(&service, slices.iter(), &exposure, &place)
     }
 
     /// A Service at 10.96.0.7, with these ports and more.
@@ -284,7 +362,7 @@ mod tests {
 
     /// `address:port/protocol -> endpoints`, one a line, with what is special.
     fn shown(proxied: &Proxied) -> Vec<String> {
-        let line = |(frontend, backends): (&Frontend, &Backends)| {
+        let line = |(frontend, backends): (&Frontend, &Arc<Backends>)| {
             let endpoints: Vec<String> =
                 backends.endpoints.iter().map(|(address, port)| format!("{address}:{port}")).collect();
             let masquerade = if backends.masquerade { " masquerade" } else { "" };
@@ -406,6 +484,64 @@ mod tests {
         assert_eq!(proxied.outside, BTreeSet::from(["192.168.77.9".parse().unwrap()]));
         assert_eq!(proxied.addresses, BTreeSet::from(["10.96.0.7".parse().unwrap()]));
         assert_eq!(shown(&proxied), ["10.96.0.7:443/6 -> 192.168.77.9:6443"], "no condition means ready");
+    }
+
+    #[test]
+    fn each_family_has_its_own_frontends_and_endpoints() {
+        let more = json!({ "clusterIPs": ["10.96.0.7", "fd43::7"], "externalIPs": ["2001:db8::7", "fe80::1", "::1"] });
+        let service = service(json!([{ "port": 80, "nodePort": 30080 }]), more);
+        let mut six = slice(json!([{ "port": 80 }]), &[("fd42::2", "n1", true, true, false)]);
+        six["addressType"] = "IPv6".into();
+        let expected = [
+            "10.96.0.7:80/6 -> 10.244.1.2:80",
+            "192.168.77.1:30080/6 -> 10.244.1.2:80 masquerade",
+            "2001:db8::7:80/6 -> fd42::2:80 masquerade",
+            "fd43::7:80/6 -> fd42::2:80",
+            "fd77::1:30080/6 -> fd42::2:80 masquerade",
+        ];
+        assert_eq!(shown(&read(service, &[slice(json!([{ "port": 80 }]), &[HERE]), six])), expected);
+    }
+
+    #[test]
+    fn source_ranges_apply_to_the_load_balancers_addresses() {
+        for (field, annotation, expected) in [
+            (json!([]), "", None),
+            (json!([" 10.1.2.3/16 ", "fd00::/8"]), "10.2.0.0/16", Some("10.1.0.0/16")),
+            (json!([]), "10.3.0.0/16, 10.2.0.0/16", Some("10.2.0.0/16 10.3.0.0/16")),
+            (json!(["fd00::/8"]), "", Some("")),
+            (json!(["10.1.0.0/16", "0.0.0.0/0"]), "", None),
+        ] {
+            let more = json!({ "loadBalancerSourceRanges": field, "externalIPs": ["203.0.113.1"] });
+            let mut service = service(json!([{ "port": 80, "nodePort": 30080 }]), more);
+            service["metadata"]["annotations"] = json!({ SOURCE_RANGES: annotation });
+            service["status"] = json!({ "loadBalancer": { "ingress": [{ "ip": "203.0.113.7" }] } });
+            let text = |ranges: &Vec<Cidr>| ranges.iter().map(Cidr::to_string).collect::<Vec<_>>().join(" ");
+            let proxied = read(service, &[]);
+            let found: Vec<_> =
+                proxied.frontends.values().map(|backends| backends.sources.as_ref().map(text)).collect();
+            assert_eq!(found, [None, None, None, expected.map(str::to_owned)], "{field} {annotation}");
+        }
+    }
+
+    #[test]
+    fn hints_and_silent_nodes_narrow_the_endpoints_but_never_to_none() {
+        let zone = |name: &str| json!({ "forZones": [{ "name": name }] });
+        let both = |zone: &str, node: &str| json!({ "forZones": [{ "name": zone }], "forNodes": [{ "name": node }] });
+        for (endpoints, expected) in [
+            (vec![("n2", zone("z1")), ("n3", zone("z2"))], "0"),
+            (vec![("n2", zone("z2")), ("n3", zone("z2"))], "0 1"),
+            (vec![("n2", zone("z1")), ("n3", Value::Null)], "0 1"),
+            (vec![("n2", both("z1", "n2")), ("n1", both("z1", "n1"))], "1"),
+            (vec![("n2", both("z1", "n2")), ("n3", both("z2", "n3"))], "0"),
+            (vec![("silent", zone("z1")), ("n3", zone("z2"))], "1"),
+            (vec![("silent", Value::Null), ("silent", Value::Null)], "0 1"),
+        ] {
+            let endpoint = |(at, (node, hints)): (usize, &(&str, Value))| json!({ "addresses": [format!("10.244.0.{at}")], "nodeName": node, "hints": hints });
+            let listed: Vec<Value> = endpoints.iter().enumerate().map(endpoint).collect();
+            let slice = json!({ "addressType": "IPv4", "ports": [{ "port": 81 }], "endpoints": listed });
+            let found = shown(&read(service(json!([{ "port": 80 }]), json!({})), &[slice])).concat();
+            assert_eq!(found.replace("10.244.0.", "").replace(":81", ""), format!("10.96.0.7:80/6 -> {expected}"));
+        }
     }
 
     #[test]

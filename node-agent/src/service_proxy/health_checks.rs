@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use http::{Request, Response, StatusCode, header};
@@ -23,6 +23,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::claims::Update;
 use super::frontends::{Place, port_number};
 use super::{Filter, Key, Known};
 use crate::server::accept;
@@ -71,41 +72,44 @@ struct Port {
 /// A filter, and the answers about what it programs.
 pub(super) struct HealthChecks<F> {
     filter: F,
-    address: Option<Ipv4Addr>,
-    ports: BTreeMap<u16, Port>,
+    ports: BTreeMap<SocketAddr, Port>,
     /// Ports that could not be opened, which has been logged.
-    busy: BTreeSet<u16>,
+    busy: BTreeSet<SocketAddr>,
 }
 
 impl<F> HealthChecks<F> {
-    /// Answers at the address of the node.
-    pub(super) fn new(filter: F, place: &Place) -> Self {
-        Self { filter, address: place.address, ports: BTreeMap::new(), busy: BTreeSet::new() }
+    pub(super) fn new(filter: F) -> Self {
+        Self { filter, ports: BTreeMap::new(), busy: BTreeSet::new() }
     }
 
+    /// Answers at the addresses of the node.
     async fn answer(&mut self, known: &Known, is_programmed: bool) {
-        let Some(address) = self.address else { return };
-        let wanted = known.proxied.iter().filter_map(|(service, proxied)| {
-            let HealthCheck { port, endpoints } = proxied.health_check?;
-            Some((port, Answer { service: service.clone(), endpoints, is_programmed }))
-        });
-        let wanted: BTreeMap<u16, Answer> = wanted.collect();
-        self.ports.retain(|port, _| wanted.contains_key(port));
+        let mut wanted = BTreeMap::new();
+        for (service, proxied) in &known.proxied {
+            let Some(HealthCheck { port, endpoints }) = proxied.health_check else { continue };
+            for address in &known.place.addresses {
+                wanted.insert(
+                    SocketAddr::new(*address, port),
+                    Answer { service: service.clone(), endpoints, is_programmed },
+                );
+            }
+        }
+        self.ports.retain(|at, _| wanted.contains_key(at));
         let was_busy = std::mem::take(&mut self.busy);
-        for (number, answer) in wanted {
-            if let Some(port) = self.ports.get(&number) {
+        for (at, answer) in wanted {
+            if let Some(port) = self.ports.get(&at) {
                 port.answer.send_replace(answer);
                 continue;
             }
-            match TcpListener::bind((address, number)).await {
-                Ok(listener) => self.ports.insert(number, Port::open(listener, answer)),
+            match TcpListener::bind(at).await {
+                Ok(listener) => self.ports.insert(at, Port::open(listener, answer)),
                 // The next look at the filter tries again.
                 Err(error) => {
                     let (namespace, name) = &answer.service;
-                    if !was_busy.contains(&number) {
-                        tracing::warn!(%error, port = number, namespace, service = name, "cannot serve health checks");
+                    if !was_busy.contains(&at) {
+                        tracing::warn!(%error, address = %at, namespace, service = name, "cannot serve health checks");
                     }
-                    self.busy.insert(number);
+                    self.busy.insert(at);
                     None
                 }
             };
@@ -114,8 +118,8 @@ impl<F> HealthChecks<F> {
 }
 
 impl<F: Filter + Send> Filter for HealthChecks<F> {
-    async fn sync(&mut self, known: &Known, check: bool) -> io::Result<()> {
-        let done = self.filter.sync(known, check).await;
+    async fn sync(&mut self, known: &Known, update: Update, check: bool) -> io::Result<()> {
+        let done = self.filter.sync(known, update, check).await;
         self.answer(known, done.is_ok()).await;
         done
     }
@@ -160,6 +164,8 @@ fn response(answer: &Answer) -> Result<Response<Full<Bytes>>, Infallible> {
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+
     use serde_json::{Value, json};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -173,7 +179,7 @@ mod tests {
     }
 
     impl Filter for Told {
-        async fn sync(&mut self, _known: &Known, _check: bool) -> io::Result<()> {
+        async fn sync(&mut self, _known: &Known, _update: Update, _check: bool) -> io::Result<()> {
             if self.works { Ok(()) } else { Err(io::Error::other("told to")) }
         }
     }
@@ -206,9 +212,8 @@ mod tests {
     #[tokio::test]
     async fn balancers_hear_of_the_endpoints_on_this_node_as_long_as_there_is_the_service() {
         let port = testing::free_address().port();
-        let place =
-            Place { node: "n1".to_owned(), address: Some(Ipv4Addr::LOCALHOST), kubelet_port: 10250, dns_port: None };
-        let mut checks = HealthChecks::new(Told { works: true }, &place);
+        let place = Place { node: "n1".to_owned(), addresses: vec![Ipv4Addr::LOCALHOST.into()], ..Place::default() };
+        let mut checks = HealthChecks::new(Told { works: true });
         let (mut known, services) = (Known::new(place), Services::default());
         let service: k8s_openapi::api::core::v1::Service = serde_json::from_value(json!({
             "metadata": { "name": "web", "namespace": "a" },
@@ -225,9 +230,9 @@ mod tests {
             (vec![("10.244.1.2", "n1", true), ("10.244.1.3", "n1", true)], false, (503, 2)),
         ] {
             known.take_slice(slice(&endpoints));
-            known.refresh(&services);
+            let update = known.refresh(&services);
             checks.filter.works = works;
-            assert_eq!(checks.sync(&known, false).await.is_ok(), works);
+            assert_eq!(checks.sync(&known, update, false).await.is_ok(), works);
             let (status, weight, body) = ask(port).await.unwrap();
             assert_eq!((status, weight), expected, "{endpoints:?}");
             let service = json!({ "namespace": "a", "name": "web" });
@@ -235,9 +240,9 @@ mod tests {
             assert_eq!(body, told);
         }
         known.take_service(Change::Deleted(service), &services);
-        known.refresh(&services);
+        let update = known.refresh(&services);
         checks.filter.works = true;
-        checks.sync(&known, false).await.unwrap();
+        checks.sync(&known, update, false).await.unwrap();
         let is_over = async || match ask(port).await {
             Ok(answer) => Err(format!("somebody still says {answer:?}")),
             Err(_) => Ok(()),

@@ -1,4 +1,4 @@
-//! The service proxy's nftables table: its sets and maps, and the transaction from one state to the next.
+//! The service proxy's nftables table for one IP version: its sets and maps, and the transaction for each update.
 //!
 //! Rules do not name Services. A map leads from an address, protocol and port to the chain for as many endpoints as
 //! there are; that chain picks a number, and the map of its size leads on to the endpoint:
@@ -8,27 +8,34 @@
 //!             10.96.0.7 . tcp . 80 . 1  -> 10.244.2.2 . 8080
 //! ```
 //! So a change of a Service is a change of a few elements, and takes the kernel as long with many Services as with few.
+//!
+//! Session affinity remembers a 32-bit ID of the endpoint: with IPv6, a client, a frontend and an endpoint would leave no
+//! register to work with.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
+use std::sync::Arc;
 
-use super::frontends::{Backends, Frontend, Protocol, Proxied};
+use apimachinery::cidr::Cidr;
+use sha2::{Digest, Sha256};
+
+use super::claims::{Role, Update};
+use super::frontends::{Backends, Endpoints, Frontend, Protocol};
 use crate::network::iptables::SERVICE_MARK;
 use crate::network::netfilter::nf_tables::{Batch, Hook, Part, Register, Step, Value, Values};
+use crate::network::netfilter::{Family, octets};
 
-/// Frontends, and the chain for each.
-const SERVICES: &str = "services";
 /// Addresses that only Services have.
 const ADDRESSES: &str = "addresses";
+/// The same from the load balancer's pool.
+const POOLED: &str = "pooled";
 /// Frontends whose clients come from outside. (`nft list set` takes no word of its own language for a name.)
 const MASQUERADE: &str = "masqueraded";
 /// Pods that may meet themselves, as source and destination.
 const HAIRPIN: &str = "hairpin";
 /// Endpoints that are no pods.
 const OUTSIDE: &str = "outside";
-/// Endpoints of frontends that keep clients: who has left is not found here.
-const MEMBERS: &str = "members";
-/// Which endpoint a client has.
+/// The ID of each client's endpoint.
 const AFFINITY: &str = "affinity";
 /// The chain that answers for nobody.
 const REFUSE: &str = "refuse";
@@ -38,171 +45,293 @@ const CLIENTS_MAX: u32 = 1 << 18;
 const FRONTEND: &[Part] = &[Part::Address, Part::Protocol, Part::Port];
 const NUMBERED: &[Part] = &[Part::Address, Part::Protocol, Part::Port, Part::Number];
 const ENDPOINT: &[Part] = &[Part::Address, Part::Port];
+const ID: &[Part] = &[Part::Number];
 
-/// A chain for frontends of one kind.
+/// The clients that a list of endpoints is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Class {
-    /// That have so many endpoints.
-    Spread(u32),
-    /// That have so many, and keep their clients for so many seconds.
-    Sticky(u32, u32),
+enum Scope {
+    All,
+    /// The node and its pods, where they get other endpoints than outside clients.
+    Inside,
 }
 
-impl Class {
-    fn chain(self) -> String {
+impl Scope {
+    /// The map from frontends to chains.
+    fn frontends(self) -> &'static str {
         match self {
-            Self::Spread(count) => map_of(count),
-            Self::Sticky(count, seconds) => format!("sticky-{count}-{seconds}"),
+            Self::All => "services",
+            Self::Inside => "inside-services",
+        }
+    }
+
+    fn name(self, name: &str) -> String {
+        match self {
+            Self::All => name.to_owned(),
+            Self::Inside => format!("inside-{name}"),
+        }
+    }
+
+    /// The map from a frontend with session affinity and an ID to the endpoint. One that has left is not found there.
+    fn members(self) -> String {
+        self.name("members")
+    }
+}
+
+/// A map or a chain that exists while a frontend needs it. Each refers only to those that sort before it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Shared {
+    /// The endpoints of all frontends that have so many.
+    Endpoints(Scope, u32),
+    /// The same for frontends with session affinity, as IDs.
+    Ids(Scope, u32),
+    /// Picks one of so many endpoints.
+    Spread(Scope, u32),
+    /// The same, and keeps the choice for so many seconds.
+    Sticky(Scope, u32, u32),
+    /// Passes clients of these ranges on to a chain, and drops the others.
+    Sources(Vec<Cidr>, String),
+}
+
+impl Shared {
+    fn name(&self) -> String {
+        match self {
+            Self::Endpoints(scope, count) | Self::Spread(scope, count) => scope.name(&format!("endpoints-{count}")),
+            Self::Ids(scope, count) => scope.name(&format!("ids-{count}")),
+            Self::Sticky(scope, count, seconds) => scope.name(&format!("sticky-{count}-{seconds}")),
+            Self::Sources(ranges, chain) => {
+                let digest = Sha256::digest(format!("{ranges:?}").as_bytes());
+                let hex: String = digest.iter().take(16).map(|byte| format!("{byte:02x}")).collect();
+                format!("sources-{hex}-{chain}")
+            }
+        }
+    }
+
+    fn create(&self, family: Family, batch: &mut Batch) {
+        let name = self.name();
+        let rules = match self {
+            Self::Endpoints(..) => return batch.add_set(&name, NUMBERED, &Values::Parts(ENDPOINT)),
+            Self::Ids(..) => return batch.add_set(&name, NUMBERED, &Values::Parts(ID)),
+            Self::Spread(scope, count) => spread(family, *scope, *count),
+            Self::Sticky(scope, count, seconds) => sticky(family, *scope, *count, *seconds),
+            Self::Sources(ranges, chain) => {
+                let r0 = Register(0);
+                let within = |range: &Cidr| Step::Within(r0, range.address(), range.prefix());
+                let pass = |range: &Cidr| vec![Step::Source(r0), within(range), Step::GotoChain(chain.clone())];
+                ranges.iter().map(pass).chain([vec![Step::Drop]]).collect()
+            }
+        };
+        batch.add_chain(&name);
+        rules.iter().for_each(|rule| batch.add_rule(&name, rule));
+    }
+
+    fn delete(&self, batch: &mut Batch) {
+        match self {
+            Self::Endpoints(..) | Self::Ids(..) => batch.delete_set(&self.name()),
+            Self::Spread(..) | Self::Sticky(..) | Self::Sources(..) => batch.delete_chain(&self.name()),
         }
     }
 }
 
-/// The map of the endpoints of all frontends that have so many.
-fn map_of(count: u32) -> String {
-    format!("endpoints-{count}")
-}
-
-/// The table's content.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Ruleset {
-    /// Sizes for which there is a map.
-    sizes: BTreeSet<u32>,
-    classes: BTreeSet<Class>,
+/// What some frontends and addresses put into the table.
+#[derive(Debug, Default)]
+struct Content {
+    /// Once for each use.
+    shared: Vec<Shared>,
     /// By the name of the set.
     elements: BTreeMap<String, BTreeMap<Vec<u8>, Value>>,
 }
 
-impl Ruleset {
-    /// What these Services need, and who answers at each place.
-    pub(crate) fn of<'a>(
-        services: impl Iterator<Item = &'a Proxied>,
-        places: &BTreeMap<Frontend, &'a Backends>,
-    ) -> Self {
-        let mut ruleset = Self::default();
-        for service in services {
-            for address in &service.addresses {
-                ruleset.put(ADDRESSES, address.octets().to_vec(), Value::None);
-            }
-            for address in &service.near {
-                ruleset.put(HAIRPIN, [address.octets(), address.octets()].concat(), Value::None);
-            }
-            for address in &service.outside {
-                ruleset.put(OUTSIDE, address.octets().to_vec(), Value::None);
-            }
-        }
-        for (frontend, backends) in places {
-            ruleset.add(frontend, backends);
-        }
-        ruleset
-    }
-
-    fn add(&mut self, frontend: &Frontend, backends: &Backends) {
-        let key = key(frontend);
-        let count = u32::try_from(backends.endpoints.len()).unwrap_or(u32::MAX);
-        let class = match backends.sticky_seconds {
-            _ if count == 0 => None,
-            None => Some(Class::Spread(count)),
-            Some(seconds) => Some(Class::Sticky(count, seconds)),
-        };
-        let chain = class.map_or_else(|| REFUSE.to_owned(), Class::chain);
-        self.put(SERVICES, key.clone(), Value::Goto(chain));
+impl Content {
+    fn add_frontend(&mut self, frontend: &Frontend, backends: &Backends) {
+        let key = [octets(frontend.address), vec![frontend.protocol.0, 0, 0, 0], port(frontend.port)].concat();
         if backends.masquerade {
             self.put(MASQUERADE, key.clone(), Value::None);
         }
-        let Some(class) = class else { return };
-        self.sizes.insert(count);
-        self.classes.insert(class);
-        for (number, (address, port)) in (0_u32..).zip(&backends.endpoints) {
-            let endpoint = endpoint(*address, *port);
-            if backends.sticky_seconds.is_some() {
-                self.put(MEMBERS, [key.as_slice(), &endpoint].concat(), Value::None);
+        let inside = backends.inside.iter().map(|endpoints| (Scope::Inside, endpoints));
+        for (scope, endpoints) in inside.chain([(Scope::All, &backends.endpoints)]) {
+            let mut chain = self.add_endpoints(scope, &key, endpoints, backends.sticky_seconds);
+            if let Some(ranges) = &backends.sources {
+                chain = self.share(Shared::Sources(ranges.clone(), chain));
             }
-            let numbered = [key.as_slice(), &number.to_ne_bytes()].concat();
-            self.put(&map_of(count), numbered, Value::Bytes(endpoint));
+            self.put(scope.frontends(), key.clone(), Value::Goto(chain));
         }
+    }
+
+    /// Returns the chain that picks one of them.
+    fn add_endpoints(
+        &mut self,
+        scope: Scope,
+        key: &[u8],
+        endpoints: &Endpoints,
+        sticky_seconds: Option<u32>,
+    ) -> String {
+        if endpoints.is_empty() {
+            return REFUSE.to_owned();
+        }
+        let count = u32::try_from(endpoints.len()).unwrap_or(u32::MAX);
+        let numbered = |number: u32| [key, number.to_ne_bytes().as_slice()].concat();
+        let endpoints =
+            (0_u32..).zip(endpoints.iter().map(|(address, number)| [octets(*address), port(*number)].concat()));
+        let Some(seconds) = sticky_seconds else {
+            let map = self.share(Shared::Endpoints(scope, count));
+            endpoints.for_each(|(number, endpoint)| self.put(&map, numbered(number), Value::Bytes(endpoint)));
+            return self.share(Shared::Spread(scope, count));
+        };
+        let (map, mut taken) = (self.share(Shared::Ids(scope, count)), BTreeSet::new());
+        for (number, endpoint) in endpoints {
+            // The ID follows from the endpoint, so it stays when others come and go.
+            let mut id = Sha256::digest(&endpoint).iter().take(4).fold(0_u32, |id, byte| id << 8 | u32::from(*byte));
+            while !taken.insert(id) {
+                id = id.wrapping_add(1);
+            }
+            self.put(&map, numbered(number), Value::Bytes(id.to_ne_bytes().to_vec()));
+            self.put(&scope.members(), numbered(id), Value::Bytes(endpoint));
+        }
+        self.share(Shared::Sticky(scope, count, seconds))
+    }
+
+    fn add_role(&mut self, (role, address): (Role, IpAddr)) {
+        match role {
+            Role::ClusterIp => self.put(ADDRESSES, octets(address), Value::None),
+            Role::Pooled => self.put(POOLED, octets(address), Value::None),
+            Role::Near => self.put(HAIRPIN, octets(address).repeat(2), Value::None),
+            Role::Outside => self.put(OUTSIDE, octets(address), Value::None),
+        }
+    }
+
+    fn share(&mut self, shared: Shared) -> String {
+        let name = shared.name();
+        self.shared.push(shared);
+        name
     }
 
     fn put(&mut self, set: &str, key: Vec<u8>, value: Value) {
-        self.elements.entry(set.to_owned()).or_default().entry(key).or_insert(value);
+        self.elements.entry(set.to_owned()).or_default().insert(key, value);
     }
 
-    /// The transaction that puts all of it into a new table.
-    pub(crate) fn whole(&self, table: &str) -> Batch {
-        let mut batch = Batch::new(table);
+    /// For each set, the elements that `other` does not have with the same value.
+    fn without<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = (&'a str, Vec<(&'a [u8], &'a Value)>)> {
+        self.elements.iter().map(move |(set, own)| {
+            let theirs = other.elements.get(set);
+            let only = own.iter().filter(|(key, value)| theirs.and_then(|theirs| theirs.get(*key)) != Some(*value));
+            (set.as_str(), only.map(|(key, value)| (key.as_slice(), value)).collect())
+        })
+    }
+}
+
+/// What the table should hold.
+#[derive(Debug)]
+pub(crate) struct Ruleset {
+    family: Family,
+    frontends: BTreeMap<Frontend, Arc<Backends>>,
+    roles: BTreeSet<(Role, IpAddr)>,
+    /// How often each is used.
+    shared: BTreeMap<Shared, usize>,
+}
+
+impl Ruleset {
+    pub(crate) fn new(family: Family) -> Self {
+        Self { family, frontends: BTreeMap::new(), roles: BTreeSet::new(), shared: BTreeMap::new() }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.frontends.is_empty() && self.roles.is_empty()
+    }
+
+    pub(crate) fn frontends(&self) -> &BTreeMap<Frontend, Arc<Backends>> {
+        &self.frontends
+    }
+
+    /// Takes over the part of `update` that is of its IP version, and adds the changes to `batch`. Returns the frontends
+    /// that changed.
+    pub(crate) fn update(&mut self, update: &Update, batch: &mut Batch) -> Vec<Frontend> {
+        let family = self.family;
+        let (mut before, mut after, mut changed) = (Content::default(), Content::default(), Vec::new());
+        for (frontend, backends) in update.frontends.iter().filter(|(at, _)| Family::of(at.address) == family) {
+            let old = match backends {
+                Some(backends) => self.frontends.insert(*frontend, backends.clone()),
+                None => self.frontends.remove(frontend),
+            };
+            if old != *backends {
+                old.iter().for_each(|old| before.add_frontend(frontend, old));
+                backends.iter().for_each(|new| after.add_frontend(frontend, new));
+                changed.push(*frontend);
+            }
+        }
+        for (role, holds) in update.roles.iter().filter(|((_, address), _)| Family::of(*address) == family) {
+            if *holds && self.roles.insert(*role) {
+                after.add_role(*role);
+            } else if !holds && self.roles.remove(role) {
+                before.add_role(*role);
+            }
+        }
+        self.change(&before, &after, batch);
+        changed
+    }
+
+    fn change(&mut self, before: &Content, after: &Content, batch: &mut Batch) {
+        let fresh: BTreeSet<&Shared> =
+            after.shared.iter().filter(|shared| !self.shared.contains_key(*shared)).collect();
+        fresh.into_iter().for_each(|shared| shared.create(self.family, batch));
+        for shared in &after.shared {
+            *self.shared.entry(shared.clone()).or_default() += 1;
+        }
+        // A key may get another value: what was is taken away before what is comes in, all in one transaction.
+        for (set, gone) in before.without(after) {
+            batch.delete_elements(set, &gone.into_iter().map(|(key, _)| key).collect::<Vec<_>>());
+        }
+        for (set, new) in after.without(before) {
+            batch.add_elements(set, &new);
+        }
+        let mut unused = BTreeSet::new();
+        for shared in &before.shared {
+            if let Some(count) = self.shared.remove(shared).filter(|count| *count > 1) {
+                self.shared.insert(shared.clone(), count - 1);
+            } else {
+                unused.insert(shared);
+            }
+        }
+        unused.into_iter().rev().for_each(|shared| shared.delete(batch));
+    }
+
+    /// The transaction that puts all of it into a new table. The links of this node's pods begin with `link_prefix`.
+    pub(crate) fn whole(&self, table: &str, link_prefix: &str) -> Batch {
+        let mut batch = Batch::of(self.family, table);
         batch.renew_table();
-        frame(&mut batch);
-        self.change(&Self::default(), &mut batch);
+        frame(self.family, link_prefix, &mut batch);
+        Self::new(self.family).change(&Content::default(), &self.content(), &mut batch);
         batch
     }
 
-    /// The transaction that leads here from `before`, if there is anything to do.
-    pub(crate) fn after(&self, before: &Self, table: &str) -> Option<Batch> {
-        if self == before {
-            return None;
-        }
-        let mut batch = Batch::new(table);
-        self.change(before, &mut batch);
-        Some(batch)
+    fn content(&self) -> Content {
+        let mut content = Content::default();
+        self.frontends.iter().for_each(|(frontend, backends)| content.add_frontend(frontend, backends));
+        self.roles.iter().for_each(|role| content.add_role(*role));
+        content
     }
-
-    fn change(&self, before: &Self, batch: &mut Batch) {
-        for size in self.sizes.difference(&before.sizes) {
-            batch.add_set(&map_of(*size), NUMBERED, &Values::Parts(ENDPOINT));
-        }
-        for class in self.classes.difference(&before.classes) {
-            let chain = class.chain();
-            batch.add_chain(&chain);
-            rules(*class).iter().for_each(|rule| batch.add_rule(&chain, rule));
-        }
-        // A key may get another value: what was is taken away before what is comes in, all in one transaction.
-        let nothing = BTreeMap::new();
-        for (set, old) in &before.elements {
-            let new = self.elements.get(set).unwrap_or(&nothing);
-            let gone = old.iter().filter(|(key, value)| new.get(*key) != Some(value));
-            let gone: Vec<&[u8]> = gone.map(|(key, _)| key.as_slice()).collect();
-            batch.delete_elements(set, &gone);
-        }
-        for (set, new) in &self.elements {
-            let old = before.elements.get(set).unwrap_or(&nothing);
-            let fresh = new.iter().filter(|(key, value)| old.get(*key) != Some(value));
-            let fresh: Vec<(&[u8], &Value)> = fresh.map(|(key, value)| (key.as_slice(), value)).collect();
-            batch.add_elements(set, &fresh);
-        }
-        // Nothing leads to these any more.
-        for class in before.classes.difference(&self.classes) {
-            batch.delete_chain(&class.chain());
-        }
-        for size in before.sizes.difference(&self.sizes) {
-            batch.delete_set(&map_of(*size));
-        }
-    }
-}
-
-fn key(frontend: &Frontend) -> Vec<u8> {
-    [frontend.address.octets(), [frontend.protocol.0, 0, 0, 0], port(frontend.port)].concat()
-}
-
-fn endpoint(address: Ipv4Addr, number: u16) -> Vec<u8> {
-    [address.octets(), port(number)].concat()
 }
 
 /// A port fills the first half of a register.
-fn port(number: u16) -> [u8; 4] {
+fn port(number: u16) -> Vec<u8> {
     let [high, low] = number.to_be_bytes();
-    [high, low, 0, 0]
+    vec![high, low, 0, 0]
 }
 
 /// The sets, chains and rules that are there whatever the Services are.
-fn frame(batch: &mut Batch) {
-    let [r0, r1, r2] = [0, 1, 2].map(Register);
-    batch.add_set(SERVICES, FRONTEND, &Values::Chains);
+fn frame(family: Family, link_prefix: &str, batch: &mut Batch) {
+    let width = family.registers();
+    let [r0, second, third] = [0, width, width + 1].map(Register);
+    for scope in [Scope::All, Scope::Inside] {
+        batch.add_set(scope.frontends(), FRONTEND, &Values::Chains);
+        batch.add_set(&scope.members(), NUMBERED, &Values::Parts(ENDPOINT));
+    }
     batch.add_set(ADDRESSES, &[Part::Address], &Values::None);
+    batch.add_set(POOLED, &[Part::Address], &Values::None);
     batch.add_set(MASQUERADE, FRONTEND, &Values::None);
     batch.add_set(HAIRPIN, &[Part::Address, Part::Address], &Values::None);
     batch.add_set(OUTSIDE, &[Part::Address], &Values::None);
-    batch.add_set(MEMBERS, &[FRONTEND, ENDPOINT].concat(), &Values::None);
     let client: Vec<Part> = [&[Part::Address], FRONTEND].concat();
-    batch.add_set(AFFINITY, &client, &Values::Learned(ENDPOINT, CLIENTS_MAX));
+    batch.add_set(AFFINITY, &client, &Values::Learned(ID, CLIENTS_MAX));
 
     batch.add_chain(REFUSE);
     // Both answers end the packet. The kernel limits how often it says the second one, so connections get the first.
@@ -210,18 +339,25 @@ fn frame(batch: &mut Batch) {
     batch.add_rule(REFUSE, &[Step::Unreachable]);
 
     // These chains see the first packet of a connection alone: what is established goes on whatever changes here.
-    for (chain, hook) in [("prerouting", Hook::Prerouting), ("output", Hook::Output)] {
+    let by = |scope: Scope| {
+        vec![Step::Destination(r0), Step::Protocol(second), Step::Port(third), Step::GotoBy(scope.frontends(), r0)]
+    };
+    let from_pods = vec![Step::FromInterfaces(link_prefix.to_owned())];
+    for (chain, hook, is_inside) in [("prerouting", Hook::Prerouting, from_pods), ("output", Hook::Output, Vec::new())]
+    {
         batch.add_base_chain(chain, hook);
-        let frontend = [Step::Destination(r0), Step::Protocol(r1), Step::Port(r2), Step::GotoBy(SERVICES, r0)];
-        batch.add_rule(chain, &frontend);
-        batch.add_rule(chain, &[Step::Destination(r0), Step::In(ADDRESSES, r0), Step::Goto(REFUSE)]);
+        batch.add_rule(chain, &[is_inside, by(Scope::Inside)].concat());
+        batch.add_rule(chain, &by(Scope::All));
+        for set in [ADDRESSES, POOLED] {
+            batch.add_rule(chain, &[Step::Destination(r0), Step::In(set, r0), Step::Goto(REFUSE)]);
+        }
     }
     batch.add_base_chain("postrouting", Hook::Postrouting);
     let original =
-        [Step::OriginalDestination(r0), Step::Protocol(r1), Step::OriginalPort(r2), Step::In(MASQUERADE, r0)];
+        [Step::OriginalDestination(r0), Step::Protocol(second), Step::OriginalPort(third), Step::In(MASQUERADE, r0)];
     for condition in [
         original.as_slice(),
-        &[Step::Source(r0), Step::Destination(r1), Step::In(HAIRPIN, r0)],
+        &[Step::Source(r0), Step::Destination(second), Step::In(HAIRPIN, r0)],
         &[Step::Destination(r0), Step::In(OUTSIDE, r0)],
     ] {
         let rule = [&[Step::Translated(r0)], condition, &[Step::Masquerade]].concat();
@@ -233,42 +369,39 @@ fn frame(batch: &mut Batch) {
     batch.add_rule("forward", &mark);
 }
 
-/// The rules of a class' chain.
-fn rules(class: Class) -> Vec<Vec<Step>> {
-    let [r0, r1, r2, r3, r4, r5, r6, r7] = [0, 1, 2, 3, 4, 5, 6, 7].map(Register);
-    match class {
-        Class::Spread(count) => vec![vec![
-            Step::Destination(r0),
-            Step::Protocol(r1),
-            Step::Port(r2),
-            Step::Random(count, r3),
-            Step::Find(map_of(count), r0, r4),
-            Step::Translate(r4, r5),
-        ]],
-        Class::Sticky(count, seconds) => {
-            let milliseconds = u64::from(seconds) * 1000;
-            let client = [Step::Source(r0), Step::Destination(r1), Step::Protocol(r2), Step::Port(r3)];
-            // The registers from the destination on are frontend and endpoint: a key of the members.
-            let again = [
-                Step::FindPart(AFFINITY.to_owned(), r0, r4, r6),
-                Step::In(MEMBERS, r1),
-                Step::Keep(AFFINITY, r0, r4, milliseconds),
-                Step::Translate(r4, r5),
-            ];
-            // One whose endpoint has left is forgotten first: keeping would only make the old choice last.
-            let anew = [
-                Step::Random(count, r4),
-                Step::FindPart(map_of(count), r1, r5, r7),
-                Step::Forget(AFFINITY, r0, r5),
-                Step::Keep(AFFINITY, r0, r5, milliseconds),
-                Step::Translate(r5, r6),
-            ];
-            // Nobody can be remembered any more where nothing has ended the packet before.
-            let mut rules = vec![[client.as_slice(), &again].concat(), [client.as_slice(), &anew].concat()];
-            rules.extend(self::rules(Class::Spread(count)));
-            rules
-        }
-    }
+fn spread(family: Family, scope: Scope, count: u32) -> Vec<Vec<Step>> {
+    let width = family.registers();
+    let [frontend, protocol, port, number, endpoint, endpoint_port] =
+        [0, width, width + 1, width + 2, width + 3, 2 * width + 3].map(Register);
+    vec![vec![
+        Step::Destination(frontend),
+        Step::Protocol(protocol),
+        Step::Port(port),
+        Step::Random(count, number),
+        Step::Find(Shared::Endpoints(scope, count).name(), frontend, endpoint),
+        Step::Translate(endpoint, endpoint_port),
+    ]]
+}
+
+fn sticky(family: Family, scope: Scope, count: u32, seconds: u32) -> Vec<Vec<Step>> {
+    let width = family.registers();
+    // The registers from `client` on are a key of the affinity, and those from `frontend` on a key of the other maps.
+    let [client, frontend, protocol, port, id, endpoint, endpoint_port, spare] =
+        [0, width, 2 * width, 2 * width + 1, 2 * width + 2, 2 * width + 3, 3 * width + 3, 15].map(Register);
+    let load = [Step::Source(client), Step::Destination(frontend), Step::Protocol(protocol), Step::Port(port)];
+    let recall = [Step::FindPart(AFFINITY.to_owned(), client, id, spare)];
+    let pick = [Step::Random(count, id), Step::FindPart(Shared::Ids(scope, count).name(), frontend, id, spare)];
+    let resolve = [Step::Find(scope.members(), frontend, endpoint)];
+    // A client whose endpoint has left is forgotten first: keeping would only make the old choice last.
+    let forget = [Step::Forget(AFFINITY, client, id)];
+    let keep = [Step::Keep(AFFINITY, client, id, u64::from(seconds) * 1000)];
+    let translate = [Step::Translate(endpoint, endpoint_port)];
+    vec![
+        [load.as_slice(), &recall, &resolve, &keep, &translate].concat(),
+        [load.as_slice(), &pick, &resolve, &forget, &keep, &translate].concat(),
+        // This rule is reached only when no more clients can be remembered.
+        [&load[1..], &pick, &resolve, &translate].concat(),
+    ]
 }
 
 #[cfg(test)]

@@ -1,16 +1,21 @@
 //! Tests of the proxy on the real packet filter: a host with pods in network namespaces, without a cluster.
 
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::{Value, json};
 
 use super::*;
+use crate::network::netfilter::Socket;
+use crate::network::netfilter::nf_tables::Batch;
+use crate::network::tests::sh;
 use crate::network::{PodNetwork, Settings, netlink, netns};
 
 const NODE: &str = "192.168.77.1";
+const NODE_V6: &str = "fd77::1";
+const TABLE: &str = "kontiki-services-test";
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// A host in a namespace of its own, with pods that tell their names.
@@ -22,6 +27,7 @@ struct Pod {
     name: &'static str,
     namespace: PathBuf,
     address: String,
+    ipv6: String,
 }
 
 impl Drop for Host {
@@ -59,18 +65,24 @@ async fn uplink() {
     handle.address().add(index, NODE.parse().unwrap(), 24).execute().await.unwrap();
     let route = rtnetlink::RouteMessageBuilder::<Ipv4Addr>::new().gateway(Ipv4Addr::new(192, 168, 77, 254)).build();
     handle.route().add(route).execute().await.unwrap();
+    sh(&format!("ip addr add {NODE_V6}/64 dev up0 nodad; ip route add default via fd77::fe"));
 }
 
 async fn pod(network: &PodNetwork, name: &'static str) -> Pod {
     let attached = network.attach(name).await.unwrap();
-    let pod = Pod { name, namespace: attached.namespace, address: attached.addresses[0].to_string() };
-    let listener = netns::within(&pod.namespace, || TcpListener::bind("0.0.0.0:8080")).unwrap();
+    let pod = Pod {
+        name,
+        namespace: attached.namespace,
+        address: attached.addresses[0].to_string(),
+        ipv6: attached.addresses[1].to_string(),
+    };
+    let listener = netns::within(&pod.namespace, || TcpListener::bind("[::]:8080")).unwrap();
     std::thread::spawn(move || {
         for client in listener.incoming().flatten() {
             std::thread::spawn(move || answer(name, client));
         }
     });
-    let socket = netns::within(&pod.namespace, || UdpSocket::bind("0.0.0.0:5353")).unwrap();
+    let socket = netns::within(&pod.namespace, || UdpSocket::bind("[::]:5353")).unwrap();
     std::thread::spawn(move || {
         let mut question = [0; 16];
         while let Ok((_, client)) = socket.recv_from(&mut question) {
@@ -82,7 +94,7 @@ async fn pod(network: &PodNetwork, name: &'static str) -> Pod {
 
 /// Tells its name and the client's address to who asks, and ends.
 fn answer(name: &str, mut client: TcpStream) {
-    let peer = client.peer_addr().map(|peer| peer.ip().to_string()).unwrap_or_default();
+    let peer = client.peer_addr().map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default();
     if client.read_exact(&mut [0]).is_ok() {
         // Who does not wait for the answer is no concern of the server's.
         drop(client.write_all(format!("{name} {peer}").as_bytes()));
@@ -116,7 +128,7 @@ fn answerers(from: Option<&Pod>, target: &str) -> BTreeSet<String> {
 
 fn datagram_socket(namespace: &Path, target: &'static str) -> UdpSocket {
     let connect = move || {
-        let socket = UdpSocket::bind("0.0.0.0:0")?;
+        let socket = UdpSocket::bind(if target.starts_with('[') { "[::]:0" } else { "0.0.0.0:0" })?;
         socket.connect(target)?;
         socket.set_read_timeout(Some(PATIENCE))?;
         Ok(socket)
@@ -154,13 +166,17 @@ fn refused(outcome: io::Result<(String, String)>) -> bool {
 struct Proxy {
     known: Known,
     services: Services,
-    kernel: Kernel,
+    kernel: Loopback<Kernel>,
 }
 
 impl Proxy {
     async fn start() -> Self {
-        let place = Place { node: "n1".to_owned(), address: NODE.parse().ok(), kubelet_port: 10250, dns_port: None };
-        let (services, kernel) = (Services::default(), Kernel::new("kontiki-services-test".to_owned()));
+        let place = Place {
+            node: "n1".to_owned(),
+            addresses: [NODE, NODE_V6].map(|address| address.parse().unwrap()).into(),
+            ..Place::default()
+        };
+        let (services, kernel) = (Services::default(), Loopback::new(Kernel::new(TABLE, "kt")));
         let mut proxy = Self { known: Known::new(place), services, kernel };
         proxy.known.take_service(Change::Reset(Vec::new()), &proxy.services);
         proxy.known.take_slice(Change::Reset(Vec::new()));
@@ -169,44 +185,52 @@ impl Proxy {
     }
 
     async fn sync(&mut self, check: bool) {
-        self.known.refresh(&self.services);
-        self.kernel.sync(&self.known, check).await.unwrap();
+        let update = self.known.refresh(&self.services);
+        self.kernel.sync(&self.known, update, check).await.unwrap();
     }
 
-    /// The Service at 10.96.0.7 with these endpoints, at TCP port 80 and UDP port 53.
+    /// The Service at 10.96.0.7 and fd43::7 with these endpoints, at TCP port 80 and UDP port 53.
     async fn serve(&mut self, more: Value, endpoints: &[&Pod]) {
         let ports = json!([
             { "name": "web", "port": 80, "nodePort": 30080 },
             { "name": "dns", "port": 53, "protocol": "UDP" },
         ]);
-        let mut spec = json!({ "clusterIP": "10.96.0.7", "ports": ports });
+        let mut spec = json!({ "clusterIPs": ["10.96.0.7", "fd43::7"], "ports": ports });
         spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-        let service = json!({ "metadata": { "name": "web", "namespace": "a" }, "spec": spec });
+        let service = json!({ "metadata": { "name": "web", "namespace": "a" }, "spec": spec, "status": { "loadBalancer": { "ingress": [{ "ip": "203.0.113.7" }, { "ip": "2001:db8::7" }] } } });
         self.known.take_service(Change::Applied(serde_json::from_value(service).unwrap()), &self.services);
+        self.put_slice("IPv4", endpoints);
+        self.put_slice("IPv6", endpoints);
+        self.sync(false).await;
+    }
+
+    /// The pod `c` counts as one of another node.
+    fn put_slice(&mut self, family: &str, endpoints: &[&Pod]) {
         let endpoints: Vec<Value> = endpoints
             .iter()
             .map(|pod| {
                 let target = json!({ "kind": "Pod", "name": pod.name });
-                json!({ "addresses": [pod.address], "nodeName": "n1", "targetRef": target, "conditions": { "ready": true } })
+                let address = if family == "IPv4" { &pod.address } else { &pod.ipv6 };
+                let node = if pod.name == "c" { "n2" } else { "n1" };
+                json!({ "addresses": [address], "nodeName": node, "targetRef": target, "conditions": { "ready": true } })
             })
             .collect();
         let slice = json!({
-            "metadata": { "name": "web-x", "namespace": "a", "labels": { "kubernetes.io/service-name": "web" } },
-            "addressType": "IPv4", "endpoints": endpoints,
+            "metadata": { "name": family, "namespace": "a", "labels": { "kubernetes.io/service-name": "web" } },
+            "addressType": family, "endpoints": endpoints,
             "ports": [
                 { "name": "web", "port": 8080, "protocol": "TCP" },
                 { "name": "dns", "port": 5353, "protocol": "UDP" },
             ],
         });
         self.known.take_slice(Change::Applied(serde_json::from_value(slice).unwrap()));
-        self.sync(false).await;
     }
 }
 
 async fn pods(settings: Settings) -> (PodNetwork, [Pod; 3]) {
     uplink().await;
     let network = PodNetwork::open(settings).await.unwrap();
-    network.set_pod_cidrs(vec!["10.244.1.0/24".parse().unwrap()]).await.unwrap();
+    network.set_pod_cidrs(vec!["10.244.1.0/24".parse().unwrap(), "fd42:1::/64".parse().unwrap()]).await.unwrap();
     let pods = [pod(&network, "a").await, pod(&network, "b").await, pod(&network, "c").await];
     (network, pods)
 }
@@ -252,58 +276,68 @@ fn a_table_that_is_gone_and_an_agent_that_starts_again_are_no_loss() {
         let (network, [a, b, c]) = pods(settings).await;
         let mut proxy = Proxy::start().await;
         proxy.serve(json!({}), &[&a, &b]).await;
-        let mut batch = Batch::new(&proxy.kernel.table);
+        let mut batch = Batch::new(TABLE);
         batch.delete_table();
         Socket::open().unwrap().commit(batch).unwrap();
-        assert!(!Socket::open().unwrap().has_table(&proxy.kernel.table).unwrap());
+        assert!(!Socket::open().unwrap().has_table(TABLE).unwrap());
         proxy.sync(true).await;
         assert_eq!(answerers(Some(&c), "10.96.0.7:80"), names(&["a", "b"]));
 
-        for part in ["table ip kontiki-services-test", "map ip kontiki-services-test endpoints-2"] {
+        for part in [
+            "table ip kontiki-services-test",
+            "table ip6 kontiki-services-test",
+            "map ip kontiki-services-test endpoints-2",
+        ] {
             // Twice, so that the proxy has seen the kernel unchanged.
             proxy.sync(true).await;
             proxy.sync(true).await;
-            crate::network::tests::sh(&format!("nft flush {part}"));
+            sh(&format!("nft flush {part}"));
             proxy.sync(true).await;
             assert_eq!(answerers(Some(&c), "10.96.0.7:80"), names(&["a", "b"]), "{part}");
+            assert_eq!(answerers(Some(&c), "[fd43::7]:80"), names(&["a", "b"]), "{part}");
         }
-        let whole = proxy.kernel.present.as_ref().unwrap().whole(&proxy.kernel.table);
-        assert!(Socket::open().unwrap().holds(&whole).unwrap(), "an intact table is not rebuilt");
+        let generation = || Socket::open().unwrap().generation().unwrap();
+        sh("nft add table ip other");
+        let before = generation();
+        proxy.sync(true).await;
+        assert_eq!(generation(), before, "an intact table is not rebuilt");
 
         let mut again = Proxy::start().await;
         again.serve(json!({}), &[&b]).await;
         assert_eq!(answerers(Some(&c), "10.96.0.7:80"), names(&["b"]));
-        let mut batch = Batch::new(&again.kernel.table);
+        let mut batch = Batch::new(TABLE);
         batch.delete_table();
         batch.delete_table();
         let twice = Socket::open().unwrap().commit(batch);
         assert_eq!(twice.unwrap_err().kind(), io::ErrorKind::NotFound, "a transaction is refused as a whole");
-        assert!(Socket::open().unwrap().has_table(&again.kernel.table).unwrap());
+        assert!(Socket::open().unwrap().has_table(TABLE).unwrap());
         network.clean_up().await.unwrap();
     });
 }
 
 #[test]
 fn a_client_keeps_its_endpoint_until_that_leaves() {
-    on_a_host(|settings| async move {
-        let (network, [a, b, c]) = pods(settings).await;
-        let mut proxy = Proxy::start().await;
-        let sticky = json!({ "sessionAffinity": "ClientIP" });
-        proxy.serve(sticky.clone(), &[&a, &b, &c]).await;
-        let first = answerers(None, "10.96.0.7:80");
-        assert_eq!(first.len(), 1, "{first:?}");
-        let others: Vec<&Pod> = [&a, &b, &c].into_iter().filter(|pod| !first.contains(pod.name)).collect();
-        proxy.serve(sticky.clone(), &others).await;
-        let second = answerers(None, "10.96.0.7:80");
-        assert_eq!(second.len(), 1, "{second:?}");
-        assert_ne!(first, second);
-        // The one that it had comes back, and the client stays.
-        proxy.serve(sticky, &[&a, &b, &c]).await;
-        assert_eq!(answerers(None, "10.96.0.7:80"), second);
-        proxy.serve(json!({}), &[&a, &b, &c]).await;
-        assert_eq!(answerers(None, "10.96.0.7:80").len(), 3);
-        network.clean_up().await.unwrap();
-    });
+    for service in ["10.96.0.7:80", "[fd43::7]:80"] {
+        on_a_host(move |settings| async move {
+            let (network, [a, b, c]) = pods(settings).await;
+            let mut proxy = Proxy::start().await;
+            let sticky = json!({ "sessionAffinity": "ClientIP" });
+            proxy.serve(sticky.clone(), &[&a, &b, &c]).await;
+            let first = answerers(None, service);
+            assert_eq!(first.len(), 1, "{first:?}");
+            let others: Vec<&Pod> = [&a, &b, &c].into_iter().filter(|pod| !first.contains(pod.name)).collect();
+            proxy.serve(sticky.clone(), &others).await;
+            let second = answerers(None, service);
+            assert_eq!(second.len(), 1, "{second:?}");
+            assert_ne!(first, second);
+            // The one that it had comes back, and the client stays.
+            proxy.serve(sticky, &[&a, &b, &c]).await;
+            assert_eq!(answerers(None, service), second);
+            proxy.serve(json!({}), &[&a, &b, &c]).await;
+            assert_eq!(answerers(None, service).len(), 3);
+            network.clean_up().await.unwrap();
+        });
+    }
 }
 
 #[test]
@@ -317,7 +351,11 @@ fn people_can_list_what_is_programmed() {
             // Somebody is remembered, if clients are.
             ask(Some(&a), "10.96.0.7:80").unwrap();
             let Some(listed) = listed() else { break };
-            for line in [format!("10.96.0.7 . tcp . 80 : goto {chain}"), format!("{} . 8080", b.address)] {
+            for line in [
+                format!("10.96.0.7 . tcp . 80 : goto {chain}"),
+                format!("fd43::7 . tcp . 80 : goto {chain}"),
+                format!("{} . 8080", b.address),
+            ] {
                 assert!(listed.contains(&line), "{line:?} is not in {listed}");
             }
         }
@@ -327,23 +365,25 @@ fn people_can_list_what_is_programmed() {
 
 #[test]
 fn datagrams_go_to_another_endpoint_when_theirs_has_left() {
-    on_a_host(|settings| async move {
-        let (network, [a, b, c]) = pods(settings).await;
-        let mut proxy = Proxy::start().await;
-        proxy.serve(json!({}), &[&a]).await;
-        // The same socket all the time: to the kernel it is one flow.
-        let socket = datagram_socket(&c.namespace, "10.96.0.7:53");
-        assert_eq!(ask_by_datagram(&socket), "a");
-        proxy.serve(json!({}), &[&a, &b]).await;
-        assert_eq!(ask_by_datagram(&socket), "a", "a flow stays while its endpoint does");
-        proxy.serve(json!({}), &[&b]).await;
-        assert_eq!(ask_by_datagram(&socket), "b");
-        proxy.serve(json!({}), &[]).await;
-        socket.send(b"who?").unwrap();
-        let error = socket.recv(&mut [0; 16]).unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
-        network.clean_up().await.unwrap();
-    });
+    for service in ["10.96.0.7:53", "[fd43::7]:53"] {
+        on_a_host(move |settings| async move {
+            let (network, [a, b, c]) = pods(settings).await;
+            let mut proxy = Proxy::start().await;
+            proxy.serve(json!({}), &[&a]).await;
+            // The same socket all the time: to the kernel it is one flow.
+            let socket = datagram_socket(&c.namespace, service);
+            assert_eq!(ask_by_datagram(&socket), "a");
+            proxy.serve(json!({}), &[&a, &b]).await;
+            assert_eq!(ask_by_datagram(&socket), "a", "a flow stays while its endpoint does");
+            proxy.serve(json!({}), &[&b]).await;
+            assert_eq!(ask_by_datagram(&socket), "b");
+            proxy.serve(json!({}), &[]).await;
+            socket.send(b"who?").unwrap();
+            let error = socket.recv(&mut [0; 16]).unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
+            network.clean_up().await.unwrap();
+        });
+    }
 }
 
 #[test]
@@ -353,20 +393,98 @@ fn thousands_of_services_are_one_transaction() {
         let mut proxy = Proxy::start().await;
         for number in 0..3000_u16 {
             let [high, low] = number.to_be_bytes();
-            let frontend = Frontend { address: Ipv4Addr::new(10, 97, high, low), protocol: Protocol::TCP, port: 80 };
-            let endpoints = [&a, &b].map(|pod| (pod.address.parse().unwrap(), 8080)).into();
-            let backends = frontends::Backends { endpoints, ..frontends::Backends::default() };
-            let proxied = Proxied { frontends: BTreeMap::from([(frontend, backends)]), ..Proxied::default() };
-            proxy.known.proxied.insert(("many".to_owned(), number.to_string()), proxied);
+            let name = format!("s{number}");
+            let spec = json!({ "clusterIP": Ipv4Addr::new(10, 97, high, low), "ports": [{ "port": 80 }] });
+            let service = json!({ "metadata": { "name": name }, "spec": spec });
+            let slice = json!({
+                "metadata": { "name": name, "labels": { SERVICE_NAME: name } }, "addressType": "IPv4",
+                "endpoints": [{ "addresses": [a.address] }, { "addresses": [b.address] }], "ports": [{ "port": 8080 }],
+            });
+            proxy.known.take_service(Change::Applied(serde_json::from_value(service).unwrap()), &proxy.services);
+            proxy.known.take_slice(Change::Applied(serde_json::from_value(slice).unwrap()));
         }
         proxy.sync(false).await;
         assert_eq!(answerers(Some(&c), "10.97.11.183:80"), names(&["a", "b"]));
         // All of them stay while one changes, and when all of it is made again.
         proxy.serve(json!({}), &[&a]).await;
         assert_eq!(answerers(Some(&c), "10.96.0.7:80"), names(&["a"]));
-        proxy.kernel.present = None;
-        proxy.sync(false).await;
+        proxy.put_slice("IPv4", &[&b]);
+        let update = proxy.known.refresh(&proxy.services);
+        assert_eq!(update.frontends.len(), 10, "only the frontends of that Service are computed again");
+        proxy.kernel.sync(&proxy.known, update, false).await.unwrap();
+        sh("nft flush ruleset");
+        proxy.sync(true).await;
         assert_eq!(answerers(Some(&c), "10.97.0.0:80"), names(&["a", "b"]));
+        network.clean_up().await.unwrap();
+    });
+}
+
+#[test]
+fn ipv6_has_its_own_table_while_a_service_needs_it() {
+    on_a_host(|settings| async move {
+        let (network, [a, b, c]) = pods(settings).await;
+        let mut proxy = Proxy::start().await;
+        proxy.serve(json!({}), &[&a, &b]).await;
+        let node_port = format!("[{NODE_V6}]:30080");
+        for from in [None, Some(&a), Some(&c)] {
+            assert_eq!(answerers(from, "[fd43::7]:80"), names(&["a", "b"]));
+            assert_eq!(answerers(from, &node_port), names(&["a", "b"]));
+            assert!(refused(ask(from, "[fd43::7]:81")));
+        }
+        assert_eq!(ask(Some(&c), "[fd43::7]:80").unwrap().1, c.ipv6, "the endpoint sees its client");
+        for loopback in ["127.0.0.1:30080", "[::1]:30080"] {
+            let found = tokio::task::spawn_blocking(move || answerers(None, loopback)).await.unwrap();
+            assert_eq!(found, names(&["a", "b"]), "{loopback}");
+        }
+        proxy.serve(json!({ "clusterIPs": ["10.96.0.7"] }), &[&a]).await;
+        assert!(!sh("nft list tables").contains(&format!("ip6 {TABLE}")));
+        network.clean_up().await.unwrap();
+    });
+}
+
+#[test]
+fn local_policy_source_ranges_and_silent_nodes_choose_who_reaches_whom() {
+    on_a_host(|settings| async move {
+        let outside = Pod {
+            name: "outside",
+            namespace: settings.state_dir.with_file_name("outside"),
+            address: "192.168.77.2".into(),
+            ipv6: "fd77::2".into(),
+        };
+        let (network, [a, b, c]) = pods(settings).await;
+        netns::create(&outside.namespace).unwrap();
+        sh(&format!("ip link set up1 netns {}", outside.namespace.display()));
+        let script = format!(
+            "ip link set up1 up; ip addr add 192.168.77.2/24 dev up1; ip addr add fd77::2/64 dev up1 nodad
+            ip route add default via {NODE}; ip route add default via {NODE_V6}"
+        );
+        netns::within(&outside.namespace, move || Ok(sh(&script))).unwrap();
+        // The node's link-local address is of no use yet, and it would look for its neighbour from there.
+        sh("ip addr add fe80::77/64 dev up0 nodad");
+        let mut proxy = Proxy::start().await;
+        let targets = [("203.0.113.7:80", &outside.address), ("[2001:db8::7]:80", &outside.ipv6)];
+
+        proxy.serve(json!({ "externalTrafficPolicy": "Local" }), &[&a, &c]).await;
+        for (target, client) in targets {
+            assert_eq!(answerers(Some(&outside), target), names(&["a"]));
+            assert_eq!(&ask(Some(&outside), target).unwrap().1, client);
+            assert_eq!(answerers(Some(&b), target), names(&["a", "c"]));
+            assert_eq!(answerers(None, target), names(&["a", "c"]));
+        }
+
+        let ranges = json!({ "loadBalancerSourceRanges": ["192.168.77.2/32", "fd77::2/127"] });
+        proxy.serve(ranges, &[&a, &c]).await;
+        for (target, _) in targets {
+            assert_eq!(answerers(Some(&outside), target), names(&["a", "c"]));
+            let connect = move || TcpStream::connect_timeout(&target.parse().unwrap(), Duration::from_millis(200));
+            assert_eq!(netns::within(&b.namespace, connect).unwrap_err().kind(), io::ErrorKind::TimedOut);
+        }
+        listed();
+
+        proxy.known.take_place(Place { silent_nodes: names(&["n2"]), ..proxy.known.place.clone() });
+        proxy.sync(false).await;
+        assert_eq!(answerers(Some(&outside), targets[0].0), names(&["a"]));
+        netns::remove(&outside.namespace).unwrap();
         network.clean_up().await.unwrap();
     });
 }

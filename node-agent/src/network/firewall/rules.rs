@@ -1,14 +1,15 @@
 //! The nftables chains and maps of the pod network.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 use super::Ranges;
 use crate::network::cidr::Cidr;
 use crate::network::host_ports::Targets;
 use crate::network::iptables::SERVICE_MARK;
 use crate::network::netfilter::nf_tables::{Batch, Hook, Part, Register, Step, Value, Values};
-use crate::network::{ipv4, vxlan};
+use crate::network::netfilter::{Family, octets};
+use crate::network::vxlan;
 
 /// Host ports with a `hostIP`: address, protocol and port to the pod's address and port.
 const ONE_ADDRESS: &str = "host-ports";
@@ -21,14 +22,8 @@ const NODES: &str = "nodes";
 const TARGET: Values = Values::Parts(&[Part::Address, Part::Port]);
 
 const R0: Register = Register(0);
-const R1: Register = Register(1);
-const R2: Register = Register(2);
-const R3: Register = Register(3);
-const R4: Register = Register(4);
-const LOOPBACK: Step = Step::Within(R0, IpAddr::V4(Ipv4Addr::new(127, 0, 0, 0)), 8);
-const MULTICAST: Step = Step::Within(R0, IpAddr::V4(Ipv4Addr::new(224, 0, 0, 0)), 4);
 
-/// All that the IPv4 table depends on.
+/// All that the tables depend on.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Rules {
     pub(super) ranges: Ranges,
@@ -36,26 +31,35 @@ pub(super) struct Rules {
 }
 
 impl Rules {
-    /// The transaction that replaces the table.
-    pub(super) fn ipv4_table(&self, table: &str, link_prefix: &str, tunnel: &str) -> Batch {
-        let mut batch = Batch::new(table);
+    /// The transaction that replaces the table of one family.
+    pub(super) fn table(&self, family: Family, table: &str, link_prefix: &str, tunnel: &str) -> Batch {
+        let mut batch = Batch::of(family, table);
         batch.renew_table();
-        check_sources(&mut batch, link_prefix);
-        // Links with `route_localnet` would otherwise lead a pod to what listens on the node's loopback interface.
+        // Only a pod's own address has a route over its link. `rp_filter` cannot do this: a host-wide loose mode overrides it.
         let from_pod = Step::FromInterfaces(link_prefix.to_owned());
-        batch.add_rule("from-pods", &[from_pod, Step::Destination(R0), LOOPBACK, Step::Drop]);
+        batch.add_base_chain("from-pods", Hook::Raw);
+        batch.add_rule("from-pods", &[from_pod.clone(), Step::Spoofed(R0), Step::Drop]);
+        match family {
+            // Links with `route_localnet` would otherwise lead a pod to what listens on the node's loopback interface.
+            Family::V4 => batch.add_rule("from-pods", &[from_pod, Step::Destination(R0), loopback(family), Step::Drop]),
+            Family::V6 if self.ranges.has(family) => {}
+            // The pods have link-local addresses alone.
+            Family::V6 => return batch,
+        }
         batch.add_base_chain("postrouting", Hook::Postrouting);
         if !self.host_ports.is_empty() {
-            self.publish(&mut batch);
+            self.publish(family, &mut batch);
         }
         if !self.ranges.nodes.is_empty() {
-            self.guard_tunnel(&mut batch, link_prefix);
-            self.masquerade_into(&mut batch, tunnel);
+            if family == Family::V4 {
+                self.guard_tunnel(&mut batch, link_prefix);
+            }
+            self.masquerade_into(family, &mut batch, tunnel);
         }
-        for range in self.ranges.direct.iter().filter_map(within).chain([MULTICAST]) {
+        for range in within(family, &self.ranges.direct).chain([multicast(family)]) {
             batch.add_rule("postrouting", &[Step::Destination(R0), range, Step::Accept]);
         }
-        for range in self.ranges.own.iter().filter_map(within) {
+        for range in within(family, &self.ranges.own) {
             batch.add_rule("postrouting", &[Step::Source(R0), range, Step::Masquerade]);
         }
         batch
@@ -90,24 +94,24 @@ impl Rules {
 
     /// The response to a source outside the pod CIDR would not come back through the tunnel. The node's own connections to a
     /// Service have such a source: it is chosen before the endpoint is.
-    fn masquerade_into(&self, batch: &mut Batch, tunnel: &str) {
+    fn masquerade_into(&self, family: Family, batch: &mut Batch, tunnel: &str) {
         let into = Step::ToInterface(tunnel.to_owned());
-        for range in self.ranges.own.iter().filter_map(within) {
+        for range in within(family, &self.ranges.own) {
             batch.add_rule("postrouting", &[into.clone(), Step::Source(R0), range, Step::Accept]);
         }
         batch.add_rule("postrouting", &[into, Step::Masquerade]);
     }
 
-    fn publish(&self, batch: &mut Batch) {
+    fn publish(&self, family: Family, batch: &mut Batch) {
         let [mut one, mut any, mut hairpin] = [(); 3].map(|()| BTreeMap::new());
-        for (listener, (address, port)) in &self.host_ports {
-            let key = [listener.address.octets(), [listener.protocol, 0, 0, 0], register(listener.port)];
-            let target = Value::Bytes([address.octets(), register(*port)].concat());
+        for (listener, (address, port)) in self.host_ports.iter().filter(|(at, _)| Family::of(at.address) == family) {
+            let key = [vec![listener.protocol, 0, 0, 0], register(listener.port)].concat();
+            let target = Value::Bytes([octets(*address), register(*port)].concat());
             match listener.address.is_unspecified() {
-                true => any.insert(key[1..].concat(), target),
-                false => one.insert(key.concat(), target),
+                true => any.insert(key, target),
+                false => one.insert([octets(listener.address), key].concat(), target),
             };
-            hairpin.insert([address.octets(); 2].concat(), Value::None);
+            hairpin.insert(octets(*address).repeat(2), Value::None);
         }
         batch.add_set(ONE_ADDRESS, &[Part::Address, Part::Protocol, Part::Port], &TARGET);
         batch.add_set(ANY_ADDRESS, &[Part::Protocol, Part::Port], &TARGET);
@@ -120,45 +124,59 @@ impl Rules {
         batch.add_base_chain("prerouting", Hook::LatePrerouting);
         batch.add_base_chain("output", Hook::LateOutput);
         // A neighbour may send to 127.0.0.1 as well; that port is for the node alone.
-        batch.add_rule("prerouting", &[Step::Destination(R0), LOOPBACK, Step::Accept]);
+        let to_loopback = [Step::Destination(R0), loopback(family), Step::Accept];
+        batch.add_rule("prerouting", &to_loopback);
+        if family == Family::V6 {
+            // No packet from ::1 can leave the node. A client that is refused there tries 127.0.0.1 at once.
+            batch.add_rule("output", &to_loopback);
+        }
+        let width = family.registers();
+        let [second, port, target, target_port] = [width, width + 1, width + 2, 2 * width + 2].map(Register);
         for chain in ["prerouting", "output"] {
-            for (map, key) in [(ONE_ADDRESS, R0), (ANY_ADDRESS, R1)] {
+            for (map, key) in [(ONE_ADDRESS, R0), (ANY_ADDRESS, second)] {
                 // Whatever `hostIP` says, a pod gets no traffic that is meant for another host.
-                let listener = [Step::ToThisHost(R0), Step::Destination(R0), Step::Protocol(R1), Step::Port(R2)];
-                let translate = [Step::Find(map.to_owned(), key, R3), Step::Translate(R3, R4)];
+                let listener = [Step::ToThisHost(R0), Step::Destination(R0), Step::Protocol(second), Step::Port(port)];
+                let translate = [Step::Find(map.to_owned(), key, target), Step::Translate(target, target_port)];
                 batch.add_rule(chain, &[listener.as_slice(), &translate].concat());
             }
         }
         // A pod would keep its response to its own address, or to a loopback address, to itself.
-        let itself = [Step::Source(R0), Step::Destination(R1), Step::In(HAIRPIN, R0)];
-        let loopback =
-            [Step::Source(R0), LOOPBACK, Step::Destination(R0), Step::Destination(R1), Step::In(HAIRPIN, R0)];
-        for condition in [itself.as_slice(), &loopback] {
+        let itself = [Step::Source(R0), Step::Destination(second), Step::In(HAIRPIN, R0)];
+        let from_loopback = [
+            Step::Source(R0),
+            loopback(family),
+            Step::Destination(R0),
+            Step::Destination(second),
+            Step::In(HAIRPIN, R0),
+        ];
+        for condition in [itself.as_slice(), &from_loopback] {
             batch.add_rule("postrouting", &[&[Step::Translated(R0)], condition, &[Step::Masquerade]].concat());
         }
     }
 }
 
-/// Pods have link-local IPv6 addresses, and so could send IPv6 with any source to the node.
-pub(super) fn ipv6_table(table: &str, link_prefix: &str) -> Batch {
-    let mut batch = Batch::ipv6(table);
-    batch.renew_table();
-    check_sources(&mut batch, link_prefix);
-    batch
+/// For each of the ranges that is of this family, the test of the address in the first register.
+fn within<'a>(family: Family, ranges: impl IntoIterator<Item = &'a Cidr>) -> impl Iterator<Item = Step> {
+    let alike = ranges.into_iter().filter(move |cidr| Family::of(cidr.network()) == family);
+    alike.map(|cidr| Step::Within(R0, cidr.network(), cidr.prefix()))
 }
 
-/// Only a pod's own address has a route over its link. `rp_filter` cannot do this: a host-wide loose mode overrides it.
-fn check_sources(batch: &mut Batch, link_prefix: &str) {
-    batch.add_base_chain("from-pods", Hook::Raw);
-    batch.add_rule("from-pods", &[Step::FromInterfaces(link_prefix.to_owned()), Step::Spoofed(R0), Step::Drop]);
+fn loopback(family: Family) -> Step {
+    match family {
+        Family::V4 => Step::Within(R0, Ipv4Addr::new(127, 0, 0, 0).into(), 8),
+        Family::V6 => Step::Within(R0, Ipv6Addr::LOCALHOST.into(), 128),
+    }
 }
 
-fn within(cidr: &Cidr) -> Option<Step> {
-    Some(Step::Within(R0, ipv4(cidr.network())?.into(), cidr.prefix()))
+fn multicast(family: Family) -> Step {
+    match family {
+        Family::V4 => Step::Within(R0, Ipv4Addr::new(224, 0, 0, 0).into(), 4),
+        Family::V6 => Step::Within(R0, Ipv6Addr::new(0xff00, 0, 0, 0, 0, 0, 0, 0).into(), 8),
+    }
 }
 
 /// A port fills the first half of a register.
-fn register(port: u16) -> [u8; 4] {
+fn register(port: u16) -> Vec<u8> {
     let [high, low] = port.to_be_bytes();
-    [high, low, 0, 0]
+    vec![high, low, 0, 0]
 }

@@ -49,7 +49,8 @@ async fn node(settings: &Settings) -> (PodNetwork, Neighbour, PodAddress, PodAdd
 
 async fn publish(network: &PodNetwork, uid: &str, ports: Value) {
     let pod = serde_json::from_value(json!({ "spec": { "containers": [{ "name": "c", "ports": ports }] } })).unwrap();
-    let ports: Vec<HostPort> = host_ports::of(&pod).into_iter().map(Result::unwrap).collect();
+    let ports: Vec<HostPort> =
+        host_ports::of(&pod, &network.addresses(uid).unwrap()).into_iter().map(Result::unwrap).collect();
     network.set_host_ports(uid, &ports).await.unwrap();
 }
 

@@ -1,13 +1,14 @@
 //! Deletes conntrack entries, which would otherwise keep a UDP flow's stale translation alive.
 
 use std::io;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use super::message::{ERROR, Message, Received, find, flags};
-use super::{SUBSYSTEM, Socket};
+use super::{Family, SUBSYSTEM, Socket};
 
 const CONNTRACK: u16 = 1;
 const IPV4: u8 = 2;
+const IPV6: u8 = 10;
 const NEW: u16 = 0;
 const GET: u16 = 1;
 const DELETE: u16 = 2;
@@ -23,14 +24,15 @@ pub(crate) struct Flow {
     /// The number of the transport protocol.
     pub(crate) protocol: u8,
     /// Whom the datagrams are sent to.
-    pub(crate) to: (Ipv4Addr, u16),
+    pub(crate) to: (IpAddr, u16),
     /// Who answers: another one when the destination was translated.
-    pub(crate) answered_by: (Ipv4Addr, u16),
+    pub(crate) answered_by: (IpAddr, u16),
 }
 
 impl Socket {
     /// Makes the kernel forget the flows that are stale, and tells how many they were.
-    pub(crate) fn forget(&mut self, is_stale: impl Fn(&Flow) -> bool) -> io::Result<usize> {
+    pub(crate) fn forget(&mut self, family: Family, is_stale: impl Fn(&Flow) -> bool) -> io::Result<usize> {
+        let family = if family == Family::V4 { IPV4 } else { IPV6 };
         let stale = |answer: &Received| {
             let original = value(answer, ORIGINAL)?;
             let flow = flow(original, value(answer, REPLY)?)?;
@@ -38,7 +40,7 @@ impl Socket {
         };
         // There may be very many flows, and few are stale: the others are not kept.
         let (mut tuples, mut refused) = (Vec::new(), 0);
-        let dump = Message::new(CONNTRACK << SUBSYSTEM | GET, flags::DUMP, IPV4, 0);
+        let dump = Message::new(CONNTRACK << SUBSYSTEM | GET, flags::DUMP, family, 0);
         self.exchange(vec![dump], |answer| match answer.kind {
             ERROR => refused = answer.error(),
             kind if kind == CONNTRACK << SUBSYSTEM | NEW => tuples.extend(stale(&answer)),
@@ -49,7 +51,7 @@ impl Socket {
         }
         for some in tuples.chunks(DELETIONS_MAX) {
             let deletions = some.iter().map(|tuple| {
-                let mut message = Message::new(CONNTRACK << SUBSYSTEM | DELETE, flags::ACK, IPV4, 0);
+                let mut message = Message::new(CONNTRACK << SUBSYSTEM | DELETE, flags::ACK, family, 0);
                 message.nested(ORIGINAL, |message| message.append(tuple));
                 message
             });
@@ -77,13 +79,13 @@ fn flow(original: &[u8], reply: &[u8]) -> Option<Flow> {
     let (back_ip, back_protocol) = (find(reply, 1)?, find(reply, 2)?);
     Some(Flow {
         protocol: *find(protocol, 1)?.first()?,
-        to: (address(find(ip, 2)?)?, port(find(protocol, 3)?)?),
-        answered_by: (address(find(back_ip, 1)?)?, port(find(back_protocol, 2)?)?),
+        to: (address(find(ip, 2).or_else(|| find(ip, 4))?)?, port(find(protocol, 3)?)?),
+        answered_by: (address(find(back_ip, 1).or_else(|| find(back_ip, 3))?)?, port(find(back_protocol, 2)?)?),
     })
 }
 
-fn address(bytes: &[u8]) -> Option<Ipv4Addr> {
-    bytes.first_chunk::<4>().map(|bytes| Ipv4Addr::from(*bytes))
+fn address(bytes: &[u8]) -> Option<IpAddr> {
+    <[u8; 4]>::try_from(bytes).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
 }
 
 fn port(bytes: &[u8]) -> Option<u16> {

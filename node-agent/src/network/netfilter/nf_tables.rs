@@ -394,9 +394,14 @@ impl Socket {
         Ok(())
     }
 
-    /// Whether there is such a table.
+    /// Whether there is such an IPv4 table.
     pub(crate) fn has_table(&mut self, name: &str) -> io::Result<bool> {
-        let mut message = Message::new(NF_TABLES << SUBSYSTEM | GET_TABLE, flags::ACK, IPV4, 0);
+        self.has_table_in(Family::V4, name)
+    }
+
+    /// Whether there is such a table of this IP version.
+    pub(crate) fn has_table_in(&mut self, family: Family, name: &str) -> io::Result<bool> {
+        let mut message = Message::new(NF_TABLES << SUBSYSTEM | GET_TABLE, flags::ACK, family_number(family), 0);
         message.text(1, name);
         match self.request(vec![message]) {
             Ok(_) => Ok(true),

@@ -155,9 +155,10 @@ fn cluster(routing: [PodRouting; 3]) -> Cluster {
 }
 
 /// Sends many full packets to a pod and back, and returns the source that the pod saw.
-fn exchange(from: &FilePath, to: &PodAddress) -> IpAddr {
-    let listener = inside(&to.namespace, || TcpListener::bind("0.0.0.0:0").unwrap());
-    let target = SocketAddr::new(to.addresses[0], listener.local_addr().unwrap().port());
+fn exchange(from: &FilePath, to: &PodAddress, family: usize) -> IpAddr {
+    let address = to.addresses[family];
+    let listener = inside(&to.namespace, move || TcpListener::bind((address, 0)).unwrap());
+    let target = SocketAddr::new(address, listener.local_addr().unwrap().port());
     let client = inside(from, move || TcpStream::connect_timeout(&target, PATIENCE).unwrap());
     let (server, source) = listener.accept().unwrap();
     for (mut sender, mut receiver) in [(&client, &server), (&server, &client)] {
@@ -172,8 +173,10 @@ fn assert_connected(nodes: &[Node]) {
     let pods: Vec<PodAddress> = nodes.iter().map(Node::pod).collect();
     for (node, from) in nodes.iter().zip(&pods) {
         for to in &pods {
-            assert_eq!(exchange(&from.namespace, to), from.addresses[0]);
-            exchange(&node.host.0, to);
+            for (family, source) in from.addresses.iter().enumerate() {
+                assert_eq!(exchange(&from.namespace, to, family), *source);
+                exchange(&node.host.0, to, family);
+            }
         }
     }
 }
@@ -362,4 +365,57 @@ fn a_closed_port_and_a_small_mtu_on_the_way_are_told_apart() {
     assert!(problem(&found["peers"][0]).contains("lower --pod-mtu"), "{found}");
     assert!(problem(&found["peers"][1]).contains("allow UDP port 8472"), "{found}");
     assert_eq!(found["local"]["ok"], true);
+}
+
+#[test]
+fn ipv6_takes_a_direct_route_on_one_link_and_the_ipv4_tunnel_elsewhere() {
+    let mut cluster = cluster([PodRouting::Auto; 3]);
+    let cidr = |at: usize| format!("fd42:0:0:{at}::/64").parse::<Cidr>().unwrap();
+    // `c` and the router have no IPv6 address.
+    let addresses = ["fd77::a", "fd77::b", NODES[2].1].map(|address| address.parse::<IpAddr>().unwrap());
+    for (at, node) in cluster.nodes.iter_mut().enumerate() {
+        if addresses[at].is_ipv6() {
+            node.host.sh(&format!(
+                "ip addr add {}/64 dev up0 nodad; ip addr add fe80::1:{at}/64 dev up0 nodad",
+                addresses[at]
+            ));
+        }
+        node.host.sh("ip6tables-nft -P FORWARD DROP");
+        node.topology.own.push(cidr(at));
+        node.topology.unmasqueraded.extend((0..3).map(cidr));
+        let others = (0..3).filter(|other| *other != at);
+        node.topology.peers.extend(others.map(|other| (cidr(other), (NODES[other].0.to_owned(), addresses[other]))));
+        assert!(node.reconcile());
+    }
+    let [a, b, c] = &cluster.nodes;
+    assert_eq!(a.network.node_addresses()[1..], addresses[..1]);
+    assert_eq!(c.network.node_addresses().len(), 1);
+    assert_eq!(a.host.sh("cat /proc/sys/net/ipv6/conf/up0/accept_ra"), "2\n", "it keeps its default route");
+    let routes = a.host.sh("ip -6 route");
+    assert!(
+        routes.contains("fd42:0:0:1::/64 via fd77::b") && routes.contains("fd42:0:0:2::/64 via fe80::"),
+        "{routes}"
+    );
+    assert_connected(&cluster.nodes);
+
+    // A host port, and masquerading on the way to it.
+    let (client, server) = (a.pod(), b.pod());
+    let ports =
+        json!({ "spec": { "containers": [{ "name": "c", "ports": [{ "containerPort": 80, "hostPort": 8080 }] }] } });
+    let ports = crate::network::host_ports::of(&serde_json::from_value(ports).unwrap(), &server.addresses);
+    let ports: Vec<_> = ports.into_iter().map(Result::unwrap).collect();
+    b.run(|network| async move { network.set_host_ports("pod", &ports).await.unwrap() });
+    let listener = inside(&server.namespace, || TcpListener::bind("[::]:80").unwrap());
+    let connect = |from: &FilePath, to: &'static str| {
+        inside(from, move || TcpStream::connect_timeout(&to.parse().unwrap(), PATIENCE))
+    };
+    for (from, source) in [(&client.namespace, addresses[0]), (&server.namespace, addresses[1])] {
+        let _connection = connect(from, "[fd77::b]:8080").unwrap();
+        let seen = listener.accept().unwrap().1.ip();
+        assert!(seen == source || (from == &server.namespace && seen == cidr(1).network()), "{seen}");
+    }
+    assert_eq!(connect(&b.host.0, "[::1]:8080").unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
+    b.clean_up();
+    let left = b.host.sh("ip -6 route; nft list ruleset");
+    assert!(!left.contains("fd42") && !left.contains("kontiki"), "{left}");
 }

@@ -6,7 +6,7 @@ use crate::pod::plan;
 use crate::pod::worker_state::{Failure, ProbeState};
 
 fn around() -> Surroundings {
-    Surroundings { host_ip: "192.168.0.1".parse().unwrap(), pod_ips: vec!["10.244.0.5".parse().unwrap()] }
+    Surroundings { host_ips: vec!["192.168.0.1".parse().unwrap()], pod_ips: vec!["10.244.0.5".parse().unwrap()] }
 }
 
 fn said(world: &World) -> PodStatus {

@@ -27,7 +27,7 @@ impl Worker {
     /// Returns the pod's network namespace (none on the host's network) and its addresses.
     pub(super) async fn attach_network(&mut self, pod: &Pod) -> Result<(Option<PathBuf>, Vec<IpAddr>), String> {
         if is_host_network(pod) {
-            return Ok((None, vec![self.context.config.node_ip]));
+            return Ok((None, self.context.network.node_addresses()));
         }
         host_files::check_hostname(pod, &self.context.config.cluster_domain)?;
         let (network, policies) = (&self.context.network, &self.context.policies);
@@ -38,7 +38,7 @@ impl Worker {
         let admitted = policies.admit(&latest, snapshot).await;
         self.is_new_peer = admitted.map_err(|why| format!("cannot enforce its NetworkPolicies: {why}"))?.is_peer;
         let mut ports = Vec::new();
-        for port in host_ports::of(pod) {
+        for port in host_ports::of(pod, &attached.addresses) {
             match port {
                 Ok(port) => ports.push(port),
                 Err(message) => self.events.warn("FailedHostPort", message),
@@ -72,7 +72,8 @@ impl Worker {
         if is_host_network(pod) || self.context.network.has_host_ports(&self.uid) {
             return;
         }
-        let ports: Vec<_> = host_ports::of(pod).into_iter().flatten().collect();
+        let addresses = self.context.network.addresses(&self.uid).unwrap_or_default();
+        let ports: Vec<_> = host_ports::of(pod, &addresses).into_iter().flatten().collect();
         if let Err(error) = self.context.network.set_host_ports(&self.uid, &ports).await {
             self.events.warn("FailedHostPort", format!("cannot open the pod's host ports: {error}"));
         }

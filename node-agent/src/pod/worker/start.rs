@@ -173,7 +173,7 @@ impl Worker {
     ) -> Result<ContainerSpec, ConfigError> {
         let mut addresses = self.context.network.addresses(&self.uid).unwrap_or_default();
         if is_host_network(pod) {
-            addresses = vec![self.context.config.node_ip];
+            addresses = self.context.network.node_addresses();
         }
         let facts = self.context.facts(&addresses).within(pod);
         let sources = self.sources(pod, container).await?;

@@ -33,7 +33,7 @@ impl Worker {
 
     async fn set_up_each(&mut self, pod: &Pod, due: Vec<&Volume>) -> bool {
         let addresses = match is_host_network(pod) {
-            true => vec![self.context.config.node_ip],
+            true => self.context.network.node_addresses(),
             false => self.context.network.addresses(&self.uid).unwrap_or_default(),
         };
         let facts = self.context.facts(&addresses).within(pod);

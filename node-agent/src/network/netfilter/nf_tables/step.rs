@@ -68,7 +68,7 @@ pub(crate) enum Step {
     In(&'static str, Register),
     /// Loads the value of the key.
     Find(String, Register, Register),
-    /// Loads the value of the key, an address and a port, so that it can be part of another key; uses the last register.
+    /// Loads the value of the key, a number, so that it can be part of another key; uses the last register.
     FindPart(String, Register, Register, Register),
     /// Goes where the map says.
     GotoBy(&'static str, Register),
@@ -371,11 +371,9 @@ fn lookup(message: &mut Message, set: &str, key: Register, to: Option<u32>) {
 }
 
 /// `nft list` aborts at a key with a value that was looked up by a key of several parts: it has no length for that. So it gets
-/// to see the packet's mark in both registers. The address goes through the mark, which is afterwards what it was; the port is
-/// written over the mark that stood there.
+/// to see the packet's mark: the value goes through the mark, which is afterwards what it was.
 fn find_part(message: &mut Message, map: &str, key: Register, to: Register, spare: Register) {
     meta(message, MARK, spare);
-    meta(message, MARK, Register(to.0 + 1));
     lookup(message, map, key, Some(to.number()));
     set_mark(message, to);
     meta(message, MARK, to);

@@ -1,0 +1,164 @@
+//! Programs the proxy's tables, restores them when another program changes them, and deletes stale conntrack entries.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::claims::Update;
+use super::frontends::{Frontend, Protocol};
+use super::ruleset::Ruleset;
+use super::{Filter, Known};
+use crate::network::families;
+use crate::network::netfilter::conntrack::Flow;
+use crate::network::netfilter::nf_tables::Batch;
+use crate::network::netfilter::{Family, Socket};
+
+/// The packet filter.
+pub(super) struct Kernel(Arc<Mutex<State>>);
+
+struct State {
+    socket: Option<Socket>,
+    tables: Vec<Table>,
+    /// The generation of nf_tables at which the tables were known to be intact.
+    intact_at: Option<u32>,
+}
+
+/// The table of one IP version. That of IPv6 exists only while there are such Services.
+struct Table {
+    family: Family,
+    name: String,
+    link_prefix: String,
+    wanted: Ruleset,
+    /// Whether the kernel has `wanted`. If not, nobody knows what it has.
+    is_programmed: bool,
+    /// UDP frontends whose flows may lead to former endpoints.
+    stale: BTreeSet<Frontend>,
+}
+
+impl Kernel {
+    /// The links of this node's pods begin with `link_prefix`.
+    pub(super) fn new(name: &str, link_prefix: &str) -> Self {
+        let table = |family| Table {
+            family,
+            name: name.to_owned(),
+            link_prefix: link_prefix.to_owned(),
+            wanted: Ruleset::new(family),
+            is_programmed: false,
+            stale: BTreeSet::new(),
+        };
+        Self(Arc::new(Mutex::new(State { socket: None, tables: families().map(table).collect(), intact_at: None })))
+    }
+}
+
+/// Removes the tables of this name. Blocks.
+pub(super) fn remove(name: &str) -> io::Result<()> {
+    let mut socket = Socket::open()?;
+    families().try_for_each(|family| discard(&mut socket, family, name).map(drop))
+}
+
+/// Returns whether there was such a table.
+fn discard(socket: &mut Socket, family: Family, name: &str) -> io::Result<bool> {
+    if !socket.has_table_in(family, name)? {
+        return Ok(false);
+    }
+    let mut batch = Batch::of(family, name);
+    batch.delete_table();
+    socket.commit(batch).map(|()| true)
+}
+
+impl Filter for Kernel {
+    async fn sync(&mut self, _known: &Known, update: Update, check: bool) -> io::Result<()> {
+        let state = self.0.clone();
+        tokio::task::spawn_blocking(move || state.lock().sync(&update, check)).await.map_err(io::Error::other)?
+    }
+}
+
+impl State {
+    fn sync(&mut self, update: &Update, check: bool) -> io::Result<()> {
+        // The update is taken over first: it does not come again if anything fails.
+        let changes: Vec<Option<Batch>> = self.tables.iter_mut().map(|table| table.take(update)).collect();
+        let mut socket = self.socket.take().map_or_else(Socket::open, Ok)?;
+        let mut generation = socket.generation()?;
+        let (mut is_intact, mut result) = (self.intact_at.take() == Some(generation), Ok(()));
+        for (table, change) in self.tables.iter_mut().zip(changes) {
+            match table.program(&mut socket, change) {
+                Ok(committed) => generation = generation.wrapping_add(u32::from(committed)),
+                Err(error) => result = Err(error),
+            }
+        }
+        // While only this proxy changes the kernel's rules, a check reads nothing but the generation.
+        if check && !is_intact {
+            for table in self.tables.iter_mut().filter(|table| table.is_programmed) {
+                table.check(&mut socket)?;
+            }
+            is_intact = true;
+        }
+        self.tables.iter_mut().for_each(|table| table.delete_stale_flows(&mut socket));
+        result?;
+        self.intact_at = is_intact.then_some(generation);
+        self.socket = Some(socket);
+        Ok(())
+    }
+}
+
+impl Table {
+    fn is_needed(&self) -> bool {
+        self.family == Family::V4 || !self.wanted.is_empty()
+    }
+
+    /// Returns the transaction for an update, or `None` if the whole table has to be replaced.
+    fn take(&mut self, update: &Update) -> Option<Batch> {
+        let (was_needed, mut batch) = (self.is_needed(), Batch::of(self.family, &self.name));
+        let changed = self.wanted.update(update, &mut batch);
+        self.stale.extend(changed.into_iter().filter(is_udp));
+        (std::mem::take(&mut self.is_programmed) && was_needed == self.is_needed()).then_some(batch)
+    }
+
+    /// Returns whether that took a transaction.
+    fn program(&mut self, socket: &mut Socket, change: Option<Batch>) -> io::Result<bool> {
+        let committed = match change {
+            Some(batch) if batch.is_empty() => false,
+            Some(batch) => socket.commit(batch).map(|()| true)?,
+            None if self.is_needed() => {
+                socket.commit(self.wanted.whole(&self.name, &self.link_prefix))?;
+                // While there was no table, flows began that lead nowhere.
+                self.stale.extend(self.wanted.frontends().keys().copied().filter(is_udp));
+                true
+            }
+            None => discard(socket, self.family, &self.name)?,
+        };
+        self.is_programmed = true;
+        Ok(committed)
+    }
+
+    fn check(&mut self, socket: &mut Socket) -> io::Result<()> {
+        if self.is_needed() && !socket.holds(&self.wanted.whole(&self.name, &self.link_prefix))? {
+            tracing::warn!(table = self.name, "another program changed the rules of Services; restoring them");
+            self.is_programmed = false;
+            self.program(socket, None)?;
+        }
+        Ok(())
+    }
+
+    /// The kernel keeps a UDP flow's translation for as long as its client sends.
+    fn delete_stale_flows(&mut self, socket: &mut Socket) {
+        if self.stale.is_empty() || !self.is_programmed {
+            return;
+        }
+        let is_stale = |flow: &Flow| {
+            let frontend = Frontend { address: flow.to.0, protocol: Protocol(flow.protocol), port: flow.to.1 };
+            self.stale.contains(&frontend)
+                && !self.wanted.frontends().get(&frontend).is_some_and(|backends| backends.has(&flow.answered_by))
+        };
+        match socket.forget(self.family, is_stale) {
+            Ok(_) => self.stale.clear(),
+            Err(error) => tracing::warn!(%error, "cannot delete the conntrack entries of removed endpoints"),
+        }
+    }
+}
+
+fn is_udp(frontend: &Frontend) -> bool {
+    frontend.protocol == Protocol::UDP
+}
