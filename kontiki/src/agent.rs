@@ -52,6 +52,7 @@ pub(crate) async fn run(args: AgentArgs) -> Result<()> {
     let mut renewal = JoinSet::new();
     let mut options = args.options;
     options.disabled = client::built_in::Disabled::union(&args.disable);
+    options.network.second_node_ip = args.node_address.get(1).copied();
     options.register_with_taints = args.node_taints;
     options.client_verifier = Some(verifier.clone());
     renewal.spawn(known_masters::keep(args.dir.clone(), link.masters.clone()));

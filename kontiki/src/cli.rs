@@ -160,10 +160,10 @@ pub(crate) struct ServerArgs {
     pub(crate) peers: Vec<(String, SocketAddr)>,
     #[command(flatten)]
     pub(crate) backups: BackupArgs,
-    /// The range of Service addresses; used only with --init
+    /// The range of Service addresses, or an IPv4 and an IPv6 range; only a second range can be added after --init
     #[arg(long, default_value = SERVICE_CIDR)]
     pub(crate) service_cidr: String,
-    /// The range from which nodes get their pod CIDRs; used only with --init
+    /// The range from which nodes get their pod CIDRs, or an IPv4 and an IPv6 range; as --service-cidr
     #[arg(long, default_value = CLUSTER_CIDR)]
     pub(crate) cluster_cidr: String,
     /// The cluster's DNS domain; used only with --init
@@ -252,9 +252,9 @@ pub(crate) struct AgentArgs {
     /// The node's name; defaults to the host name
     #[arg(long, env = "KONTIKI_NAME")]
     pub(crate) name: Option<String>,
-    /// The node's address; a new one at a later start moves the node
-    #[arg(long, env = "KONTIKI_NODE_ADDRESS")]
-    pub(crate) node_address: Option<IpAddr>,
+    /// The node's address, and optionally one of the other IP family; a new one at a later start moves the node
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',', env = "KONTIKI_NODE_ADDRESS")]
+    pub(crate) node_address: Vec<IpAddr>,
     /// A label of the Node, set at every start; repeatable
     #[arg(long = "node-label", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = values::label)]
     pub(crate) node_labels: Vec<(String, String)>,

@@ -50,6 +50,7 @@ mod components;
 mod creation;
 mod credentials;
 pub(crate) mod master_key;
+pub(crate) mod ranges;
 mod rejoin;
 
 pub(crate) use certificates::{issue_all, renew_authorities};
@@ -156,7 +157,7 @@ pub(crate) async fn own_master(args: &ServerArgs) -> Result<Master> {
                 Err(error) => tracing::warn!("{error}"),
                 Ok(()) => {}
             }
-            creation::at_address(args, master)
+            creation::at_address(args, creation::with_second_ranges(args, master)?)
         }
         (None, true, _) => creation::create(args),
         (None, false, Some(url)) => creation::join(args, url).await,

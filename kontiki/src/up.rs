@@ -55,6 +55,9 @@ pub(crate) async fn run(args: UpArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     preflight::check(args.single || args.workers > 0)?;
     let dir = absolute(&args.folder.dir)?;
     let known = Cluster::load(&dir)?;
+    if args.dual_stack {
+        network::check_dual_stack(known.as_ref())?;
+    }
     let former = Settings::load(&dir)?;
     let settings = former.with(&args)?;
     if let Some(cluster) = &known {
@@ -185,6 +188,9 @@ fn plan(args: &UpArgs, dir: PathBuf, settings: &Settings, prepared: &[OsString])
     let first = u8::from_str_radix(&cluster.tag[..2], 16).unwrap_or(0);
     cluster =
         Cluster::plan(cluster.dir, network::free_subnet(first)?, cluster.proxy_port, masters, workers, args.single);
+    if args.dual_stack {
+        cluster.make_dual_stack();
+    }
     cluster.runtime_config.clone_from(&args.runtime_config);
     cluster.save()?;
     let built = settings

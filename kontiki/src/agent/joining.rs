@@ -110,7 +110,12 @@ pub(crate) async fn own_node(args: &AgentArgs) -> Result<Node> {
 
 /// The address that the flags or the local master prescribe.
 fn given_address(args: &AgentArgs, via: Option<&Via>) -> Result<Option<IpAddr>> {
-    let given = args.node_address.or_else(|| Some(via?.master()?.address));
+    let is_valid = match args.node_address.as_slice() {
+        [first, second] => first.is_ipv4() != second.is_ipv4(),
+        others => others.len() < 2,
+    };
+    anyhow::ensure!(is_valid, "--node-address: give one address, or one IPv4 and one IPv6 address");
+    let given = args.node_address.first().copied().or_else(|| Some(via?.master()?.address));
     given.map(|address| machine::check_local(address, "--node-address").map(|()| address)).transpose()
 }
 

@@ -97,8 +97,8 @@ async fn node(
     token: Option<&Token>,
     manager: &Manager,
 ) -> Result<()> {
-    if let Some(address) = args.node_address {
-        check_address(address, "--node-address")?;
+    for address in &args.node_address {
+        check_address(*address, "--node-address")?;
     }
     let Some(node) = Node::load(&args.dir)? else {
         // The default directory may also hold the certificates of registries.
@@ -108,7 +108,9 @@ async fn node(
         if master.is_none() {
             ensure!(args.join.is_some(), "say which cluster: --join https://<master>:6443 --token <token>");
             let toward_master = reach(args.join.as_deref(), token).await?;
-            args.node_address = args.node_address.or(toward_master);
+            if args.node_address.is_empty() {
+                args.node_address.extend(toward_master);
+            }
         }
         return Ok(());
     };

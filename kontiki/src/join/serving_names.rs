@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr};
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use apiserver::{Cidr, revocation::Certificate};
 use serde::{Deserialize, Serialize};
 use store::{View, etcdserverpb::RequestOp};
@@ -35,7 +35,7 @@ struct Holder {
 pub(super) struct Reserved {
     names: BTreeSet<String>,
     addresses: BTreeSet<IpAddr>,
-    services: Cidr,
+    services: Vec<Cidr>,
 }
 
 impl Reserved {
@@ -51,12 +51,12 @@ impl Reserved {
         let statuses = rows(MASTER_STATUS)?;
         let statuses = statuses.iter().filter_map(|row| serde_json::from_slice::<MasterStatus>(&row.value).ok());
         names.extend(statuses.flat_map(|status| status.extra_names.into_iter().chain([status.name])));
-        let services = service.settings.service_cidr.parse().context("the service range")?;
+        let services = crate::server::ranges::services(&service.settings)?;
         Ok(Self::new(names, &hosts, services))
     }
 
     /// `urls` may also be `host:port`.
-    fn new(names: BTreeSet<String>, urls: &[String], services: Cidr) -> Self {
+    fn new(names: BTreeSet<String>, urls: &[String], services: Vec<Cidr>) -> Self {
         let addresses = names.iter().filter_map(|name| Some(name.parse::<IpAddr>().ok()?.to_canonical())).collect();
         let mut reserved = Self { names: names.iter().map(|name| canonical(name)).collect(), addresses, services };
         for url in urls.iter().filter_map(|url| url.parse::<http::Uri>().ok()) {
@@ -84,7 +84,7 @@ impl Reserved {
         let address = address.to_canonical();
         address.is_loopback()
             || address.is_unspecified()
-            || self.services.contains(address)
+            || self.services.iter().any(|range| range.contains(address))
             || self.addresses.contains(&address)
     }
 }
@@ -128,7 +128,7 @@ mod tests {
         let reserved = Reserved::new(
             ["m1", "*.api.example", "10.9.9.9"].map(str::to_owned).into(),
             &urls.map(str::to_owned),
-            "10.96.0.0/16".parse().unwrap(),
+            vec!["10.96.0.0/16".parse().unwrap()],
         );
         for name in [
             "m1",

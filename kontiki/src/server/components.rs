@@ -24,10 +24,6 @@ use crate::{
     },
 };
 
-/// The prefix of a node's range of pod addresses: 254 pods.
-const NODE_PREFIX_V4: u8 = 24;
-const NODE_PREFIX_V6: u8 = 64;
-
 /// The API server of a master, not listening yet.
 pub(super) fn api_server(
     store: &Store,
@@ -43,7 +39,7 @@ pub(super) fn api_server(
         name: master.name.clone(),
         advertise_address: master.address,
         port: master.ports.api,
-        service_cidrs: vec![settings.service_cidr.parse().context("the service range")?],
+        service_cidrs: super::ranges::services(settings)?,
         resolvers: resolvers(),
         node_ports: apiserver::Config::NODE_PORTS,
         issuer: format!("https://kubernetes.default.svc.{}", settings.cluster_domain),
@@ -183,12 +179,10 @@ async fn tell_the_acting_term(
 }
 
 fn cluster_cidrs(settings: &Settings) -> Result<Vec<(controllers::cidr::Cidr, u8)>> {
-    let cidr: Cidr =
-        settings.cluster_cidr.parse().with_context(|| format!("--cluster-cidr {}", settings.cluster_cidr))?;
-    let prefix = if cidr.is_ipv4() { NODE_PREFIX_V4 } else { NODE_PREFIX_V6 };
-    let same =
-        settings.cluster_cidr.parse().map_err(|_| anyhow::anyhow!("--cluster-cidr {}", settings.cluster_cidr))?;
-    Ok(vec![(same, prefix)])
+    let convert = |(range, prefix): (Cidr, u8)| {
+        (controllers::cidr::Cidr { address: range.address(), prefix: range.prefix() }, prefix)
+    };
+    Ok(super::ranges::pods(settings)?.into_iter().map(convert).collect())
 }
 
 /// The local replica as a source of caches: the very objects that the API server holds, no codec between.

@@ -3,10 +3,9 @@
 use std::{net::IpAddr, path::Path};
 
 use anyhow::{Context as _, Result, ensure};
-use apiserver::Cidr;
 use store::command::{FEATURE_LEVEL, FIRST_FEATURE_LEVEL};
 
-use super::issue_all;
+use super::{issue_all, ranges};
 use crate::{
     cli::{self, MasterArgs, ServerArgs},
     files,
@@ -29,26 +28,18 @@ pub(super) fn create(args: &ServerArgs) -> Result<Master> {
         cluster_domain: args.cluster_domain.clone(),
         predecessors: Vec::new(),
     };
-    check_settings(&settings)?;
-    let authorities = Authorities::generate(settings.cluster_id)?;
     let master = describe(&args.master, settings, identity::random_id()?, true)?;
+    check_settings(&master.settings, master.address)?;
+    let authorities = Authorities::generate(master.settings.cluster_id)?;
     let keys = Keys::new(authorities.pairs(), identity::service_account_key()?);
     save(&args.dir, &master, &keys, &identity::master_key()?)?;
     tracing::info!(name = master.name, cluster = format!("{:016x}", master.settings.cluster_id), "cluster created");
     Ok(master)
 }
 
-/// They cannot be changed later.
-fn check_settings(settings: &Settings) -> Result<()> {
-    let (services, pods) = (&settings.service_cidr, &settings.cluster_cidr);
-    let first_service = first_service_address(settings)?;
-    let pod_range: Cidr = pods.parse().with_context(|| format!("--cluster-cidr {pods}"))?;
-    let first_pod = pod_range.nth(1).filter(|_| pod_range.nth(255).is_some());
-    let first_pod = first_pod.with_context(|| format!("--cluster-cidr {pods} is too small: each node needs a /24"))?;
-    ensure!(
-        !pod_range.contains(first_service) && !services.parse::<Cidr>()?.contains(first_pod),
-        "--cluster-cidr {pods} and --service-cidr {services} overlap: choose separate ranges"
-    );
+/// Nothing but a second range can be changed later.
+fn check_settings(settings: &Settings, address: IpAddr) -> Result<()> {
+    ranges::check(settings, address)?;
     let problems = api::names::dns1123_subdomain(&settings.cluster_domain);
     ensure!(problems.is_empty(), "--cluster-domain {:?}: {}", settings.cluster_domain, problems.join("; "));
     Ok(())
@@ -59,13 +50,24 @@ pub(crate) fn check_unchanged(args: &ServerArgs, master: &Master) -> Result<()> 
     let (given, default, settings) = (&args.master, MasterArgs::default(), &master.settings);
     let text = |given: &str, default: &str| (given != default).then(|| given.to_owned());
     let port = |given: u16, default: u16| (given != default).then(|| given.to_string());
+    let range = |given: &str, default: &str, stored: &str| {
+        text(given, default).filter(|given| !ranges::agrees(given, stored) && !ranges::extends(given, stored))
+    };
     for (flag, asked, stored) in [
         ("name", given.name.clone(), master.name.clone()),
         ("api-port", port(given.api_port, default.api_port), master.ports.api.to_string()),
         ("client-port", port(given.client_port, default.client_port), master.ports.client.to_string()),
         ("peer-port", port(given.peer_port, default.peer_port), master.ports.peer.to_string()),
-        ("service-cidr", text(&args.service_cidr, cli::SERVICE_CIDR), settings.service_cidr.clone()),
-        ("cluster-cidr", text(&args.cluster_cidr, cli::CLUSTER_CIDR), settings.cluster_cidr.clone()),
+        (
+            "service-cidr",
+            range(&args.service_cidr, cli::SERVICE_CIDR, &settings.service_cidr),
+            settings.service_cidr.clone(),
+        ),
+        (
+            "cluster-cidr",
+            range(&args.cluster_cidr, cli::CLUSTER_CIDR, &settings.cluster_cidr),
+            settings.cluster_cidr.clone(),
+        ),
         ("cluster-domain", text(&args.cluster_domain, cli::CLUSTER_DOMAIN), settings.cluster_domain.clone()),
     ] {
         ensure!(
@@ -74,7 +76,34 @@ pub(crate) fn check_unchanged(args: &ServerArgs, master: &Master) -> Result<()> 
             args.dir.display()
         );
     }
-    Ok(())
+    extended(args, master).map(drop)
+}
+
+/// The settings with the second ranges that the flags add, if they add any.
+fn extended(args: &ServerArgs, master: &Master) -> Result<Option<Settings>> {
+    let mut settings = master.settings.clone();
+    for (given, stored) in
+        [(&args.service_cidr, &mut settings.service_cidr), (&args.cluster_cidr, &mut settings.cluster_cidr)]
+    {
+        if ranges::extends(given, stored) {
+            stored.clone_from(given);
+        }
+    }
+    if settings == master.settings {
+        return Ok(None);
+    }
+    ranges::check(&settings, master.address)?;
+    Ok(Some(settings))
+}
+
+/// The master, made dual-stack for good if the flags add second ranges.
+pub(super) fn with_second_ranges(args: &ServerArgs, mut master: Master) -> Result<Master> {
+    if let Some(settings) = extended(args, &master)? {
+        master.settings = settings;
+        master.save(&args.dir)?;
+        tracing::info!("this master is dual-stack now; a Node that exists keeps its one pod CIDR until it is deleted");
+    }
+    Ok(master)
 }
 
 /// A further master of an existing cluster.
@@ -163,9 +192,8 @@ pub(crate) fn ensure_empty(dir: &Path) -> Result<()> {
 
 /// The address of the Service `kubernetes`.
 pub(crate) fn first_service_address(settings: &Settings) -> Result<IpAddr> {
-    let cidr: Cidr =
-        settings.service_cidr.parse().with_context(|| format!("--service-cidr {}", settings.service_cidr))?;
-    cidr.nth(1).with_context(|| format!("--service-cidr {} is too small: use at least a /28", settings.service_cidr))
+    let first = ranges::services(settings)?.first().and_then(|range| range.nth(1));
+    first.with_context(|| format!("--service-cidr {} is too small: use at least a /28", settings.service_cidr))
 }
 
 #[cfg(test)]

@@ -20,6 +20,9 @@ pub(crate) struct UpArgs {
     /// One master that also runs pods
     #[arg(long, conflicts_with_all = ["masters", "workers"])]
     pub(crate) single: bool,
+    /// Give hosts, pods and Services IPv6 addresses too; only for a new cluster
+    #[arg(long)]
+    pub(crate) dual_stack: bool,
     /// Start from this snapshot; see `kontiki snapshot`
     #[arg(long, requires = "keys_from")]
     pub(crate) restore: Option<PathBuf>,

@@ -16,6 +16,11 @@ use crate::files;
 
 /// The format of `cluster.json` that this program writes.
 const FORMAT: u32 = 1;
+/// The format of a dual-stack cluster, whose network earlier releases would rebuild without IPv6.
+const FORMAT_DUAL_STACK: u32 = 2;
+/// The IPv6 ranges of a dual-stack cluster's pods and Services.
+pub(super) const PODS_V6: &str = "fd00:10:244::/56";
+pub(super) const SERVICES_V6: &str = "fd00:10:96::/112";
 
 /// A cluster on this machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -71,9 +76,9 @@ impl Cluster {
             Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
         };
         let format: Format = serde_json::from_slice(&text).with_context(|| format!("{} is damaged", path.display()))?;
-        if format.format != FORMAT {
+        if !matches!(format.format, FORMAT | FORMAT_DUAL_STACK) {
             bail!(
-                "{} has format {}, this kontiki knows {FORMAT}: use the kontiki that created it",
+                "{} has format {}, this kontiki knows {FORMAT} and {FORMAT_DUAL_STACK}: use the kontiki that created it",
                 path.display(),
                 format.format
             );
@@ -113,7 +118,22 @@ impl Cluster {
 
     /// The addresses of the hosts' network that are for Services of type LoadBalancer.
     pub(crate) fn load_balancer_pool(&self) -> String {
-        format!("10.213.{0}.210-10.213.{0}.250", self.subnet)
+        let ipv6 = if self.is_dual_stack() { format!(",fd00:10:213:{}::1:0/112", self.subnet) } else { String::new() };
+        format!("10.213.{0}.210-10.213.{0}.250{ipv6}", self.subnet)
+    }
+
+    /// Makes a planned cluster dual-stack.
+    pub(super) fn make_dual_stack(&mut self) {
+        self.format = FORMAT_DUAL_STACK;
+    }
+
+    pub(super) fn is_dual_stack(&self) -> bool {
+        self.format == FORMAT_DUAL_STACK
+    }
+
+    /// The IPv6 address that goes with one of the hosts' network: `fd00:10:213:7::11` for `10.213.7.11`.
+    pub(super) fn ipv6(&self, address: Ipv4Addr) -> String {
+        format!("fd00:10:213:{}::{}", self.subnet, address.octets()[3])
     }
 
     /// The name of a host's network namespace.

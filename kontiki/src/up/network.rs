@@ -14,12 +14,13 @@ use std::{
     collections::BTreeSet,
     fmt::Write as _,
     io::Write as _,
+    net::Ipv4Addr,
     process::{Command, Stdio},
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, SERVICES_V6};
 
 /// The fabric's name among the namespaces of a cluster.
 pub(crate) const FABRIC: &str = "fabric";
@@ -36,6 +37,7 @@ pub(crate) fn create(cluster: &Cluster) -> Result<()> {
         "link add br0 type bridge\nlink set br0 up\nlink set root master br0\nlink set root up\n".to_owned();
     writeln!(here, "link add {root} type veth peer name root netns {fabric}")?;
     writeln!(here, "addr add {}/24 dev {root}", cluster.gateway())?;
+    here.push_str(&ipv6_addresses(cluster, cluster.gateway(), &root));
     writeln!(here, "link set {root} up")?;
     for host in &cluster.hosts {
         let (netns, port) = (cluster.netns(&host.name), format!("p-{}", host.name));
@@ -46,9 +48,39 @@ pub(crate) fn create(cluster: &Cluster) -> Result<()> {
     ip(&[], &here)?;
     ip(&["-n", &fabric], &bridge)?;
     for host in &cluster.hosts {
-        let inside = format!("link set lo up\naddr add {}/24 dev eth0\nlink set eth0 up\n", host.address);
+        let ipv6 = ipv6_addresses(cluster, host.address, "eth0");
+        let mut inside = format!("link set lo up\naddr add {}/24 dev eth0\n{ipv6}link set eth0 up\n", host.address);
+        if cluster.is_dual_stack() {
+            // This machine forwards no IPv6. Without a default route, clients fall back to IPv4 at once.
+            writeln!(inside, "route add {SERVICES_V6} via {}", cluster.ipv6(cluster.gateway()))?;
+        }
         ip(&["-n", &cluster.netns(&host.name)], &format!("{inside}route add default via {}\n", cluster.gateway()))?;
     }
+    Ok(())
+}
+
+/// The commands that give a link of a dual-stack cluster its IPv6 addresses, without the wait for duplicate address detection.
+fn ipv6_addresses(cluster: &Cluster, address: Ipv4Addr, link: &str) -> String {
+    if !cluster.is_dual_stack() {
+        return String::new();
+    }
+    let (global, last) = (cluster.ipv6(address), address.octets()[3]);
+    format!(
+        "link set {link} addrgenmode none\naddr add fe80::{last}/64 dev {link} nodad\naddr add {global}/64 dev {link} nodad\n"
+    )
+}
+
+/// Refuses `--dual-stack` where it cannot work.
+pub(super) fn check_dual_stack(known: Option<&Cluster>) -> Result<()> {
+    ensure!(
+        known.is_none_or(Cluster::is_dual_stack),
+        "--dual-stack is for a new cluster, and this one has IPv4 only: run `kontiki down` first, or use another --dir"
+    );
+    let disabled = std::fs::read_to_string("/proc/sys/net/ipv6/conf/default/disable_ipv6").unwrap_or_default();
+    ensure!(
+        disabled.trim() == "0",
+        "--dual-stack needs IPv6 on this machine: set net.ipv6.conf.default.disable_ipv6=0, and boot without ipv6.disable"
+    );
     Ok(())
 }
 

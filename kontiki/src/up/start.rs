@@ -9,7 +9,7 @@ use std::{
 use anyhow::{Context as _, Result};
 
 use super::{
-    cluster::{Cluster, Host},
+    cluster::{Cluster, Host, PODS_V6, SERVICES_V6},
     process::{self, Process},
     rejoin,
     settings::Settings,
@@ -112,6 +112,10 @@ fn server_arguments(cluster: &Cluster, host: &Host, dir: &Path, creates: bool) -
         arguments.push(format!("--advertise-address={}", host.address));
         if creates {
             arguments.push("--init".into());
+            if cluster.is_dual_stack() {
+                arguments.push(format!("--cluster-cidr={},{PODS_V6}", crate::cli::CLUSTER_CIDR));
+                arguments.push(format!("--service-cidr={},{SERVICES_V6}", crate::cli::SERVICE_CIDR));
+            }
         } else if again.is_none() {
             arguments.extend(join_arguments(cluster, "master"));
         }

@@ -52,7 +52,7 @@ pub(super) async fn check(role: Role, dir: Option<&Path>) -> Findings {
     if plan.pods {
         let node = Node::load(&agent.dir).ok().flatten();
         plan.ports.extend(preflight::node_ports());
-        plan.address = plan.address.or(agent.node_address).or(node.map(|node| node.address));
+        plan.address = plan.address.or(agent.node_address.first().copied()).or(node.map(|node| node.address));
         plan.dirs.push(agent.dir.clone());
     }
     let mut findings = preflight::machine(&plan);
