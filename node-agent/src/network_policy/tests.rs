@@ -189,7 +189,7 @@ fn generated_policies_allow_exactly_what_the_model_does() {
             if round % 10 == 9 {
                 host.agents[0] = agent(0);
                 // The node has to find isolated pods' hardware addresses again.
-                sh("ip neighbour flush all");
+                sh("ip neighbour flush nud all");
             }
             let counts = host.enforces_the_world();
             (allowed, dropped) = (allowed + counts[0], dropped + counts[1]);
