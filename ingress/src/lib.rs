@@ -2,6 +2,7 @@
 //!
 //! **The proxy knows only the route [`table`], never an Ingress or a route object.**
 
+pub mod proxy;
 pub mod table;
 
 /// The image of the proxy's pods. Each agent makes it from its own executable.

@@ -14,8 +14,8 @@ use client::built_in::Disabled;
 use crate::{
     agent, clock_offset,
     commands::{
-        credential, doctor, image, kubeconfig, leave, proxy, recover, revoke, rotate, snapshot, status, store_status,
-        token,
+        credential, doctor, image, ingress_proxy, kubeconfig, leave, proxy, recover, revoke, rotate, snapshot, status,
+        store_status, token,
     },
     scheduler_config::SchedulerConfig,
     server, up,
@@ -112,6 +112,9 @@ enum Command {
         /// The shell
         shell: clap_complete::Shell,
     },
+    /// Run the proxy for Ingresses and Gateways, as its pods do
+    #[command(hide = true)]
+    IngressProxy(ingress_proxy::IngressProxyArgs),
     /// Write the man pages, for packaging
     #[command(hide = true)]
     ManPages {
@@ -379,6 +382,10 @@ fn run(command: Command) -> Result<bool> {
         Command::Proxy(args) => {
             log_to_stderr();
             in_runtime(proxy::run(args))
+        }
+        Command::IngressProxy(args) => {
+            log_to_stderr();
+            ingress_proxy::run(&args)
         }
         Command::Credential(args) => {
             say(&in_runtime(credential::exec_credential(&args))?);

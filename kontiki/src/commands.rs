@@ -6,6 +6,7 @@ pub(crate) mod connection;
 pub(crate) mod credential;
 pub(crate) mod doctor;
 pub(crate) mod image;
+pub(crate) mod ingress_proxy;
 pub(crate) mod kubeconfig;
 pub(crate) mod leave;
 pub(crate) mod proxy;

@@ -1,0 +1,271 @@
+//! A client's connection: the handshake, HTTP/1 or HTTP/2 with their limits, and its end.
+
+use std::{
+    io::{self, IoSlice},
+    net::IpAddr,
+    pin::{Pin, pin},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use http::{HeaderValue, Request};
+use hyper::{
+    body::Incoming,
+    server::conn::{http1, http2},
+    service::service_fn,
+};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use parking_lot::Mutex;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf},
+    net::TcpStream,
+    sync::OwnedSemaphorePermit,
+    time::timeout,
+};
+use tokio_rustls::TlsAcceptor;
+use tokio_util::sync::CancellationToken;
+
+use super::{Shared, Stream, request, tls};
+
+/// The request line and all headers.
+const HEAD_BYTES_MAX: u16 = 32 << 10;
+/// For each direction of an HTTP/1 connection, and for the data that an HTTP/2 stream has not sent yet.
+pub(super) const BUFFER_BYTES_MAX: usize = 64 << 10;
+pub(super) const STREAM_WINDOW: u32 = 256 << 10;
+const CONNECTION_WINDOW: u32 = 1 << 20;
+const STREAMS_MAX: u32 = 128;
+/// How long a closing connection's input is discarded. Closing with unread input would reset it, and lose the response.
+const LINGER: Duration = Duration::from_secs(2);
+const TIMED_OUT: &[u8] = b"HTTP/1.1 408 Request Timeout\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
+
+/// What the requests of one connection share.
+pub(super) struct Client {
+    pub(super) shared: Arc<Shared>,
+    pub(super) address: IpAddr,
+    pub(super) address_text: HeaderValue,
+    /// The listener's port.
+    pub(super) port: u16,
+    pub(super) port_text: HeaderValue,
+    pub(super) is_tls: bool,
+    begun: AtomicU64,
+    ended: AtomicU64,
+    /// What an HTTP/1 client has sent since its last response.
+    head: Mutex<Vec<u8>>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Client {
+    pub(super) fn new(
+        shared: Arc<Shared>,
+        address: IpAddr,
+        port: u16,
+        is_tls: bool,
+        permit: OwnedSemaphorePermit,
+    ) -> Self {
+        shared.metrics.connections.inc();
+        Self {
+            shared,
+            address,
+            address_text: HeaderValue::try_from(address.to_string()).unwrap_or(HeaderValue::from_static("unknown")),
+            port,
+            port_text: port.into(),
+            is_tls,
+            begun: AtomicU64::new(0),
+            ended: AtomicU64::new(0),
+            head: Mutex::default(),
+            _permit: permit,
+        }
+    }
+
+    pub(super) fn scheme(&self) -> &'static str {
+        if self.is_tls { "https" } else { "http" }
+    }
+
+    pub(super) fn begin_request(&self) {
+        self.begun.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn end_request(&self) {
+        self.head.lock().clear();
+        self.ended.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The number of requests so far, if none is running.
+    fn idle_after(&self) -> Option<u64> {
+        Some(self.ended.load(Ordering::Relaxed)).filter(|ended| *ended == self.begun.load(Ordering::Relaxed))
+    }
+
+    /// Whether the running request was sent with `Content-Length`, which hyper hides beside `Transfer-Encoding`.
+    /// A pipelined request is not seen here; hyper reads it as chunked, and closes the connection after it.
+    pub(super) fn sent_content_length(&self) -> bool {
+        const NAME: &[u8] = b"content-length:";
+        let head = self.head.lock();
+        let lines = head.trim_ascii_start().split(|byte| *byte == b'\n');
+        let mut lines = lines.take_while(|line| !line.trim_ascii().is_empty());
+        lines.any(|line| line.get(..NAME.len()).is_some_and(|name| name.eq_ignore_ascii_case(NAME)))
+    }
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        self.shared.metrics.connections.dec();
+    }
+}
+
+/// Serves the connection to its end. After `closing`, that is the end of its running requests.
+pub(super) async fn serve(
+    stream: TcpStream,
+    acceptor: Option<TlsAcceptor>,
+    client: Arc<Client>,
+    closing: CancellationToken,
+) {
+    let handshake = Box::pin(timeout(client.shared.header_timeout, handshake(stream, acceptor)));
+    let result = match closing.run_until_cancelled(handshake).await {
+        Some(Ok(Ok((stream, true)))) => Box::pin(serve_http2(stream, &client, &closing)).await,
+        Some(Ok(Ok((stream, false)))) => serve_http1(stream, &client, &closing).await,
+        Some(Ok(Err(error))) => Err(error),
+        Some(Err(elapsed)) => Err(elapsed.into()),
+        None => Ok(()),
+    };
+    if let Err(error) = result {
+        client.shared.metrics.connection_errors.inc();
+        tracing::debug!(client = %client.address, ?error, "a connection failed");
+    }
+}
+
+/// Returns the stream, and whether the client speaks HTTP/2.
+async fn handshake(stream: TcpStream, acceptor: Option<TlsAcceptor>) -> io::Result<(Stream, bool)> {
+    if let Some(acceptor) = acceptor {
+        let stream = acceptor.accept(stream).await?;
+        let is_http2 = stream.get_ref().1.alpn_protocol() == Some(tls::H2);
+        return Ok((Stream::Right(Box::new(stream.into())), is_http2));
+    }
+    let mut first = [0; 4];
+    stream.peek(&mut first).await?;
+    Ok((Stream::Left(stream), first == *b"PRI "))
+}
+
+async fn serve_http1(stream: Stream, client: &Arc<Client>, closing: &CancellationToken) -> io::Result<()> {
+    let owner = Arc::clone(client);
+    let service = service_fn(move |request: Request<Incoming>| request::respond(request, Arc::clone(&owner)));
+    let mut connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(client.shared.header_timeout)
+        .max_header_size(HEAD_BYTES_MAX.into())
+        .max_buf_size(BUFFER_BYTES_MAX)
+        .title_case_headers(true)
+        .serve_connection(TokioIo::new(Recorder { stream, client: Arc::clone(client) }), service)
+        .with_upgrades();
+    let result = tokio::select! {
+        biased;
+        result = &mut connection => result,
+        () = closing.cancelled() => {
+            Pin::new(&mut connection).graceful_shutdown();
+            (&mut connection).await
+        }
+    };
+    // An upgraded connection belongs to its tunnel.
+    let Some(parts) = connection.into_parts() else { return Ok(()) };
+    let is_timeout = result.as_ref().is_err_and(hyper::Error::is_timeout);
+    let was_idle = is_timeout && parts.read_buf.is_empty();
+    let mut stream = parts.io.into_inner().stream;
+    let close = async {
+        if is_timeout && !was_idle {
+            stream.write_all(TIMED_OUT).await?;
+        }
+        stream.shutdown().await?;
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+    };
+    timeout(LINGER, close).await.ok();
+    if was_idle { Ok(()) } else { result.map_err(io::Error::other) }
+}
+
+async fn serve_http2(stream: Stream, client: &Arc<Client>, closing: &CancellationToken) -> io::Result<()> {
+    let owner = Arc::clone(client);
+    let service = service_fn(move |request: Request<Incoming>| request::respond(request, Arc::clone(&owner)));
+    // hyper's defaults bound the streams that a client may reset, and the frames that continue a head.
+    let connection = http2::Builder::new(TokioExecutor::new())
+        .max_concurrent_streams(STREAMS_MAX)
+        .max_header_list_size(HEAD_BYTES_MAX.into())
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .max_send_buf_size(BUFFER_BYTES_MAX)
+        .serve_connection(TokioIo::new(stream), service);
+    let mut connection = pin!(connection);
+    tokio::select! {
+        biased;
+        result = &mut connection => return result.map_err(io::Error::other),
+        () = closing.cancelled() => {}
+        () = idle(client) => {}
+    }
+    connection.as_mut().graceful_shutdown();
+    tokio::select! {
+        biased;
+        result = connection => result.map_err(io::Error::other),
+        () = idle(client) => Err(io::ErrorKind::TimedOut.into()),
+    }
+}
+
+/// Returns once a whole header timeout has passed without a request.
+async fn idle(client: &Client) {
+    loop {
+        let before = client.idle_after();
+        tokio::time::sleep(client.shared.header_timeout).await;
+        if before.is_some() && before == client.idle_after() {
+            return;
+        }
+    }
+}
+
+/// Keeps a copy of each request's head for [`Client::sent_content_length`].
+struct Recorder {
+    stream: Stream,
+    client: Arc<Client>,
+}
+
+impl AsyncRead for Recorder {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
+        if self.client.idle_after().is_some() {
+            let (mut head, new) = (self.client.head.lock(), &buffer.filled()[before..]);
+            let room = usize::from(HEAD_BYTES_MAX).saturating_sub(head.len());
+            head.extend_from_slice(&new[..new.len().min(room)]);
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Recorder {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, data)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        data: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, data)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}

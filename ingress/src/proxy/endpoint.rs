@@ -1,0 +1,301 @@
+//! Endpoints: the choice among those of a Service, their pools of connections, and whether they are alive.
+//!
+//! The table lists the endpoints of a dead node for seconds. So an endpoint that does not accept a connection is avoided
+//! for a while, and one that is silent about a request is tested with a new connection.
+
+use std::{
+    io,
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use arc_swap::ArcSwap;
+use http::{Request, Response};
+use hyper::{
+    body::Incoming,
+    client::conn::{TrySendError, http1, http2},
+};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use parking_lot::Mutex;
+use tokio::{
+    net::TcpStream,
+    time::{Instant, timeout},
+};
+use tokio_rustls::TlsConnector;
+
+use super::{
+    Stream,
+    body::RequestBody,
+    connection::{BUFFER_BYTES_MAX, STREAM_WINDOW},
+    listener,
+};
+use crate::table::Protocol;
+
+/// How long a connection may take while there is another endpoint to try.
+pub(super) const QUICK_CONNECT: Duration = Duration::from_millis(150);
+/// After so much silence about a request, its endpoint is tested.
+pub(super) const SILENCE: Duration = Duration::from_millis(200);
+const AVOIDED_FOR: Duration = Duration::from_secs(5);
+const IDLE_MAX: Duration = Duration::from_secs(60);
+/// A request that cannot be repeated takes no connection that has been idle for longer: the backend may be closing it.
+const IDLE_MAX_WITHOUT_RETRY: Duration = Duration::from_secs(1);
+const POOL_MAX: usize = 256;
+/// On one HTTP/2 connection. RFC 9113 recommends that servers allow so many.
+const STREAMS_MAX: u16 = 100;
+
+/// The endpoints behind a port of a Service.
+#[derive(Default)]
+pub(super) struct Service {
+    endpoints: ArcSwap<Vec<Arc<Endpoint>>>,
+    turn: AtomicUsize,
+}
+
+impl Service {
+    pub(super) fn set(&self, endpoints: Vec<Arc<Endpoint>>) {
+        let address = |endpoint: &Arc<Endpoint>| endpoint.address;
+        if !self.endpoints.load().iter().map(address).eq(endpoints.iter().map(address)) {
+            self.endpoints.store(Arc::new(endpoints));
+        }
+    }
+
+    /// The next in turn, except those that have `failed`. An avoided one only if there is no other.
+    pub(super) fn choose(&self, failed: &[SocketAddr]) -> Option<Arc<Endpoint>> {
+        let endpoints = self.endpoints.load();
+        let first = self.turn.fetch_add(1, Ordering::Relaxed).checked_rem(endpoints.len())?;
+        let in_turn = endpoints[first..].iter().chain(&endpoints[..first]);
+        let mut left = in_turn.enumerate().filter(|(_, endpoint)| !failed.contains(&endpoint.address));
+        let (skipped, chosen) = left.clone().find(|(_, endpoint)| !endpoint.is_avoided()).or_else(|| left.next())?;
+        if skipped > 0 {
+            // Or the one after an avoided endpoint would get the share of both.
+            self.turn.fetch_add(skipped, Ordering::Relaxed);
+        }
+        Some(Arc::clone(chosen))
+    }
+
+    /// Whether a request could go to another endpoint that seems alive.
+    pub(super) fn has_other(&self, this: &Endpoint, failed: &[SocketAddr]) -> bool {
+        let is_other = |other: &Endpoint| other.address != this.address && !failed.contains(&other.address);
+        self.endpoints.load().iter().any(|other| is_other(other) && !other.is_avoided())
+    }
+}
+
+pub(super) struct Endpoint {
+    pub(super) address: SocketAddr,
+    state: Mutex<State>,
+    /// Held during a test, so that many waiting requests cause one.
+    testing: tokio::sync::Mutex<()>,
+}
+
+struct State {
+    /// The last sign of life.
+    heard: Instant,
+    avoided_until: Option<Instant>,
+    /// Idle HTTP/1 connections, the most recently used last, and all HTTP/2 connections.
+    pool: Vec<Pooled>,
+}
+
+struct Pooled {
+    protocol: Protocol,
+    sender: Sender,
+    used: Instant,
+}
+
+enum Sender {
+    Http1(http1::SendRequest<RequestBody>),
+    /// The pool and each running request hold one count.
+    Http2(http2::SendRequest<RequestBody>, Arc<()>),
+}
+
+impl Sender {
+    fn is_closed(&self) -> bool {
+        match self {
+            Self::Http1(sender) => sender.is_closed(),
+            Self::Http2(sender, _) => sender.is_closed(),
+        }
+    }
+
+    /// The requests that run on a connection in the pool.
+    fn streams(&self) -> usize {
+        match self {
+            Self::Http1(_) => 0,
+            Self::Http2(_, count) => Arc::strong_count(count) - 1,
+        }
+    }
+
+    fn share(&self) -> Option<Self> {
+        match self {
+            Self::Http1(_) => None,
+            Self::Http2(sender, count) => Some(Self::Http2(sender.clone(), Arc::clone(count))),
+        }
+    }
+}
+
+impl Endpoint {
+    pub(super) fn new(address: SocketAddr) -> Self {
+        let state = State { heard: Instant::now(), avoided_until: None, pool: Vec::new() };
+        Self { address, state: Mutex::new(state), testing: tokio::sync::Mutex::default() }
+    }
+
+    pub(super) fn is_avoided(&self) -> bool {
+        self.state.lock().avoided_until.is_some_and(|until| Instant::now() < until)
+    }
+
+    pub(super) fn avoid(&self) {
+        let mut state = self.state.lock();
+        state.avoided_until = Some(Instant::now() + AVOIDED_FOR);
+        state.pool.clear();
+    }
+
+    /// Notes a sign of life.
+    pub(super) fn heard(&self) {
+        let mut state = self.state.lock();
+        (state.heard, state.avoided_until) = (Instant::now(), None);
+    }
+
+    /// Tells a slow endpoint from a dead one, which is avoided from then on. The kernel of a busy one still responds.
+    pub(super) async fn test(&self) {
+        let _turn = self.testing.lock().await;
+        if self.is_avoided() || self.state.lock().heard.elapsed() < SILENCE / 2 {
+            return;
+        }
+        match timeout(QUICK_CONNECT, TcpStream::connect(self.address)).await {
+            Ok(Err(error)) if error.kind() == io::ErrorKind::HostUnreachable => self.avoid(),
+            // One that refuses may be finishing its requests before it stops.
+            Ok(_) => self.heard(),
+            Err(_) => self.avoid(),
+        }
+    }
+
+    pub(super) fn close_idle_connections(&self) {
+        let is_wanted = |pooled: &Pooled| pooled.sender.streams() > 0 || pooled.used.elapsed() < IDLE_MAX;
+        self.state.lock().pool.retain(|pooled| !pooled.sender.is_closed() && is_wanted(pooled));
+    }
+
+    /// A connection from the pool.
+    pub(super) fn reuse(self: &Arc<Self>, protocol: Protocol, can_retry: bool) -> Option<Lease> {
+        let fits = |pooled: &Pooled| pooled.protocol == protocol && pooled.sender.streams() < usize::from(STREAMS_MAX);
+        let mut state = self.state.lock();
+        loop {
+            let index = state.pool.iter().rposition(fits)?;
+            let pooled = &mut state.pool[index];
+            if pooled.sender.is_closed() {
+                state.pool.remove(index);
+            } else if let Some(sender) = pooled.sender.share() {
+                pooled.used = Instant::now();
+                return Some(self.lease(protocol, sender));
+            } else {
+                let pooled = state.pool.remove(index);
+                let is_fresh = can_retry || pooled.used.elapsed() < IDLE_MAX_WITHOUT_RETRY;
+                return is_fresh.then(|| self.lease(protocol, pooled.sender));
+            }
+        }
+    }
+
+    fn lease(self: &Arc<Self>, protocol: Protocol, sender: Sender) -> Lease {
+        Lease { endpoint: Arc::clone(self), protocol, sender: Some(sender) }
+    }
+
+    fn put(&self, protocol: Protocol, sender: Sender) {
+        let mut state = self.state.lock();
+        if state.pool.len() >= POOL_MAX {
+            state.pool.remove(0);
+        }
+        state.pool.push(Pooled { protocol, sender, used: Instant::now() });
+    }
+
+    pub(super) async fn connect(&self) -> io::Result<TcpStream> {
+        listener::socket(self.address.ip())?.connect(self.address).await
+    }
+
+    /// Begins TLS and HTTP on a new connection. Its task ends when the pool and all requests have let go of it.
+    pub(super) async fn handshake(
+        self: &Arc<Self>,
+        stream: TcpStream,
+        protocol: Protocol,
+        tls: Option<&TlsConnector>,
+    ) -> io::Result<Lease> {
+        self.heard();
+        let stream = match tls {
+            Some(tls) => Stream::Right(Box::new(tls.connect(self.address.ip().into(), stream).await?.into())),
+            None => Stream::Left(stream),
+        };
+        let sender = match protocol {
+            Protocol::Http1 | Protocol::Http1Tls => begin_http1(stream).await,
+            Protocol::Http2 | Protocol::Http2Tls => begin_http2(stream).await,
+        };
+        let sender = sender.map_err(io::Error::other)?;
+        if let Some(shared) = sender.share() {
+            self.put(protocol, shared);
+        }
+        Ok(self.lease(protocol, sender))
+    }
+}
+
+async fn begin_http1(stream: Stream) -> hyper::Result<Sender> {
+    let mut builder = http1::Builder::new();
+    builder.max_buf_size(BUFFER_BYTES_MAX).title_case_headers(true);
+    let (mut sender, connection) = builder.handshake::<_, RequestBody>(TokioIo::new(stream)).await?;
+    tokio::spawn(connection.with_upgrades());
+    sender.ready().await?;
+    Ok(Sender::Http1(sender))
+}
+
+async fn begin_http2(stream: Stream) -> hyper::Result<Sender> {
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    builder
+        .initial_stream_window_size(STREAM_WINDOW)
+        // Room for every stream, so that clients that do not read hold up no others.
+        .initial_connection_window_size(STREAM_WINDOW * u32::from(STREAMS_MAX))
+        .max_header_list_size(64 << 10)
+        .max_send_buf_size(BUFFER_BYTES_MAX);
+    let (sender, connection) = builder.handshake::<_, RequestBody>(TokioIo::new(stream)).await?;
+    tokio::spawn(connection);
+    Ok(Sender::Http2(sender, Arc::default()))
+}
+
+/// The use of a connection for one request. Dropping it returns the connection to the pool, if it can serve another.
+pub(super) struct Lease {
+    endpoint: Arc<Endpoint>,
+    protocol: Protocol,
+    sender: Option<Sender>,
+}
+
+impl Lease {
+    /// The error holds the request if nothing of it was sent.
+    pub(super) async fn send(
+        &mut self,
+        request: Request<RequestBody>,
+    ) -> Result<Response<Incoming>, Option<Box<Request<RequestBody>>>> {
+        let result = match &mut self.sender {
+            Some(Sender::Http1(sender)) => sender.try_send_request(request).await,
+            Some(Sender::Http2(sender, _)) => sender.try_send_request(request).await,
+            None => return Err(Some(Box::new(request))),
+        };
+        result.map_err(|mut error: TrySendError<Request<RequestBody>>| {
+            tracing::debug!(endpoint = %self.endpoint.address, error = ?error.error(), "a request failed");
+            error.take_message().map(Box::new)
+        })
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        let Some(Sender::Http1(mut sender)) = self.sender.take() else { return };
+        if sender.is_ready() {
+            self.endpoint.put(self.protocol, Sender::Http1(sender));
+        } else if !sender.is_closed()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let (endpoint, protocol) = (Arc::clone(&self.endpoint), self.protocol);
+            runtime.spawn(async move {
+                if sender.ready().await.is_ok() {
+                    endpoint.put(protocol, Sender::Http1(sender));
+                }
+            });
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Headers: those of one hop, those that name the client, and the changes that a route asks for.
+
+use http::{
+    HeaderMap, HeaderName, HeaderValue,
+    header::{CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, TE, TRANSFER_ENCODING, UPGRADE},
+};
+
+use super::connection::Client;
+use crate::table::HeaderChanges;
+
+const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const X_FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
+const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const X_REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+
+/// [`HeaderChanges`], parsed.
+pub(super) struct Changes {
+    remove: Vec<HeaderName>,
+    set: Vec<(HeaderName, HeaderValue)>,
+    add: Vec<(HeaderName, HeaderValue)>,
+}
+
+impl Changes {
+    pub(super) fn new(changes: &HeaderChanges) -> Result<Self, String> {
+        let name = |text: &String| {
+            let name = parse_name(text)?;
+            let frames = [CONTENT_LENGTH, TRANSFER_ENCODING, CONNECTION, UPGRADE].contains(&name);
+            if frames { Err(format!("the header {name} cannot be changed")) } else { Ok(name) }
+        };
+        let pair = |(key, value): &(String, String)| Ok::<_, String>((name(key)?, parse_value(value)?));
+        Ok(Self {
+            remove: changes.remove.iter().map(name).collect::<Result<_, _>>()?,
+            set: changes.set.iter().map(pair).collect::<Result<_, _>>()?,
+            add: changes.add.iter().map(pair).collect::<Result<_, _>>()?,
+        })
+    }
+
+    pub(super) fn apply(&self, headers: &mut HeaderMap) {
+        for name in &self.remove {
+            headers.remove(name);
+        }
+        for (name, value) in &self.set {
+            headers.insert(name.clone(), value.clone());
+        }
+        for (name, value) in &self.add {
+            headers.append(name.clone(), value.clone());
+        }
+    }
+}
+
+pub(super) fn parse_name(text: &str) -> Result<HeaderName, String> {
+    HeaderName::from_bytes(text.as_bytes()).map_err(|_| format!("{text:?} is not a header name"))
+}
+
+pub(super) fn parse_value(text: &str) -> Result<HeaderValue, String> {
+    HeaderValue::from_bytes(text.as_bytes()).map_err(|_| format!("{text:?} is not a header value"))
+}
+
+/// The items of a header that is a comma-separated list.
+fn items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
+    let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
+    values.flat_map(|value| value.split(',')).map(str::trim)
+}
+
+/// The protocol that a request wants to switch to. Never HTTP itself: its further requests would bypass the routes.
+pub(super) fn upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
+    let protocol = headers.get(UPGRADE)?;
+    let text = protocol.to_str().ok()?.to_ascii_lowercase();
+    let is_http = text.contains(',') || ["h2", "http", "tls"].iter().any(|prefix| text.starts_with(prefix));
+    let is_asked = items(headers, CONNECTION).any(|item| item.eq_ignore_ascii_case("upgrade"));
+    (is_asked && !is_http).then(|| protocol.clone())
+}
+
+pub(super) fn set_upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
+    headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
+    headers.insert(UPGRADE, protocol);
+}
+
+fn is_of_one_hop(name: &HeaderName) -> bool {
+    let name = name.as_str();
+    matches!(name, "connection" | "keep-alive" | "te" | "transfer-encoding" | "upgrade" | "http2-settings")
+        || matches!(name, "proxy-authenticate" | "proxy-authorization" | "proxy-connection")
+}
+
+/// Whether backends take the header for a proxy's word. Many of them read `_` as `-`, and CGI reads `Proxy` as its own.
+fn is_reserved(name: &HeaderName) -> bool {
+    let name = name.as_str();
+    let begins = |prefix: &str| {
+        name.len() >= prefix.len()
+            && name.bytes().zip(prefix.bytes()).all(|(ours, its)| ours == its || (ours, its) == (b'_', b'-'))
+    };
+    matches!(name, "forwarded" | "proxy") || begins("x-forwarded-") || begins("x-real-ip")
+}
+
+/// Removes the headers that `is_unwanted` accepts, and those that `Connection` names.
+fn remove(headers: &mut HeaderMap, is_unwanted: fn(&HeaderName) -> bool) {
+    let named = items(headers, CONNECTION).filter(|item| !item.eq_ignore_ascii_case("keep-alive"));
+    let named = named.filter_map(|item| HeaderName::from_bytes(item.as_bytes()).ok());
+    let unwanted: Vec<_> = headers.keys().filter(|name| is_unwanted(name)).cloned().chain(named).collect();
+    for name in unwanted {
+        headers.remove(name);
+    }
+}
+
+/// Removes what must not reach a backend, and joins the cookies that HTTP/2 sends one by one.
+pub(super) fn clean_request(headers: &mut HeaderMap) {
+    let takes_trailers = items(headers, TE).any(|item| item.eq_ignore_ascii_case("trailers"));
+    remove(headers, |name| is_of_one_hop(name) || is_reserved(name) || *name == EXPECT);
+    if takes_trailers {
+        headers.insert(TE, HeaderValue::from_static("trailers"));
+    }
+    if headers.get_all(COOKIE).iter().nth(1).is_some() {
+        let cookies: Vec<_> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
+        if let Ok(joined) = HeaderValue::from_bytes(&cookies.join(b"; ".as_slice())) {
+            headers.insert(COOKIE, joined);
+        }
+    }
+}
+
+pub(super) fn clean_response(headers: &mut HeaderMap) {
+    if headers.contains_key(TRANSFER_ENCODING) {
+        headers.remove(CONTENT_LENGTH);
+    }
+    remove(headers, is_of_one_hop);
+}
+
+/// Tells the backend who the client is, and what it asked for.
+pub(super) fn set_forwarded(headers: &mut HeaderMap, client: &Client, authority: HeaderValue) {
+    headers.reserve(5);
+    headers.insert(X_FORWARDED_FOR, client.address_text.clone());
+    headers.insert(X_REAL_IP, client.address_text.clone());
+    headers.insert(X_FORWARDED_HOST, authority);
+    headers.insert(X_FORWARDED_PORT, client.port_text.clone());
+    headers.insert(X_FORWARDED_PROTO, HeaderValue::from_static(client.scheme()));
+}

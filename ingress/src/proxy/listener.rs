@@ -1,0 +1,100 @@
+//! Listening sockets, and the limit on connections.
+
+use std::{
+    io,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+
+use rustix::net::sockopt;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::{Shared, connection, connection::Client, tls};
+
+const BACKLOG: u32 = 4096;
+const BIND_RETRY: Duration = Duration::from_secs(1);
+const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+/// The kernel ends the connection of a client that takes no data for so long.
+const SEND_TIMEOUT_MILLIS: u32 = 60_000;
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(30);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+const KEEPALIVE_PROBES: u32 = 3;
+
+/// A socket that sends small writes at once and notices a dead peer. Accepted connections inherit both.
+pub(super) fn socket(address: IpAddr) -> io::Result<TcpSocket> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_nodelay(true)?;
+    socket.set_keepalive(true)?;
+    sockopt::set_tcp_keepidle(&socket, KEEPALIVE_IDLE)?;
+    sockopt::set_tcp_keepintvl(&socket, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepcnt(&socket, KEEPALIVE_PROBES)?;
+    Ok(socket)
+}
+
+/// Without an address: IPv6 and IPv4 on one socket, or IPv4 alone if the kernel has no IPv6.
+pub(super) fn bind(address: Option<IpAddr>, port: u16) -> io::Result<TcpListener> {
+    let bind = |address: IpAddr| {
+        let socket = socket(address)?;
+        if address.is_ipv6() {
+            sockopt::set_ipv6_v6only(&socket, false)?;
+        }
+        sockopt::set_tcp_user_timeout(&socket, SEND_TIMEOUT_MILLIS)?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(SocketAddr::new(address, port))?;
+        socket.listen(BACKLOG)
+    };
+    match address {
+        Some(address) => bind(address),
+        None => bind(Ipv6Addr::UNSPECIFIED.into()).or_else(|_| bind(Ipv4Addr::UNSPECIFIED.into())),
+    }
+}
+
+/// The next connection. A lack of file descriptors passes, so no error is final.
+pub(super) async fn accept(socket: &TcpListener) -> (TcpStream, SocketAddr) {
+    loop {
+        match socket.accept().await {
+            Ok(accepted) => return accepted,
+            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a connection");
+                tokio::time::sleep(ACCEPT_RETRY).await;
+            }
+        }
+    }
+}
+
+/// Serves a port until the result is dropped. The port is open at the return, unless it is taken.
+pub(super) fn open(shared: &Arc<Shared>, port: u16) -> DropGuard {
+    let closing = CancellationToken::new();
+    let serving = serve(bind(shared.address, port), Arc::clone(shared), port, closing.clone());
+    shared.tasks.spawn(closing.clone().run_until_cancelled_owned(serving));
+    closing.drop_guard()
+}
+
+async fn serve(mut bound: io::Result<TcpListener>, shared: Arc<Shared>, port: u16, closing: CancellationToken) {
+    let socket = loop {
+        match bound {
+            Ok(socket) => break socket,
+            Err(error) => tracing::warn!(port, %error, "cannot listen"),
+        }
+        tokio::time::sleep(BIND_RETRY).await;
+        bound = bind(shared.address, port);
+    };
+    let acceptor = match tls::acceptor(&shared, port) {
+        Ok(acceptor) => acceptor,
+        Err(error) => {
+            tracing::error!(port, %error, "cannot set up TLS");
+            return;
+        }
+    };
+    loop {
+        let (stream, peer) = accept(&socket).await;
+        let Ok(permit) = Arc::clone(&shared.connections).acquire_owned().await else { return };
+        let Some(is_tls) = shared.routes.load().listener(port).map(|listener| listener.tls) else { continue };
+        let client = Client::new(Arc::clone(&shared), peer.ip().to_canonical(), port, is_tls, permit);
+        let acceptor = is_tls.then(|| acceptor.clone());
+        shared.tasks.spawn(connection::serve(stream, acceptor, Arc::new(client), closing.child_token()));
+    }
+}

@@ -1,0 +1,173 @@
+//! One request: its checks, the choice of a rule, and the responses that the proxy gives itself.
+
+use std::{
+    borrow::Cow,
+    convert::Infallible,
+    sync::{Arc, atomic::Ordering},
+};
+
+use http::{
+    HeaderValue, Method, Request, Response, StatusCode, Version,
+    header::{CONNECTION, CONTENT_TYPE, HOST, LOCATION, TRANSFER_ENCODING},
+    request::Parts,
+};
+use hyper::body::Incoming;
+
+use super::{
+    body::{Content, ResponseBody},
+    connection::Client,
+    cors,
+    exchange::{Exchange, Refusal},
+    forward, headers, hosts, path,
+    routes::{self, Action, Redirect, Rule},
+};
+
+pub(super) const BAD_HOST: Refusal = Refusal(StatusCode::BAD_REQUEST, "the request needs one valid Host header");
+pub(super) const BAD_PATH: Refusal = Refusal(StatusCode::BAD_REQUEST, "the path is malformed or leaves its directory");
+const AMBIGUOUS_LENGTH: Refusal =
+    Refusal(StatusCode::BAD_REQUEST, "the request has both Content-Length and Transfer-Encoding");
+const UNKNOWN_ENCODING: Refusal = Refusal(StatusCode::NOT_IMPLEMENTED, "the only transfer encoding is chunked");
+const NO_TUNNELS: Refusal = Refusal(StatusCode::METHOD_NOT_ALLOWED, "this is not a forward proxy");
+const NO_ROUTE: Refusal = Refusal(StatusCode::NOT_FOUND, "no route matches the request");
+const FORBIDDEN: Refusal = Refusal(StatusCode::FORBIDDEN, "the route is closed to this address");
+const INVALID_ROUTE: Refusal = Refusal(StatusCode::INTERNAL_SERVER_ERROR, "the route is invalid");
+
+/// What a request asked for, beside its cleaned head.
+pub(super) struct Asked {
+    /// As the client wrote it.
+    pub(super) authority: HeaderValue,
+    /// The normal form of the path, if the client's differs from it.
+    pub(super) path: Option<String>,
+    /// The protocol to switch to.
+    pub(super) upgrade: Option<HeaderValue>,
+}
+
+pub(super) async fn respond(
+    request: Request<Incoming>,
+    client: Arc<Client>,
+) -> Result<Response<ResponseBody>, Infallible> {
+    let (mut request, body) = request.into_parts();
+    let is_http1 = request.version < Version::HTTP_2;
+    let mut exchange = Exchange::begin(client, &request);
+    let (mut response, is_malformed) = match route(&mut request, &exchange.client) {
+        Ok((rule, asked)) => (follow(&rule, asked, request, body, &mut exchange).await, false),
+        Err(refusal) => (refuse(refusal, &mut exchange), refusal.0 != StatusCode::NOT_FOUND),
+    };
+    exchange.status = response.status().as_u16();
+    // While the proxy stops, clients move to another one between two requests.
+    let closes = is_malformed || exchange.client.shared.is_stopping.load(Ordering::Relaxed);
+    if closes && is_http1 && response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    Ok(response.map(|content| ResponseBody::new(content, exchange)))
+}
+
+/// Checks and cleans the request's head, and finds its rule.
+fn route(request: &mut Parts, client: &Client) -> Result<(Arc<Rule>, Asked), Refusal> {
+    if request.method == Method::CONNECT {
+        return Err(NO_TUNNELS);
+    }
+    check_framing(request, client)?;
+    let authority = authority(request)?;
+    let upgrade = headers::upgrade(&request.headers).filter(|_| request.version == Version::HTTP_11);
+    headers::clean_request(&mut request.headers);
+    request.headers.insert(HOST, authority.clone());
+
+    let host = authority.to_str().ok().and_then(hosts::name).ok_or(BAD_HOST)?;
+    let path = path::normalize(request.uri.path()).ok_or(BAD_PATH)?;
+    let routes = client.shared.routes.load();
+    let listener = routes.listener(client.port).filter(|listener| listener.tls == client.is_tls).ok_or(NO_ROUTE)?;
+    let mut rule = listener.rule(&host, &path, request);
+    if let Cow::Owned(lenient) = path::lenient(&path) {
+        if path::has_dot_segment(&lenient) {
+            return Err(BAD_PATH);
+        }
+        // `/admin%2Fusers` must not reach through the rule of `/` what the rule of `/admin` protects.
+        rule = listener.rule(&host, &lenient, request).filter(|rule| rule.refuses(client.address)).or(rule);
+    }
+    let path = (path != request.uri.path()).then(|| path.into_owned());
+    Ok((rule.ok_or(NO_ROUTE)?, Asked { authority, path, upgrade }))
+}
+
+/// Every body is framed anew for the backend. Still, a request that two servers could read differently is refused.
+fn check_framing(request: &Parts, client: &Client) -> Result<(), Refusal> {
+    let mut encodings = request.headers.get_all(TRANSFER_ENCODING).iter();
+    match (encodings.next(), encodings.next()) {
+        (None, _) => Ok(()),
+        _ if client.sent_content_length() => Err(AMBIGUOUS_LENGTH),
+        (Some(only), None) if only.as_bytes().eq_ignore_ascii_case(b"chunked") => Ok(()),
+        _ => Err(UNKNOWN_ENCODING),
+    }
+}
+
+fn authority(request: &Parts) -> Result<HeaderValue, Refusal> {
+    let mut hosts = request.headers.get_all(HOST).iter();
+    match (request.uri.authority(), hosts.next(), hosts.next()) {
+        (Some(authority), _, None) => HeaderValue::from_str(authority.as_str()).map_err(|_| BAD_HOST),
+        (None, Some(host), None) => Ok(host.clone()),
+        (None, None, _) if request.version == Version::HTTP_10 => Ok(HeaderValue::from_static("")),
+        _ => Err(BAD_HOST),
+    }
+}
+
+async fn follow(
+    rule: &Rule,
+    asked: Asked,
+    request: Parts,
+    body: Incoming,
+    exchange: &mut Exchange,
+) -> Response<Content> {
+    exchange.source = Some(Arc::clone(&rule.source));
+    let Some(handling) = &rule.handling else { return refuse(INVALID_ROUTE, exchange) };
+    if !handling.admits(exchange.client.address) {
+        return refuse(FORBIDDEN, exchange);
+    }
+    let grant = handling.cors.as_ref().map(|cors| cors.grant(&request));
+    let result = match &handling.action {
+        _ if grant.is_some() && cors::is_preflight(&request) => Ok(empty(StatusCode::NO_CONTENT)),
+        Action::Forward(how) => forward::forward(how, asked, request, body, exchange).await,
+        Action::Redirect(how) => redirect(how, &asked, &request, &exchange.client),
+        Action::Respond(status) if status.as_u16() < 400 => Ok(empty(*status)),
+        Action::Respond(status) => Err(Refusal(*status, "the route does not serve this request")),
+    };
+    let mut response = result.unwrap_or_else(|refusal| refuse(refusal, exchange));
+    if let Some(grant) = grant {
+        grant.apply(response.headers_mut());
+    }
+    handling.response_headers.apply(response.headers_mut());
+    response
+}
+
+fn redirect(how: &Redirect, asked: &Asked, request: &Parts, client: &Client) -> Result<Response<Content>, Refusal> {
+    let location = match &how.location {
+        Some(location) => location.clone(),
+        None => {
+            let own_host = asked.authority.to_str().ok().and_then(hosts::name).filter(|host| !host.is_empty());
+            let host = how.host.as_deref().or(own_host.as_deref()).ok_or(BAD_HOST)?;
+            let scheme = how.scheme.as_deref().unwrap_or(client.scheme());
+            let port = how.port.or(how.scheme.is_none().then_some(client.port));
+            let port = port.filter(|port| !matches!((scheme, *port), ("http", 80) | ("https", 443)));
+            let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+            let path = asked.path.as_deref().unwrap_or(request.uri.path());
+            let target = routes::target(how.path.as_ref(), path, request.uri.query()).ok_or(BAD_PATH)?;
+            HeaderValue::try_from(format!("{scheme}://{host}{port}{target}")).map_err(|_| BAD_PATH)?
+        }
+    };
+    let mut response = empty(how.status);
+    response.headers_mut().insert(LOCATION, location);
+    Ok(response)
+}
+
+fn empty(status: StatusCode) -> Response<Content> {
+    let mut response = Response::new(Content::Text(None));
+    *response.status_mut() = status;
+    response
+}
+
+fn refuse(Refusal(status, reason): Refusal, exchange: &mut Exchange) -> Response<Content> {
+    exchange.error = Some(reason);
+    let text = (!exchange.is_head).then(|| format!("{status}: {reason}\n").into());
+    let mut response = empty(status).map(|_| Content::Text(text));
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    response
+}

@@ -1,0 +1,231 @@
+//! A route table in the form that requests use: matching, and what a rule does to a path.
+
+use std::{
+    hash::{BuildHasher as _, RandomState},
+    net::IpAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use http::{HeaderName, HeaderValue, StatusCode, request::Parts};
+use ipnet::IpNet;
+use regex::Regex;
+
+use super::{cors::Cors, endpoint::Service, headers::Changes, hosts::HostMap, metrics::Source, path};
+use crate::table::Protocol;
+
+#[derive(Default)]
+pub(super) struct Routes(pub(super) Vec<Listener>);
+
+pub(super) struct Listener {
+    pub(super) port: u16,
+    pub(super) tls: bool,
+    /// The names of certificates.
+    pub(super) certificates: HostMap<String>,
+    pub(super) hosts: HostMap<VirtualHost>,
+}
+
+pub(super) struct VirtualHost {
+    pub(super) rules: Vec<Arc<Rule>>,
+    pub(super) fall_through: bool,
+}
+
+pub(super) struct Rule {
+    pub(super) source: Arc<Source>,
+    pub(super) matches: Match,
+    /// `None` if the table's is invalid; every request then gets 500.
+    pub(super) handling: Option<Handling>,
+}
+
+pub(super) struct Match {
+    pub(super) path: PathMatch,
+    pub(super) method: Option<String>,
+    pub(super) headers: Vec<(HeaderName, ValueMatch)>,
+    pub(super) query: Vec<(String, ValueMatch)>,
+}
+
+pub(super) enum PathMatch {
+    Exact(String),
+    Prefix(String),
+    StartsWith(String),
+    Regex(Arc<Regex>),
+}
+
+pub(super) enum ValueMatch {
+    Exact(String),
+    Regex(Arc<Regex>),
+}
+
+pub(super) struct Handling {
+    pub(super) allow_sources: Vec<IpNet>,
+    pub(super) deny_sources: Vec<IpNet>,
+    pub(super) cors: Option<Cors>,
+    pub(super) response_headers: Changes,
+    pub(super) action: Action,
+}
+
+pub(super) enum Action {
+    Forward(Box<Forward>),
+    Redirect(Box<Redirect>),
+    Respond(StatusCode),
+}
+
+pub(super) struct Forward {
+    pub(super) backends: Backends,
+    pub(super) host: Option<HeaderValue>,
+    pub(super) path: Option<PathChange>,
+    pub(super) request_headers: Changes,
+    pub(super) body_bytes_max: u64,
+    pub(super) connect_timeout: Duration,
+    pub(super) idle_timeout: Option<Duration>,
+    pub(super) request_timeout: Option<Duration>,
+}
+
+pub(super) struct Backends {
+    all: Vec<Backend>,
+    total_weight: u64,
+    turn: AtomicU64,
+}
+
+pub(super) struct Backend {
+    pub(super) weight: u32,
+    pub(super) service: Option<Arc<Service>>,
+    pub(super) protocol: Protocol,
+    pub(super) request_headers: Changes,
+    pub(super) response_headers: Changes,
+}
+
+pub(super) struct Redirect {
+    pub(super) status: StatusCode,
+    pub(super) location: Option<HeaderValue>,
+    pub(super) scheme: Option<String>,
+    pub(super) host: Option<String>,
+    pub(super) port: Option<u16>,
+    pub(super) path: Option<PathChange>,
+}
+
+pub(super) enum PathChange {
+    Full(String),
+    /// Replaces so many bytes at the beginning.
+    Prefix(usize, String),
+    Template(Arc<Regex>, String),
+}
+
+impl Routes {
+    pub(super) fn listener(&self, port: u16) -> Option<&Listener> {
+        self.0.iter().find(|listener| listener.port == port)
+    }
+}
+
+impl Listener {
+    pub(super) fn rule(&self, host: &str, path: &str, request: &Parts) -> Option<Arc<Rule>> {
+        for candidate in self.hosts.matching(host) {
+            let rule = candidate.rules.iter().find(|rule| rule.matches.holds(path, request));
+            if rule.is_some() || !candidate.fall_through {
+                return rule.cloned();
+            }
+        }
+        None
+    }
+}
+
+impl Rule {
+    /// Whether the rule keeps this client from its backend or redirect.
+    pub(super) fn refuses(&self, client: IpAddr) -> bool {
+        let handling = self.handling.as_ref();
+        handling.is_none_or(|handling| !handling.admits(client) || matches!(handling.action, Action::Respond(_)))
+    }
+}
+
+impl Handling {
+    pub(super) fn admits(&self, client: IpAddr) -> bool {
+        let is_in = |ranges: &[IpNet]| ranges.iter().any(|range| range.contains(&client));
+        (self.allow_sources.is_empty() || is_in(&self.allow_sources)) && !is_in(&self.deny_sources)
+    }
+}
+
+impl Match {
+    fn holds(&self, path: &str, request: &Parts) -> bool {
+        let has_header = |(name, wanted): &(HeaderName, ValueMatch)| {
+            let mut values = request.headers.get_all(name).iter();
+            values.any(|value| wanted.holds(&String::from_utf8_lossy(value.as_bytes())))
+        };
+        let has_parameter = |(name, wanted): &(String, ValueMatch)| {
+            let mut parameters = url::form_urlencoded::parse(request.uri.query().unwrap_or_default().as_bytes());
+            parameters.find(|(key, _)| key == name.as_str()).is_some_and(|(_, value)| wanted.holds(&value))
+        };
+        self.path.holds(path)
+            && self.method.as_ref().is_none_or(|method| method == request.method.as_str())
+            && self.headers.iter().all(has_header)
+            && self.query.iter().all(has_parameter)
+    }
+}
+
+impl PathMatch {
+    fn holds(&self, path: &str) -> bool {
+        match self {
+            Self::Exact(exact) => path == exact,
+            Self::Prefix(prefix) => {
+                path.strip_prefix(prefix.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+            }
+            Self::StartsWith(prefix) => path.starts_with(prefix.as_str()),
+            Self::Regex(regex) => regex.is_match(path),
+        }
+    }
+}
+
+impl ValueMatch {
+    fn holds(&self, value: &str) -> bool {
+        match self {
+            Self::Exact(exact) => value == exact,
+            Self::Regex(regex) => regex.is_match(value),
+        }
+    }
+}
+
+impl Backends {
+    pub(super) fn new(all: Vec<Backend>) -> Self {
+        let total_weight = all.iter().map(|backend| u64::from(backend.weight)).sum();
+        // A random start, or frequent changes of the table would favour the first backend.
+        Self { all, total_weight, turn: AtomicU64::new(RandomState::new().hash_one(0)) }
+    }
+
+    /// Steps of the golden ratio keep the shares close to the weights, even over a few requests.
+    pub(super) fn choose(&self) -> Option<&Backend> {
+        if let [only] = self.all.as_slice() {
+            return Some(only);
+        }
+        let fraction = self.turn.fetch_add(0x9E37_79B9_7F4A_7C15, Ordering::Relaxed);
+        let point = (u128::from(fraction) * u128::from(self.total_weight)) >> 64;
+        let mut end = 0;
+        self.all.iter().find(|backend| {
+            end += u128::from(backend.weight);
+            point < end
+        })
+    }
+}
+
+/// The path and query after a change. `None` if the change makes a `..` out of the client's text.
+pub(super) fn target(change: Option<&PathChange>, path: &str, query: Option<&str>) -> Option<String> {
+    let mut target = String::new();
+    match change {
+        None => target.push_str(path),
+        Some(PathChange::Full(new)) => target.push_str(new),
+        Some(PathChange::Prefix(length, new)) => target.extend([new.as_str(), path.get(*length..).unwrap_or_default()]),
+        Some(PathChange::Template(regex, template)) => regex.captures(path)?.expand(template, &mut target),
+    }
+    if !target.starts_with('/') {
+        target.insert(0, '/');
+    }
+    if path::has_dot_segment(&path::lenient(target.split('?').next().unwrap_or_default())) {
+        return None;
+    }
+    if let Some(query) = query {
+        target.push(if target.contains('?') { '&' } else { '?' });
+        target.push_str(query);
+    }
+    Some(target)
+}

@@ -1,0 +1,124 @@
+//! Pools, and endpoints that are missing, slow or dead.
+
+use super::*;
+
+/// Fills a listener's queue, so that it ignores further connections as a dead machine does.
+async fn deafen(address: SocketAddr) -> Vec<TcpStream> {
+    let mut queued = Vec::new();
+    while let Ok(stream) = timeout(Duration::from_millis(100), TcpStream::connect(address)).await {
+        queued.push(stream.unwrap());
+    }
+    queued
+}
+
+/// Accepts one connection, and responds to its first request.
+async fn respond_once(socket: &TcpListener) -> TcpStream {
+    let (mut stream, _) = socket.accept().await.unwrap();
+    read_until(&mut stream, "\r\n\r\n").await;
+    stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nonce").await.unwrap();
+    stream
+}
+
+#[tokio::test]
+async fn each_fault_of_a_backend_has_its_status_and_leaves_other_routes_alone() {
+    let mut fixture = Fixture::new();
+    fixture.backend("web");
+    let deaf = listen(1);
+    let _queued = deafen(deaf.local_addr().unwrap()).await;
+    fixture.endpoints.insert("deaf".into(), vec![deaf.local_addr().unwrap()]);
+    fixture.endpoints.insert("refusing".into(), vec![free_address(), free_address()]);
+    fixture.endpoints.insert("empty".into(), Vec::new());
+    let wait = |idle, request| {
+        to_with("web", |forward| {
+            forward.path = Some(PathChange::Full("/wait".into()));
+            (forward.timeouts.idle, forward.timeouts.request) = (idle, request);
+        })
+    };
+    fixture.rules(vec![
+        prefix("/invalid", to_with("", |forward| forward.backends[0].service = None)),
+        prefix("/missing", to("missing")),
+        prefix("/empty", to("empty")),
+        prefix("/refusing", to("refusing")),
+        prefix("/no-tls", to_with("web", |forward| forward.backends[0].protocol = Protocol::Http1Tls)),
+        prefix("/deaf", to_with("deaf", |forward| forward.timeouts.connect = Some(50))),
+        prefix("/silent", wait(Some(50), None)),
+        prefix("/late", wait(Some(0), Some(50))),
+        prefix("/stall", to_with("web", |forward| forward.timeouts.idle = Some(1000))),
+        prefix("", to("web")),
+    ]);
+    let faults = ["/invalid", "/missing", "/empty", "/refusing", "/no-tls", "/upgrade", "/deaf", "/silent", "/late"];
+    for (path, status) in faults.into_iter().zip([500, 503, 503, 502, 502, 502, 504, 504, 504]) {
+        assert_eq!(fixture.get(path).await.status, status, "{path}");
+        assert_eq!(fixture.get("/").await.status, 200, "after {path}");
+    }
+    assert_eq!(fixture.get("/stall").await.body, "5\r\nbegun\r\n", "a cut response must not look complete");
+}
+
+#[tokio::test]
+async fn endpoints_take_turns_and_keep_their_connections_through_changes() {
+    let mut fixture = Fixture::new();
+    let both = [Echo::start("one", false), Echo::start("two", false)];
+    fixture.endpoints.insert("web".into(), both.iter().map(|echo| echo.address).collect());
+    for round in 0..40 {
+        fixture.rules(vec![prefix(&format!("/{round}"), to("web"))]);
+        assert_eq!(fixture.get(&format!("/{round}")).await.status, 200);
+    }
+    for echo in both {
+        let (requests, connections) = (echo.requests.load(Ordering::Relaxed), echo.connections.load(Ordering::Relaxed));
+        assert!(requests >= 15 && connections <= 10, "{requests} requests on {connections} connections");
+    }
+}
+
+#[tokio::test]
+async fn a_request_with_a_body_moves_on_from_endpoints_that_do_not_accept() {
+    let mut fixture = Fixture::new();
+    let (web, deaf) = (fixture.backend("web"), listen(1));
+    let _queued = deafen(deaf.local_addr().unwrap()).await;
+    fixture.endpoints.insert("web".into(), vec![deaf.local_addr().unwrap(), free_address(), web.address]);
+    fixture.rules(vec![prefix("", to_with("web", |forward| forward.timeouts.connect = Some(3_600_000)))]);
+    for _ in 0..6 {
+        assert_eq!(fixture.ask("POST /", "Host: a\r\nContent-Length: 2\r\n", "hi").await.seen("body"), ["hi"]);
+    }
+}
+
+#[tokio::test]
+async fn a_pooled_connection_to_a_dead_machine_does_not_hold_a_request() {
+    let mut fixture = Fixture::new();
+    let (web, dying) = (fixture.backend("web"), listen(1));
+    let address = dying.local_addr().unwrap();
+    fixture.endpoints.insert("web".into(), vec![address, web.address]);
+    fixture.rules(vec![prefix("", to("web"))]);
+    let (reply, _silent) = tokio::join!(fixture.get("/"), respond_once(&dying));
+    assert_eq!(reply.summary(), "once");
+    let _queued = deafen(address).await;
+    for _ in 0..4 {
+        assert_eq!(fixture.get("/").await.summary(), "web GET /");
+    }
+}
+
+#[tokio::test]
+async fn a_slow_endpoint_is_not_taken_for_dead() {
+    let mut fixture = Fixture::new();
+    let (slow, other) = (Echo::start("slow", false), Echo::start("other", false));
+    fixture.endpoints.insert("web".into(), vec![slow.address, other.address]);
+    fixture.rules(vec![prefix("", to("web"))]);
+    let release = async {
+        let is_tested = async || (slow.connections.load(Ordering::Relaxed) > 1).then_some(()).ok_or("not tested yet");
+        eventually(PATIENCE, is_tested).await;
+        slow.release.cancel();
+    };
+    assert_eq!(tokio::join!(fixture.get("/wait"), release).0.summary(), "slow GET /wait");
+    assert_eq!(other.requests.load(Ordering::Relaxed), 0);
+}
+
+#[tokio::test]
+async fn only_an_idempotent_request_is_sent_again_when_its_connection_closes() {
+    for (line, expected) in [("GET /", "web GET /"), ("POST /", "502")] {
+        let mut fixture = Fixture::new();
+        let (web, closing) = (fixture.backend("web"), listen(8));
+        fixture.endpoints.insert("web".into(), vec![closing.local_addr().unwrap(), web.address]);
+        fixture.rules(vec![prefix("", to("web"))]);
+        let close = async { read_until(&mut closing.accept().await.unwrap().0, "\r\n\r\n").await };
+        assert_eq!(tokio::join!(fixture.ask(line, "Host: a\r\n", ""), close).0.summary(), expected);
+    }
+}
