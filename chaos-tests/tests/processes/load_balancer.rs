@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_millis(700);
 
 #[test]
 fn a_load_balancer_is_reached_from_outside_and_moves_without_the_masters() {
-    let cluster = Cluster::up(program(), &["--masters", "1"]);
+    let cluster = Cluster::up(program(), &["--masters", "1", "--dual-stack"]);
     let kubectl = cluster.kubectl("kubectl");
     follow(&cluster, PAGE, "pod: web-");
     let web = addresses(&kubectl, "web")[0];
@@ -128,13 +128,16 @@ fn survives_its_holder(cluster: &Cluster, kubectl: &Kubectl, web: IpAddr) {
     assert_eq!(nodes.split_whitespace().collect::<BTreeSet<_>>().len(), 2, "{nodes}");
     let events = "get events --field-selector=involvedObject.name=web,reason=Announced -o jsonpath={.items[*].message}";
     shows(kubectl, events, &format!("announces {web} on eth0"));
+    kubectl.ok(r#"patch service web -p {"spec":{"ipFamilyPolicy":"RequireDualStack"}}"#);
+    shows(kubectl, events, "announces fd00:");
     let all = addresses(kubectl, "web");
+    assert!(matches!(all[..], [IpAddr::V4(_), IpAddr::V6(_)]), "{all:?}");
     all.iter().for_each(|address| serves(*address, 80, "pod: web-"));
     let first = holder(cluster, web);
     cluster.signal("m1", "server", Signal::SIGSTOP);
     cluster.cut(first);
     all.iter().for_each(|address| serves(*address, 80, "pod: web-"));
-    assert_ne!(holder(cluster, web), first);
+    assert!(all.iter().all(|address| holder(cluster, *address) != first));
     cluster.mend(first);
     cluster.signal("m1", "server", Signal::SIGCONT);
 }
