@@ -215,3 +215,55 @@ fn reaches_the_api(cluster: &Cluster, kubectl: &Kubectl) {
     );
     assert_eq!(said, "ok");
 }
+
+#[test]
+fn a_dual_stack_cluster_serves_both_families() {
+    let cluster = Cluster::up(program(), &["--masters", "1", "--dual-stack"]);
+    let kubectl = cluster.kubectl("kubectl");
+    let ports = r#""ports":[{"containerPort":8080,"hostPort":8081}]"#;
+    for host in ["w1", "w2"] {
+        let container = format!(r#"{{"name":"c","image":"kontiki.io/demo:1",{ports}}}"#);
+        let overrides = format!(r#"--overrides={{"spec":{{"nodeName":"{host}","containers":[{container}]}}}}"#);
+        kubectl.ok(&format!("run on-{host} --image=kontiki.io/demo:1 --labels=app=web {overrides}"));
+    }
+    for (name, spec) in [("both", r#""ipFamilyPolicy":"RequireDualStack""#), ("six", r#""ipFamilies":["IPv6"]"#)] {
+        let expose = "expose pod on-w1 --type=LoadBalancer --port=80 --target-port=8080";
+        kubectl.ok(&format!(r#"{expose} --name={name} --overrides={{"spec":{{{spec}}}}}"#));
+    }
+    kubectl.ok("wait --for=condition=Ready pod/on-w1 pod/on-w2 --timeout=60s");
+    let both_families = |object: &str, path: &str, port: u16| {
+        eventually_blocking(PATIENCE, || {
+            let listed = kubectl.ok(&format!("get {object} -o jsonpath={{{path}}}"));
+            let found = listed.split_whitespace().map(|ip| SocketAddr::new(ip.parse().expect("an address"), port));
+            match found.collect::<Vec<_>>().as_slice() {
+                [first, second] if first.is_ipv4() && second.is_ipv6() => Ok([*first, *second]),
+                _ => Err(format!("{object} has {listed:?} in {path}")),
+            }
+        })
+    };
+    let (pods, only_w2) = (names(&kubectl), BTreeSet::from(["on-w2".to_owned()]));
+    let (pod, outside) = (Client::pod(&cluster, &kubectl, "on-w1"), Client(None));
+    let node_port = kubectl.ok("get service both -o jsonpath={.spec.ports[0].nodePort}").parse().expect("a port");
+    let host_ports = both_families("pod on-w2", ".status.hostIPs[*].ip", 8081);
+    for (targets, clients, expected) in [
+        (both_families("pod on-w2", ".status.podIPs[*].ip", 8080), [&pod, &Client::host(&cluster, "w1")], &only_w2),
+        (both_families("service both", ".spec.clusterIPs[*]", 80), [&pod, &Client::host(&cluster, "w1")], &pods),
+        (both_families("service both", ".status.loadBalancer.ingress[*].ip", 80), [&pod, &outside], &pods),
+        (
+            both_families("node w2", r#".status.addresses[?(@.type=="InternalIP")].address"#, node_port),
+            [&pod, &outside],
+            &pods,
+        ),
+        (host_ports, [&pod, &outside], &only_w2),
+    ] {
+        for client in clients {
+            targets.iter().for_each(|target| becomes(client, *target, expected, PATIENCE));
+        }
+    }
+    // This name has an AAAA record and no other.
+    eventually_blocking(PATIENCE, || {
+        let said =
+            chaos_tests::command::run(&mut kubectl.command("exec on-w1 -- /demo get http://six:80/by-name")).all();
+        if said.contains("path: /by-name") { Ok(()) } else { Err(said) }
+    });
+}
