@@ -15,6 +15,8 @@
 //! | [`endpoint_slice::mirroring`] | endpoints of services without a selector | endpoint slices |
 //! | [`endpoints`] | services, their pods, endpoints | endpoints |
 //! | [`garbage_collector`] | every object with an owner, every deletion | deletes dependents, takes off finalizers |
+//! | [`gateway`] | Gateway API's kinds, and what they refer to | the built-in class, a proxy for each Gateway, statuses |
+//! | [`ingress`](mod@crate::ingress) | ingresses, their classes, and what they refer to | the built-in class, the proxy, ingress status |
 //! | [`job`] | jobs, their pods | pods, job status |
 //! | [`load_balancer`] | services, nodes, slices | the addresses in the status of services |
 //! | [`local_storage`] | nodes, their claims and volumes, storage classes | local volumes, capacities, the built-in classes |
@@ -49,7 +51,9 @@ pub mod disruption;
 pub mod endpoint_slice;
 pub mod endpoints;
 pub mod garbage_collector;
+pub mod gateway;
 mod horizontal_pod_autoscaler;
+pub mod ingress;
 pub mod job;
 pub mod load_balancer;
 pub mod local_storage;
@@ -94,6 +98,8 @@ pub static ALL: &[&Controller] = &[
     &endpoint_slice::mirroring::CONTROLLER,
     &endpoints::CONTROLLER,
     &garbage_collector::CONTROLLER,
+    &gateway::CONTROLLER,
+    &ingress::CONTROLLER,
     &job::CONTROLLER,
     &load_balancer::CONTROLLER,
     &local_storage::CONTROLLER,

@@ -2,8 +2,10 @@
 //!
 //! **The proxy knows only the route [`table`], never an Ingress or a route object.**
 
+pub mod feed;
 pub mod proxy;
 pub mod table;
+pub mod translate;
 
 /// The image of the proxy's pods. Each agent makes it from its own executable.
 pub const IMAGE: &str = "kontiki.io/kontiki:builtin";

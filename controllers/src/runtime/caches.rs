@@ -59,6 +59,14 @@ pub mod resources {
         Resource::new("certificates.k8s.io", "v1", "certificatesigningrequests");
     /// rbac.authorization.k8s.io/v1
     pub const CLUSTER_ROLES: Resource = Resource::new("rbac.authorization.k8s.io", "v1", "clusterroles");
+    /// rbac.authorization.k8s.io/v1
+    pub const ROLES: Resource = Resource::new("rbac.authorization.k8s.io", "v1", "roles");
+    /// rbac.authorization.k8s.io/v1
+    pub const ROLE_BINDINGS: Resource = Resource::new("rbac.authorization.k8s.io", "v1", "rolebindings");
+    /// networking.k8s.io/v1
+    pub const INGRESSES: Resource = Resource::new("networking.k8s.io", "v1", "ingresses");
+    /// networking.k8s.io/v1
+    pub const INGRESS_CLASSES: Resource = Resource::new("networking.k8s.io", "v1", "ingressclasses");
     /// coordination.k8s.io/v1
     pub const LEASES: Resource = Resource::new("coordination.k8s.io", "v1", "leases");
     /// v1
@@ -184,6 +192,8 @@ impl Caches {
             ENDPOINT_SLICES,
             ENDPOINTS,
             HORIZONTAL_POD_AUTOSCALERS,
+            resources::INGRESS_CLASSES,
+            resources::INGRESSES,
             JOBS,
             LEASES,
             NAMESPACES,
@@ -194,6 +204,8 @@ impl Caches {
             PODS,
             REPLICA_SETS,
             REPLICATION_CONTROLLERS,
+            resources::ROLE_BINDINGS,
+            resources::ROLES,
             SECRETS,
             SERVICE_ACCOUNTS,
             SERVICES,
@@ -321,6 +333,12 @@ impl Caches {
         served.iter().find(is).or_else(|| served.iter().find(shows)).cloned()
     }
 
+    /// The version in which a resource is served.
+    pub(crate) fn served_resource(&self, group: &str, plural: &str) -> Option<Resource> {
+        let served = self.inner.served.read();
+        served.iter().map(|one| &one.resource).find(|one| one.plural == plural && one.group == group).cloned()
+    }
+
     /// Every cache there is.
     pub fn all(&self) -> Vec<(Resource, Cache<Digest>)> {
         self.inner.caches.read().iter().map(|(resource, cache)| (resource.clone(), cache.clone())).collect()
@@ -355,15 +373,22 @@ pub(crate) fn decode<T: DeserializeOwned>(resource: &Resource, entry: &Entry<Dig
 }
 
 async fn discover(client: &kube::Client) -> Result<Vec<Served>, kube::Error> {
-    let mut served = Vec::new();
+    let mut served: Vec<Served> = Vec::new();
     let core = client.list_core_api_resources("v1").await?;
     collect(&mut served, "", "v1", &core);
     for group in client.list_api_groups().await?.groups {
-        // One version of each group is enough: all versions show the same objects.
+        // One version of each resource is enough, but a custom resource need not have its group's preferred version.
         let preferred = group.preferred_version.as_ref().or(group.versions.first());
         let Some(version) = preferred.map(|version| version.version.clone()) else { continue };
         let list = client.list_api_group_resources(&format!("{}/{version}", group.name)).await?;
         collect(&mut served, &group.name, &version, &list);
+        for other in group.versions.iter().filter(|other| other.version != version) {
+            let mut list = client.list_api_group_resources(&other.group_version).await?;
+            let is_known =
+                |name: &str| served.iter().any(|one| one.resource.group == group.name && one.resource.plural == name);
+            list.resources.retain(|resource| !is_known(&resource.name));
+            collect(&mut served, &group.name, &other.version, &list);
+        }
     }
     Ok(served)
 }

@@ -5,10 +5,12 @@ use std::{net::IpAddr, num::NonZero, path::PathBuf};
 use anyhow::{Context as _, Result};
 use clap::{ArgAction, Args, builder::BoolishValueParser};
 use ingress::{
+    feed::{self, Snapshot},
     proxy::{Options, Proxy},
     table::{ADMIN_PORT, Certificates, Table},
 };
 use serde::Deserialize;
+use tokio::sync::watch;
 
 use crate::{machine, shutdown};
 
@@ -18,9 +20,12 @@ const THREADS_MAX: usize = 8;
 /// Flags of `kontiki ingress-proxy`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct IngressProxyArgs {
+    /// The proxy's name, which begins the names of the Secrets that hold its table
+    #[arg(long, value_name = "NAME", required_unless_present = "table_file", conflicts_with = "table_file")]
+    table_secret: Option<String>,
     /// A JSON file with `table` and `certificates`, to serve without a cluster
     #[arg(long, value_name = "FILE")]
-    table_file: PathBuf,
+    table_file: Option<PathBuf>,
     /// The address to listen on [default: all]
     #[arg(long)]
     address: Option<IpAddr>,
@@ -55,10 +60,31 @@ async fn serve(args: &IngressProxyArgs) -> Result<()> {
         options.access_log = Some(Box::new(std::io::stdout()));
     }
     let proxy = Proxy::start(options)?;
-    let file = read(&args.table_file).with_context(|| format!("cannot read {}", args.table_file.display()))?;
-    proxy.apply(&file.table, &file.certificates);
-    proxy.run(stop.cancelled()).await;
-    Ok(())
+    if let Some(path) = &args.table_file {
+        let file = read(path).with_context(|| format!("cannot read {}", path.display()))?;
+        proxy.apply(&file.table, &file.certificates);
+    }
+    let (sender, mut snapshots) = watch::channel(None::<Snapshot>);
+    let follow = async {
+        match &args.table_secret {
+            Some(name) => feed::follow(name, sender).await,
+            None => std::future::pending().await,
+        }
+    };
+    let apply = async {
+        while snapshots.changed().await.is_ok() {
+            let snapshot = snapshots.borrow_and_update().clone();
+            if let Some(Snapshot { table, certificates }) = snapshot {
+                proxy.apply(&table, &certificates);
+            }
+        }
+        std::future::pending::<()>().await;
+    };
+    tokio::select! {
+        () = proxy.run(stop.cancelled()) => Ok(()),
+        followed = follow => Ok(followed?),
+        () = apply => Ok(()),
+    }
 }
 
 fn read(path: &std::path::Path) -> Result<TableFile> {

@@ -123,6 +123,11 @@ const CONTROLLER_MANAGER: &[Rule] = &[
     // The provisioner of local volumes.
     ("core", "persistentvolumes", "create"),
     ("storage.k8s.io", "csidrivers csistoragecapacities storageclasses", "create"),
+    // The built-in classes of Ingress and Gateway API, and their proxies.
+    ("apps", "deployments", "create"),
+    ("gateway.networking.k8s.io", "gatewayclasses", "create"),
+    ("networking.k8s.io", "ingressclasses", "create"),
+    ("rbac.authorization.k8s.io", "rolebindings roles", "create"),
     ("discovery.k8s.io", "endpointslices", "create patch update"),
     ("coordination.k8s.io", "leases", "create patch update"),
     ("authentication.k8s.io", "tokenreviews", "create"),

@@ -23,7 +23,7 @@ pub(super) fn terms_of(resource: &Resource) -> Terms<Digest> {
         {
             |entry| Vec::from_iter(crate::local_storage::term(entry))
         }
-        () => |_| Vec::new(),
+        () => crate::ingress::references::terms_of(resource).unwrap_or(|_| Vec::new()),
     }
 }
 

@@ -1,0 +1,236 @@
+//! The Ingress controller: keeps the built-in class, one proxy for all its Ingresses, and their addresses.
+//!
+//! The proxy exists only while an Ingress uses it.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use ::ingress::feed::parts::Kind;
+use ::ingress::translate::Metadata;
+use ::ingress::translate::ingress::{HTTP_PORT, HTTPS_PORT, Ingress, Warning, translate};
+use client::Key;
+use client::built_in::Component;
+use k8s_openapi::api::core::v1::ObjectReference;
+use serde_json::{Value, json};
+
+use self::class::Classes;
+use self::manifests::Spec;
+use self::proxy::{Proxy, changes_release, event_subject};
+use self::references::{CachedCluster, touched_terms};
+use crate::runtime::caches::Caches;
+use crate::runtime::caches::resources::{
+    DEPLOYMENTS, ENDPOINT_SLICES, INGRESS_CLASSES, INGRESSES, NAMESPACES, NODES, ROLE_BINDINGS, ROLES, SECRETS,
+    SERVICE_ACCOUNTS, SERVICES,
+};
+use crate::runtime::plan::{Action, Pace, Plan, warning};
+use crate::runtime::{Context, Controller, Item, Occurrence, Watch};
+use crate::shared::meta::{Strings, at_revision, fnv1a};
+
+pub(crate) mod class;
+pub(crate) mod manifests;
+pub(crate) mod proxy;
+pub(crate) mod references;
+
+const NAMESPACE: &str = "kube-system";
+const PROXY: &str = "kontiki-ingress";
+/// An Ingress that is deleted and created again keeps the proxy, and so its address.
+const UNUSED_FOR: Duration = Duration::from_secs(10);
+/// On the Secret with the table: hashes of the warnings that have their Event.
+const REPORTED: &str = "kontiki.io/reported";
+/// Events expire after an hour.
+const REPORT_PERIOD_SECONDS: u64 = 1800;
+const REPORTED_MAX: usize = 1000;
+
+/// See the module's documentation.
+pub static CONTROLLER: Controller = Controller {
+    name: "ingress",
+    component: "ingress-controller",
+    workers: 4,
+    watches: &[
+        Watch { resource: Some(INGRESSES), keys: of_ingress },
+        Watch { resource: Some(INGRESS_CLASSES), keys: of_class },
+        Watch { resource: Some(NAMESPACES), keys: of_namespace },
+        Watch { resource: Some(NODES), keys: of_node },
+        Watch { resource: Some(SERVICES), keys: of_referenced },
+        Watch { resource: Some(ENDPOINT_SLICES), keys: of_referenced },
+        Watch { resource: Some(SECRETS), keys: of_referenced },
+        Watch { resource: Some(DEPLOYMENTS), keys: of_own },
+        Watch { resource: Some(SERVICE_ACCOUNTS), keys: of_own },
+        Watch { resource: Some(ROLES), keys: of_own },
+        Watch { resource: Some(ROLE_BINDINGS), keys: of_own },
+    ],
+    reconcile,
+};
+
+fn proxy_key() -> Key {
+    Key::new(NAMESPACE, PROXY)
+}
+
+fn proxy_item() -> Item {
+    Item::new(DEPLOYMENTS, proxy_key())
+}
+
+fn class_item() -> Item {
+    Item::new(INGRESS_CLASSES, Key::new("", class::NAME))
+}
+
+fn wake_ingresses(caches: &Caches, wake: &mut dyn FnMut(Item)) {
+    for entry in caches.of(&INGRESSES).list() {
+        wake(Item::new(INGRESSES, Key::of(&entry.object)));
+    }
+}
+
+fn of_ingress(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    wake(proxy_item());
+    wake(Item::new(INGRESSES, occurrence.key.clone()));
+}
+
+fn of_class(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    wake(class_item());
+    wake(proxy_item());
+    wake_ingresses(occurrence.caches, wake);
+}
+
+/// In a new cluster, nothing else would cause the class to be created.
+fn of_namespace(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    if &*occurrence.key.name == NAMESPACE {
+        wake(class_item());
+    }
+}
+
+fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    if changes_release(occurrence) {
+        wake(proxy_item());
+    }
+}
+
+fn of_own(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    let Key { namespace, name } = occurrence.key;
+    if &**namespace == NAMESPACE && name.starts_with(PROXY) {
+        wake(proxy_item());
+        if *occurrence.resource == SERVICES {
+            wake_ingresses(occurrence.caches, wake);
+        }
+    }
+}
+
+fn of_referenced(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    of_own(occurrence, wake);
+    let ingresses = occurrence.caches.of(&INGRESSES);
+    if !ingresses.is_empty() && touched_terms(occurrence).iter().any(|term| ingresses.count_by_term(term) > 0) {
+        wake(proxy_item());
+    }
+}
+
+fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
+    if item.resource == INGRESS_CLASSES {
+        return class::reconcile(context.caches);
+    }
+    let classes = Classes::of(context.caches);
+    let proxy = Proxy { caches: context.caches, key: proxy_key() };
+    if classes.is_incomplete() {
+        Plan::default()
+    } else if item.resource == INGRESSES {
+        reconcile_status(&proxy, &classes, &item.key).unwrap_or_default()
+    } else {
+        reconcile_proxy(context, &proxy, &classes)
+    }
+}
+
+fn subject(ingress: &Metadata) -> ObjectReference {
+    event_subject(&INGRESSES.api_version(), "Ingress", ingress)
+}
+
+fn reconcile_proxy(context: &Context<'_>, proxy: &Proxy<'_>, classes: &Classes) -> Plan {
+    let mut plan = Plan::default();
+    let entries = context.caches.of(&INGRESSES).list();
+    let ingresses = entries.iter().filter_map(|entry| entry.decode::<Ingress>().ok());
+    let ingresses: Vec<Ingress> = ingresses.filter(|ingress| classes.serves(ingress)).collect();
+    let table = context.caches.get(&SECRETS, &proxy.secret_key(Kind::Routes, 0));
+    if ingresses.is_empty() && (table.is_none() || context.caches.is_disabled(Component::Ingress)) {
+        plan.step(Pace::Together, proxy.removal());
+        return plan;
+    }
+    let (configuration, warnings) = translate(&ingresses, &CachedCluster::new(context.caches));
+    let spec = Spec {
+        key: proxy_key(),
+        owners: Vec::new(),
+        labels: Strings::new(),
+        annotations: Strings::new(),
+        ports: BTreeSet::from([HTTP_PORT, HTTPS_PORT]),
+        addresses: Vec::new(),
+        critical: true,
+    };
+    let newest =
+        ingresses.iter().max_by(|one, other| one.metadata.creation_timestamp.cmp(&other.metadata.creation_timestamp));
+    let about = newest.map(|ingress| subject(&ingress.metadata));
+    match proxy.ensure(&mut plan, &spec, &configuration, about.as_ref()) {
+        Ok(()) => report(&mut plan, context, proxy, &warnings),
+        Err(why) => plan.notes.extend(about.map(|about| warning(&about, "ProxyFailed", format!("Not served: {why}")))),
+    }
+    // Once the table is empty, its age is the time for which the proxy has been unused.
+    if let Some(table) = table.filter(|_| ingresses.is_empty() && plan.steps.is_empty()) {
+        let unused = context.instant.saturating_duration_since(table.received);
+        match UNUSED_FOR.checked_sub(unused).filter(|left| !left.is_zero()) {
+            Some(left) => plan.wake(left),
+            None => plan.step(Pace::Together, proxy.removal()),
+        }
+    }
+    plan
+}
+
+/// Every change of an endpoint brings all warnings again. Each gets an Event when it is new, and once in a period.
+fn report(plan: &mut Plan, context: &Context<'_>, proxy: &Proxy<'_>, warnings: &[Warning<'_>]) {
+    let seconds = context.now.as_second().unsigned_abs();
+    let period = (seconds / REPORT_PERIOD_SECONDS).to_le_bytes();
+    let old = proxy.secret(Kind::Routes, 0).and_then(|mut secret| secret.metadata.annotations.remove(REPORTED));
+    let old = old.unwrap_or_default();
+    let reported: BTreeSet<&str> = old.split(' ').collect();
+    let mut hashes = Vec::new();
+    for Warning { about, reason, message } in warnings.iter().rev().take(REPORTED_MAX) {
+        let hash = format!("{:08x}", fnv1a(&[period.as_slice(), about.uid.as_bytes(), message.as_bytes()]));
+        if !reported.contains(hash.as_str()) {
+            plan.notes.push(warning(&subject(about), reason, message.as_str()));
+        }
+        hashes.push(hash);
+    }
+    let new = hashes.join(" ");
+    if new != old {
+        let patch = json!({"metadata": {"annotations": {REPORTED: new}}});
+        plan.act(Action::Patch { resource: SECRETS, key: proxy.secret_key(Kind::Routes, 0), subresource: "", patch });
+    }
+    if !warnings.is_empty() {
+        plan.wake(Duration::from_secs(REPORT_PERIOD_SECONDS - seconds % REPORT_PERIOD_SECONDS));
+    }
+}
+
+/// The status of another controller's Ingress is only cleared of what this one wrote.
+fn reconcile_status(proxy: &Proxy<'_>, classes: &Classes, key: &Key) -> Option<Plan> {
+    let mut plan = Plan::default();
+    let entry = proxy.caches.get(&INGRESSES, key)?;
+    let (ingress, whole): (Ingress, Value) = (entry.decode().ok()?, entry.decode().ok()?);
+    if let Some(why) = classes.why_unserved(&ingress) {
+        plan.notes.push(warning(&subject(&ingress.metadata), "NotServed", why));
+    }
+    let mut managers = whole["metadata"]["managedFields"].as_array().into_iter().flatten();
+    let wrote_status =
+        managers.any(|entry| entry["manager"] == crate::IDENTITY.component && entry["subresource"] == "status");
+    let addresses = match (classes.serves(&ingress), wrote_status) {
+        (true, _) => proxy.addresses(),
+        (false, true) => Vec::new(),
+        (false, false) => return Some(plan),
+    };
+    let entry = |address: String| match address.parse::<IpAddr>() {
+        Ok(_) => json!({"ip": address}),
+        Err(_) => json!({"hostname": address}),
+    };
+    let wanted = if addresses.is_empty() { Value::Null } else { addresses.into_iter().map(entry).collect() };
+    let present = &whole["status"]["loadBalancer"]["ingress"];
+    if *present != wanted && !(wanted.is_null() && *present == json!([])) {
+        let patch = json!({"status": {"loadBalancer": {"ingress": wanted}}});
+        let patch = at_revision(patch, ingress.metadata.resource_version.as_deref());
+        plan.act(Action::Patch { resource: INGRESSES, key: key.clone(), subresource: "status", patch });
+    }
+    Some(plan)
+}

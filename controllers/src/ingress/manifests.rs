@@ -1,0 +1,146 @@
+//! The objects that make up one proxy, apart from the Secrets with its table.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use ::ingress::feed::parts::{Kind, PARTS_MAX};
+use ::ingress::table::ADMIN_PORT;
+use ::ingress::{IMAGE, IMAGE_NODE_LABEL};
+use client::{Key, Resource};
+use serde_json::{Value, json};
+
+use crate::runtime::caches::resources::{DEPLOYMENTS, ROLE_BINDINGS, ROLES, SERVICE_ACCOUNTS, SERVICES};
+use crate::shared::meta::Strings;
+
+/// Marks the objects of a proxy; its value is the proxy's name. Objects without it are never changed.
+pub(crate) const PROXY_LABEL: &str = "kontiki.io/proxy";
+/// With the value `kontiki`, marks what Kontiki has created.
+pub(crate) const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
+const ADDRESSES_ANNOTATION: &str = "kontiki.io/load-balancer-ips";
+const RELEASE_ANNOTATION: &str = "kontiki.io/release";
+const RBAC: &str = "rbac.authorization.k8s.io";
+const UNPRIVILEGED_USER: u32 = 65532;
+
+/// What a proxy should look like.
+pub(crate) struct Spec {
+    /// The namespace and name of its Deployment, Service, ServiceAccount, Role and RoleBinding.
+    pub(crate) key: Key,
+    /// The owner references of its objects.
+    pub(crate) owners: Vec<Value>,
+    pub(crate) labels: Strings,
+    pub(crate) annotations: Strings,
+    pub(crate) ports: BTreeSet<u16>,
+    pub(crate) addresses: Vec<IpAddr>,
+    /// Whether it is a component of the cluster, and not of a tenant.
+    pub(crate) critical: bool,
+}
+
+impl Spec {
+    pub(super) fn metadata(&self, name: &str) -> Value {
+        json!({
+            "namespace": &*self.key.namespace, "name": name, "ownerReferences": self.owners,
+            "labels": self.all_labels(), "annotations": self.annotations,
+        })
+    }
+
+    fn all_labels(&self) -> Strings {
+        let mut labels = self.labels.clone();
+        labels.insert(MANAGED_BY_LABEL.to_owned(), "kontiki".to_owned());
+        labels.insert(PROXY_LABEL.to_owned(), self.key.name.to_string());
+        labels
+    }
+
+    fn object(&self, resource: Resource, kind: &str, mut fields: Value) -> (Resource, Value) {
+        fields["apiVersion"] = resource.api_version().into();
+        fields["kind"] = kind.into();
+        fields["metadata"] = self.metadata(&self.key.name);
+        (resource, fields)
+    }
+
+    /// An identity that may read the Secrets with the table, and nothing else.
+    pub(super) fn access(&self) -> Vec<(Resource, Value)> {
+        let name = &*self.key.name;
+        let parts = |kind: Kind| (0..PARTS_MAX).map(move |index| kind.secret(name, index));
+        let secrets: Vec<String> = parts(Kind::Routes).chain(parts(Kind::Certificates)).collect();
+        let rule = json!({"apiGroups": [""], "resources": ["secrets"], "resourceNames": secrets, "verbs": ["get", "list", "watch"]});
+        let binding = json!({
+            "roleRef": {"apiGroup": RBAC, "kind": "Role", "name": name},
+            "subjects": [{"kind": "ServiceAccount", "namespace": &*self.key.namespace, "name": name}],
+        });
+        vec![
+            self.object(SERVICE_ACCOUNTS, "ServiceAccount", json!({})),
+            self.object(ROLES, "Role", json!({"rules": [rule]})),
+            self.object(ROLE_BINDINGS, "RoleBinding", binding),
+        ]
+    }
+
+    /// The policy `Local` keeps the client's address, for source ranges and `X-Forwarded-For`.
+    pub(super) fn service(&self) -> (Resource, Value) {
+        let port =
+            |port: &u16| json!({"name": format!("port-{port}"), "port": port, "targetPort": port, "protocol": "TCP"});
+        let ports: Vec<Value> = self.ports.iter().map(port).collect();
+        let spec = json!({
+            "type": "LoadBalancer", "externalTrafficPolicy": "Local", "ipFamilyPolicy": "PreferDualStack",
+            "selector": {PROXY_LABEL: &*self.key.name}, "ports": ports,
+        });
+        let (resource, mut service) = self.object(SERVICES, "Service", json!({"spec": spec}));
+        match self.addresses.as_slice() {
+            [] => {}
+            [address] => service["spec"]["loadBalancerIP"] = address.to_string().into(),
+            several => {
+                let addresses: Vec<String> = several.iter().map(IpAddr::to_string).collect();
+                service["metadata"]["annotations"][ADDRESSES_ANNOTATION] = addresses.join(",").into();
+            }
+        }
+        (resource, service)
+    }
+
+    /// `release` is the oldest among the agents. When it changes, the pods are replaced and get the new executable.
+    pub(super) fn deployment(&self, release: &str) -> (Resource, Value) {
+        let selector = json!({"matchLabels": {PROXY_LABEL: &*self.key.name}});
+        let has_image = json!({"matchExpressions": [{"key": IMAGE_NODE_LABEL, "operator": "Exists"}]});
+        let mut pod = json!({
+            "serviceAccountName": &*self.key.name,
+            "enableServiceLinks": false,
+            "terminationGracePeriodSeconds": 35,
+            "affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [has_image]}}},
+            "topologySpreadConstraints": [{
+                "maxSkew": 1, "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "DoNotSchedule",
+                "nodeTaintsPolicy": "Honor", "labelSelector": selector, "matchLabelKeys": ["pod-template-hash"],
+            }],
+            "securityContext": {
+                "runAsNonRoot": true, "runAsUser": UNPRIVILEGED_USER, "runAsGroup": UNPRIVILEGED_USER,
+                "seccompProfile": {"type": "RuntimeDefault"},
+                "sysctls": [{"name": "net.ipv4.ip_unprivileged_port_start", "value": "0"}],
+            },
+            "containers": [self.container()],
+        });
+        if self.critical {
+            pod["priorityClassName"] = "system-cluster-critical".into();
+        }
+        let mut annotations = self.annotations.clone();
+        annotations.insert(RELEASE_ANNOTATION.to_owned(), release.to_owned());
+        let spec = json!({
+            "replicas": 2, "revisionHistoryLimit": 2, "selector": selector,
+            "strategy": {"rollingUpdate": {"maxUnavailable": 0, "maxSurge": 1}},
+            "template": {"metadata": {"labels": self.all_labels(), "annotations": annotations}, "spec": pod},
+        });
+        self.object(DEPLOYMENTS, "Deployment", json!({"spec": spec}))
+    }
+
+    /// It lists no listener's port, so that a new listener restarts nothing.
+    fn container(&self) -> Value {
+        let get = |path: &str| json!({"path": path, "port": ADMIN_PORT});
+        json!({
+            "name": "proxy", "image": IMAGE, "imagePullPolicy": "Never",
+            "args": ["ingress-proxy", format!("--table-secret={}", self.key.name)],
+            "ports": [{"name": "metrics", "containerPort": ADMIN_PORT}],
+            "resources": {"requests": {"cpu": "50m", "memory": "32Mi"}},
+            "readinessProbe": {"httpGet": get("/readyz"), "periodSeconds": 1, "timeoutSeconds": 3, "failureThreshold": 5},
+            "livenessProbe": {"httpGet": get("/healthz"), "periodSeconds": 10, "timeoutSeconds": 5, "failureThreshold": 6},
+            "securityContext": {
+                "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "capabilities": {"drop": ["ALL"]},
+            },
+        })
+    }
+}

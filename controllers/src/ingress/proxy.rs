@@ -1,0 +1,216 @@
+//! Creates, updates and removes the objects of one proxy: that of all Ingresses, or that of a Gateway.
+//!
+//! Like `kubectl apply`, an update changes only what differs from the last one, so users' own changes stay: replicas,
+//! resources, the type of the Service.
+
+use ::ingress::IMAGE_NODE_LABEL;
+use ::ingress::feed::parts::{Data, Document, Kind, PARTS_MAX};
+use ::ingress::translate::gateway::ProxyState;
+use ::ingress::translate::{Configuration, Metadata};
+use client::event_recorder::Note;
+use client::{Key, Resource};
+use k8s_openapi::api::core::v1::ObjectReference;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::manifests::{PROXY_LABEL, Spec};
+use crate::runtime::Occurrence;
+use crate::runtime::caches::resources::{
+    DEPLOYMENTS, NODES, ROLE_BINDINGS, ROLES, SECRETS, SERVICE_ACCOUNTS, SERVICES,
+};
+use crate::runtime::caches::{Cached, Caches};
+use crate::runtime::plan::merge_diff::merge_diff;
+use crate::runtime::plan::{Act, Action, Pace, Plan, warning};
+
+const LAST_APPLIED: &str = "kontiki.io/last-applied";
+/// The condition in which the built-in load balancer says why a Service has no address.
+const LOAD_BALANCER_CONDITION: &str = "kontiki.io/LoadBalancer";
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Secret {
+    pub(super) metadata: Metadata,
+    data: Option<Data>,
+}
+
+/// What Events about an object refer to.
+pub(crate) fn event_subject(api_version: &str, kind: &str, metadata: &Metadata) -> ObjectReference {
+    ObjectReference {
+        api_version: Some(api_version.to_owned()),
+        kind: Some(kind.to_owned()),
+        name: Some(metadata.name.clone()),
+        namespace: Some(metadata.namespace.clone()),
+        uid: Some(metadata.uid.clone()),
+        ..ObjectReference::default()
+    }
+}
+
+/// The deletion of this very object.
+pub(crate) fn deletion(resource: &Resource, entry: &Cached) -> Act {
+    let (key, uid) = (Key::of(&entry.object), entry.object.header().uid.to_string());
+    Action::Delete { resource: resource.clone(), key, uid, grace_seconds: None, foreground: false }.into()
+}
+
+/// Whether a node has gained or lost the built-in image, or now has that of another release.
+pub(crate) fn changes_release(occurrence: &Occurrence<'_>) -> bool {
+    let release = |entry: Option<&Cached>| Some(entry?.object.header().label(IMAGE_NODE_LABEL)?.to_owned());
+    release(occurrence.before) != release(occurrence.after)
+}
+
+fn oldest_release(caches: &Caches) -> String {
+    let nodes = caches.of(&NODES).list();
+    let mut releases: Vec<&str> =
+        nodes.iter().filter_map(|node| node.object.header().label(IMAGE_NODE_LABEL)).collect();
+    releases.dedup();
+    let numbers = |release: &&str| release.split('.').map(|number| number.parse().unwrap_or(0)).collect::<Vec<u64>>();
+    releases.into_iter().min_by_key(numbers).unwrap_or_default().to_owned()
+}
+
+/// A proxy, which need not exist.
+pub(crate) struct Proxy<'a> {
+    pub(crate) caches: &'a Caches,
+    pub(crate) key: Key,
+}
+
+impl Proxy<'_> {
+    pub(super) fn secret_key(&self, kind: Kind, index: usize) -> Key {
+        Key::new(self.key.namespace.clone(), kind.secret(&self.key.name, index))
+    }
+
+    /// The objects that have the names of the proxy's, whoever they belong to.
+    fn namesakes(&self) -> Vec<(Resource, Cached)> {
+        let named = [SERVICES, DEPLOYMENTS, ROLE_BINDINGS, ROLES, SERVICE_ACCOUNTS]
+            .map(|resource| (resource, self.key.clone()));
+        let parts = |kind: Kind| (0..PARTS_MAX).map(move |index| (SECRETS, self.secret_key(kind, index)));
+        let all = named.into_iter().chain(parts(Kind::Certificates)).chain(parts(Kind::Routes));
+        all.filter_map(|(resource, key)| self.caches.get(&resource, &key).map(|entry| (resource, entry))).collect()
+    }
+
+    fn owns(&self, entry: &Cached) -> bool {
+        entry.object.header().label(PROXY_LABEL) == Some(&*self.key.name)
+    }
+
+    fn own(&self, resource: &Resource) -> Value {
+        let entry = self.caches.get(resource, &self.key).filter(|entry| self.owns(entry));
+        entry.and_then(|entry| entry.decode().ok()).unwrap_or_default()
+    }
+
+    /// The deletions of what is left of it.
+    pub(crate) fn removal(&self) -> Vec<Act> {
+        let left =
+            self.namesakes().into_iter().filter(|(_, entry)| self.owns(entry) && !entry.object.header().deleting);
+        left.map(|(resource, entry)| deletion(&resource, &entry)).collect()
+    }
+
+    /// The IP addresses and host names of its Service.
+    pub(crate) fn addresses(&self) -> Vec<String> {
+        let service = self.own(&SERVICES);
+        let entries = service["status"]["loadBalancer"]["ingress"].as_array().into_iter().flatten();
+        entries.filter_map(|entry| entry["ip"].as_str().or(entry["hostname"].as_str())).map(str::to_owned).collect()
+    }
+
+    pub(crate) fn state(&self) -> ProxyState {
+        let failure = |object: &Value, kind: &str, status: &str| {
+            let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
+            let found = conditions.find(|condition| condition["type"] == kind && condition["status"] == status)?;
+            found["message"].as_str().map(str::to_owned)
+        };
+        let deployment = self.own(&DEPLOYMENTS);
+        let why_unavailable = (deployment["status"]["availableReplicas"].as_i64().unwrap_or(0) == 0).then(|| {
+            let cause = failure(&deployment, "ReplicaFailure", "True").map(|cause| format!(": {cause}"));
+            format!("Deployment {} has no ready pod{}", self.key, cause.unwrap_or_default())
+        });
+        let why_no_address = failure(&self.own(&SERVICES), LOAD_BALANCER_CONDITION, "False");
+        ProxyState { addresses: self.addresses(), why_no_address, why_unavailable }
+    }
+
+    /// Adds the steps that make it match `spec` and serve `configuration`. Failures become Events on `about`.
+    pub(crate) fn ensure(
+        &self,
+        plan: &mut Plan,
+        spec: &Spec,
+        configuration: &Configuration,
+        about: Option<&ObjectReference>,
+    ) -> Result<(), String> {
+        if let Some((resource, entry)) = self.namesakes().into_iter().find(|(_, entry)| !self.owns(entry)) {
+            let key = Key::of(&entry.object);
+            return Err(format!(
+                "the proxy needs the name of {resource} {key}, which is not its own: rename or delete that"
+            ));
+        }
+        // Certificates come first, so that a new host is never served with the default one.
+        let mut steps = self.publish(spec, Kind::Certificates, &Document::new(&configuration.certificates))?;
+        steps.extend(self.publish(spec, Kind::Routes, &Document::new(&configuration.table))?);
+        let workload = vec![spec.deployment(&oldest_release(self.caches)), spec.service()];
+        for objects in [spec.access(), workload] {
+            steps.push(objects.into_iter().filter_map(|(resource, wanted)| self.apply(resource, wanted)).collect());
+        }
+        let complaint: Option<Note> =
+            about.map(|about| warning(about, "ProxyFailed", "The proxy cannot be deployed: "));
+        for acts in steps {
+            plan.step(
+                Pace::Together,
+                acts.into_iter().map(|act| Act { on_failure: complaint.clone(), ..act }).collect(),
+            );
+        }
+        Ok(())
+    }
+
+    pub(super) fn secret(&self, kind: Kind, index: usize) -> Option<Secret> {
+        let entry = self.caches.get(&SECRETS, &self.secret_key(kind, index))?;
+        Some(serde_json::from_slice(entry.object.json()).unwrap_or_default())
+    }
+
+    /// The steps that write a document: the first part last, since proxies watch that one. Then surplus parts go.
+    fn publish(&self, spec: &Spec, kind: Kind, document: &Document) -> Result<Vec<Vec<Act>>, String> {
+        let present: Vec<Option<Data>> = (0..PARTS_MAX)
+            .map(|index| self.secret(kind, index).map(|secret| secret.data.unwrap_or_default()))
+            .collect();
+        let is_current = |index: usize| present[index].as_ref().is_some_and(|part| document.has_part(part));
+        let mut steps = Vec::new();
+        let complete =
+            present[0].as_ref().and_then(::ingress::feed::parts::count).filter(|count| (0..*count).all(is_current));
+        let count = if let Some(count) = complete {
+            count
+        } else {
+            let parts = document.split().map_err(|error| format!("the proxy keeps its last configuration: {error}"))?;
+            let mut writes = parts.iter().enumerate().map(|(index, data)| {
+                let key = self.secret_key(kind, index);
+                let body =
+                    json!({"apiVersion": "v1", "kind": "Secret", "metadata": spec.metadata(&key.name), "data": data});
+                Act::from(match present[index] {
+                    None => Action::Create { resource: SECRETS, body },
+                    Some(_) => Action::Patch { resource: SECRETS, key, subresource: "", patch: body },
+                })
+            });
+            let first: Vec<Act> = writes.next().into_iter().collect();
+            steps.extend([writes.collect::<Vec<Act>>(), first]);
+            parts.len()
+        };
+        let surplus = (count..PARTS_MAX).filter_map(|index| self.caches.get(&SECRETS, &self.secret_key(kind, index)));
+        steps.push(surplus.map(|entry| deletion(&SECRETS, &entry)).collect());
+        Ok(steps)
+    }
+
+    fn apply(&self, resource: Resource, wanted: Value) -> Option<Act> {
+        let text = wanted.to_string();
+        let Some(entry) = self.caches.get(&resource, &self.key) else {
+            let mut body = wanted;
+            body["metadata"]["annotations"][LAST_APPLIED] = text.into();
+            return Some(Action::Create { resource, body }.into());
+        };
+        let present: Value = entry.decode().ok()?;
+        let last = present["metadata"]["annotations"][LAST_APPLIED].as_str().unwrap_or_default();
+        let last = serde_json::from_str::<Value>(last).unwrap_or_else(|_| json!({}));
+        let mut patch = merge_diff(&last, &wanted)?;
+        patch["metadata"]["annotations"][LAST_APPLIED] = text.into();
+        // A merge patch replaces the list of ports, whose node ports must not change.
+        for port in patch.pointer_mut("/spec/ports").and_then(Value::as_array_mut).into_iter().flatten() {
+            let mut old = present["spec"]["ports"].as_array().into_iter().flatten();
+            if let Some(node_port) = old.find(|old| old["port"] == port["port"]).and_then(|old| old.get("nodePort")) {
+                port["nodePort"] = node_port.clone();
+            }
+        }
+        Some(Action::Patch { resource, key: self.key.clone(), subresource: "", patch }.into())
+    }
+}

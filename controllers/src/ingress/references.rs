@@ -1,0 +1,117 @@
+//! What Ingresses, Gateways and routes refer to: an index to find who a change concerns, and lookups for translation.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use ::ingress::translate::gateway::{GROUP, Gateway, Route};
+use ::ingress::translate::ingress::Ingress;
+use ::ingress::translate::{Cluster, Reference};
+use bytes::Bytes;
+use client::cache::{Entry, Terms};
+use client::{Key, Resource};
+
+use crate::runtime::Occurrence;
+use crate::runtime::caches::resources::{ENDPOINT_SLICES, INGRESSES, NAMESPACES, SECRETS, SERVICES};
+use crate::runtime::caches::{Caches, Digest};
+
+const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
+
+/// The index term of those who refer to an object.
+pub(crate) fn term(kind: &str, namespace: &str, name: &str) -> String {
+    [kind, " ", namespace, "/", name].concat()
+}
+
+/// The index of a resource, if it is one of those that refer to others.
+pub(crate) fn terms_of(resource: &Resource) -> Option<Terms<Digest>> {
+    let terms: Terms<Digest> = match &*resource.plural {
+        _ if *resource == INGRESSES => of_ingress,
+        "gateways" if resource.group == GROUP => of_gateway,
+        "httproutes" | "grpcroutes" if resource.group == GROUP => of_route,
+        _ => return None,
+    };
+    Some(terms)
+}
+
+fn of_ingress(entry: &Entry<Digest>) -> Vec<String> {
+    terms(entry.decode::<Ingress>().map(|ingress| ingress.references()))
+}
+
+fn of_gateway(entry: &Entry<Digest>) -> Vec<String> {
+    terms(entry.decode::<Gateway>().map(|gateway| gateway.references()))
+}
+
+fn of_route(entry: &Entry<Digest>) -> Vec<String> {
+    terms(entry.decode::<Route>().map(|route| route.references()))
+}
+
+fn terms(references: serde_json::Result<Vec<Reference>>) -> Vec<String> {
+    let mut terms: Vec<String> =
+        references.unwrap_or_default().iter().map(|to| term(to.kind, &to.namespace, &to.name)).collect();
+    terms.sort();
+    terms.dedup();
+    terms
+}
+
+/// The terms of those whom a change of a Service, an EndpointSlice or a Secret concerns.
+pub(crate) fn touched_terms(occurrence: &Occurrence<'_>) -> Vec<String> {
+    let Key { namespace, name } = occurrence.key;
+    if *occurrence.resource != ENDPOINT_SLICES {
+        return vec![term(if *occurrence.resource == SECRETS { "Secret" } else { "Service" }, namespace, name)];
+    }
+    let services = occurrence.both().filter_map(|slice| slice.object.header().label(SERVICE_NAME_LABEL));
+    let mut terms: Vec<String> = services.map(|service| term("Service", namespace, service)).collect();
+    terms.dedup();
+    terms
+}
+
+/// The EndpointSlices of one namespace, by Service.
+type Slices = BTreeMap<String, Vec<Bytes>>;
+
+/// The caches, as one translation sees them.
+pub(crate) struct CachedCluster<'a> {
+    caches: &'a Caches,
+    /// Each namespace is read once, however many of its Services are backends.
+    slices: RefCell<BTreeMap<String, Slices>>,
+}
+
+impl<'a> CachedCluster<'a> {
+    pub(crate) fn new(caches: &'a Caches) -> Self {
+        Self { caches, slices: RefCell::default() }
+    }
+
+    fn json(&self, resource: &Resource, namespace: &str, name: &str) -> Option<Bytes> {
+        Some(self.caches.get(resource, &Key::new(namespace, name))?.object.json().clone())
+    }
+
+    fn slices_in(&self, namespace: &str) -> Slices {
+        let mut slices = Slices::new();
+        for entry in self.caches.of(&ENDPOINT_SLICES).in_namespace(namespace) {
+            if let Some(service) = entry.object.header().label(SERVICE_NAME_LABEL) {
+                slices.entry(service.to_owned()).or_default().push(entry.object.json().clone());
+            }
+        }
+        slices
+    }
+}
+
+impl Cluster for CachedCluster<'_> {
+    fn service(&self, namespace: &str, name: &str) -> Option<Bytes> {
+        self.json(&SERVICES, namespace, name)
+    }
+
+    fn endpoint_slices(&self, namespace: &str, service: &str) -> Vec<Bytes> {
+        let mut known = self.slices.borrow_mut();
+        let slices = known.entry(namespace.to_owned()).or_insert_with(|| self.slices_in(namespace));
+        slices.get(service).cloned().unwrap_or_default()
+    }
+
+    fn secret(&self, namespace: &str, name: &str) -> Option<Bytes> {
+        self.json(&SECRETS, namespace, name)
+    }
+
+    fn namespace_labels(&self, name: &str) -> BTreeMap<String, String> {
+        let entry = self.caches.get(&NAMESPACES, &Key::new("", name));
+        let labels = entry.iter().flat_map(|entry| entry.object.header().labels.iter());
+        labels.map(|(key, value)| (key.to_string(), value.to_string())).collect()
+    }
+}

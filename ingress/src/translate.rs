@@ -1,0 +1,84 @@
+//! Translates Ingress and Gateway API objects to a route table, statuses and warnings.
+//!
+//! **Translation is pure, and one bad object never affects the routes of another.** A route whose protection cannot be
+//! honoured refuses requests; it is never left out, since a less specific route would then take them.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::Deserialize;
+
+use crate::table::{Certificates, Table};
+
+mod checks;
+pub mod gateway;
+pub mod ingress;
+mod resolver;
+
+/// The most that the rules of one Ingress or route may take in a table, in bytes of JSON.
+const OBJECT_BYTES_MAX: usize = 4 << 20;
+
+/// The objects that routes refer to, as JSON.
+pub trait Cluster {
+    /// A Service.
+    fn service(&self, namespace: &str, name: &str) -> Option<Bytes>;
+    /// The EndpointSlices of a Service.
+    fn endpoint_slices(&self, namespace: &str, service: &str) -> Vec<Bytes>;
+    /// A Secret.
+    fn secret(&self, namespace: &str, name: &str) -> Option<Bytes>;
+    /// The labels of a namespace.
+    fn namespace_labels(&self, name: &str) -> BTreeMap<String, String>;
+}
+
+/// What one proxy serves.
+#[derive(Debug, Default)]
+pub struct Configuration {
+    /// Routes and endpoints.
+    pub table: Table,
+    /// The certificates that the table names, and no others.
+    pub certificates: Certificates,
+}
+
+/// The metadata that translation reads.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Metadata {
+    /// Empty if the kind has none.
+    pub namespace: String,
+    /// The name.
+    pub name: String,
+    /// The UID.
+    pub uid: String,
+    /// The revision that was read.
+    pub resource_version: Option<String>,
+    /// The generation of the spec.
+    pub generation: i64,
+    /// In RFC 3339 and UTC, so that it sorts as text.
+    pub creation_timestamp: Option<String>,
+    /// The annotations.
+    pub annotations: BTreeMap<String, String>,
+}
+
+impl Metadata {
+    /// Sorts the object first that wins a conflict: the oldest, then by namespace and name.
+    fn seniority(&self) -> (Option<&str>, &str, &str) {
+        (self.creation_timestamp.as_deref(), &self.namespace, &self.name)
+    }
+}
+
+/// An object that another one refers to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Reference {
+    /// `Service`, `Secret` or `Gateway`.
+    pub kind: &'static str,
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+}
+
+impl Reference {
+    fn new(kind: &'static str, namespace: &str, name: &str) -> Self {
+        Self { kind, namespace: namespace.to_owned(), name: name.to_owned() }
+    }
+}

@@ -1,0 +1,378 @@
+//! The fields of Gateway API's kinds that translation reads.
+//!
+//! The CRDs come from the user, so nothing here relies on their defaults or their validation.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{CONTROLLER_NAME, GROUP};
+use crate::translate::{Metadata, Reference};
+
+/// A GatewayClass.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct GatewayClass {
+    /// Its metadata.
+    pub metadata: Metadata,
+    pub(super) spec: ClassSpec,
+    /// Its status.
+    pub status: Value,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct ClassSpec {
+    controller_name: String,
+    pub(super) parameters_ref: Value,
+}
+
+/// A Gateway.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Gateway {
+    /// Its metadata.
+    pub metadata: Metadata,
+    pub(super) spec: GatewaySpec,
+    /// Its status.
+    pub status: Value,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct GatewaySpec {
+    gateway_class_name: String,
+    pub(super) listeners: Vec<Listener>,
+    pub(super) addresses: Vec<Address>,
+    pub(super) infrastructure: Infrastructure,
+    pub(super) tls: BTreeMap<String, Value>,
+    pub(super) allowed_listeners: Value,
+    pub(super) default_scope: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Address {
+    pub(super) r#type: Option<String>,
+    pub(super) value: String,
+}
+
+/// What a Gateway asks of the objects that are created for it.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Infrastructure {
+    /// Their labels.
+    pub labels: BTreeMap<String, String>,
+    /// Their annotations.
+    pub annotations: BTreeMap<String, String>,
+    pub(super) parameters_ref: Value,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Listener {
+    pub(super) name: String,
+    pub(super) hostname: Option<String>,
+    pub(super) port: i64,
+    pub(super) protocol: String,
+    pub(super) tls: Option<ListenerTls>,
+    pub(super) allowed_routes: AllowedRoutes,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct ListenerTls {
+    pub(super) mode: Option<String>,
+    pub(super) certificate_refs: Vec<ObjectRef>,
+    pub(super) options: BTreeMap<String, Value>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct AllowedRoutes {
+    pub(super) namespaces: RouteNamespaces,
+    pub(super) kinds: Vec<ObjectRef>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct RouteNamespaces {
+    pub(super) from: Option<String>,
+    pub(super) selector: Option<Selector>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Selector {
+    match_labels: BTreeMap<String, String>,
+    match_expressions: Vec<Expression>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Expression {
+    key: String,
+    operator: String,
+    values: Vec<String>,
+}
+
+/// Any of the API's references; each kind of reference has some of these fields.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct ObjectRef {
+    pub(super) group: Option<String>,
+    pub(super) kind: Option<String>,
+    pub(super) namespace: Option<String>,
+    pub(super) name: String,
+    pub(super) section_name: Option<String>,
+    pub(super) port: Option<i64>,
+    pub(super) weight: Option<i64>,
+    pub(super) filters: Vec<Filter>,
+}
+
+/// An HTTPRoute or a GRPCRoute.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Route {
+    /// Which of the two.
+    pub kind: String,
+    /// Its metadata.
+    pub metadata: Metadata,
+    pub(super) spec: RouteSpec,
+    pub(super) status: Value,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct RouteSpec {
+    /// As written, since a status repeats them.
+    pub(super) parent_refs: Vec<Value>,
+    pub(super) hostnames: Vec<String>,
+    pub(super) rules: Vec<RouteRule>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct RouteRule {
+    pub(super) matches: Vec<RouteMatch>,
+    pub(super) filters: Vec<Filter>,
+    pub(super) backend_refs: Vec<ObjectRef>,
+    pub(super) timeouts: RuleTimeouts,
+    pub(super) retry: Value,
+    pub(super) session_persistence: Value,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct RuleTimeouts {
+    pub(super) request: Option<String>,
+    pub(super) backend_request: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct RouteMatch {
+    pub(super) path: Option<Pair>,
+    /// A string in an HTTPRoute, an object in a GRPCRoute.
+    pub(super) method: Value,
+    pub(super) headers: Vec<Pair>,
+    pub(super) query_params: Vec<Pair>,
+}
+
+/// A match or a header.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Pair {
+    pub(super) r#type: Option<String>,
+    pub(super) name: String,
+    pub(super) value: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Filter {
+    pub(super) r#type: String,
+    pub(super) request_header_modifier: Option<HeaderFilter>,
+    pub(super) response_header_modifier: Option<HeaderFilter>,
+    pub(super) request_redirect: Option<UrlFilter>,
+    pub(super) url_rewrite: Option<UrlFilter>,
+    pub(super) cors: Option<CorsFilter>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct HeaderFilter {
+    pub(super) set: Vec<Pair>,
+    pub(super) add: Vec<Pair>,
+    pub(super) remove: Vec<String>,
+}
+
+/// A redirect or a rewrite.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct UrlFilter {
+    pub(super) scheme: Option<String>,
+    pub(super) hostname: Option<String>,
+    pub(super) port: Option<i64>,
+    pub(super) path: Option<PathModifier>,
+    pub(super) status_code: Option<i64>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct PathModifier {
+    pub(super) r#type: String,
+    pub(super) replace_full_path: Option<String>,
+    pub(super) replace_prefix_match: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct CorsFilter {
+    pub(super) allow_origins: Vec<String>,
+    pub(super) allow_methods: Vec<String>,
+    pub(super) allow_headers: Vec<String>,
+    pub(super) expose_headers: Vec<String>,
+    pub(super) allow_credentials: bool,
+    pub(super) max_age: Option<i64>,
+}
+
+/// A ReferenceGrant.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct ReferenceGrant {
+    metadata: Metadata,
+    spec: GrantSpec,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct GrantSpec {
+    from: Vec<ObjectRef>,
+    to: Vec<ObjectRef>,
+}
+
+/// A BackendTLSPolicy. It is read only to keep plain text away from the Services that it names.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct BackendTlsPolicy {
+    pub(super) metadata: Metadata,
+    spec: PolicySpec,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct PolicySpec {
+    target_refs: Vec<ObjectRef>,
+}
+
+impl GatewayClass {
+    /// Whether it names the built-in controller.
+    pub fn is_built_in(&self) -> bool {
+        self.spec.controller_name == CONTROLLER_NAME
+    }
+}
+
+impl Gateway {
+    /// The name of its class.
+    pub fn class(&self) -> &str {
+        &self.spec.gateway_class_name
+    }
+
+    /// `spec.infrastructure`.
+    pub fn infrastructure(&self) -> &Infrastructure {
+        &self.spec.infrastructure
+    }
+
+    /// The Secrets that it names.
+    pub fn references(&self) -> Vec<Reference> {
+        let all = self.spec.listeners.iter().flat_map(|listener| &listener.tls).flat_map(|tls| &tls.certificate_refs);
+        all.map(|secret| Reference::new("Secret", secret.namespace_or(&self.metadata), &secret.name)).collect()
+    }
+}
+
+impl Route {
+    /// The Services and Gateways that it names, and the Gateways that its status still names.
+    pub fn references(&self) -> Vec<Reference> {
+        let backends = self.spec.rules.iter().flat_map(|rule| &rule.backend_refs);
+        let services =
+            backends.map(|backend| Reference::new("Service", backend.namespace_or(&self.metadata), &backend.name));
+        let reported = self.parent_statuses().iter().filter(|entry| entry["controllerName"] == CONTROLLER_NAME);
+        let parents = self.spec.parent_refs.iter().chain(reported.map(|entry| &entry["parentRef"]));
+        let gateways = parents.filter_map(gateway_ref);
+        let gateways =
+            gateways.map(|parent| Reference::new("Gateway", parent.namespace_or(&self.metadata), &parent.name));
+        services.chain(gateways).collect()
+    }
+
+    pub(super) fn is_grpc(&self) -> bool {
+        self.kind == "GRPCRoute"
+    }
+
+    pub(super) fn parent_statuses(&self) -> &[Value] {
+        self.status["parents"].as_array().map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// The reference, if it names the Gateway `namespace/name`.
+    pub(super) fn parent(&self, parent: &Value, namespace: &str, name: &str) -> Option<ObjectRef> {
+        gateway_ref(parent).filter(|parent| parent.name == name && parent.namespace_or(&self.metadata) == namespace)
+    }
+}
+
+fn gateway_ref(parent: &Value) -> Option<ObjectRef> {
+    ObjectRef::deserialize(parent).ok().filter(|parent| parent.is(GROUP, "Gateway"))
+}
+
+impl ObjectRef {
+    /// Whether it refers to this kind, which is also its default.
+    pub(super) fn is(&self, group: &str, kind: &str) -> bool {
+        self.group.as_deref().is_none_or(|own| own == group) && self.kind.as_deref().is_none_or(|own| own == kind)
+    }
+
+    pub(super) fn namespace_or<'a>(&'a self, owner: &'a Metadata) -> &'a str {
+        self.namespace.as_deref().unwrap_or(&owner.namespace)
+    }
+}
+
+impl Selector {
+    pub(super) fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
+        let holds = |expression: &Expression| {
+            let value = labels.get(&expression.key);
+            let listed = value.is_some_and(|value| expression.values.contains(value));
+            match expression.operator.as_str() {
+                "In" => listed,
+                "NotIn" => !listed,
+                "Exists" => value.is_some(),
+                "DoesNotExist" => value.is_none(),
+                _ => false,
+            }
+        };
+        self.match_labels.iter().all(|(key, value)| labels.get(key) == Some(value))
+            && self.match_expressions.iter().all(holds)
+    }
+}
+
+impl ReferenceGrant {
+    /// Whether it lets objects of a kind in a namespace refer to `to`, which is in the core group.
+    pub(super) fn permits(&self, from_kind: &str, from_namespace: &str, to: &Reference) -> bool {
+        let is_source = |from: &ObjectRef| {
+            from.group.as_deref() == Some(GROUP)
+                && from.kind.as_deref() == Some(from_kind)
+                && from.namespace.as_deref() == Some(from_namespace)
+        };
+        let is_target = |target: &ObjectRef| {
+            target.kind.is_some() && target.is("", to.kind) && (target.name.is_empty() || target.name == to.name)
+        };
+        self.metadata.namespace == to.namespace
+            && self.spec.from.iter().any(is_source)
+            && self.spec.to.iter().any(is_target)
+    }
+}
+
+impl BackendTlsPolicy {
+    pub(super) fn targets(&self, service: &Reference) -> bool {
+        self.metadata.namespace == service.namespace
+            && self.spec.target_refs.iter().any(|target| target.is("", "Service") && target.name == service.name)
+    }
+}

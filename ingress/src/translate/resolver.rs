@@ -1,0 +1,183 @@
+//! Resolves references to Services and Secrets, and collects the endpoints and certificates that a table needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::Deserialize;
+
+use super::{Cluster, Configuration, checks};
+use crate::table::{Certificate, Listener, Protocol};
+
+/// A port of a Service.
+#[derive(Clone, Copy)]
+pub(super) enum Port<'a> {
+    Number(i64),
+    Name(&'a str),
+}
+
+/// A port of a Service that exists.
+pub(super) struct Target {
+    /// The key of its endpoints.
+    pub(super) service: String,
+    /// By its `appProtocol`.
+    pub(super) protocol: Protocol,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Service {
+    spec: ServiceSpec,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct ServiceSpec {
+    r#type: String,
+    ports: Option<Vec<NamedPort>>,
+    ip_families: Option<Vec<String>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct NamedPort {
+    name: Option<String>,
+    port: Option<i64>,
+    protocol: Option<String>,
+    app_protocol: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct EndpointSlice {
+    ports: Option<Vec<NamedPort>>,
+    endpoints: Option<Vec<Endpoint>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Endpoint {
+    addresses: Option<Vec<String>>,
+    conditions: Conditions,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Conditions {
+    ready: Option<bool>,
+    serving: Option<bool>,
+    terminating: Option<bool>,
+}
+
+#[derive(Deserialize)]
+struct Secret {
+    data: Option<BTreeMap<String, Option<String>>>,
+}
+
+impl NamedPort {
+    fn name(&self) -> &str {
+        self.name.as_deref().unwrap_or_default()
+    }
+
+    fn is_tcp(&self) -> bool {
+        self.protocol.as_deref().is_none_or(|protocol| protocol == "TCP")
+    }
+}
+
+pub(super) struct Resolver<'a> {
+    pub(super) cluster: &'a dyn Cluster,
+    found: Configuration,
+}
+
+impl<'a> Resolver<'a> {
+    pub(super) fn new(cluster: &'a dyn Cluster) -> Self {
+        Self { cluster, found: Configuration::default() }
+    }
+
+    /// The configuration with these listeners, without the certificates that they do not use.
+    pub(super) fn finish(mut self, listeners: Vec<Listener>) -> Configuration {
+        let names = listeners.iter().flat_map(|listener| &listener.certificates);
+        let used: BTreeSet<&String> = names.map(|name| &name.certificate).collect();
+        self.found.certificates.retain(|name, _| used.contains(name));
+        self.found.table.listeners = listeners;
+        self.found
+    }
+
+    pub(super) fn service(&mut self, namespace: &str, name: &str, port: Port<'_>) -> Result<Target, String> {
+        let json = self.cluster.service(namespace, name);
+        let service = json.and_then(|json| serde_json::from_slice::<Service>(&json).ok());
+        let spec = service.ok_or_else(|| format!("Service {namespace}/{name} does not exist"))?.spec;
+        if spec.r#type == "ExternalName" {
+            return Err(format!(
+                "Service {namespace}/{name} is of type ExternalName, which is not supported as a backend: \
+                 use a Service without a selector, and an EndpointSlice"
+            ));
+        }
+        let found = spec.ports.iter().flatten().filter(|known| known.is_tcp()).find(|known| match port {
+            Port::Number(number) => known.port == Some(number),
+            Port::Name(name) => known.name() == name,
+        });
+        let found = found.ok_or_else(|| match port {
+            Port::Number(number) => format!("Service {namespace}/{name} has no TCP port {number}"),
+            Port::Name(port) => format!("Service {namespace}/{name} has no TCP port named {port:?}"),
+        })?;
+        let key = format!("{namespace}/{name}:{}", found.port.unwrap_or_default());
+        if !self.found.table.endpoints.contains_key(&key) {
+            let ipv6 = spec.ip_families.iter().flatten().next().is_some_and(|family| family == "IPv6");
+            let endpoints = self.endpoints(namespace, name, found.name(), ipv6);
+            self.found.table.endpoints.insert(key.clone(), endpoints);
+        }
+        let protocol = match found.app_protocol.as_deref() {
+            Some("kubernetes.io/h2c" | "h2c" | "grpc") => Protocol::Http2,
+            Some("kubernetes.io/wss" | "https") => Protocol::Http1Tls,
+            _ => Protocol::Http1,
+        };
+        Ok(Target { service: key, protocol })
+    }
+
+    /// The ready endpoints or, as with kube-proxy, those that are terminating but still serve if there are none.
+    fn endpoints(&self, namespace: &str, service: &str, port_name: &str, ipv6: bool) -> Vec<SocketAddr> {
+        let (mut ready, mut draining) = (BTreeSet::new(), BTreeSet::new());
+        for json in self.cluster.endpoint_slices(namespace, service) {
+            let slice: EndpointSlice = serde_json::from_slice(&json).unwrap_or_default();
+            let port = slice.ports.iter().flatten().find(|port| port.is_tcp() && port.name() == port_name);
+            let Some(port) = port.and_then(|port| u16::try_from(port.port?).ok()) else { continue };
+            for Endpoint { addresses, conditions } in slice.endpoints.into_iter().flatten() {
+                let first = addresses.iter().flatten().next();
+                let Some(address) = first.and_then(|text| text.parse::<IpAddr>().ok()) else { continue };
+                if conditions.ready != Some(false) {
+                    ready.insert(SocketAddr::new(address, port));
+                } else if conditions.serving == Some(true) && conditions.terminating == Some(true) {
+                    draining.insert(SocketAddr::new(address, port));
+                }
+            }
+        }
+        let mut chosen = if ready.is_empty() { draining } else { ready };
+        // A dual-stack pod is in two slices.
+        if chosen.iter().any(|address| address.is_ipv6() == ipv6) {
+            chosen.retain(|address| address.is_ipv6() == ipv6);
+        }
+        chosen.into_iter().collect()
+    }
+
+    /// The key of the certificate in a Secret.
+    pub(super) fn certificate(&mut self, namespace: &str, name: &str) -> Result<String, String> {
+        let key = format!("{namespace}/{name}");
+        if self.found.certificates.contains_key(&key) {
+            return Ok(key);
+        }
+        let json = self.cluster.secret(namespace, name);
+        let secret = json.and_then(|json| serde_json::from_slice::<Secret>(&json).ok());
+        let data = secret.ok_or_else(|| format!("Secret {key} does not exist"))?.data.unwrap_or_default();
+        let file = |file: &str| {
+            let bytes = data.get(file).and_then(|text| STANDARD.decode(text.as_ref()?).ok());
+            let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok()).filter(|text| !text.is_empty());
+            text.ok_or_else(|| format!("Secret {key} has no PEM text in {file}"))
+        };
+        let certificate = Certificate { chain: file("tls.crt")?, key: file("tls.key")? };
+        checks::certificate(&certificate).map_err(|why| format!("Secret {key}: {why}"))?;
+        self.found.certificates.insert(key.clone(), certificate);
+        Ok(key)
+    }
+}
