@@ -14,8 +14,8 @@ endif
 BUILD := release
 # The shim is no member of the workspace.
 SHIM := node-agent/shim/Cargo.toml
-SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 dist gate link-static make-fixtures package rustc-wrapper stock systemd-test test-images vm-image vm-test) \
-	$(wildcard chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run)
+SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 dist gate link-static make-fixtures package rustc-wrapper stock storage-test systemd-test test-images vm-image vm-test) \
+	$(wildcard chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run) chaos-tests/tests/vm/storage
 
 .PHONY: up down status test test-slow lint bench build dist profile chaos evidence
 
@@ -79,3 +79,4 @@ endif
 	@$(SUDO) target/$(BUILD)/kontiki-bench-node --kontiki target/$(BUILD)/kontiki
 	@$(SUDO) target/$(BUILD)/kontiki-bench-network --kontiki target/$(BUILD)/kontiki
 	@$(SUDO) target/$(BUILD)/kontiki-bench-rules --kontiki target/$(BUILD)/kontiki
+	@$(SUDO) target/$(BUILD)/kontiki-bench-volumes --kontiki target/$(BUILD)/kontiki

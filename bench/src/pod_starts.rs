@@ -51,6 +51,23 @@ impl PodStarts {
         self.time(&format!("{NAMESPACE}/pods"), &pod, 1).await
     }
 
+    /// Creates a claim of the default class and a pod that mounts it at `/data`, and returns the latency of both.
+    ///
+    /// # Errors
+    /// When either is refused, or the pod does not start.
+    pub async fn one_with_claim(&mut self, name: &str, size: &str) -> Result<Duration> {
+        let request = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": size } } });
+        let claim = json!({ "metadata": { "name": name }, "spec": request });
+        let mut pod = json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": name }, "spec": spec() });
+        pod["spec"]["volumes"] = json!([{ "name": "data", "persistentVolumeClaim": { "claimName": name } }]);
+        pod["spec"]["containers"][0]["volumeMounts"] = json!([{ "name": "data", "mountPath": "/data" }]);
+        let start = Instant::now();
+        let claims = format!("{NAMESPACE}/persistentvolumeclaims");
+        self.connection.ask(Method::POST, &claims, claim.to_string().into()).await?;
+        self.time(&format!("{NAMESPACE}/pods"), &pod, 1).await?;
+        Ok(start.elapsed())
+    }
+
     /// Creates a Deployment and returns the time until its last pod runs.
     ///
     /// # Errors

@@ -27,6 +27,16 @@ pod() {
 	} | k create -f - >/dev/null
 }
 
+# claim NAME SIZE [FIELDS]: creates a ReadWriteOnce claim, with further fields of its spec as in 'volumeMode: Block'.
+claim() {
+	k create -f - >/dev/null <<END
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: "$1"}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: $2}}, ${3:-}}
+END
+}
+
 # field POD JSONPATH. kubectl evaluates the path only when the pod has changed since the last call.
 field() {
 	local object known='' key="$1$2"

@@ -1,5 +1,7 @@
 //! nginx, Redis, PostgreSQL and Perl are pulled from a private registry beyond a NAT router, run as charts run them, and
-//! keep working while the leader is killed.
+//! keep working while the leader is killed. PostgreSQL's data is on a volume of the default class.
+
+mod durability;
 
 use std::{fs, path::Path};
 
@@ -54,6 +56,7 @@ fn real_software_is_pulled_and_keeps_running_when_the_leader_is_killed() {
         }
         let restarts = kubectl.ok("-n shop get pods -o jsonpath={.items[*].status.containerStatuses[*].restartCount}");
         assert_eq!(restarts, "0 0 0 0 0 0");
+        durability::no_committed_row_is_lost(&cluster, &kubectl);
     });
 }
 

@@ -156,12 +156,15 @@ spec:
         startupProbe: {exec: {command: [pg_isready, -h, 127.0.0.1]}, periodSeconds: 1, timeoutSeconds: 20, failureThreshold: 300}
         readinessProbe: {exec: {command: [pg_isready, -h, 127.0.0.1, -t, "20"]}, periodSeconds: 2, timeoutSeconds: 20}
         volumeMounts:
-        - {name: scratch, mountPath: /var/lib/postgresql, subPath: data-dir}
+        - {name: data, mountPath: /var/lib/postgresql, subPath: data-dir}
         - {name: scratch, mountPath: /tmp, subPath: tmp-dir}
         - {name: shm, mountPath: /dev/shm}
       volumes:
       - {name: scratch, emptyDir: {}}
       - {name: shm, emptyDir: {medium: Memory}}
+  volumeClaimTemplates:
+  - metadata: {name: data}
+    spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 256Mi}}}
 ---
 apiVersion: apps/v1
 kind: Deployment
