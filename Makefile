@@ -78,5 +78,6 @@ endif
 	@$(SUDO) target/$(BUILD)/kontiki-bench-cluster --kontiki target/$(BUILD)/kontiki
 	@$(SUDO) target/$(BUILD)/kontiki-bench-node --kontiki target/$(BUILD)/kontiki
 	@$(SUDO) target/$(BUILD)/kontiki-bench-network --kontiki target/$(BUILD)/kontiki
+	@$(SUDO) target/$(BUILD)/kontiki-bench-ingress --kontiki target/$(BUILD)/kontiki
 	@$(SUDO) target/$(BUILD)/kontiki-bench-rules --kontiki target/$(BUILD)/kontiki
 	@$(SUDO) target/$(BUILD)/kontiki-bench-volumes --kontiki target/$(BUILD)/kontiki
