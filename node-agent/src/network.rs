@@ -23,6 +23,7 @@ pub(crate) mod node_routes;
 mod probe;
 mod reconcile;
 mod routes;
+pub(crate) mod service_routes;
 mod sysctl;
 mod turns;
 mod veth;
@@ -133,6 +134,9 @@ pub struct PodNetwork {
     pub(crate) health: watch::Sender<monitor::Health>,
     /// The node's addresses, at most one of each family, the primary one first.
     pub(crate) node_ips: watch::Sender<Vec<IpAddr>>,
+    /// Whether the node needs routes to the Service ranges, and those that are known.
+    lacks_default_route: watch::Sender<bool>,
+    service_ranges: Mutex<Vec<Cidr>>,
     /// The names of nodes that have stopped responding. The service proxy avoids their endpoints.
     pub(crate) silent_nodes: watch::Sender<BTreeSet<String>>,
 }
@@ -181,6 +185,8 @@ impl PodNetwork {
             prober: tokio::sync::Mutex::default(),
             health: watch::Sender::new(monitor::Health::Unknown),
             node_ips: watch::Sender::new(vec![settings.node_ip]),
+            lacks_default_route: watch::Sender::new(false),
+            service_ranges: Mutex::default(),
             silent_nodes: watch::Sender::new(BTreeSet::new()),
             settings,
         })

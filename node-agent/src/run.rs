@@ -168,6 +168,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     spawn("status", Box::pin(report_status(context.clone(), own, readiness.subscribe(), stop.clone())));
     spawn("probe", Box::pin(probe_and_stay(context.clone(), readiness.clone(), stop.clone())));
     spawn("protection", Box::pin(protection::run(context.clone(), stop.clone())));
+    spawn("service routes", Box::pin(until(stop.clone(), network::service_routes::run(context.clone()))));
     spawn("network monitor", Box::pin(until(stop.clone(), network::monitor::run(context.clone()))));
     spawn("load balancer", Box::pin(until(stop.clone(), load_balancer::run(context.clone(), readiness.subscribe()))));
     spawn("local storage", Box::pin(until(stop.clone(), volumes::report_local_storage(context.clone()))));

@@ -4,8 +4,6 @@
 //! (for node ports and external IPs) elsewhere. Without a ready endpoint it is refused immediately. The agent owns one
 //! nftables table for each IP version, and each update is one atomic transaction of a few elements. Established
 //! connections survive updates and agent restarts.
-//!
-//! The node needs some route to a Service's address; a default route is enough.
 
 mod claims;
 mod frontends;

@@ -20,7 +20,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-use super::cluster::{Cluster, SERVICES_V6};
+use super::cluster::Cluster;
 
 /// The fabric's name among the namespaces of a cluster.
 pub(crate) const FABRIC: &str = "fabric";
@@ -49,11 +49,8 @@ pub(crate) fn create(cluster: &Cluster) -> Result<()> {
     ip(&["-n", &fabric], &bridge)?;
     for host in &cluster.hosts {
         let ipv6 = ipv6_addresses(cluster, host.address, "eth0");
-        let mut inside = format!("link set lo up\naddr add {}/24 dev eth0\n{ipv6}link set eth0 up\n", host.address);
-        if cluster.is_dual_stack() {
-            // This machine forwards no IPv6. Without a default route, clients fall back to IPv4 at once.
-            writeln!(inside, "route add {SERVICES_V6} via {}", cluster.ipv6(cluster.gateway()))?;
-        }
+        let inside = format!("link set lo up\naddr add {}/24 dev eth0\n{ipv6}link set eth0 up\n", host.address);
+        // This machine forwards no IPv6. Without a default route for it, clients fall back to IPv4 at once.
         ip(&["-n", &cluster.netns(&host.name)], &format!("{inside}route add default via {}\n", cluster.gateway()))?;
     }
     Ok(())

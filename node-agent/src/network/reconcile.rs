@@ -73,6 +73,9 @@ impl PodNetwork {
         let is_complete = peers.iter().all(|peer| peer.refused.is_none());
         *self.peers.lock() = Some(peers);
         self.reconnect_pods(&table).await;
+        if let Err(error) = self.route_services(&table, &topology.own).await {
+            tracing::warn!(%error, "cannot route the Service ranges; this node's own processes need a default route to reach them");
+        }
         let (prefix, uplink) = (self.prefix.clone(), self.uplink.clone());
         let is_used = move |link: &str| link.starts_with(&prefix) || uplink.as_deref() == Some(link);
         self.with_firewall(move |_| {

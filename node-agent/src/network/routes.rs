@@ -3,12 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use netlink_packet_route::AddressFamily;
 use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteScope, RouteType};
 use rtnetlink::RouteMessageBuilder;
 
 use super::cidr::Cidr;
+use super::netfilter::Family;
 use super::netlink::Host;
 use super::{NetworkError, ROUTE_PROTOCOL, is_errno, routable};
+
+/// Higher than that of any usual route.
+const SERVICE_METRIC: u32 = 1 << 20;
 
 /// The next hop to another node's pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +38,10 @@ pub(super) struct Table {
     unreachable: BTreeSet<Cidr>,
     /// The networks that this host reaches without a router.
     links: Vec<Cidr>,
+    /// The families that have a default route.
+    defaults: BTreeSet<Family>,
+    /// The Service ranges that Kontiki routes.
+    services: BTreeSet<Cidr>,
     /// All routes of Kontiki.
     own: Vec<(Cidr, RouteMessage)>,
 }
@@ -60,6 +69,13 @@ impl Table {
         }
         // A default route has no destination. One without a gateway leads to a router all the same.
         let prefix = route.header.destination_prefix_length;
+        if prefix == 0 && route.header.kind == RouteType::Unicast {
+            self.defaults.insert(if route.header.address_family == AddressFamily::Inet {
+                Family::V4
+            } else {
+                Family::V6
+            });
+        }
         let Some(cidr) = destination.and_then(|destination| Cidr::around(destination, prefix)) else { return };
         if route.header.protocol != ROUTE_PROTOCOL {
             // IPv6 routes have no scope.
@@ -76,6 +92,8 @@ impl Table {
             self.hops.insert(cidr, if is_tunnel { Hop::Tunnel(link, gateway) } else { Hop::Direct(gateway) });
         } else if route.header.kind == RouteType::Unreachable {
             self.unreachable.insert(cidr);
+        } else if cidr.size() > 1 {
+            self.services.insert(cidr);
         } else {
             self.pods.insert(cidr.network());
         }
@@ -100,6 +118,26 @@ impl Table {
     /// The ranges for which [`refuse_unused`] is in effect.
     pub(super) fn own_cidrs(&self) -> Vec<Cidr> {
         self.unreachable.iter().copied().collect()
+    }
+
+    /// Whether there is a default route of this address' family.
+    pub(super) fn has_default_route(&self, like: IpAddr) -> bool {
+        self.defaults.contains(&Family::of(like))
+    }
+
+    /// Whether [`add_service_route`] is in effect for the range.
+    pub(super) fn has_service_route(&self, range: &Cidr) -> bool {
+        self.services.contains(range)
+    }
+
+    /// Removes the routes to Service ranges that a default route covers.
+    pub(super) async fn remove_needless_service_routes(&self, host: &Host) -> Result<(), NetworkError> {
+        for (cidr, route) in &self.own {
+            if self.has_service_route(cidr) && self.has_default_route(cidr.network()) {
+                delete(host, route.clone()).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Brings the routes to other nodes to `wanted`, and returns those that the kernel refused, with its reason.
@@ -130,6 +168,12 @@ impl Table {
 /// default route and a client of a dead pod would wait for a timeout instead of failing at once.
 pub(super) async fn refuse_unused(host: &Host, cidr: Cidr) -> Result<(), NetworkError> {
     let route = to(cidr)?.kind(RouteType::Unreachable).build();
+    Ok(host.handle().route().add(route).replace().execute().await?)
+}
+
+/// Routes a Service range over a link. An administrator's route to the same range takes precedence.
+pub(super) async fn add_service_route(host: &Host, range: Cidr, link: u32) -> Result<(), NetworkError> {
+    let route = to(range)?.output_interface(link).scope(RouteScope::Link).priority(SERVICE_METRIC).build();
     Ok(host.handle().route().add(route).replace().execute().await?)
 }
 
