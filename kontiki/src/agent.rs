@@ -21,6 +21,8 @@ pub(crate) mod known_masters;
 use certificates::{Certificates, Link, Standing};
 pub(crate) use joining::own_node;
 
+/// The default of `--dir`.
+pub(crate) const DEFAULT_DIR: &str = "/var/lib/kontiki/agent";
 /// Where masters reach a node's logs.
 pub(crate) const KUBELET_PORT: u16 = 10250;
 /// The limit of open files that containers inherit, as under k3s. Some programs allocate by it, so it is not the hard limit.
@@ -53,6 +55,8 @@ pub(crate) async fn run(args: AgentArgs) -> Result<()> {
     let mut options = args.options;
     options.disabled = client::built_in::Disabled::union(&args.disable);
     options.network.second_node_ip = args.node_address.get(1).copied();
+    // An agent with another directory may share the machine with other nodes.
+    options.kubelet_dir = (args.dir == Path::new(DEFAULT_DIR)).then(|| node_agent::KUBELET_DIR.into());
     options.register_with_taints = args.node_taints;
     options.client_verifier = Some(verifier.clone());
     renewal.spawn(known_masters::keep(args.dir.clone(), link.masters.clone()));

@@ -241,7 +241,7 @@ pub(crate) struct AgentArgs {
     #[arg(long, value_name = "FILE", env = config::VARIABLE)]
     pub(crate) config: Option<PathBuf>,
     /// The directory for this node's certificates, images, volumes and logs
-    #[arg(long, default_value = "/var/lib/kontiki/agent", env = "KONTIKI_AGENT_DIR")]
+    #[arg(long, default_value = crate::agent::DEFAULT_DIR, env = "KONTIKI_AGENT_DIR")]
     pub(crate) dir: PathBuf,
     /// Join the cluster of this master, https://<address>:6443
     #[arg(long, requires = "token", env = "KONTIKI_JOIN")]

@@ -6,7 +6,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{AtFlags, Dir, Mode, OFlags, fstat, openat, unlinkat};
+use rustix::fs::{AtFlags, Dir, Mode, OFlags, ResolveFlags, fstat, openat, openat2, unlinkat};
 use rustix::io::Errno;
 
 /// Replaces `path` by `bytes` through a rename, so that a reader sees the old or the new content. It survives a crash of
@@ -44,7 +44,7 @@ pub(crate) fn rotated_logs(log: &Path) -> Vec<PathBuf> {
     rotated
 }
 
-/// Removes a file or a whole directory tree; a missing one is fine.
+/// Removes a file or a whole directory tree; a missing one is fine. A mount point is an error, and what is mounted there stays.
 pub(crate) fn remove_all(path: &Path) -> std::io::Result<()> {
     let result = match std::fs::symlink_metadata(path) {
         Ok(metadata) if metadata.is_dir() => empty(path).and_then(|()| std::fs::remove_dir(path)),
@@ -62,12 +62,17 @@ pub(crate) fn remove_all(path: &Path) -> std::io::Result<()> {
 fn empty(path: &Path) -> std::io::Result<()> {
     const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
     let identity = |directory: &OwnedFd| fstat(directory).map(|status| (status.st_dev, status.st_ino));
+    let mounted = || std::io::Error::other("something is still mounted there, and its files are kept: unmount it");
+    if crate::volumes::is_mounted(path)? {
+        return Err(mounted());
+    }
     let mut current = rustix::fs::open(path, DIRECTORY, Mode::empty())?;
     // For each directory from the top down: its identity and its subdirectories, of which the last is being emptied.
     let mut trail = vec![(identity(&current)?, unlink_files(&current)?)];
     while let Some((_, pending)) = trail.last_mut() {
         if let Some(name) = pending.last() {
-            match openat(&current, name, DIRECTORY, Mode::empty()) {
+            match openat2(&current, name, DIRECTORY, Mode::empty(), ResolveFlags::NO_XDEV) {
+                Err(Errno::XDEV) => return Err(mounted()),
                 Err(Errno::NOENT) => drop(pending.pop()),
                 child => {
                     current = child?;
@@ -148,6 +153,18 @@ mod tests {
         drop(current);
         remove_all(&dir.path().join("d")).unwrap();
         assert!(!dir.path().join("d").exists() && outside.path().join("kept").exists());
+    }
+
+    #[test]
+    fn nothing_is_removed_through_a_mount() {
+        let (dir, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let point = dir.path().join("pod/volume");
+        std::fs::create_dir_all(&point).unwrap();
+        std::fs::write(data.path().join("kept"), "").unwrap();
+        rustix::mount::mount_bind(data.path(), &point).unwrap();
+        let results = [remove_all(&point), remove_all(&dir.path().join("pod"))];
+        crate::volumes::unmount_below(dir.path()).unwrap();
+        assert!(results.iter().all(Result::is_err) && data.path().join("kept").exists());
     }
 
     fn umask() -> u32 {

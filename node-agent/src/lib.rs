@@ -4,7 +4,7 @@
 //! that the agent created on the machine. `pod/plan.rs` decides, and [`runtime`] executes.
 //!
 //! Pods outlive the agent, and the next agent adopts them. A node is Ready only after it has run a container. A missing
-//! image or volume is reported in an Event. Volumes that need a driver are not supported.
+//! image or volume is reported in an Event.
 
 mod api_errors;
 pub mod cgroup;
@@ -43,4 +43,5 @@ pub use run::{RunError, clean_up, run, run_with};
 pub use server::ServeError;
 pub use service_proxy::{Destinations, observe_services};
 pub use sys::name_service::use_builtin_name_services;
+pub use volumes::KUBELET_DIR;
 pub use volumes::detach_loop_devices;

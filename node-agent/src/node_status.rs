@@ -32,6 +32,8 @@ const REPORT: i64 = 300;
 const RETRY: Duration = Duration::from_secs(1);
 /// How long an agent may take to know what works, before it says so.
 const START: Duration = Duration::from_secs(5);
+/// The attach controller serves only nodes with this annotation.
+const ATTACHED_BY_CONTROLLER: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
 const STARTING: &str = "starting";
 
 /// What has to work before the node calls itself ready; an entry is what still keeps it from that.
@@ -64,11 +66,12 @@ pub(crate) async fn try_register(context: &Context) -> Result<String, kube::Erro
     let config = &context.config;
     let nodes: Api<Node> = Api::all(config.client.clone());
     let labels = labels(config);
+    let annotations = json!({ ATTACHED_BY_CONTROLLER: "true" });
     let taints = &context.options.register_with_taints;
     let node = match nodes.get_opt(&config.node_name).await? {
         None => {
-            let object =
-                json!({ "metadata": { "name": config.node_name, "labels": labels }, "spec": { "taints": taints } });
+            let metadata = json!({ "name": config.node_name, "labels": labels, "annotations": annotations });
+            let object = json!({ "metadata": metadata, "spec": { "taints": taints } });
             let mut node: Node = serde_json::from_value(object).map_err(kube::Error::SerdeError)?;
             node.status =
                 Some(status(context, &NodeStatus::default(), &Readiness::starting(), apimachinery::clock::now()));
@@ -83,10 +86,12 @@ pub(crate) async fn try_register(context: &Context) -> Result<String, kube::Erro
             }
             let present = node.metadata.labels.clone().unwrap_or_default();
             let is_current = labels.iter().all(|(key, value)| present.get(key).map(String::as_str) == value.as_str());
-            if is_current {
+            let is_annotated =
+                node.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(ATTACHED_BY_CONTROLLER));
+            if is_current && is_annotated {
                 node
             } else {
-                let patch = Patch::Merge(json!({ "metadata": { "labels": labels } }));
+                let patch = Patch::Merge(json!({ "metadata": { "labels": labels, "annotations": annotations } }));
                 nodes.patch(&config.node_name, &PatchParams::default(), &patch).await?
             }
         }

@@ -42,6 +42,9 @@ pub struct Options {
     /// The built-in components that are turned off on this node.
     #[arg(skip)]
     pub disabled: client::built_in::Disabled,
+    /// Where a new node keeps what pods see as [`crate::KUBELET_DIR`]; by default in [`crate::Config::dir`].
+    #[arg(skip)]
+    pub kubelet_dir: Option<std::path::PathBuf>,
     /// The taints that the Node object is created with. A node may not change them afterwards.
     #[arg(skip)]
     pub register_with_taints: Vec<k8s_openapi::api::core::v1::Taint>,

@@ -30,7 +30,7 @@ use crate::runtime::{self, Runtime, self_test};
 use crate::server::{self, ServeError, Server};
 use crate::stats::Sampler;
 use crate::streaming::Streaming;
-use crate::volumes::{self, Volumes};
+use crate::volumes::{self, KubeletDir, VolumeManager, Volumes};
 use crate::{dns, image_gc, lease, service_proxy};
 
 /// Changes between a watch and its consumer.
@@ -104,7 +104,11 @@ async fn open(
     let protection = Protection::new(&config, &options.protection).map_err(invalid_option)?;
     let admission = Admission::new(&options.allowed_unsafe_sysctls).map_err(invalid_option)?;
     let runtime = Runtime::open(runtime_config(&config, options.service.systemd_unit.as_deref()).await).await?;
+    let kubelet_dir = KubeletDir::create(&config.dir, options.kubelet_dir.as_deref());
+    let kubelet_dir = Arc::new(kubelet_dir.map_err(failed(&config.dir.join("kubelet")))?);
+    let volume_manager = VolumeManager::open(config.clone(), kubelet_dir.clone(), node.clone(), recorder.clone());
     Ok(Context {
+        volume_manager: volume_manager.map_err(failed(&config.dir))?,
         protection,
         admission,
         balancers: Balancers::new(&config, &options),
@@ -115,7 +119,7 @@ async fn open(
             .await?
             .with_second_address(options.network.second_node_ip)
             .await?,
-        volumes: Volumes::new(config.client.clone()),
+        volumes: Volumes::new(config.client.clone(), kubelet_dir),
         policies: NetworkPolicies::new(&config, &options),
         services: Services::default(),
         table: PodTable::default(),
@@ -156,7 +160,8 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     spawn("events", Box::pin(writer.run(config.client.clone(), stop.clone())));
     spawn("unreadable", Box::pin(until(stop.clone(), client::readable::record_events(context.recorder.clone()))));
     spawn("lease", Box::pin(until(stop.clone(), renew_lease(context.clone()))));
-    let api = server::Api { config: config.clone(), pods: context.table.clone() };
+    let api =
+        server::Api { config: config.clone(), pods: context.table.clone(), volumes: context.volume_manager.usage() };
     let streaming = Streaming::new(context.runtime.clone(), context.table.clone(), stop.clone());
     let sampler = Sampler::new(context.clone());
     let routes = streaming.clone().router().merge(sampler.clone().router());
@@ -172,6 +177,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     spawn("network monitor", Box::pin(until(stop.clone(), network::monitor::run(context.clone()))));
     spawn("load balancer", Box::pin(until(stop.clone(), load_balancer::run(context.clone(), readiness.subscribe()))));
     spawn("local storage", Box::pin(until(stop.clone(), volumes::report_local_storage(context.clone()))));
+    spawn("volumes", Box::pin(context.volume_manager.clone().run(stop.clone())));
     spawn("image gc", Box::pin(image_gc::run(context.clone(), stop.clone())));
     spawn("network policies", Box::pin(until(stop.clone(), network_policy::run(context.clone(), named.1))));
     let (sender, changes) = mpsc::channel(CHANGES_MAX);
@@ -198,20 +204,29 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     }
 }
 
-/// Removes everything an agent with this configuration has on the machine: pods, their network, volumes and logs.
+/// Removes everything an agent with this configuration has on the machine: pods, their network, volumes and logs. Persistent
+/// volumes are unmounted, and keep their data.
 pub async fn clean_up(config: &Config) -> Result<(), RunError> {
     let runtime = Runtime::open(runtime_config(config, None).await).await?;
+    let managed = volumes::clean_up(config).map_err(failed(&config.dir))?;
+    // CSI drivers are pods too, and have to outlive the volumes of the others.
+    if let Some(managed) = &managed {
+        let users = managed.pods();
+        for sandbox in runtime.pods() {
+            if users.contains(&sandbox.spec.uid) {
+                runtime.remove_pod_sandbox(&sandbox.spec.uid).await?;
+            }
+        }
+        managed.release().await;
+    }
     for sandbox in runtime.pods() {
         runtime.remove_pod_sandbox(&sandbox.spec.uid).await?;
     }
+    managed.map_or(Ok(()), |managed| managed.finish()).map_err(failed(&config.dir.join("kubelet")))?;
     runtime.shutdown(true).await?;
     PodNetwork::open(network_settings(config)).await?.clean_up().await?;
     let services = service_proxy::clean_up(config).await.map_err(RunError::Services);
     let policies = network_policy::clean_up(config).await.map_err(|error| RunError::Network(error.into()));
-    let failed = |path: &std::path::Path| {
-        let path = path.to_owned();
-        move |source| RunError::Directory { path, source }
-    };
     let pods_dir = config.pods_dir();
     volumes::unmount_below(&pods_dir).map_err(failed(&pods_dir))?;
     for path in [pods_dir, config.log_dir.join("pods")] {
@@ -219,6 +234,11 @@ pub async fn clean_up(config: &Config) -> Result<(), RunError> {
     }
     // The rest goes also where the packet filter gives no answer.
     services.and(policies)
+}
+
+fn failed(path: &std::path::Path) -> impl FnOnce(std::io::Error) -> RunError + use<> {
+    let path = path.to_owned();
+    move |source| RunError::Directory { path, source }
 }
 
 fn invalid_option(message: String) -> RunError {

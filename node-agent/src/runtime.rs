@@ -50,7 +50,7 @@ use crate::cgroup::Cgroups;
 pub use error::{Error, StartError, StartReason};
 pub use exec::{Attached, Exec, ExecSpec, Ran};
 pub use fence::{Deadline, FenceState};
-pub use options::{AppArmor, ContainerOptions, SandboxOptions};
+pub use options::{AppArmor, BlockDevice, ContainerOptions, SandboxOptions};
 use pod::Pod;
 use programs::ShimProgram;
 use protocol::Request;

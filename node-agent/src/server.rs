@@ -55,6 +55,7 @@ const TRUSTED_MAX: usize = 16_384;
 pub(crate) struct Api {
     pub(crate) config: Arc<Config>,
     pub(crate) pods: PodTable,
+    pub(crate) volumes: crate::volumes::VolumeUsage,
 }
 
 /// Why the kubelet API cannot be served.
@@ -217,7 +218,7 @@ async fn pods(State(api): State<Api>) -> impl IntoResponse {
     axum::Json(serde_json::json!({ "kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items }))
 }
 
-/// The two numbers people look at first, under the kubelet's names.
+/// Running pods and containers, and the usage of claims, under the kubelet's names.
 async fn metrics(State(api): State<Api>) -> impl IntoResponse {
     let entries = api.pods.all();
     let containers = entries.iter().flat_map(|entry| entry.status.container_statuses.iter().flatten());
@@ -229,7 +230,8 @@ async fn metrics(State(api): State<Api>) -> impl IntoResponse {
          # HELP kubelet_running_containers Number of containers currently running\n\
          # TYPE kubelet_running_containers gauge\nkubelet_running_containers{{container_state=\"running\"}} {running}\n",
         entries.iter().filter(|entry| entry.status.phase.as_deref() == Some("Running")).count()
-    ) + &client::readable::metrics_text()
+    ) + &api.volumes.metrics()
+        + &client::readable::metrics_text()
         + &crate::network_policy::metrics_text()
 }
 

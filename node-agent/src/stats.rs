@@ -122,7 +122,11 @@ async fn serve_summary(State(sampler): State<Arc<Sampler>>, RawQuery(query): Raw
     let brief = query.unwrap_or_default().split('&').any(|pair| pair == "only_cpu_and_memory=true");
     let disks = (!brief).then(|| sampler.disks());
     let amounts = node_status::amounts(&config.dir);
-    Json(summary::document(&config.node_name, &sample, &amounts, disks.as_deref())).into_response()
+    let mut document = summary::document(&config.node_name, &sample, &amounts, disks.as_deref());
+    if !brief {
+        summary::add_volumes(&mut document, &sample, &sampler.context.volume_manager.usage().readings());
+    }
+    Json(document).into_response()
 }
 
 async fn serve_resource(State(sampler): State<Arc<Sampler>>) -> Response {

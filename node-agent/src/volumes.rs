@@ -1,34 +1,50 @@
 //! A pod's volumes as directories of the node, ready to be bound into its containers.
 //!
 //! `set_up` is idempotent and is also how content is refreshed: files that come from the API change atomically, all of
-//! a volume at once. Secrets are kept on tmpfs only. Volumes that need a driver are not supported.
+//! a volume at once. Secrets are kept on tmpfs only. Claims and volumes that need a plugin are the
+//! [`VolumeManager`]'s.
 
 mod atomic_writer;
+mod csi;
+mod devices;
 mod empty_dir;
 mod host_path;
+mod kubelet_dir;
+mod manager;
 mod mount_point;
 mod mounts;
+mod ownership;
 mod payload;
 mod plugin;
 mod plugins;
+mod pod_certificate;
 mod projected;
 mod service_account_token;
 mod sub_path;
 mod tmpfs;
+mod trust_bundle;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret, Volume};
 use kube::Api;
 
+pub(crate) use devices::make as make_device;
+pub use kubelet_dir::KUBELET_DIR;
+pub(crate) use kubelet_dir::KubeletDir;
+pub(crate) use manager::{VolumeManager, clean_up, is_managed};
+pub(crate) use mount_point::is_mounted;
 pub(crate) use mounts::{mount_target, of_container as container_mounts};
 use payload::{Access, Payload};
 pub use plugins::detach_loop_devices;
 pub(crate) use plugins::report_local_storage;
 pub(crate) use tmpfs::unmount_below;
+pub(crate) use usage::{Readings, VolumeUsage};
 
 use crate::pod::field_ref::Facts;
 
@@ -38,6 +54,9 @@ pub(crate) enum VolumeError {
     /// The pod asks for something that is not there yet or that this node does not know.
     #[error("{0}")]
     Unmet(String),
+    /// A controller, a driver or another pod has yet to act. That is normal for a moment, and cheap to check again.
+    #[error("{0}")]
+    Waiting(String),
     /// The API did not answer.
     #[error("cannot read {what}: {source}")]
     Api { what: String, source: kube::Error },
@@ -47,6 +66,11 @@ pub(crate) enum VolumeError {
 }
 
 impl VolumeError {
+    fn api(kind: &str, name: &str) -> impl FnOnce(kube::Error) -> Self + use<> {
+        let what = format!("{kind} {name:?}");
+        move |source| Self::Api { what, source }
+    }
+
     fn io(path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();
         move |source| Self::Io { path, source }
@@ -60,11 +84,14 @@ pub(crate) type Directories = BTreeMap<String, PathBuf>;
 pub(crate) struct Volumes {
     client: kube::Client,
     tokens: service_account_token::Tokens,
+    certificates: pod_certificate::Certificates,
+    kubelet_dir: Arc<KubeletDir>,
 }
 
 impl Volumes {
-    pub(crate) fn new(client: kube::Client) -> Self {
-        Self { tokens: service_account_token::Tokens::new(client.clone()), client }
+    pub(crate) fn new(client: kube::Client, kubelet_dir: Arc<KubeletDir>) -> Self {
+        let tokens = service_account_token::Tokens::new(client.clone());
+        Self { tokens, certificates: pod_certificate::Certificates::new(client.clone()), kubelet_dir, client }
     }
 
     /// Creates or refreshes one volume below `pod_dir` and returns its path.
@@ -75,8 +102,16 @@ impl Volumes {
         pod_dir: &Path,
         facts: &Facts,
     ) -> Result<PathBuf, VolumeError> {
-        if let Some(source) = volume.host_path.clone() {
-            return blocking(move || host_path::set_up(&source)).await;
+        if let Some(mut source) = volume.host_path.clone() {
+            let kubelet_dir = self.kubelet_dir.clone();
+            return blocking(move || {
+                if let Some(path) = kubelet_dir.on_node(Path::new(&source.path)) {
+                    kubelet_dir.share().map_err(VolumeError::io(&path))?;
+                    source.path = path.to_string_lossy().into_owned();
+                }
+                host_path::set_up(&source)
+            })
+            .await;
         }
         let fs_group = fs_group(pod)?;
         if let Some(source) = volume.empty_dir.clone() {
@@ -90,9 +125,7 @@ impl Volumes {
             .await;
         }
         let Some(target) = api_data_path(pod_dir, volume) else {
-            let message = "this node does not support its type: use emptyDir, configMap, secret, projected, \
-                           downwardAPI, image or hostPath";
-            return Err(VolumeError::Unmet(message.to_owned()));
+            return Err(VolumeError::Unmet("the volume manager sets up volumes of this type".to_owned()));
         };
         let payload = self.payload(pod, volume, facts).await?;
         let in_memory = volume.secret.is_some() || volume.projected.is_some() || volume.downward_api.is_some();
@@ -116,6 +149,7 @@ impl Volumes {
     /// Removes the pod's volumes. What lies in `hostPath` volumes stays.
     pub(crate) async fn tear_down(&self, uid: &str, pod_dir: &Path) -> Result<(), VolumeError> {
         self.tokens.forget(uid);
+        self.certificates.forget(uid);
         let pod_dir = pod_dir.to_owned();
         let remove = move || {
             tmpfs::unmount_below(&pod_dir).map_err(VolumeError::io(&pod_dir))?;
@@ -180,16 +214,17 @@ pub(crate) fn declared(pod: &Pod) -> &[Volume] {
     pod.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default()
 }
 
-/// The volumes that some container mounts, except those of type `image`.
+/// The volumes that some container mounts or uses as a device, except those of type `image`.
 pub(crate) fn in_use(pod: &Pod) -> impl Iterator<Item = &Volume> {
     let containers = crate::pod::init_containers(pod).iter().chain(crate::pod::containers(pod));
     let ephemeral = pod.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
     let lists = containers.map(|container| &container.volume_mounts);
     let mounts = lists.chain(ephemeral.map(|container| &container.volume_mounts)).flatten().flatten();
     let mut names: Vec<&str> = mounts.map(|mount| mount.name.as_str()).collect();
-    // A container that asks for a block device must not start without it.
     let containers = crate::pod::init_containers(pod).iter().chain(crate::pod::containers(pod));
-    let devices = containers.flat_map(|container| container.volume_devices.iter().flatten());
+    let ephemeral = pod.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
+    let lists = containers.map(|container| &container.volume_devices);
+    let devices = lists.chain(ephemeral.map(|container| &container.volume_devices)).flatten().flatten();
     names.extend(devices.map(|device| device.name.as_str()));
     declared(pod).iter().filter(move |volume| volume.image.is_none() && names.contains(&volume.name.as_str()))
 }

@@ -45,6 +45,12 @@ pub(super) fn remove_except(cluster: &Cluster, kept: &[OsString]) -> Result<()> 
         found
     })?;
     unmount_all(&cluster.dir)?;
+    // The files behind a mount may be those of a persistent volume.
+    let real = fs::canonicalize(&cluster.dir).unwrap_or_else(|_| cluster.dir.clone());
+    unmount_all(&real)?;
+    if let Some((mount, _)) = mounts_below(&real).first() {
+        bail!("{} is still mounted, so no file was deleted: unmount it, and repeat this", mount.display());
+    }
     remove_cgroups(&cgroups)?;
     gateway::close(cluster)?;
     network::remove(cluster)?;

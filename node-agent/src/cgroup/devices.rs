@@ -3,32 +3,38 @@
 use std::{fs, io, os::fd::AsFd, path::Path};
 
 use super::Version;
+use crate::runtime::BlockDevice;
 use crate::sys::bpf;
+
+/// The kinds of access, as the kernel passes them to the program.
+const MAKE: i32 = 1;
+const READ: i32 = 2;
+const ALL: i32 = 7;
 
 /// Access to devices.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum DeviceAccess {
+pub(crate) enum DeviceAccess<'a> {
     /// What the parent group has.
     Inherited,
-    /// Only devices that are harmless in every container.
-    Container,
+    /// Only devices that are harmless in every container, and these block volumes.
+    Container(&'a [BlockDevice]),
 }
 
+#[derive(Clone, Copy)]
 struct Rule {
     kind: char,
     /// `None` is any.
     major: Option<u32>,
     minor: Option<u32>,
-    /// Making the node is all that is allowed.
-    only_make: bool,
+    allowed: i32,
 }
 
 const fn any(kind: char) -> Rule {
-    Rule { kind, major: None, minor: None, only_make: true }
+    Rule { kind, major: None, minor: None, allowed: MAKE }
 }
 
 const fn character(major: u32, minor: Option<u32>) -> Rule {
-    Rule { kind: 'c', major: Some(major), minor, only_make: false }
+    Rule { kind: 'c', major: Some(major), minor, allowed: ALL }
 }
 
 /// null, zero, full, random, urandom; tty, console, ptmx; pseudo terminals. A node of any other device can be made (the
@@ -47,22 +53,34 @@ const CONTAINER: [Rule; 11] = [
     character(136, None),
 ];
 
+fn rules(volumes: &[BlockDevice]) -> Vec<Rule> {
+    let volumes = volumes.iter().map(|volume| {
+        let allowed = if volume.read_only { MAKE | READ } else { ALL };
+        Rule { kind: 'b', major: Some(volume.major), minor: Some(volume.minor), allowed }
+    });
+    CONTAINER.into_iter().chain(volumes).collect()
+}
+
 pub(super) fn limit(folder: &Path, access: DeviceAccess, version: Version) -> io::Result<()> {
     match (access, version) {
         (DeviceAccess::Inherited, _) => Ok(()),
-        (DeviceAccess::Container, Version::V1) => {
+        (DeviceAccess::Container(volumes), Version::V1) => {
             fs::write(folder.join("devices.deny"), "a")?;
-            CONTAINER.iter().try_for_each(|rule| fs::write(folder.join("devices.allow"), line(rule)))
+            rules(volumes).iter().try_for_each(|rule| fs::write(folder.join("devices.allow"), line(rule)))
         }
-        (DeviceAccess::Container, Version::V2) => {
-            bpf::attach_device_program(&program(&CONTAINER), fs::File::open(folder)?.as_fd())
+        (DeviceAccess::Container(volumes), Version::V2) => {
+            bpf::attach_device_program(&program(&rules(volumes)), fs::File::open(folder)?.as_fd())
         }
     }
 }
 
 fn line(rule: &Rule) -> String {
     let number = |number: Option<u32>| number.map_or("*".to_owned(), |number| number.to_string());
-    let access = if rule.only_make { "m" } else { "rwm" };
+    let access = match rule.allowed {
+        MAKE => "m",
+        ALL => "rwm",
+        _ => "rm",
+    };
     format!("{} {}:{} {access}", rule.kind, number(rule.major), number(rule.minor))
 }
 
@@ -81,7 +99,6 @@ fn program(rules: &[Rule]) -> Vec<u64> {
     const COPY: u8 = 0xbf;
     const SKIP_UNLESS: u8 = 0x55;
     const EXIT: u8 = 0x95;
-    const MAKE: i32 = 1;
     // Registers: 1 context, then scratch; 2 kind; 3 access; 4 major; 5 minor.
     let mut code = vec![
         instruction(LOAD_WORD, 0x12, 0, 0),
@@ -95,16 +112,16 @@ fn program(rules: &[Rule]) -> Vec<u64> {
         let mut tests = vec![(2, if rule.kind == 'b' { 1 } else { 2 })];
         tests.extend(rule.major.map(|major| (4, major.cast_signed())));
         tests.extend(rule.minor.map(|minor| (5, minor.cast_signed())));
-        let masks = if rule.only_make { 3 } else { 0 };
+        let masks = if rule.allowed == ALL { 0 } else { 3 };
         // To the end of this rule: the other tests, the access check, the two instructions of the answer.
         let mut left = i16::try_from(tests.len()).unwrap_or(i16::MAX) + masks + 2;
         for (register, value) in tests {
             left -= 1;
             code.push(instruction(SKIP_UNLESS, register, left, value));
         }
-        if rule.only_make {
+        if rule.allowed != ALL {
             code.push(instruction(COPY, 0x31, 0, 0));
-            code.push(instruction(AND, 1, 0, !MAKE));
+            code.push(instruction(AND, 1, 0, !rule.allowed));
             code.push(instruction(SKIP_UNLESS, 1, 2, 0));
         }
         code.push(instruction(SET, 0, 0, 1));
@@ -121,7 +138,7 @@ mod tests {
 
     /// A tiny machine for the instructions above.
     fn allowed(kind: u32, access: u32, major: u32, minor: u32) -> bool {
-        let code = program(&CONTAINER);
+        let code = program(&rules(&[BlockDevice::new(7, 1, false), BlockDevice::new(7, 2, true)]));
         let context = [access << 16 | kind, major, minor];
         let mut registers = [0_u64; 6];
         let mut at = 0;
@@ -157,6 +174,8 @@ mod tests {
         assert!(!allowed(block, read_write, 8, 0));
         assert!(!allowed(character, read_write, 1, 1), "/dev/mem");
         assert!(!allowed(block, read_write, 1, 3));
+        let volumes = [(read_write, 1), (READ.cast_unsigned(), 2), (read_write, 2), (read_write, 3)];
+        assert_eq!(volumes.map(|(access, minor)| allowed(block, access, 7, minor)), [true, true, false, false]);
     }
 
     #[test]
@@ -165,6 +184,7 @@ mod tests {
         assert_eq!(lines[0], "c *:* m");
         assert_eq!(lines[2], "c 1:3 rwm");
         assert_eq!(lines[10], "c 136:* rwm");
+        assert_eq!(line(&rules(&[BlockDevice::new(7, 2, true)])[11]), "b 7:2 rm");
     }
 
     #[test]
@@ -174,7 +194,7 @@ mod tests {
         let Some(unified) = unified.filter(|_| rustix::process::geteuid().is_root()) else { return };
         let group = Path::new(unified).join(format!("kontiki-test-devices-{}", std::process::id()));
         fs::create_dir(&group).unwrap();
-        limit(&group, DeviceAccess::Container, Version::V2).unwrap();
+        limit(&group, DeviceAccess::Container(&[]), Version::V2).unwrap();
         let script = "echo $$ > \"$0/cgroup.procs\"; : < /dev/zero || exit 1; if (: < /dev/kmsg); then exit 2; fi";
         let output = std::process::Command::new("sh").args(["-c", script]).arg(&group).output().unwrap();
         fs::remove_dir(&group).unwrap();

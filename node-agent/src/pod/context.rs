@@ -27,7 +27,7 @@ use crate::node_status::Amounts;
 use crate::options::Options;
 use crate::protection::Protection;
 use crate::runtime::Runtime;
-use crate::volumes::Volumes;
+use crate::volumes::{VolumeManager, Volumes};
 
 /// The node, as a worker sees it.
 pub(crate) struct Context {
@@ -44,6 +44,7 @@ pub(crate) struct Context {
     pub(crate) network: PodNetwork,
     pub(crate) policies: NetworkPolicies,
     pub(crate) volumes: Volumes,
+    pub(crate) volume_manager: Arc<VolumeManager>,
     pub(crate) recorder: EventRecorder,
     pub(crate) services: Services,
     pub(crate) table: PodTable,

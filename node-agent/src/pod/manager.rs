@@ -186,6 +186,7 @@ impl Manager {
                 self.want(stand_in(&sandbox), true);
             }
         }
+        self.context.volume_manager.retain(&alive);
         if let Err(error) = self.context.network.retain(&alive).await {
             tracing::warn!(%error, "cannot remove stale pod networks");
         }

@@ -306,6 +306,7 @@ impl Worker {
         let began = !std::mem::replace(&mut self.has_looked, true);
         if began {
             self.adopt_network(pod).await;
+            self.adopt_volumes(pod);
         }
         self.memory.note_ends(&sandbox.containers, self.clock.now(), began);
         let running: Vec<&ContainerStatus> =

@@ -32,6 +32,27 @@ pub struct ContainerOptions {
     pub mount_options: BTreeMap<PathBuf, Vec<String>>,
     /// Logs a last line without a line break as partial, so that readers add none.
     pub partial_last_line: bool,
+    /// Devices that the container may open besides the harmless ones. Their files come as mounts.
+    pub block_devices: Vec<BlockDevice>,
+}
+
+/// Access to one block device.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BlockDevice {
+    /// The major device number.
+    pub major: u32,
+    /// The minor device number.
+    pub minor: u32,
+    /// It cannot be opened for writing.
+    pub read_only: bool,
+}
+
+impl BlockDevice {
+    /// The device with these numbers.
+    pub fn new(major: u32, minor: u32, read_only: bool) -> Self {
+        Self { major, minor, read_only }
+    }
 }
 
 /// Which AppArmor profile confines a container.

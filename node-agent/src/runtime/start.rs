@@ -96,7 +96,7 @@ impl Runtime {
         let setup = setup::container(&pod.record, spec, options, &node, places, placement)?;
         let (cgroups, resources) = (Arc::clone(&self.inner.cgroups), spec.resources.clone());
         let all_devices = setup::has_all_devices(&pod.record, spec);
-        let devices = if all_devices { DeviceAccess::Inherited } else { DeviceAccess::Container };
+        let volumes = options.block_devices.clone();
         let owner = pod.record.first_id;
         let pod_dir = pod.dir.clone();
         let file = blocking(move || {
@@ -112,6 +112,7 @@ impl Runtime {
                 std::os::unix::fs::chown(&setup.upper, owner, owner).map_err(io)?;
             }
             record.write(&pod_dir).map_err(io)?;
+            let devices = if all_devices { DeviceAccess::Inherited } else { DeviceAccess::Container(&volumes) };
             cgroups.create_container(&group, &resources, devices)?;
             let text = serde_json::to_vec(&setup).map_err(|error| io(error.into()))?;
             if text.len() > SPEC_MAX {

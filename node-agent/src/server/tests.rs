@@ -113,7 +113,11 @@ async fn certificates_decide_who_may_ask() {
     let server = Server::bind("127.0.0.1:0".parse().unwrap(), &authority.server(), None).await.unwrap();
     let address = server.address();
     let dir = tempfile::tempdir().unwrap();
-    let api = Api { config: Arc::new(config(dir.path(), reviewer())), pods: PodTable::default() };
+    let api = Api {
+        config: Arc::new(config(dir.path(), reviewer())),
+        pods: PodTable::default(),
+        volumes: Default::default(),
+    };
     let further = Router::new().route("/exec/{namespace}/{pod}/{container}", get_route(|| async { "" }));
     let shutdown = CancellationToken::new();
     let serving = tokio::task::spawn(server.run(api, further, shutdown.clone()));

@@ -11,6 +11,7 @@ use super::sample::{PodSample, Sample, Usage};
 use crate::node_status::Amounts;
 use crate::pod::status::seconds;
 use crate::protection::PodDiskUsage;
+use crate::volumes::Readings;
 
 /// Without `disks` it has only CPU and memory.
 pub(super) fn document(node_name: &str, sample: &Sample, amounts: &Amounts, disks: Option<&Disks>) -> Value {
@@ -37,6 +38,26 @@ pub(super) fn document(node_name: &str, sample: &Sample, amounts: &Amounts, disk
         value
     });
     json!({ "node": node, "pods": Vec::from_iter(pods) })
+}
+
+/// Adds the claims and the other volumes with a file system of their own to the [`document`] of `sample`.
+pub(super) fn add_volumes(document: &mut Value, sample: &Sample, readings: &Readings) {
+    for ((uid, name), reading) in readings {
+        let Some(index) = sample.pods.iter().position(|pod| pod.uid == *uid) else { continue };
+        let (bytes, inodes) = (reading.statistics.bytes, reading.statistics.inodes);
+        let mut volume = json!({
+            "name": name, "time": seconds(reading.time),
+            "capacityBytes": bytes.capacity, "availableBytes": bytes.available, "usedBytes": bytes.used,
+            "inodes": inodes.capacity, "inodesFree": inodes.available, "inodesUsed": inodes.used,
+        });
+        if let Some((namespace, claim)) = &reading.claim {
+            volume["pvcRef"] = json!({ "name": claim, "namespace": namespace });
+        }
+        match &mut document["pods"][index]["volume"] {
+            Value::Array(volumes) => volumes.push(volume),
+            none => *none = json!([volume]),
+        }
+    }
 }
 
 fn of_pod(pod: &PodSample, now: Timestamp) -> Value {

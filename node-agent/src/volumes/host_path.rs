@@ -5,9 +5,39 @@ use std::io;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use k8s_openapi::api::core::v1::HostPathVolumeSource;
+use k8s_openapi::api::core::v1::{HostPathVolumeSource, Pod};
 
 use super::VolumeError;
+use super::plugin::{Call, Plugin, Published, Staged, VolumeSpec};
+use super::plugins::on_thread;
+
+/// A PersistentVolume with a `hostPath`. Containers get the path itself, so nothing is mounted on the node.
+pub(super) struct HostPathPlugin;
+
+impl Plugin for HostPathPlugin {
+    fn name(&self) -> &'static str {
+        "kubernetes.io/host-path"
+    }
+
+    fn volume_id(&self, spec: &VolumeSpec) -> Option<String> {
+        spec.source.host_path.as_ref().map(|_| spec.name.clone())
+    }
+
+    fn stage<'a>(&'a self, volume: Staged<'a>, _pod: &'a Pod) -> Call<'a> {
+        let message = "a hostPath volume takes no mountOptions: remove them, or use a `local` volume";
+        let refusal = volume.spec.mount_options().first().map(|_| VolumeError::Unmet(message.to_owned()));
+        Box::pin(std::future::ready(refusal.map_or(Ok(()), Err)))
+    }
+
+    fn publish<'a>(&'a self, volume: Published<'a>, _pod: &'a Pod) -> Call<'a> {
+        let source = volume.spec.source.host_path.clone().unwrap_or_default();
+        Box::pin(on_thread(move || set_up(&source).map(drop)))
+    }
+
+    fn path(&self, volume: Published<'_>) -> PathBuf {
+        volume.spec.source.host_path.as_ref().map(|source| PathBuf::from(&source.path)).unwrap_or_default()
+    }
+}
 
 /// Without a type nothing is checked, and a missing path becomes a directory.
 pub(super) fn set_up(source: &HostPathVolumeSource) -> Result<PathBuf, VolumeError> {

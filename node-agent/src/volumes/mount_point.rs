@@ -38,8 +38,17 @@ pub(crate) fn bind(source: &Path, target: &Path) -> io::Result<()> {
 
 /// Unmounts everything that is stacked at `path`. A busy mount is an error, so success means that this node no longer writes there.
 pub(crate) fn unmount(path: &Path) -> io::Result<()> {
+    unmount_with(path, MntFlags::UMOUNT_NOFOLLOW)
+}
+
+/// As [`unmount`], but a busy mount is only hidden, and ends with its last user.
+pub(super) fn detach(path: &Path) -> io::Result<()> {
+    unmount_with(path, MntFlags::UMOUNT_NOFOLLOW | MntFlags::MNT_DETACH)
+}
+
+fn unmount_with(path: &Path, flags: MntFlags) -> io::Result<()> {
     loop {
-        match nix::mount::umount2(path, MntFlags::UMOUNT_NOFOLLOW) {
+        match nix::mount::umount2(path, flags) {
             Ok(()) => {}
             Err(Errno::EINVAL | Errno::ENOENT) => return Ok(()),
             Err(errno) => return Err(errno.into()),

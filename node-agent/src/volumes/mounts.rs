@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
 use std::path::{Component, Path, PathBuf};
 
-use k8s_openapi::api::core::v1::{Container, Pod, Volume, VolumeMount};
+use k8s_openapi::api::core::v1::{Container, HostPathVolumeSource, Pod, Volume, VolumeMount};
 
 use super::{Directories, atomic_writer, declared, fs_group, host_path, is_api_data, sub_path};
 use crate::pod::ConfigError;
@@ -48,7 +48,8 @@ pub(crate) fn of_container(
         }
         let directory = directories.get(&mount.name).ok_or_else(unknown)?;
         if let Some(source) = volume.host_path.as_ref().filter(|_| !directory.exists()) {
-            host_path::set_up(source).map_err(|error| ConfigError(error.to_string()))?;
+            let source = HostPathVolumeSource { path: directory.to_string_lossy().into_owned(), ..source.clone() };
+            host_path::set_up(&source).map_err(|error| ConfigError(error.to_string()))?;
         }
         let part = part(mount, variables)?;
         let source = match &part {

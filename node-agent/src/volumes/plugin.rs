@@ -11,12 +11,13 @@
 //! So every call must be idempotent, have a timeout of its own, and keep blocking system calls off the runtime's threads.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use futures_util::future::BoxFuture;
 use k8s_openapi::api::core::v1::{GitRepoVolumeSource, PersistentVolumeSpec, Pod};
 use serde::{Deserialize, Serialize};
 
+use super::plugins::on_thread;
 use super::{VolumeError, blocking, mount_point};
 
 /// One call of a plugin. The text of its error is shown in the pod's Events.
@@ -44,9 +45,23 @@ impl VolumeSpec {
         self.source.volume_mode.as_deref() == Some("Block")
     }
 
+    pub(crate) fn has_access_mode(&self, mode: &str) -> bool {
+        self.source.access_modes.iter().flatten().any(|listed| listed == mode)
+    }
+
     pub(crate) fn mount_options(&self) -> &[String] {
         self.source.mount_options.as_deref().unwrap_or_default()
     }
+}
+
+/// What the manager does for a volume besides calling its plugin.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Needs {
+    /// Its name in the Node's `volumesInUse`, if the attach controller attaches it.
+    pub(crate) attachment: Option<String>,
+    pub(crate) applies_fs_group: bool,
+    /// `publish` is repeated periodically, to refresh the content.
+    pub(crate) republishes: bool,
 }
 
 /// A volume on this node.
@@ -91,6 +106,16 @@ pub(crate) trait Plugin: Send + Sync {
     /// Identifies the volume within this plugin; `None` if the volume is of another type. Pods share the staging of equal IDs.
     fn volume_id(&self, spec: &VolumeSpec) -> Option<String>;
 
+    /// The path of the staging directory's parent, below the plugin's own directory.
+    fn staging_name(&self, id: &str) -> String {
+        sha256(id)
+    }
+
+    /// Runs before anything is recorded, so an error here leaves nothing to undo.
+    fn prepare<'a>(&'a self, spec: &'a VolumeSpec) -> Call<'a, Needs> {
+        Box::pin(std::future::ready(Ok(Needs { applies_fs_group: self.applies_fs_group(spec), ..Needs::default() })))
+    }
+
     /// Makes the volume available on the node. `pod` is the first pod that needs it.
     fn stage<'a>(&'a self, volume: Staged<'a>, pod: &'a Pod) -> Call<'a>;
 
@@ -98,6 +123,11 @@ pub(crate) trait Plugin: Send + Sync {
     fn publish<'a>(&'a self, volume: Published<'a>, _pod: &'a Pod) -> Call<'a> {
         let (staging, target) = (volume.staging.to_owned(), volume.target.to_owned());
         Box::pin(blocking(move || mount_point::bind(&staging, &target).map_err(VolumeError::io(&target))))
+    }
+
+    /// What containers get of a published volume.
+    fn path(&self, volume: Published<'_>) -> PathBuf {
+        volume.target.to_owned()
     }
 
     /// Leaves the target absent, or an empty directory or file that is not a mount point.
@@ -125,9 +155,15 @@ pub(crate) trait Plugin: Send + Sync {
 
     /// The usage, if it is known. Unlike the other calls, it may overlap with them.
     fn statistics<'a>(&'a self, volume: Published<'a>) -> Call<'a, Option<Statistics>> {
-        let (target, is_block) = (volume.target.to_owned(), volume.spec.is_block());
-        Box::pin(blocking(move || {
+        let (target, is_block) = (self.path(volume), volume.spec.is_block());
+        Box::pin(on_thread(move || {
             mount_point::statistics(&target, is_block).map(Some).map_err(VolumeError::io(&target))
         }))
     }
+}
+
+/// In hexadecimal.
+pub(super) fn sha256(text: &str) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
+    Vec::from_iter(digest.as_ref().iter().map(|byte| format!("{byte:02x}"))).concat()
 }

@@ -50,7 +50,7 @@ fn id_by_name(spec: &VolumeSpec) -> String {
 
 /// Runs blocking work on a thread of its own. Unlike a thread of the runtime's pool, one that waits for a server or a disk
 /// does not delay the agent's exit, and may change its namespaces.
-async fn on_thread<T: Send + 'static>(
+pub(super) async fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, VolumeError> + Send + 'static,
 ) -> Result<T, VolumeError> {
     let (sender, result) = tokio::sync::oneshot::channel();

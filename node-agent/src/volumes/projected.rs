@@ -3,7 +3,8 @@
 use k8s_openapi::api::core::v1::{Pod, ProjectedVolumeSource, VolumeProjection};
 
 use super::payload::{self, Access, Payload};
-use super::{VolumeError, Volumes};
+use super::pod_certificate::Credential;
+use super::{VolumeError, Volumes, trust_bundle};
 use crate::pod::field_ref::Facts;
 
 impl Volumes {
@@ -16,8 +17,8 @@ impl Volumes {
     ) -> Result<Payload, VolumeError> {
         let access = Access { mode: source.default_mode, user: source.default_user };
         let mut all = Payload::new();
-        for projection in source.sources.iter().flatten() {
-            all.extend(self.projection(pod, volume, projection, access, facts).await?);
+        for (position, projection) in source.sources.as_deref().unwrap_or_default().iter().enumerate() {
+            all.extend(self.projection(pod, (volume, position), projection, access, facts).await?);
         }
         Ok(all)
     }
@@ -25,7 +26,7 @@ impl Volumes {
     async fn projection(
         &self,
         pod: &Pod,
-        volume: &str,
+        (volume, position): (&str, usize),
         projection: &VolumeProjection,
         access: Access,
         facts: &Facts,
@@ -50,13 +51,28 @@ impl Volumes {
             payload::add(&mut files, &source.path, token.into_bytes(), token_access(pod, access, source.user))?;
             return Ok(files);
         }
-        let message = "this node does not support one of its sources: use configMap, secret, downwardAPI or \
-                       serviceAccountToken";
-        Err(VolumeError::Unmet(message.to_owned()))
+        let mut files = Payload::new();
+        if let Some(source) = &projection.cluster_trust_bundle {
+            let bundle = trust_bundle::read(&self.client, source).await?;
+            payload::add(&mut files, &source.path, bundle.into_bytes(), token_access(pod, access, source.user))?;
+        }
+        if let Some(source) = &projection.pod_certificate {
+            let Credential { key, chain, .. } = self.certificates.credential(pod, (volume, position), source).await?;
+            for (path, content) in [
+                (&source.credential_bundle_path, format!("{key}{chain}")),
+                (&source.key_path, key),
+                (&source.certificate_chain_path, chain),
+            ] {
+                if let Some(path) = path.as_deref().filter(|path| !path.is_empty()) {
+                    payload::add(&mut files, path, content.into_bytes(), token_access(pod, access, source.user))?;
+                }
+            }
+        }
+        Ok(files)
     }
 }
 
-/// When it is known who reads a token, only that user (or the pod's `fsGroup`) may.
+/// When it is known who reads a token, a key or a trust bundle, only that user (or the pod's `fsGroup`) may.
 fn token_access(pod: &Pod, volume: Access, user: Option<i64>) -> Access {
     let security = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
     let user = user.or(volume.user).or_else(|| common_user(pod, security.and_then(|security| security.run_as_user)));

@@ -26,8 +26,9 @@ pub(super) struct Tokens {
 type Key = (String, String, String);
 
 #[derive(Clone)]
-struct Token {
-    text: String,
+pub(super) struct Token {
+    pub(super) text: String,
+    pub(super) expires: jiff::Timestamp,
     renew_at: Instant,
 }
 
@@ -49,7 +50,7 @@ impl Tokens {
         if let Some(token) = known.as_ref().filter(|token| token.renew_at > now) {
             return Ok(token.text.clone());
         }
-        match (self.request(pod, source).await, known) {
+        match (request(&self.client, pod, source.audience.as_deref(), source.expiration_seconds).await, known) {
             (Ok(token), _) => {
                 let text = token.text.clone();
                 self.known.lock().insert(key, token);
@@ -64,43 +65,45 @@ impl Tokens {
     pub(super) fn forget(&self, uid: &str) {
         self.known.lock().retain(|(of, _, _), _| of != uid);
     }
+}
 
-    async fn request(&self, pod: &Pod, source: &ServiceAccountTokenProjection) -> Result<Token, VolumeError> {
-        let account = pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref()).unwrap_or("default");
-        let asked = source.expiration_seconds.unwrap_or(DEFAULT_SECONDS);
-        let request = TokenRequest {
-            spec: Some(TokenRequestSpec {
-                audiences: source
-                    .audience
-                    .clone()
-                    .filter(|audience| !audience.is_empty())
-                    .map(|audience| vec![audience]),
-                bound_object_ref: Some(BoundObjectReference {
-                    api_version: Some("v1".to_owned()),
-                    kind: Some("Pod".to_owned()),
-                    name: pod.metadata.name.clone(),
-                    uid: pod.metadata.uid.clone(),
-                }),
-                expiration_seconds: Some(asked),
-                ..TokenRequestSpec::default()
+/// A new token that is bound to the pod.
+pub(super) async fn request(
+    client: &kube::Client,
+    pod: &Pod,
+    audience: Option<&str>,
+    seconds: Option<i64>,
+) -> Result<Token, VolumeError> {
+    let account = pod.spec.as_ref().and_then(|spec| spec.service_account_name.as_deref()).unwrap_or("default");
+    let asked = seconds.unwrap_or(DEFAULT_SECONDS);
+    let request = TokenRequest {
+        spec: Some(TokenRequestSpec {
+            audiences: audience.filter(|audience| !audience.is_empty()).map(|audience| vec![audience.to_owned()]),
+            bound_object_ref: Some(BoundObjectReference {
+                api_version: Some("v1".to_owned()),
+                kind: Some("Pod".to_owned()),
+                name: pod.metadata.name.clone(),
+                uid: pod.metadata.uid.clone(),
             }),
-            ..TokenRequest::default()
-        };
-        let api: Api<ServiceAccount> = Api::namespaced(self.client.clone(), crate::pod::namespace(pod));
-        let what = || format!("a token of service account \"{account}\"");
-        let answer = api
-            .create_token_request(account, &PostParams::default(), &request)
-            .await
-            .map_err(|source| VolumeError::Api { what: what(), source })?;
-        let granted = answer.spec.and_then(|spec| spec.expiration_seconds).unwrap_or(asked);
-        let status = answer.status.unwrap_or_default();
-        match (status.token, status.expiration_timestamp) {
-            (Some(text), Some(expires)) => {
-                let left = expires.0.duration_since(clock::now());
-                Ok(Token { text, renew_at: Instant::now() + renew_after(granted, left) })
-            }
-            _ => Err(VolumeError::Unmet(format!("the API gave no {}", what()))),
+            expiration_seconds: Some(asked),
+            ..TokenRequestSpec::default()
+        }),
+        ..TokenRequest::default()
+    };
+    let api: Api<ServiceAccount> = Api::namespaced(client.clone(), crate::pod::namespace(pod));
+    let what = || format!("a token of service account \"{account}\"");
+    let answer = api
+        .create_token_request(account, &PostParams::default(), &request)
+        .await
+        .map_err(|source| VolumeError::Api { what: what(), source })?;
+    let granted = answer.spec.and_then(|spec| spec.expiration_seconds).unwrap_or(asked);
+    let status = answer.status.unwrap_or_default();
+    match (status.token, status.expiration_timestamp) {
+        (Some(text), Some(expires)) => {
+            let left = expires.0.duration_since(clock::now());
+            Ok(Token { text, expires: expires.0, renew_at: Instant::now() + renew_after(granted, left) })
         }
+        _ => Err(VolumeError::Unmet(format!("the API gave no {}", what()))),
     }
 }
 

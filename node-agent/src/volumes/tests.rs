@@ -29,8 +29,10 @@ impl Fixture {
         let service = tower::service_fn(|_: http::Request<kube::client::Body>| {
             std::future::pending::<Result<http::Response<kube::client::Body>, io::Error>>()
         });
-        let volumes = Volumes::new(kube::Client::new(service, "default"));
-        let mut fixture = Self { dir: tempfile::tempdir().unwrap(), pod, directories: Directories::new() };
+        let dir = tempfile::tempdir().unwrap();
+        let kubelet_dir = Arc::new(KubeletDir::create(dir.path(), None).unwrap());
+        let volumes = Volumes::new(kube::Client::new(service, "default"), kubelet_dir);
+        let mut fixture = Self { dir, pod, directories: Directories::new() };
         for volume in in_use(&fixture.pod) {
             let directory = volumes.set_up(&fixture.pod, volume, fixture.dir.path(), &Facts::default()).await;
             fixture.directories.insert(volume.name.clone(), directory.unwrap());

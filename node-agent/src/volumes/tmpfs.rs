@@ -56,7 +56,7 @@ pub(crate) fn unmount_below(directory: &Path) -> io::Result<()> {
 }
 
 /// The mount table writes blanks and backslashes as three octal digits.
-fn unescape(field: &str) -> String {
+pub(super) fn unescape(field: &str) -> String {
     let mut result = String::with_capacity(field.len());
     let mut rest = field;
     while let Some(at) = rest.find('\\') {

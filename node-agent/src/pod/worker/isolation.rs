@@ -94,6 +94,7 @@ impl Worker {
             keep_primary_group: true,
             partial_last_line: true,
             mount_options: mount_options(container),
+            block_devices: self.volumes.devices.clone(),
         };
         let unconfined =
             !self.context.options.security.seccomp_default && security::seccomp_profile(pod, container).is_none();

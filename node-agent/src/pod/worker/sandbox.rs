@@ -20,13 +20,17 @@ impl Worker {
             return self.reject(rejection);
         }
         let findings = fields::check(pod);
-        if let Some(message) = findings.warning().filter(|_| self.memory.sandbox_failure.is_none()) {
-            self.events.warn("NotEnforced", message);
-        }
         self.memory.refusal = match findings.refusal() {
             None => admission::unknown_handler(&self.context, pod).await,
             refusal => refusal,
         };
+        if self.memory.refusal.is_none() && !self.wait_for_managed_volumes(pod).await {
+            // The next round waits again, unless the pod is to stop.
+            return;
+        }
+        if let Some(message) = findings.warning().filter(|_| self.memory.sandbox_failure.is_none()) {
+            self.events.warn("NotEnforced", message);
+        }
         let result = match &self.memory.refusal {
             Some(refusal) => Err((refusal.message.clone(), RETRY_REFUSED)),
             None => self.try_create_sandbox(pod).await.map_err(|message| (message, RETRY)),
@@ -79,12 +83,15 @@ impl Worker {
         let context = self.context.clone();
         context.runtime.remove_pod_sandbox(&self.uid).await.map_err(|error| chain(&error))?;
         self.memory.failed_starts.clear();
+        self.volumes = Default::default();
         // Before the network, whose records need room on a disk that the volumes may have filled.
         let pod_dir = context.config.pod_dir(&self.uid);
         let volumes = context.volumes.tear_down(&self.uid, &pod_dir).await;
         self.detach_network(pod).await?;
         self.release_isolation().await?;
-        volumes.map_err(|error| chain(&error))
+        let is_released = context.volume_manager.release(&self.uid, &self.events).await;
+        volumes.map_err(|error| chain(&error))?;
+        is_released.then_some(()).ok_or_else(|| "its volumes are not unmounted yet: see its Events".to_owned())
     }
 }
 

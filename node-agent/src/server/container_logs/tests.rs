@@ -20,7 +20,8 @@ impl Fixture {
             std::future::pending::<Result<http::Response<kube::client::Body>, std::io::Error>>()
         });
         let config = crate::server::tests::config(dir.path(), kube::Client::new(service, "default"));
-        let fixture = Self { dir, api: Api { config: Arc::new(config), pods: PodTable::default() } };
+        let fixture =
+            Self { dir, api: Api { config: Arc::new(config), pods: PodTable::default(), volumes: Default::default() } };
         fixture.set(container);
         fixture
     }

@@ -7,7 +7,6 @@ pub(super) type Entry = (&'static str, &'static str, Support);
 
 const SCHEDULER: Support = Elsewhere("read by the scheduler");
 const WINDOWS: Support = Elsewhere("read by Windows nodes only, as in Kubernetes");
-const PERSISTENT: Support = Elsewhere("applies to persistent volumes only, as in Kubernetes");
 const NO_CLAIMS: Support = Refused("there is no dynamic resource allocation; remove the claim");
 
 #[rustfmt::skip]
@@ -39,13 +38,11 @@ pub(super) const TABLE: &[Entry] = &[
 
     ("Container", "args command env envFrom image imagePullPolicy lifecycle livenessProbe name ports readinessProbe \
         resizePolicy resources restartPolicy restartPolicyRules securityContext startupProbe stdin stdinOnce \
-        terminationMessagePath terminationMessagePolicy tty volumeMounts workingDir", Honoured),
-    ("Container", "volumeDevices", Refused("there are no block volumes; use volumeMounts")),
+        terminationMessagePath terminationMessagePolicy tty volumeDevices volumeMounts workingDir", Honoured),
     ("EphemeralContainer", "args command env envFrom image imagePullPolicy name securityContext stdin stdinOnce \
-        targetContainerName terminationMessagePath terminationMessagePolicy tty volumeMounts workingDir", Honoured),
+        targetContainerName terminationMessagePath terminationMessagePolicy tty volumeDevices volumeMounts workingDir", Honoured),
     ("EphemeralContainer", "lifecycle livenessProbe ports readinessProbe resizePolicy resources restartPolicy \
         restartPolicyRules startupProbe", Elsewhere("forbidden by the API server, as in Kubernetes")),
-    ("EphemeralContainer", "volumeDevices", Refused("there are no block volumes; use volumeMounts")),
     ("ContainerPort", "containerPort hostIP hostPort name protocol", Honoured),
     ("ContainerResizePolicy", "resourceName restartPolicy", Honoured),
     ("ContainerRestartRule", "action exitCodes", Honoured),
@@ -78,8 +75,8 @@ pub(super) const TABLE: &[Entry] = &[
 
     ("PodSecurityContext", "appArmorProfile fsGroup runAsGroup runAsNonRoot runAsUser seccompProfile supplementalGroups \
         supplementalGroupsPolicy sysctls", Honoured),
-    ("PodSecurityContext", "fsGroupChangePolicy seLinuxChangePolicy", PERSISTENT),
-    ("PodSecurityContext", "seLinuxOptions", SELINUX),
+    ("PodSecurityContext", "fsGroupChangePolicy", Honoured),
+    ("PodSecurityContext", "seLinuxChangePolicy seLinuxOptions", SELINUX),
     ("PodSecurityContext", "windowsOptions", WINDOWS),
     ("SecurityContext", "allowPrivilegeEscalation appArmorProfile capabilities privileged procMount readOnlyRootFilesystem \
         runAsGroup runAsNonRoot runAsUser seccompProfile", Honoured),
@@ -92,8 +89,11 @@ pub(super) const TABLE: &[Entry] = &[
 
     ("VolumeMount", "bindMountOptions mountPath mountPropagation name readOnly recursiveReadOnly subPath subPathExpr", Honoured),
     ("Volume", "configMap downwardAPI emptyDir hostPath image name projected secret", Honoured),
-    ("Volume", "csi ephemeral persistentVolumeClaim",
-        Refused("use emptyDir, configMap, secret, projected, downwardAPI, image or hostPath")),
+    ("Volume", "csi ephemeral persistentVolumeClaim", Honoured),
+    ("VolumeDevice", "devicePath name", Honoured),
+    ("CSIVolumeSource", "driver fsType nodePublishSecretRef readOnly volumeAttributes", Honoured),
+    ("EphemeralVolumeSource", "volumeClaimTemplate", Elsewhere("read by the controller that creates the claim")),
+    ("PersistentVolumeClaimVolumeSource", "claimName readOnly", Honoured),
     ("ConfigMapVolumeSource", "defaultMode defaultUser items name optional", Honoured),
     ("DownwardAPIVolumeSource", "defaultMode defaultUser items", Honoured),
     ("DownwardAPIVolumeFile", "fieldRef mode path resourceFieldRef user", Honoured),
@@ -104,7 +104,12 @@ pub(super) const TABLE: &[Entry] = &[
     ("ProjectedVolumeSource", "defaultMode defaultUser sources", Honoured),
     ("SecretVolumeSource", "defaultMode defaultUser items optional secretName", Honoured),
     ("VolumeProjection", "configMap downwardAPI secret serviceAccountToken", Honoured),
-    ("VolumeProjection", "clusterTrustBundle podCertificate", Refused("put the certificates into a ConfigMap or a Secret")),
+    ("VolumeProjection", "clusterTrustBundle podCertificate", Honoured),
+    ("ClusterTrustBundleProjection", "labelSelector name optional path signerName user", Honoured),
+    ("LabelSelector", "matchExpressions matchLabels", Honoured),
+    ("LabelSelectorRequirement", "key operator values", Honoured),
+    ("PodCertificateProjection", "certificateChainPath credentialBundlePath keyPath keyType maxExpirationSeconds signerName user \
+        userAnnotations", Honoured),
     ("Volume", "cephfs gitRepo glusterfs iscsi nfs", Honoured),
     ("Volume", "awsElasticBlockStore azureDisk azureFile cinder gcePersistentDisk portworxVolume vsphereVolume",
         Elsewhere("passed to the cloud's CSI driver, as in Kubernetes")),

@@ -48,8 +48,8 @@ fn what_is_not_honoured_is_named_by_its_path() {
         "affinity": { "podAffinity": {}, "podAntiAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": [] } },
         "resourceClaims": [],
         "volumes": [
-            { "name": "unused", "nfs": { "server": "s", "path": "/" } },
-            { "name": "data", "persistentVolumeClaim": { "claimName": "c" } },
+            { "name": "unused", "flocker": { "datasetName": "u" } },
+            { "name": "data", "flocker": { "datasetName": "c" } },
         ],
         "containers": [{
             "name": "a",
@@ -60,7 +60,7 @@ fn what_is_not_honoured_is_named_by_its_path() {
     let paths = |sentences: &[String]| -> Vec<String> {
         sentences.iter().map(|sentence| sentence.split(' ').next().unwrap().to_owned()).collect()
     };
-    assert_eq!(paths(&findings.refused), ["spec.volumes[1].persistentVolumeClaim"]);
+    assert_eq!(paths(&findings.refused), ["spec.volumes[1].flocker"]);
     assert_eq!(paths(&findings.not_enforced), ["spec.containers[0].lifecycle.preStop.tcpSocket"]);
     assert_eq!(findings.refusal().unwrap().reason, REASON);
     assert_eq!(check(&crate::pod::fixture::single("Always")), Findings::default());

@@ -1,0 +1,305 @@
+//! The plugins' calls, one at a time for each volume, and each recorded before it is made.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+
+use k8s_openapi::api::core::v1::Pod;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedMutexGuard, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::records::{self, Publication, Record, Records};
+use super::source;
+use crate::volumes::kubelet_dir::{create_private, remove_empty_tree};
+use crate::volumes::plugin::{Needs, Plugin, Published, Staged, VolumeSpec};
+use crate::volumes::{KubeletDir, VolumeError, blocking, mount_point};
+
+/// Where one pod gets one volume, and from which plugin.
+pub(super) struct Placement {
+    pub(super) plugin: Arc<dyn Plugin>,
+    pub(super) publication: Publication,
+    pub(super) needs: Needs,
+    /// Relative to the kubelet directory, as is `target`.
+    pub(super) staging: String,
+    target: String,
+    staging_path: PathBuf,
+    target_path: PathBuf,
+}
+
+impl Placement {
+    pub(super) fn published(&self) -> Published<'_> {
+        let Publication { spec, read_only, .. } = &self.publication;
+        Published { spec, staging: &self.staging_path, target: &self.target_path, read_only: *read_only }
+    }
+}
+
+/// See the module's documentation.
+pub(super) struct Operations {
+    records_dir: PathBuf,
+    directory: Arc<KubeletDir>,
+    plugins: Vec<Arc<dyn Plugin>>,
+    records: watch::Sender<Records>,
+    /// By staging directory.
+    locks: Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>,
+}
+
+impl Operations {
+    pub(super) fn open(
+        records_dir: PathBuf,
+        directory: Arc<KubeletDir>,
+        plugins: Vec<Arc<dyn Plugin>>,
+    ) -> io::Result<Self> {
+        let records = watch::Sender::new(records::load(&records_dir)?);
+        Ok(Self { records_dir, directory, plugins, records, locks: Mutex::default() })
+    }
+
+    pub(super) fn subscribe(&self) -> watch::Receiver<Records> {
+        self.records.subscribe()
+    }
+
+    pub(super) fn stagings(&self) -> Vec<String> {
+        self.records.borrow().keys().cloned().collect()
+    }
+
+    pub(super) fn targets(&self, staging: &str) -> Vec<String> {
+        self.records.borrow().get(staging).map(|it| it.publications.keys().cloned().collect()).unwrap_or_default()
+    }
+
+    /// The staging directories of the volumes that no pod has.
+    pub(super) fn unpublished(&self) -> Vec<String> {
+        self.records.borrow().values().filter(|it| it.publications.is_empty()).map(|it| it.staging.clone()).collect()
+    }
+
+    /// The UIDs of the pods that have a volume.
+    pub(super) fn pods(&self) -> BTreeSet<String> {
+        self.records.borrow().values().flat_map(|it| it.publications.values()).map(|it| it.pod_uid.clone()).collect()
+    }
+
+    /// The staging directory and the target of each volume of a pod.
+    pub(super) fn published_for(&self, uid: &str) -> Vec<(String, String)> {
+        let mut found = Vec::new();
+        for record in self.records.borrow().values() {
+            let own = record.publications.iter().filter(|(_, publication)| publication.pod_uid == uid);
+            found.extend(own.map(|(target, _)| (record.staging.clone(), target.clone())));
+        }
+        found
+    }
+
+    pub(super) fn attachments(&self) -> Vec<String> {
+        self.records.borrow().values().filter_map(|record| record.attachment.clone()).collect()
+    }
+
+    pub(super) fn volume_name(&self, staging: &str) -> String {
+        self.records.borrow().get(staging).map(|record| record.spec.name.clone()).unwrap_or_default()
+    }
+
+    fn record(&self, staging: &str) -> Option<Record> {
+        self.records.borrow().get(staging).cloned()
+    }
+
+    /// Chooses the plugin and the paths, which are the kubelet's. Nothing is recorded yet.
+    pub(super) async fn place(&self, publication: Publication) -> Result<Placement, VolumeError> {
+        let (spec, uid) = (&publication.spec, &publication.pod_uid);
+        let found = self.plugins.iter().find_map(|plugin| Some((plugin.clone(), plugin.volume_id(spec)?)));
+        let (plugin, id) = found.ok_or_else(|| source::unsupported(spec))?;
+        let needs = plugin.prepare(spec).await?;
+        let (name, volume) = (plugin.name(), &spec.name);
+        let staging = format!("plugins/{name}/{}/globalmount", plugin.staging_name(&id));
+        let target = match spec.is_block() {
+            true => format!("plugins/{name}/volumeDevices/publish/{volume}/{uid}"),
+            false => format!("pods/{uid}/volumes/{}/{volume}/mount", name.replace('/', "~")),
+        };
+        let (staging_path, target_path) = (self.directory.join(&staging), self.directory.join(&target));
+        Ok(Placement { plugin, publication, needs, staging, target, staging_path, target_path })
+    }
+
+    /// Whether the target is recorded, so that the pod may have used it already.
+    pub(super) fn is_recorded(&self, placement: &Placement) -> bool {
+        self.targets(&placement.staging).contains(&placement.target)
+    }
+
+    /// Stages the volume if necessary, and publishes it. Once `released` is cancelled, no further call begins.
+    pub(super) async fn mount(
+        &self,
+        placement: &Placement,
+        pod: &Pod,
+        released: &CancellationToken,
+    ) -> Result<(), VolumeError> {
+        let _turn = self.lock(&placement.staging).await;
+        let volume = placement.published();
+        if !self.record(&placement.staging).is_some_and(|record| record.is_staged) {
+            self.announce(placement, false, released).await?;
+            self.create_directory(volume.staging).await?;
+            placement.plugin.stage(Staged { spec: volume.spec, staging: volume.staging }, pod).await?;
+            self.change(&placement.staging, |record| record.is_staged = true);
+        }
+        self.announce(placement, true, released).await?;
+        self.create_directory(volume.target.parent().unwrap_or(volume.target)).await?;
+        let result = placement.plugin.publish(volume, pod).await;
+        if result.is_err() {
+            // The staged mount may be the cause.
+            self.change(&placement.staging, |record| record.is_staged = false);
+        }
+        result
+    }
+
+    /// Takes the volume's turn for a further call; `None` if it has been unpublished.
+    pub(super) async fn turn(&self, placement: &Placement) -> Option<OwnedMutexGuard<()>> {
+        let turn = self.lock(&placement.staging).await;
+        self.is_recorded(placement).then_some(turn)
+    }
+
+    pub(super) async fn unpublish(&self, staging: &str, target: &str) -> Result<(), VolumeError> {
+        let _turn = self.lock(staging).await;
+        let Some(record) = self.record(staging) else { return Ok(()) };
+        let Some(Publication { spec, read_only, .. }) = record.publications.get(target) else { return Ok(()) };
+        let (staging_path, target_path) = (self.directory.join(staging), self.directory.join(target));
+        let volume = Published { spec, staging: &staging_path, target: &target_path, read_only: *read_only };
+        self.plugin(&record)?.unpublish(volume).await?;
+        blocking(move || remove_mount_point(&target_path)).await?;
+        self.change(staging, |record| drop(record.publications.remove(target)));
+        // A stale record only repeats a call, and a full disk must not keep a pod from ending.
+        if let Err(error) = self.save(staging).await {
+            tracing::warn!(%error, "cannot update a volume's record");
+        }
+        Ok(())
+    }
+
+    /// Does nothing while a pod has the volume.
+    pub(super) async fn unstage(&self, staging: &str) -> Result<(), VolumeError> {
+        let _turn = self.lock(staging).await;
+        let Some(record) = self.record(staging).filter(|record| record.publications.is_empty()) else { return Ok(()) };
+        self.change(staging, |record| record.is_staged = false);
+        let path = self.directory.join(staging);
+        self.plugin(&record)?.unstage(Staged { spec: &record.spec, staging: &path }).await?;
+        let directory = self.records_dir.clone();
+        blocking(move || {
+            remove_mount_point(&path)?;
+            records::remove(&directory, &record.staging).map_err(VolumeError::io(&directory))
+        })
+        .await?;
+        self.records.send_modify(|records| drop(records.remove(staging)));
+        Ok(())
+    }
+
+    pub(super) async fn remove_pod_directory(&self, uid: &str) {
+        let path = self.directory.join("pods").join(uid);
+        tokio::task::spawn_blocking(move || remove_empty_tree(&path, 3)).await.ok();
+    }
+
+    async fn lock(&self, staging: &str) -> OwnedMutexGuard<()> {
+        let lock = {
+            let mut locks = self.locks.lock();
+            locks.retain(|_, lock| lock.strong_count() > 0);
+            let lock = locks.get(staging).and_then(Weak::upgrade).unwrap_or_default();
+            locks.insert(staging.to_owned(), Arc::downgrade(&lock));
+            lock
+        };
+        lock.lock_owned().await
+    }
+
+    fn plugin(&self, record: &Record) -> Result<Arc<dyn Plugin>, VolumeError> {
+        let name = &record.plugin;
+        let plugin = self.plugins.iter().find(|plugin| plugin.name() == name.as_str()).cloned();
+        plugin.ok_or_else(|| VolumeError::Unmet(format!("this release lacks the plugin {name}: upgrade the node")))
+    }
+
+    fn change(&self, staging: &str, change: impl FnOnce(&mut Record)) {
+        self.records.send_if_modified(|records| records.get_mut(staging).map(change).is_some());
+    }
+
+    /// Records that the volume is about to be staged, or published.
+    async fn announce(
+        &self,
+        placement: &Placement,
+        publishes: bool,
+        released: &CancellationToken,
+    ) -> Result<(), VolumeError> {
+        let mut result = Ok(());
+        // Under the records' lock, so that whoever cancels `released` and then reads them misses nothing.
+        self.records.send_if_modified(|records| {
+            result = check(records, placement, released);
+            if result.is_err() {
+                return false;
+            }
+            let record = records.entry(placement.staging.clone()).or_insert_with(|| Record {
+                version: records::VERSION,
+                plugin: placement.plugin.name().to_owned(),
+                staging: placement.staging.clone(),
+                spec: VolumeSpec::default(),
+                attachment: placement.needs.attachment.clone(),
+                publications: BTreeMap::new(),
+                is_staged: false,
+            });
+            if publishes {
+                record.publications.insert(placement.target.clone(), placement.publication.clone());
+            } else {
+                record.spec = placement.publication.spec.clone();
+            }
+            true
+        });
+        result?;
+        self.save(&placement.staging).await
+    }
+
+    async fn save(&self, staging: &str) -> Result<(), VolumeError> {
+        let Some(record) = self.record(staging) else { return Ok(()) };
+        let directory = self.records_dir.clone();
+        blocking(move || records::save(&directory, &record).map_err(VolumeError::io(&directory))).await
+    }
+
+    async fn create_directory(&self, path: &Path) -> Result<(), VolumeError> {
+        let (directory, path) = (self.directory.clone(), path.to_owned());
+        blocking(move || {
+            // `mkdir` would wait for the server of a mount that hangs.
+            let create = || if mount_point::is_mounted(&path)? { Ok(()) } else { create_private(&path) };
+            directory.share().and_then(|()| create()).map_err(VolumeError::io(&path))
+        })
+        .await
+    }
+}
+
+fn check(records: &Records, placement: &Placement, released: &CancellationToken) -> Result<(), VolumeError> {
+    if released.is_cancelled() {
+        return Err(VolumeError::Waiting("the pod has ended".to_owned()));
+    }
+    let Publication { pod_uid, spec, .. } = &placement.publication;
+    for record in records.values() {
+        for (target, other) in &record.publications {
+            let is_same_volume = record.staging == placement.staging;
+            if *target == placement.target && (!is_same_volume || other.spec.inline_in != spec.inline_in) {
+                let name = &spec.name;
+                let message = format!("an inline volume and a PersistentVolume are both named {name:?}: rename one");
+                return Err(VolumeError::Unmet(message));
+            }
+            let is_exclusive = spec.has_access_mode("ReadWriteOncePod");
+            if is_same_volume && is_exclusive && other.pod_uid != *pod_uid && other.spec.name == spec.name {
+                let message = "the volume has the access mode ReadWriteOncePod, and another pod on this node uses it: \
+                               delete that pod";
+                return Err(VolumeError::Waiting(message.to_owned()));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Removes an empty directory, an empty file or a link, and then its parent if that is empty. Data is never removed.
+fn remove_mount_point(path: &Path) -> Result<(), VolumeError> {
+    if mount_point::is_mounted(path).map_err(VolumeError::io(path))? {
+        let path = path.display();
+        return Err(VolumeError::Unmet(format!("{path} is still mounted: check the driver's log, or unmount it")));
+    }
+    let removed = match path.symlink_metadata() {
+        Err(_) => Ok(()),
+        Ok(metadata) if metadata.is_file() && metadata.len() > 0 => Err(io::Error::other("the file is not empty")),
+        Ok(metadata) if metadata.is_dir() => std::fs::remove_dir(path),
+        Ok(_) => std::fs::remove_file(path),
+    };
+    if let Err(error) = removed {
+        tracing::warn!(%error, path = %path.display(), "what a volume has left behind is kept");
+    }
+    std::fs::remove_dir(path.parent().unwrap_or(path)).ok();
+    Ok(())
+}

@@ -1,0 +1,239 @@
+//! From a pod's volume to the [`VolumeSpec`] that plugins work with.
+
+use std::collections::BTreeMap;
+
+use client::{csi_translation, matching};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Volume};
+use kube::Api;
+use serde_json::{Value, json};
+
+use crate::pod::{containers, ephemeral_containers, init_containers, name, namespace, uid};
+use crate::volumes::plugin::VolumeSpec;
+use crate::volumes::{VolumeError, is_api_data};
+
+/// Whether the volume manager sets the volume up, and not the pod's worker.
+pub(crate) fn is_managed(volume: &Volume) -> bool {
+    volume.empty_dir.is_none() && volume.host_path.is_none() && volume.image.is_none() && !is_api_data(volume)
+}
+
+fn claim_name(pod: &Pod, volume: &Volume) -> Option<String> {
+    let generated = || volume.ephemeral.as_ref().map(|_| format!("{}-{}", name(pod), volume.name));
+    volume.persistent_volume_claim.as_ref().map(|source| source.claim_name.clone()).or_else(generated)
+}
+
+/// Identifies a volume within its pod. Two volumes with one claim are mounted once.
+pub(super) fn key(pod: &Pod, volume: &Volume) -> String {
+    claim_name(pod, volume).map_or_else(|| volume.name.clone(), |claim| format!("claim/{claim}"))
+}
+
+pub(super) fn asks_read_only(volume: &Volume) -> bool {
+    volume.persistent_volume_claim.as_ref().is_some_and(|source| source.read_only == Some(true))
+}
+
+/// Whether the volume's source, or every use of the claim in the pod, is read-only.
+pub(super) fn is_read_only(pod: &Pod, volume: &Volume, spec: &VolumeSpec) -> bool {
+    let own = key(pod, volume);
+    let mut uses = crate::volumes::declared(pod).iter().filter(|other| key(pod, other) == own);
+    let source = json!(spec.source);
+    let mut fields = source.as_object().into_iter().flatten();
+    fields.any(|(_, field)| field["readOnly"] == true) || uses.all(asks_read_only)
+}
+
+/// The volume, and its claim if it has one.
+pub(super) async fn resolve(
+    client: &kube::Client,
+    pod: &Pod,
+    volume: &Volume,
+) -> Result<(VolumeSpec, Option<PersistentVolumeClaim>), VolumeError> {
+    let Some(claim) = claim_name(pod, volume) else { return Ok((inline(pod, volume)?, None)) };
+    let claim = read_claim(client, namespace(pod), &claim).await?;
+    let owners = claim.metadata.owner_references.as_deref().unwrap_or_default();
+    if volume.ephemeral.is_some() && !owners.iter().any(|owner| owner.controller == Some(true) && owner.uid == uid(pod))
+    {
+        let name = claim.metadata.name.as_deref().unwrap_or_default();
+        let message = format!("the claim {name:?} was not created for this pod: delete it, or rename the volume");
+        return Err(VolumeError::Waiting(message));
+    }
+    Ok((of_claim(client, &claim).await?, Some(claim)))
+}
+
+pub(super) async fn read_claim(
+    client: &kube::Client,
+    namespace: &str,
+    name: &str,
+) -> Result<PersistentVolumeClaim, VolumeError> {
+    let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), namespace);
+    let claim = api.get_opt(name).await.map_err(VolumeError::api("the claim", name))?;
+    claim.ok_or_else(|| VolumeError::Waiting(format!("persistentvolumeclaim {name:?} not found: create it")))
+}
+
+pub(super) async fn of_claim(client: &kube::Client, claim: &PersistentVolumeClaim) -> Result<VolumeSpec, VolumeError> {
+    let claim_name = claim.metadata.name.as_deref().unwrap_or_default();
+    let is_bound = claim.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Bound"));
+    let Some(name) = claim.spec.as_ref().and_then(|spec| spec.volume_name.as_deref()).filter(|_| is_bound) else {
+        return Err(VolumeError::Waiting(format!(
+            "the claim {claim_name:?} is not bound: see its Events. A class with WaitForFirstConsumer needs the \
+             scheduler, so use a nodeSelector instead of nodeName"
+        )));
+    };
+    let api: Api<PersistentVolume> = Api::all(client.clone());
+    let volume = api.get(name).await.map_err(VolumeError::api("the PersistentVolume", name))?;
+    let bound_to = volume.spec.as_ref().and_then(|spec| spec.claim_ref.as_ref()?.uid.as_ref());
+    if bound_to != claim.metadata.uid.as_ref() {
+        let message =
+            format!("the PersistentVolume {name:?} is not bound to the claim {claim_name:?}: see its claimRef");
+        return Err(VolumeError::Waiting(message));
+    }
+    let volume = csi_translation::persistent_volume(&volume).unwrap_or(Ok(volume)).map_err(VolumeError::Unmet)?;
+    Ok(of_persistent_volume(name, volume))
+}
+
+fn of_persistent_volume(name: &str, volume: PersistentVolume) -> VolumeSpec {
+    let mut annotations = volume.metadata.annotations.unwrap_or_default();
+    annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
+    let source = volume.spec.unwrap_or_default();
+    VolumeSpec { name: name.to_owned(), annotations, source, ..VolumeSpec::default() }
+}
+
+/// A translated cloud disk outlives its pod, so it is treated as a PersistentVolume.
+fn inline(pod: &Pod, volume: &Volume) -> Result<VolumeSpec, VolumeError> {
+    if let Some(translated) = csi_translation::inline_volume(volume, namespace(pod)) {
+        return Ok(of_persistent_volume(&volume.name, translated.map_err(VolumeError::Unmet)?));
+    }
+    let mut fields = json!(volume);
+    for (kind, source) in fields.as_object_mut().into_iter().flatten().filter(|(_, source)| source.is_object()) {
+        for field in ["secretRef", "nodePublishSecretRef"] {
+            if let Some(reference) = source.get_mut(field) {
+                reference["namespace"] = json!(namespace(pod));
+            }
+        }
+        match kind.as_str() {
+            "glusterfs" => source["endpointsNamespace"] = json!(namespace(pod)),
+            "csi" => {
+                let digest = crate::volumes::plugin::sha256(&format!("{}{}", uid(pod), volume.name));
+                source["volumeHandle"] = json!(format!("csi-{digest}"));
+            }
+            _ => {}
+        }
+    }
+    Ok(VolumeSpec {
+        name: volume.name.clone(),
+        inline_in: Some(uid(pod).to_owned()),
+        annotations: BTreeMap::new(),
+        source: serde_json::from_value(fields).map_err(|error| VolumeError::Unmet(error.to_string()))?,
+        git_repo: volume.git_repo.clone(),
+    })
+}
+
+/// The error for a volume that no plugin recognises.
+pub(super) fn unsupported(spec: &VolumeSpec) -> VolumeError {
+    let source: Value = json!(spec.source);
+    let mut fields = source.as_object().into_iter().flatten();
+    let removed = fields.find_map(|(field, _)| Some((field.as_str(), csi_translation::removed_type(field)?)));
+    VolumeError::Unmet(match removed {
+        Some((field, advice)) => format!("the volume type {field} is not supported: {advice}"),
+        None => "this node does not support the volume's type: use a CSI driver for this storage".to_owned(),
+    })
+}
+
+/// Checks that containers use the volume as its `volumeMode` says.
+pub(super) fn check_mode(pod: &Pod, volume: &Volume, spec: &VolumeSpec) -> Result<(), VolumeError> {
+    let ephemeral = ephemeral_containers(pod);
+    let mut all = init_containers(pod).iter().chain(containers(pod)).chain(&ephemeral);
+    let (is_wrong, message) = match spec.is_block() {
+        true => (
+            all.any(|it| it.volume_mounts.iter().flatten().any(|mount| mount.name == volume.name)),
+            "the volume has volumeMode Block: list it in volumeDevices, not in volumeMounts",
+        ),
+        false => (
+            all.any(|it| it.volume_devices.iter().flatten().any(|device| device.name == volume.name)),
+            "the volume has volumeMode Filesystem: list it in volumeMounts, not in volumeDevices",
+        ),
+    };
+    if is_wrong { Err(VolumeError::Unmet(message.to_owned())) } else { Ok(()) }
+}
+
+/// A pod with `nodeName` has not passed the scheduler's check.
+pub(super) fn check_affinity(spec: &VolumeSpec, node: Option<&Node>) -> Result<(), VolumeError> {
+    let Some(required) = spec.source.node_affinity.as_ref().and_then(|affinity| affinity.required.as_ref()) else {
+        return Ok(());
+    };
+    let metadata = node.map(|node| node.metadata.clone()).unwrap_or_default();
+    let (node, labels) = (metadata.name.unwrap_or_default(), metadata.labels.unwrap_or_default());
+    if required.node_selector_terms.iter().any(|term| matching::term_matches(term, &node, &labels)) {
+        return Ok(());
+    }
+    let name = &spec.name;
+    Err(VolumeError::Waiting(format!(
+        "the nodeAffinity of the PersistentVolume {name:?} excludes this node: run the pod on a node that it selects"
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pod(volumes: Value) -> Pod {
+        let container = json!({ "name": "a", "volumeMounts": [{ "name": "v", "mountPath": "/v" }] });
+        let metadata = json!({ "name": "web", "namespace": "shop", "uid": "u1" });
+        serde_json::from_value(
+            json!({ "metadata": metadata, "spec": { "containers": [container], "volumes": volumes } }),
+        )
+        .unwrap()
+    }
+
+    fn spec_of(mut volume: Value) -> (VolumeSpec, bool) {
+        volume["name"] = json!("v");
+        let pod = pod(json!([volume]));
+        let volume = &crate::volumes::declared(&pod)[0];
+        let spec = inline(&pod, volume).unwrap();
+        let read_only = is_read_only(&pod, volume, &spec);
+        (spec, read_only)
+    }
+
+    #[test]
+    fn inline_volumes_refer_to_the_pod_s_namespace() {
+        let (spec, read_only) = spec_of(json!({ "csi": { "driver": "d", "nodePublishSecretRef": { "name": "s" } } }));
+        let source = spec.source.csi.unwrap();
+        assert_eq!(source.node_publish_secret_ref.unwrap().namespace.as_deref(), Some("shop"));
+        assert!(source.volume_handle.starts_with("csi-") && !read_only);
+        assert_eq!(spec.inline_in.as_deref(), Some("u1"));
+
+        let (spec, read_only) = spec_of(json!({ "glusterfs": { "endpoints": "e", "path": "p", "readOnly": true } }));
+        assert_eq!(spec.source.glusterfs.unwrap().endpoints_namespace.as_deref(), Some("shop"));
+        assert!(read_only);
+
+        let (spec, _) = spec_of(json!({ "awsElasticBlockStore": { "volumeID": "aws://zone/vol-1" } }));
+        assert_eq!((spec.name.as_str(), spec.inline_in), ("v", None));
+        assert_eq!(spec.source.csi.unwrap().driver, "ebs.csi.aws.com");
+
+        let (spec, _) = spec_of(json!({ "flocker": { "datasetName": "d" } }));
+        assert!(unsupported(&spec).to_string().starts_with("the volume type flocker is not supported: "));
+    }
+
+    #[test]
+    fn a_claim_is_mounted_read_only_if_all_its_uses_are() {
+        let of = |name, read_only| json!({ "name": name, "persistentVolumeClaim": { "claimName": "c", "readOnly": read_only } });
+        for (second, expected) in [(true, true), (false, false)] {
+            let pod = pod(json!([of("v", true), of("w", second)]));
+            let volumes = crate::volumes::declared(&pod);
+            assert_eq!(key(&pod, &volumes[0]), key(&pod, &volumes[1]));
+            assert_eq!(is_read_only(&pod, &volumes[0], &VolumeSpec::default()), expected);
+        }
+    }
+
+    #[test]
+    fn the_mode_and_the_node_must_fit() {
+        let pod = pod(json!([{ "name": "v", "persistentVolumeClaim": { "claimName": "c" } }]));
+        let term = json!({ "matchExpressions": [{ "key": "zone", "operator": "In", "values": ["a"] }] });
+        let source = json!({ "volumeMode": "Block", "nodeAffinity": { "required": { "nodeSelectorTerms": [term] } } });
+        let spec = VolumeSpec { source: serde_json::from_value(source).unwrap(), ..VolumeSpec::default() };
+        let volume = &crate::volumes::declared(&pod)[0];
+        assert!(check_mode(&pod, volume, &spec).unwrap_err().to_string().contains("list it in volumeDevices"));
+        assert!(check_mode(&pod, volume, &VolumeSpec::default()).is_ok());
+        for (zone, fits) in [("a", true), ("b", false)] {
+            let node: Node = serde_json::from_value(json!({ "metadata": { "labels": { "zone": zone } } })).unwrap();
+            assert_eq!(check_affinity(&spec, Some(&node)).is_ok(), fits);
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! The order of a plugin's calls, and the records that outlive an agent.
+
+use std::path::Path;
+
+use parking_lot::Mutex;
+use serde_json::json;
+
+use super::operations::Placement;
+use super::records::Publication;
+use super::*;
+use crate::volumes::VolumeError;
+use crate::volumes::plugin::{Call, Plugin, Published, Staged, VolumeSpec};
+
+/// Logs its calls, with what was on disk at that moment.
+struct Recording {
+    records_dir: PathBuf,
+    calls: Mutex<Vec<String>>,
+}
+
+impl Recording {
+    fn log(&self, call: &str, spec: &VolumeSpec) -> Call<'static> {
+        let records = records::load(&self.records_dir).unwrap();
+        let targets: usize = records.values().map(|record| record.publications.len()).sum();
+        self.calls.lock().push(format!("{call} {}/{targets}", records.len()));
+        match spec.name.as_str() {
+            "hangs" => Box::pin(std::future::pending::<Result<(), VolumeError>>()),
+            _ => Box::pin(std::future::ready(Ok(()))),
+        }
+    }
+}
+
+impl Plugin for Recording {
+    fn name(&self) -> &'static str {
+        "example.com/test"
+    }
+
+    fn volume_id(&self, spec: &VolumeSpec) -> Option<String> {
+        Some(format!("{}{:?}", spec.name, spec.inline_in))
+    }
+
+    fn stage<'a>(&'a self, volume: Staged<'a>, _pod: &'a Pod) -> Call<'a> {
+        self.log("stage", volume.spec)
+    }
+
+    fn publish<'a>(&'a self, volume: Published<'a>, _pod: &'a Pod) -> Call<'a> {
+        std::fs::create_dir_all(volume.target).unwrap();
+        self.log("publish", volume.spec)
+    }
+
+    fn unpublish<'a>(&'a self, volume: Published<'a>) -> Call<'a> {
+        self.log("unpublish", volume.spec)
+    }
+
+    fn unstage<'a>(&'a self, volume: Staged<'a>) -> Call<'a> {
+        self.log("unstage", volume.spec)
+    }
+}
+
+struct Fixture {
+    dir: tempfile::TempDir,
+    plugin: Arc<Recording>,
+    operations: Operations,
+}
+
+fn open(dir: &Path, plugin: &Arc<Recording>) -> Operations {
+    let directory = Arc::new(KubeletDir::create(dir, None).unwrap());
+    Operations::open(plugin.records_dir.clone(), directory, vec![plugin.clone() as Arc<dyn Plugin>]).unwrap()
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let plugin = Arc::new(Recording { records_dir: dir.path().join("records"), calls: Mutex::default() });
+        Self { operations: open(dir.path(), &plugin), dir, plugin }
+    }
+
+    async fn place(&self, uid: &str, spec: VolumeSpec) -> Placement {
+        self.operations.place(Publication { pod_uid: uid.to_owned(), spec, read_only: false }).await.unwrap()
+    }
+
+    async fn mount(&self, uid: &str, spec: VolumeSpec) -> Result<(), VolumeError> {
+        self.operations.mount(&self.place(uid, spec).await, &Pod::default(), &CancellationToken::new()).await
+    }
+
+    async fn release(&self, uid: &str) -> Result<(), VolumeError> {
+        for (staging, target) in self.operations.published_for(uid) {
+            self.operations.unpublish(&staging, &target).await?;
+            self.operations.unstage(&staging).await?;
+        }
+        Ok(())
+    }
+
+    fn calls(&self) -> Vec<String> {
+        std::mem::take(&mut *self.plugin.calls.lock())
+    }
+}
+
+impl Drop for Fixture {
+    fn drop(&mut self) {
+        crate::volumes::unmount_below(self.dir.path()).unwrap();
+    }
+}
+
+fn spec(name: &str, mode: &str) -> VolumeSpec {
+    let source = serde_json::from_value(json!({ "accessModes": [mode] })).unwrap();
+    VolumeSpec { name: name.to_owned(), source, ..VolumeSpec::default() }
+}
+
+#[tokio::test]
+async fn each_call_is_recorded_first_and_undone_by_the_next_agent() {
+    let mut fixture = Fixture::new();
+    for uid in ["a", "b"] {
+        fixture.mount(uid, spec("data", "ReadWriteOnce")).await.unwrap();
+    }
+    assert_eq!(fixture.calls(), ["stage 1/0", "publish 1/1", "publish 1/2"]);
+    fixture.operations = open(fixture.dir.path(), &fixture.plugin);
+    for uid in ["a", "b"] {
+        fixture.release(uid).await.unwrap();
+    }
+    assert_eq!(fixture.calls(), ["unpublish 1/2", "unpublish 1/1", "unstage 1/0"]);
+    assert!(records::load(&fixture.plugin.records_dir).unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn a_volume_that_hangs_delays_no_other() {
+    let fixture = Fixture::new();
+    let other = async {
+        fixture.operations.subscribe().wait_for(|records| !records.is_empty()).await.unwrap();
+        fixture.mount("b", spec("data", "ReadWriteOnce")).await.unwrap();
+        fixture.release("b").await.unwrap();
+    };
+    tokio::select! {
+        result = fixture.mount("a", spec("hangs", "ReadWriteOnce")) => panic!("{result:?}"),
+        () = other => {}
+    }
+    assert_eq!(fixture.operations.unpublished().len(), 1, "its staging has to be undone");
+}
+
+#[tokio::test]
+async fn conflicting_and_late_mounts_make_no_call() {
+    let fixture = Fixture::new();
+    let exclusive = spec("data", "ReadWriteOncePod");
+    fixture.mount("a", exclusive.clone()).await.unwrap();
+    fixture.calls();
+    assert!(fixture.mount("b", exclusive.clone()).await.unwrap_err().to_string().contains("ReadWriteOncePod"));
+    let namesake = VolumeSpec { inline_in: Some("a".to_owned()), ..spec("data", "ReadWriteOnce") };
+    assert!(fixture.mount("a", namesake).await.unwrap_err().to_string().contains("rename one"));
+    let (late, released) = (fixture.place("c", spec("other", "ReadWriteOnce")).await, CancellationToken::new());
+    released.cancel();
+    assert!(fixture.operations.mount(&late, &Pod::default(), &released).await.is_err());
+    assert!(fixture.calls().is_empty());
+    fixture.release("a").await.unwrap();
+    fixture.mount("b", exclusive).await.unwrap();
+}
+
+#[tokio::test]
+async fn data_survives_a_plugin_that_does_not_unmount() {
+    let (fixture, data) = (Fixture::new(), tempfile::tempdir().unwrap());
+    std::fs::write(data.path().join("rows"), "1").unwrap();
+    fixture.mount("a", spec("data", "ReadWriteOnce")).await.unwrap();
+    let target = fixture.dir.path().join("kubelet/pods/a/volumes/example.com~test/data/mount");
+    crate::volumes::mount_point::bind(data.path(), &target).unwrap();
+    assert!(fixture.release("a").await.unwrap_err().to_string().contains("is still mounted"));
+    fixture.operations.remove_pod_directory("a").await;
+    assert!(target.join("rows").exists());
+    assert_eq!(fixture.operations.pods().len(), 1);
+}
+
+#[test]
+fn format_1_is_read_and_an_unknown_one_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let spec = json!({ "name": "pv", "inlineIn": null, "annotations": {}, "gitRepo": null,
+        "source": { "csi": { "driver": "d", "volumeHandle": "h" } } });
+    let mut record = json!({ "version": 1, "plugin": "kubernetes.io/csi", "staging": "plugins/s", "spec": spec,
+        "attachment": "kubernetes.io/csi/d^h",
+        "publications": { "pods/u/t": { "podUid": "u", "spec": spec, "readOnly": true } } });
+    std::fs::write(dir.path().join("a.json"), record.to_string()).unwrap();
+    std::fs::write(dir.path().join("b.tmp"), "{ torn").unwrap();
+    assert_eq!(json!(records::load(dir.path()).unwrap()["plugins/s"]), record);
+    record["version"] = json!(2);
+    std::fs::write(dir.path().join("a.json"), record.to_string()).unwrap();
+    assert!(records::load(dir.path()).unwrap_err().to_string().contains("has the unknown format 2"));
+}
