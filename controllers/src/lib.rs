@@ -5,6 +5,7 @@
 //!
 //! | controller | wakes on | writes |
 //! |---|---|---|
+//! | [`attach_detach`] | pods with CSI volumes, attachments, what nodes use | attachments, `volumesAttached` of nodes |
 //! | [`cluster_role_aggregation`] | cluster roles | the rules of those that select others |
 //! | [`cron_job`] | cron jobs, their jobs | jobs, cron job status |
 //! | [`csr_cleaner`] | certificate signing requests | deletes old ones |
@@ -14,6 +15,7 @@
 //! | [`endpoint_slice`] | services, their pods, slices, the zones of nodes | endpoint slices |
 //! | [`endpoint_slice::mirroring`] | endpoints of services without a selector | endpoint slices |
 //! | [`endpoints`] | services, their pods, endpoints | endpoints |
+//! | [`ephemeral_volume`] | pods with generic ephemeral volumes | their claims |
 //! | [`garbage_collector`] | every object with an owner, every deletion | deletes dependents, takes off finalizers |
 //! | [`gateway`] | Gateway API's kinds, and what they refer to | the built-in class, a proxy for each Gateway, statuses |
 //! | [`ingress`](mod@crate::ingress) | ingresses, their classes, and what they refer to | the built-in class, the proxy, ingress status |
@@ -23,6 +25,7 @@
 //! | [`namespace`] | namespaces, deletions inside a terminating one | deletes contents, finalizes |
 //! | [`node_ipam`] | nodes | `spec.podCIDR(s)` |
 //! | [`node_lifecycle`] | nodes, their leases, their pods | conditions, taints, evictions; removes fenced pods |
+//! | [`persistent_volume`] | claims, volumes, storage classes | bindings, phases, requests to provisioners |
 //! | [`pod_gc`] | nodes, pods | deletes pods of nodes that are gone or out of service |
 //! | [`pod_gc::terminated`] | a timer | deletes the oldest terminated pods beyond a threshold |
 //! | [`pv_protection`] | volumes | the finalizer of those that are bound |
@@ -41,6 +44,7 @@
 //! Controllers run only on the leader. Every write is fenced by the Raft term, so the store rejects a deposed leader's
 //! writes, without any lock, lease or clock.
 
+pub mod attach_detach;
 pub mod cidr;
 pub mod cluster_role_aggregation;
 pub mod cron_job;
@@ -50,6 +54,7 @@ pub mod deployment;
 pub mod disruption;
 pub mod endpoint_slice;
 pub mod endpoints;
+pub mod ephemeral_volume;
 pub mod garbage_collector;
 pub mod gateway;
 mod horizontal_pod_autoscaler;
@@ -60,6 +65,7 @@ pub mod local_storage;
 pub mod namespace;
 pub mod node_ipam;
 pub mod node_lifecycle;
+pub mod persistent_volume;
 pub mod pod_gc;
 pub mod pv_protection;
 pub mod pvc_protection;
@@ -88,6 +94,7 @@ pub const IDENTITY: Identity =
 
 /// Every controller, by name.
 pub static ALL: &[&Controller] = &[
+    &attach_detach::CONTROLLER,
     &cluster_role_aggregation::CONTROLLER,
     &cron_job::CONTROLLER,
     &csr_cleaner::CONTROLLER,
@@ -97,6 +104,7 @@ pub static ALL: &[&Controller] = &[
     &endpoint_slice::CONTROLLER,
     &endpoint_slice::mirroring::CONTROLLER,
     &endpoints::CONTROLLER,
+    &ephemeral_volume::CONTROLLER,
     &garbage_collector::CONTROLLER,
     &gateway::CONTROLLER,
     &ingress::CONTROLLER,
@@ -106,6 +114,7 @@ pub static ALL: &[&Controller] = &[
     &namespace::CONTROLLER,
     &node_ipam::CONTROLLER,
     &node_lifecycle::CONTROLLER,
+    &persistent_volume::CONTROLLER,
     &pod_gc::CONTROLLER,
     &pod_gc::terminated::CONTROLLER,
     &pv_protection::CONTROLLER,

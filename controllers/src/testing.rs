@@ -38,9 +38,23 @@ pub(crate) fn check_failed(controller: &Controller, item: &str, given: &str, mes
     expect.assert_eq(&plan(0, controller, item, given, Some(failure)));
 }
 
+/// The plan, apart from its timer, has one line for each of `lines`, with all the parts that `…` separates.
+#[track_caller]
+pub(crate) fn check_lines(controller: &Controller, item: &str, given: &[String], lines: &[&str]) {
+    let plan = plan(0, controller, item, &given.join("\n---\n"), None);
+    let actual: Vec<&str> = plan.lines().filter(|line| !line.starts_with("wake after")).collect();
+    let matches = actual.iter().zip(lines).all(|(line, parts)| parts.split('…').all(|part| line.contains(part)));
+    assert!(matches && actual.len() == lines.len(), "expected {lines:#?}, planned:\n{plan}");
+}
+
 /// What a controller plans for an item, given what the caches have seen.
 pub(crate) fn plan_for(caches: &Caches, controller: &Controller, item: &str) -> Plan {
     reconcile(0, controller, item, caches, None)
+}
+
+/// The same, when nothing changed for some seconds.
+pub(crate) fn plan_after(seconds: u64, caches: &Caches, controller: &Controller, item: &str) -> Plan {
+    reconcile(seconds, controller, item, caches, None)
 }
 
 /// The same, for a leader that has been watching since then.

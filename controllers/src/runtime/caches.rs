@@ -23,6 +23,7 @@ use crate::shared::meta::Strings;
 use crate::shared::pod_digest::PodDigest;
 
 mod indexes;
+pub(crate) mod storage;
 
 /// Definitions of kinds are watched; this is for whatever else may change what is served.
 const DISCOVERY_PERIOD: Duration = Duration::from_secs(30);

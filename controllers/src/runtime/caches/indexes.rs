@@ -4,8 +4,8 @@ use client::Resource;
 use client::cache::{Entry, Terms};
 use k8s_openapi::api::core::v1::Node;
 
-use super::resources::{NODES, PODS};
-use super::{Cached, Caches, Digest, decode};
+use super::resources::{NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, VOLUME_ATTACHMENTS};
+use super::{Cached, Caches, Digest, decode, storage};
 use crate::cidr::Cidr;
 use crate::node_lifecycle;
 use crate::shared::meta::{self, Strings};
@@ -18,11 +18,13 @@ pub(super) fn terms_of(resource: &Resource) -> Terms<Digest> {
         () if *resource == PODS => of_pod,
         () if *resource == NODES => of_node,
         () if *resource == super::resources::SERVICES => crate::load_balancer::service_terms,
-        () if *resource == super::resources::PERSISTENT_VOLUMES
-            || *resource == super::resources::PERSISTENT_VOLUME_CLAIMS =>
-        {
-            |entry| Vec::from_iter(crate::local_storage::term(entry))
+        () if *resource == PERSISTENT_VOLUME_CLAIMS => {
+            |entry| storage::claim_terms(entry).into_iter().chain(crate::local_storage::term(entry)).collect()
         }
+        () if *resource == PERSISTENT_VOLUMES => {
+            |entry| storage::volume_terms(entry).into_iter().chain(crate::local_storage::term(entry)).collect()
+        }
+        () if *resource == VOLUME_ATTACHMENTS => storage::attachment_terms,
         () => crate::ingress::references::terms_of(resource).unwrap_or(|_| Vec::new()),
     }
 }
@@ -55,6 +57,7 @@ fn of_pod(entry: &Entry<Digest>) -> Vec<String> {
     {
         terms.push(on_node(&digest.node));
     }
+    terms.extend(storage::pod_terms(entry));
     terms
 }
 
@@ -69,6 +72,7 @@ fn of_node(entry: &Entry<Digest>) -> Vec<String> {
     if node_lifecycle::is_disrupted(&node) {
         terms.push(DISRUPTED.to_owned());
     }
+    terms.extend(storage::node_terms(&node));
     terms
 }
 

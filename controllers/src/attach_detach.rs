@@ -1,0 +1,223 @@
+//! The attach controller: a VolumeAttachment for each CSI volume and node where a pod needs it, and the nodes' `volumesAttached`.
+//!
+//! A key is a volume's unique name, so all decisions about one volume are made in sequence, and none is kept in memory.
+//!
+//! - A volume for one node is attached only when the store has no other VolumeAttachment of it, not even one that is being detached.
+//! - A node lists a volume in `volumesInUse` before it looks for it in `volumesAttached`. This controller removes it from
+//!   `volumesAttached`, on the condition that the node has not changed since it did not use it, before it detaches. So one of the two
+//!   always sees the other.
+//! - A node that uses a volume keeps it however long it is silent, until it is deleted or tainted as out of service.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use apimachinery::env::Defect;
+use client::Key;
+use client::storage::CsiVolume;
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+use crate::runtime::caches::resources::{
+    CSI_DRIVERS, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, VOLUME_ATTACHMENTS,
+};
+use crate::runtime::caches::storage::ATTACHED_VOLUME;
+use crate::runtime::plan::{Act, Action, Confirm, Plan, normal, warning};
+use crate::runtime::{Context, Controller, Watch};
+use crate::shared::meta::at_revision;
+
+mod view;
+mod watches;
+
+use view::{Attachment, NodeState, Place, Use};
+
+/// See the module's documentation.
+pub static CONTROLLER: Controller = Controller {
+    name: "attach_detach",
+    component: "attachdetach-controller",
+    workers: 4,
+    watches: &[
+        Watch { resource: Some(PODS), keys: watches::of_pod },
+        Watch { resource: Some(PERSISTENT_VOLUME_CLAIMS), keys: watches::of_claim },
+        Watch { resource: Some(PERSISTENT_VOLUMES), keys: watches::of_volume },
+        Watch { resource: Some(VOLUME_ATTACHMENTS), keys: watches::of_attachment },
+        Watch { resource: Some(NODES), keys: watches::of_node },
+        Watch { resource: Some(CSI_DRIVERS), keys: watches::of_driver },
+    ],
+    reconcile: |context, item| match CsiVolume::parse(&item.key.name) {
+        Some(volume) => View { places: view::places(context, &volume), name: &item.key.name, volume, context }.plan(),
+        None => Plan::default(),
+    },
+};
+
+/// A driver that has not answered after this long is reported.
+const SILENCE: Duration = Duration::from_secs(15);
+/// The Event of a waiting pod is repeated this often, so that it does not expire.
+const REPEAT: Duration = Duration::from_secs(60);
+const FAILED: &str = "FailedAttachVolume";
+
+struct View<'a> {
+    context: &'a Context<'a>,
+    volume: CsiVolume,
+    /// The volume's unique name.
+    name: &'a str,
+    /// By node.
+    places: BTreeMap<String, Place>,
+}
+
+/// The name under which the node and the driver look for the attachment.
+fn attachment_name(volume: &CsiVolume, node: &str) -> String {
+    format!("csi-{:x}", Sha256::digest([volume.handle.as_str(), volume.driver.as_str(), node].concat()))
+}
+
+impl View<'_> {
+    fn plan(&self) -> Plan {
+        let mut plan = Plan::default();
+        // Detaching comes first: a driver that refuses new attachments must not keep old ones.
+        for (node, place) in self.places.iter().filter(|(_, place)| place.uses.is_empty()) {
+            self.detach(&mut plan, node, place);
+        }
+        let exclusive = self.places.values().flat_map(|place| &place.uses).any(|used| used.single_node);
+        let mut holder = self.holder();
+        for (node, place) in &self.places {
+            let (Some(first), Some(state)) = (place.uses.first(), &place.node) else { continue };
+            if let Some(attachment) = &place.attachment {
+                self.follow(&mut plan, place, state, attachment);
+                continue;
+            }
+            if state.lists(self.name) {
+                plan.act(self.list(state, false));
+            }
+            match holder.filter(|_| exclusive) {
+                Some(holder) => complain(&mut plan, place, "Multi-Attach error", &self.why_held(holder, first)),
+                None => {
+                    self.attach(&mut plan, node, first, exclusive);
+                    holder = Some(node.as_str());
+                }
+            }
+        }
+        plan
+    }
+
+    /// A node that has the volume, or may have it.
+    fn holder(&self) -> Option<&str> {
+        let hasty = self.context.surroundings.has_defect(Defect::AttachBeforeDetached);
+        let holds = |place: &Place| place.attachment.as_ref().is_some_and(|it| !(hasty && it.is_deleting()));
+        self.places.iter().find(|(_, place)| holds(place)).map(|(node, _)| node.as_str())
+    }
+
+    fn attach(&self, plan: &mut Plan, node: &str, used: &Use, exclusive: bool) {
+        if exclusive && !self.context.surroundings.has_defect(Defect::AttachBeforeDetached) {
+            let uses = |attachment: &Value, volume: &Key| {
+                attachment["metadata"]["annotations"][ATTACHED_VOLUME] == *volume.name
+            };
+            plan.act(Action::Confirm(Confirm::Unused { key: Key::new("", self.name), by: VOLUME_ATTACHMENTS, uses }));
+        }
+        let body = json!({
+            "apiVersion": "storage.k8s.io/v1", "kind": "VolumeAttachment",
+            "metadata": {"name": attachment_name(&self.volume, node), "annotations": {ATTACHED_VOLUME: self.name}},
+            "spec": {"attacher": self.volume.driver, "nodeName": node, "source": used.source},
+        });
+        let failed = warning(&used.pod, FAILED, format!("AttachVolume.Attach failed for volume {:?} : ", used.volume));
+        plan.act(Act::from(Action::Create { resource: VOLUME_ATTACHMENTS, body }).complain(failed));
+    }
+
+    /// Tells the node what the driver has done, and the pods why they wait.
+    fn follow(&self, plan: &mut Plan, place: &Place, node: &NodeState, attachment: &Attachment) {
+        if !attachment.is_annotated {
+            let patch = json!({"metadata": {"annotations": {ATTACHED_VOLUME: self.name}}});
+            plan.act(Action::Patch { resource: VOLUME_ATTACHMENTS, key: attachment.key(), subresource: "", patch });
+        }
+        let status = attachment.object.status.clone().unwrap_or_default();
+        let attached = status.attached && !attachment.is_deleting();
+        if attached != node.lists(self.name) {
+            let mut act = Act::from(self.list(node, attached));
+            act.on_success = place.uses.first().filter(|_| attached).map(|used| {
+                let message = format!("AttachVolume.Attach succeeded for volume {:?} ", used.volume);
+                normal(&used.pod, "SuccessfulAttachVolume", message)
+            });
+            plan.act(act);
+        }
+        if attached {
+            return;
+        }
+        let waited = self.context.instant.saturating_duration_since(attachment.received);
+        let why = match status.detach_error.or(status.attach_error).and_then(|error| error.message) {
+            Some(message) => message,
+            None if waited < SILENCE => return plan.wake(SILENCE - waited),
+            None => format!(
+                "the CSI driver {} has not responded. Install it, or check that its attacher is running. If it needs no attaching, \
+                 set attachRequired: false in its CSIDriver",
+                self.volume.driver
+            ),
+        };
+        complain(plan, place, "AttachVolume.Attach failed", &format!(": {why}"));
+    }
+
+    /// No pod on the node needs the volume.
+    fn detach(&self, plan: &mut Plan, name: &str, place: &Place) {
+        let attachment = place.attachment.as_ref().filter(|attachment| !attachment.is_deleting());
+        let hasty = self.context.surroundings.has_defect(Defect::DetachWhileInUse);
+        match &place.node {
+            Some(node) if attachment.is_some() && node.may_use(self.name) && !hasty => return,
+            // If the node does not list the volume this changes nothing, and ends the plan if the cache is behind.
+            Some(node) if attachment.is_some() || node.lists(self.name) => plan.act(self.list(node, false)),
+            None if attachment.is_some() => {
+                plan.act(Action::Confirm(Confirm::Absent { resource: NODES, key: Key::new("", name), uid: None }));
+            }
+            _ => {}
+        }
+        if let Some(attachment) = attachment {
+            let (key, uid) = (attachment.key(), attachment.object.metadata.uid.clone().unwrap_or_default());
+            plan.act(Action::Delete { resource: VOLUME_ATTACHMENTS, key, uid, grace_seconds: None, foreground: false });
+        }
+    }
+
+    /// Adds the volume to the node's `volumesAttached` or removes it, if the node has not changed.
+    fn list(&self, node: &NodeState, attached: bool) -> Action {
+        let others = node.attached.iter().filter(|volume| volume.name != self.name);
+        let mut volumes: Vec<Value> = others.map(|volume| json!(volume)).collect();
+        volumes.extend(attached.then(|| json!({"name": self.name, "devicePath": ""})));
+        let patch = json!({"status": {"volumesAttached": (!volumes.is_empty()).then_some(volumes)}});
+        let patch = at_revision(patch, Some(&node.revision.to_string()));
+        Action::Patch { resource: NODES, key: node.key.clone(), subresource: "status", patch }
+    }
+
+    /// Pods of other namespaces are counted, not named.
+    fn why_held(&self, holder: &str, waiting: &Use) -> String {
+        let place = &self.places[holder];
+        let (near, far): (Vec<&Use>, Vec<&Use>) =
+            place.uses.iter().partition(|used| used.pod.namespace == waiting.pod.namespace);
+        let names: Vec<&str> = near.iter().filter_map(|used| used.pod.name.as_deref()).collect();
+        let mut why = match (names.join(", "), far.len()) {
+            (names, 0) if names.is_empty() => {
+                "Volume is already exclusively attached to one node and can't be attached to another".to_owned()
+            }
+            (names, 0) => format!("Volume is already used by pod(s) {names}"),
+            (names, others) if names.is_empty() => {
+                format!("Volume is already used by {others} pod(s) in different namespaces")
+            }
+            (names, others) => {
+                format!("Volume is already used by pod(s) {names} and {others} pod(s) in different namespaces")
+            }
+        };
+        let status = place.attachment.as_ref().and_then(|attachment| attachment.object.status.as_ref());
+        if let Some(error) = status.and_then(|status| status.detach_error.as_ref()?.message.as_ref()) {
+            why += &format!(". Detaching it from node {holder} failed: {error}");
+        } else if place.node.as_ref().is_some_and(|node| !node.ready && !node.out_of_service) {
+            why += &format!(
+                ". Node {holder} is not ready and may still write to it. If that node is off, run: kubectl taint node {holder} \
+                 node.kubernetes.io/out-of-service=nodeshutdown:NoExecute"
+            );
+        }
+        why
+    }
+}
+
+fn complain(plan: &mut Plan, place: &Place, what: &str, why: &str) {
+    let note = |used: &Use| warning(&used.pod, FAILED, format!("{what} for volume {:?} {why}", used.volume));
+    plan.notes.extend(place.uses.iter().map(note));
+    plan.wake(REPEAT);
+}
+
+#[cfg(test)]
+mod tests;
