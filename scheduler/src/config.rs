@@ -80,6 +80,8 @@ pub(crate) struct Profile {
     /// Preemption compares this share of the nodes, and at least `candidate_nodes_min`.
     pub(crate) candidate_nodes_percentage: usize,
     pub(crate) candidate_nodes_min: usize,
+    /// How long a pod keeps its node while its claims are being bound.
+    pub(crate) bind_timeout: Duration,
 }
 
 impl Default for Profile {
@@ -106,6 +108,7 @@ impl Default for Profile {
             built_in_constraints: true,
             candidate_nodes_percentage: 10,
             candidate_nodes_min: 100,
+            bind_timeout: Duration::from_secs(600),
         }
     }
 }
@@ -201,7 +204,7 @@ fn percentage(path: &str, value: i64) -> Result<usize, ConfigError> {
 }
 
 /// Kubernetes' default plugins that this scheduler does not have.
-const ABSENT: [&str; 5] = ["VolumeBinding", "VolumeRestrictions", "VolumeZone", "NodeVolumeLimits", "DynamicResources"];
+const ABSENT: [&str; 1] = ["DynamicResources"];
 
 fn plugin(path: &str, name: &str) -> Result<Plugin, ConfigError> {
     REGISTRY.iter().find(|entry| entry.1 == name).map(|entry| entry.0).ok_or_else(|| {

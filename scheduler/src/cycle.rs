@@ -6,6 +6,8 @@ use crate::config::Profile;
 use crate::facts::{AffinityTerm, PodInfo, affinity_terms};
 use crate::plugin::{Candidate, Cycle, Reason};
 use crate::plugins::pod_topology_spread::Spread;
+use crate::plugins::volume_binding::Claims;
+use crate::plugins::volume_restrictions::Restrictions;
 use crate::plugins::{Plugin, inter_pod_affinity, node_affinity};
 use crate::snapshot::{NodeRef, Snapshot, Tally};
 
@@ -78,23 +80,25 @@ pub(crate) struct Attempt<'a> {
     /// The terms of placed pods that select the pod.
     placed_terms: Vec<(&'a AffinityTerm, Tally)>,
     affinity: inter_pod_affinity::Required<'a>,
+    pub(crate) claims: Claims<'a>,
+    restrictions: Restrictions<'a>,
 }
 
 /// A cycle that found no node.
 pub(crate) struct Failure<'a> {
     pub(crate) why: Unschedulable,
-    /// The pod's node affinity contradicts itself.
-    conflict: bool,
+    /// What is wrong with the pod itself, whatever the node.
+    blocked: Option<String>,
     /// The nodes on which removing pods may help.
     pub(crate) resolvable: Vec<NodeRef<'a>>,
 }
 
 impl Failure<'_> {
     pub(crate) fn message(&self) -> String {
-        if self.conflict && self.why.nodes > 0 {
-            return format!("0/{} nodes are available: pod affinity terms conflict.", self.why.nodes);
+        match &self.blocked {
+            Some(why) if self.why.nodes > 0 => format!("0/{} nodes are available: {why}.", self.why.nodes),
+            _ => self.why.to_string(),
         }
-        self.why.to_string()
     }
 }
 
@@ -108,7 +112,9 @@ impl<'a> Attempt<'a> {
         let cycle = Cycle { pod: candidate, snapshot, spread: Spread::new(pod, candidate.spec, snapshot, profile) };
         let placed_terms = snapshot.terms_selecting(&pod.placed);
         let affinity = inter_pod_affinity::Required::new(pod, snapshot, &placed_terms);
-        Self { cycle, pod, profile, placed_terms, affinity }
+        let (claims, restrictions) =
+            (Claims::new(candidate.uid, pod, &snapshot.storage), Restrictions::new(pod, snapshot));
+        Self { cycle, pod, profile, placed_terms, affinity, claims, restrictions }
     }
 
     pub(crate) fn decide(&self, seed: u64) -> Result<Decision, Failure<'a>> {
@@ -125,18 +131,23 @@ impl<'a> Attempt<'a> {
     /// Nodes that may take the pod: at least one, and no more than the profile wants scored.
     pub(crate) fn feasible(&self, seed: u64) -> Result<Vec<NodeRef<'a>>, Failure<'a>> {
         let snapshot = self.cycle.snapshot;
+        let all = snapshot.nodes.usable();
+        let mut failure = Failure { why: Unschedulable::among(all), blocked: None, resolvable: Vec::new() };
+        if self.claims.blocked.is_some() && self.profile.filters.contains(&Plugin::VolumeBinding) {
+            failure.blocked.clone_from(&self.claims.blocked);
+            failure.why.plugins.insert(Plugin::VolumeBinding.name());
+            return Err(failure);
+        }
         let usable = |name: &str| snapshot.nodes.named(name).filter(|node| !node.facts.deleting);
         let nominated = snapshot.nomination(self.cycle.pod.uid).and_then(usable);
         if let Some(node) = nominated.filter(|node| self.refusal(*node).is_none()) {
             return Ok(vec![node]);
         }
-        let all = snapshot.nodes.usable();
-        let mut failure = Failure { why: Unschedulable::among(all), conflict: false, resolvable: Vec::new() };
         let by_affinity = self.profile.filters.contains(&Plugin::NodeAffinity);
         let feasible = match node_affinity::named_nodes(self.cycle.pod.spec).filter(|_| by_affinity) {
             None => self.search(snapshot.nodes.sample(seed), &mut failure),
             Some(names) => {
-                failure.conflict = names.is_empty();
+                failure.blocked = names.is_empty().then(|| "pod affinity terms conflict".to_owned());
                 let named: Vec<_> = names.into_iter().filter_map(usable).collect();
                 if named.len() < all {
                     let reason = Reason::new("node(s) didn't satisfy plugin(s) [NodeAffinity]");

@@ -16,6 +16,10 @@ use crate::resources::{Resources, assumed_use, requests};
 use crate::selectors::{PodSelector, Selector, equals};
 use crate::snapshot::{Budget, HostPort, NodeFacts, Placed, PodFacts};
 
+pub(crate) mod storage;
+
+use storage::PodVolumes;
+
 /// The reason of the DisruptionTarget condition on a victim of preemption.
 pub(crate) const PREEMPTION_REASON: &str = "PreemptionByScheduler";
 
@@ -35,6 +39,7 @@ pub(crate) struct PodInfo {
     pub(crate) preempted: bool,
     /// Its controller is a ReplicaSet, StatefulSet or ReplicationController, whose pods are spread by default.
     pub(crate) replica: bool,
+    pub(crate) volumes: PodVolumes,
 }
 
 impl PodInfo {
@@ -50,6 +55,7 @@ impl PodInfo {
             started: None,
             nominated: None,
             preempted: false,
+            volumes: PodVolumes::default(),
         }
     }
 
@@ -143,6 +149,7 @@ pub(crate) fn pod(object: &StoredObject) -> Option<Arc<PodInfo>> {
         }),
         replica: controller
             .is_some_and(|owner| matches!(&*owner.kind, "ReplicaSet" | "StatefulSet" | "ReplicationController")),
+        volumes: PodVolumes::new(&header.namespace, &header.name, spec),
     }))
 }
 

@@ -11,8 +11,12 @@ pub mod node_name;
 pub mod node_ports;
 pub mod node_resources_fit;
 pub mod node_unschedulable;
+pub(crate) mod node_volume_limits;
 pub mod pod_topology_spread;
 pub mod taint_toleration;
+pub(crate) mod volume_binding;
+pub(crate) mod volume_restrictions;
+pub(crate) mod volume_zone;
 
 /// Every plugin that a profile can name, as Kubernetes spells it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +29,10 @@ pub(crate) enum Plugin {
     NodeAffinity,
     NodePorts,
     NodeResourcesFit,
+    VolumeRestrictions,
+    NodeVolumeLimits,
+    VolumeBinding,
+    VolumeZone,
     PodTopologySpread,
     InterPodAffinity,
     DefaultPreemption,
@@ -35,7 +43,7 @@ pub(crate) enum Plugin {
 
 /// Each plugin with its name, the extension points it has, and its default weight. The order decides which reason is
 /// given for a node: that of the first plugin to refuse it.
-pub(crate) const REGISTRY: [(Plugin, &str, &str, i64); 14] = [
+pub(crate) const REGISTRY: [(Plugin, &str, &str, i64); 18] = [
     (Plugin::SchedulingGates, "SchedulingGates", "preEnqueue", 1),
     (Plugin::PrioritySort, "PrioritySort", "queueSort", 1),
     (Plugin::NodeUnschedulable, "NodeUnschedulable", "filter", 1),
@@ -44,6 +52,10 @@ pub(crate) const REGISTRY: [(Plugin, &str, &str, i64); 14] = [
     (Plugin::NodeAffinity, "NodeAffinity", "preFilter filter preScore score", 2),
     (Plugin::NodePorts, "NodePorts", "preFilter filter", 1),
     (Plugin::NodeResourcesFit, "NodeResourcesFit", "preFilter filter preScore score", 1),
+    (Plugin::VolumeRestrictions, "VolumeRestrictions", "preFilter filter", 1),
+    (Plugin::NodeVolumeLimits, "NodeVolumeLimits", "preFilter filter", 1),
+    (Plugin::VolumeBinding, "VolumeBinding", "preFilter filter reserve preBind", 1),
+    (Plugin::VolumeZone, "VolumeZone", "preFilter filter", 1),
     (Plugin::PodTopologySpread, "PodTopologySpread", "preFilter filter preScore score", 2),
     (Plugin::InterPodAffinity, "InterPodAffinity", "preFilter filter preScore score", 2),
     (Plugin::DefaultPreemption, "DefaultPreemption", "preEnqueue postFilter", 1),

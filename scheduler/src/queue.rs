@@ -19,6 +19,8 @@ mod interest;
 pub(crate) use interest::{Event, Interest};
 
 const UNSCHEDULABLE_MAX: Duration = Duration::from_secs(300);
+/// The first wait after a write that failed only because a cache was behind.
+const CACHE_LAG: Duration = Duration::from_millis(10);
 
 /// The wait after a failed attempt: it doubles from `first` up to `max`.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -160,6 +162,35 @@ impl Queue {
         if let Some((queued, Place::InFlight(_))) = self.pods.get(uid) {
             let ends = now + self.delays.after(queued.attempts);
             self.wait(uid, ends);
+        }
+    }
+
+    /// A pod that has its node waits for its claims, at most until `deadline`.
+    pub(crate) fn hold(&mut self, uid: &str, deadline: Instant) {
+        if let Some((_, Place::InFlight(_))) = self.pods.get(uid) {
+            self.wait(uid, deadline);
+        }
+    }
+
+    /// A held pod begins again after its back-off, which is short if `soon`.
+    pub(crate) fn release(&mut self, uid: &str, soon: bool, now: Instant) {
+        let Some((queued, _)) = self.detach(uid) else { return };
+        let delays = if soon { BackOff { first: CACHE_LAG, ..self.delays } } else { self.delays };
+        let ends = now + delays.after(queued.attempts);
+        self.pods.insert(uid.into(), (queued, Place::BackOff(ends)));
+        self.wait(uid, ends);
+    }
+
+    pub(crate) fn is_parked(&self, uid: &str) -> bool {
+        self.unschedulable.contains_key(uid)
+    }
+
+    /// A held or unschedulable pod is tried again without back-off.
+    pub(crate) fn activate_now(&mut self, uid: &str) {
+        if matches!(self.pods.get(uid), Some((_, Place::BackOff(_) | Place::Unschedulable)))
+            && let Some((queued, _)) = self.detach(uid)
+        {
+            self.activate(queued);
         }
     }
 

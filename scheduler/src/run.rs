@@ -23,7 +23,7 @@ use crate::cycle::Decision;
 use crate::facts::PodInfo;
 use crate::metrics::{self, Attempt};
 use crate::queue::Queued;
-use crate::state::{State, Verdict, Waiting};
+use crate::state::{State, Verdict, Waiting, Write, Written};
 
 pub(crate) mod changes;
 mod writes;
@@ -176,6 +176,7 @@ async fn act(config: &Config, shared: &Arc<Shared>, term: u64) {
             writes.spawn(async move {
                 match verdict {
                     Verdict::Bind(decision) => writer.bind(&job, &decision).await,
+                    Verdict::Reserve(writes) => writer.reserve(&job, &writes).await,
                     Verdict::Wait(waiting) => writer.wait(&job, &waiting).await,
                 }
             });
@@ -256,6 +257,38 @@ impl Writer {
         }
     }
 
+    async fn reserve(&self, job: &Job, writes: &[Write]) {
+        let Queued { key, uid, .. } = &job.queued;
+        let written = match writes::reserve(&self.client, writes).await {
+            Ok(()) => Written::All,
+            Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => Written::Conflict,
+            Err(error) => {
+                job.ended(Attempt::Error);
+                let message = format!("running PreBind plugin \"VolumeBinding\": {error}");
+                self.record(job, (key, uid), Severity::Warning, "FailedScheduling", message);
+                Written::Failed
+            }
+        };
+        self.shared.update(|state, now| state.volumes_written(uid, written, now));
+    }
+
+    /// Whoever looks at a claim that no node can serve finds the reason there, too.
+    fn advise(&self, job: &Job, waiting: &Waiting) {
+        let Some(recorder) = self.recorders.get(&job.info.scheduler) else { return };
+        for (claim, advice) in &waiting.advice {
+            let about = ObjectReference {
+                api_version: Some("v1".to_owned()),
+                kind: Some("PersistentVolumeClaim".to_owned()),
+                namespace: Some(claim.key.namespace.to_string()),
+                name: Some(claim.key.name.to_string()),
+                uid: Some(claim.uid.clone()),
+                ..ObjectReference::default()
+            };
+            let (reason, message) = ("FailedBinding".to_owned(), advice.clone());
+            recorder.record(Note { about, severity: Severity::Warning, reason, message });
+        }
+    }
+
     /// The nomination is written before any victim is deleted, so that a new leader keeps the room for the pod.
     async fn wait(&self, job: &Job, waiting: &Waiting) {
         let (Queued { key, uid, .. }, Self { shared, client, .. }) = (&job.queued, self);
@@ -270,6 +303,7 @@ impl Writer {
             });
         }
         self.record(job, (key, uid), Severity::Warning, "FailedScheduling", waiting.message.clone());
+        self.advise(job, waiting);
         let Some(node) = &waiting.nominated else { return };
         for (victim_uid, victim) in &waiting.victims {
             let victim = Key::new(&*victim.placed.namespace, &*victim.name);

@@ -16,12 +16,14 @@ use crate::selectors::{Labels, Namespaces, PodSelector, Selector, anchors};
 
 mod budgets;
 mod nodes;
+mod storage;
 mod table;
 mod topology;
 
 pub(crate) use budgets::Budget;
 use budgets::Budgets;
 pub(crate) use nodes::{NodeRef, Nodes, Slot, Symbol};
+pub(crate) use storage::{Choice, Storage};
 use table::Table;
 use topology::Topology;
 pub(crate) use topology::{Counts, Query, Scope, Tally};
@@ -120,6 +122,7 @@ pub struct Snapshot {
     images: HashMap<Box<str>, BTreeMap<Slot, i64>>,
     services: Table<Key, PodSelector>,
     pub(crate) budgets: Budgets,
+    pub(crate) storage: Storage,
 }
 
 #[derive(Clone, Debug)]
@@ -196,6 +199,11 @@ impl Snapshot {
     /// A pod that is on a node.
     pub(crate) fn pod(&self, uid: &str) -> Option<&Arc<PodInfo>> {
         self.places.get(uid).map(|place| &place.pod)
+    }
+
+    /// The pods of a node as it is or as it would be, which may include nominees.
+    pub(crate) fn pods_of<'a>(&'a self, info: &'a NodeInfo) -> impl Iterator<Item = &'a Arc<PodInfo>> {
+        info.pods.keys().filter_map(|uid| self.pod(uid).or_else(|| self.nominees.get(self.nomination(uid)?)?.get(uid)))
     }
 
     /// Reserves room for a waiting pod, or with `None` gives it up. Returns the nomination that it had before.
@@ -299,12 +307,14 @@ impl Snapshot {
         if let Some(node) = self.nodes.get(slot) {
             self.topology.count_pod(&pod, node, &self.nodes, 1);
         }
+        self.storage.count_pod(&pod.volumes, 1);
         self.places.insert(uid.into(), Place { slot, assumed, pod });
     }
 
     /// Returns the node that the pod was on.
     fn remove(&mut self, uid: &str) -> Option<Box<str>> {
         let Place { slot, pod, .. } = self.places.remove(uid)?;
+        self.storage.count_pod(&pod.volumes, -1);
         if let Some(node) = self.nodes.get(slot) {
             self.topology.count_pod(&pod, node, &self.nodes, -1);
         }

@@ -12,10 +12,17 @@ use crate::config::{Profile, SchedulerConfiguration};
 use crate::cycle::{Attempt, Decision, Failure};
 use crate::facts::{NodeDetails, PodInfo, TermKind};
 use crate::plugin::{Candidate, Change};
+use crate::plugins::Plugin;
 use crate::plugins::default_preemption::{Preemption, Victim, preempt};
+use crate::plugins::volume_binding::Advice;
 use crate::queue::{Event, Interest, Queue};
 use crate::selectors::Labels;
-use crate::snapshot::{NodeFacts, Snapshot};
+use crate::snapshot::{Choice, NodeFacts, Snapshot};
+
+mod volumes;
+
+use volumes::Claimants;
+pub(crate) use volumes::{Write, Written};
 
 /// No write takes effect later than this after it was sent: the API server gives up earlier.
 pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(70);
@@ -28,12 +35,15 @@ pub(crate) struct State {
     victims: BTreeSet<Box<str>>,
     /// The pods with a binding that may or may not have been written, and when that attempt ended.
     uncertain: BTreeMap<Box<str>, Instant>,
+    claimants: Claimants,
 }
 
 /// What a cycle decided.
 #[derive(Debug)]
 pub(crate) enum Verdict {
     Bind(Decision),
+    /// The pod has its node, and is bound when these writes have got it its volumes.
+    Reserve(Vec<Write>),
     Wait(Waiting),
 }
 
@@ -44,6 +54,8 @@ pub(crate) struct Waiting {
     pub(crate) nominated: Option<Box<str>>,
     /// The pods to delete there.
     pub(crate) victims: Vec<Victim>,
+    /// What to tell the pod's claims.
+    pub(crate) advice: Vec<Advice>,
 }
 
 /// What an error says about a binding.
@@ -60,7 +72,14 @@ pub(crate) enum BindingError {
 impl State {
     pub(crate) fn new(config: Arc<SchedulerConfiguration>) -> Self {
         let queue = Queue::with_back_off(config.back_off);
-        Self { snapshot: Snapshot::default(), queue, config, victims: BTreeSet::new(), uncertain: BTreeMap::new() }
+        Self {
+            snapshot: Snapshot::default(),
+            queue,
+            config,
+            victims: BTreeSet::new(),
+            uncertain: BTreeMap::new(),
+            claimants: Claimants::default(),
+        }
     }
 
     /// Drops all that only this scheduler knew. The pods have to be given to [`State::enqueue`] again.
@@ -70,6 +89,8 @@ impl State {
         self.queue = Queue::with_back_off(self.config.back_off);
         self.victims.clear();
         self.uncertain.clear();
+        self.snapshot.storage.forget_all();
+        self.claimants = Claimants::default();
     }
 
     /// Whether the pod waits for this scheduler.
@@ -83,6 +104,7 @@ impl State {
     pub(crate) fn enqueue(&mut self, key: &Key, uid: &str, pod: &Arc<PodInfo>) {
         if self.waits(pod) {
             self.queue.add(key.clone(), uid, pod.priority());
+            self.claimants.add(uid, pod);
             self.snapshot.nominate(uid, pod.nominated.as_deref().map(|node| (node, pod.clone())));
         }
     }
@@ -124,6 +146,7 @@ impl State {
     fn dequeue(&mut self, uid: &str, now: Instant) {
         self.queue.remove(uid);
         self.uncertain.remove(uid);
+        self.forget_claims(uid, now);
         self.nominate(uid, None, now);
     }
 
@@ -172,6 +195,7 @@ impl State {
             self.snapshot.set_node(name, None);
         }
         self.wake_nominees(name, now);
+        self.check_reservations_on(name);
         for event in differences(old, new) {
             self.queue.notify(event, now);
         }
@@ -195,6 +219,9 @@ impl State {
     ) -> Option<Verdict> {
         let config = self.config.clone();
         let profile = config.profile(&pod.scheduler).filter(|_| self.waits(pod))?;
+        if let Some(verdict) = self.resume(uid, now) {
+            return Some(verdict);
+        }
         if let Some(node) = self.snapshot.assumed_on(uid) {
             // An earlier binding may still take effect, so the pod keeps that node and its room there.
             if self.snapshot.nodes.named(node).is_some() {
@@ -203,14 +230,17 @@ impl State {
             self.snapshot.forget(uid);
         }
         let candidate = Candidate { uid, placed: pod.placed.clone(), spec };
-        let (message, interest, preemption) = match self.cycle(&candidate, pod, profile, seed) {
-            Ok(decision) => {
+        let (message, interest, preemption, advice) = match self.cycle(&candidate, pod, profile, seed) {
+            Ok((decision, choices)) => {
                 if self.snapshot.nomination(uid) != Some(&decision.node) {
                     self.nominate(uid, None, now);
                 }
                 self.snapshot.assume_pod(uid, &decision.node, pod.clone());
                 self.queue.notify(Event::PodArrived(pod), now);
-                return Some(Verdict::Bind(decision));
+                return Some(match choices.is_empty() {
+                    true => Verdict::Bind(decision),
+                    false => self.reserve_volumes(uid, decision.node, choices, (now, profile.bind_timeout)),
+                });
             }
             Err(refused) => *refused,
         };
@@ -226,8 +256,14 @@ impl State {
                 (message, Vec::new())
             }
         };
+        let message = advice.iter().fold(message, |message, (_, advice)| format!("{message} {advice}"));
         self.queue.park(uid, interest, now);
-        Some(Verdict::Wait(Waiting { message, nominated: self.snapshot.nomination(uid).map(Box::from), victims }))
+        Some(Verdict::Wait(Waiting {
+            message,
+            nominated: self.snapshot.nomination(uid).map(Box::from),
+            victims,
+            advice,
+        }))
     }
 
     fn cycle(
@@ -236,9 +272,9 @@ impl State {
         pod: &PodInfo,
         profile: &Profile,
         seed: u64,
-    ) -> Result<Decision, Box<Refused>> {
+    ) -> Result<(Decision, Vec<Choice>), Box<Refused>> {
         let attempt = Attempt::new(candidate, pod, &self.snapshot, profile);
-        attempt.decide(seed).map_err(|failure: Failure<'_>| {
+        let decision = attempt.decide(seed).map_err(|failure: Failure<'_>| {
             let is_leaving =
                 |uid: &str, pod: &PodInfo| self.victims.contains(uid) || (pod.preempted && pod.placed.facts.deleting);
             let preemption =
@@ -250,8 +286,19 @@ impl State {
                 // What stands in the way once the victims are gone may change, too.
                 plugins.extend(&why.plugins);
             }
-            Box::new((failure.message(), Interest { plugins, selectors: selectors.cloned().collect() }, preemption))
-        })
+            let advice =
+                if plugins.contains(Plugin::VolumeBinding.name()) { attempt.claims.advice() } else { Vec::new() };
+            Box::new((
+                failure.message(),
+                Interest { plugins, selectors: selectors.cloned().collect() },
+                preemption,
+                advice,
+            ))
+        })?;
+        let node =
+            self.snapshot.nodes.named(&decision.node).filter(|_| profile.filters.contains(&Plugin::VolumeBinding));
+        let choices = node.and_then(|node| attempt.claims.choose(node.facts).ok());
+        Ok((decision, choices.unwrap_or_default()))
     }
 
     /// Nominates the node for the pod. Returns the victims that nobody is deleting yet.
@@ -315,8 +362,8 @@ impl State {
     }
 }
 
-/// Why a pod fits nowhere, what may change that, and what preemption can do.
-type Refused = (String, Interest, Option<Preemption>);
+/// Why a pod fits nowhere, what may change that, what preemption can do, and what the user can.
+type Refused = (String, Interest, Option<Preemption>, Vec<Advice>);
 
 fn differences(before: Option<&NodeFacts>, after: Option<&NodeFacts>) -> Vec<Event<'static>> {
     let Some(after) = after else { return vec![Event::NodeRemoved] };

@@ -19,7 +19,7 @@ use crate::cycle::{Attempt, schedule};
 use crate::plugin::Candidate;
 use crate::run::changes::{Caches, Sink};
 use crate::run::{next, take_over};
-use crate::state::{State, Verdict};
+use crate::state::{State, Verdict, Written};
 
 pub(crate) mod generate;
 pub(crate) mod naive;
@@ -75,7 +75,7 @@ pub(crate) struct Cluster {
     caches: Caches,
     shared: Arc<Clocked>,
     revision: i64,
-    _subscriptions: [Subscription; 5],
+    _subscriptions: Vec<Subscription>,
 }
 
 impl Cluster {
@@ -142,6 +142,13 @@ impl Cluster {
             "Namespace" => self.caches.namespaces.apply(event),
             "Service" => self.caches.services.apply(event),
             "PodDisruptionBudget" => self.caches.budgets.apply(event),
+            "PersistentVolumeClaim" => self.caches.storage.claims.apply(event),
+            "PersistentVolume" => self.caches.storage.volumes.apply(event),
+            "StorageClass" => self.caches.storage.classes.apply(event),
+            "CSIDriver" => self.caches.storage.drivers.apply(event),
+            "CSIStorageCapacity" => self.caches.storage.capacities.apply(event),
+            "CSINode" => self.caches.storage.limits.apply(event),
+            "VolumeAttachment" => self.caches.storage.attachments.apply(event),
             other => panic!("the scheduler does not read a {other}"),
         }
     }
@@ -161,6 +168,18 @@ impl Cluster {
     pub(crate) fn write(&mut self, name: &str, verdict: &Verdict) {
         match verdict {
             Verdict::Bind(decision) => self.edit("Pod", name, |pod| pod["spec"]["nodeName"] = json!(decision.node)),
+            Verdict::Reserve(writes) => {
+                for write in writes {
+                    let (metadata, claim) = (&write.patch["metadata"], &write.patch["spec"]["claimRef"]);
+                    let kind = if claim.is_null() { "PersistentVolumeClaim" } else { "PersistentVolume" };
+                    self.edit(kind, &write.key.name, |object| {
+                        assert_eq!(object["metadata"]["resourceVersion"], metadata["resourceVersion"]);
+                        object["metadata"]["annotations"] = metadata["annotations"].clone();
+                        object["spec"]["claimRef"] = claim.clone();
+                    });
+                }
+                self.state().volumes_written(name, Written::All, self.now());
+            }
             Verdict::Wait(waiting) => {
                 self.edit("Pod", name, |pod| pod["status"]["nominatedNodeName"] = json!(waiting.nominated));
                 for (victim, _) in &waiting.victims {
@@ -211,6 +230,15 @@ impl Cluster {
 pub(crate) fn describe(verdict: &Verdict) -> String {
     match verdict {
         Verdict::Bind(decision) => format!(" -> {}", decision.node),
+        Verdict::Reserve(writes) => {
+            let target = |patch: &Value| {
+                let node = patch["metadata"]["annotations"][client::storage::SELECTED_NODE].as_str();
+                node.or(patch["spec"]["claimRef"]["name"].as_str()).unwrap().to_owned()
+            };
+            let pairs: Vec<String> =
+                writes.iter().map(|write| format!("{}={}", write.key.name, target(&write.patch))).collect();
+            format!(" reserves [{}]", pairs.join(" "))
+        }
         Verdict::Wait(waiting) if waiting.victims.is_empty() => format!(": {}", waiting.message),
         Verdict::Wait(waiting) => {
             let mut victims: Vec<&str> = waiting.victims.iter().map(|(uid, _)| &**uid).collect();

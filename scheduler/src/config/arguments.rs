@@ -1,5 +1,7 @@
 //! A profile's `pluginConfig`: the arguments of each plugin.
 
+use std::time::Duration;
+
 use apimachinery::names::qualified_name;
 use apimachinery::selector::Requirement;
 use client::matching::operator;
@@ -47,6 +49,7 @@ pub(super) fn apply(path: &str, entries: Vec<Value>, profile: &mut Profile) -> R
             Plugin::NodeResourcesBalancedAllocation => balanced(&path, typed(&path, args)?, profile)?,
             Plugin::NodeResourcesFit => fit(&path, typed(&path, args)?, profile)?,
             Plugin::PodTopologySpread => spread(&path, typed(&path, args)?, profile)?,
+            Plugin::VolumeBinding => volume_binding(&path, &typed(&path, args)?, profile)?,
             _ if empty => {}
             _ => return Err(ConfigError::at(&path, format_args!("{name} takes no arguments"))),
         }
@@ -68,6 +71,20 @@ fn preemption(path: &str, args: &PreemptionArgs, profile: &mut Profile) -> Resul
     profile.candidate_nodes_min = args.min_candidate_nodes_absolute.unwrap_or(profile.candidate_nodes_min);
     if (profile.candidate_nodes_percentage, profile.candidate_nodes_min) == (0, 0) {
         return Err(ConfigError::at(path, "minCandidateNodesPercentage and minCandidateNodesAbsolute are both 0"));
+    }
+    Ok(())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct VolumeBindingArgs {
+    bind_timeout_seconds: Option<i64>,
+}
+
+fn volume_binding(path: &str, args: &VolumeBindingArgs, profile: &mut Profile) -> Result<(), ConfigError> {
+    if let Some(seconds) = args.bind_timeout_seconds {
+        let seconds = within(&format!("{path}.bindTimeoutSeconds"), seconds, 1, 86_400)?;
+        profile.bind_timeout = Duration::from_secs(seconds.unsigned_abs());
     }
     Ok(())
 }

@@ -69,6 +69,13 @@ pub(super) fn apply(path: &str, points: Map<String, Value>, profile: &mut Profil
             return Err(ConfigError::at(&format!("{path}.{preparation}"), problem));
         }
     }
+    let skipped = ["reserve", "preBind"].into_iter().find(|point| !runs(point, Plugin::VolumeBinding));
+    if let Some(point) = skipped.filter(|_| runs("filter", Plugin::VolumeBinding)) {
+        return Err(ConfigError::at(
+            &format!("{path}.{point}"),
+            format_args!("VolumeBinding needs {point}; disable it for filter too"),
+        ));
+    }
     profile.filters = at("filter").into_iter().map(|(plugin, _)| plugin).collect();
     profile.scores = at("score");
     profile.preempts = runs("postFilter", Plugin::DefaultPreemption);

@@ -8,7 +8,7 @@ use crate::plugins::node_name::NodeName;
 use crate::plugins::node_ports::NodePorts;
 use crate::plugins::node_unschedulable::NodeUnschedulable;
 use crate::plugins::taint_toleration::TaintToleration;
-use crate::plugins::{Plugin, inter_pod_affinity, pod_topology_spread};
+use crate::plugins::{Plugin, inter_pod_affinity, node_volume_limits, pod_topology_spread, volume_zone};
 use crate::snapshot::{NodeInfo, NodeRef};
 
 /// How the counts in a node's domains differ from the snapshot's.
@@ -16,6 +16,8 @@ use crate::snapshot::{NodeInfo, NodeRef};
 struct Delta {
     spread: pod_topology_spread::Delta,
     affinity: inter_pod_affinity::Delta,
+    /// Uses of the pod's `ReadWriteOncePod` claims.
+    sole_claims: i64,
 }
 
 /// A copy of one node on which pods can be added and removed.
@@ -39,9 +41,10 @@ impl Trial<'_> {
     }
 
     fn adjust(&mut self, pod: &PodInfo, change: i64) {
-        let Attempt { cycle, affinity, .. } = self.attempt;
+        let Attempt { cycle, affinity, restrictions, .. } = self.attempt;
         cycle.spread.adjust(&mut self.delta.spread, cycle.snapshot, self.node, pod, change);
         affinity.adjust(&mut self.delta.affinity, self.node, pod, change);
+        restrictions.adjust(&mut self.delta.sole_claims, pod, change);
     }
 
     pub(crate) fn refusal(&self) -> Option<(Plugin, Refusal)> {
@@ -86,6 +89,12 @@ impl Attempt<'_> {
                     .or_else(|| refusal(NodeAffinity.filter(cycle, target), false)),
                 Plugin::NodePorts => refusal(NodePorts.filter(cycle, target), true),
                 Plugin::NodeResourcesFit => self.profile.fit.filter(&self.pod.placed.facts, target),
+                Plugin::VolumeRestrictions => self.restrictions.filter(info, delta.sole_claims),
+                Plugin::NodeVolumeLimits => {
+                    node_volume_limits::filter(self.pod, cycle.snapshot, &node.facts.name, info)
+                }
+                Plugin::VolumeBinding => self.claims.filter(node.facts),
+                Plugin::VolumeZone => volume_zone::filter(&self.claims, node.facts),
                 Plugin::PodTopologySpread => cycle.spread.filter(node, &delta.spread),
                 Plugin::InterPodAffinity => self.affinity.filter(node, &delta.affinity),
                 _ => None,

@@ -14,6 +14,8 @@ pub(crate) enum Event<'a> {
     Any(Change),
     NodeRemoved,
     NamespaceLabels,
+    /// There may be more storage, or more room for volumes on a node.
+    Storage,
     /// A pod like this one came to a node.
     PodArrived(&'a PodInfo),
     /// A pod like this one left a node; `freed` is false if it stays there with other labels, or as terminating.
@@ -37,18 +39,22 @@ impl Interest {
         let by_affinity = self.plugins.contains(Plugin::InterPodAffinity.name());
         let by_other_pods = by_affinity || self.plugins.contains(Plugin::PodTopologySpread.name());
         let concerns = |pod: &PodInfo| self.selectors.iter().any(|selector| selector.may_match(&pod.placed));
+        let by_any = |plugins: &[Plugin]| plugins.iter().any(|plugin| self.plugins.contains(plugin.name()));
         match event {
             Event::Any(Change::NodeAdded) => true,
             Event::Any(change) => {
                 (by_affinity && matches!(change, Change::NodeLabels | Change::PodGone | Change::PodPlaced))
+                    || (change == Change::NodeLabels && by_any(&[Plugin::VolumeBinding, Plugin::VolumeZone]))
                     || FILTERS.iter().any(|filter| self.plugins.contains(filter.name()) && filter.wakes_on(change))
             }
             Event::NodeRemoved => by_other_pods,
             Event::NamespaceLabels => by_affinity,
+            Event::Storage => by_any(&[Plugin::VolumeBinding, Plugin::NodeVolumeLimits]),
             Event::PodArrived(pod) => by_other_pods && concerns(pod),
             Event::PodLeft { pod, freed } => {
-                let by_room = [Plugin::NodeResourcesFit, Plugin::NodePorts];
-                (freed && by_room.iter().any(|plugin| self.plugins.contains(plugin.name())))
+                let by_room =
+                    [Plugin::NodeResourcesFit, Plugin::NodePorts, Plugin::VolumeRestrictions, Plugin::NodeVolumeLimits];
+                (freed && by_any(&by_room))
                     || (by_other_pods && concerns(pod))
                     || (by_affinity && pod.terms_of(TermKind::AntiAffinity).next().is_some())
             }

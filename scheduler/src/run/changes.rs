@@ -14,6 +14,12 @@ use crate::selectors::PodSelector;
 use crate::snapshot::Budget;
 use crate::state::State;
 
+mod storage;
+
+use storage::StorageCaches;
+
+pub(crate) const CLAIMS: Resource = Resource::new("", "v1", "persistentvolumeclaims");
+pub(crate) const VOLUMES: Resource = Resource::new("", "v1", "persistentvolumes");
 pub(super) const PODS: Resource = Resource::new("", "v1", "pods");
 const NODES: Resource = Resource::new("", "v1", "nodes");
 const NAMESPACES: Resource = Resource::new("", "v1", "namespaces");
@@ -30,6 +36,7 @@ pub(crate) struct Caches {
     pub(crate) namespaces: Cache<()>,
     pub(crate) services: Cache<Option<PodSelector>>,
     pub(crate) budgets: Cache<Option<Budget>>,
+    pub(crate) storage: StorageCaches,
 }
 
 /// Gives access to the state.
@@ -45,12 +52,13 @@ impl Caches {
             namespaces: Cache::new(Selection::all(NAMESPACES), |_| ()),
             services: Cache::new(Selection::all(SERVICES), facts::service),
             budgets: Cache::new(Selection::all(BUDGETS), facts::budget),
+            storage: StorageCaches::new(),
         }
     }
 
     /// Passes every change on for as long as the result lives.
-    pub(crate) fn subscribe(&self, sink: &Arc<impl Sink>) -> [Subscription; 5] {
-        [
+    pub(crate) fn subscribe(&self, sink: &Arc<impl Sink>) -> Vec<Subscription> {
+        let subscriptions = [
             forward(&self.pods, sink, pod),
             forward(&self.nodes, sink, node),
             forward(&self.namespaces, sink, |state, change, now| {
@@ -59,7 +67,8 @@ impl Caches {
             }),
             forward(&self.services, sink, |state, change, _| state.snapshot.set_service(&change.key, after(change))),
             forward(&self.budgets, sink, |state, change, _| state.snapshot.budgets.set(&change.key, after(change))),
-        ]
+        ];
+        subscriptions.into_iter().chain(self.storage.subscribe(sink)).collect()
     }
 
     pub(super) fn spawn(&self, source: &Arc<dyn Source>, shutdown: &CancellationToken) -> JoinSet<()> {
@@ -69,16 +78,21 @@ impl Caches {
         feeds.spawn(caches.namespaces.run(source.clone(), shutdown.clone()));
         feeds.spawn(caches.services.run(source.clone(), shutdown.clone()));
         feeds.spawn(caches.budgets.run(source.clone(), shutdown.clone()));
+        caches.storage.spawn(&mut feeds, source, shutdown);
         feeds
     }
 
     /// Afterwards the state shows everything that earlier leaders wrote.
     pub(super) async fn relist(&self) {
-        let optional = async { tokio::join!(self.namespaces.relist(), self.services.relist(), self.budgets.relist()) };
+        let optional = async {
+            tokio::join!(self.namespaces.relist(), self.services.relist(), self.budgets.relist(), self.storage.relist())
+        };
         let ((), (), listed) =
             tokio::join!(self.pods.relist(), self.nodes.relist(), timeout(OPTIONAL_LIST_TIMEOUT, optional));
         if listed.is_err() {
-            tracing::warn!("scheduling begins without a current list of namespaces, Services or disruption budgets");
+            tracing::warn!(
+                "scheduling begins without a current list of namespaces, Services, disruption budgets or storage"
+            );
         }
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::changes::PODS;
 use crate::facts::PREEMPTION_REASON;
-use crate::state::{BindingError, WRITE_TIMEOUT, Waiting};
+use crate::state::{BindingError, WRITE_TIMEOUT, Waiting, Write};
 
 const JSON: &str = "application/json";
 const MERGE_PATCH: &str = "application/merge-patch+json";
@@ -34,6 +34,15 @@ pub(super) fn binding_error(error: &kube::Error) -> BindingError {
         kube::Error::Api(status) if (400..500).contains(&status.code) && status.code != 408 => BindingError::Refused,
         _ => BindingError::Uncertain,
     }
+}
+
+/// Tells the binder and the provisioners what was chosen for a pod's claims. Stops at the first error.
+pub(super) async fn reserve(client: &kube::Client, writes: &[Write]) -> Result<(), kube::Error> {
+    for Write { resource, key, patch } in writes {
+        let path = format!("{}/{}", resource.path(&key.namespace), key.name);
+        send(client, Method::PATCH, &path, MERGE_PATCH, patch).await?;
+    }
+    Ok(())
 }
 
 /// Sets the condition PodScheduled to false, and the nominated node; nothing is written when the pod says so already.

@@ -8,6 +8,7 @@ use crate::testing::{Cluster, describe};
 
 mod generated;
 mod recorded;
+mod volumes;
 
 const HOST: &str = "kubernetes.io/hostname";
 

@@ -1,0 +1,144 @@
+//! Projections of the objects that bear on where a pod's volumes can be.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use apimachinery::stored::StoredObject;
+use client::storage::{self, Claim, CsiVolume, NO_PROVISIONER, Volume, WAIT_FOR_FIRST_CONSUMER, claim_name};
+use client::{Key, csi_translation};
+use k8s_openapi::api::core::v1::{self as core, PodSpec, TopologySelectorTerm};
+use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
+
+use super::decode;
+use crate::selectors::Selector;
+
+/// The volumes of a pod that outlast it or that other pods may want.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PodVolumes {
+    /// Each claim once, and whether it is that of a generic ephemeral volume.
+    pub(crate) claims: Box<[(Key, bool)]>,
+    /// The cloud disks that the pod names itself.
+    pub(crate) inline: Box<[CsiVolume]>,
+    /// The disks that pods on one node can share only if all of them say so, and whether this pod does.
+    pub(crate) exclusive: Box<[(String, bool)]>,
+}
+
+impl PodVolumes {
+    pub(super) fn new(namespace: &str, name: &str, spec: &PodSpec) -> Self {
+        let volumes = || spec.volumes.iter().flatten();
+        let mut claims: Vec<(Key, bool)> = Vec::new();
+        for volume in volumes() {
+            if let Some(claim) = claim_name(name, volume)
+                && claims.iter().all(|(known, _)| *known.name != *claim)
+            {
+                claims.push((Key::new(namespace, claim), volume.ephemeral.is_some()));
+            }
+        }
+        let translated = volumes().filter_map(|volume| csi_translation::inline_volume(volume, namespace)?.ok());
+        Self {
+            claims: claims.into(),
+            inline: translated.filter_map(|disk| CsiVolume::of(&disk)).collect(),
+            exclusive: volumes().filter_map(exclusive_disk).collect(),
+        }
+    }
+
+    pub(crate) fn claim_keys(&self) -> impl Iterator<Item = &Key> {
+        self.claims.iter().map(|(key, _)| key)
+    }
+}
+
+fn exclusive_disk(volume: &core::Volume) -> Option<(String, bool)> {
+    if let Some(disk) = &volume.gce_persistent_disk {
+        return Some((format!("gce {}", disk.pd_name), disk.read_only == Some(true)));
+    }
+    if let Some(disk) = &volume.iscsi {
+        return Some((format!("iscsi {}", disk.iqn), disk.read_only == Some(true)));
+    }
+    volume.aws_elastic_block_store.as_ref().map(|disk| (format!("ebs {}", disk.volume_id), false))
+}
+
+/// A StorageClass.
+#[derive(Debug)]
+pub(crate) struct Class {
+    /// A CSI driver's name in place of an in-tree one; `None` if the class's volumes are created by hand.
+    pub(crate) provisioner: Option<String>,
+    pub(crate) waits_for_consumer: bool,
+    /// Empty allows every node.
+    topologies: Vec<TopologySelectorTerm>,
+}
+
+impl Class {
+    pub(crate) fn allows(&self, labels: &BTreeMap<String, String>) -> bool {
+        let matches = |term: &TopologySelectorTerm| {
+            let all = term.match_label_expressions.as_deref().unwrap_or_default();
+            !all.is_empty()
+                && all.iter().all(|one| labels.get(&one.key).is_some_and(|value| one.values.contains(value)))
+        };
+        self.topologies.is_empty() || self.topologies.iter().any(matches)
+    }
+}
+
+/// A CSIStorageCapacity.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Capacity {
+    pub(crate) class: String,
+    pub(crate) nodes: Selector,
+    /// The largest volume that can be created.
+    pub(crate) bytes: i64,
+}
+
+/// A VolumeAttachment of a PersistentVolume.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Attachment {
+    pub(crate) node: String,
+    pub(crate) volume: String,
+}
+
+/// How many volumes of each driver a node can have attached.
+pub(crate) type Limits = BTreeMap<String, usize>;
+
+pub(crate) fn claim(object: &StoredObject) -> Option<Arc<Claim>> {
+    Some(Arc::new(Claim::new(&decode(object, "PersistentVolumeClaim")?)))
+}
+
+pub(crate) fn volume(object: &StoredObject) -> Option<Arc<Volume>> {
+    Some(Arc::new(Volume::new(&decode(object, "PersistentVolume")?)))
+}
+
+pub(crate) fn class(object: &StoredObject) -> Option<Arc<Class>> {
+    let class: StorageClass = decode(object, "StorageClass")?;
+    let provisioner = csi_translation::driver_of_provisioner(&class.provisioner).unwrap_or(&class.provisioner);
+    Some(Arc::new(Class {
+        provisioner: (provisioner != NO_PROVISIONER).then(|| provisioner.to_owned()),
+        waits_for_consumer: class.volume_binding_mode.as_deref() == Some(WAIT_FOR_FIRST_CONSUMER),
+        topologies: class.allowed_topologies.clone().unwrap_or_default(),
+    }))
+}
+
+/// Whether a CSIDriver publishes its capacity.
+pub(crate) fn driver(object: &StoredObject) -> bool {
+    decode::<CSIDriver>(object, "CSIDriver").is_some_and(|driver| driver.spec.storage_capacity == Some(true))
+}
+
+/// Nothing if no node can use it.
+pub(crate) fn capacity(object: &StoredObject) -> Option<Capacity> {
+    let capacity: CSIStorageCapacity = decode(object, "CSIStorageCapacity")?;
+    Some(Capacity {
+        nodes: Selector::parse(capacity.node_topology.as_ref()?)?,
+        bytes: storage::bytes(capacity.maximum_volume_size.as_ref().or(capacity.capacity.as_ref())?),
+        class: capacity.storage_class_name,
+    })
+}
+
+/// Nothing if no driver of the CSINode has a limit.
+pub(crate) fn limits(object: &StoredObject) -> Option<Limits> {
+    let drivers = decode::<CSINode>(object, "CSINode")?.spec.drivers.into_iter();
+    let limits: Limits =
+        drivers.filter_map(|driver| Some((driver.name, usize::try_from(driver.allocatable?.count?).ok()?))).collect();
+    (!limits.is_empty()).then_some(limits)
+}
+
+pub(crate) fn attachment(object: &StoredObject) -> Option<Attachment> {
+    let spec = decode::<VolumeAttachment>(object, "VolumeAttachment")?.spec;
+    Some(Attachment { node: spec.node_name, volume: spec.source.persistent_volume_name? })
+}
