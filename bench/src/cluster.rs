@@ -1,5 +1,6 @@
-//! Benchmarks of a whole control plane with simulated nodes: scheduling rates, and a cluster of 150,000 pods.
+//! Benchmarks of a whole control plane with simulated nodes: scheduling rates, the binding of claims, and a cluster of 150,000 pods.
 
+pub mod claims;
 pub mod control_plane;
 pub mod large;
 pub mod observers;

@@ -20,6 +20,7 @@ mod object_history;
 mod routes;
 mod seeds;
 mod team;
+mod volumes;
 mod watcher;
 mod workload;
 

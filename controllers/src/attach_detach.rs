@@ -130,6 +130,11 @@ impl View<'_> {
         let status = attachment.object.status.clone().unwrap_or_default();
         let attached = status.attached && !attachment.is_deleting();
         if attached != node.lists(self.name) {
+            if attached && attachment.is_annotated {
+                // Changes nothing, and ends the plan if the attachment is being detached by now.
+                let patch = at_revision(json!({}), attachment.object.metadata.resource_version.as_deref());
+                plan.act(Action::Patch { resource: VOLUME_ATTACHMENTS, key: attachment.key(), subresource: "", patch });
+            }
             let mut act = Act::from(self.list(node, attached));
             act.on_success = place.uses.first().filter(|_| attached).map(|used| {
                 let message = format!("AttachVolume.Attach succeeded for volume {:?} ", used.volume);

@@ -1,11 +1,11 @@
 //! The control plane's part of `make bench`: scheduling on simulated nodes beside kube-controller-manager and
-//! kube-scheduler, and a cluster of 5,000 nodes with 150,000 pods.
+//! kube-scheduler, the binding of claims, and a cluster of 5,000 nodes with 150,000 pods.
 
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use bench::{
-    cluster::{control_plane::ControlPlane, large, rates, workload::Placement},
+    cluster::{claims, control_plane::ControlPlane, large, rates, workload::Placement},
     table::micros,
 };
 use clap::{Parser, ValueEnum, builder::RangedU64ValueParser};
@@ -23,7 +23,7 @@ struct Arguments {
     #[arg(long)]
     simulator: Option<PathBuf>,
     /// The parts to run
-    #[arg(long, value_delimiter = ',', default_value = "kontiki,kubernetes,large")]
+    #[arg(long, value_delimiter = ',', default_value = "kontiki,kubernetes,claims,large")]
     only: Vec<Part>,
     /// The cluster sizes at which scheduling is measured
     #[arg(long, value_delimiter = ',', default_value = "100,1000,5000", value_parser = positive())]
@@ -34,6 +34,9 @@ struct Arguments {
     /// The same on Kubernetes
     #[arg(long, default_value_t = 1000, value_parser = positive())]
     kubernetes_pods: usize,
+    /// The claims that are bound, to as many volumes
+    #[arg(long, default_value_t = 1000, value_parser = positive())]
+    claims: usize,
     /// The masters of each large cluster; with fewer than three, no leader is killed
     #[arg(long, value_delimiter = ',', default_value = "1,3", value_parser = positive())]
     large_masters: Vec<usize>,
@@ -51,6 +54,8 @@ enum Part {
     Kontiki,
     /// Scheduling on Kubernetes' own control plane
     Kubernetes,
+    /// Binding claims, on both control planes
+    Claims,
     /// The large Kontiki clusters
     Large,
 }
@@ -95,6 +100,13 @@ async fn run(arguments: &Arguments) -> Result<()> {
             say(&row.with_context(|| format!("measuring {part:?} with {nodes} nodes"))?);
         }
     }
+    if arguments.only.contains(&Part::Claims) {
+        say(&format!("\n| control plane | {} claims created and bound |\n|---|---|", arguments.claims));
+        let took = claims::measure(&ControlPlane::kontiki(&arguments.kontiki, 1).await?, arguments.claims).await?;
+        say(&format!("| Kontiki | {:.1} s |", took.as_secs_f64()));
+        let took = claims::measure(&ControlPlane::kubernetes().await?, arguments.claims).await?;
+        say(&format!("| Kubernetes | {:.1} s |", took.as_secs_f64()));
+    }
     for (&masters, &nodes) in large_masters.iter().zip(large_nodes).filter(|_| arguments.only.contains(&Part::Large)) {
         let size = large::Size { masters, nodes, pods: *large_pods };
         say(&format!("\n| {} masters, {} nodes, {} pods | result |\n|---|---|", size.masters, size.nodes, size.pods));
@@ -112,7 +124,7 @@ fn simulator(arguments: &Arguments) -> &PathBuf {
 async fn schedule(arguments: &Arguments, part: Part, nodes: usize, pods: usize) -> Result<String> {
     let plane = match part {
         Part::Kubernetes => ControlPlane::kubernetes().await?,
-        Part::Kontiki | Part::Large => ControlPlane::kontiki(&arguments.kontiki, 1).await?,
+        Part::Kontiki | Part::Claims | Part::Large => ControlPlane::kontiki(&arguments.kontiki, 1).await?,
     };
     let simulated = plane.add_nodes(simulator(arguments), nodes, &["--leave-pods-pending"]).await?;
     let idle = rates::idle_cores(&plane.pids()).await;

@@ -78,14 +78,44 @@ impl PodCount {
     /// # Errors
     /// When no more arrive.
     pub async fn reach(&mut self, wanted: usize) -> Result<()> {
-        loop {
-            let count = *self.count.borrow_and_update();
-            if count >= wanted {
-                return Ok(());
-            }
-            let changed = tokio::time::timeout(STALL, self.count.changed()).await;
-            changed.with_context(|| format!("only {count} of {wanted} pods arrived"))??;
+        reach(&mut self.count, wanted, "pods").await
+    }
+}
+
+async fn reach(counter: &mut watch::Receiver<usize>, wanted: usize, what: &str) -> Result<()> {
+    loop {
+        let count = *counter.borrow_and_update();
+        if count >= wanted {
+            return Ok(());
         }
+        let changed = tokio::time::timeout(STALL, counter.changed()).await;
+        changed.with_context(|| format!("only {count} of {wanted} {what} arrived"))??;
+    }
+}
+
+/// How many objects of a collection have reached a phase.
+pub(super) struct PhaseCount {
+    count: watch::Receiver<usize>,
+    phase: &'static str,
+    _watch: AbortOnDropHandle<()>,
+}
+
+impl PhaseCount {
+    pub(super) fn watch(endpoint: &Endpoint, collection: &str, phase: &'static str) -> Self {
+        let ((sender, count), mut names) = (watch::channel(0), HashSet::new());
+        let watch = follow(endpoint, format!("{collection}?watch=true&resourceVersion=0"), move |line| {
+            let event: serde_json::Value = line.and_then(|line| serde_json::from_slice(line).ok()).unwrap_or_default();
+            if event["object"]["status"]["phase"] == phase
+                && names.insert(event["object"]["metadata"]["name"].to_string())
+            {
+                sender.send_modify(|count| *count += 1);
+            }
+        });
+        Self { count, phase, _watch: watch }
+    }
+
+    pub(super) async fn reach(&mut self, wanted: usize) -> Result<()> {
+        reach(&mut self.count, wanted, &format!("{} objects", self.phase)).await
     }
 }
 

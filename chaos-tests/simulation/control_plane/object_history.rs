@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::truth::Story;
 
 /// Kinds whose objects are read; of others it is enough that they changed.
-const READ: [&str; 12] = [
+const READ: [&str; 15] = [
     "certificates.k8s.io/certificatesigningrequests/",
     "discovery.k8s.io/endpointslices/default/outside-",
     "endpoints/default/outside",
@@ -21,6 +21,9 @@ const READ: [&str; 12] = [
     "namespaces/",
     "nodes/",
     "services/",
+    "persistentvolumeclaims/",
+    "persistentvolumes/",
+    "storage.k8s.io/volumeattachments/",
 ];
 pub(crate) const ROOT: &str = "/registry/";
 

@@ -68,7 +68,11 @@ fn a_volume_is_attached_where_its_pod_is_and_then_listed() {
     let given = |more: &[String]| [&[node("n1", "", &[READY]), pod("p", "n1")][..], more].concat();
     plans("ReadWriteOnce", &given(&[]), &["confirm no volumeattachments", "create volumeattachments"]);
     plans("ReadWriteOnce", &given(&[attachment("", "attached: false")]), &[]);
-    plans("ReadWriteOnce", &given(&[attached()]), &["patch nodes/status n1…d^h", "SuccessfulAttachVolume on p"]);
+    plans(
+        "ReadWriteOnce",
+        &given(&[attached()]),
+        &["patch volumeattachments", "patch nodes/status n1…d^h", "SuccessfulAttachVolume on p"],
+    );
     let failed = attachment("", "attached: false, attachError: {message: no such disk}");
     plans("ReadWriteOnce", &given(&[failed]), &["Warning FailedAttachVolume on p…no such disk"]);
     let driver = "{apiVersion: storage.k8s.io/v1, kind: CSIDriver, metadata: {name: d}, spec: {attachRequired: false}}";
