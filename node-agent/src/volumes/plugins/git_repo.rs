@@ -4,7 +4,7 @@
 //! repositories, and with bounds on time, memory and disk space.
 
 use std::fs;
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Component, Path, PathBuf};
@@ -26,6 +26,9 @@ const NOBODY: u32 = 65534;
 /// In the staging directory: git's working area, and the finished volume.
 const SCRATCH: &str = "scratch";
 const VOLUME: &str = "volume";
+/// Also there: the ID of the boot in which the volume was finished, and [`SYNCED`] once it is on the disk.
+const STATE: &str = "state";
+const SYNCED: &str = "synced";
 /// Where git sees its working area, and the clone in it.
 const INSIDE: &str = "/tmp";
 const CLONE: &str = "/tmp/clone";
@@ -66,7 +69,7 @@ impl Plugin for GitRepo {
     fn unstage<'a>(&'a self, volume: Staged<'a>) -> Call<'a> {
         let staging = volume.staging.to_owned();
         Box::pin(on_thread(move || {
-            let removed = remove_all(&staging.join(SCRATCH)).and_then(|()| remove_all(&staging.join(VOLUME)));
+            let removed = [STATE, SCRATCH, VOLUME].iter().try_for_each(|name| remove_all(&staging.join(name)));
             removed.map_err(VolumeError::io(&staging))
         }))
     }
@@ -83,12 +86,12 @@ impl Plugin for GitRepo {
 
 async fn stage(source: GitRepoVolumeSource, staging: PathBuf, limits: Limits) -> Result<(), VolumeError> {
     let (scratch, volume) = (staging.join(SCRATCH), staging.join(VOLUME));
-    if volume.exists() {
+    if is_finished(&staging) {
         return Ok(());
     }
     let (directory, commands) = (directory(&source)?, commands(&source)?);
-    let own = scratch.clone();
-    on_thread(move || prepare(&own).map_err(VolumeError::io(&own))).await?;
+    let (own, old) = (scratch.clone(), volume.clone());
+    on_thread(move || remove_all(&old).and_then(|()| prepare(&own)).map_err(VolumeError::io(&own))).await?;
     let mut cloned = Ok(());
     for arguments in commands {
         if cloned.is_ok() {
@@ -201,9 +204,25 @@ fn finish(scratch: &Path, directory: &Path, volume: &Path) -> io::Result<()> {
         root = outer;
     }
     fs::set_permissions(&root, fs::Permissions::from_mode(0o777))?;
-    // A clone that a power loss has cut short must not pass for a finished one.
-    rustix::fs::syncfs(fs::File::open(&root)?)?;
-    fs::rename(root, volume)
+    let mut state = fs::File::create(volume.with_file_name(STATE))?;
+    state.write_all(boot_id().as_bytes())?;
+    fs::rename(root, volume)?;
+    // This can take long on a busy disk, so the pod does not wait for it.
+    let sync = move || -> io::Result<()> {
+        rustix::fs::syncfs(&state)?;
+        state.write_all(SYNCED.as_bytes()).and_then(|()| state.sync_all())
+    };
+    std::thread::Builder::new().name("volume".to_owned()).spawn(sync).map(drop)
+}
+
+/// A clone that a power loss may have cut short does not count.
+fn is_finished(staging: &Path) -> bool {
+    let state = fs::read_to_string(staging.join(STATE)).unwrap_or_default();
+    staging.join(VOLUME).exists() && (state.ends_with(SYNCED) || state.starts_with(&boot_id()))
+}
+
+fn boot_id() -> String {
+    fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default()
 }
 
 fn give_to_root(top: &Path) -> io::Result<()> {

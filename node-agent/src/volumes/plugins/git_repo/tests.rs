@@ -39,7 +39,7 @@ impl Server {
     async fn stage(&self, source: GitRepoVolumeSource, limits: Limits) -> Result<PathBuf, String> {
         let staging = tempfile::tempdir_in(self.dir.path()).unwrap().keep();
         let result = stage(source, staging.clone(), limits).await;
-        assert_eq!(fs::read_dir(&staging).unwrap().count(), usize::from(result.is_ok()), "{result:?}");
+        assert_eq!(fs::read_dir(&staging).unwrap().count(), 2 * usize::from(result.is_ok()), "{result:?}");
         result.map(|()| staging.join(VOLUME)).map_err(|error| error.to_string())
     }
 }
@@ -64,6 +64,17 @@ async fn a_revision_is_cloned_into_its_directory_once() {
         fs::write(&file, "changed").unwrap();
         stage(source(&url, revision, directory), volume.parent().unwrap().to_owned(), LIMITS).await.unwrap();
         assert_eq!(fs::read_to_string(&file).unwrap(), "changed");
+    }
+}
+
+#[test]
+fn a_clone_of_an_earlier_boot_counts_only_if_it_reached_the_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir(dir.path().join(VOLUME)).unwrap();
+    for (state, expected) in [("", false), ("earlier\n", false), ("earlier\nsynced", true), (boot_id().as_str(), true)]
+    {
+        fs::write(dir.path().join(STATE), state).unwrap();
+        assert_eq!(is_finished(dir.path()), expected, "{state}");
     }
 }
 
