@@ -234,3 +234,6 @@ fn reconcile_status(proxy: &Proxy<'_>, classes: &Classes, key: &Key) -> Option<P
     }
     Some(plan)
 }
+
+#[cfg(test)]
+mod tests;

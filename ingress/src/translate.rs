@@ -14,6 +14,8 @@ mod checks;
 pub mod gateway;
 pub mod ingress;
 mod resolver;
+#[cfg(test)]
+mod testing;
 
 /// The most that the rules of one Ingress or route may take in a table, in bytes of JSON.
 const OBJECT_BYTES_MAX: usize = 4 << 20;

@@ -372,3 +372,6 @@ impl Builder<'_> {
         json!({"addresses": addresses, "conditions": conditions, "listeners": listeners})
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -396,3 +396,6 @@ fn with_canary(main: &Rule, canary: &Canary, backend: &Backend) -> Vec<Rule> {
     };
     cases.into_iter().map(rule_for).collect()
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,149 @@
+//! Ingress and Gateway API on a real API server: proxies come and go, and get their tables with their own rights.
+
+use std::time::Duration;
+
+use ingress::feed::{self, Snapshot};
+use serde_json::{Value, json};
+use testing::eventually;
+use tokio::sync::watch;
+
+use crate::fixture::{Fixture, NODE_GRACE_LONG};
+
+const SOON: Duration = Duration::from_secs(60);
+const GATEWAY_API: &str = "/apis/gateway.networking.k8s.io/v1";
+const GRANTS: &str = "/apis/gateway.networking.k8s.io/v1beta1/namespaces/team/referencegrants";
+
+async fn shows(cluster: &Fixture, path: &str, pointer: &str, expected: Value) {
+    eventually(SOON, async || {
+        let object = cluster.get(path).await;
+        if object.pointer(pointer) == Some(&expected) { Ok(()) } else { Err(format!("{pointer} in {object}")) }
+    })
+    .await;
+}
+
+/// What a proxy's pod receives.
+fn follow(client: kube::Client, namespace: &'static str, name: &'static str) -> watch::Receiver<Option<Snapshot>> {
+    let (sender, receiver) = watch::channel(None);
+    tokio::spawn(feed::follow_with(client, namespace, name, sender));
+    receiver
+}
+
+async fn receives(snapshots: &watch::Receiver<Option<Snapshot>>, expected: &str) {
+    eventually(SOON, async || {
+        let text = snapshots.borrow().as_ref().map(|snapshot| json!([*snapshot.table, *snapshot.certificates]).to_string());
+        if text.as_ref().is_some_and(|text| text.contains(expected)) { Ok(()) } else { Err(format!("{text:?}")) }
+    })
+    .await;
+}
+
+async fn add_backend(cluster: &Fixture, namespace: &str, address: &str) {
+    let service = json!({"metadata": {"name": "web"}, "spec": {"ports": [{"port": 80}]}});
+    cluster.post(&format!("/api/v1/namespaces/{namespace}/services"), &service).await;
+    let slice = json!({
+        "metadata": {"name": "web", "labels": {"kubernetes.io/service-name": "web"}},
+        "addressType": "IPv4", "ports": [{"port": 8080}], "endpoints": [{"addresses": [address]}],
+    });
+    cluster.post(&format!("/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices"), &slice).await;
+}
+
+/// CRDs without a schema. As in most releases of Gateway API, ReferenceGrant lacks the group's preferred version.
+async fn define_gateway_api(cluster: &Fixture) {
+    for (kind, plural, scope, version) in [
+        ("GatewayClass", "gatewayclasses", "Cluster", "v1"),
+        ("Gateway", "gateways", "Namespaced", "v1"),
+        ("HTTPRoute", "httproutes", "Namespaced", "v1"),
+        ("ReferenceGrant", "referencegrants", "Namespaced", "v1beta1"),
+    ] {
+        let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+        let version = json!({"name": version, "served": true, "storage": true, "schema": schema, "subresources": {"status": {}}});
+        let annotations = json!({"api-approved.kubernetes.io": "unapproved, for a test"});
+        let definition = json!({
+            "metadata": {"name": format!("{plural}.gateway.networking.k8s.io"), "annotations": annotations},
+            "spec": {"group": "gateway.networking.k8s.io", "scope": scope, "names": {"plural": plural, "kind": kind}, "versions": [version]},
+        });
+        cluster.post("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition).await;
+    }
+    cluster.exists(GRANTS).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_ingress_proxy_follows_endpoints_and_certificates_and_may_read_nothing_else() {
+    const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+    let cluster = Fixture::start(NODE_GRACE_LONG, &[]).await;
+    cluster.exists("/apis/networking.k8s.io/v1/ingressclasses/kontiki").await;
+    let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
+    let spec = json!({"defaultBackend": backend, "tls": [{"secretName": "site"}]});
+    let ingress = json!({"metadata": {"name": "web"}, "spec": spec});
+    cluster.post("/apis/networking.k8s.io/v1/namespaces/default/ingresses", &ingress).await;
+    shows(&cluster, "/api/v1/namespaces/default/events?fieldSelector=reason=InvalidBackend", "/items/0/type", json!("Warning")).await;
+    cluster.exists("/apis/apps/v1/namespaces/kube-system/deployments/kontiki-ingress").await;
+
+    let proxy = cluster.client_of("system:serviceaccount:kube-system:kontiki-ingress");
+    let snapshots = follow(proxy.clone(), "kube-system", "kontiki-ingress");
+    add_backend(&cluster, "default", "10.1.1.1").await;
+    receives(&snapshots, "10.1.1.1:8080").await;
+    let moved = json!({"endpoints": [{"addresses": ["10.1.1.2"]}]});
+    cluster.patch("/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/web", &moved).await;
+    receives(&snapshots, r#"["10.1.1.2:8080"]"#).await;
+    cluster.post(SECRETS, &json!({"metadata": {"name": "site"}})).await;
+    for _renewal in 0..2 {
+        let pair = rcgen::generate_simple_self_signed(vec!["a.test".to_owned()]).unwrap();
+        let files = json!({"tls.crt": pair.cert.pem(), "tls.key": pair.signing_key.serialize_pem()});
+        cluster.patch(&format!("{SECRETS}/site"), &json!({"stringData": files})).await;
+        receives(&snapshots, &json!(pair.cert.pem()).to_string()).await;
+    }
+    for path in [&format!("{SECRETS}/site"), "/api/v1/namespaces/kube-system/secrets", "/api/v1/services"] {
+        let refusal = proxy.request_text(http::Request::get(path).body(Vec::new()).unwrap()).await;
+        assert!(matches!(&refusal, Err(kube::Error::Api(status)) if status.code == 403), "{path}: {refusal:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gateway_gets_a_proxy_once_the_crds_exist_and_leaves_nothing_behind() {
+    const SERVICE: &str = "/api/v1/namespaces/default/services/gw-kontiki";
+    let cluster = Fixture::start(NODE_GRACE_LONG, &[]).await;
+    cluster.post("/api/v1/namespaces", &json!({"metadata": {"name": "team"}})).await;
+    define_gateway_api(&cluster).await;
+    shows(&cluster, &format!("{GATEWAY_API}/gatewayclasses/kontiki"), "/status/conditions/0/status", json!("True")).await;
+    let [gateways, routes] = ["gateways", "httproutes"].map(|plural| format!("{GATEWAY_API}/namespaces/default/{plural}"));
+    let (gateway, route) = (format!("{gateways}/gw"), format!("{routes}/web"));
+    let listener = |port: u16| json!({"name": format!("l{port}"), "port": port, "protocol": "HTTP"});
+    let spec = json!({"gatewayClassName": "kontiki", "listeners": [listener(80)]});
+    cluster.post(&gateways, &json!({"metadata": {"name": "gw"}, "spec": spec})).await;
+    let rule = json!({"backendRefs": [{"name": "web", "namespace": "team", "port": 80}]});
+    let spec = json!({"parentRefs": [{"name": "gw"}], "rules": [rule]});
+    cluster.post(&routes, &json!({"metadata": {"name": "web"}, "spec": spec})).await;
+    shows(&cluster, &route, "/status/parents/0/conditions/1/reason", json!("RefNotPermitted")).await;
+    cluster.exists(SERVICE).await;
+
+    let snapshots = follow(cluster.client_of("system:serviceaccount:default:gw-kontiki"), "default", "gw-kontiki");
+    add_backend(&cluster, "team", "10.1.1.1").await;
+    let from = json!({"group": "gateway.networking.k8s.io", "kind": "HTTPRoute", "namespace": "default"});
+    let grant = json!({"metadata": {"name": "g"}, "spec": {"from": [from], "to": [{"group": "", "kind": "Service"}]}});
+    cluster.post(GRANTS, &grant).await;
+    receives(&snapshots, "10.1.1.1:8080").await;
+    cluster.delete(&format!("{GRANTS}/g")).await;
+    receives(&snapshots, r#""endpoints":{}"#).await;
+
+    // What the user has changed on the Service outlasts a change of the Gateway.
+    cluster.patch(SERVICE, &json!({"metadata": {"annotations": {"owner": "me"}}})).await;
+    let node_port = cluster.get(SERVICE).await["spec"]["ports"][0]["nodePort"].clone();
+    cluster.patch(&gateway, &json!({"spec": {"listeners": [listener(80), listener(81)]}})).await;
+    shows(&cluster, SERVICE, "/spec/ports/1/port", json!(81)).await;
+    shows(&cluster, SERVICE, "/spec/ports/0/nodePort", node_port).await;
+    shows(&cluster, SERVICE, "/metadata/annotations/owner", json!("me")).await;
+    shows(&cluster, &gateway, "/status/listeners/1/attachedRoutes", json!(1)).await;
+    shows(&cluster, &gateway, "/status/conditions/0/observedGeneration", json!(2)).await;
+
+    cluster.patch(&gateway, &json!({"spec": {"gatewayClassName": "other"}})).await;
+    shows(&cluster, &gateway, "/status/conditions/0/status", json!("False")).await;
+    shows(&cluster, &route, "/status/parents", json!([])).await;
+    cluster.gone(SERVICE).await;
+    cluster.patch(&gateway, &json!({"spec": {"gatewayClassName": "kontiki"}})).await;
+    cluster.exists(SERVICE).await;
+    cluster.delete(&gateway).await;
+    cluster.gone(SERVICE).await;
+    cluster.none_left("/apis/apps/v1/namespaces/default/deployments").await;
+    cluster.none_left("/apis/rbac.authorization.k8s.io/v1/namespaces/default/roles").await;
+    cluster.none_left("/api/v1/namespaces/default/secrets").await;
+}

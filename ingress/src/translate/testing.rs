@@ -1,0 +1,189 @@
+//! A made-up cluster, and a real proxy that serves what was translated.
+
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    fmt::Write as _,
+    net::SocketAddr,
+    time::Duration,
+};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use http::{Request, Response};
+use http_body_util::Full;
+use hyper::{body::Incoming, service::service_fn};
+use hyper_util::{
+    rt::{TokioExecutor, TokioIo},
+    server::conn::auto,
+};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use testing::free_address;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::{TcpListener, TcpStream},
+};
+
+use super::{Cluster, Configuration};
+use crate::proxy::{Options, Proxy};
+
+/// Objects in YAML, as a list. Each is in the namespace `a` unless it names one, and older than those after it.
+///
+/// Every other Service exists with port 80 named `http`, unless its name begins with `missing`. Secrets whose names begin
+/// with `cert` hold a certificate, and `mismatched` has the key of another. A namespace has the label `team` with its name.
+pub(super) struct Given(pub(super) Vec<Value>);
+
+impl Given {
+    pub(super) fn new(yaml: &str) -> Self {
+        let mut objects: Vec<Value> = serde_saphyr::from_str(yaml).unwrap();
+        for (index, object) in objects.iter_mut().enumerate() {
+            let metadata = &mut object["metadata"];
+            if metadata["namespace"].is_null() {
+                metadata["namespace"] = "a".into();
+            }
+            metadata["creationTimestamp"] = format!("2026-01-01T00:00:{index:02}Z").into();
+        }
+        Self(objects)
+    }
+
+    /// Those whose kind ends like this.
+    pub(super) fn all<T: DeserializeOwned>(&self, kind: &str) -> Vec<T> {
+        let objects = self.0.iter().filter(|object| object["kind"].as_str().unwrap().ends_with(kind));
+        objects.map(|object| serde_json::from_value(object.clone()).unwrap()).collect()
+    }
+
+    fn named(&self, kind: &str, name: &str) -> Vec<Bytes> {
+        let objects = self.0.iter().filter(|object| object["kind"] == kind && object["metadata"]["name"] == name);
+        objects.map(|object| Bytes::from(object.to_string())).collect()
+    }
+}
+
+impl Cluster for Given {
+    fn service(&self, _namespace: &str, name: &str) -> Option<Bytes> {
+        let usual = json!({"spec": {"ports": [{"name": "http", "port": 80}]}}).to_string();
+        self.named("Service", name).pop().or_else(|| (!name.starts_with("missing")).then(|| usual.into()))
+    }
+
+    fn endpoint_slices(&self, _namespace: &str, service: &str) -> Vec<Bytes> {
+        self.named("EndpointSlice", service)
+    }
+
+    fn secret(&self, _namespace: &str, name: &str) -> Option<Bytes> {
+        let pair = || rcgen::generate_simple_self_signed(vec!["a.test".to_owned()]).unwrap();
+        let own = pair();
+        let key = match name {
+            "mismatched" => pair().signing_key.serialize_pem(),
+            "garbage" => "not a key".to_owned(),
+            _ if name.starts_with("cert") => own.signing_key.serialize_pem(),
+            _ => return None,
+        };
+        let data = json!({"tls.crt": STANDARD.encode(own.cert.pem()), "tls.key": STANDARD.encode(key)});
+        Some(json!({"data": data}).to_string().into())
+    }
+
+    fn namespace_labels(&self, name: &str) -> BTreeMap<String, String> {
+        BTreeMap::from([("team".to_owned(), name.to_owned())])
+    }
+}
+
+/// A proxy on the loopback interface, without TLS. Each Service is a backend that describes the request.
+pub(super) struct Served {
+    _proxy: Proxy,
+    ports: BTreeMap<u16, SocketAddr>,
+}
+
+impl Served {
+    pub(super) async fn new(configuration: &Configuration) -> Self {
+        let mut table = configuration.table.clone();
+        for (name, endpoints) in &mut table.endpoints {
+            *endpoints = vec![backend(name.split(['/', ':']).nth(1).unwrap().to_owned()).await];
+        }
+        let (admin, mut ports) = (free_address(), BTreeMap::new());
+        for listener in &mut table.listeners {
+            let address = free_address();
+            ports.insert(listener.port, address);
+            (listener.port, listener.tls) = (address.port(), false);
+        }
+        let options = Options { address: Some(admin.ip()), admin_port: admin.port(), ..Options::default() };
+        let proxy = Proxy::start(options).unwrap();
+        proxy.apply(&table, &configuration.certificates);
+        Self { _proxy: proxy, ports }
+    }
+
+    /// The whole response to `[METHOD] HOST[:PORT]/TARGET [HEADER=VALUE]...`.
+    pub(super) async fn send(&self, request: &str) -> String {
+        let mut words = request.split(' ').peekable();
+        let method = words.next_if(|word| !word.contains('/')).unwrap_or("GET");
+        let (authority, target) = words.next().unwrap().split_once('/').unwrap();
+        let port: u16 = authority.split_once(':').map_or(80, |(_, port)| port.parse().unwrap());
+        let mut text = format!("{method} /{target} HTTP/1.0\r\nHost: {authority}\r\n");
+        for header in words {
+            write!(text, "{}\r\n", header.replacen('=', ": ", 1)).unwrap();
+        }
+        text.push_str("\r\n");
+        let mut stream = TcpStream::connect(self.ports[&port]).await.unwrap();
+        stream.write_all(text.as_bytes()).await.unwrap();
+        let mut response = String::new();
+        tokio::time::timeout(Duration::from_secs(30), stream.read_to_string(&mut response)).await.unwrap().unwrap();
+        // A redirect names the port that stands in for the listener's.
+        response.replace(&format!(":{}/", self.ports[&port].port()), ":LISTENER/")
+    }
+
+    /// The Service, followed by the target if that changed; or the status, followed by the location.
+    pub(super) async fn outcome(&self, request: &str) -> String {
+        let response = self.send(request).await;
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
+        let status = &head[9..12];
+        if status != "200" {
+            let location = head.lines().find_map(|line| line.strip_prefix("location:"));
+            return format!("{status}{}", location.unwrap_or_default());
+        }
+        let line = body.lines().next().unwrap();
+        let sent = request[request.find('/').unwrap()..].split(' ').next().unwrap();
+        line.strip_suffix(&format!(" {sent}")).unwrap_or(line).to_owned()
+    }
+
+    /// Checks lines of the form `REQUEST -> OUTCOME`.
+    pub(super) async fn expect(&self, cases: &str) {
+        let mut wrong = Vec::new();
+        for case in cases.lines().map(str::trim).filter(|case| !case.is_empty()) {
+            let (request, expected) = case.split_once(" -> ").unwrap();
+            let outcome = self.outcome(request).await;
+            if outcome != expected {
+                wrong.push(format!("{case}, but it was {outcome}"));
+            }
+        }
+        assert!(wrong.is_empty(), "{wrong:#?}");
+    }
+
+    /// How many of 100 requests have this outcome.
+    pub(super) async fn share(&self, request: &str, outcome: &str) -> usize {
+        let mut count = 0;
+        for _ in 0..100 {
+            count += usize::from(self.outcome(request).await == outcome);
+        }
+        count
+    }
+}
+
+async fn backend(name: String) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let name = name.clone();
+            let describe = service_fn(move |request: Request<Incoming>| {
+                let mut text = format!("{name} {}\n{:?}\n", request.uri().path_and_query().unwrap(), request.version());
+                for (name, value) in request.headers() {
+                    writeln!(text, "saw {name}: {}", value.to_str().unwrap()).unwrap();
+                }
+                std::future::ready(Ok::<_, Infallible>(Response::new(Full::new(Bytes::from(text)))))
+            });
+            tokio::spawn(async move {
+                auto::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), describe).await.ok();
+            });
+        }
+    });
+    address
+}
