@@ -109,7 +109,7 @@ fn of_own(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     let Key { namespace, name } = occurrence.key;
     if &**namespace == NAMESPACE && name.starts_with(PROXY) {
         wake(proxy_item());
-        if *occurrence.resource == SERVICES {
+        if [SERVICES, DEPLOYMENTS].contains(occurrence.resource) {
             wake_ingresses(occurrence.caches, wake);
         }
     }
@@ -216,7 +216,10 @@ fn reconcile_status(proxy: &Proxy<'_>, classes: &Classes, key: &Key) -> Option<P
     let mut managers = whole["metadata"]["managedFields"].as_array().into_iter().flatten();
     let wrote_status =
         managers.any(|entry| entry["manager"] == crate::IDENTITY.component && entry["subresource"] == "status");
+    let present = &whole["status"]["loadBalancer"]["ingress"];
     let addresses = match (classes.serves(&ingress), wrote_status) {
+        // Scripts wait for the address, so it first appears when it serves.
+        (true, _) if present.is_null() && proxy.state().why_unavailable.is_some() => return Some(plan),
         (true, _) => proxy.addresses(),
         (false, true) => Vec::new(),
         (false, false) => return Some(plan),
@@ -226,7 +229,6 @@ fn reconcile_status(proxy: &Proxy<'_>, classes: &Classes, key: &Key) -> Option<P
         Err(_) => json!({"hostname": address}),
     };
     let wanted = if addresses.is_empty() { Value::Null } else { addresses.into_iter().map(entry).collect() };
-    let present = &whole["status"]["loadBalancer"]["ingress"];
     if *present != wanted && !(wanted.is_null() && *present == json!([])) {
         let patch = json!({"status": {"loadBalancer": {"ingress": wanted}}});
         let patch = at_revision(patch, ingress.metadata.resource_version.as_deref());

@@ -19,6 +19,7 @@ use testing::eventually_blocking;
 use crate::program;
 
 const PAGE: &str = include_str!("../../../docs/how-to/load-balancer.md");
+const INGRESS_PAGE: &str = include_str!("../../../docs/how-to/ingress.md");
 const TIMEOUT: Duration = Duration::from_millis(700);
 
 #[test]
@@ -27,8 +28,10 @@ fn a_load_balancer_is_reached_from_outside_and_moves_without_the_masters() {
     let kubectl = cluster.kubectl("kubectl");
     follow(&cluster, PAGE, "pod: web-");
     let web = addresses(&kubectl, "web")[0];
+    an_ingress_starts_the_proxy(&cluster, &kubectl);
     takes_a_requested_address_and_keeps_the_clients(&kubectl, web);
     survives_its_holder(&cluster, &kubectl, web);
+    shows(&kubectl, "get deployments -n kube-system -l kontiki.io/proxy -o jsonpath=({.items[*].kind})", "()");
     uses_the_nodes_addresses_without_a_pool(&cluster, &kubectl);
 
     cluster.kontiki("up", &["--disable=servicelb"]);
@@ -50,6 +53,15 @@ fn follow(cluster: &Cluster, page: &str, expected: &str) {
         let said = run(&mut shell(last));
         if said.out.contains(expected) { Ok(()) } else { Err(said.all()) }
     });
+}
+
+/// The proxy goes some seconds after the Ingress, while the test goes on.
+fn an_ingress_starts_the_proxy(cluster: &Cluster, kubectl: &Kubectl) {
+    follow(cluster, INGRESS_PAGE, "pod: hello-");
+    let nodes = "get pods -n kube-system -l kontiki.io/proxy -o jsonpath={.items[*].spec.nodeName}";
+    shows(kubectl, nodes, "w1");
+    shows(kubectl, nodes, "w2");
+    kubectl.ok("delete ingress,service,deployment hello");
 }
 
 fn get(address: IpAddr, port: u16) -> io::Result<String> {

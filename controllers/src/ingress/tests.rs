@@ -10,12 +10,17 @@ const TABLE: &str = "deployments kube-system/kontiki-ingress";
 const DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class: 'true'";
 
 fn own_class(annotations: &str) -> String {
-    let metadata = format!("name: kontiki, labels: {{app.kubernetes.io/managed-by: kontiki}}, annotations: {{{annotations}}}");
-    format!("{{kind: IngressClass, metadata: {{{metadata}}}, spec: {{controller: kontiki.io/ingress-controller}}}}\n---\n")
+    let metadata =
+        format!("name: kontiki, labels: {{app.kubernetes.io/managed-by: kontiki}}, annotations: {{{annotations}}}");
+    format!(
+        "{{kind: IngressClass, metadata: {{{metadata}}}, spec: {{controller: kontiki.io/ingress-controller}}}}\n---\n"
+    )
 }
 
 fn other_class(annotations: &str) -> String {
-    format!("{{kind: IngressClass, metadata: {{name: nginx, annotations: {{{annotations}}}}}, spec: {{controller: k8s.io/nginx}}}}\n---\n")
+    format!(
+        "{{kind: IngressClass, metadata: {{name: nginx, annotations: {{{annotations}}}}}, spec: {{controller: k8s.io/nginx}}}}\n---\n"
+    )
 }
 
 fn ingress(metadata: &str, spec: &str, status: &str) -> String {
@@ -46,7 +51,11 @@ fn the_class_is_the_default_only_if_it_displaces_nobody() {
     assert!(plan(&other_class("")).ends_with("annotations={}\n"));
     assert!(plan(&(own_class(DEFAULT) + &other_class(DEFAULT))).contains(r#"is-default-class":null"#));
     assert!(plan(&own_class("")).contains(r#"is-default-class":"true""#));
-    for settled in [own_class(DEFAULT) + &other_class(""), own_class("") + &other_class(""), own_class(&DEFAULT.replace("true", "false"))] {
+    for settled in [
+        own_class(DEFAULT) + &other_class(""),
+        own_class("") + &other_class(""),
+        own_class(&DEFAULT.replace("true", "false")),
+    ] {
         assert_eq!(plan(&settled), "nothing to do\n");
     }
 }
@@ -69,7 +78,9 @@ fn only_an_ingress_of_the_built_in_class_gets_a_proxy() {
 fn another_controllers_status_is_cleared_only_of_what_this_one_wrote() {
     let given = |manager: &str| {
         let fields = format!("managedFields: [{{manager: {manager}, subresource: status}}]");
-        own_class(DEFAULT) + &other_class("") + &ingress(&fields, "ingressClassName: nginx", "loadBalancer: {ingress: [{ip: 192.0.2.1}]}")
+        own_class(DEFAULT)
+            + &other_class("")
+            + &ingress(&fields, "ingressClassName: nginx", "loadBalancer: {ingress: [{ip: 192.0.2.1}]}")
     };
     check(&CONTROLLER, "ingresses a/web", &given("nginx"), expect!["nothing to do\n"]);
     let plan = plan_for(&caches(&given(crate::IDENTITY.component)), &CONTROLLER, "ingresses a/web").to_string();
@@ -81,7 +92,12 @@ fn an_ingress_of_a_class_that_does_not_exist_is_told_so() {
     let expected = expect![[r"
         say Warning NotServed on web: IngressClass nginx does not exist: install its controller, or set ingressClassName to kontiki
     "]];
-    check(&CONTROLLER, "ingresses a/web", &(own_class(DEFAULT) + &ingress("", "ingressClassName: nginx", "")), expected);
+    check(
+        &CONTROLLER,
+        "ingresses a/web",
+        &(own_class(DEFAULT) + &ingress("", "ingressClassName: nginx", "")),
+        expected,
+    );
 }
 
 #[test]
@@ -111,7 +127,8 @@ fn an_unused_proxy_is_removed_after_a_pause_and_a_disabled_one_at_once() {
     });
     let unused = own_class(DEFAULT) + &bodies.collect::<String>();
     assert!(plan_for(&caches(&unused), &CONTROLLER, TABLE).to_string().starts_with("wake after"));
-    let removal = expect![[r"
+    let removal = || {
+        expect![[r"
         delete services kube-system/kontiki-ingress
         delete deployments.apps kube-system/kontiki-ingress
         delete rolebindings.rbac.authorization.k8s.io kube-system/kontiki-ingress
@@ -119,12 +136,13 @@ fn an_unused_proxy_is_removed_after_a_pause_and_a_disabled_one_at_once() {
         delete serviceaccounts kube-system/kontiki-ingress
         delete secrets kube-system/kontiki-ingress-certificates-0
         delete secrets kube-system/kontiki-ingress-routes-0
-    "]];
-    check_after(10, &CONTROLLER, TABLE, &unused, removal.clone());
+    "]]
+    };
+    check_after(10, &CONTROLLER, TABLE, &unused, removal());
 
     carry_out(&used, created);
     used.set_disabled(Component::Ingress.into());
-    removal.assert_eq(&plan_for(&used, &CONTROLLER, TABLE).to_string());
+    removal().assert_eq(&plan_for(&used, &CONTROLLER, TABLE).to_string());
     assert_eq!(plan_for(&used, &CONTROLLER, CLASS).to_string(), "delete ingressclasses.networking.k8s.io kontiki\n");
 }
 

@@ -34,6 +34,7 @@ const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/le
 
 pub(crate) struct Fixture {
     client: kube::Client,
+    server: ApiServer,
     store: Store,
     silent: Arc<Mutex<Vec<String>>>,
     _stop: DropGuard,
@@ -183,7 +184,8 @@ impl Fixture {
         tokio::spawn(scheduler::run(scheduler, stop.clone()));
         let client = in_process(&server, "admin", &[MASTERS], None);
         let silent = Arc::new(Mutex::new(Vec::new()));
-        let fixture = Self { client, store, silent, _stop: stop.clone().drop_guard(), _dir: dir };
+        let fixture =
+            Self { client, server: server.clone(), store, silent, _stop: stop.clone().drop_guard(), _dir: dir };
         eventually(SOON, async || if server.is_ready() { Ok(()) } else { Err("the API server is not ready") }).await;
         for name in nodes {
             fixture.add_node(name).await;
@@ -194,6 +196,11 @@ impl Fixture {
             tokio::select! { () = kubelet => {}, () = stop.cancelled() => {} }
         });
         fixture
+    }
+
+    /// A client with only the rights that are bound to `user`.
+    pub(crate) fn client_of(&self, user: &'static str) -> kube::Client {
+        in_process(&self.server, user, &["system:authenticated"], None)
     }
 
     pub(crate) async fn add_node(&self, name: &str) {

@@ -30,7 +30,8 @@ fn follow(client: kube::Client, namespace: &'static str, name: &'static str) -> 
 
 async fn receives(snapshots: &watch::Receiver<Option<Snapshot>>, expected: &str) {
     eventually(SOON, async || {
-        let text = snapshots.borrow().as_ref().map(|snapshot| json!([*snapshot.table, *snapshot.certificates]).to_string());
+        let text =
+            snapshots.borrow().as_ref().map(|snapshot| json!([*snapshot.table, *snapshot.certificates]).to_string());
         if text.as_ref().is_some_and(|text| text.contains(expected)) { Ok(()) } else { Err(format!("{text:?}")) }
     })
     .await;
@@ -55,7 +56,8 @@ async fn define_gateway_api(cluster: &Fixture) {
         ("ReferenceGrant", "referencegrants", "Namespaced", "v1beta1"),
     ] {
         let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
-        let version = json!({"name": version, "served": true, "storage": true, "schema": schema, "subresources": {"status": {}}});
+        let version =
+            json!({"name": version, "served": true, "storage": true, "schema": schema, "subresources": {"status": {}}});
         let annotations = json!({"api-approved.kubernetes.io": "unapproved, for a test"});
         let definition = json!({
             "metadata": {"name": format!("{plural}.gateway.networking.k8s.io"), "annotations": annotations},
@@ -75,7 +77,13 @@ async fn the_ingress_proxy_follows_endpoints_and_certificates_and_may_read_nothi
     let spec = json!({"defaultBackend": backend, "tls": [{"secretName": "site"}]});
     let ingress = json!({"metadata": {"name": "web"}, "spec": spec});
     cluster.post("/apis/networking.k8s.io/v1/namespaces/default/ingresses", &ingress).await;
-    shows(&cluster, "/api/v1/namespaces/default/events?fieldSelector=reason=InvalidBackend", "/items/0/type", json!("Warning")).await;
+    shows(
+        &cluster,
+        "/api/v1/namespaces/default/events?fieldSelector=reason=InvalidBackend",
+        "/items/0/type",
+        json!("Warning"),
+    )
+    .await;
     cluster.exists("/apis/apps/v1/namespaces/kube-system/deployments/kontiki-ingress").await;
 
     let proxy = cluster.client_of("system:serviceaccount:kube-system:kontiki-ingress");
@@ -92,7 +100,7 @@ async fn the_ingress_proxy_follows_endpoints_and_certificates_and_may_read_nothi
         cluster.patch(&format!("{SECRETS}/site"), &json!({"stringData": files})).await;
         receives(&snapshots, &json!(pair.cert.pem()).to_string()).await;
     }
-    for path in [&format!("{SECRETS}/site"), "/api/v1/namespaces/kube-system/secrets", "/api/v1/services"] {
+    for path in [format!("{SECRETS}/site").as_str(), "/api/v1/namespaces/kube-system/secrets", "/api/v1/services"] {
         let refusal = proxy.request_text(http::Request::get(path).body(Vec::new()).unwrap()).await;
         assert!(matches!(&refusal, Err(kube::Error::Api(status)) if status.code == 403), "{path}: {refusal:?}");
     }
@@ -104,8 +112,10 @@ async fn a_gateway_gets_a_proxy_once_the_crds_exist_and_leaves_nothing_behind() 
     let cluster = Fixture::start(NODE_GRACE_LONG, &[]).await;
     cluster.post("/api/v1/namespaces", &json!({"metadata": {"name": "team"}})).await;
     define_gateway_api(&cluster).await;
-    shows(&cluster, &format!("{GATEWAY_API}/gatewayclasses/kontiki"), "/status/conditions/0/status", json!("True")).await;
-    let [gateways, routes] = ["gateways", "httproutes"].map(|plural| format!("{GATEWAY_API}/namespaces/default/{plural}"));
+    shows(&cluster, &format!("{GATEWAY_API}/gatewayclasses/kontiki"), "/status/conditions/0/status", json!("True"))
+        .await;
+    let [gateways, routes] =
+        ["gateways", "httproutes"].map(|plural| format!("{GATEWAY_API}/namespaces/default/{plural}"));
     let (gateway, route) = (format!("{gateways}/gw"), format!("{routes}/web"));
     let listener = |port: u16| json!({"name": format!("l{port}"), "port": port, "protocol": "HTTP"});
     let spec = json!({"gatewayClassName": "kontiki", "listeners": [listener(80)]});

@@ -9,6 +9,8 @@ mod disruption;
 #[cfg(test)]
 mod fixture;
 #[cfg(test)]
+mod ingress;
+#[cfg(test)]
 mod tokens;
 #[cfg(test)]
 mod volumes;

@@ -1,12 +1,6 @@
 //! A made-up cluster, and a real proxy that serves what was translated.
 
-use std::{
-    collections::BTreeMap,
-    convert::Infallible,
-    fmt::Write as _,
-    net::SocketAddr,
-    time::Duration,
-};
+use std::{collections::BTreeMap, convert::Infallible, fmt::Write as _, net::SocketAddr, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;

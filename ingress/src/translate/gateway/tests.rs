@@ -21,7 +21,8 @@ struct Case {
 impl Case {
     /// The Gateway `a/gw` with this spec, and other objects. A route without `parentRefs` names the Gateway.
     fn new(spec: &str, objects: &str) -> Self {
-        let mut given = Given::new(&format!("[{{kind: Gateway, metadata: {{name: gw}}, spec: {{{spec}}}}}, {objects}]"));
+        let mut given =
+            Given::new(&format!("[{{kind: Gateway, metadata: {{name: gw}}, spec: {{{spec}}}}}, {objects}]"));
         for object in given.0.iter_mut().filter(|object| object["spec"]["parentRefs"].is_null()) {
             object["spec"]["parentRefs"] = json!([{"name": "gw", "namespace": "a"}]);
         }
@@ -134,8 +135,10 @@ async fn a_route_attaches_only_where_both_sides_agree() {
         wrong-host Accepted=False/NoMatchingListenerHostname
     "]]);
     assert_eq!(case.output.configuration.table.endpoints.len(), 3);
-    case.serves("same.test/ -> local\n x.test/ -> 404\n x.test:81/ -> anywhere\n x.test:82/ -> selected\n x.test:83/ -> 404")
-        .await;
+    case.serves(
+        "same.test/ -> local\n x.test/ -> 404\n x.test:81/ -> anywhere\n x.test:82/ -> selected\n x.test:83/ -> 404",
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -157,7 +160,8 @@ async fn a_backend_that_cannot_be_resolved_gets_500() {
         grant("c", "kind: HTTPRoute, namespace: b", "kind: Service"),
         grant("c", "kind: HTTPRoute, namespace: a", "kind: Secret"),
         grant("a", "kind: HTTPRoute, namespace: a", "kind: Service"),
-        "{kind: BackendTLSPolicy, metadata: {name: p}, spec: {targetRefs: [{group: '', kind: Service, name: secure}]}}".to_owned(),
+        "{kind: BackendTLSPolicy, metadata: {name: p}, spec: {targetRefs: [{group: '', kind: Service, name: secure}]}}"
+            .to_owned(),
     ];
     let case = Case::new(HTTP, &objects.concat());
     case.reports(expect![[r"
@@ -171,8 +175,10 @@ async fn a_backend_that_cannot_be_resolved_gets_500() {
         hidden ResolvedRefs=False/RefNotPermitted
         tls ResolvedRefs=False/UnsupportedProtocol
     "]]);
-    case.serves("granted.test/ -> shared\n absent.test/ -> 500\n kind.test/ -> 500\n unnamed.test/ -> 500\n tls.test/ -> 500")
-        .await;
+    case.serves(
+        "granted.test/ -> shared\n absent.test/ -> 500\n kind.test/ -> 500\n unnamed.test/ -> 500\n tls.test/ -> 500",
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -193,7 +199,10 @@ async fn a_faulty_listener_is_reported_and_the_others_serve() {
         {name: twin-2, port: 81, protocol: HTTP},
         {name: plain, port: 82, protocol: HTTP},
         {name: secure, port: 82, protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}}]";
-    let case = Case::new(listeners, &[route("a", "web", ""), grant("b", "kind: Gateway, namespace: a", "kind: Secret")].concat());
+    let case = Case::new(
+        listeners,
+        &[route("a", "web", ""), grant("b", "kind: Gateway, namespace: a", "kind: Secret")].concat(),
+    );
     case.reports(expect![[r"
         gateway Accepted=True/ListenersNotValid
         listener good (1) ok
@@ -255,7 +264,9 @@ async fn a_rule_that_cannot_be_honoured_gets_500_and_is_named_in_the_status() {
     ];
     let others = ["timeouts: {request: soon}", "retry: {attempts: 2}", "sessionPersistence: {type: Cookie}"];
     for fault in filters.iter().map(|filter| format!("filters: [{filter}]")).chain(others.map(str::to_owned)) {
-        let bad = format!("{{matches: [{{path: {{type: Exact, value: /admin}}}}], backendRefs: [{{name: admin, port: 80}}], {fault}}}");
+        let bad = format!(
+            "{{matches: [{{path: {{type: Exact, value: /admin}}}}], backendRefs: [{{name: admin, port: 80}}], {fault}}}"
+        );
         let alone = Case::of_rules(&bad).statuses();
         assert!(alone.ends_with("(0) ok\nroute Accepted=False/UnsupportedValue\n"), "{fault}: {alone}");
         let case = Case::of_rules(&format!("{{backendRefs: [{{name: web, port: 80}}]}}, {bad}"));
@@ -279,8 +290,14 @@ fn invalid_matches_and_huge_routes_are_refused() {
         assert!(case.statuses().ends_with("route Accepted=False/UnsupportedValue\n"), "{matches}");
         assert!(case.output.configuration.table.listeners[0].hosts[0].rules.is_empty(), "{matches}");
     }
-    let header = format!("{{type: RequestHeaderModifier, requestHeaderModifier: {{set: [{{name: x, value: {}}}]}}}}", "v".repeat(100_000));
-    let case = Case::of_rules(&format!("{{matches: [{}], filters: [{header}], backendRefs: [{{name: web, port: 80}}]}}", "{},".repeat(64)));
+    let header = format!(
+        "{{type: RequestHeaderModifier, requestHeaderModifier: {{set: [{{name: x, value: {}}}]}}}}",
+        "v".repeat(100_000)
+    );
+    let case = Case::of_rules(&format!(
+        "{{matches: [{}], filters: [{header}], backendRefs: [{{name: web, port: 80}}]}}",
+        "{},".repeat(64)
+    ));
     assert!(case.statuses().ends_with("route Accepted=False/UnsupportedValue\n"));
     assert!(json!(case.output.configuration.table).to_string().len() < 100_000);
 }
@@ -307,6 +324,7 @@ fn statuses_keep_other_controllers_entries_and_their_own_times() {
 
     case.gateway.metadata.generation = 2;
     let conditions = again(&case, &ProxyState::default()).status["conditions"].clone();
-    let summary = |at: usize| json!(["reason", "lastTransitionTime", "observedGeneration"].map(|field| &conditions[at][field]));
+    let summary =
+        |at: usize| json!(["reason", "lastTransitionTime", "observedGeneration"].map(|field| &conditions[at][field]));
     assert_eq!([summary(0), summary(1)], [json!(["Accepted", NOW, 2]), json!(["AddressNotAssigned", "later", 2])]);
 }

@@ -140,7 +140,8 @@ async fn protection_that_cannot_be_honoured_refuses_the_route() {
         ("ingress.kubernetes.io/auth-type", "basic"),
         ("nginx.org/basic-auth-secret", "users"),
     ] {
-        let paths: Vec<String> = (0..if annotation.1 == large { 200 } else { 1 }).map(|n| format!("a.test Prefix /{n} admin")).collect();
+        let paths: Vec<String> =
+            (0..if annotation.1 == large { 200 } else { 1 }).map(|n| format!("a.test Prefix /{n} admin")).collect();
         let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
         let objects = [ingress("open", &[], &["a.test Prefix / web"]), ingress("admin", &[annotation], &paths)];
         let warnings = serves(&objects, "a.test/0/x -> 503\n a.test:443/0 -> 503\n a.test/ -> web").await;
@@ -178,7 +179,11 @@ async fn annotations_rewrite_redirect_and_restrict() {
         ingress("root", &[("app-root", "/ui")], &["root.test Prefix / web"]),
         ingress("moved", &[("permanent-redirect", "https://new.test/here")], &["old.test Prefix / missing"]),
         ingress("kept", &[("temporal-redirect", "https://new.test$request_uri")], &["www.test Prefix / web"]),
-        with(ingress("tls", &[("ssl-redirect", "true")], &["x.tls.test Prefix / web", "plain.test Prefix / web"]), "tls", tls),
+        with(
+            ingress("tls", &[("ssl-redirect", "true")], &["x.tls.test Prefix / web", "plain.test Prefix / web"]),
+            "tls",
+            tls,
+        ),
         ingress("forced", &[("force-ssl-redirect", "true")], &["forced.test Prefix / web"]),
         ingress("inside", &[("whitelist-source-range", "10.0.0.1, 127.0.0.0/8")], &["ip.test Prefix /in web"]),
         ingress("outside", &[("allowlist-source-range", "10.0.0.0/8")], &["ip.test Prefix /out web"]),
@@ -213,7 +218,11 @@ async fn annotations_shape_the_forwarded_request() {
     let objects = [
         ingress("host", &[("upstream-vhost", "inner.test"), ("x-forwarded-prefix", "/p")], &["a.test Prefix / web"]),
         ingress("grpc", &[("backend-protocol", "grpc"), ("proxy-read-timeout", "600")], &["b.test Prefix / web"]),
-        ingress("cors", &[("enable-cors", "true"), ("cors-allow-origin", "https://*.o.test")], &["c.test Prefix / web"]),
+        ingress(
+            "cors",
+            &[("enable-cors", "true"), ("cors-allow-origin", "https://*.o.test")],
+            &["c.test Prefix / web"],
+        ),
     ];
     let (configuration, warnings) = translated(&objects);
     assert_eq!(warnings, "");
@@ -229,10 +238,12 @@ async fn annotations_shape_the_forwarded_request() {
 
 #[tokio::test]
 async fn a_canary_takes_requests_by_header_cookie_and_weight() {
-    let marks = [("canary", "true"), ("canary-by-header", "X-New"), ("canary-by-cookie", "new"), ("canary-weight", "30")];
+    let marks =
+        [("canary", "true"), ("canary-by-header", "X-New"), ("canary-by-cookie", "new"), ("canary-weight", "30")];
     let mut foreign = ingress("foreign", &[("canary", "true"), ("canary-weight", "100")], &["a.test Prefix / thief"]);
     foreign["metadata"]["namespace"] = "b".into();
-    let objects = [foreign, ingress("canary", &marks, &["a.test Prefix / new"]), ingress("main", &[], &["a.test Prefix / old"])];
+    let objects =
+        [foreign, ingress("canary", &marks, &["a.test Prefix / new"]), ingress("main", &[], &["a.test Prefix / old"])];
     let (configuration, warnings) = translated(&objects);
     assert!(warnings.starts_with("foreign RouteConflict") && warnings.lines().count() == 1, "{warnings}");
     let served = Served::new(&configuration).await;

@@ -4,7 +4,8 @@ use super::*;
 
 /// Rules from pairs of a list of matches and a Service.
 fn rules(rules: &[(&str, &str)]) -> String {
-    let rule = |(matches, to): &(&str, &str)| format!("{{matches: [{matches}], backendRefs: [{{name: {to}, port: 80}}]}}");
+    let rule =
+        |(matches, to): &(&str, &str)| format!("{{matches: [{matches}], backendRefs: [{{name: {to}, port: 80}}]}}");
     rules.iter().map(rule).collect::<Vec<_>>().join(", ")
 }
 
@@ -96,8 +97,11 @@ async fn weights_divide_requests_and_an_invalid_backend_keeps_its_share() {
 
 #[tokio::test]
 async fn filters_redirect_and_rewrite() {
-    let rule = |path: &str, filter: String, more: &str| format!("{{matches: [{{path: {{value: {path}}}}}], filters: [{filter}], {more}}},");
-    let redirect = |path: &str, fields: &str| rule(path, format!("{{type: RequestRedirect, requestRedirect: {{{fields}}}}}"), "");
+    let rule = |path: &str, filter: String, more: &str| {
+        format!("{{matches: [{{path: {{value: {path}}}}}], filters: [{filter}], {more}}},")
+    };
+    let redirect =
+        |path: &str, fields: &str| rule(path, format!("{{type: RequestRedirect, requestRedirect: {{{fields}}}}}"), "");
     let rewrite = |path: &str, fields: &str| {
         rule(path, format!("{{type: URLRewrite, urlRewrite: {{{fields}}}}}"), "backendRefs: [{name: web, port: 80}]")
     };
