@@ -107,8 +107,8 @@ pub(crate) async fn run(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<boo
     let mut evidence = collected.context("the cluster was healed, but the run cannot be evaluated")?;
     errors.extend(cleaned.err().map(|error| format!("cannot remove what it wrote: {error:#}")));
     (evidence.containers.0, evidence.live_pods.0, evidence.nodes.0) = before;
-    evidence.containers.0.retain(|pod, _| !traffic::is_backend(pod));
-    evidence.live_pods.0.retain(|pod| !traffic::is_backend(pod));
+    evidence.containers.0.retain(|pod, _| !traffic::is_transient(pod));
+    evidence.live_pods.0.retain(|pod| !traffic::is_transient(pod));
     evidence.errors = errors;
     report(args, &plan, &evidence, &cluster, began, say)
 }

@@ -60,9 +60,11 @@ pub(crate) struct Traffic {
     loads: Vec<Load>,
 }
 
-/// Whether a pod, named `<namespace>/<name> ...`, is one that [`Traffic::roll`] replaces.
-pub(crate) fn is_backend(pod: &str) -> bool {
-    pod.starts_with(NAMESPACE) && pod.contains(&format!("/{NAME}-"))
+/// Whether a pod, named `<namespace>/<name> ...`, may go during a run: [`Traffic::roll`] replaces the backend, and the
+/// Ingress proxies are removed soon after an earlier run's Ingress.
+pub(crate) fn is_transient(pod: &str) -> bool {
+    (pod.starts_with(NAMESPACE) && pod.contains(&format!("/{NAME}-")))
+        || pod.starts_with("kube-system/kontiki-ingress-")
 }
 
 impl Traffic {
