@@ -205,14 +205,17 @@ impl Body for ResponseBody {
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled {
         let this = self.get_mut();
+        let Some(exchange) = &mut this.exchange else { return Poll::Ready(None) };
+        exchange.set_waits_for_client(false);
         let frame = match &mut this.download {
             Some(download) => ready!(download.poll(context)),
             None => this.text.take().map(|text| Ok(Frame::data(text))),
         };
-        match (&frame, &mut this.exchange) {
-            (Some(Ok(frame)), Some(exchange)) => exchange.bytes += length(frame),
-            (Some(Err(_)), Some(exchange)) => exchange.error = Some("the backend's response broke off or timed out"),
-            _ => {}
+        exchange.set_waits_for_client(true);
+        match &frame {
+            Some(Ok(frame)) => exchange.bytes += length(frame),
+            Some(Err(_)) => exchange.error = Some("the backend's response broke off or timed out"),
+            None => {}
         }
         Poll::Ready(frame)
     }

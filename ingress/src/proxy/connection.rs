@@ -53,6 +53,9 @@ pub(super) struct Client {
     pub(super) is_tls: bool,
     begun: AtomicU64,
     ended: AtomicU64,
+    /// The parts of response bodies that were offered to the connection, and those that it has room for.
+    offered: AtomicU64,
+    taken: AtomicU64,
     /// What an HTTP/1 client has sent since its last response.
     head: Mutex<Vec<u8>>,
     _permit: OwnedSemaphorePermit,
@@ -76,6 +79,8 @@ impl Client {
             is_tls,
             begun: AtomicU64::new(0),
             ended: AtomicU64::new(0),
+            offered: AtomicU64::new(0),
+            taken: AtomicU64::new(0),
             head: Mutex::default(),
             _permit: permit,
         }
@@ -92,6 +97,16 @@ impl Client {
     pub(super) fn end_request(&self) {
         self.head.lock().clear();
         self.ended.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Notes that a response begins or ceases to wait for the client.
+    pub(super) fn set_awaited(&self, is_awaited: bool) {
+        (if is_awaited { &self.offered } else { &self.taken }).fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The number of parts that the client has taken, if a response waits for it.
+    fn awaited_after(&self) -> Option<u64> {
+        Some(self.taken.load(Ordering::Relaxed)).filter(|taken| *taken != self.offered.load(Ordering::Relaxed))
     }
 
     /// The number of requests so far, if none is running.
@@ -196,26 +211,31 @@ async fn serve_http2(stream: Stream, client: &Arc<Client>, closing: &Cancellatio
         .max_send_buf_size(BUFFER_BYTES_MAX)
         .serve_connection(TokioIo::new(stream), service);
     let mut connection = pin!(connection);
+    let idle = || lasts(client.shared.header_timeout, || client.idle_after());
+    // HTTP/2 has its own flow control, so the kernel does not see a client that takes no data.
+    let mut stalled = pin!(lasts(client.shared.header_timeout * 2, || client.awaited_after()));
     tokio::select! {
         biased;
         result = &mut connection => return result.map_err(io::Error::other),
         () = closing.cancelled() => {}
-        () = idle(client) => {}
+        () = idle() => {}
+        () = &mut stalled => return Err(io::ErrorKind::TimedOut.into()),
     }
     connection.as_mut().graceful_shutdown();
     tokio::select! {
         biased;
         result = connection => result.map_err(io::Error::other),
-        () = idle(client) => Err(io::ErrorKind::TimedOut.into()),
+        () = idle() => Err(io::ErrorKind::TimedOut.into()),
+        () = stalled => Err(io::ErrorKind::TimedOut.into()),
     }
 }
 
-/// Returns once a whole header timeout has passed without a request.
-async fn idle(client: &Client) {
+/// Returns once `state` has had the same value for a whole period.
+async fn lasts(period: Duration, state: impl Fn() -> Option<u64>) {
     loop {
-        let before = client.idle_after();
-        tokio::time::sleep(client.shared.header_timeout).await;
-        if before.is_some() && before == client.idle_after() {
+        let before = state();
+        tokio::time::sleep(period).await;
+        if before.is_some() && before == state() {
             return;
         }
     }

@@ -35,6 +35,7 @@ pub(super) struct Exchange {
     /// Of the response's body.
     pub(super) bytes: u64,
     pub(super) error: Option<&'static str>,
+    waits_for_client: bool,
     /// The first half of the access log's line.
     line: String,
 }
@@ -53,7 +54,15 @@ impl Exchange {
             status: CLIENT_CLOSED,
             bytes: 0,
             error: None,
+            waits_for_client: false,
             line,
+        }
+    }
+
+    /// A response waits for the client from one part of its body until the next is asked for.
+    pub(super) fn set_waits_for_client(&mut self, waits: bool) {
+        if std::mem::replace(&mut self.waits_for_client, waits) != waits {
+            self.client.set_awaited(waits);
         }
     }
 
@@ -103,6 +112,7 @@ impl Drop for Exchange {
         if shared.log.as_ref().is_some_and(|log| !(has_line && log.append(&self.line))) {
             shared.metrics.dropped_log_lines.inc();
         }
+        self.set_waits_for_client(false);
         self.client.end_request();
     }
 }

@@ -139,3 +139,13 @@ async fn a_websocket_outlives_its_route_and_http_is_no_upgrade() {
     stream.write_all(b"ping").await.unwrap();
     assert_eq!(read_until(&mut stream, "ping").await, "ping");
 }
+
+#[tokio::test]
+async fn an_http2_client_that_takes_no_data_is_disconnected() {
+    let mut fixture = Fixture::with(|options| options.header_timeout = Duration::from_millis(500));
+    fixture.backend("web");
+    fixture.rules(vec![prefix("", to("web"))]);
+    let mut client = http2_client(Stream::Left(open(fixture.http, "").await)).await;
+    let _unread = client.send_request(Request::get("http://a.test/endless").body(text("")).unwrap()).await.unwrap();
+    eventually(PATIENCE, async || client.is_closed().then_some(()).ok_or("still connected")).await;
+}
