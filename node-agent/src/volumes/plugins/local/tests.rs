@@ -44,6 +44,8 @@ impl Node {
         let (volume, staging) = (self.plugin.volume(spec).unwrap(), self.dir.path().join("staging").join(&spec.name));
         eventually_blocking(Duration::from_secs(60), || {
             unstage(Some(&volume), &staging).map_err(|error| error.to_string())?;
+            // As the volume manager does. It ends the copies of the mount in other tests' namespaces.
+            fs::remove_dir(&staging).ok();
             let is_attached = volume.form != Form::Directory && LoopDevice::find(&volume.path()).unwrap().is_some();
             if is_attached { Err("still attached".to_owned()) } else { Ok(()) }
         });
