@@ -8,6 +8,7 @@ mod certificates;
 mod chaos_command;
 mod chaos_cuts;
 mod credentials;
+mod csi;
 mod disk_errors;
 mod disk_full;
 mod doctor;
