@@ -47,7 +47,7 @@ fn addresses(change: &Change<'_>, service: &mut Object) -> Result<()> {
         Ok(ranges) => ranges,
         Err(errors) => return refuse(change, service, &errors),
     };
-    if change.old.is_some_and(|old| families::is_reduced(service, old)) {
+    if families::is_reduced(service, change.old, "spec.clusterIPs") {
         ips.truncate(ranges.len());
     }
     service.set("spec.ipFamilies", ranges.iter().map(families::name).collect::<Vec<_>>());

@@ -40,12 +40,12 @@ pub(super) fn capacity(nodes: impl Iterator<Item = Node>) -> Option<Capacity> {
     Some(capacity)
 }
 
-/// Sets the hints of a Service's endpoints of one family.
+/// Sets the hints of a Service's ready endpoints of one family.
 pub(super) fn add(service: &Service, capacity: &Capacity, groups: &mut [Group]) {
-    let endpoints = groups.iter_mut().flat_map(|group| &mut group.endpoints);
+    let is_ready = |endpoint: &Endpoint| endpoint.conditions.as_ref().is_some_and(|it| it.ready == Some(true));
+    let endpoints = groups.iter_mut().flat_map(|group| &mut group.endpoints).filter(|endpoint| is_ready(endpoint));
     if is_auto(service) {
-        let is_ready = |endpoint: &Endpoint| endpoint.conditions.as_ref().is_some_and(|it| it.ready == Some(true));
-        return share(capacity, endpoints.filter(|endpoint| is_ready(endpoint)).collect());
+        return share(capacity, endpoints.collect());
     }
     let by_node = match service.spec.as_ref().and_then(|spec| spec.traffic_distribution.as_deref()) {
         Some("PreferClose" | "PreferSameZone") => false,

@@ -14,10 +14,23 @@ pub(super) fn name(range: &Cidr) -> &'static str {
     if range.is_ipv4() { "IPv4" } else { "IPv6" }
 }
 
-/// Whether a Service that may have had both families is to have one.
-pub(super) fn is_reduced(service: &Object, old: &Object) -> bool {
+/// Whether an update leaves this list as it was, and makes the Service single-stack: then the second entry is dropped.
+pub(super) fn is_reduced(service: &Object, old: Option<&Object>, list: &str) -> bool {
     let is_single = |service: &Object| service.str_at("spec.ipFamilyPolicy") == "SingleStack";
-    is_single(service) && !is_single(old) && service.at("spec.ipFamilies") == old.at("spec.ipFamilies")
+    old.is_some_and(|old| is_single(service) && !is_single(old) && service.at(list) == old.at(list))
+}
+
+/// A Service gives up its second family only by its policy.
+fn check_release(service: &Object, old: &Object) -> Errors {
+    let mut errors = Errors::default();
+    let policy = service.str_at("spec.ipFamilyPolicy");
+    for (list, what) in [("spec.clusterIPs", "cluster IP"), ("spec.ipFamilies", "IP family")] {
+        if policy != "SingleStack" && (old.body.items_at(list).len(), service.body.items_at(list).len()) == (2, 1) {
+            let detail = format!("must be 'SingleStack' to release the secondary {what}");
+            errors.invalid(&Path::Root.field("spec").field("ipFamilyPolicy"), policy, detail);
+        }
+    }
+    errors
 }
 
 /// Whether any family will do, since the cluster gives the Service neither an address nor endpoints.
@@ -45,10 +58,13 @@ pub(super) fn fill(service: &mut Object, ranges: &[Cidr]) {
 /// The ranges a Service gets addresses from, in its own order of families.
 pub(super) fn choose(service: &Object, old: Option<&Object>, ranges: &[Cidr]) -> Result<Vec<Cidr>, Errors> {
     let mut asked: Vec<&str> = service.body.items_at("spec.ipFamilies").iter().filter_map(Node::as_str).collect();
-    let is_reduced = old.is_some_and(|old| is_reduced(service, old));
-    if is_reduced {
+    if let Some(errors) = old.map(|old| check_release(service, old)).filter(|errors| !errors.is_empty()) {
+        return Err(errors);
+    }
+    if is_reduced(service, old, "spec.ipFamilies") {
         asked.truncate(1);
     }
+    let is_reduced = is_reduced(service, old, "spec.clusterIPs");
     let mut chosen: Vec<Cidr> = Vec::new();
     for asked in &asked {
         chosen.extend(ranges.iter().find(|range| name(range) == *asked));
@@ -139,11 +155,17 @@ mod tests {
         let mut free = service("PreferDualStack", &["IPv6"]);
         fill(&mut free, &ranges[..1]);
         assert_eq!(free.str_at("spec.ipFamilies.1"), "IPv4", "whatever the cluster has");
-        let old = service("PreferDualStack", &both);
+        let mut old = service("PreferDualStack", &both);
+        old.set("spec.clusterIPs", vec!["fd00::2", "10.96.0.2"]);
+        assert!(
+            choose(&service("PreferDualStack", &["IPv6"]), Some(&old), &ranges).is_err(),
+            "only the policy releases"
+        );
         let mut reduced = service("SingleStack", &both);
         reduced.set("spec.clusterIPs", vec!["fd00::2", "10.96.0.2"]);
         assert_eq!(choose(&reduced, Some(&old), &ranges), Ok(vec![ranges[1]]), "the first stays");
         reduced.set("spec.ipFamilies", vec!["IPv6"]);
+        assert_eq!(choose(&reduced, Some(&old), &ranges), Ok(vec![ranges[1]]), "the address follows the family");
         assert_eq!(choose(&reduced, None, &ranges).unwrap_err().len(), 1, "one family has one address");
         assert_eq!(choose(&service("PreferDualStack", &both), None, &ranges[..1]).unwrap_err().len(), 1);
     }

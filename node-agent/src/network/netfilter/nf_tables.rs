@@ -175,11 +175,6 @@ impl Batch {
         Self::of(Family::V4, table)
     }
 
-    /// An empty transaction about an IPv6 table.
-    pub(crate) fn ipv6(table: &str) -> Self {
-        Self::of(Family::V6, table)
-    }
-
     /// An empty transaction about a table of this IP version.
     pub(crate) fn of(version: Family, table: &str) -> Self {
         Self {

@@ -223,4 +223,7 @@ pub(super) fn update(new: &Object, old: &Object, errors: &mut Errors) {
         let shown = crate::meta::shown(new.at("spec.clusterIPs"));
         errors.invalid(&list.index(0), shown, "may not change once set");
     }
+    if before.get(1).zip(new.at("spec.clusterIPs.1")).is_some_and(|(was, now)| was != now) {
+        errors.invalid(&list.index(1), shown(new.at("spec.clusterIPs")), "may not change once set");
+    }
 }

@@ -130,6 +130,9 @@ fn a_given_address_stays() {
         ["spec.clusterIPs[0]: Invalid value: [\"10.96.0.9\"]: may not change once set"]
     );
     assert_eq!(update_errors(&KIND, old, "spec: {type: ExternalName, externalName: example.com}"), [""; 0]);
+    let both = "spec: {clusterIP: 10.96.0.1, clusterIPs: [10.96.0.1, 'fd00::1'], ports: [{port: 80}]}";
+    let found = update_errors(&KIND, both, &both.replace("::1", "::2"));
+    assert!(found.concat().starts_with("spec.clusterIPs[1]: Invalid value"), "{found:?}");
 }
 
 #[test]
