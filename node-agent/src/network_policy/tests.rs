@@ -227,6 +227,9 @@ fn the_comparison_finds_planted_bugs() {
 #[test]
 fn rules_that_are_refused_or_removed_leave_no_pod_open() {
     on_a_host(3, |host| {
+        // The kernel tracks connections only while some rule needs that. On a node, those of Services always do.
+        host.world.policies = vec![deny_all("elsewhere")];
+        host.enforces_the_world();
         let listener = inside(&host.ends[0].network, || TcpListener::bind("0.0.0.0:8080")).unwrap();
         let target = SocketAddr::new(host.ends[0].addresses[0], 8080);
         let mut earlier = inside(&host.ends[1].network, || TcpStream::connect(target)).unwrap();

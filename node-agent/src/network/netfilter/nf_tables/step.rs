@@ -116,8 +116,6 @@ pub(crate) enum Step {
     Version(Family),
     /// As [`Self::In`], for a set whose name is computed.
     InSet(String, Register),
-    /// Holds when the set does not have the key.
-    NotIn(String, Register),
     /// Loads the name of the interface that the packet came in by, into four registers.
     InputName(Register),
     /// Loads the name of the interface that the packet leaves by, into four registers.
@@ -149,7 +147,6 @@ impl Step {
             Self::Random(below, to) => random(message, *below, *to),
             Self::In(set, key) => lookup(message, set, *key, None),
             Self::InSet(set, key) => lookup(message, set, *key, None),
-            Self::NotIn(set, key) => missing(message, set, *key),
             Self::Find(map, key, to) => lookup(message, map, *key, Some(to.number())),
             Self::FindPart(map, key, to, spare) => find_part(message, map, *key, *to, *spare),
             Self::GotoBy(map, key) => lookup(message, map, *key, Some(0)),
@@ -308,15 +305,6 @@ fn enter(message: &mut Message, code: i32, chain: &str) {
     expression(message, "immediate", |message| {
         message.number(1, 0);
         message.nested(2, |message| chain_verdict(message, code, chain));
-    });
-}
-
-/// A lookup with the flag `NFT_LOOKUP_F_INV`.
-fn missing(message: &mut Message, set: &str, key: Register) {
-    expression(message, "lookup", |message| {
-        message.text(1, set);
-        message.number(2, key.number());
-        message.number(5, 1);
     });
 }
 
