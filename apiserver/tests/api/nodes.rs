@@ -163,7 +163,7 @@ async fn an_agent_learns_only_what_policies_need_of_pods_and_namespaces() {
         (json!([{ "name": "web", "containerPort": 80, "protocol": "TCP" }]), json!([{ "ip": "10.244.1.2" }]));
     let container = json!({ "name": "c", "image": "i", "ports": ports, "env": [{ "name": "A", "value": "hidden" }] });
     let metadata = json!({ "name": "web", "labels": { "app": "web" }, "annotations": { "a": "hidden" } });
-    let web = json!({ "metadata": metadata, "spec": { "nodeName": "two", "containers": [container] } });
+    let web = json!({ "metadata": metadata, "spec": { "serviceAccountName": "theirs", "containers": [container] } });
     api.post(PODS, &web).await.expect(201);
     let request = |user: Arc<UserInfo>, path: &str| {
         Request::get(path).extension(user).header("kontiki-view", "policy").body(Body::empty()).unwrap()
