@@ -203,11 +203,20 @@ async fn report(
         // The API omits an empty list, which is sent only to clear another.
         new.images = Some(listed).filter(|listed| !listed.is_empty() || old.images.is_some());
     }
-    let Some(patch) = patch(&old, &new) else { return Ok(()) };
-    match nodes.patch_status(&config.node_name, &PatchParams::default(), &Patch::Strategic(patch)).await {
+    // A strategic patch merges addresses by their type, and a dual-stack node has two of one type.
+    let addresses = std::mem::replace(&mut new.addresses, old.addresses.clone());
+    let mut sent = Ok(());
+    if addresses != old.addresses {
+        let patch = Patch::Merge(json!({ "status": { "addresses": addresses } }));
+        sent = nodes.patch_status(&config.node_name, &PatchParams::default(), &patch).await.map(drop);
+    }
+    if let Some(patch) = patch(&old, &new).filter(|_| sent.is_ok()) {
+        sent = nodes.patch_status(&config.node_name, &PatchParams::default(), &Patch::Strategic(patch)).await.map(drop);
+    }
+    match sent {
         // It was deleted, and the watch has not said so yet.
         Err(kube::Error::Api(status)) if status.code == 404 => try_register(context).await.map(drop),
-        result => result.map(drop),
+        result => result,
     }
 }
 
@@ -224,17 +233,6 @@ fn patch(old: &NodeStatus, new: &NodeStatus) -> Option<Value> {
     {
         for name in old.keys() {
             new.entry(name).or_insert(Value::Null);
-        }
-    }
-    // Addresses are merged by their type, and a dual-stack node has two of one type. Those of other types are not the agent's.
-    if let (Some(Value::Array(new)), Some(Value::Array(old))) = (changed.get_mut("addresses"), old.get("addresses")) {
-        let foreign = old.iter().filter(|address| new.iter().all(|own| own["type"] != address["type"]));
-        let foreign: Vec<Value> = foreign.cloned().collect();
-        new.extend(foreign);
-        if new == old {
-            changed.remove("addresses");
-        } else {
-            new.push(json!({ "$patch": "replace" }));
         }
     }
     // Extended resources in the capacity belong to whoever put them there.
@@ -273,6 +271,9 @@ fn status(context: &Context, old: &NodeStatus, readiness: &Readiness, now: Times
     });
     let mut status: NodeStatus = serde_json::from_value(said).unwrap_or_default();
     keep_extended_resources(old, &mut status);
+    // Addresses of other types belong to whoever added them.
+    let foreign = old.addresses.iter().flatten().filter(|it| !matches!(it.type_.as_str(), "InternalIP" | "Hostname"));
+    status.addresses.get_or_insert_default().extend(foreign.cloned());
     status.images = old.images.clone();
     let pressures = context.protection.pressures();
     let mut conditions = conditions(old.conditions.as_deref().unwrap_or_default(), &pressures, readiness, now);

@@ -36,6 +36,11 @@ fn strategic_merge_follows_strategies_and_directives() {
             r#"{"containers":[{"name":"c","resources":{}}]}"#,
         ),
         (
+            r#"{"containers":[{"name":"a"}]}"#,
+            r#"{"containers":[{"name":"c","image":"1"},{"name":"c","image":"2"},{"$patch":"replace"}]}"#,
+            r#"{"containers":[{"name":"c","image":"1","resources":{}},{"name":"c","image":"2","resources":{}}]}"#,
+        ),
+        (
             r#"{"containers":[{"name":"a"},{"name":"b"}]}"#,
             r#"{"$setElementOrder/containers":[{"name":"c"},{"name":"b"},{"name":"a"}],"containers":[{"name":"c"}]}"#,
             r#"{"containers":[{"name":"c","resources":{}},{"name":"b","resources":{}},{"name":"a","resources":{}}]}"#,
@@ -124,6 +129,11 @@ fn json_patches_apply_in_order() {
         (
             r#"[{"op":"replace","path":"/spec/containers/0/name","value":"c"}]"#,
             r#"{"containers":[{"name":"c","resources":{}}]}"#,
+        ),
+        (
+            r#"{"containers":[{"name":"a"}]}"#,
+            r#"{"containers":[{"name":"c","image":"1"},{"name":"c","image":"2"},{"$patch":"replace"}]}"#,
+            r#"{"containers":[{"name":"c","image":"1","resources":{}},{"name":"c","image":"2","resources":{}}]}"#,
         ),
         (
             r#"[{"op":"test","path":"/spec/containers/0/name","value":"a"},{"op":"add","path":"/spec/nodeSelector","value":{}},

@@ -17,7 +17,7 @@ pub(super) fn merge(
     merge_key: &str,
     visits: &mut Visits,
 ) -> Result<Vec<Value>, Error> {
-    let mut server = positions(&original, merge_key, visits)?;
+    let server = positions(&original, merge_key, visits)?;
     if merge_key.is_empty() {
         let order = positions(&patch, merge_key, visits)?;
         let is_new = |(at, value): &(usize, Value)| !server.contains_key(value) && order.get(value) == Some(at);
@@ -26,8 +26,9 @@ pub(super) fn merge(
     }
     let (mut kept, plain, replace) = directives(original, patch, merge_key)?;
     if replace {
-        kept.clear();
-        server.clear();
+        // Elements with equal keys stay apart: this is how a kubelet reports two addresses of the type InternalIP.
+        let whole = |element| merge_map(shape, Fields::new(), element, visits).map(Value::Object);
+        return plain.into_iter().map(whole).collect();
     }
     let (mut present, mut order) = (positions(&kept, merge_key, visits)?, Positions::new());
     for (index, element) in plain.into_iter().enumerate() {
