@@ -38,8 +38,8 @@ fn addresses(change: &Change<'_>, service: &mut Object) -> Result<()> {
     check_addresses(service, &mut errors);
     refuse(change, service, &errors)?;
     if families::are_free(service) {
-        families::fill(service, &change.config.service_cidrs);
-        return Ok(());
+        let errors = families::fill(service, change.old, &change.config.service_cidrs);
+        return refuse(change, service, &errors);
     }
     let mut ips: Vec<String> =
         service.body.items_at("spec.clusterIPs").iter().filter_map(Node::as_str).map(str::to_owned).collect();

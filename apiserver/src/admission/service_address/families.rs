@@ -9,6 +9,8 @@ use api::{
 
 use apimachinery::cidr::Cidr;
 
+const TWO_FAMILIES: &str = "must be 'RequireDualStack' or 'PreferDualStack' when multiple IP families are specified";
+
 /// The name of a range's family.
 pub(super) fn name(range: &Cidr) -> &'static str {
     if range.is_ipv4() { "IPv4" } else { "IPv6" }
@@ -40,12 +42,19 @@ pub(super) fn are_free(service: &Object) -> bool {
 }
 
 /// Gives such a Service both families, unless it wants one: whoever writes its endpoints may have addresses of either.
-pub(super) fn fill(service: &mut Object, ranges: &[Cidr]) {
+pub(super) fn fill(service: &mut Object, old: Option<&Object>, ranges: &[Cidr]) -> Errors {
     if service.at("spec.ipFamilyPolicy").is_none() {
         service.set("spec.ipFamilyPolicy", "RequireDualStack");
     }
     let own = service.body.items_at("spec.ipFamilies").iter().filter_map(Node::as_str);
     let mut families: Vec<String> = own.map(str::to_owned).collect();
+    if is_reduced(service, old, "spec.ipFamilies") {
+        families.truncate(1);
+    }
+    let mut errors = Errors::default();
+    if families.len() > 1 && service.str_at("spec.ipFamilyPolicy") == "SingleStack" {
+        errors.invalid(&Path::Root.field("spec").field("ipFamilyPolicy"), "SingleStack", TWO_FAMILIES);
+    }
     if families.is_empty() {
         families.push(ranges.first().map_or("IPv4", name).to_owned());
     }
@@ -53,6 +62,7 @@ pub(super) fn fill(service: &mut Object, ranges: &[Cidr]) {
         families.push(if families[0] == "IPv4" { "IPv6" } else { "IPv4" }.to_owned());
     }
     service.set("spec.ipFamilies", families);
+    errors
 }
 
 /// The ranges a Service gets addresses from, in its own order of families.
@@ -100,8 +110,7 @@ fn check(service: &Object, asked: &[&str], addresses: usize, chosen: &[Cidr]) ->
     let policy_path = spec.field("ipFamilyPolicy");
     match service.str_at("spec.ipFamilyPolicy") {
         "" | "SingleStack" if asked.len() > 1 => {
-            let detail = "must be 'RequireDualStack' or 'PreferDualStack' when multiple IP families are specified";
-            errors.invalid(&policy_path, "SingleStack", detail);
+            errors.invalid(&policy_path, "SingleStack", TWO_FAMILIES);
             return errors;
         }
         "" | "SingleStack" if addresses > 1 => {
@@ -153,7 +162,8 @@ mod tests {
         let both = ["IPv6", "IPv4"];
         assert_eq!(choose(&service("SingleStack", &both), None, &ranges).unwrap_err().len(), 1);
         let mut free = service("PreferDualStack", &["IPv6"]);
-        fill(&mut free, &ranges[..1]);
+        assert!(fill(&mut free, None, &ranges[..1]).is_empty());
+        assert_eq!(fill(&mut service("SingleStack", &both), None, &ranges).len(), 1);
         assert_eq!(free.str_at("spec.ipFamilies.1"), "IPv4", "whatever the cluster has");
         let mut old = service("PreferDualStack", &both);
         old.set("spec.clusterIPs", vec!["fd00::2", "10.96.0.2"]);
