@@ -32,6 +32,9 @@ pub(crate) struct Finding {
     pub(crate) outcome: Result<String, String>,
 }
 
+/// The promise whose figures the terminal shows even when it is kept.
+pub(crate) const OUTSIDE_TRAFFIC: &str = "requests from outside succeed, within 1 s of a power cut too";
+
 type Check = fn(&Evidence) -> Result<String, String>;
 
 /// All oracles, in the order in which they are reported.
@@ -48,7 +51,7 @@ const ALL: &[(&str, Check)] = &[
     ("kubectl works during a cut", kubectl_responds::check),
     ("a Service created during a cut works", new_service_works::check),
     ("a Service leads to pods that live", live_endpoints::check),
-    ("requests from outside succeed, within 1 s of a power cut too", outside_traffic::check),
+    (OUTSIDE_TRAFFIC, outside_traffic::check),
     ("writes and probes go on soon", bounded_outages::check),
     ("the user's workload runs on", users_workload::check),
     ("every fault bit", faults_took_effect::check),

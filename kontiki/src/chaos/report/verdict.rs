@@ -1,7 +1,7 @@
 //! The verdict line, preceded by a line for each violation.
 
 use super::{Report, shown, thousands};
-use crate::chaos::oracles::{faults_took_effect, watches};
+use crate::chaos::oracles::{OUTSIDE_TRAFFIC, faults_took_effect, watches};
 
 /// What the terminal shows in the end.
 pub(super) fn lines(report: &Report<'_>) -> Vec<String> {
@@ -18,6 +18,10 @@ pub(super) fn lines(report: &Report<'_>) -> Vec<String> {
             1 => format!("probe {}: 1 outage of {}", probe.name, shown(longest)),
             count => format!("probe {}: {count} outages, the longest {}", probe.name, shown(longest)),
         });
+    }
+    if !report.evidence.traffic.is_empty() {
+        let traffic = report.findings.iter().filter(|finding| finding.promise == OUTSIDE_TRAFFIC);
+        lines.extend(traffic.filter_map(|finding| finding.outcome.clone().ok()));
     }
     lines.push(line(report));
     lines
