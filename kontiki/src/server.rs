@@ -15,6 +15,7 @@ use std::{convert::Infallible, net::IpAddr, path::Path, sync::Arc, time::Duratio
 use anyhow::{Context as _, Result, bail};
 use api::clock;
 use apiserver::{ApiServer, DirectDialer, RuntimeConfig};
+use controllers::load_balancer::Pool;
 use store::{Proposal, Store};
 use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
@@ -115,11 +116,27 @@ pub(crate) fn check_flags(args: &ServerArgs) -> Result<()> {
     if let Some(address) = args.api_vip.filter(|it| args.load_balancer_pool.iter().any(|pool| pool.contains(*it))) {
         bail!("--load-balancer-pool contains {address}, which is the --api-vip: leave it out of the pool");
     }
+    let pool = Pool::union(&args.load_balancer_pool);
+    // A master that joins learns the ranges later, and is checked when it starts.
+    match Master::load(&args.dir) {
+        Ok(Some(Master { settings, .. })) => check_pool(&pool, &[&settings.service_cidr, &settings.cluster_cidr])?,
+        Ok(None) if args.init => check_pool(&pool, &[&args.service_cidr, &args.cluster_cidr])?,
+        Ok(None) | Err(_) => {}
+    }
     let ports = [args.master.api_port, args.master.client_port, args.master.peer_port];
     if ports[0] == ports[1] || ports[0] == ports[2] || ports[1] == ports[2] {
         bail!("--api-port, --client-port and --peer-port must differ");
     }
     Ok(())
+}
+
+/// Refuses a pool that shares addresses with these lists of Service and pod ranges.
+pub(crate) fn check_pool(pool: &Pool, ranges: &[&str]) -> Result<()> {
+    let fix = "choose free addresses in the nodes' subnet";
+    match ranges.iter().flat_map(|list| list.split(',')).find(|range| pool.overlaps(range)) {
+        Some(range) => bail!("--load-balancer-pool overlaps {range}, which is for Services or pods: {fix}"),
+        None => Ok(()),
+    }
 }
 
 /// The end of a master that was told to leave: whatever it lost, it does not come back by itself.

@@ -130,13 +130,7 @@ fn load_balancer(master: &Master, args: &ServerArgs) -> Result<controllers::load
     let mut options = controllers::load_balancer::Options::default();
     options.pool = controllers::load_balancer::Pool::union(&args.load_balancer_pool);
     options.master_ports = vec![master.ports.api, master.ports.client, master.ports.peer];
-    for range in [&master.settings.service_cidr, &master.settings.cluster_cidr].into_iter().flat_map(|it| it.split(','))
-    {
-        anyhow::ensure!(
-            !options.pool.overlaps(range),
-            "--load-balancer-pool overlaps {range}, which is for Services or pods: choose free addresses in the nodes' subnet"
-        );
-    }
+    super::check_pool(&options.pool, &[&master.settings.service_cidr, &master.settings.cluster_cidr])?;
     Ok(options)
 }
 

@@ -9,7 +9,10 @@ use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::Args as _;
 use serde::{Deserialize, Serialize};
 
-use super::UpArgs;
+use super::{
+    UpArgs,
+    cluster::{PODS_V6, SERVICES_V6},
+};
 use crate::{cli::AgentArgs, files};
 
 const FILE: &str = "settings.json";
@@ -75,11 +78,7 @@ impl Settings {
             None => {}
             Some("auto") => settings.load_balancer_pool = None,
             Some("none") => settings.load_balancer_pool = Some(String::new()),
-            Some(text) => {
-                let pool = text.parse::<controllers::load_balancer::Pool>();
-                settings.load_balancer_pool =
-                    Some(pool.map_err(|why| anyhow!("--load-balancer-pool: {why}"))?.to_string());
-            }
+            Some(text) => settings.load_balancer_pool = Some(checked_pool(text)?),
         }
         if !args.disable.is_empty() {
             settings.disabled = client::built_in::Disabled::union(&args.disable).to_string();
@@ -92,6 +91,15 @@ impl Settings {
         }
         Ok(settings)
     }
+}
+
+/// A pool, checked as the masters will check it.
+fn checked_pool(text: &str) -> Result<String> {
+    let pool =
+        text.parse::<controllers::load_balancer::Pool>().map_err(|why| anyhow!("--load-balancer-pool: {why}"))?;
+    let (v4, v6) = ([crate::cli::SERVICE_CIDR, crate::cli::CLUSTER_CIDR], [SERVICES_V6, PODS_V6]);
+    crate::server::check_pool(&pool, &[v4, v6].concat())?;
+    Ok(pool.to_string())
 }
 
 /// Whole flags, checked as the agent will check them. As in k3s, the dashes may be left out.
@@ -113,6 +121,14 @@ fn agent_flags(given: &[String]) -> Result<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pool_among_the_addresses_of_services_or_pods_is_refused() {
+        assert_eq!(checked_pool("10.1.0.8/31").unwrap(), "10.1.0.8-10.1.0.9");
+        for pool in ["10.1.0.8,10.96.0.7", "10.0.0.0/8", "fd00:10:244::9"] {
+            assert!(checked_pool(pool).unwrap_err().to_string().contains("overlaps"), "{pool}");
+        }
+    }
 
     #[test]
     fn agent_flags_are_completed_and_checked() {
