@@ -136,7 +136,10 @@ impl Spec {
             "args": ["ingress-proxy", format!("--table-secret={}", self.key.name)],
             "ports": [{"name": "metrics", "containerPort": ADMIN_PORT}],
             "resources": {"requests": {"cpu": "50m", "memory": "32Mi"}},
-            "readinessProbe": {"httpGet": get("/readyz"), "periodSeconds": 1, "timeoutSeconds": 3, "failureThreshold": 5},
+            "readinessProbe": {
+                "httpGet": get("/readyz"), "initialDelaySeconds": 1, "periodSeconds": 1, "timeoutSeconds": 3,
+                "failureThreshold": 5,
+            },
             "livenessProbe": {"httpGet": get("/healthz"), "periodSeconds": 10, "timeoutSeconds": 5, "failureThreshold": 6},
             "securityContext": {
                 "allowPrivilegeEscalation": false, "readOnlyRootFilesystem": true, "capabilities": {"drop": ["ALL"]},

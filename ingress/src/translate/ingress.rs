@@ -330,7 +330,7 @@ fn literal_start(pattern: &str) -> &str {
 fn path_match(path: &objects::Path, options: &Options) -> Result<(Rank, PathMatch), String> {
     let text = if path.path.is_empty() { "/" } else { path.path.as_str() };
     let has_template = matches!(options.rewrite, Some(PathChange::Template(_)));
-    if path.path_type == "Exact" {
+    if path.path_type.as_deref() == Some("Exact") {
         let exact = PathMatch::Exact(text.to_owned());
         let matched =
             if has_template { PathMatch::Regex(checks::regex("^", &regex::escape(text), "$")?) } else { exact.clone() };
@@ -340,7 +340,7 @@ fn path_match(path: &objects::Path, options: &Options) -> Result<(Rank, PathMatc
     let prefix = text.trim_end_matches('/');
     let (length, matched) = if is_regex {
         (if text == "/" { 0 } else { text.len() }, PathMatch::Regex(checks::regex("(?i)^", text, "")?))
-    } else if path.path_type == "Prefix" || prefix.is_empty() {
+    } else if path.path_type.as_deref() == Some("Prefix") || prefix.is_empty() {
         (prefix.len(), PathMatch::Prefix(prefix.to_owned()))
     } else {
         (text.len(), PathMatch::StartsWith(text.to_owned()))

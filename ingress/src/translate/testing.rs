@@ -105,7 +105,7 @@ impl Served {
         Self { _proxy: proxy, ports }
     }
 
-    /// The whole response to `[METHOD] HOST[:PORT]/TARGET [HEADER=VALUE]...`.
+    /// The whole response to `[METHOD] HOST[:PORT]/TARGET [HEADER=VALUE]...`, with its head in lower case.
     pub(super) async fn send(&self, request: &str) -> String {
         let mut words = request.split(' ').peekable();
         let method = words.next_if(|word| !word.contains('/')).unwrap_or("GET");
@@ -120,6 +120,8 @@ impl Served {
         stream.write_all(text.as_bytes()).await.unwrap();
         let mut response = String::new();
         tokio::time::timeout(Duration::from_secs(30), stream.read_to_string(&mut response)).await.unwrap().unwrap();
+        let head = response.find("\r\n\r\n").unwrap();
+        response[..head].make_ascii_lowercase();
         // A redirect names the port that stands in for the listener's.
         response.replace(&format!(":{}/", self.ports[&port].port()), ":LISTENER/")
     }

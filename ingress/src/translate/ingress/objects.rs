@@ -49,7 +49,7 @@ struct Http {
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct Path {
     pub(super) path: String,
-    pub(super) path_type: String,
+    pub(super) path_type: Option<String>,
     pub(super) backend: Backend,
 }
 
