@@ -45,7 +45,7 @@ const TENANTS: [(&str, &str); 6] =
     [("manual", ""), ("manual", ""), ("manual", "v0"), ("manual", "v0"), ("late", ""), ("late", "")];
 const POLL: Duration = Duration::from_millis(500);
 /// How long the tenants work in a run with a planted defect.
-const SHORT_RUN: Duration = Duration::from_secs(8);
+const SHORT_RUN: Duration = Duration::from_secs(5);
 
 async fn items(client: &Client, path: &str) -> Option<Vec<Value>> {
     match client.send(Method::GET, path, None).await {

@@ -5,7 +5,8 @@ use super::*;
 const LATE: &str = "volumeBindingMode: WaitForFirstConsumer";
 
 fn object(kind: &str, metadata: &str, rest: &str) -> String {
-    format!("{{apiVersion: v1, kind: {kind}, metadata: {{name: {metadata}}}, {rest}}}\n---\n")
+    let version = if kind.starts_with("Persistent") { "v1" } else { "storage.k8s.io/v1" };
+    format!("{{apiVersion: {version}, kind: {kind}, metadata: {{name: {metadata}}}, {rest}}}\n---\n")
 }
 
 fn claim(name: &str, size: &str, mode: &str) -> String {
