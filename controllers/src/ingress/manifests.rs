@@ -57,8 +57,8 @@ impl Spec {
         (resource, fields)
     }
 
-    /// An identity that may read the Secrets with the table, and nothing else.
-    pub(super) fn access(&self) -> Vec<(Resource, Value)> {
+    /// An identity that may read the Secrets with the table, and nothing else. A binding is refused until its role exists.
+    pub(super) fn access(&self) -> [Vec<(Resource, Value)>; 2] {
         let name = &*self.key.name;
         let parts = |kind: Kind| (0..PARTS_MAX).map(move |index| kind.secret(name, index));
         let secrets: Vec<String> = parts(Kind::Routes).chain(parts(Kind::Certificates)).collect();
@@ -67,11 +67,9 @@ impl Spec {
             "roleRef": {"apiGroup": RBAC, "kind": "Role", "name": name},
             "subjects": [{"kind": "ServiceAccount", "namespace": &*self.key.namespace, "name": name}],
         });
-        vec![
-            self.object(SERVICE_ACCOUNTS, "ServiceAccount", json!({})),
-            self.object(ROLES, "Role", json!({"rules": [rule]})),
-            self.object(ROLE_BINDINGS, "RoleBinding", binding),
-        ]
+        let account = self.object(SERVICE_ACCOUNTS, "ServiceAccount", json!({}));
+        let role = self.object(ROLES, "Role", json!({"rules": [rule]}));
+        [vec![account, role], vec![self.object(ROLE_BINDINGS, "RoleBinding", binding)]]
     }
 
     /// The policy `Local` keeps the client's address, for source ranges and `X-Forwarded-For`.

@@ -142,7 +142,7 @@ impl Proxy<'_> {
         let mut steps = self.publish(spec, Kind::Certificates, &Document::new(&configuration.certificates))?;
         steps.extend(self.publish(spec, Kind::Routes, &Document::new(&configuration.table))?);
         let workload = vec![spec.deployment(&oldest_release(self.caches)), spec.service()];
-        for objects in [spec.access(), workload] {
+        for objects in spec.access().into_iter().chain([workload]) {
             steps.push(objects.into_iter().filter_map(|(resource, wanted)| self.apply(resource, wanted)).collect());
         }
         let complaint: Option<Note> =

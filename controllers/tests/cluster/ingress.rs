@@ -125,6 +125,7 @@ async fn a_gateway_gets_a_proxy_once_the_crds_exist_and_leaves_nothing_behind() 
     cluster.post(&routes, &json!({"metadata": {"name": "web"}, "spec": spec})).await;
     shows(&cluster, &route, "/status/parents/0/conditions/1/reason", json!("RefNotPermitted")).await;
     cluster.exists(SERVICE).await;
+    cluster.none_left("/api/v1/namespaces/default/events?fieldSelector=reason=ProxyFailed").await;
 
     let snapshots = follow(cluster.client_of("system:serviceaccount:default:gw-kontiki"), "default", "gw-kontiki");
     add_backend(&cluster, "team", "10.1.1.1").await;
