@@ -19,8 +19,10 @@ use crate::shared::pod_digest::Phase;
 const NAMESPACE: &str = "kube-system";
 /// On the pod: the uid of the claim whose data it erases.
 const CLAIM: &str = "kontiki.io/recycled-claim";
-const IMAGE: &str = "docker.io/library/busybox:1.37";
-const SCRIPT: &str = "find /scrub -xdev -mindepth 1 -delete && test -z \"$(ls -A /scrub)\"";
+const IMAGE: &str = "docker.io/library/busybox:1";
+/// It does not descend into other mounts, and fails if anything is left.
+const SCRIPT: &str = "find /scrub -xdev -mindepth 1 ! -type d -exec rm -f {} + && \
+                      find /scrub -xdev -mindepth 1 -depth -exec rmdir {} + && test -z \"$(ls -A /scrub)\"";
 const FAILED: &str = "VolumeFailedRecycle";
 
 fn pod_key(volume: &VolumeView) -> Key {
