@@ -65,6 +65,8 @@ impl Api {
             .header("user-agent", "kontiki-chaos")
             .header("content-type", content_type)
             .body(Full::new(body))?;
+        // The connection's task may not have finished with the last response yet.
+        sender.ready().await?;
         Ok(sender.send_request(request).await?)
     }
 }

@@ -1,6 +1,6 @@
 //! Steady HTTP load from this machine through a LoadBalancer and an Ingress, and the changes that it has to survive.
 //!
-//! A request starts every 10 ms on a new connection, whether or not earlier ones have ended.
+//! A request starts every 20 ms on a new connection, whether or not earlier ones have ended.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -34,7 +34,7 @@ use crate::{
 /// The name of the Deployment, the Service and the Ingress.
 const NAME: &str = "traffic";
 const HOST: &str = "traffic.chaos.test";
-const PERIOD: Duration = Duration::from_millis(10);
+const PERIOD: Duration = Duration::from_millis(20);
 /// A request that takes longer has failed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_BYTES_MAX: u64 = 1 << 16;
@@ -269,7 +269,7 @@ fn deployment(replicas: usize) -> Value {
         "labelSelector": { "matchLabels": labels }, "matchLabelKeys": ["pod-template-hash"], "nodeTaintsPolicy": "Honor",
     });
     let container = json!({
-        "name": "demo", "image": "kontiki.io/demo:1",
+        "name": "demo", "image": "kontiki.io/demo:1", "resources": { "requests": { "cpu": "100m" } },
         "readinessProbe": { "httpGet": { "path": "/", "port": 8080 }, "periodSeconds": 1 },
         "lifecycle": { "preStop": { "sleep": { "seconds": 2 } } },
     });
