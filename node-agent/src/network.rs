@@ -235,9 +235,12 @@ impl PodNetwork {
         let _turn = self.turns.take(uid).await;
         let addresses = self.pool.lock().allocate(uid)?;
         let namespace = self.namespace(uid);
-        let path = namespace.clone();
+        let (path, name) = (namespace.clone(), veth::link_name(&self.prefix, uid));
+        if !netns::is_namespace(&namespace) {
+            // Closing TCP connections keep a lost namespace, and its link, alive for minutes.
+            veth::disconnect(&self.host, &name).await?;
+        }
         tokio::task::spawn_blocking(move || netns::create(&path)).await.map_err(io::Error::other)??;
-        let name = veth::link_name(&self.prefix, uid);
         veth::connect(&self.host, &name, &namespace, &addresses, self.mtu, self.source).await?;
         Ok(PodAddress { namespace, addresses })
     }
@@ -462,6 +465,23 @@ pub(crate) mod tests {
             assert_eq!(error.kind(), io::ErrorKind::HostUnreachable, "a dead pod's address fails at once");
             network.clean_up().await.unwrap();
             assert!(veth::links_with_prefix(&Host::open().unwrap(), &network.prefix).await.unwrap().is_empty());
+        });
+    }
+
+    #[test]
+    fn a_pod_is_attached_again_while_its_lost_namespace_lingers() {
+        let host = TestHost::new();
+        host.run(|settings| async move {
+            uplink("192.168.77.1").await;
+            let network = PodNetwork::open(settings).await.unwrap();
+            network.set_pod_cidrs(vec!["10.244.1.0/24".parse().unwrap()]).await.unwrap();
+            let pod = network.attach("pod").await.unwrap();
+            let _lingering = listen(&pod.namespace);
+            netns::remove(&pod.namespace).unwrap();
+            assert_eq!(network.attach("pod").await.unwrap(), pod);
+            let _listener = listen(&pod.namespace);
+            std::net::TcpStream::connect((pod.addresses[0], 80)).unwrap();
+            network.clean_up().await.unwrap();
         });
     }
 
