@@ -18,7 +18,7 @@ pub(crate) struct InstallArgs {
 /// Flags of `kontiki uninstall`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct UninstallArgs {
-    /// Also delete this machine's data, keys and configuration; a master first leaves its cluster
+    /// Also delete this machine's data, local volumes, keys and configuration; a master first leaves its cluster
     #[arg(long)]
     pub(crate) purge: bool,
 }

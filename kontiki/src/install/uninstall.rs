@@ -60,10 +60,10 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
     let service = if is_master { Service::Server } else { Service::Agent };
     say(&match (is_master || node.is_some(), args.purge) {
         (false, _) => "This machine is neither a master nor a node: nothing is installed.".to_owned(),
-        (true, true) => "Kontiki is uninstalled, and its data and configuration are deleted.".to_owned(),
+        (true, true) => "Kontiki is uninstalled, and its data, local volumes and configuration are deleted.".to_owned(),
         (true, false) => format!(
             "Kontiki is uninstalled. This machine keeps its data and its place in the cluster: `kontiki install {}` brings it \
-             back, and `kontiki uninstall --purge` deletes the data.",
+             back, and `kontiki uninstall --purge` deletes the data, local volumes included.",
             service.name()
         ),
     });

@@ -150,7 +150,7 @@
     within 60 says large ProvisioningFailed 'no node has room for 1Pi.*local-path' && echo large
     within 60 says shared ProvisioningFailed 'use the access mode ReadWriteOnce' && echo shared
     within 90 says nfs FailedMount 'install the package nfs-common|check that the server runs' && echo nfs
-    within 60 says flocker Unsupported 'use a PersistentVolumeClaim' && echo flocker
+    within 60 says flocker FailedCreatePodSandBox 'use a PersistentVolumeClaim' && echo flocker
   expect: |
     large
     shared
