@@ -15,12 +15,13 @@
       persistentVolumeReclaimPolicy: Recycle
       hostPath: {path: $SCRATCH/$ns}
     E
-    bound() { [ "$(k get pvc "$1" -o 'jsonpath={.status.phase}')" = Bound ] && echo "$1: $(find "$SCRATCH/$ns" -mindepth 1 | wc -l)"; }
+    bound() { [ "$(k get pvc "$1" -o 'jsonpath={.status.phase}')" = Bound ]; }
+    files() { echo "$1: $(find "$SCRATCH/$ns" -mindepth 1 | wc -l)"; }
     claim first 1Gi "storageClassName: $ns"
-    within 60 bound first
+    within 60 bound first && files first
     claim second 1Gi "storageClassName: $ns"
     k delete pvc first --wait=false >/dev/null
-    within 120 bound second
+    within 120 bound second && files second
     kubectl patch pv "$ns" -p '{"spec": {"persistentVolumeReclaimPolicy": "Retain"}}' >/dev/null
   expect: |
     first: 2
@@ -38,8 +39,8 @@
     volumes: [{name: v, ephemeral: {volumeClaimTemplate: {spec: {accessModes: [ReadWriteOnce], storageClassName: local-path, resources: {requests: {storage: 2Mi}}}}}}]
     containers: [{name: c, image: "busybox:1", command: [sh, -c, "echo written >/v/f && cat /v/f"], volumeMounts: [{name: v, mountPath: /v}]}]
     E
-    told() { events p FailedBinding | grep -om1 'exceeded quota'; }
-    within 60 told
+    told() { events p FailedBinding | grep -q 'exceeded quota'; }
+    within 60 told && echo exceeded quota
     k delete quota storage >/dev/null
     output p
   expect: |
