@@ -19,6 +19,10 @@ pub(super) const TOKENS: &str = "csi.storage.k8s.io/serviceAccount.tokens";
 pub(super) fn check_lifecycle(spec: &VolumeSpec, driver: &str, settings: &CSIDriverSpec) -> Result<(), VolumeError> {
     let modes = settings.volume_lifecycle_modes.as_deref().unwrap_or_default();
     let (mode, fix) = match spec.inline_in {
+        // The API gives every CSIDriver a mode.
+        Some(_) if modes.is_empty() => {
+            ("Ephemeral", "the object does not exist; create it from the driver's manifests")
+        }
         Some(_) => ("Ephemeral", "use a claim instead of an inline volume"),
         None if modes.is_empty() => return Ok(()),
         None => ("Persistent", "use an inline csi volume instead of a claim"),
