@@ -71,19 +71,7 @@ pub(crate) async fn run(args: UpArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     }
     if let Some(cluster) = &known {
         settings.save(&dir)?;
-        if settings.disabled != former.disabled {
-            say("Stopping masters and agents to change --disable; pods keep running");
-            down::kill_all(|| cluster.running().into_iter().map(|(.., process)| process).collect())?;
-        } else if settings.agent_args != former.agent_args {
-            say("Stopping the agents to change their flags; pods keep running");
-            let agents = || cluster.running().into_iter().filter(|(_, role, _)| *role == "agent");
-            down::kill_all(|| agents().map(|(.., process)| process).collect())?;
-        }
-        if settings.load_balancer_pool != former.load_balancer_pool {
-            say("Stopping the masters to change the load balancer's pool; pods keep running");
-            let masters = || cluster.running().into_iter().filter(|(_, role, _)| *role == "server");
-            down::kill_all(|| masters().map(|(.., process)| process).collect())?;
-        }
+        stop_for_changes(cluster, &former, &settings, say)?;
         scheduler_config::change(cluster, args.scheduler_config.as_ref(), say)?;
         let expected: usize = cluster.hosts.iter().map(|h| usize::from(h.master) + usize::from(h.worker)).sum();
         if cluster.running().len() == expected && !rejoin::is_needed(cluster).await? {
@@ -125,6 +113,29 @@ pub(crate) async fn run(args: UpArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
             Err(error)
         }
     }
+}
+
+/// Stops the processes whose flags have changed.
+fn stop_for_changes(
+    cluster: &Cluster,
+    former: &Settings,
+    settings: &Settings,
+    say: &mut dyn FnMut(&str),
+) -> Result<()> {
+    if settings.disabled != former.disabled {
+        say("Stopping masters and agents to change --disable; pods keep running");
+        down::kill_all(|| cluster.running().into_iter().map(|(.., process)| process).collect())?;
+    } else if settings.agent_args != former.agent_args {
+        say("Stopping the agents to change their flags; pods keep running");
+        let agents = || cluster.running().into_iter().filter(|(_, role, _)| *role == "agent");
+        down::kill_all(|| agents().map(|(.., process)| process).collect())?;
+    }
+    if settings.load_balancer_pool != former.load_balancer_pool {
+        say("Stopping the masters to change the load balancer's pool; pods keep running");
+        let masters = || cluster.running().into_iter().filter(|(_, role, _)| *role == "server");
+        down::kill_all(|| masters().map(|(.., process)| process).collect())?;
+    }
+    Ok(())
 }
 
 /// Ends the cluster of a directory.

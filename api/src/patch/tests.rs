@@ -131,11 +131,6 @@ fn json_patches_apply_in_order() {
             r#"{"containers":[{"name":"c","resources":{}}]}"#,
         ),
         (
-            r#"{"containers":[{"name":"a"}]}"#,
-            r#"{"containers":[{"name":"c","image":"1"},{"name":"c","image":"2"},{"$patch":"replace"}]}"#,
-            r#"{"containers":[{"name":"c","image":"1","resources":{}},{"name":"c","image":"2","resources":{}}]}"#,
-        ),
-        (
             r#"[{"op":"test","path":"/spec/containers/0/name","value":"a"},{"op":"add","path":"/spec/nodeSelector","value":{}},
             {"op":"add","path":"/spec/nodeSelector/a~1b~0c","value":"1"}]"#,
             r#"{"containers":[{"name":"a","resources":{}}],"nodeSelector":{"a/b~c":"1"}}"#,

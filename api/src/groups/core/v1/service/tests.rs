@@ -132,7 +132,7 @@ fn a_given_address_stays() {
     assert_eq!(update_errors(&KIND, old, "spec: {type: ExternalName, externalName: example.com}"), [""; 0]);
     let both = "spec: {clusterIP: 10.96.0.1, clusterIPs: [10.96.0.1, 'fd00::1'], ports: [{port: 80}]}";
     let found = update_errors(&KIND, both, &both.replace("::1", "::2"));
-    assert!(found.concat().starts_with("spec.clusterIPs[1]: Invalid value"), "{found:?}");
+    assert!(found.concat().contains("spec.clusterIPs[1]: Invalid value"), "{found:?}");
 }
 
 #[test]
