@@ -202,12 +202,9 @@ fn waiting_for_pod(context: &Context<'_>, claim: &ClaimView) -> Note {
     match (names.as_slice(), placed.first()) {
         ([], None) => normal(&about, "WaitForFirstConsumer", "waiting for first consumer to be created before binding"),
         ([], Some((pod, _))) => {
-            let fix = "Only the scheduler chooses a node for this class: use nodeSelector in place of nodeName";
-            warning(
-                &about,
-                "WaitForFirstConsumer",
-                format!("pod {pod} was given its node without the scheduler. {fix}"),
-            )
+            let fix =
+                "Only the scheduler binds this class: create the pod again, with nodeSelector in place of nodeName";
+            warning(&about, "WaitForFirstConsumer", format!("pod {pod} has its node already. {fix}"))
         }
         ([name], _) => normal(&about, "WaitForPodScheduled", format!("waiting for pod {name} to be scheduled")),
         _ => normal(&about, "WaitForPodScheduled", format!("waiting for pods {} to be scheduled", names.join(","))),
