@@ -16,7 +16,7 @@ use kube::Api;
 use super::program::Program;
 use super::{check_characters, id_by_name, on_thread, read_secret, short_hash, unmet};
 use crate::config::Config;
-use crate::volumes::plugin::{Call, Plugin, Published, Staged, VolumeSpec};
+use crate::volumes::plugin::{Call, Plugin, Published, Staged, Statistics, VolumeSpec};
 use crate::volumes::{VolumeError, mount_point};
 
 const MOUNT: Program = Program { name: "mount", package: "mount" };
@@ -165,6 +165,14 @@ impl Plugin for NetworkFileSystem {
             let result = tokio::time::timeout(UNMOUNT_TIMEOUT, unmount).await;
             result.unwrap_or_else(|_| Err(unmet("the server does not respond to the unmount")))
         })
+    }
+
+    fn statistics<'a>(&'a self, volume: Published<'a>) -> Call<'a, Option<Statistics>> {
+        // Not at the target: a call that waits for the server keeps its mount busy, and the pod could not be deleted.
+        let staging = volume.staging.to_owned();
+        Box::pin(on_thread(move || {
+            mount_point::statistics(&staging, false).map(Some).map_err(VolumeError::io(&staging))
+        }))
     }
 }
 
