@@ -66,6 +66,10 @@ pub(crate) async fn run(context: Arc<Context>) {
     loop {
         tokio::time::sleep(INTERVAL).await;
         let Some(peers) = context.network.probed_peers() else { continue };
+        // The probes are IPv4 packets. That a node cannot send them is no fault of its network.
+        if context.network.pool.lock().cidrs().iter().all(|cidr| cidr.network().is_ipv6()) {
+            continue;
+        }
         let chosen = failures.choose(&peers);
         failures.take(diagnose(&context, &chosen).await);
         let Some(health) = failures.health() else { continue };
