@@ -72,6 +72,8 @@ pub(crate) struct Change<'a> {
     pub old: Option<&'a Object>,
     /// What the client is told beside the answer.
     pub warnings: &'a Warnings,
+    /// What the audit log records beside the request.
+    pub annotations: &'a crate::request::annotations::Annotations,
 }
 
 impl Change<'_> {

@@ -1,5 +1,6 @@
 //! The parts of a request: its user, route, options, body and accepted media types.
 
+pub(crate) mod annotations;
 pub(crate) mod body;
 pub(crate) mod info;
 pub(crate) mod negotiation;

@@ -109,6 +109,7 @@ impl Call {
             operation,
             old,
             warnings: &self.warnings,
+            annotations: crate::request::annotations::Annotations::of(&self.parts.extensions),
         }
     }
 
