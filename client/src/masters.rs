@@ -6,7 +6,7 @@
 //! responds but is not ready gets no new requests while another is ready. Its connections are closed only if that
 //! persists, so that a graceful shutdown can drain them, or sooner if it has no quorum. Masters are discovered from the
 //! EndpointSlice `default/kubernetes`. The initial addresses are kept forever, so that a cluster that shrank and grew
-//! again is still found.
+//! again is still found. Others are kept for an hour after they have left the slice.
 //!
 //! This module neither sends nor retries requests: see [`crate::balancer`] and [`crate::proxy`].
 
@@ -40,6 +40,9 @@ const PROBE_PERIOD: Duration = Duration::from_millis(200);
 const FAILURES_UNTIL_DEAD: u32 = 2;
 /// After this long without readiness, and with another master ready, a master is cut off although it answers.
 const UNREADY_UNTIL_CUT: Duration = Duration::from_secs(2);
+/// A master leaves the EndpointSlice ten seconds into an outage. When it is back it may be the only one that can be reached, and then no
+/// other can tell of its return.
+const UNLISTED_UNTIL_FORGOTTEN: Duration = Duration::from_secs(60 * 60);
 /// What `/readyz` says without a quorum.
 const LEADERLESS: &[u8] = b"[-]etcd failed";
 
@@ -103,6 +106,7 @@ struct Master {
     health: Health,
     failures: u32,
     unready_since: Option<Instant>,
+    unlisted_since: Option<Instant>,
     /// What hung on it when it was found dead has been cut.
     was_cut: bool,
     life: CancellationToken,
@@ -201,13 +205,13 @@ impl Masters {
         });
     }
 
-    /// The masters are now these and the seeds.
+    /// The listed masters are now these and the seeds.
     fn set(&self, addresses: impl IntoIterator<Item = SocketAddr>) {
         let wanted: std::collections::BTreeSet<_> =
             addresses.into_iter().chain(self.shared.seeds.iter().copied()).collect();
         let mut table = self.shared.table.lock();
         table.masters.retain(|address, master| {
-            let keep = wanted.contains(address);
+            let keep = master.is_kept(wanted.contains(address), Instant::now());
             if !keep {
                 master.removed.cancel();
                 master.life.cancel();
@@ -368,6 +372,7 @@ impl Master {
             health: Health::Unknown,
             failures: 0,
             unready_since: None,
+            unlisted_since: None,
             was_cut: false,
             life: CancellationToken::new(),
             removed: CancellationToken::new(),
@@ -403,6 +408,12 @@ impl Master {
         self.was_cut = false;
         self.health = health.unwrap_or(Health::Unknown);
         self.health == Health::Leaderless && !was_leaderless
+    }
+
+    /// Records whether discovery lists this master. False: it has not for so long that the master is forgotten.
+    fn is_kept(&mut self, is_listed: bool, now: Instant) -> bool {
+        self.unlisted_since = (!is_listed).then(|| self.unlisted_since.unwrap_or(now));
+        self.unlisted_since.is_none_or(|since| now.duration_since(since) < UNLISTED_UNTIL_FORGOTTEN)
     }
 
     fn cut(&mut self) {
@@ -462,6 +473,15 @@ mod tests {
         let life = master.life.clone();
         assert!(master.record(Some(Health::Leaderless), true, now) && !life.is_cancelled());
         assert!(!master.record(Some(Health::Leaderless), true, now) && life.is_cancelled());
+    }
+
+    #[tokio::test]
+    async fn a_master_is_forgotten_after_an_unbroken_hour_outside_the_list() {
+        let (mut master, start) = (Master::new(), Instant::now());
+        let steps = [(0, false), (59, false), (60, true), (61, false), (120, false), (121, false)];
+        let kept =
+            steps.map(|(minutes, is_listed)| master.is_kept(is_listed, start + Duration::from_secs(60 * minutes)));
+        assert_eq!(kept, [true, true, true, true, true, false]);
     }
 
     #[test]

@@ -167,6 +167,26 @@ async fn masters_are_learned_from_the_endpoint_slice() {
 }
 
 #[tokio::test]
+async fn a_master_that_left_the_endpoint_slice_is_used_when_no_other_responds() {
+    let authority = Authority::new();
+    let (mut known, absent, mut marker) =
+        (Master::start(&authority).await, Master::start(&authority).await, Master::start(&authority).await);
+    let list = |address| [&known, &absent].map(|master| *master.masters.lock() = vec![address]);
+    list(absent.address);
+    let stop = CancellationToken::new();
+    let masters = Masters::start(vec![known.address], authority.client(), stop.clone());
+    let knows = |wanted| masters.list().iter().any(|(address, _)| *address == wanted);
+    eventually(|| knows(absent.address)).await;
+    // The marker shows that the client has read a list without the absent master.
+    marker.kill();
+    list(marker.address);
+    eventually(|| knows(marker.address)).await;
+    known.kill();
+    let cluster = Cluster { balancer: Balancer::new(masters), masters: Vec::new(), _stop: stop.drop_guard() };
+    assert_eq!(cluster.name().await, absent.address);
+}
+
+#[tokio::test]
 async fn a_server_of_another_authority_is_never_asked() {
     let (ours, theirs) = (Authority::new(), Authority::new());
     let foreign = Master::start(&theirs).await;
