@@ -36,6 +36,7 @@ use crate::{
         storage::{Storage, encryption::Keyring, revocation::Certificate},
     },
     server::{Readiness, Server},
+    service_dialer::ServiceDialer,
     watch::{hubs::Hubs, quorum::Lifetime, source::SourceEvent},
 };
 
@@ -83,6 +84,7 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
     let tasks = TaskTracker::new();
     let server = ApiServer(Arc::new(Server {
         hubs: Hubs::new(storage.clone(), tasks.clone(), shutdown.clone()),
+        services: ServiceDialer::new(storage.clone(), config.dialer.clone(), tasks.clone(), shutdown.clone()),
         authenticator: Authenticator::new(
             keys.clone(),
             vec![config.issuer.clone()],

@@ -28,6 +28,7 @@ mod response;
 mod rest;
 mod serve;
 mod server;
+mod service_dialer;
 mod version;
 mod watch;
 

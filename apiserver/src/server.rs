@@ -19,12 +19,14 @@ use crate::{
     node_usage::NodeUsage,
     quota::Turns,
     registry::storage::Storage,
+    service_dialer::ServiceDialer,
     watch::{hubs::Hubs, quorum::Lifetime},
 };
 
 pub(crate) struct Server {
     pub(crate) config: Config,
     pub(crate) storage: Storage,
+    pub(crate) services: ServiceDialer,
     pub(crate) authenticator: Authenticator,
     pub(crate) authorizer: Authorizer,
     pub(crate) keys: Arc<TokenKeys>,
