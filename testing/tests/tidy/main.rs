@@ -16,11 +16,12 @@ const FILE_LINES_MAX: usize = 600;
 
 /// The only edges between crates of ours, test dependencies aside: `crate -> what it may use`.
 const EDGES: &[(&str, &[&str])] = &[
-    ("api", &["apimachinery"]),
+    ("api", &["apimachinery", "cel"]),
     ("apimachinery", &[]),
-    ("apiserver", &["api", "apimachinery", "store"]),
+    ("apiserver", &["api", "apimachinery", "cel", "store"]),
     ("base2histogram", &[]),
     ("bench", &["kontiki", "proto", "test-cluster", "testing"]),
+    ("cel", &["apimachinery"]),
     ("chaos-tests", &["bench", "kontiki", "test-cluster"]),
     ("client", &["apimachinery"]),
     ("controllers", &["apimachinery", "client", "ingress"]),

@@ -1,0 +1,90 @@
+//! The memory of evaluations.
+
+use std::any::Any;
+use std::cell::{Cell, OnceCell};
+
+use bumpalo::Bump;
+
+use crate::{Error, Opaque, Value, limits};
+
+/// The slots for values with destructors. Each block is twice as large as the one before it.
+#[derive(Default)]
+struct Block {
+    slots: Box<[OnceCell<Box<dyn Any>>]>,
+    next: OnceCell<Box<Block>>,
+}
+
+/// Holds the values that evaluations build, up to [`limits::MEMORY`], and frees them all when it is dropped. A new arena
+/// allocates nothing. Evaluations share one only if they share values, as a policy's variables do.
+#[derive(Default)]
+pub struct Arena {
+    bump: Bump,
+    owned: Block,
+    owned_count: Cell<usize>,
+    used: Cell<usize>,
+    /// The summed depths of the programs that are being evaluated.
+    pub(crate) depth: Cell<usize>,
+}
+
+impl Arena {
+    /// An empty arena.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Fails if `bytes` more would exceed the limit. Call it before building something large.
+    pub fn check_room(&self, bytes: usize) -> Result<(), Error> {
+        if self.used.get().saturating_add(bytes) > limits::MEMORY {
+            return Err(Error::limit("operation cancelled: actual cost limit exceeded: the memory limit is 32 MiB"));
+        }
+        Ok(())
+    }
+
+    /// Counts `bytes` against the limit.
+    pub(crate) fn reserve(&self, bytes: usize) -> Result<(), Error> {
+        self.check_room(bytes)?;
+        self.used.set(self.used.get() + bytes);
+        Ok(())
+    }
+
+    /// The bytes counted so far.
+    pub(crate) fn used(&self) -> usize {
+        self.used.get()
+    }
+
+    /// Copies a string.
+    pub fn str(&self, text: &str) -> Result<&str, Error> {
+        self.reserve(text.len())?;
+        Ok(self.bump.alloc_str(text))
+    }
+
+    /// Copies a slice.
+    pub fn slice<T: Copy>(&self, items: &[T]) -> Result<&[T], Error> {
+        self.reserve(size_of_val(items))?;
+        Ok(self.bump.alloc_slice_copy(items))
+    }
+
+    /// Copies a value.
+    pub fn one<T: Copy>(&self, value: T) -> Result<&T, Error> {
+        self.reserve(size_of::<T>())?;
+        Ok(self.bump.alloc(value))
+    }
+
+    /// Takes over a value that owns `heap_bytes` of further memory.
+    pub fn own<T: Any>(&self, value: T, heap_bytes: usize) -> Result<&T, Error> {
+        self.reserve(heap_bytes.saturating_add(size_of::<T>() + 64))?;
+        let (mut block, mut index) = (&self.owned, self.owned_count.replace(self.owned_count.get() + 1));
+        while index >= block.slots.len() {
+            index -= block.slots.len();
+            let slots = (0..(block.slots.len() * 2).max(4)).map(|_| OnceCell::new());
+            block = block.next.get_or_init(|| Box::new(Block { slots: slots.collect(), next: OnceCell::new() }));
+        }
+        Ok(block.slots[index].get_or_init(|| Box::new(value)).downcast_ref().expect("the slot was empty"))
+    }
+
+    /// Takes over a library's value.
+    pub fn opaque<T: Opaque>(&self, value: T) -> Result<Value<'_>, Error> {
+        let heap_bytes = value.heap_bytes();
+        Ok(Value::Opaque(self.own(value, heap_bytes)?))
+    }
+}

@@ -1,0 +1,28 @@
+//! The Common Expression Language (CEL) as Kubernetes uses it. Everything is synchronous and does no I/O.
+//!
+//! An [`Environment`] declares variables and compiles text into a [`Program`]: it parses, checks types, estimates the
+//! cost and resolves every name. A program evaluates to a [`Value`], which borrows from the objects that it reads and
+//! from an [`Arena`]. Length, depth, CPU time and memory are all bounded: see [`limits`].
+
+mod arena;
+pub mod authorizer;
+mod context;
+mod environment;
+mod error;
+mod function;
+pub mod library;
+pub mod limits;
+mod program;
+mod schema;
+mod types;
+mod value;
+
+pub use arena::Arena;
+pub use context::{Activation, Context};
+pub use environment::Environment;
+pub use error::{CompileError, Error, ErrorKind};
+pub use function::{Estimate, Implementation, Library, Operand, Overload, Prepared, traversal_cost};
+pub use program::{Outcome, Program};
+pub use schema::{Field, ListKind, ObjectType, Schema, Shape, escape};
+pub use types::Type;
+pub use value::{List, Map, Opaque, Timestamp, Value};

@@ -1,0 +1,92 @@
+//! The types of the type checker.
+
+use std::fmt;
+use std::sync::Arc;
+
+use crate::ObjectType;
+
+/// The static type of an expression. It prints as in cel-go's messages: `list(string)`.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub enum Type {
+    /// Known only at run time.
+    Dyn,
+    /// The type of `null`.
+    Null,
+    /// `bool`.
+    Bool,
+    /// `int`.
+    Int,
+    /// `uint`.
+    Uint,
+    /// `double`.
+    Double,
+    /// `string`.
+    String,
+    /// `bytes`.
+    Bytes,
+    /// `google.protobuf.Duration`.
+    Duration,
+    /// `google.protobuf.Timestamp`.
+    Timestamp,
+    /// A list with this element type.
+    List(Arc<Type>),
+    /// A map with these key and value types.
+    Map(Arc<Type>, Arc<Type>),
+    /// An optional value.
+    Optional(Arc<Type>),
+    /// An object with named fields.
+    Object(Arc<ObjectType>),
+    /// A type of a library, such as `kubernetes.URL`.
+    Opaque(&'static str),
+    /// The type of a type.
+    Type(Arc<Type>),
+    /// A type parameter of an overload, such as `A`.
+    Param(&'static str),
+    /// A type that the checker has yet to infer. No result has it.
+    Variable(usize),
+    /// The type of an expression with an error. No result has it.
+    Error,
+}
+
+impl Type {
+    /// `list(element)`.
+    pub fn list(element: Self) -> Self {
+        Self::List(Arc::new(element))
+    }
+
+    /// `map(key, value)`.
+    pub fn map(key: Self, value: Self) -> Self {
+        Self::Map(Arc::new(key), Arc::new(value))
+    }
+
+    /// `optional_type(value)`.
+    pub fn optional(value: Self) -> Self {
+        Self::Optional(Arc::new(value))
+    }
+}
+
+impl fmt::Display for Type {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Dyn => "dyn",
+            Self::Null => "null",
+            Self::Bool => "bool",
+            Self::Int => "int",
+            Self::Uint => "uint",
+            Self::Double => "double",
+            Self::String => "string",
+            Self::Bytes => "bytes",
+            Self::Duration => "duration",
+            Self::Timestamp => "timestamp",
+            Self::Error => "!error!",
+            Self::Object(object) => object.name(),
+            Self::Opaque(name) | Self::Param(name) => name,
+            Self::Variable(index) => return write!(formatter, "_var{index}"),
+            Self::List(element) => return write!(formatter, "list({element})"),
+            Self::Map(key, value) => return write!(formatter, "map({key}, {value})"),
+            Self::Optional(value) => return write!(formatter, "optional_type({value})"),
+            Self::Type(of) => return write!(formatter, "type({of})"),
+        })
+    }
+}

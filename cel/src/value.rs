@@ -1,0 +1,139 @@
+//! Run-time values. They are `Copy`, and borrow from the objects that are read, from the program, or from the arena.
+
+use std::any::Any;
+use std::fmt;
+
+mod compare;
+mod list;
+mod map;
+mod node;
+
+pub use list::List;
+pub use map::Map;
+
+use crate::Error;
+
+/// A value.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Value<'a> {
+    /// `null`.
+    Null,
+    /// `bool`.
+    Bool(bool),
+    /// `int`.
+    Int(i64),
+    /// `uint`.
+    Uint(u64),
+    /// `double`.
+    Double(f64),
+    /// `string`.
+    String(&'a str),
+    /// `bytes`.
+    Bytes(&'a [u8]),
+    /// A duration in nanoseconds.
+    Duration(i64),
+    /// A timestamp.
+    Timestamp(Timestamp),
+    /// A list.
+    List(List<'a>),
+    /// A map or an object.
+    Map(Map<'a>),
+    /// An optional.
+    Optional(Option<&'a Value<'a>>),
+    /// A type, by name.
+    Type(&'a str),
+    /// A value of a library's type.
+    Opaque(&'a dyn Opaque),
+}
+
+/// A point in time between the years 1 and 9999.
+#[derive(Clone, Copy, Debug)]
+pub struct Timestamp {
+    pub(crate) seconds: i64,
+    pub(crate) nanos: u32,
+    /// The offset from UTC that it was written with, in seconds. It shows only in `string()`.
+    pub(crate) offset: i32,
+}
+
+/// A value of a library's type, such as a URL.
+pub trait Opaque: Any + fmt::Debug {
+    /// The name in [`Type::Opaque`](crate::Type::Opaque).
+    fn type_name(&self) -> &'static str;
+
+    /// Whether it equals `other`, which may have any type.
+    fn equals(&self, other: &dyn Any) -> bool;
+
+    /// The size for run-time costs.
+    fn size(&self) -> u64 {
+        1
+    }
+
+    /// The memory that it owns.
+    fn heap_bytes(&self) -> usize {
+        0
+    }
+}
+
+macro_rules! accessor {
+    ($name:ident, $variant:ident, $ty:ty) => {
+        #[doc = concat!("The content of a [`Value::", stringify!($variant), "`]; otherwise `no such overload`.")]
+        #[inline]
+        pub fn $name(self) -> Result<$ty, Error> {
+            match self {
+                Self::$variant(content) => Ok(content),
+                _ => Err(Error::no_such_overload()),
+            }
+        }
+    };
+}
+
+impl<'a> Value<'a> {
+    accessor!(as_bool, Bool, bool);
+    accessor!(as_int, Int, i64);
+    accessor!(as_str, String, &'a str);
+    accessor!(as_list, List, List<'a>);
+    accessor!(as_map, Map, Map<'a>);
+    accessor!(as_optional, Optional, Option<&'a Value<'a>>);
+
+    /// The content of a [`Value::Opaque`] of this type; otherwise `no such overload`.
+    pub fn as_opaque<T: Opaque>(self) -> Result<&'a T, Error> {
+        match self {
+            Self::Opaque(opaque) => (opaque as &dyn Any).downcast_ref().ok_or_else(Error::no_such_overload),
+            _ => Err(Error::no_such_overload()),
+        }
+    }
+
+    /// The name of the run-time type: `int`, `list`, `map`, `Object.spec`, `kubernetes.URL`.
+    pub fn type_name(self) -> &'a str {
+        match self {
+            Self::Null => "null_type",
+            Self::Bool(_) => "bool",
+            Self::Int(_) => "int",
+            Self::Uint(_) => "uint",
+            Self::Double(_) => "double",
+            Self::String(_) => "string",
+            Self::Bytes(_) => "bytes",
+            Self::Duration(_) => "google.protobuf.Duration",
+            Self::Timestamp(_) => "google.protobuf.Timestamp",
+            Self::List(_) => "list",
+            Self::Map(map) => map.type_name(),
+            Self::Optional(_) => "optional_type",
+            Self::Type(_) => "type",
+            Self::Opaque(opaque) => opaque.type_name(),
+        }
+    }
+
+    /// The size for run-time costs: code points, bytes, elements or entries, and 1 for everything else.
+    pub fn size(self) -> u64 {
+        match self {
+            Self::String(text) => text.chars().count() as u64,
+            Self::Bytes(bytes) => bytes.len() as u64,
+            Self::List(list) => list.len() as u64,
+            Self::Map(map) => map.len() as u64,
+            Self::Optional(Some(value)) => value.size(),
+            Self::Opaque(opaque) => opaque.size(),
+            _ => 1,
+        }
+    }
+}
