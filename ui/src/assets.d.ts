@@ -1,0 +1,7 @@
+// Files that the bundler handles.
+
+declare module "*.css";
+declare module "*.svg" {
+  const url: string;
+  export default url;
+}
