@@ -23,7 +23,8 @@ mod work;
 
 pub use check::{Checker, check, has_rules, visit};
 pub use defaulting::{default, default_within, drop_nulls};
-pub use formats::is_known_format;
+pub use formats::{is_known_format, is_valid as is_of_format};
+pub use pattern::{positions as pattern_positions, translate as go_regex};
 pub use prune::prune;
 pub use schema::{ListType, Structural};
 pub use slot::{Property, Slot};

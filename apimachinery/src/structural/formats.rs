@@ -47,7 +47,7 @@ pub fn is_known_format(ty: &str, format: &str) -> bool {
 }
 
 /// Whether the text is of a format.
-pub(super) fn is_valid(format: &str, text: &str) -> bool {
+pub fn is_valid(format: &str, text: &str) -> bool {
     match format {
         "date-time" | "datetime" => crate::codec::json::parse_time(text).is_ok(),
         "date" => text.len() == 10 && text.parse::<jiff::civil::Date>().is_ok(),

@@ -71,7 +71,7 @@ fn compile_within(pattern: &str, spend: &dyn Fn(usize) -> bool) -> Result<Regex,
 }
 
 /// Counts the characters and classes of a pattern, each as often as it can be repeated by a count.
-fn positions(pattern: &str) -> usize {
+pub fn positions(pattern: &str) -> usize {
     let (mut outer, mut sum, mut last, mut chars) = (Vec::new(), 0_usize, 0_usize, pattern.chars());
     while let Some(first) = chars.next() {
         match first {
@@ -104,7 +104,7 @@ fn positions(pattern: &str) -> usize {
 }
 
 /// A regular expression of Go's in the dialect at hand.
-fn translate(pattern: &str) -> String {
+pub fn translate(pattern: &str) -> String {
     let mut translated = String::with_capacity(pattern.len() + 8);
     let (mut rest, mut in_class) = (pattern, false);
     while let Some(first) = rest.chars().next() {
