@@ -1,7 +1,7 @@
 //! The admission chain: mutating and validating plugins.
 //!
 //! Each plugin is one file with upstream's name, and [`mutate`] and [`validate`] run them in upstream's order. Plugins
-//! read the local replica, and use a read barrier only before they reject.
+//! read the local replica, and use a read barrier only before they reject. Policies and webhooks are in [`dynamic`].
 
 use std::sync::Arc;
 
@@ -19,6 +19,7 @@ pub(crate) mod default_storage_class;
 pub(crate) mod default_toleration_seconds;
 mod device_admin_access;
 pub(crate) mod device_taint;
+pub(crate) mod dynamic;
 mod fence;
 pub(crate) mod limit_ranger;
 pub(crate) mod namespace_lifecycle;
@@ -34,6 +35,7 @@ mod service_account_token;
 pub(crate) mod service_address;
 mod storage_object_in_use;
 mod taint_nodes_by_condition;
+pub(crate) mod webhook;
 
 /// What is done to the object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,9 +46,24 @@ pub(crate) enum Operation {
     Update,
     /// It goes.
     Delete,
+    /// A stream is opened to it. Only dynamic admission sees this.
+    Connect,
+}
+
+impl Operation {
+    /// The name in rules and AdmissionReviews.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Create => "CREATE",
+            Self::Update => "UPDATE",
+            Self::Delete => "DELETE",
+            Self::Connect => "CONNECT",
+        }
+    }
 }
 
 /// The circumstances of a change.
+#[derive(Clone, Copy)]
 pub(crate) struct Change<'a> {
     /// Where objects are.
     pub storage: &'a Storage,
@@ -111,12 +128,11 @@ fn json_of(object: &Object) -> Result<serde_json::Value> {
     Ok(serde_json::from_slice(&api::json::encode(object)).map_err(api::status::Status::internal)?)
 }
 
-/// Plugins that may change the object.
+/// Plugins that may change the object. They run again if a policy or webhook changes it.
 pub(crate) async fn mutate(change: &Change<'_>, object: &mut Object) -> Result<()> {
     namespace_lifecycle::admit(change).await?;
     limit_ranger::mutate(change, object);
     service_account::admit(change, object).await?;
-    service_account_token::admit(change, object).await?;
     node_restriction::admit(change, Some(object))?;
     taint_nodes_by_condition::admit(change, object);
     priority::admit(change, object).await?;
@@ -124,8 +140,14 @@ pub(crate) async fn mutate(change: &Change<'_>, object: &mut Object) -> Result<(
     default_storage_class::admit(change, object);
     storage_object_in_use::admit(change, object);
     runtime_class::admit(change, object).await?;
-    certificates::mutate(change, object);
     default_ingress_class::admit(change, object);
+    Ok(())
+}
+
+/// What the server fills in after all mutating admission, so that no policy or webhook can forge or preempt it.
+pub(crate) async fn complete(change: &Change<'_>, object: &mut Object) -> Result<()> {
+    service_account_token::admit(change, object).await?;
+    certificates::mutate(change, object);
     device_taint::admit(change, object);
     service_address::admit(change, object)
 }

@@ -97,6 +97,7 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
         keys,
         custom,
         flow_control: FlowControl::new(&mut registry),
+        admission: crate::admission::dynamic::Dynamic::default(),
         turns: Turns::default(),
         metrics,
         node_usage: crate::node_usage::NodeUsage::default(),
@@ -117,6 +118,7 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
     for kind in ObjectKind::ALL {
         server.0.tasks.spawn(crate::controllers::flow_control::follow(server.0.clone(), kind));
     }
+    server.0.tasks.spawn(crate::controllers::admission::follow(server.0.clone()));
     server.0.tasks.spawn(bootstrap::run(server.0.clone()));
     server.0.tasks.spawn(crd_registry::follow(server.0.clone()));
     server.0.tasks.spawn(crd::run(server.0.clone()));

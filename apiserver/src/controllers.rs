@@ -1,5 +1,6 @@
 //! The API server's own background tasks. They write through the pipeline, like any client.
 
+pub(crate) mod admission;
 pub(crate) mod bootstrap;
 pub(crate) mod compaction;
 pub(crate) mod crd;

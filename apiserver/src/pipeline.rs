@@ -103,10 +103,13 @@ async fn serve<'a>(
         let handler = pin!(Box::pin(resource_metrics::serve(server, &info, &parts)));
         return execute(ticket, &user, &info, resource_metrics::COST, wait, handler).await;
     }
-    let Some(call) = route(server, info, parts, user)? else { return Ok(verbs::page_not_found()) };
+    let Some(mut call) = route(server, info, parts, user)? else { return Ok(verbs::page_not_found()) };
     let result = if call.info.is_long_running() && call.info.verb != "watch" {
         // As in Kubernetes, a stream to a node takes no seat.
-        Box::pin(verbs::serve(&call, body)).await
+        match Box::pin(crate::rest::admit::connect(&mut call)).await {
+            Ok(()) => Box::pin(verbs::serve(&call, body)).await,
+            Err(error) => Err(error),
+        }
     } else {
         let body = call.info.is_mutating().then_some(body);
         let bytes = if let Some(body) = body { ticket.receive(body).await? } else { Bytes::new() };

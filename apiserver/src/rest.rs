@@ -1,5 +1,6 @@
 //! What all handlers of a resource share: the call, and the steps of a write.
 
+pub(crate) mod admit;
 pub(crate) mod call;
 pub(crate) mod field_manager;
 pub(crate) mod prepare;

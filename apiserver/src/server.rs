@@ -10,6 +10,7 @@ use prometheus_client::registry::Registry;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
+    admission::dynamic::Dynamic,
     authentication::{Authenticator, service_account::TokenKeys},
     authorization::Authorizer,
     config::Config,
@@ -29,6 +30,7 @@ pub(crate) struct Server {
     pub(crate) services: ServiceDialer,
     pub(crate) authenticator: Authenticator,
     pub(crate) authorizer: Authorizer,
+    pub(crate) admission: Dynamic,
     pub(crate) keys: Arc<TokenKeys>,
     pub(crate) custom: CustomResources,
     pub(crate) flow_control: FlowControl,

@@ -31,7 +31,7 @@ fn concerns(change: &Change<'_>) -> bool {
     match change.operation {
         Operation::Create => change.is("", "pods") || change.is("", "persistentvolumeclaims"),
         Operation::Update => change.is_part("pods", "resize") || change.is("", "persistentvolumeclaims"),
-        Operation::Delete => false,
+        Operation::Delete | Operation::Connect => false,
     }
 }
 

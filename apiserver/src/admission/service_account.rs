@@ -12,6 +12,7 @@ use crate::{
 };
 
 const MOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+const VOLUME: &str = "kube-api-access-";
 const TOKEN_SECONDS: i64 = 3607;
 
 pub(super) async fn admit(change: &Change<'_>, pod: &mut Object) -> Result<()> {
@@ -33,7 +34,11 @@ pub(super) async fn admit(change: &Change<'_>, pod: &mut Object) -> Result<()> {
         .or_else(|| account["automountServiceAccountToken"].as_bool())
         .unwrap_or(true);
     if wanted {
-        mount(pod, &format!("kube-api-access-{}", crate::registry::random::suffix(&change.config.surroundings)));
+        // A container that a webhook has added shares the volume of the others.
+        let mut names = pod.body.items_at("spec.volumes").iter().map(|volume| volume.str_at("name"));
+        let present = names.find(|name| name.starts_with(VOLUME)).map(str::to_owned);
+        let generate = || format!("{VOLUME}{}", crate::registry::random::suffix(&change.config.surroundings));
+        mount(pod, &present.unwrap_or_else(generate));
     }
     if pod.body.items_at("spec.imagePullSecrets").is_empty() {
         for secret in account["imagePullSecrets"].as_array().into_iter().flatten() {
@@ -95,7 +100,11 @@ fn mount(pod: &mut Object, volume: &str) {
             used = true;
         }
     }
-    if used && let Some(entry) = token_volume(pod, volume) {
+    let exists = pod.body.items_at("spec.volumes").iter().any(|entry| entry.str_at("name") == volume);
+    if used
+        && !exists
+        && let Some(entry) = token_volume(pod, volume)
+    {
         pod.body.list_at("spec.volumes").push(Node::Struct(entry));
     }
 }

@@ -11,6 +11,13 @@ pub(crate) fn suffix(chance: &Surroundings) -> String {
     (0..5).map(letter).collect()
 }
 
+/// A name made from `metadata.generateName`.
+pub(crate) fn name(chance: &Surroundings, base: &str) -> String {
+    /// The part of a generated name that the client chooses.
+    const BASE: usize = 58;
+    base.chars().take(BASE).collect::<String>() + &suffix(chance)
+}
+
 /// A random (version 4) UUID.
 pub(crate) fn uuid(chance: &Surroundings) -> String {
     let bits = u128::from(chance.random()) << 64 | u128::from(chance.random());

@@ -113,6 +113,13 @@ impl Resources {
         self.find(group, plural, |resource| resource.kind.version == version)
     }
 
+    /// The served versions of a custom resource.
+    pub(crate) fn custom_versions(&self, group: &str, plural: &str) -> Vec<&'static Kind> {
+        let custom = self.custom.load();
+        let versions = custom.get(group).and_then(|resources| resources.get(plural));
+        versions.into_iter().flatten().filter(|resource| resource.served).map(|resource| resource.kind).collect()
+    }
+
     /// Every resource.
     pub(crate) fn iter(&self) -> impl Iterator<Item = Arc<Resource>> + use<> {
         let custom = self.custom.load();

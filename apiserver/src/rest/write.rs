@@ -4,7 +4,7 @@
 use api::{Object, env::Planted, managed_fields, status::Status};
 
 use crate::{
-    admission::{self, Operation, resource_quota},
+    admission::{self, Change, Operation, resource_quota},
     error::{Error, Result},
     registry::{
         allocator,
@@ -16,6 +16,11 @@ use crate::{
 };
 
 use super::call::{Call, Live, Written};
+
+mod dynamic;
+
+use dynamic::Dynamic;
+pub(crate) use dynamic::{Projection, Subject};
 
 /// How often a write starts again because what it needs beside its object was taken or changed.
 const ATTEMPTS: u32 = 6;
@@ -56,14 +61,26 @@ pub(crate) enum Attempt<T> {
     Unknown(Error),
 }
 
-/// Writes what `draft` makes of the present state. Starts from what the local replica has; whatever that leads to, be it
-/// a conflict, a refusal or nothing to do, is believed only after a barrier.
+/// [`write_as`] for a request whose body is the object.
 pub(crate) async fn write(
     call: &Call,
     name: &str,
     presence: Presence,
     options: &WriteOptions,
     draft: Drafter<'_>,
+) -> Result<Written> {
+    write_as(call, name, presence, options, draft, Subject::Object).await
+}
+
+/// Writes what `draft` makes of the present state. Starts from what the local replica has; whatever that leads to, be it
+/// a conflict, a refusal or nothing to do, is believed only after a barrier.
+pub(crate) async fn write_as(
+    call: &Call,
+    name: &str,
+    presence: Presence,
+    options: &WriteOptions,
+    draft: Drafter<'_>,
+    subject: Subject<'_>,
 ) -> Result<Written> {
     let (mut fresh, mut round) = (false, 1);
     loop {
@@ -79,7 +96,7 @@ pub(crate) async fn write(
             _ => Ok(()),
         };
         let attempt = match permitted {
-            Ok(()) => attempt(call, name, live, options, draft, fresh).await,
+            Ok(()) => attempt(call, name, live, options, draft, subject, &mut fresh).await,
             Err(error) => Err(error),
         };
         match attempt {
@@ -163,17 +180,17 @@ async fn attempt(
     live: Option<Live>,
     options: &WriteOptions,
     draft: Drafter<'_>,
-    fresh: bool,
+    subject: Subject<'_>,
+    fresh: &mut bool,
 ) -> Result<Attempt<Written>> {
     let kind = call.resource.kind;
     if live.is_none() && !kind.verbs.contains(&"create") {
         return Err(Status::method_not_allowed().into());
     }
     let Draft { mut object, owned, revision } = draft(live.as_ref())?;
-    let modified = || Error::from(Status::modified(kind.resource(), name));
     let overwrites = call.surroundings().has(Planted::OverwriteOthers);
     if live.as_ref().is_some_and(|live| revision.is_some_and(|revision| revision != live.revision)) && !overwrites {
-        return Err(modified());
+        return Err(Status::modified(kind.resource(), name).into());
     }
     let old = live.as_ref().map(|live| &live.object);
     api::limits::check(kind.storage().grouped_kind(), &object, old).map_err(Error)?;
@@ -186,16 +203,41 @@ async fn attempt(
     let change = call.change(name, operation, old);
     let within = within(call, old).await?;
     admission::mutate(&change, &mut object).await?;
+    let dynamic = Dynamic::select(call, &change, subject).await?;
+    let renamed = match &dynamic {
+        Some(dynamic) => Box::pin(dynamic.mutate(&change, &mut object, fresh)).await?,
+        None => None,
+    };
+    let name = renamed.as_deref().unwrap_or(name);
+    let change = Change { name, ..change };
+    admission::complete(&change, &mut object).await?;
     prepare_admitted(call, name, &mut object, old, owned);
     prepare::validate(call, &object, old)?;
     if call.info.subresource.is_empty() {
         kind.advise(&object, old).into_iter().for_each(|warning| call.warn(warning));
     }
     admission::validate(&change, &object).await?;
-    let charges = resource_quota::charge(&change, &call.server.turns, &object).await?;
+    if let Some(dynamic) = &dynamic {
+        Box::pin(dynamic.validate(&change, &object, fresh)).await?;
+    }
+    commit(call, &change, live.as_ref(), object, within, options, *fresh).await
+}
+
+/// Books quota for an admitted object and commits it.
+async fn commit(
+    call: &Call,
+    change: &Change<'_>,
+    live: Option<&Live>,
+    mut object: Object,
+    within: [Option<Within>; 2],
+    options: &WriteOptions,
+    fresh: bool,
+) -> Result<Attempt<Written>> {
+    let (kind, name, old) = (call.resource.kind, change.name, change.old);
+    let charges = resource_quota::charge(change, &call.server.turns, &object).await?;
     let stored = encode::value(kind, &mut object);
     let json = stored.slice(1..);
-    if let Some(live) = &live
+    if let Some(live) = live
         && live.json == json
     {
         // Nothing changes: nothing is written. A replica that lags must not say so.
@@ -211,7 +253,7 @@ async fn attempt(
     let commit = Commit {
         resource: &call.resource,
         key: &key,
-        expected: live.as_ref().map_or(Expected::Absent, |live| Expected::Revision(live.revision)),
+        expected: live.map_or(Expected::Absent, |live| Expected::Revision(live.revision)),
         value: (!gone).then_some(&stored),
         claim: &claim,
         release: &release,
@@ -221,12 +263,15 @@ async fn attempt(
     };
     match call.server.storage.commit_or_rehearse(commit, options.dry_run).await {
         Ok(Committed::Done(revision)) => {
+            if !options.dry_run {
+                call.server.admission.wait_for_effect(kind.group, kind.plural, revision).await;
+            }
             object.set_resource_version(revision);
             Ok(Attempt::Done(Written { object, created: live.is_none(), raw: Raw::of(&stored, revision) }))
         }
         Ok(Committed::Claimed) => Ok(Attempt::Overtaken(allocator::taken(kind, &object, &claim, &call.server.storage))),
         // Whose turn comes next sees what this one has booked.
-        Ok(Committed::Outdated) => Ok(Attempt::Overtaken(modified())),
+        Ok(Committed::Outdated) => Ok(Attempt::Overtaken(Status::modified(kind.resource(), name).into())),
         Ok(Committed::Changed) if live.is_none() => Ok(Attempt::Overtaken(already_exists(call, name))),
         Ok(Committed::Changed) => Ok(Attempt::Stale),
         Err(error) => Ok(Attempt::Unknown(error)),

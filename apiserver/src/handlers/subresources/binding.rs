@@ -10,15 +10,17 @@ use crate::{
     handlers::verbs,
     request::options::{FieldValidation, WriteOptions},
     rest::{
+        admit,
         call::{Call, Live},
-        write::{Draft, Presence, write},
+        write::{Draft, Presence, Subject, write_as},
     },
 };
 
 pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     let options = WriteOptions::parse(call.query(), "CreateOptions")?;
     let Some(subresource) = call.subresource else { return Err(Status::no_such_resource().into()) };
-    let binding = verbs::decode_as(call, body, &expected(subresource)?, FieldValidation::Ignore).await?;
+    let mut binding = verbs::decode_as(call, body, &expected(subresource)?, FieldValidation::Ignore).await?;
+    admit::create(call, &mut binding).await?;
     let target = binding.str_at("target.kind");
     if !matches!(target, "" | "Node") || binding.str_at("target.name").is_empty() {
         return Err(Status::bad_request("a binding must have a target of kind Node with a name").into());
@@ -46,7 +48,7 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
         bind(&mut pod, &binding, call.surroundings().now());
         Ok(Draft { object: pod, owned: false, revision: None })
     };
-    write(call, &call.info.name, Presence::Present, &options, &draft).await?;
+    write_as(call, &call.info.name, Presence::Present, &options, &draft, Subject::Admitted).await?;
     Ok(status_response(&Status::created()))
 }
 

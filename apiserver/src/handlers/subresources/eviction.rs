@@ -13,7 +13,7 @@ use crate::{
         body::Expected,
         options::{DeleteOptions, FieldValidation, WriteOptions},
     },
-    rest::call::Call,
+    rest::{admit, call::Call},
 };
 
 mod budget;
@@ -23,7 +23,8 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     let Some(subresource) = call.subresource else { return Err(Status::no_such_resource().into()) };
     // kubectl up to 1.21 drains nodes with it.
     let expected = Expected { older: "v1beta1", ..expected(subresource)? };
-    let eviction = verbs::decode_as(call, body, &expected, FieldValidation::Ignore).await?;
+    let mut eviction = verbs::decode_as(call, body, &expected, FieldValidation::Ignore).await?;
+    admit::create(call, &mut eviction).await?;
     if !eviction.name().is_empty() && eviction.name() != call.info.name {
         return Err(Status::bad_request("name in URL does not match name in Eviction object").into());
     }

@@ -18,7 +18,7 @@ use crate::{
     config::dialer::Connection,
     error::{Error, Result},
     request::upgrade,
-    rest::call::Call,
+    rest::{admit, call::Call},
 };
 
 mod target;
@@ -31,7 +31,7 @@ const TLS: &str = "kontiki-tls";
 const CONNECT: std::time::Duration = std::time::Duration::from_secs(10);
 
 pub(super) async fn serve(call: &Call, body: Body) -> Result<Response> {
-    let path = rest(call.parts.uri.path(), call.resource.kind.is_namespaced());
+    let path = admit::proxy_path(call);
     // A client that follows a redirect repeats neither its method nor its body.
     let may_redirect = [Method::GET, Method::HEAD].contains(&call.parts.method);
     if path.is_empty() && may_redirect && !upgrade::is_upgrade(&call.parts.headers) {
@@ -49,19 +49,6 @@ pub(super) async fn serve(call: &Call, body: Body) -> Result<Response> {
             to(call, &target, path, body).await
         }
     }
-}
-
-/// What follows `proxy` in the path, as it was sent; empty without a slash.
-fn rest(path: &str, namespaced: bool) -> &str {
-    // /api/v1/namespaces/NS/pods/NAME/proxy and /api/v1/nodes/NAME/proxy
-    let mut left = if namespaced { 7 } else { 5 };
-    let mut rest = path;
-    while left > 0 {
-        rest = rest.trim_start_matches('/');
-        rest = &rest[rest.find('/').unwrap_or(rest.len())..];
-        left -= 1;
-    }
-    rest
 }
 
 /// Relative links only work below a directory.
@@ -141,21 +128,4 @@ fn request(call: &Call, path: &str, host: &str, body: Body) -> Result<Request<Bo
     }
     request.headers_mut().insert(header::HOST, HeaderValue::from_str(host).map_err(|error| bad(&error))?);
     Ok(request)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_rest_of_the_path_is_passed_as_it_was_sent() {
-        for (path, namespaced, expected) in [
-            ("/api/v1/namespaces/a/pods/b/proxy", true, ""),
-            ("/api/v1/namespaces/a/pods/b/proxy/", true, "/"),
-            ("/api/v1/namespaces/a/pods/b/proxy/x%2Fy//z", true, "/x%2Fy//z"),
-            ("/api/v1/nodes/n/proxy/pods", false, "/pods"),
-        ] {
-            assert_eq!(rest(path, namespaced), expected, "{path}");
-        }
-    }
 }

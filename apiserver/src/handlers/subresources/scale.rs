@@ -22,7 +22,7 @@ use crate::{
     rest::{
         call::{Call, Live},
         field_manager,
-        write::{Draft, Drafter, Presence, write},
+        write::{Draft, Drafter, Presence, Projection, Subject, write_as},
     },
 };
 
@@ -101,9 +101,33 @@ async fn write_scaled(
     fields: &ScaleFields,
     draft: Drafter<'_>,
 ) -> Result<Response> {
-    let written = write(call, &call.info.name, Presence::Present, options, draft).await?;
+    let subject = Subject::Projected(&ScaleOf { expected, fields });
+    let written = write_as(call, &call.info.name, Presence::Present, options, draft, subject).await?;
     let revision = written.object.resource_version().parse().unwrap_or_default();
     Ok(answer(call, &scale(&written.object, revision, expected, fields)))
+}
+
+/// Policies and webhooks see the Scale, not the scaled object.
+struct ScaleOf<'a> {
+    expected: &'a Expected<'a>,
+    fields: &'a ScaleFields,
+}
+
+impl Projection for ScaleOf<'_> {
+    fn project(&self, object: &Object) -> Object {
+        let mut scale =
+            scale(object, object.resource_version().parse().unwrap_or_default(), self.expected, self.fields);
+        scale.body.drop_zeros();
+        scale
+    }
+
+    fn merge(&self, scale: &Object, object: &mut Object) -> Result<()> {
+        let count = replicas(scale, self.expected)?.unwrap_or_default();
+        if object.body.i64_at(self.fields.replicas).unwrap_or_default() != count {
+            set_replicas(object, self.fields, count);
+        }
+        Ok(())
+    }
 }
 
 /// The count that a Scale asks for.

@@ -21,7 +21,7 @@ use crate::{
         user::SERVICE_ACCOUNT_PREFIX,
     },
     response::{encode, headers::respond},
-    rest::call::Call,
+    rest::{admit, call::Call},
 };
 
 const SHORTEST: i64 = 600;
@@ -32,6 +32,7 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     let options = WriteOptions::parse(call.query(), "CreateOptions")?;
     let Some(subresource) = call.subresource else { return Err(Status::no_such_resource().into()) };
     let mut request = verbs::decode_as(call, body, &expected(subresource)?, FieldValidation::Ignore).await?;
+    admit::create(call, &mut request).await?;
     for (field, own) in [("name", call.info.name.as_str()), ("namespace", call.namespace())] {
         check_own(&request, field, own)?;
     }

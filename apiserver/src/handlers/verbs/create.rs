@@ -11,14 +11,12 @@ use crate::{
     request::options::WriteOptions,
     rest::{
         call::{Call, Live},
-        write::{Draft, Presence, write},
+        write::{Draft, Presence, Subject, write_as},
     },
 };
 
 /// How many generated names are tried.
 const NAMES: usize = 8;
-/// The part of a generated name that the client chooses.
-const BASE: usize = 58;
 
 pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     let options = WriteOptions::parse(call.query(), "CreateOptions")?;
@@ -29,14 +27,14 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     }
     call.resource.kind.default(&mut object);
     let mut name = object.name().to_owned();
-    let base: String = object.str_at("metadata.generateName").chars().take(BASE).collect();
+    let base = object.str_at("metadata.generateName");
     if name.is_empty() && base.is_empty() && call.resource.kind.names_nameless {
         name = random::uuid(call.surroundings());
     }
     let generated = name.is_empty() && !base.is_empty();
     let mut tries = 0;
     loop {
-        let name = if generated { format!("{base}{}", random::suffix(call.surroundings())) } else { name.clone() };
+        let name = if generated { random::name(call.surroundings(), base) } else { name.clone() };
         let draft = |_: Option<&Live>| {
             let mut object = object.clone();
             if generated {
@@ -45,7 +43,8 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
             Ok(Draft { object, owned: false, revision: None })
         };
         tries += 1;
-        match write(call, &name, Presence::Absent, &options, &draft).await {
+        let subject = if generated { Subject::Unnamed } else { Subject::Object };
+        match write_as(call, &name, Presence::Absent, &options, &draft, subject).await {
             Err(error) if generated && error.0.reason == Some(Reason::AlreadyExists) => {
                 if tries == NAMES {
                     return Err(Status::no_unique_name(call.resource.kind.resource(), &name).into());

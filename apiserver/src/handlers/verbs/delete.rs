@@ -6,7 +6,10 @@ use http::StatusCode;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::{
-    admission::{self, Change, Operation},
+    admission::{
+        self, Change, Operation,
+        dynamic::request::{Freshness, Options, Request},
+    },
     error::{Error, Result, status_response},
     registry::{
         allocator,
@@ -84,7 +87,7 @@ pub(crate) async fn one_in(call: &Call, namespace: &str, name: &str, options: &D
     let mut fresh = false;
     loop {
         let attempt = match call.load_in(namespace, name, fresh).await? {
-            Some(live) => attempt(call, namespace, name, live, options, fresh).await,
+            Some(live) => attempt(call, namespace, name, live, options, &mut fresh).await,
             None => Err(Status::not_found(call.resource.kind.resource(), name).into()),
         };
         match attempt {
@@ -103,18 +106,29 @@ async fn attempt(
     name: &str,
     live: Live,
     options: &DeleteOptions,
-    fresh: bool,
+    fresh: &mut bool,
 ) -> Result<Attempt<Deleted>> {
     let kind = call.resource.kind;
     check(call, &live, &options.preconditions)?;
-    admission::delete(&Change { namespace, ..call.change(name, Operation::Delete, Some(&live.object)) }).await?;
+    let change = Change { namespace, ..call.change(name, Operation::Delete, Some(&live.object)) };
+    admission::delete(&change).await?;
+    // An eviction has been admitted as the creation of an Eviction.
+    if call.subresource.is_none()
+        && let Some(hooks) = call.server.admission.select(&change).await?
+    {
+        let freshness = &Freshness::new(*fresh, Some((call.resource.key(namespace, name), live.revision)));
+        let admitted =
+            Box::pin(Request { change, hooks, options: Options::Delete(options), freshness }.admit(None)).await;
+        *fresh = freshness.is_fresh();
+        admitted?;
+    }
     let mut object = live.object.clone();
     mark(call, &mut object, options);
     let gone = prepare::is_released(call, &object);
     let value = crate::response::encode::value(kind, &mut object);
     if !gone && live.json == value.slice(1..) {
         // A replica that lags may show one that is on its way out, where another has its name by now.
-        if !fresh {
+        if !*fresh {
             return Ok(Attempt::Stale);
         }
         object.set_resource_version(live.revision);
@@ -135,6 +149,9 @@ async fn attempt(
     };
     Ok(match call.server.storage.commit_or_rehearse(commit, options.dry_run).await {
         Ok(Committed::Done(revision)) => {
+            if !options.dry_run {
+                call.server.admission.wait_for_effect(kind.group, kind.plural, revision).await;
+            }
             // What goes at once never was an object that is to go.
             if gone && kind.grace.is_none() && !live.object.is_deleting() {
                 object = live.object;

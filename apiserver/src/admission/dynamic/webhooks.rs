@@ -1,0 +1,102 @@
+//! Selects the webhooks of a request and calls them: mutating ones in order, validating ones concurrently.
+
+use api::{Node, Object, kind::Kind};
+use futures_util::future::join_all;
+
+use super::{
+    hooks::{GROUP, RESOURCES},
+    matcher::Matcher,
+    reinvocation::Reinvocation,
+    request::Request,
+};
+use crate::{
+    admission::webhook::{Invocation, Webhook},
+    error::Result,
+};
+
+/// One webhook of a configuration, with what decides when it is called.
+pub(super) struct Hook {
+    pub(super) matcher: Matcher,
+    reinvoke: bool,
+    webhook: Webhook,
+}
+
+impl Hook {
+    pub(super) fn new(configuration: &str, webhook: &Node) -> Self {
+        Self {
+            matcher: Matcher::of_webhook(webhook),
+            reinvoke: webhook.str_at("reinvocationPolicy") == "IfNeeded",
+            webhook: Webhook::new(configuration, webhook),
+        }
+    }
+
+    /// If the webhook is to be called: the version of the resource that it wants.
+    async fn matches(&self, request: &Request<'_>, object: Option<&Object>) -> Result<Option<&'static Kind>> {
+        self.matcher.matches(request, object).await
+    }
+}
+
+/// No webhook sees the configuration of admission, so a broken one can always be removed.
+fn is_exempt(request: &Request<'_>) -> bool {
+    request.change.kind.group == GROUP && RESOURCES.contains(&request.change.kind.plural)
+}
+
+/// Runs one round of mutating webhooks. Returns whether any of them changed the object.
+pub(super) async fn mutate(
+    request: &Request<'_>,
+    mut object: Option<&mut Object>,
+    state: &mut Reinvocation<usize>,
+) -> Result<bool> {
+    if is_exempt(request) {
+        return Ok(false);
+    }
+    let (round, mut changed) = (state.begin(object.as_deref()), false);
+    for (index, hook) in request.hooks.mutating_webhooks.iter().enumerate() {
+        if !state.is_due(&index) {
+            continue;
+        }
+        let Some(kind) = hook.matches(request, object.as_deref()).await? else { continue };
+        request.settle().await?;
+        let patched = {
+            let [new, old] = request.objects(object.as_deref(), kind).await?;
+            let invocation = Invocation { request, kind, object: new.as_deref(), old: old.as_deref(), round, index };
+            hook.webhook.mutate(&invocation).await?.filter(|patched| Some(patched) != new.as_deref())
+        };
+        state.record(index, patched.is_some(), hook.reinvoke);
+        if let (Some(patched), Some(object)) = (patched, object.as_deref_mut()) {
+            *object = request.accept(patched, kind).await?;
+            changed = true;
+        }
+    }
+    state.end(object.as_deref());
+    Ok(changed)
+}
+
+/// Calls the validating webhooks. Of several errors, that of the first webhook is returned.
+pub(super) async fn validate(request: &Request<'_>, object: Option<&Object>) -> Result<()> {
+    if is_exempt(request) {
+        return Ok(());
+    }
+    let mut matched = Vec::new();
+    for hook in &request.hooks.validating_webhooks {
+        if let Some(kind) = hook.matches(request, object).await? {
+            matched.push(call(request, &hook.webhook, kind, object, matched.len()));
+        }
+    }
+    if !matched.is_empty() {
+        request.settle().await?;
+    }
+    join_all(matched).await.into_iter().collect()
+}
+
+async fn call(
+    request: &Request<'_>,
+    webhook: &Webhook,
+    kind: &'static Kind,
+    object: Option<&Object>,
+    index: usize,
+) -> Result<()> {
+    let [new, old] = request.objects(object, kind).await?;
+    let invocation = Invocation { request, kind, object: new.as_deref(), old: old.as_deref(), round: 0, index };
+    webhook.validate(&invocation).await
+}

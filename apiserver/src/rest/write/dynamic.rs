@@ -1,0 +1,129 @@
+//! Presents a create or update to policies and webhooks, and checks what they have made of the object.
+
+use std::sync::Arc;
+
+use api::{Object, status::Status};
+
+use crate::{
+    admission::{
+        Change,
+        dynamic::{
+            hooks::Hooks,
+            request::{Freshness, Options, Request},
+        },
+    },
+    error::{Error, Result},
+    registry::random,
+    rest::call::Call,
+};
+
+/// The body of a subresource that shows a part of the stored object as another kind.
+pub(crate) trait Projection: Sync {
+    /// The body that stands for `object`.
+    fn project(&self, object: &Object) -> Object;
+    /// Puts a changed body back.
+    fn merge(&self, body: &Object, object: &mut Object) -> Result<()>;
+}
+
+/// What policies and webhooks see of a write.
+#[derive(Clone, Copy)]
+pub(crate) enum Subject<'a> {
+    /// The object.
+    Object,
+    /// The object, which has a generated name. As in Kubernetes, mutating hooks see it without.
+    Unnamed,
+    /// A projection of the object.
+    Projected(&'a dyn Projection),
+    /// Nothing: they have admitted the request's own body already.
+    Admitted,
+}
+
+/// One attempt of a write that a policy or webhook may match.
+pub(super) struct Dynamic<'a> {
+    call: &'a Call,
+    hooks: Arc<Hooks>,
+    subject: Subject<'a>,
+}
+
+impl<'a> Dynamic<'a> {
+    pub(super) async fn select(call: &'a Call, change: &Change<'_>, subject: Subject<'a>) -> Result<Option<Self>> {
+        if matches!(subject, Subject::Admitted) {
+            return Ok(None);
+        }
+        Ok(call.server.admission.select(change).await?.map(|hooks| Self { call, hooks, subject }))
+    }
+
+    fn freshness(&self, change: &Change<'_>, fresh: bool) -> Freshness {
+        let revision = change.old.map_or(0, |old| old.resource_version().parse().unwrap_or_default());
+        // A POST has read nothing.
+        let has_read = !fresh && self.call.info.verb != "create";
+        Freshness::new(fresh, has_read.then(|| (self.call.resource.key(change.namespace, change.name), revision)))
+    }
+
+    fn request<'r>(&'r self, change: Change<'r>, freshness: &'r Freshness) -> Request<'r> {
+        Request { change, hooks: self.hooks.clone(), options: Options::Write(self.call.query()), freshness }
+    }
+
+    /// Runs the mutating steps. Returns the object's name if they have given a new object another one.
+    pub(super) async fn mutate(
+        &self,
+        change: &Change<'_>,
+        object: &mut Object,
+        fresh: &mut bool,
+    ) -> Result<Option<String>> {
+        let freshness = self.freshness(change, *fresh);
+        let result = self.mutate_subject(change, object, &freshness).await;
+        *fresh = freshness.is_fresh();
+        result?;
+        if !object.namespace().is_empty() && !change.namespace.is_empty() && object.namespace() != change.namespace {
+            let message = "the namespace of the provided object does not match the namespace sent on the request";
+            return Err(Status::bad_request(message).into());
+        }
+        api::limits::check(change.kind.storage().grouped_kind(), object, change.old).map_err(Error)?;
+        if change.namespace.is_empty() {
+            object.metadata_mut().remove("namespace");
+        }
+        if object.name().is_empty() || object.name() == change.name {
+            return Ok(None);
+        }
+        if self.call.info.verb != "create" {
+            let (own, url) = (object.name(), change.name);
+            let message = format!("the name of the object ({own}) does not match the name on the URL ({url})");
+            return Err(Status::bad_request(message).into());
+        }
+        Ok(Some(object.name().to_owned()))
+    }
+
+    async fn mutate_subject(&self, change: &Change<'_>, object: &mut Object, freshness: &Freshness) -> Result<()> {
+        match self.subject {
+            Subject::Projected(projection) => {
+                let (mut body, old) = (projection.project(object), change.old.map(|old| projection.project(old)));
+                self.request(Change { old: old.as_ref(), ..*change }, freshness).mutate(Some(&mut body), false).await?;
+                projection.merge(&body, object)
+            }
+            Subject::Unnamed => {
+                object.metadata_mut().remove("name");
+                self.request(Change { name: "", ..*change }, freshness).mutate(Some(&mut *object), true).await?;
+                if object.name().is_empty() {
+                    let name = random::name(self.call.surroundings(), object.str_at("metadata.generateName"));
+                    object.set("metadata.name", name);
+                }
+                Ok(())
+            }
+            Subject::Object | Subject::Admitted => self.request(*change, freshness).mutate(Some(object), true).await,
+        }
+    }
+
+    /// Runs the validating steps.
+    pub(super) async fn validate(&self, change: &Change<'_>, object: &Object, fresh: &mut bool) -> Result<()> {
+        let freshness = self.freshness(change, *fresh);
+        let result = if let Subject::Projected(projection) = self.subject {
+            let (body, old) = (projection.project(object), change.old.map(|old| projection.project(old)));
+            self.request(Change { old: old.as_ref(), ..*change }, &freshness).validate(Some(&body)).await
+        } else {
+            self.request(*change, &freshness).validate(Some(object)).await
+        };
+        *fresh = freshness.is_fresh();
+        result
+    }
+}
