@@ -36,6 +36,7 @@ pub struct Custom {
     slot: &'static Slot,
     list_kind: &'static str,
     cells: Box<[Source]>,
+    has_conversion_webhook: bool,
 }
 
 /// Where the value of a cell is.
@@ -57,6 +58,11 @@ impl Custom {
     /// The name of the kind of a list.
     pub fn list_kind(&self) -> &'static str {
         self.list_kind
+    }
+
+    /// Whether a webhook converts between the versions.
+    pub fn has_conversion_webhook(&self) -> bool {
+        self.has_conversion_webhook
     }
 
     /// Where the schema stands.
@@ -148,12 +154,20 @@ impl Compiler {
     /// The kinds of a definition: one for each version that is served, under the names that were accepted. The schemas
     /// in their slots are those of the definition from now on.
     pub fn kinds(&mut self, definition: &Definition<'_>) -> Vec<&'static Kind> {
+        // Objects that nobody can reach have to go with their definition, too.
+        self.kinds_of(definition, &|version| version.is_served() || definition.is_deleting() && version.is_storage())
+    }
+
+    /// As [`Self::kinds`], with the versions that are not served: objects may still be stored in them.
+    pub fn all_kinds(&mut self, definition: &Definition<'_>) -> Vec<&'static Kind> {
+        self.kinds_of(definition, &|_| true)
+    }
+
+    fn kinds_of(&mut self, definition: &Definition<'_>, wanted: &dyn Fn(&Version<'_>) -> bool) -> Vec<&'static Kind> {
         let Some(storage) = definition.versions().find(Version::is_storage) else { return vec![] };
         let stored = self.kind(definition, &storage, None);
-        // Objects that nobody can reach have to go with their definition, too.
-        let wanted = |version: &Version<'_>| version.is_served() || definition.is_deleting() && version.is_storage();
-        let served = definition.versions().filter(wanted);
-        served
+        let versions = definition.versions().filter(|version| wanted(version));
+        versions
             .map(|version| match version.name() == storage.name() {
                 true => stored,
                 false => self.kind(definition, &version, Some(stored)),
@@ -219,7 +233,8 @@ impl Compiler {
         let selectable: Vec<SelectableField> =
             version.selectable().map(|path| SelectableField::text(self.text(path))).collect();
         let field_paths = Vec::leak(selectable.iter().map(|field| field.path).collect());
-        let custom = Custom { slot, list_kind: self.text(names.list_kind), cells };
+        let has_conversion_webhook = definition.has_conversion_webhook();
+        let custom = Custom { slot, list_kind: self.text(names.list_kind), cells, has_conversion_webhook };
         Box::leak(Box::new(Kind {
             group: self.text(definition.group()),
             version: self.text(version.name()),

@@ -73,6 +73,10 @@ pub(crate) struct Change<'a> {
     pub authorizer: &'a crate::authorization::Authorizer,
     /// Signs tokens.
     pub keys: &'a TokenKeys,
+    /// Calls admission webhooks.
+    pub webhooks: &'a webhook::Webhooks,
+    /// Calls conversion webhooks.
+    pub conversions: &'a crate::conversion::Conversions,
     /// Who asks.
     pub user: &'a Arc<UserInfo>,
     /// The resource.

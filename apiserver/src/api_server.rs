@@ -82,9 +82,11 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
     let custom = CustomResources::new(config.runtime_config.kinds());
     let shutdown = CancellationToken::new();
     let tasks = TaskTracker::new();
+    let services = ServiceDialer::new(storage.clone(), config.dialer.clone(), tasks.clone(), shutdown.clone());
     let server = ApiServer(Arc::new(Server {
         hubs: Hubs::new(storage.clone(), tasks.clone(), shutdown.clone()),
-        services: ServiceDialer::new(storage.clone(), config.dialer.clone(), tasks.clone(), shutdown.clone()),
+        webhooks: crate::admission::webhook::Webhooks::new(services.clone(), &mut registry),
+        services,
         authenticator: Authenticator::new(
             keys.clone(),
             vec![config.issuer.clone()],
@@ -96,6 +98,7 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
         storage,
         keys,
         custom,
+        conversions: crate::conversion::Conversions::default(),
         flow_control: FlowControl::new(&mut registry),
         admission: crate::admission::dynamic::Dynamic::default(),
         turns: Turns::default(),

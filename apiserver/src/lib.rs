@@ -14,6 +14,7 @@ mod authentication;
 mod authorization;
 mod config;
 mod controllers;
+mod conversion;
 mod discovery;
 mod error;
 mod flow_control;

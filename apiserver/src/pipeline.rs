@@ -154,6 +154,7 @@ fn route(server: &Arc<Server>, info: RequestInfo, parts: Parts, user: Arc<UserIn
         };
     };
     route::check(&info, resource.kind)?;
+    let resource = crate::rest::convert::resource(server, &info, &parts, resource)?;
     let subresource = resource.kind.subresource(&info.subresource);
     if !info.subresource.is_empty() && subresource.is_none() {
         return Err(Status::no_such_resource().into());

@@ -2,6 +2,7 @@
 
 pub(crate) mod admit;
 pub(crate) mod call;
+pub(crate) mod convert;
 pub(crate) mod field_manager;
 pub(crate) mod prepare;
 pub(crate) mod write;

@@ -22,6 +22,7 @@ mod connect;
 mod endpoints;
 mod pool;
 mod tls;
+pub(crate) mod webhook;
 
 use endpoints::Endpoint;
 use pool::{Pool, Sender};
@@ -36,6 +37,7 @@ pub(crate) struct ServiceDialer {
     nodes: Arc<dyn NodeDialer>,
     tasks: TaskTracker,
     shutdown: CancellationToken,
+    webhooks: Arc<webhook::Shared>,
 }
 
 /// Where a server is.
@@ -86,7 +88,7 @@ impl ServiceDialer {
         tasks: TaskTracker,
         shutdown: CancellationToken,
     ) -> Self {
-        Self { storage, nodes, tasks, shutdown }
+        Self { storage, nodes, tasks, shutdown, webhooks: Arc::default() }
     }
 
     /// A client of one server. It connects on first use; if `tls` is unusable, every request fails with the reason.

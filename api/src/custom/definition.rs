@@ -70,6 +70,17 @@ impl<'d> Definition<'d> {
         conditions.iter().any(|condition| condition.str_at("type") == ty && condition.str_at("status") == "True")
     }
 
+    /// Whether a webhook converts between the versions.
+    pub fn has_conversion_webhook(&self) -> bool {
+        self.0.str_at("spec.conversion.strategy") == "Webhook"
+    }
+
+    /// `spec.conversion.webhook` as JSON, if that is the strategy.
+    pub fn conversion_webhook(&self) -> Option<Value> {
+        let webhook = self.0.at("spec.conversion.webhook").and_then(Node::as_struct);
+        serde_json::from_slice(&json::encode_struct(webhook.filter(|_| self.has_conversion_webhook())?)).ok()
+    }
+
     /// All versions, in their order.
     pub fn versions(&self) -> impl Iterator<Item = Version<'d>> + use<'d> {
         self.0.body.items_at("spec.versions").iter().filter_map(Node::as_struct).map(Version)
@@ -105,7 +116,7 @@ impl<'d> Definition<'d> {
         let names = self.names();
         let part = |name: &str| version.0.get(name).map(meta_text).unwrap_or_default();
         format!(
-            "{}\n{}\n{}\n{}\n{}\n{}\n{:?}\n{:?}\n{}\n{}\n{}\n{}\n{}\n{}\n",
+            "{}\n{}\n{}\n{}\n{}\n{}\n{:?}\n{:?}\n{}\n{}\n{}\n{}\n{}\n{}\n{}\n",
             self.group(),
             version.name(),
             self.plural(),
@@ -120,6 +131,7 @@ impl<'d> Definition<'d> {
             part("additionalPrinterColumns"),
             part("selectableFields"),
             self.deprecation(version),
+            self.has_conversion_webhook(),
         )
     }
 }

@@ -12,7 +12,7 @@ use api::custom::{Compiler, Definition};
 use api::{Object, stored::StoredObject};
 use futures_util::StreamExt;
 
-use crate::{discovery::catalog::Custom, server::Server, watch::source::SourceEvent};
+use crate::{conversion::Converter, discovery::catalog::Custom, server::Server, watch::source::SourceEvent};
 
 /// The definitions with what was made of them. Only the task that follows the store has it.
 #[derive(Default)]
@@ -20,10 +20,11 @@ struct Registry {
     compiler: Compiler,
     definitions: BTreeMap<String, Arc<Object>>,
     served: BTreeMap<String, Vec<Custom>>,
+    converters: BTreeMap<String, Arc<Converter>>,
 }
 
 impl Registry {
-    fn apply(&mut self, stored: &StoredObject) {
+    fn apply(&mut self, server: &Server, stored: &StoredObject) {
         let name = stored.header().name.to_string();
         let object = match stored.to_object(KIND.ty) {
             Ok(object) => Arc::new(object),
@@ -38,6 +39,15 @@ impl Registry {
         if !same {
             let served = if definition.is_established() { self.compile(&definition) } else { Vec::new() };
             self.served.insert(name.clone(), served);
+            match definition.conversion_webhook().filter(|_| definition.is_established()) {
+                Some(webhook) => {
+                    let (kinds, surroundings) =
+                        (self.compiler.all_kinds(&definition), server.config.surroundings.clone());
+                    let converter = Converter::new(&webhook, &kinds, &server.services, surroundings);
+                    self.converters.insert(name.clone(), Arc::new(converter));
+                }
+                None => drop(self.converters.remove(&name)),
+            }
         }
         self.definitions.insert(name, object);
     }
@@ -53,16 +63,17 @@ impl Registry {
 
     fn delete(&mut self, name: &str) {
         self.served.remove(name);
+        self.converters.remove(name);
         if let Some(object) = self.definitions.remove(name) {
             self.compiler.forget(&Definition::new(&object));
         }
     }
 
-    fn reset(&mut self, objects: &[Arc<StoredObject>]) {
+    fn reset(&mut self, server: &Server, objects: &[Arc<StoredObject>]) {
         let gone = |name: &&String| !objects.iter().any(|object| *object.header().name == ***name);
         let gone: Vec<String> = self.definitions.keys().filter(gone).cloned().collect();
         gone.iter().for_each(|name| self.delete(name));
-        objects.iter().for_each(|object| self.apply(object));
+        objects.iter().for_each(|object| self.apply(server, object));
     }
 
     /// Serves what there is now.
@@ -73,6 +84,7 @@ impl Registry {
         // The documents are made before anything changes, and change first: whoever finds a resource served
         // (or gone) finds it told (or gone) in every document.
         server.custom.catalog.store(Arc::new(former.with(all)));
+        server.conversions.set(self.converters.clone());
         server.storage.resources().set_custom(kinds);
         server.custom.definitions.store(Arc::new(self.definitions.clone()));
         server.custom.changes.send_modify(|count| *count += 1);
@@ -92,9 +104,9 @@ pub(crate) async fn follow(server: Arc<Server>) {
         let Some(batch) = batch else { return };
         for event in batch {
             match event {
-                SourceEvent::Applied(object) => registry.apply(&object),
+                SourceEvent::Applied(object) => registry.apply(&server, &object),
                 SourceEvent::Deleted(object, _) => registry.delete(&object.header().name),
-                SourceEvent::Reset(objects, _) => registry.reset(&objects),
+                SourceEvent::Reset(objects, _) => registry.reset(&server, &objects),
             }
         }
         registry.publish(&server);

@@ -30,7 +30,7 @@ pub(crate) struct Resource {
 }
 
 impl Resource {
-    fn new(kind: &'static Kind, served: bool) -> Self {
+    pub(crate) fn new(kind: &'static Kind, served: bool) -> Self {
         let stored = kind.storage();
         let group = if stored.group.is_empty() { String::new() } else { format!("{}/", stored.group) };
         Self {

@@ -77,7 +77,7 @@ impl Call {
             return Ok(None);
         };
         let (json, revision) = (storage.text(&row)?, row.mod_revision);
-        Ok(Some(Live { object: encode::decode_text(&self.resource, &json, revision)?, revision, json }))
+        Ok(Some(Live { object: self.decode_stored(&json, revision).await?, revision, json }))
     }
 
     /// An object as the answer.
@@ -101,6 +101,8 @@ impl Call {
             config: &self.server.config,
             authorizer: &self.server.authorizer,
             keys: &self.server.keys,
+            webhooks: &self.server.webhooks,
+            conversions: &self.server.conversions,
             user: &self.user,
             kind: self.resource.kind,
             subresource: &self.info.subresource,

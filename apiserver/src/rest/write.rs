@@ -11,7 +11,7 @@ use crate::{
         storage::{Commit, Committed, Expected, Within},
     },
     request::options::WriteOptions,
-    response::encode::{self, Raw},
+    response::encode::Raw,
     rest::{field_manager, prepare},
 };
 
@@ -234,8 +234,12 @@ async fn commit(
     fresh: bool,
 ) -> Result<Attempt<Written>> {
     let (kind, name, old) = (call.resource.kind, change.name, change.old);
+    // A conversion webhook is called before the quota's turn is taken, and only once if it fails.
+    let stored = match call.stored_value(&mut object).await {
+        Ok(stored) => stored,
+        Err(error) => return Ok(Attempt::Unknown(error)),
+    };
     let charges = resource_quota::charge(change, &call.server.turns, &object).await?;
-    let stored = encode::value(kind, &mut object);
     let json = stored.slice(1..);
     if let Some(live) = live
         && live.json == json

@@ -20,6 +20,8 @@ const PENALTY: Duration = Duration::from_secs(10);
 /// A connection is closed after it has been idle for one to two of these periods.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const IDLE_PER_ENDPOINT: usize = 64;
+/// Connections to pods count toward their agent's limit of streaming sessions.
+const IDLE_PER_POD: usize = 16;
 
 pub(super) type Sender = SendRequest<Body>;
 
@@ -125,7 +127,8 @@ impl Pool {
         if self.shutdown.is_cancelled() {
             return;
         }
-        let Some(entry) = state.entry(endpoint).filter(|entry| entry.idle.len() < IDLE_PER_ENDPOINT) else { return };
+        let limit = if endpoint.pod.is_some() { IDLE_PER_POD } else { IDLE_PER_ENDPOINT };
+        let Some(entry) = state.entry(endpoint).filter(|entry| entry.idle.len() < limit) else { return };
         entry.idle.push((sender, Instant::now()));
         if !std::mem::replace(&mut state.sweeping, true) {
             self.tasks.spawn(sweep(Arc::downgrade(self), self.shutdown.clone()));

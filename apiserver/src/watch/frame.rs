@@ -1,6 +1,6 @@
 //! Encodes watch events, once for all watchers that use the same encoding.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use api::{Object, stored::StoredObject};
 use bytes::{Buf, Bytes};
@@ -34,9 +34,14 @@ impl Meaning {
 
 type Form = (Meaning, Encoding, Show);
 
-/// The frames already made of an event; there are few forms in use at a time.
+/// What was already made of an event.
 #[derive(Default)]
-pub(crate) struct Cached(Mutex<Vec<(Form, Bytes)>>);
+pub(crate) struct Cached {
+    /// There are few forms in use at a time.
+    frames: Mutex<Vec<(Form, Bytes)>>,
+    /// The event after a conversion webhook.
+    pub(crate) converted: OnceLock<Arc<Event>>,
+}
 
 /// What the event means to somebody who watches `selection` in `namespace`; `None` when nothing.
 pub(crate) fn meaning(event: &Event, namespace: &str, selection: &Selection) -> Option<Meaning> {
@@ -63,7 +68,7 @@ pub(crate) fn event(
     show: Show,
 ) -> Result<Bytes> {
     let form = (meaning, encoding, show);
-    if let Some((_, frame)) = event.cached.0.lock().iter().find(|(known, _)| *known == form) {
+    if let Some((_, frame)) = event.cached.frames.lock().iter().find(|(known, _)| *known == form) {
         return Ok(frame.clone());
     }
     let object = match meaning {
@@ -72,7 +77,7 @@ pub(crate) fn event(
     };
     let Some(object) = object else { return Ok(Bytes::new()) };
     let made = frame(meaning, object, event.revision, resource, encoding, show)?;
-    event.cached.0.lock().push((form, made.clone()));
+    event.cached.frames.lock().push((form, made.clone()));
     Ok(made)
 }
 

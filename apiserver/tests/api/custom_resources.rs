@@ -406,7 +406,7 @@ async fn a_definition_is_refused_with_its_mistakes_and_warned_of_rules() {
     let message = api.post(DEFINITIONS, &bad).await.refusal(422);
     for part in [
         "CustomResourceDefinition.apiextensions.k8s.io \"crontabs.stable.example.com\" is invalid: [",
-        "spec.conversion.strategy: Invalid value: \"Webhook\": conversion webhooks are not supported yet",
+        "spec.conversion.webhookClientConfig: Required value: required when strategy is set to Webhook",
         "spec.versions[0].schema.openAPIV3Schema.properties[spec].type: Required value: must not be empty for specified object fields",
     ] {
         assert!(message.contains(part), "{message}");

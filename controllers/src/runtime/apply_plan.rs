@@ -20,6 +20,8 @@ const CONCURRENT_ACTS: usize = 16;
 const PAGE: usize = 500;
 /// The server gives up earlier.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
+const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
+const METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
 
 /// Why a plan failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -148,7 +150,7 @@ fn is_uid_conflict(message: &str) -> bool {
 }
 
 async fn delete_all(client: &kube::Client, resource: &Resource, namespace: &str) -> Result<(), Failure> {
-    let listed = request(client, Method::GET, &format!("{}?limit={PAGE}", resource.path(namespace)), None).await?;
+    let listed = get_metadata(client, &format!("{}?limit={PAGE}", resource.path(namespace)), METADATA_LIST).await?;
     let items = listed["items"].as_array().cloned().unwrap_or_default();
     let waiting = items.into_iter().filter(|item| item["metadata"]["deletionTimestamp"].is_null());
     let deletions = stream::iter(waiting).map(|item| async move {
@@ -163,13 +165,13 @@ async fn confirm(client: &kube::Client, claim: Confirm) -> Result<(), Failure> {
     let unconfirmed = |message: String| Err(Failure { reason: "Unconfirmed".to_owned(), message });
     match claim {
         Confirm::Empty { resource, namespace } => {
-            let listed = request(client, Method::GET, &format!("{}?limit=1", resource.path(&namespace)), None).await?;
+            let listed = get_metadata(client, &format!("{}?limit=1", resource.path(&namespace)), METADATA_LIST).await?;
             if listed["items"].as_array().is_some_and(|items| !items.is_empty()) {
                 return unconfirmed(format!("namespace {namespace} still has {resource}"));
             }
         }
         Confirm::Absent { resource, key, uid } => {
-            let found = gone_is_fine(request(client, Method::GET, &object_path(&resource, &key, ""), None).await)?;
+            let found = gone_is_fine(get_metadata(client, &object_path(&resource, &key, ""), METADATA).await)?;
             if found.is_some_and(|found| uid.is_none_or(|uid| found["metadata"]["uid"] == *uid)) {
                 return unconfirmed(format!("{resource} {key} is still there"));
             }
@@ -208,6 +210,12 @@ fn gone_is_fine(outcome: Result<Value, kube::Error>) -> Result<Option<Value>, ku
     }
 }
 
+/// Reads metadata only, which needs no conversion webhook.
+async fn get_metadata(client: &kube::Client, path: &str, accept: &str) -> Result<Value, kube::Error> {
+    let request = Request::get(path).header(header::ACCEPT, accept).body(Vec::new());
+    execute(client, request.map_err(kube::Error::HttpError)?).await
+}
+
 pub(super) async fn request(
     client: &kube::Client,
     method: Method,
@@ -223,6 +231,10 @@ pub(super) async fn request(
         .header(header::ACCEPT, "application/json")
         .body(bytes)
         .map_err(kube::Error::HttpError)?;
+    execute(client, request).await
+}
+
+async fn execute(client: &kube::Client, request: Request<Vec<u8>>) -> Result<Value, kube::Error> {
     match timeout(REQUEST_TIMEOUT, client.request(request)).await {
         Ok(outcome) => outcome,
         Err(_elapsed) => Err(kube::Error::Service("the request timed out".into())),

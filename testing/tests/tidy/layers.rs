@@ -18,7 +18,7 @@ const LAYERS: &[(&str, &str)] = &[
     (
         "apiserver",
         "serve api_server controllers pipeline handlers rest server node_usage metrics discovery version admission quota authentication \
-         authorization watch response service_dialer registry flow_control request error config",
+         authorization conversion watch response service_dialer registry flow_control request error config",
     ),
 ];
 

@@ -8,7 +8,7 @@ pub mod validating_admission_policy_binding;
 pub mod validating_webhook_configuration;
 
 mod binding;
-mod client_config;
+pub(crate) mod client_config;
 mod match_resources;
 mod policy;
 mod webhook;

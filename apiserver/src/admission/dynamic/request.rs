@@ -131,7 +131,10 @@ impl Request<'_> {
         if std::ptr::eq(from, to) || *object.kind != *from.kind {
             return Ok(Cow::Borrowed(object));
         }
-        let mut converted = to.from_stored(from.to_stored(object.clone()));
+        let mut converted = match to.custom {
+            Some(_) => self.change.conversions.convert(object.clone(), to).await?,
+            None => to.from_stored(from.to_stored(object.clone())),
+        };
         to.default(&mut converted);
         Ok(Cow::Owned(converted))
     }

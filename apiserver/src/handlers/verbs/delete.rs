@@ -125,7 +125,7 @@ async fn attempt(
     let mut object = live.object.clone();
     mark(call, &mut object, options);
     let gone = prepare::is_released(call, &object);
-    let value = crate::response::encode::value(kind, &mut object);
+    let value = if gone { bytes::Bytes::new() } else { call.stored_value(&mut object).await? };
     if !gone && live.json == value.slice(1..) {
         // A replica that lags may show one that is on its way out, where another has its name by now.
         if !*fresh {

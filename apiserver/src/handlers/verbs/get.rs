@@ -31,7 +31,7 @@ async fn read(call: &Call, freshness: Freshness) -> Result<Response> {
     let body = match raw.and_then(|raw| encode::copy(resource, &raw, call.encoding)) {
         Some(body) => body,
         None => {
-            let stored = storage.decode(resource, &row)?;
+            let stored = call.converted(storage.decode(resource, &row)?).await?;
             encode::one(resource, &stored, stored.revision(), call.encoding, show)?
         }
     };

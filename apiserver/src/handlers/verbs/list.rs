@@ -39,7 +39,7 @@ async fn read(call: &Call, freshness: Freshness) -> Result<Response> {
                 None => encode::list(resource, storage.read(resource, rows)?, call.encoding, show, gzip).await?,
             }
         } else {
-            let page = storage.list(resource, call.namespace(), &options, &selection).await?;
+            let page = call.page(&options, &selection).await?;
             size = page.bytes();
             encode::list(resource, page, call.encoding, show, gzip).await?
         };

@@ -11,6 +11,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep_unti
 use tokio_util::sync::CancellationToken;
 
 use crate::{
+    conversion::{self, Converter},
     error::Result,
     flow_control::{Cost, Load, Owner, Reader, connections::Connection},
     handlers::{cost, websocket},
@@ -52,7 +53,7 @@ pub(super) async fn watch(call: &Call) -> Result<Response> {
     let mut options = ListOptions::parse(call.query(), true)?;
     options.only(&call.info.name);
     let show = Show::parse(&options.include_object, call.encoding)?;
-    let selection = Arc::new(Selection::parse(&call.resource, &options)?);
+    let (selection, converting) = select(call, &options)?;
     let asked = options.revision()?;
     let streamed = options.send_initial_events == Some(true);
     let initial = streamed || (options.send_initial_events.is_none() && asked.unwrap_or(0) == 0);
@@ -79,6 +80,7 @@ pub(super) async fn watch(call: &Call) -> Result<Response> {
             &selection,
         ),
         selection,
+        converting,
         encoding: call.encoding,
         show,
         stage: if initial {
@@ -100,6 +102,24 @@ pub(super) async fn watch(call: &Call) -> Result<Response> {
     };
     let pieces = stream::unfold(watcher, |mut watcher| async move { Some((watcher.next().await?, watcher)) });
     answer(call, pieces)
+}
+
+/// What selects stored objects and, if a webhook converts them, what selects the results.
+fn select(call: &Call, options: &ListOptions) -> Result<(Arc<Selection>, Option<Arc<Converting>>)> {
+    let selection = Selection::parse(&call.resource, options)?;
+    Ok(match call.converter_for_reading()? {
+        Some(converter) => {
+            let preselection = conversion::preselection(&call.resource, &selection);
+            (Arc::new(preselection), Some(Arc::new(Converting { converter, selection })))
+        }
+        None => (Arc::new(selection), None),
+    })
+}
+
+struct Converting {
+    /// As it was when the watch began; used once the CRD is gone.
+    converter: Arc<Converter>,
+    selection: Selection,
 }
 
 /// A stream of lines or frames, or a WebSocket with a message for each event.
@@ -149,6 +169,7 @@ struct Watcher {
     resource: Arc<Resource>,
     namespace: String,
     selection: Arc<Selection>,
+    converting: Option<Arc<Converting>>,
     encoding: Encoding,
     show: Show,
     cursor: Cursor,
@@ -201,7 +222,11 @@ impl Watcher {
     async fn initial(&mut self, start: i64, next: String, pages: Pages) -> Result<Bytes> {
         let token = ContinueToken { revision: Some(start), start: next };
         let options = ListOptions { limit: pages.objects, continue_token: token.encode(), ..ListOptions::default() };
-        let page = self.server.storage.list(&self.resource, &self.namespace, &options, &self.selection).await?;
+        let mut page = self.server.storage.list(&self.resource, &self.namespace, &options, &self.selection).await?;
+        if let Some(converting) = self.converting.clone() {
+            let converter = self.converter(&converting);
+            page = Box::pin(converter.page(page, self.resource.kind, &converting.selection)).await?;
+        }
         let mut out = Vec::with_capacity(page.bytes() + page.objects.len() * FRAMING);
         for object in &page.objects {
             let revision = object.revision();
@@ -244,6 +269,7 @@ impl Watcher {
                     }
                     other => crate::error::Error::from(other),
                 })?;
+                let batch = self.converted(batch).await?;
                 self.counted_frames(&batch).await
             }
             () = tick => Ok(self.bookmark()),
@@ -259,13 +285,13 @@ impl Watcher {
                 self.stage = Stage::Ended;
                 Ok(Bytes::new())
             }
-            () = gone.cancelled() => self.redefined(),
+            () = gone.cancelled() => Box::pin(self.redefined()).await,
         }
     }
 
     /// The definition of the kind has changed, which ends its watches. But one that is being deleted only takes no new objects
     /// any more: whoever watches is still to hear that the old ones go.
-    fn redefined(&mut self) -> Result<Bytes> {
+    async fn redefined(&mut self) -> Result<Bytes> {
         let kind = self.resource.kind;
         let successor = self.server.storage.resources().served(kind.group, kind.version, kind.plural);
         if let Some(terminating) = successor
@@ -279,7 +305,23 @@ impl Watcher {
         }
         self.stage = Stage::Ended;
         // The deletions of a kind's last objects come just before its end.
-        self.cursor.last().map_or(Ok(Bytes::new()), |batch| self.frames(&batch))
+        let Some(batch) = self.cursor.last() else { return Ok(Bytes::new()) };
+        // After a change to `strategy: Webhook`, this watch would send objects unconverted.
+        if self.converting.is_none() && self.server.conversions.is_registered(kind) {
+            return Ok(Bytes::new());
+        }
+        let batch = self.converted(batch).await?;
+        self.frames(&batch)
+    }
+
+    fn converter(&self, converting: &Converting) -> Arc<Converter> {
+        self.server.conversions.of(self.resource.kind).ok().flatten().unwrap_or_else(|| converting.converter.clone())
+    }
+
+    async fn converted(&mut self, batch: Batch) -> Result<Batch> {
+        let Some(converting) = self.converting.clone() else { return Ok(batch) };
+        let converter = self.converter(&converting);
+        Box::pin(converter.batch(batch, self.resource.kind, &converting.selection)).await
     }
 
     fn bookmark(&mut self) -> Bytes {

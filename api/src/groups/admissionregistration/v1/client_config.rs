@@ -7,7 +7,7 @@ use crate::value::Node;
 const FORM: &str = "; desired format: https://host[/path]";
 
 /// Checks that a webhook can be reached in exactly one way.
-pub(super) fn check(config: Option<&Node>, path: &Path<'_>, errors: &mut Errors) {
+pub(crate) fn check(config: Option<&Node>, path: &Path<'_>, errors: &mut Errors) {
     let field = |name: &str| config.and_then(|config| config.get(name));
     match (field("url").and_then(Node::as_str), field("service")) {
         (Some(url), None) => check_url(url, &path.field("url"), errors),

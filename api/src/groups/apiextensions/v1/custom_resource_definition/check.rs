@@ -4,6 +4,7 @@
 //! `spec.validation`, and come last.
 
 use crate::custom::{Definition, Version};
+use crate::groups::admissionregistration::v1::client_config;
 use crate::meta::{check_immutable, shown};
 use crate::names;
 use crate::object::Object;
@@ -161,11 +162,7 @@ fn check_conversion(definition: &Object, path: &Path<'_>, errors: &mut Errors) {
     match definition.str_at("spec.conversion.strategy") {
         "" => errors.required(&path.field("strategy"), ""),
         "None" => {}
-        "Webhook" => {
-            let detail = "conversion webhooks are not supported yet: all versions must have the same schema but for what the strategy None can do, which changes the apiVersion alone";
-            errors.invalid(&path.field("strategy"), "Webhook", detail);
-            return;
-        }
+        "Webhook" => return check_conversion_webhook(definition, path, errors),
         other => errors.not_supported(&path.field("strategy"), other, &["None", "Webhook"]),
     }
     // Errors name these fields as they were called when they stood in the conversion itself.
@@ -175,6 +172,28 @@ fn check_conversion(definition: &Object, path: &Path<'_>, errors: &mut Errors) {
         if definition.at(&format!("spec.conversion.webhook.{field}")).is_some() {
             errors.forbidden(&path.field(name), "should not be set when strategy is not set to Webhook");
         }
+    }
+}
+
+fn check_conversion_webhook(definition: &Object, path: &Path<'_>, errors: &mut Errors) {
+    match definition.at("spec.conversion.webhook.clientConfig") {
+        Some(config) => client_config::check(Some(config), &path.field("webhookClientConfig"), errors),
+        None => errors.required(&path.field("webhookClientConfig"), "required when strategy is set to Webhook"),
+    }
+    let path = path.field("conversionReviewVersions");
+    let list = definition.at("spec.conversion.webhook.conversionReviewVersions");
+    let versions: Vec<&str> = list.into_iter().flat_map(Node::items).filter_map(Node::as_str).collect();
+    for (index, version) in versions.iter().enumerate() {
+        if versions[..index].contains(version) {
+            errors.invalid(&path.index(index), *version, "duplicate version");
+        } else {
+            errors.invalid_each(&path.index(index), version, names::dns1035_label(version));
+        }
+    }
+    if versions.is_empty() {
+        errors.required(&path, "");
+    } else if !versions.iter().any(|version| ["v1", "v1beta1"].contains(version)) {
+        errors.invalid(&path, shown(list), "must include at least one of v1, v1beta1");
     }
 }
 

@@ -98,7 +98,8 @@ fn mistakes_in_versions_are_told_with_their_paths() {
         (
             &[("scope: Namespaced", "scope: Namespaced\n  conversion: {strategy: Webhook}")],
             &[
-                "spec.conversion.strategy: Invalid value: \"Webhook\": conversion webhooks are not supported yet: all versions must have the same schema but for what the strategy None can do, which changes the apiVersion alone",
+                "spec.conversion.webhookClientConfig: Required value: required when strategy is set to Webhook",
+                "spec.conversion.conversionReviewVersions: Required value",
             ],
         ),
         (
