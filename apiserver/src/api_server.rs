@@ -14,6 +14,10 @@ use store::Store;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
+    aggregation::{
+        Aggregation,
+        front_proxy::{FrontProxy, FrontProxyError},
+    },
     authentication::{
         Authenticator,
         peers::Peer,
@@ -99,6 +103,7 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
         keys,
         custom,
         conversions: crate::conversion::Conversions::default(),
+        aggregation: Aggregation::default(),
         flow_control: FlowControl::new(&mut registry),
         admission: crate::admission::dynamic::Dynamic::default(),
         turns: Turns::default(),
@@ -125,6 +130,7 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
     server.0.tasks.spawn(bootstrap::run(server.0.clone()));
     server.0.tasks.spawn(crd_registry::follow(server.0.clone()));
     server.0.tasks.spawn(crd::run(server.0.clone()));
+    server.0.tasks.spawn(crate::controllers::api_services::follow(server.0.clone()));
     Ok(server)
 }
 
@@ -193,6 +199,17 @@ impl ApiServer {
         self.0.authenticator.authorities.send_if_modified(|known| {
             known.replace(pem.to_owned()).as_ref().unwrap_or(&self.0.config.cluster_ca) != pem
         });
+    }
+
+    /// Sets the client certificate for aggregated API servers, whose common name must be [`crate::FRONT_PROXY_CLIENT`], and the
+    /// CAs that they are told to trust. All three are PEM. Without it, they cannot authenticate proxied requests.
+    ///
+    /// # Errors
+    /// If the certificate or the key cannot be read, or they do not match; nothing changes then.
+    pub fn set_front_proxy(&self, authorities: &str, certificate: &str, key: &str) -> Result<(), FrontProxyError> {
+        let front_proxy = FrontProxy::new(authorities, certificate, key)?;
+        self.0.aggregation.front_proxy.send_replace(Some(Arc::new(front_proxy)));
+        Ok(())
     }
 
     /// Fails readiness while true: a master that was down may have missed a rotation of keys.

@@ -1,6 +1,7 @@
 //! The API server's own background tasks. They write through the pipeline, like any client.
 
 pub(crate) mod admission;
+pub(crate) mod api_services;
 pub(crate) mod bootstrap;
 pub(crate) mod compaction;
 pub(crate) mod crd;

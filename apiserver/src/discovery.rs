@@ -5,11 +5,12 @@
 
 pub(crate) mod catalog;
 pub(crate) mod custom_resources;
+mod listing;
 pub(crate) mod openapi;
 pub(crate) mod priority;
+pub(crate) mod remote;
 pub(crate) mod resource_metrics;
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use api::kind::{Kind, Scope};
@@ -21,7 +22,8 @@ use http::{HeaderMap, HeaderValue, StatusCode, header};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha512};
 
-use crate::discovery::catalog::{Catalog, Group};
+use crate::discovery::catalog::Catalog;
+use crate::discovery::listing::Origin;
 use crate::request::info::RequestInfo;
 
 /// Versions of the aggregated form; kubectl up to 1.29 asks for the second.
@@ -53,7 +55,7 @@ const HEALTH_PATHS: [&str; 17] = [
 const OTHER_PATHS: [&str; 6] = ["/api", "/apis", "/openapi/v2", "/openapi/v3", "/openapi/v3/", "/version"];
 
 /// A document that never changes.
-#[derive(Clone)]
+#[derive(Clone, PartialEq)]
 pub(crate) struct Document {
     pub(crate) body: Bytes,
     /// In quotes, as the header has it.
@@ -112,31 +114,30 @@ impl Documents {
             "/api".to_owned(),
             json!({ "kind": "APIVersions", "versions": ["v1"], "serverAddressByClientCIDRs": [] }),
         );
-        let named = in_order(catalog).into_iter().filter(|(group, _)| !group.is_empty());
-        let mut groups: Vec<Value> = named.map(|(group, versions)| group_value(group, versions)).collect();
-        let mut metrics = group_value(resource_metrics::GROUP, &resource_metrics::VERSIONS);
-        // Last, so that clients take `pods` and `nodes` to mean the core resources.
-        groups.push(metrics.clone());
-        metrics["kind"] = "APIGroup".into();
-        metrics["apiVersion"] = "v1".into();
-        plain.insert(format!("/apis/{}", resource_metrics::GROUP), metrics);
-        for version in resource_metrics::VERSIONS {
-            plain.insert(version_path(resource_metrics::GROUP, version), resource_metrics::resource_list(version));
-        }
-        plain.insert("/apis".to_owned(), json!({ "kind": "APIGroupList", "apiVersion": "v1", "groups": groups }));
-        for (group, versions) in catalog.groups() {
+        let (mut groups, mut proxied) = (Vec::new(), Vec::new());
+        for (group, versions) in listing::groups(catalog) {
             if !group.is_empty() {
-                let mut value = group_value(group, versions);
+                let mut value = group_value(group, &versions);
+                groups.push(value.clone());
                 value["kind"] = "APIGroup".into();
                 value["apiVersion"] = "v1".into();
                 plain.insert(format!("/apis/{group}"), value);
             }
-            for version in versions {
-                let kinds = catalog.in_version(group, version);
-                plain.insert(version_path(group, version), resource_list(group, version, &kinds));
+            for (version, origin) in versions {
+                let list = match origin {
+                    Origin::Catalog => resource_list(group, version, &catalog.in_version(group, version)),
+                    Origin::ResourceMetrics => resource_metrics::resource_list(version),
+                    Origin::Remote(_) => {
+                        proxied.push(version_path(group, version));
+                        continue;
+                    }
+                };
+                plain.insert(version_path(group, version), list);
             }
         }
-        let mut paths: Vec<&str> = plain.keys().map(String::as_str).chain(OTHER_PATHS).chain(HEALTH_PATHS).collect();
+        plain.insert("/apis".to_owned(), json!({ "kind": "APIGroupList", "apiVersion": "v1", "groups": groups }));
+        let listed = plain.keys().chain(&proxied).map(String::as_str);
+        let mut paths: Vec<&str> = listed.chain(OTHER_PATHS).chain(HEALTH_PATHS).collect();
         paths.sort_unstable();
         paths.dedup();
         let root = json!({ "paths": paths });
@@ -150,13 +151,6 @@ impl Documents {
         }
         Self { plain, aggregated }
     }
-}
-
-/// The groups as clients shall prefer them, those of one priority by name.
-fn in_order(catalog: &Catalog) -> Vec<&Group> {
-    let mut groups = Vec::from_iter(catalog.groups());
-    groups.sort_by_key(|(group, _)| (Reverse(priority::group_priority(group)), *group));
-    groups
 }
 
 /// Answers the root and everything below `/api` and `/apis` that is no resource; nothing for any other path.
@@ -195,8 +189,9 @@ fn group_version(group: &str, version: &str) -> String {
     if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") }
 }
 
-fn group_value(group: &str, versions: &[&str]) -> Value {
-    let version = |version: &&str| json!({ "groupVersion": group_version(group, version), "version": version });
+fn group_value(group: &str, versions: &[(&str, Origin<'_>)]) -> Value {
+    let version =
+        |(version, _): &(&str, Origin<'_>)| json!({ "groupVersion": group_version(group, version), "version": version });
     let versions: Vec<Value> = versions.iter().map(version).collect();
     json!({ "name": group, "preferredVersion": versions.first(), "versions": versions })
 }
@@ -248,7 +243,7 @@ fn add_names(resource: &mut Value, kind: &Kind) {
 }
 
 fn aggregate(catalog: &Catalog, path: &str, api_version: &str) -> Value {
-    let groups = in_order(catalog).into_iter().filter(|(group, _)| group.is_empty() == (path == "/api"));
+    let groups = listing::groups(catalog).into_iter().filter(|(group, _)| group.is_empty() == (path == "/api"));
     let items: Vec<Value> = groups
         .map(|(group, versions)| {
             let metadata = if group.is_empty() {
@@ -257,12 +252,15 @@ fn aggregate(catalog: &Catalog, path: &str, api_version: &str) -> Value {
                 json!({ "name": group, "creationTimestamp": null })
             };
             let versions: Vec<Value> = versions
-                .iter()
-                .map(|version| aggregate_version(group, version, &catalog.in_version(group, version)))
+                .into_iter()
+                .map(|(version, origin)| match origin {
+                    Origin::Catalog => aggregate_version(group, version, &catalog.in_version(group, version)),
+                    Origin::ResourceMetrics => resource_metrics::aggregated(version),
+                    Origin::Remote(remote) => remote.aggregated(),
+                })
                 .collect();
             json!({ "metadata": metadata, "versions": versions })
         })
-        .chain((path == "/apis").then(resource_metrics::aggregated))
         .collect();
     json!({
         "kind": "APIGroupDiscoveryList",

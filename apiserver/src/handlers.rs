@@ -1,5 +1,6 @@
 //! One handler for each verb, subresource and non-resource path.
 
+pub(crate) mod aggregated;
 pub(crate) mod component_statuses;
 pub(crate) mod cost;
 pub(crate) mod health;

@@ -9,6 +9,7 @@
 //! their writes with the extension [`Fence`]. Network clients cannot set either.
 
 mod admission;
+mod aggregation;
 mod api_server;
 mod authentication;
 mod authorization;
@@ -34,6 +35,7 @@ mod version;
 mod watch;
 
 pub use admission::node_restriction::is_own_label as node_may_set_label;
+pub use aggregation::front_proxy::{FRONT_PROXY_CLIENT, FrontProxyError};
 pub use api_server::{ApiServer, Permission, StartError, router};
 pub use apimachinery::cidr::{BadCidr, Cidr};
 pub use config::{

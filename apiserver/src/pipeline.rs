@@ -22,7 +22,7 @@ use crate::{
     authorization::{Attributes, node::view},
     error::Result,
     flow_control::{Cost, Ticket},
-    handlers::{cost, resource_metrics, verbs},
+    handlers::{aggregated, cost, resource_metrics, verbs},
     registry::resource::Resources,
     request::{
         info::RequestInfo,
@@ -92,13 +92,16 @@ async fn serve<'a>(
     if !view::is_requested(&user, &info, &parts) {
         authorize(server, &user, &info)?;
     }
+    if let Some(backend) = server.aggregation.backend_of(&info) {
+        return Box::pin(aggregated::serve(server, &backend, &info, (parts, body), &user)).await;
+    }
     if !info.is_resource {
         drop(body);
         let cost = cost::of_path(&info, authentication::is_health(&info));
         let handler = pin!(async { Ok(verbs::path(server, &info, &parts, &user).await) });
         return execute(ticket, &user, &info, cost, wait, handler).await;
     }
-    if resource_metrics::is_requested(&info) {
+    if resource_metrics::is_requested(server, &info) {
         drop(body);
         let handler = pin!(Box::pin(resource_metrics::serve(server, &info, &parts)));
         return execute(ticket, &user, &info, resource_metrics::COST, wait, handler).await;

@@ -11,6 +11,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
     admission::dynamic::Dynamic,
+    aggregation::Aggregation,
     authentication::{Authenticator, service_account::TokenKeys},
     authorization::Authorizer,
     config::Config,
@@ -36,6 +37,7 @@ pub(crate) struct Server {
     pub(crate) custom: CustomResources,
     pub(crate) webhooks: crate::admission::webhook::Webhooks,
     pub(crate) conversions: Conversions,
+    pub(crate) aggregation: Aggregation,
     pub(crate) flow_control: FlowControl,
     pub(crate) turns: Turns,
     pub(crate) metrics: Metrics,

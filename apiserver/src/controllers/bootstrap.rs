@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::{
-    controllers::{compaction, quota},
+    controllers::{api_services, compaction, quota},
     registry::allocator,
     request::user::Fence,
     server::Server,
@@ -58,6 +58,7 @@ async fn act(server: Arc<Server>) {
                     flow_control::run(&writer, &server).await;
                 },
                 quota::run(&server, fence),
+                api_services::status::keep(&writer, &server),
             );
         };
         tokio::select! {
@@ -152,11 +153,18 @@ async fn make_name_service(writer: &Writer, server: &Server) -> bool {
 fn client_authority(server: &Server) -> Option<Value> {
     let authority = server.authenticator.authorities.borrow();
     let authority = authority.as_ref().unwrap_or(&server.config.cluster_ca);
-    (!authority.is_empty()).then(|| {
+    let mut data = serde_json::Map::new();
+    if !authority.is_empty() {
+        data.insert("client-ca-file".to_owned(), authority.as_str().into());
+    }
+    if let Some(front_proxy) = &*server.aggregation.front_proxy.borrow() {
+        data.extend(front_proxy.published().map(|(key, value)| (key.to_owned(), value)));
+    }
+    (!data.is_empty()).then(|| {
         json!({
             "apiVersion": "v1", "kind": "ConfigMap",
             "metadata": { "name": policy::AUTHENTICATION, "namespace": "kube-system" },
-            "data": { "client-ca-file": authority },
+            "data": data,
         })
     })
 }
@@ -164,11 +172,17 @@ fn client_authority(server: &Server) -> Option<Value> {
 /// Tells them again when the CAs are rotated.
 async fn follow_client_authority(writer: &Writer, server: &Server) {
     let mut authorities = server.authenticator.authorities.subscribe();
-    // It may have changed while the system objects were written.
-    if authorities.borrow().is_some() {
+    let mut front_proxy = server.aggregation.front_proxy.subscribe();
+    // They may have changed while the system objects were written.
+    if authorities.borrow().is_some() || front_proxy.borrow().is_some() {
         authorities.mark_changed();
     }
-    while authorities.changed().await.is_ok() {
+    loop {
+        tokio::select! {
+            Ok(()) = authorities.changed() => {}
+            Ok(()) = front_proxy.changed() => {}
+            else => return,
+        }
         while !all(writer, client_authority(server).into_iter().collect()).await {
             tokio::time::sleep(RETRY).await;
         }
@@ -188,7 +202,8 @@ async fn note_ready(server: &Server) {
         let rbac = "rbac.authorization.k8s.io";
         let there = NAMESPACES.iter().all(|name| storage.local_uid("", "namespaces", "", name).is_some())
             && storage.local_uid(rbac, "clusterrolebindings", "", "cluster-admin").is_some()
-            && storage.local_uid("", "services", "default", "kubernetes").is_some();
+            && storage.local_uid("", "services", "default", "kubernetes").is_some()
+            && server.aggregation.loaded.load(Ordering::Acquire);
         if there {
             server.readiness.system_objects.store(true, Ordering::Release);
             return;

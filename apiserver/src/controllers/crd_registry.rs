@@ -80,11 +80,10 @@ impl Registry {
     fn publish(&self, server: &Server) {
         let all: Vec<Custom> = self.served.values().flatten().cloned().collect();
         let kinds: Vec<_> = all.iter().map(|custom| custom.kind).collect();
-        let former = server.custom.catalog();
         // The documents are made before anything changes, and change first: whoever finds a resource served
         // (or gone) finds it told (or gone) in every document.
-        server.custom.catalog.store(Arc::new(former.with(all)));
         server.conversions.set(self.converters.clone());
+        server.custom.set_custom(all);
         server.storage.resources().set_custom(kinds);
         server.custom.definitions.store(Arc::new(self.definitions.clone()));
         server.custom.changes.send_modify(|count| *count += 1);

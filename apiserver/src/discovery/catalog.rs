@@ -1,6 +1,6 @@
 //! The catalog of served kinds, built-in and custom, from which discovery and OpenAPI are generated.
 //!
-//! A catalog is immutable, and a CRD change replaces it. Its documents are generated on first use, and unchanged ones
+//! A catalog is immutable, and a change of a CRD or an APIService replaces it. Its documents are generated on first use, and unchanged ones
 //! are reused from the previous catalog.
 
 use std::cmp::{Ordering, Reverse};
@@ -11,7 +11,7 @@ use api::kind::{self, Kind};
 
 use crate::{
     config::runtime_config::RuntimeConfig,
-    discovery::{self, openapi},
+    discovery::{self, openapi, remote::Remote, resource_metrics},
 };
 
 /// A kind that users defined, with the schema it was defined with.
@@ -31,6 +31,7 @@ pub(crate) struct Catalog {
     built_in: Arc<[&'static Kind]>,
     custom: Vec<Custom>,
     groups: Vec<Group>,
+    remote: Vec<Remote>,
     pub(crate) discovery: OnceLock<discovery::Documents>,
     pub(crate) v2: OnceLock<openapi::V2>,
     pub(crate) v3_index: OnceLock<discovery::Document>,
@@ -51,6 +52,7 @@ impl Catalog {
             groups: groups(&built_in, &custom),
             built_in,
             custom,
+            remote: Vec::new(),
             discovery: OnceLock::new(),
             v2: OnceLock::new(),
             v3_index: OnceLock::new(),
@@ -70,7 +72,22 @@ impl Catalog {
 
     /// The same with these kinds that users defined, and no others.
     pub(crate) fn with(&self, custom: Vec<Custom>) -> Self {
-        Self::new(self.built_in.clone(), custom, Some(self))
+        Self { remote: self.remote.clone(), ..Self::new(self.built_in.clone(), custom, Some(self)) }
+    }
+
+    /// The same with these aggregated versions, and no others.
+    pub(crate) fn with_remote(&self, remote: Vec<Remote>) -> Self {
+        Self { remote, ..Self::new(self.built_in.clone(), self.custom.clone(), Some(self)) }
+    }
+
+    /// The versions that aggregated servers serve. They hide custom resources of the same version.
+    pub(crate) fn remote(&self) -> &[Remote] {
+        &self.remote
+    }
+
+    /// An aggregated server for any version of `metrics.k8s.io` replaces the whole group, so that all clients see one source.
+    pub(crate) fn has_built_in_metrics(&self) -> bool {
+        !self.remote.iter().any(|remote| remote.group == resource_metrics::GROUP)
     }
 
     fn same_version(&self, other: &Self, (group, version): (&str, &str)) -> bool {
@@ -79,7 +96,7 @@ impl Catalog {
             .eq(theirs.map(|one| (std::ptr::from_ref(one.kind), one.schema.as_ptr())))
     }
 
-    /// All groups with their versions; the core group first.
+    /// The groups of this server's kinds with their versions; the core group first.
     pub(crate) fn groups(&self) -> &[Group] {
         &self.groups
     }
@@ -138,7 +155,7 @@ fn groups(built_in: &[&'static Kind], custom: &[Custom]) -> Vec<Group> {
 }
 
 /// Kubernetes' order: `v2`, `v1`, `v2beta1`, `v1beta2`, `v1alpha1`, then the rest by name.
-fn compare_versions(a: &str, b: &str) -> Ordering {
+pub(super) fn compare_versions(a: &str, b: &str) -> Ordering {
     match (rank(a), rank(b)) {
         (Some(a), Some(b)) => Reverse(a).cmp(&Reverse(b)),
         (Some(_), None) => Ordering::Less,

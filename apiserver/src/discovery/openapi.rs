@@ -9,13 +9,14 @@ use std::collections::BTreeMap;
 use api::kind::Kind;
 use axum::body::Body;
 use axum::response::Response;
+use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use jiff::SignedDuration;
 use serde_json::{Value, json};
 
 use crate::discovery::catalog::Catalog;
-use crate::discovery::{Document, hash, version_path};
+use crate::discovery::{Document, hash, listing, version_path};
 use crate::request::info::RequestInfo;
 
 mod custom;
@@ -23,6 +24,7 @@ mod definitions;
 mod descriptions;
 mod gnostic;
 mod operations;
+pub(crate) mod remote;
 
 /// How long a document whose hash is in its URL stays good.
 const IMMUTABLE_FOR: SignedDuration = SignedDuration::from_hours(365 * 24);
@@ -59,22 +61,25 @@ pub(crate) struct V2 {
 /// Which objects have the shapes of the tables, by the name of the definition.
 pub(crate) type KindsOfShapes = BTreeMap<String, Value>;
 
-fn hashed(document: Value) -> Version {
-    let body = document.to_string();
-    let hash = hash(body.as_bytes());
+/// Keeps a version 3 document.
+pub(crate) fn hashed(body: Bytes) -> Version {
+    let hash = hash(&body);
     (Document::new(body), hash)
 }
 
 /// The document of a group version.
 fn version<'c>(catalog: &'c Catalog, group: &str, version: &str) -> Option<&'c Version> {
+    if let Some(remote) = catalog.remote().iter().find(|remote| remote.group == group && remote.version == version) {
+        return remote.openapi_v3.as_deref();
+    }
     let ((group, version), document) = catalog.v3.iter().find(|(key, _)| **key == (group, version))?;
-    Some(document.get_or_init(|| hashed(v3_document(catalog, group, version))))
+    Some(document.get_or_init(|| hashed(v3_document(catalog, group, version).to_string().into())))
 }
 
 fn v3_index(catalog: &Catalog) -> Document {
     let mut index = serde_json::Map::new();
-    for (group, versions) in catalog.groups() {
-        for own in versions {
+    for (group, versions) in listing::groups(catalog) {
+        for (own, _) in versions {
             let Some((_, hash)) = version(catalog, group, own) else { continue };
             let path = version_path(group, own)[1..].to_owned();
             let url = format!("/openapi/v3/{path}?hash={hash}");
@@ -85,7 +90,10 @@ fn v3_index(catalog: &Catalog) -> Document {
 }
 
 fn v2_documents(catalog: &Catalog) -> V2 {
-    let document = v2_document(catalog);
+    let mut document = v2_document(catalog);
+    for aggregated in catalog.remote() {
+        remote::merge(&mut document, &aggregated.openapi_v2);
+    }
     V2 { json: Document::new(document.to_string()), protobuf: Document::new(gnostic::encode(&document)) }
 }
 

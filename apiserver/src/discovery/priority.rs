@@ -52,3 +52,9 @@ pub(crate) fn group_priority(group: &str) -> i64 {
     let known = PRIORITIES.iter().filter(|(known, ..)| *known == group).map(|(.., priority, _)| *priority);
     known.max().unwrap_or(OTHER.0)
 }
+
+/// How early one of this server's own versions comes in its group.
+pub(crate) fn version_priority(group: &str, version: &str) -> i64 {
+    let known = PRIORITIES.iter().find(|(known, of, ..)| (*known, *of) == (group, version));
+    known.map_or(OTHER.1, |(.., priority)| *priority)
+}

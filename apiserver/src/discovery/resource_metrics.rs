@@ -17,17 +17,14 @@ pub(super) fn resource_list(version: &str) -> Value {
     json!({ "kind": "APIResourceList", "apiVersion": "v1", "groupVersion": group_version, "resources": resources })
 }
 
-/// The group's item in aggregated discovery.
-pub(super) fn aggregated() -> Value {
-    let versions = VERSIONS.map(|version| {
-        let resources = RESOURCES.map(|(name, kind, namespaced)| {
-            let scope = if namespaced { "Namespaced" } else { "Cluster" };
-            json!({
-                "resource": name, "responseKind": { "group": GROUP, "version": version, "kind": kind },
-                "scope": scope, "singularResource": "", "verbs": VERBS,
-            })
-        });
-        json!({ "version": version, "resources": resources, "freshness": "Current" })
+/// A version's item in aggregated discovery.
+pub(super) fn aggregated(version: &str) -> Value {
+    let resources = RESOURCES.map(|(name, kind, namespaced)| {
+        let scope = if namespaced { "Namespaced" } else { "Cluster" };
+        json!({
+            "resource": name, "responseKind": { "group": GROUP, "version": version, "kind": kind },
+            "scope": scope, "singularResource": "", "verbs": VERBS,
+        })
     });
-    json!({ "metadata": { "name": GROUP, "creationTimestamp": null }, "versions": versions })
+    json!({ "version": version, "resources": resources, "freshness": "Current" })
 }

@@ -42,9 +42,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// A request mostly waits for nodes.
 pub(crate) const COST: Cost = Cost { bytes: 0, response_bytes: 0, load: Load::Unknown };
 
-/// Whether the request is for this API.
-pub(crate) fn is_requested(info: &RequestInfo) -> bool {
-    info.group == GROUP && VERSIONS.contains(&info.version.as_str())
+/// Whether the request is for this API, and no APIService replaces it.
+pub(crate) fn is_requested(server: &Server, info: &RequestInfo) -> bool {
+    info.group == GROUP && VERSIONS.contains(&info.version.as_str()) && server.custom.catalog().has_built_in_metrics()
 }
 
 pub(crate) async fn serve(server: &Server, info: &RequestInfo, parts: &Parts) -> Result<Response> {

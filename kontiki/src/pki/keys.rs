@@ -132,7 +132,7 @@ impl Keys {
             store: Pair { cert: self.store_bundle(), key: self.authorities.store.key.clone() },
             cluster: Pair { cert: self.cluster_bundle(), key: self.authorities.cluster.key.clone() },
             front_proxy: Pair {
-                cert: self.bundle(|it| &it.front_proxy),
+                cert: self.front_proxy_bundle(),
                 key: self.authorities.front_proxy.key.clone(),
             },
         }
@@ -146,6 +146,11 @@ impl Keys {
     /// The store CAs to trust, PEM.
     pub(crate) fn store_bundle(&self) -> String {
         self.bundle(|authorities| &authorities.store)
+    }
+
+    /// The CAs that aggregated API servers trust, PEM.
+    pub(crate) fn front_proxy_bundle(&self) -> String {
+        self.bundle(|authorities| &authorities.front_proxy)
     }
 
     fn bundle(&self, of: impl Fn(&AuthorityPairs) -> &Pair) -> String {

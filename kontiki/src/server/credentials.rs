@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, fs, path::PathBuf, sync::Arc, time::Duration};
 use anyhow::{Context as _, Result, ensure};
 use api::clock;
 use apiserver::{
-    DirectDialer,
+    DirectDialer, FRONT_PROXY_CLIENT,
     revocation::{self, Certificate},
 };
 use client::tls::ServerCertificate;
@@ -174,6 +174,10 @@ impl CredentialManager {
         self.certificate.replace(chain.as_bytes(), serving.key.as_bytes())?;
         self.verifier.trust(&bundle)?;
         api.set_client_authorities(&bundle);
+        // Issued anew whenever the other certificates are loaded, so it never expires before them and needs no file.
+        let leaf = pki::Leaf { common_name: FRONT_PROXY_CLIENT.to_owned(), client: true, ..pki::Leaf::default() };
+        let front_proxy = pki::Authority::from_pair(keys.for_masters().front_proxy.clone())?.issue(&leaf)?;
+        api.set_front_proxy(&keys.front_proxy_bundle(), &front_proxy.cert, &front_proxy.key)?;
         api.set_token_keys(&keys.token_keys()?)?;
         self.dialer.set_tls(tls::kubelet_client(&bundle, &pki, self.store())?);
         let read = |stem: &&str| pki::certificate(&Pair::load(&pki, stem)?.cert);

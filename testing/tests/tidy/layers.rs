@@ -17,8 +17,8 @@ const LAYERS: &[(&str, &str)] = &[
     ),
     (
         "apiserver",
-        "serve api_server controllers pipeline handlers rest server node_usage metrics discovery version admission quota authentication \
-         authorization conversion watch response service_dialer registry flow_control request error config",
+        "serve api_server controllers pipeline handlers rest server aggregation node_usage metrics discovery version admission quota \
+         authentication authorization conversion watch response service_dialer registry flow_control request error config",
     ),
 ];
 

@@ -52,11 +52,12 @@ pub(super) fn service_cidr(ranges: &[Cidr]) -> Value {
     })
 }
 
-/// One for each group and version this server serves itself.
+/// One for each built-in group and version.
 fn api_services(groups: &[Group]) -> Vec<Value> {
     let versions = groups.iter().filter(|(group, _)| *group != AGGREGATOR);
     let versions = versions.flat_map(|(group, versions)| versions.iter().map(move |version| (*group, *version)));
-    versions.map(|(group, version)| api_service(group, version)).collect()
+    let built_in = versions.filter(|(group, version)| !api::kind::in_version(group, version).is_empty());
+    built_in.map(|(group, version)| api_service(group, version)).collect()
 }
 
 fn api_service(group: &str, version: &str) -> Value {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use api::status::Status;
 use axum::{body::Body, response::Response};
-use http::StatusCode;
+use http::{StatusCode, request::Parts};
 use http_body_util::{BodyExt, Limited};
 use hyper::{
     body::Incoming,
@@ -16,10 +16,10 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{error::Result, rest::call::Call};
+use crate::{error::Result, rest::call::Call, server::Server};
 
 /// Headers that concern one connection only.
-pub(super) const HOP_BY_HOP: [&str; 7] =
+pub(crate) const HOP_BY_HOP: [&str; 7] =
     ["connection", "keep-alive", "proxy-authenticate", "proxy-connection", "te", "transfer-encoding", "upgrade"];
 /// How long one direction may go on once the other has ended.
 const LINGER: Duration = Duration::from_secs(10);
@@ -29,6 +29,11 @@ const MESSAGE: usize = 64 * 1024;
 
 /// Passes the answer on. If the other side has changed the protocol, both connections become one.
 pub(super) fn answer(call: &Call, answer: http::Response<Incoming>) -> Result<Response> {
+    answer_to(&call.server, &call.parts, answer)
+}
+
+/// The same for a request that is not for one of this server's resources.
+pub(crate) fn answer_to(server: &Server, request: &Parts, answer: http::Response<Incoming>) -> Result<Response> {
     if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
         let mut answer = answer.map(Body::new);
         for name in HOP_BY_HOP {
@@ -37,13 +42,13 @@ pub(super) fn answer(call: &Call, answer: http::Response<Incoming>) -> Result<Re
         return Ok(answer);
     }
     // HTTP/2 has no such change, nor has a call within this process.
-    let client = call.parts.extensions.get::<OnUpgrade>().cloned();
+    let client = request.extensions.get::<OnUpgrade>().cloned();
     let client = client.ok_or_else(|| Status::bad_request("Upgrade request required"))?;
     let mut switched = Response::new(Body::empty());
     *switched.status_mut() = answer.status();
     *switched.headers_mut() = answer.headers().clone();
-    let (node, shutdown) = (hyper::upgrade::on(answer), call.server.shutdown.clone());
-    call.server.tasks.spawn(async move {
+    let (node, shutdown) = (hyper::upgrade::on(answer), server.shutdown.clone());
+    server.tasks.spawn(async move {
         tokio::select! {
             () = tie(client, node) => {}
             () = shutdown.cancelled() => {}

@@ -138,6 +138,12 @@ fn check_server(service: &Object, path: &Path<'_>, errors: &mut Errors) {
         }
         return;
     };
+    let (group, version) = (service.str_at("spec.group"), service.str_at("spec.version"));
+    // The control plane reads these from the store, and would not see another server's objects.
+    if !group.is_empty() && !crate::kind::in_version(group, version).is_empty() {
+        let detail = format!("{group}/{version} is built in, and cannot be served by a Service");
+        errors.forbidden(&path.field("service"), detail);
+    }
     for field in ["namespace", "name"] {
         if reference.str_at(field).is_empty() {
             errors.required(&path.field("service").field(field), "");
@@ -170,6 +176,11 @@ mod tests {
                     "spec.caBundle: Invalid value: \"3 bytes\": local APIServices may not have a caBundle",
                     "spec.insecureSkipTLSVerify: Invalid value: true: local APIServices may not have insecureSkipTLSVerify",
                 ],
+            ),
+            (
+                &KIND,
+                &format!("metadata: {{name: v1.apps}}\n{}, service: {{namespace: n1, name: s}}}}", good.replace("a.b", "apps")),
+                &["spec.service: Forbidden: apps/v1 is built in, and cannot be served by a Service"],
             ),
             (
                 &KIND,

@@ -1,0 +1,84 @@
+//! The leader writes each APIService's condition Available from its own checks.
+
+use std::time::Duration;
+
+use api::apiregistration::v1::api_service::KIND;
+use http::Method;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use crate::{
+    aggregation::{AVAILABLE, LOCAL, Spec, Verdict, condition},
+    controllers::bootstrap::writer::Writer,
+    discovery::version_path,
+    server::Server,
+};
+
+const RETRY: Duration = Duration::from_millis(500);
+/// A failure is reported only once the APIService has not been written for this long: its Service is usually applied with it.
+const SETTLE: Duration = Duration::from_secs(3);
+/// A message may name another endpoint each time, so it alone causes a write only this often.
+const MESSAGE_PERIOD: Duration = Duration::from_secs(30);
+
+/// Runs while this master leads.
+pub(crate) async fn keep(writer: &Writer, server: &Server) {
+    let mut changes = server.aggregation.changes.subscribe();
+    loop {
+        changes.mark_unchanged();
+        let mut stored: Vec<(Value, i64)> = Vec::new();
+        server.storage.visit_local(KIND.group, KIND.plural, "", |_, object| {
+            stored.extend(serde_json::from_slice::<Value>(object.json()).ok().map(|json| (json, object.revision())));
+            true
+        });
+        let mut done = true;
+        for (api_service, revision) in &stored {
+            done &= settle(writer, server, api_service, *revision).await;
+        }
+        let changed = if done { changes.changed().await } else { timeout(RETRY, changes.changed()).await.unwrap_or(Ok(())) };
+        if changed.is_err() {
+            return;
+        }
+    }
+}
+
+/// Writes the condition if it differs; false if that is still to be done.
+async fn settle(writer: &Writer, server: &Server, api_service: &Value, revision: i64) -> bool {
+    let name = api_service["metadata"]["name"].as_str().unwrap_or_default();
+    let Some((verdict, age)) = verdict_of(server, name, api_service) else { return true };
+    let status = if verdict.is_available() { "True" } else { "False" };
+    let old = condition(api_service).cloned().unwrap_or_default();
+    let has_same_reason = old["status"] == status && old["reason"] == verdict.reason;
+    if has_same_reason && old["message"] == verdict.message {
+        return true;
+    }
+    let wait = if has_same_reason { MESSAGE_PERIOD } else { SETTLE };
+    // `Local` on an APIService that has been given a Service is wrong at once.
+    if !verdict.is_available() && old["reason"] != LOCAL && age < wait {
+        return false;
+    }
+    let now = Value::from(api::time::format(server.config.surroundings.now()));
+    let since = old.get("lastTransitionTime").filter(|_| old["status"] == status).unwrap_or(&now);
+    let new = json!({
+        "type": AVAILABLE, "status": status, "reason": verdict.reason, "message": verdict.message, "lastTransitionTime": since,
+    });
+    let mut conditions = api_service["status"]["conditions"].as_array().cloned().unwrap_or_default();
+    match conditions.iter_mut().find(|condition| condition["type"] == AVAILABLE) {
+        Some(condition) => *condition = new,
+        None => conditions.push(new),
+    }
+    let patch = json!({ "metadata": { "resourceVersion": revision.to_string() }, "status": { "conditions": conditions } });
+    let path = format!("{}/{}/{name}/status", version_path(KIND.group, KIND.version), KIND.plural);
+    let (code, body) = writer.send(Method::PATCH, &path, "application/merge-patch+json", &patch).await;
+    if !code.is_success() {
+        tracing::debug!(name, %code, body, "cannot write the status of an APIService");
+    }
+    code.is_success()
+}
+
+/// The verdict, and how long ago the APIService was written; `None` until its server has been checked.
+fn verdict_of(server: &Server, name: &str, api_service: &Value) -> Option<(Verdict, Duration)> {
+    let Some(spec) = Spec::of(api_service) else { return Some((Verdict::local(), Duration::MAX)) };
+    let backends = server.aggregation.backends.load();
+    let state = backends.get(name).filter(|backend| backend.spec == spec)?.state.lock();
+    state.verdict.clone().map(|verdict| (verdict, state.written.elapsed()))
+}

@@ -1,0 +1,128 @@
+//! Proxies an authorized request to the server that an APIService names.
+//!
+//! It takes no seat: the server has its own flow control, and calls back to this one while it works.
+
+use std::future::ready;
+
+use api::status::Status;
+use axum::{body::Body, response::Response};
+use futures_util::StreamExt;
+use http::{HeaderMap, HeaderValue, Method, Request, Uri, header, request::Parts};
+use hyper::body::Incoming;
+
+use crate::{
+    aggregation::{Backend, Verdict, front_proxy},
+    error::{Error, Result},
+    handlers::subresources::relay,
+    request::{
+        info::{RequestInfo, decode},
+        upgrade,
+        user::UserInfo,
+    },
+    server::Server,
+    service_dialer::DialError,
+};
+
+/// The client's credentials, and what concerns only its connection to this server.
+const PRIVATE: [&str; 4] = ["authorization", "proxy-authorization", "expect", "host"];
+
+pub(crate) async fn serve(
+    server: &Server,
+    backend: &Backend,
+    info: &RequestInfo,
+    (parts, body): (Parts, Body),
+    user: &UserInfo,
+) -> Result<Response> {
+    check_path(info)?;
+    let (refusal, given_up) = {
+        let state = backend.state.lock();
+        // Either is enough: the leader may have seen the server first, or may be gone.
+        let is_available = state.reported_available || state.verdict.as_ref().is_some_and(Verdict::is_available);
+        let why = || state.verdict.as_ref().map_or("it has not been checked yet", |verdict| verdict.message.as_str());
+        ((!is_available).then(|| unavailable(backend, why())), state.requests.clone())
+    };
+    if let Some(refusal) = refusal {
+        return Err(refusal);
+    }
+    let answer = match given_up.run_until_cancelled(send(backend, &parts, body, user)).await {
+        Some(answer) => answer?,
+        None => return Err(unavailable(backend, "it stopped being available during the request")),
+    };
+    // The client would follow it with its credentials.
+    if answer.status().is_redirection() && answer.headers().contains_key(header::LOCATION) {
+        let mut status = Status::unknown("the backend attempted to redirect this request, which is not permitted");
+        status.code = 502;
+        return Err(status.into());
+    }
+    let mut response = relay::answer_to(server, &parts, answer)?;
+    if info.verb == "watch" && response.status().is_success() {
+        // Clients open a watch again that has ended, but report one that has broken.
+        response.headers_mut().remove(header::CONTENT_LENGTH);
+        response = response.map(|body| {
+            let events = body.into_data_stream().take_while(|piece| ready(piece.is_ok()));
+            Body::from_stream(events.take_until(given_up.cancelled_owned()))
+        });
+    }
+    Ok(response)
+}
+
+async fn send(backend: &Backend, parts: &Parts, body: Body, user: &UserInfo) -> Result<http::Response<Incoming>> {
+    let is_read = [Method::GET, Method::HEAD].contains(&parts.method);
+    let first = request(parts, user, (!is_read).then_some(body))?;
+    let mut answer = backend.client.send(first).await;
+    // A pooled connection may have led to a pod that has just died.
+    if is_read && !upgrade::is_upgrade(&parts.headers) && matches!(answer, Err(DialError::Failed(_))) {
+        let second = request(parts, user, None)?;
+        answer = backend.client.send(second).await;
+    }
+    answer.map_err(|error| unavailable(backend, &error.to_string()))
+}
+
+fn unavailable(backend: &Backend, why: &str) -> Error {
+    let name = format!("{}.{}", backend.spec.version, backend.spec.group);
+    Status::unavailable(format!("service unavailable: APIService {name}: {why}")).into()
+}
+
+/// Refuses a path that the server could read as another one than was authorized.
+fn check_path(info: &RequestInfo) -> Result<()> {
+    let has_dots = decode(&info.path).split('/').any(|segment| matches!(segment, "." | ".."));
+    // A list's name comes from its field selector.
+    let name = if matches!(info.verb, "list" | "watch" | "deletecollection") { "" } else { info.name.as_str() };
+    let authorized = [info.namespace.as_str(), info.resource.as_str(), name, info.subresource.as_str()];
+    if has_dots || authorized.iter().any(|part| part.contains('/')) {
+        let message = "the path of an aggregated API may not have the segments \".\" and \"..\", or an encoded \"/\"";
+        return Err(Status::bad_request(message).into());
+    }
+    Ok(())
+}
+
+/// The request as the server gets it.
+fn request(parts: &Parts, user: &UserInfo, body: Option<Body>) -> Result<Request<Body>> {
+    let mut headers = forwarded(&parts.headers);
+    if body.is_none() {
+        headers.remove(header::CONTENT_LENGTH);
+    }
+    front_proxy::identify(&mut headers, user)?;
+    let mut request = Request::new(body.unwrap_or_default());
+    *request.method_mut() = parts.method.clone();
+    *request.uri_mut() = parts.uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
+    *request.headers_mut() = headers;
+    Ok(request)
+}
+
+fn forwarded(received: &HeaderMap) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    for (name, value) in received {
+        // Some servers read an underscore as a dash.
+        let text = name.as_str().replace('_', "-");
+        let names_a_user = text.starts_with(front_proxy::HEADER_PREFIX) || text.starts_with("impersonate-");
+        if !names_a_user && !PRIVATE.contains(&text.as_str()) && !relay::HOP_BY_HOP.contains(&text.as_str()) {
+            headers.append(name, value.clone());
+        }
+    }
+    if let Some(protocol) = received.get(header::UPGRADE).filter(|_| upgrade::is_upgrade(received)) {
+        headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+        headers.insert(header::UPGRADE, protocol.clone());
+    }
+    headers
+}
