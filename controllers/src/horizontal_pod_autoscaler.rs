@@ -3,6 +3,7 @@
 //! [`reconcile`] is pure. Unlike the other controllers it needs more than the caches hold, so it has its own loop in the runtime,
 //! which fetches the scale and the metrics and keeps each autoscaler's [`History`].
 
+mod adapters;
 mod behavior;
 mod pods;
 mod replicas;
@@ -17,6 +18,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use tokio::time::Instant;
 
 use crate::shared::meta::reference;
+pub(crate) use adapters::{Samples, read_samples, series};
 pub(crate) use behavior::History;
 pub(crate) use pods::{Metrics, PodFacts, read_metrics};
 use replicas::Calculator;
@@ -30,9 +32,13 @@ pub(crate) struct View<'a> {
     pub(crate) autoscaler: &'a HorizontalPodAutoscaler,
     /// `spec.replicas` of the target's scale.
     pub(crate) replicas: i32,
+    /// Its `status.replicas`.
+    pub(crate) running: i32,
     pub(crate) pods: Result<Vec<PodFacts>, SelectorProblem>,
     /// The error is the API server's message.
     pub(crate) metrics: Result<Metrics, String>,
+    /// What adapters returned, in the order of `spec.metrics`.
+    pub(crate) samples: Vec<Samples>,
     pub(crate) now: Timestamp,
     pub(crate) instant: Instant,
 }
@@ -166,10 +172,12 @@ fn recommend(view: &View<'_>, outcome: &mut Outcome) -> Option<(i32, String)> {
     };
     let spec = &view.autoscaler.spec;
     let tolerances = behavior::tolerances(spec);
-    let calculator = Calculator { pods, metrics: &view.metrics, current: view.replicas, tolerances, now: view.now };
+    let (current, running) = (view.replicas, view.running);
+    let calculator = Calculator { pods, metrics: &view.metrics, current, running, tolerances, now: view.now };
+    let none: Samples = Ok(Vec::new());
     let (mut most, mut failures, mut statuses) = (None::<(i32, String)>, Vec::new(), Vec::new());
-    for metric in spec.metrics.iter().flatten() {
-        match calculator.propose(metric) {
+    for (index, metric) in spec.metrics.iter().flatten().enumerate() {
+        match calculator.propose(metric, view.samples.get(index).unwrap_or(&none)) {
             Ok(proposal) => {
                 statuses.push(proposal.status);
                 if most.as_ref().is_none_or(|(replicas, _)| proposal.replicas > *replicas) {

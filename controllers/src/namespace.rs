@@ -1,7 +1,10 @@
 //! The namespace controller: deletes a Terminating namespace's contents, then the namespace.
 //!
-//! Contents are found in the caches, but the store confirms that every resource is empty before the finalizer is
-//! removed. Conditions report what blocks the deletion.
+//! Pods go first, so that none runs without its NetworkPolicies. Contents are found in the caches, but the store confirms
+//! that every resource is empty before the finalizer is removed. An aggregated API that is unavailable blocks only the
+//! namespaces in which it was last seen to have objects. Conditions report what blocks the deletion.
+
+use std::time::Duration;
 
 use client::{Key, Resource};
 use jiff::Timestamp;
@@ -9,12 +12,17 @@ use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
 
-use crate::runtime::caches::resources::{EVENTS, NAMESPACES};
+use crate::runtime::caches::AggregatedApi;
+use crate::runtime::caches::resources::{EVENTS, NAMESPACES, PODS};
 use crate::runtime::plan::merge_diff::{json as to_json, merge_diff};
 use crate::runtime::plan::{Act, Action, Confirm, Pace, Plan};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::runtime::{Context, Controller, Failure, Item, Occurrence, Watch, itself};
 
 const FINALIZER: &str = "kubernetes";
+const DISCOVERY_FAILURE: &str = "NamespaceDeletionDiscoveryFailure";
+const CONTENT_FAILURE: &str = "NamespaceDeletionContentFailure";
+/// No object changes when an aggregated API comes back.
+const RECHECK: Duration = Duration::from_secs(2);
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {
@@ -58,26 +66,58 @@ pub(crate) fn is_active(namespace: &Namespace) -> bool {
 
 /// Decides.
 pub fn reconcile(view: &View<'_>) -> Plan {
+    reconcile_with(view, &[], None)
+}
+
+fn reconcile_with(view: &View<'_>, aggregated: &[AggregatedApi], last_failure: Option<&Failure>) -> Plan {
     let mut plan = Plan::default();
     let metadata = &view.namespace.metadata;
     let Some(name) = metadata.name.clone().filter(|_| metadata.deletion_timestamp.is_some()) else { return plan };
-    report(&mut plan, view, &name);
-    let untouched = view.contents.iter().filter(|content| content.untouched > 0);
+    let blocking = Vec::from_iter(aggregated.iter().filter(|api| blocks(view, api)));
+    report(&mut plan, view, &name, findings(view, &blocking, last_failure));
+    if !blocking.is_empty() {
+        plan.wake(RECHECK);
+    }
+    let api_of = |resource: &Resource| aggregated.iter().find(|api| api.serves(resource));
+    let is_available = |resource: &&Resource| api_of(resource).is_none_or(|api| api.error.is_none());
+    let has_pods = view.contents.iter().any(|content| content.resource == PODS);
+    let due = view.contents.iter().filter(|content| content.untouched > 0 && (!has_pods || content.resource == PODS));
     let delete_all =
         |resource: &Resource| Act::from(Action::DeleteAll { resource: resource.clone(), namespace: name.clone() });
-    plan.step(Pace::Together, untouched.map(|content| delete_all(&content.resource)).collect());
-    if !view.contents.is_empty() {
+    plan.step(Pace::Together, due.map(|content| &content.resource).filter(is_available).map(delete_all).collect());
+    if !view.contents.is_empty() || !blocking.is_empty() {
         return plan;
     }
-    if view.resources.contains(&EVENTS) {
-        plan.step(Pace::Together, vec![delete_all(&EVENTS)]);
-    }
+    let available = Vec::from_iter(view.resources.iter().filter(is_available));
+    // Events have no cache, and an aggregated resource may have none.
+    let uncached = available.iter().copied().filter(|resource| **resource == EVENTS || api_of(resource).is_some());
+    plan.step(Pace::Together, uncached.map(delete_all).collect());
     let empty = |resource: &Resource| {
         Act::from(Action::Confirm(Confirm::Empty { resource: resource.clone(), namespace: name.clone() }))
     };
-    plan.step(Pace::Together, view.resources.iter().map(empty).collect());
+    plan.step(Pace::Together, available.into_iter().map(empty).collect());
     finalize(&mut plan, view.namespace, name);
     plan
+}
+
+/// Whether the API is unavailable and has objects in the namespace. A master that has started since it failed cannot know
+/// that, but can read what an earlier leader found.
+fn blocks(view: &View<'_>, api: &AggregatedApi) -> bool {
+    let has_objects = match api.resources {
+        Some(_) => view.contents.iter().any(|content| api.serves(&content.resource)),
+        None => reported(view, DISCOVERY_FAILURE).is_some_and(|message| message.contains(&blocker(api))),
+    };
+    api.error.is_some() && has_objects
+}
+
+fn blocker(api: &AggregatedApi) -> String {
+    format!("APIService {}.{} is unavailable", api.version, api.group)
+}
+
+/// The message of a condition that holds.
+fn reported<'a>(view: &View<'a>, kind: &str) -> Option<&'a str> {
+    let conditions = view.namespace.status.as_ref()?.conditions.as_ref()?;
+    conditions.iter().find(|condition| condition.type_ == kind && condition.status == "True")?.message.as_deref()
 }
 
 /// Takes our finalizer off; the API server removes the object when none is left.
@@ -100,12 +140,12 @@ fn finalize(plan: &mut Plan, namespace: &Namespace, name: String) {
 }
 
 /// Says in the conditions what holds the deletion up, which is what a hanging deletion is asked for.
-fn report(plan: &mut Plan, view: &View<'_>, name: &str) {
+fn report(plan: &mut Plan, view: &View<'_>, name: &str, findings: Findings) {
     let mut status = view.namespace.status.clone().unwrap_or_default();
     let before = to_json(&status);
     status.phase = Some("Terminating".to_owned());
     let conditions = status.conditions.get_or_insert_default();
-    for (kind, holds, reason, message) in findings(view) {
+    for (kind, holds, reason, message) in findings {
         let value = if holds { "True" } else { "False" };
         let present = conditions.iter().position(|condition| condition.type_ == kind);
         let old = present.map(|index| conditions.remove(index));
@@ -126,7 +166,11 @@ fn report(plan: &mut Plan, view: &View<'_>, name: &str) {
 }
 
 /// Type, whether it holds, reason and message of each condition.
-fn findings<'a>(view: &View<'_>) -> [(&'a str, bool, &'a str, String); 5] {
+type Findings = [(&'static str, bool, &'static str, String); 5];
+
+fn findings(view: &View<'_>, blocking: &[&AggregatedApi], last_failure: Option<&Failure>) -> Findings {
+    let blockers = Vec::from_iter(blocking.iter().map(|api| blocker(api)));
+    let failure = last_failure.filter(|failure| !["Unconfirmed", "Conflict"].contains(&failure.reason.as_str()));
     let instances = |content: &Content| format!("{} has {} resource instances", content.resource, content.count);
     let contents: Vec<String> = view.contents.iter().map(instances).collect();
     let held = view.contents.iter().flat_map(|content| &content.finalizers);
@@ -134,17 +178,26 @@ fn findings<'a>(view: &View<'_>) -> [(&'a str, bool, &'a str, String); 5] {
         held.map(|(finalizer, count)| format!("{finalizer} in {count} resource instances")).collect();
     let fine = |kind, reason, message: &str| (kind, false, reason, message.to_owned());
     [
-        fine("NamespaceDeletionDiscoveryFailure", "ResourcesDiscovered", "All resources successfully discovered"),
+        if blockers.is_empty() {
+            fine(DISCOVERY_FAILURE, "ResourcesDiscovered", "All resources successfully discovered")
+        } else {
+            let advice = "Repair its server, or delete the APIService to leave its objects in this namespace behind";
+            let message = format!("Discovery failed for some groups: {}. {advice}", blockers.join(", "));
+            (DISCOVERY_FAILURE, true, "DiscoveryFailed", message)
+        },
         fine(
             "NamespaceDeletionGroupVersionParsingFailure",
             "ParsedGroupVersions",
             "All legacy kube types successfully parsed",
         ),
-        fine(
-            "NamespaceDeletionContentFailure",
-            "ContentDeleted",
-            "All content successfully deleted, may be waiting on finalization",
-        ),
+        if let Some(failure) = failure {
+            // The first message stays: each new one would wake this controller again, without back-off.
+            let message = reported(view, CONTENT_FAILURE).map(str::to_owned);
+            let message = message.unwrap_or_else(|| format!("Failed to delete all resource types: {failure}"));
+            (CONTENT_FAILURE, true, "ContentDeletionFailed", message)
+        } else {
+            fine(CONTENT_FAILURE, "ContentDeleted", "All content successfully deleted, may be waiting on finalization")
+        },
         if contents.is_empty() {
             fine("NamespaceContentRemaining", "ContentRemoved", "All content successfully removed")
         } else {
@@ -167,13 +220,20 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let served = context.caches.served();
     if served.is_empty() {
         // Without discovery nothing can be said to be empty.
-        return Some(Plan { wake_after: Some(std::time::Duration::from_secs(1)), ..Plan::default() });
+        return Some(Plan { wake_after: Some(Duration::from_secs(1)), ..Plan::default() });
     }
-    let resources: Vec<Resource> =
+    let mut resources: Vec<Resource> =
         served.into_iter().filter(|one| one.namespaced && one.deletable).map(|one| one.resource).collect();
+    let aggregated = context.caches.aggregated();
+    for resource in aggregated.iter().flat_map(AggregatedApi::namespace_contents) {
+        if !resources.iter().any(|known| known.group == resource.group && known.plural == resource.plural) {
+            resources.push(resource);
+        }
+    }
     let contents: Vec<Content> =
         resources.iter().filter_map(|resource| content(context, resource, &item.key.name)).collect();
-    Some(reconcile(&View { namespace: &namespace, resources: &resources, contents: &contents, now: context.now }))
+    let view = View { namespace: &namespace, resources: &resources, contents: &contents, now: context.now };
+    Some(reconcile_with(&view, &aggregated, context.last_failure.as_ref()))
 }
 
 fn content(context: &Context<'_>, resource: &Resource, namespace: &str) -> Option<Content> {
@@ -212,8 +272,8 @@ fn of_gone_content(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
 mod tests {
     use expect_test::expect;
 
-    use super::CONTROLLER;
-    use crate::testing::check;
+    use super::*;
+    use crate::testing::{NOW, caches, check, check_lines, plan_for};
 
     const TERMINATING: &str = "
 apiVersion: v1
@@ -246,7 +306,7 @@ status: {phase: Terminating, conditions: [
     }
 
     #[test]
-    fn contents_go_first_and_what_remains_is_said() {
+    fn pods_go_before_other_contents_and_what_remains_is_said() {
         let pod = "{apiVersion: v1, kind: Pod, metadata: {name: p, namespace: a, deletionTimestamp: '2026-01-01T00:00:00Z', finalizers: [example.com/x]}}";
         let map = "{apiVersion: v1, kind: ConfigMap, metadata: {name: m, namespace: a}}";
         let given = format!("{TERMINATING}\n---\n{pod}\n---\n{map}");
@@ -256,9 +316,46 @@ status: {phase: Terminating, conditions: [
             &given,
             expect![[r#"
             patch namespaces/status a {"status":{"conditions":[{"lastTransitionTime":"2026-01-01T00:00:00Z","message":"All resources successfully discovered","reason":"ResourcesDiscovered","status":"False","type":"NamespaceDeletionDiscoveryFailure"},{"lastTransitionTime":"2026-01-01T00:00:00Z","message":"All legacy kube types successfully parsed","reason":"ParsedGroupVersions","status":"False","type":"NamespaceDeletionGroupVersionParsingFailure"},{"lastTransitionTime":"2026-01-01T00:00:00Z","message":"All content successfully deleted, may be waiting on finalization","reason":"ContentDeleted","status":"False","type":"NamespaceDeletionContentFailure"},{"lastTransitionTime":"2026-01-01T00:10:00Z","message":"Some resources are remaining: configmaps has 1 resource instances, pods has 1 resource instances","reason":"SomeResourcesRemain","status":"True","type":"NamespaceContentRemaining"},{"lastTransitionTime":"2026-01-01T00:10:00Z","message":"Some content in the namespace has finalizers remaining: example.com/x in 1 resource instances","reason":"SomeFinalizersRemain","status":"True","type":"NamespaceFinalizersRemaining"}]}}
-            delete all configmaps in a
         "#]],
         );
+        let running = "{apiVersion: v1, kind: Pod, metadata: {name: p, namespace: a}}";
+        for (given, deleted) in [(vec![TERMINATING, running, map], "pods"), (vec![TERMINATING, map], "configmaps")] {
+            let given = Vec::from_iter(given.into_iter().map(str::to_owned));
+            check_lines(&CONTROLLER, "namespaces a", &given, &["SomeResourcesRemain", &format!("delete all {deleted}")]);
+        }
+    }
+
+    #[test]
+    fn an_unavailable_api_blocks_only_a_namespace_with_its_objects() {
+        let object = "{apiVersion: apps/v1, kind: ReplicaSet, metadata: {name: r, namespace: a}}";
+        let told = TERMINATING.replace(
+            "'False', reason: ResourcesDiscovered, message: All resources successfully discovered",
+            "'True', reason: DiscoveryFailed, message: APIService v1.apps is unavailable",
+        );
+        for (given, was_seen, is_blocked) in [
+            (TERMINATING.to_owned(), true, false),
+            (TERMINATING.to_owned(), false, false),
+            (format!("{TERMINATING}\n---\n{object}"), true, true),
+            (told.clone(), false, true),
+            (told, true, false),
+        ] {
+            let caches = caches(&given);
+            let (error, resources) = (Some("503".to_owned()), was_seen.then(Vec::new));
+            caches.set_aggregated(vec![AggregatedApi { group: "apps".into(), version: "v1".into(), error, resources }]);
+            let plan = plan_for(&caches, &CONTROLLER, "namespaces a").to_string();
+            assert_eq!(plan.contains("APIService v1.apps is unavailable"), is_blocked, "{plan}");
+            assert_eq!(plan.contains("put namespaces/finalize"), !is_blocked, "{plan}");
+            assert!(!plan.contains("replicasets.apps in a"), "{plan}");
+        }
+    }
+
+    #[test]
+    fn a_refused_deletion_is_reported() {
+        let namespace = serde_saphyr::from_str(TERMINATING).unwrap();
+        let view = View { namespace: &namespace, resources: &[], contents: &[], now: NOW.parse().unwrap() };
+        let failure = Failure { reason: "Forbidden".to_owned(), message: "a webhook denied it".to_owned() };
+        let plan = reconcile_with(&view, &[], Some(&failure)).to_string();
+        assert!(plan.contains(r#"a webhook denied it","reason":"ContentDeletionFailed","status":"True""#), "{plan}");
     }
 
     #[test]

@@ -274,7 +274,8 @@ async fn act(config: &Config, options: &Options, caches: &Caches, term: u64) {
 async fn catch_up(caches: &Caches) {
     let relists = caches.all().into_iter().map(|(resource, cache)| async move {
         // A resource that is not served is never listed; a controller that needs it waits by itself.
-        if cache.has_synced() && timeout(CATCH_UP, cache.relist()).await.is_err() {
+        // An aggregated server may be down, and no controller creates its objects.
+        if cache.has_synced() && !caches.is_aggregated(&resource) && timeout(CATCH_UP, cache.relist()).await.is_err() {
             tracing::warn!(%resource, "could not be relisted in time");
         }
     });

@@ -34,6 +34,8 @@ pub(crate) struct PodFacts {
     /// Failed or being deleted.
     pub(super) is_ignored: bool,
     pub(super) is_pending: bool,
+    /// Running and ready.
+    pub(super) is_ready: bool,
     started: Option<Timestamp>,
     /// Whether the condition Ready is `False`, and its last transition.
     readiness: Option<(bool, Timestamp)>,
@@ -97,6 +99,7 @@ impl PodFacts {
             name: pod.metadata.name.clone().unwrap_or_default(),
             is_ignored: digest.deletion.is_some() || digest.phase == Phase::Failed,
             is_pending: digest.phase == Phase::Pending,
+            is_ready: digest.phase == Phase::Running && digest.ready_since.is_some(),
             started: status.and_then(|status| status.start_time.as_ref()).map(|time| time.0),
             readiness,
             requests: requests(spec.and_then(|spec| spec.resources.as_ref())),

@@ -3,6 +3,8 @@
 //! The ratio of usage to target is first taken over the pods that are ready and have metrics. If others exist, it is taken again
 //! with values for them that work against the change, so that they can only dampen it.
 
+use std::collections::BTreeMap;
+
 use apimachinery::quantity;
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{
@@ -10,6 +12,7 @@ use k8s_openapi::api::autoscaling::v2::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
+use super::adapters::Samples;
 use super::behavior::{Tolerances, whole};
 use super::pods::{Metrics, PodFacts, milli};
 
@@ -17,6 +20,8 @@ pub(super) struct Calculator<'a> {
     pub(super) pods: &'a [PodFacts],
     pub(super) metrics: &'a Result<Metrics, String>,
     pub(super) current: i32,
+    /// The replicas that exist.
+    pub(super) running: i32,
     pub(super) tolerances: Tolerances,
     pub(super) now: Timestamp,
 }
@@ -90,7 +95,7 @@ struct Groups {
 }
 
 impl Calculator<'_> {
-    pub(super) fn propose(&self, metric: &MetricSpec) -> Result<Proposal, Failure> {
+    pub(super) fn propose(&self, metric: &MetricSpec, samples: &Samples) -> Result<Proposal, Failure> {
         let mut status = MetricStatus { type_: metric.type_.clone(), ..MetricStatus::default() };
         match (metric.type_.as_str(), &metric.resource, &metric.container_resource) {
             ("Resource", Some(source), _) => {
@@ -115,7 +120,10 @@ impl Calculator<'_> {
                     Some(ContainerResourceMetricStatus { container, current, name: source.name.clone() });
                 Ok(Proposal { replicas, name, status })
             }
-            (kind, ..) => Err(unsupported(kind)),
+            (kind, ..) => self.by_adapter(metric, samples).unwrap_or_else(|| {
+                let message = format!("unknown metric source type {kind:?}");
+                Err(Failure { reason: "InvalidMetricSourceType", metric: "a".to_owned(), message })
+            }),
         }
     }
 
@@ -143,11 +151,10 @@ impl Calculator<'_> {
         };
         let groups =
             self.group(resource, container, target).map_err(|why| format!("failed to get {resource} {what}: {why}"))?;
-        let average = format!("{}m", groups.ready.average());
         let utilization = i32::try_from(groups.ready.utilization()).unwrap_or(i32::MAX);
         let current = MetricValueStatus {
             average_utilization: matches!(target, Target::Utilization(_)).then_some(utilization),
-            average_value: Some(Quantity(quantity::canonical(&average).unwrap_or(average))),
+            average_value: Some(quantity(groups.ready.average())),
             value: None,
         };
         Ok((self.replicas(&groups, target), name, current))
@@ -186,6 +193,22 @@ impl Calculator<'_> {
         Ok(groups)
     }
 
+    /// The replicas and the average for one value of each pod, by the pod's name.
+    pub(super) fn by_values(&self, values: &BTreeMap<&str, i64>, target: i64) -> Result<(i32, i128), String> {
+        let mut groups = Groups::default();
+        for pod in self.pods.iter().filter(|pod| !pod.is_ignored) {
+            match values.get(pod.name.as_str()) {
+                _ if pod.is_pending => groups.unready.push(0),
+                None => groups.missing.push(0),
+                Some(value) => groups.ready.include(i128::from(*value), 0),
+            }
+        }
+        if groups.ready.pods == 0 {
+            return Err("did not receive metrics for targeted pods (pods might be unready)".to_owned());
+        }
+        Ok((self.replicas(&groups, Target::AverageValue(target)), groups.ready.average()))
+    }
+
     fn replicas(&self, groups: &Groups, target: Target) -> i32 {
         let ratio = target.ratio(groups.ready);
         let mut all = groups.ready;
@@ -203,19 +226,8 @@ impl Calculator<'_> {
     }
 }
 
-fn unsupported(kind: &str) -> Failure {
-    let (reason, api) = match kind {
-        "Pods" => ("FailedGetPodsMetric", "custom.metrics.k8s.io"),
-        "Object" => ("FailedGetObjectMetric", "custom.metrics.k8s.io"),
-        "External" => ("FailedGetExternalMetric", "external.metrics.k8s.io"),
-        _ => {
-            let message = format!("unknown metric source type {kind:?}");
-            return Failure { reason: "InvalidMetricSourceType", metric: "a".to_owned(), message };
-        }
-    };
-    let message = format!(
-        "metrics of type {kind} come from {api}, which needs API aggregation, and Kontiki does not support that; \
-         use a metric of type Resource or ContainerResource"
-    );
-    Failure { reason, metric: kind.to_lowercase(), message }
+/// An amount in thousandths, in canonical form.
+pub(super) fn quantity(milli: i128) -> Quantity {
+    let text = format!("{milli}m");
+    Quantity(quantity::canonical(&text).unwrap_or(text))
 }

@@ -87,8 +87,10 @@ fn view<'a>(autoscaler: &'a HorizontalPodAutoscaler, replicas: i32, states: &[St
     View {
         autoscaler,
         replicas,
+        running: replicas,
         pods: Ok(pods),
         metrics,
+        samples: Vec::new(),
         now: Timestamp::from_second(NOW).unwrap(),
         instant: Instant::now(),
     }
@@ -144,6 +146,40 @@ fn one_metric_asks_for_as_many_replicas_as_upstream() {
 }
 
 #[test]
+fn custom_and_external_metrics_ask_for_as_many_replicas_as_upstream() {
+    type Case<'a> = (&'a str, &'a str, &'a [&'a str], &'a [State], Option<i32>);
+    let three: &[State] = &[Ready(0); 3];
+    let cases: &[Case<'_>] = &[
+        ("Pods", "AverageValue", &["20", "10", "30"], three, Some(6)),
+        ("Pods", "AverageValue", &["1", "1"], three, Some(2)),
+        ("Pods", "AverageValue", &["14", "14", "900"], &[Ready(0), Ready(0), Pending], Some(3)),
+        ("Object", "Value", &["20"], three, Some(6)),
+        ("Object", "Value", &["20"], &[Ready(0), Ready(0), Unready(0)], Some(4)),
+        ("Object", "Value", &["10500m"], three, Some(3)),
+        ("Object", "AverageValue", &["41"], three, Some(5)),
+        ("Object", "Value", &["20", "20"], three, None),
+        ("External", "Value", &["5", "15"], three, Some(6)),
+        ("External", "AverageValue", &["30", "1"], three, Some(3)),
+        ("External", "AverageValue", &["0"], three, Some(0)),
+        ("External", "AverageValue", &["50", "many"], three, None),
+        ("External", "AverageValue", &[], three, None),
+    ];
+    for (kind, target, values, states, expected) in cases {
+        let field = if *target == "Value" { "value" } else { "averageValue" };
+        let source = json!({
+            "metric": { "name": "load" }, "describedObject": { "kind": "Service", "name": "web" },
+            "target": { "type": target, (field): "10" },
+        });
+        let autoscaler = autoscaler(&[json!({ "type": kind, (kind.to_lowercase()): source })], &Value::Null);
+        let items = values.iter().enumerate();
+        let items = items.map(|(index, value)| json!({ "describedObject": { "name": format!("p{index}") }, "value": value }));
+        let samples = vec![read_samples(&json!({ "items": Vec::from_iter(items) }))];
+        let view = View { samples, ..view(&autoscaler, 3, states) };
+        assert_eq!(recommendation(&view), *expected, "{kind} {target} {values:?}");
+    }
+}
+
+#[test]
 fn each_direction_has_its_own_tolerance() {
     let behavior = json!({ "scaleUp": { "tolerance": "10m" }, "scaleDown": { "tolerance": "0.6" } });
     let autoscaler = autoscaler(&[utilization("cpu", 100)], &behavior);
@@ -190,7 +226,7 @@ fn a_missing_metric_gives_a_condition_and_never_fewer_replicas() {
     let idle = reconcile(&view(&both, 2, &[Ready(0); 2]), &mut History::default());
     let (status, reason, message) = condition(&idle, SCALING_ACTIVE);
     assert_eq!((&idle.rescale, status, reason), (&None, "False", "FailedGetExternalMetric"));
-    assert!(message.contains("external.metrics.k8s.io, which needs API aggregation"), "{message}");
+    assert!(message.contains("no metrics returned from external metrics API"), "{message}");
     let busy = reconcile(&view(&both, 2, &[Ready(1000); 2]), &mut History::default());
     let reason = "cpu resource utilization (percentage of request) above target".to_owned();
     assert_eq!(busy.rescale, Some(Rescale { replicas: 4, reason }));

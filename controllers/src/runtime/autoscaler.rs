@@ -11,6 +11,7 @@ use apimachinery::selector::LabelSelector;
 use client::event_recorder::{Note, Severity};
 use client::work_queue::BackOff;
 use client::{EventRecorder, Key, Resource, WorkQueue};
+use futures_util::future::join_all;
 use http::Method;
 use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus};
 use k8s_openapi::api::core::v1::Pod;
@@ -28,9 +29,11 @@ use crate::horizontal_pod_autoscaler::{
     History, Metrics, Outcome, PodFacts, SelectorProblem, View, read_metrics, reconcile,
 };
 
+mod adapters;
+
 /// The source that its Events name.
 pub(super) const COMPONENT: &str = "horizontal-pod-autoscaler";
-const POD_METRICS: Resource = Resource::new("metrics.k8s.io", "v1beta1", "pods");
+const RESOURCE_METRICS: &str = "metrics.k8s.io";
 const PERIOD: Duration = Duration::from_secs(5);
 /// A worker mostly waits for nodes.
 const WORKERS: usize = 16;
@@ -167,14 +170,22 @@ impl Autoscalers {
         let replicas = replicas_of(&scale);
         let selector = scale["status"]["selector"].as_str().unwrap_or_default().to_owned();
         let pods = self.select(key, &selector);
-        let metrics =
-            if pods.is_ok() && replicas > 0 { self.get_metrics(key, &selector).await } else { Ok(Metrics::new()) };
+        let running = scale["status"]["replicas"].as_i64().and_then(|count| i32::try_from(count).ok()).unwrap_or(0);
+        let wanted = autoscaler.spec.metrics.as_deref().filter(|_| pods.is_ok() && replicas > 0).unwrap_or_default();
+        let has_resources = wanted.iter().any(|metric| metric.resource.is_some() || metric.container_resource.is_some());
+        let metrics = if has_resources { self.get_metrics(key, &selector).await } else { Ok(Metrics::new()) };
+        let mut requests = Vec::new();
+        for metric in wanted {
+            requests.push(adapters::get(&self.acting, &key.namespace, &selector, metric));
+        }
+        let samples = join_all(requests).await;
         let (now, instant) = (self.acting.surroundings.now(), Instant::now());
         if self.acting.surroundings.has_defect(Defect::ForgetRecommendations) {
             memory.history.get_or_insert_default();
         }
         let history = memory.history.get_or_insert_with(|| History::starting_at(replicas, instant));
-        let mut outcome = reconcile(&View { autoscaler, replicas, pods, metrics, now, instant }, history);
+        let view = View { autoscaler, replicas, running, pods, metrics, samples, now, instant };
+        let mut outcome = reconcile(&view, history);
         if let Some(rescale) = outcome.rescale.clone() {
             let result = self.put_scale(path, scale, rescale.replicas).await;
             // A write with an unknown result may have taken effect, so it counts against the policies.
@@ -214,7 +225,9 @@ impl Autoscalers {
     }
 
     async fn get_metrics(&self, key: &Key, selector: &str) -> Result<Metrics, String> {
-        let path = format!("{}?labelSelector={}", POD_METRICS.path(&key.namespace), escape(selector));
+        let version = self.acting.caches.aggregated_version(RESOURCE_METRICS, &["v1beta1", "v1"]).unwrap_or("v1beta1");
+        let pods = Resource::new(RESOURCE_METRICS, version, "pods");
+        let path = format!("{}?labelSelector={}", pods.path(&key.namespace), escape(selector));
         let list = request(&self.acting.client, Method::GET, &path, None).await.map_err(message)?;
         Ok(read_metrics(&list))
     }

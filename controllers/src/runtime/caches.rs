@@ -8,8 +8,7 @@ use apimachinery::selector::LabelSelector;
 use apimachinery::stored::StoredObject;
 use client::built_in::{Component, Disabled};
 use client::cache::Entry;
-use client::{Cache, Key, Resource, Selection, Source};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResourceList;
+use client::{Cache, HttpSource, Key, Resource, Selection, Source, SourceEvent};
 use parking_lot::RwLock;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
@@ -22,11 +21,16 @@ use crate::load_balancer;
 use crate::shared::meta::Strings;
 use crate::shared::pod_digest::PodDigest;
 
+mod discovery;
 mod indexes;
 pub(crate) mod storage;
 
-/// Definitions of kinds are watched; this is for whatever else may change what is served.
+pub(crate) use discovery::AggregatedApi;
+
+/// CRDs and APIServices are watched; this is for whatever else may change what is served.
 const DISCOVERY_PERIOD: Duration = Duration::from_secs(30);
+/// While an aggregated API does not respond.
+const DISCOVERY_PERIOD_UNAVAILABLE: Duration = Duration::from_secs(5);
 const DISCOVERY_RETRY: Duration = Duration::from_millis(500);
 /// How often discovery is read soon again after a definition changed: the server heard of it when we did, and may need a
 /// moment.
@@ -55,6 +59,8 @@ pub mod resources {
     /// apiextensions.k8s.io/v1
     pub const CUSTOM_RESOURCE_DEFINITIONS: Resource =
         Resource::new("apiextensions.k8s.io", "v1", "customresourcedefinitions");
+    /// apiregistration.k8s.io/v1
+    pub const API_SERVICES: Resource = Resource::new("apiregistration.k8s.io", "v1", "apiservices");
     /// certificates.k8s.io/v1
     pub const CERTIFICATE_SIGNING_REQUESTS: Resource =
         Resource::new("certificates.k8s.io", "v1", "certificatesigningrequests");
@@ -155,12 +161,44 @@ pub struct Caches {
 struct Inner {
     caches: RwLock<BTreeMap<Resource, Cache<Digest>>>,
     served: RwLock<Vec<Served>>,
+    aggregated: RwLock<Vec<AggregatedApi>>,
     /// Counts the changes of the set of caches.
     grown: watch::Sender<u64>,
     /// Unset means the default.
     terminated_pod_threshold: std::sync::OnceLock<i32>,
     disabled: RwLock<Disabled>,
     load_balancer: RwLock<Arc<load_balancer::Options>>,
+}
+
+/// The tasks that fill the caches.
+struct Feeds {
+    local: Arc<dyn Source>,
+    /// For the resources of aggregated servers, which the store does not hold.
+    remote: Arc<dyn Source>,
+    /// Whether each one is remote, and what stops it.
+    running: BTreeMap<Resource, (bool, CancellationToken)>,
+    tasks: JoinSet<()>,
+}
+
+impl Feeds {
+    /// Gives every cache a feed from the right source.
+    fn update(&mut self, caches: &Caches, shutdown: &CancellationToken) {
+        for (resource, cache) in caches.all() {
+            let is_remote = caches.is_aggregated(&resource);
+            if self.running.get(&resource).is_some_and(|(was_remote, _)| *was_remote == is_remote) {
+                continue;
+            }
+            let stop = shutdown.child_token();
+            if let Some((_, former)) = self.running.insert(resource, (is_remote, stop.clone())) {
+                former.cancel();
+                // The revisions of one source mean nothing in the other.
+                cache.apply(SourceEvent::Reset(Vec::new(), 0));
+            }
+            let source = if is_remote { &self.remote } else { &self.local };
+            self.tasks.spawn(cache.run(source.clone(), stop));
+        }
+        while self.tasks.try_join_next().is_some() {}
+    }
 }
 
 impl Default for Caches {
@@ -175,6 +213,7 @@ impl Caches {
         let inner = Inner {
             caches: RwLock::default(),
             served: RwLock::default(),
+            aggregated: RwLock::default(),
             grown: watch::channel(0).0,
             terminated_pod_threshold: std::sync::OnceLock::new(),
             disabled: RwLock::default(),
@@ -182,6 +221,7 @@ impl Caches {
         };
         let caches = Self { inner: Arc::new(inner) };
         for resource in [
+            resources::API_SERVICES,
             resources::CERTIFICATE_SIGNING_REQUESTS,
             CLUSTER_ROLES,
             CONFIG_MAPS,
@@ -224,43 +264,73 @@ impl Caches {
 
     /// Fills all caches until `shutdown`, and adds one for each resource that discovery shows.
     pub(crate) async fn run(self, source: Arc<dyn Source>, reader: kube::Client, shutdown: CancellationToken) {
-        let mut feeds = JoinSet::new();
-        let mut fed: Vec<Resource> = Vec::new();
+        let remote = Arc::new(HttpSource::new(reader.clone()));
+        let mut feeds = Feeds { local: source, remote, running: BTreeMap::new(), tasks: JoinSet::new() };
         let defined = Arc::new(watch::Sender::new(0_u64));
-        let mut changes = defined.subscribe();
-        let _subscription =
+        let (mut changes, registered) = (defined.subscribe(), defined.clone());
+        let _definitions =
             self.of(&CUSTOM_RESOURCE_DEFINITIONS).subscribe(move |_| defined.send_modify(|count| *count += 1));
-        let mut soon = 0;
-        loop {
-            for (resource, cache) in self.all() {
-                if !fed.contains(&resource) {
-                    fed.push(resource);
-                    feeds.spawn(cache.run(source.clone(), shutdown.clone()));
-                }
+        let _api_services = self.of(&resources::API_SERVICES).subscribe(move |change| {
+            if change.before.iter().chain(&change.after).any(|entry| AggregatedApi::of(entry).is_some()) {
+                registered.send_modify(|count| *count += 1);
             }
-            let pause = match discover(&reader).await {
-                Ok(served) => {
-                    self.set_served(served);
-                    if soon > 0 { DISCOVERY_RETRY } else { DISCOVERY_PERIOD }
-                }
+        });
+        feeds.update(&self, &shutdown);
+        let mut soon = 0;
+        while let Some(discovered) = shutdown.run_until_cancelled(self.discover(&reader)).await {
+            let pause = match discovered {
+                Ok(()) if soon > 0 => DISCOVERY_RETRY,
+                Ok(()) if self.aggregated().iter().any(|api| api.error.is_some()) => DISCOVERY_PERIOD_UNAVAILABLE,
+                Ok(()) => DISCOVERY_PERIOD,
                 Err(error) => {
                     tracing::debug!(%error, "discovery failed");
                     DISCOVERY_RETRY
                 }
             };
-            let mut grown = self.inner.grown.subscribe();
-            let fresh = self.inner.caches.read().len() != fed.len();
-            if fresh {
-                continue;
-            }
+            feeds.update(&self, &shutdown);
             tokio::select! {
                 () = shutdown.cancelled() => break,
                 () = tokio::time::sleep(pause) => soon = u8::saturating_sub(soon, 1),
                 _ = changes.changed() => soon = DISCOVERIES_AFTER_CHANGE,
-                _ = grown.changed() => {}
             }
         }
-        while feeds.join_next().await.is_some() {}
+        while feeds.tasks.join_next().await.is_some() {}
+    }
+
+    async fn discover(&self, reader: &kube::Client) -> Result<(), kube::Error> {
+        let api_services = self.of(&resources::API_SERVICES);
+        api_services.synced().await;
+        let registered = api_services.list().iter().filter_map(AggregatedApi::of).collect();
+        let aggregated = discovery::refresh(reader, registered, &self.aggregated()).await;
+        let served = discovery::discover(reader, &aggregated).await?;
+        self.set_aggregated(aggregated);
+        self.set_served(served);
+        Ok(())
+    }
+
+    pub(crate) fn set_aggregated(&self, aggregated: Vec<AggregatedApi>) {
+        *self.inner.aggregated.write() = aggregated;
+    }
+
+    /// The APIs of aggregated servers, as of the last discovery.
+    pub(crate) fn aggregated(&self) -> Vec<AggregatedApi> {
+        self.inner.aggregated.read().clone()
+    }
+
+    /// Whether an aggregated server serves the resource. Its cache holds what the server last said.
+    pub(crate) fn is_aggregated(&self, resource: &Resource) -> bool {
+        let has_api = self.inner.aggregated.read().iter().any(|api| api.serves(resource));
+        has_api && self.inner.served.read().iter().any(|served| served.resource == *resource)
+    }
+
+    /// The first of these versions of a group that an aggregated server serves; one that responds is preferred.
+    pub(crate) fn aggregated_version(&self, group: &str, versions: &[&'static str]) -> Option<&'static str> {
+        let apis = self.inner.aggregated.read();
+        let registered = versions.iter().filter_map(|version| {
+            let api = apis.iter().find(|api| api.group == group && api.version == *version)?;
+            Some((*version, api.error.is_some()))
+        });
+        registered.min_by_key(|(_, has_failed)| *has_failed).map(|(version, _)| version)
     }
 
     /// What is served, and a cache for each of it. Events are not mirrored: nothing owns them and nothing reads them.
@@ -371,46 +441,6 @@ impl Caches {
 pub(crate) fn decode<T: DeserializeOwned>(resource: &Resource, entry: &Entry<Digest>) -> Option<T> {
     let name = &entry.object.header().name;
     entry.decode().inspect_err(|error| tracing::debug!(%resource, %name, %error, "skipping an object")).ok()
-}
-
-async fn discover(client: &kube::Client) -> Result<Vec<Served>, kube::Error> {
-    let mut served: Vec<Served> = Vec::new();
-    let core = client.list_core_api_resources("v1").await?;
-    collect(&mut served, "", "v1", &core);
-    for group in client.list_api_groups().await?.groups {
-        // One version of each resource is enough, but a custom resource need not have its group's preferred version.
-        let preferred = group.preferred_version.as_ref().or(group.versions.first());
-        let Some(version) = preferred.map(|version| version.version.clone()) else { continue };
-        let list = client.list_api_group_resources(&format!("{}/{version}", group.name)).await?;
-        collect(&mut served, &group.name, &version, &list);
-        for other in group.versions.iter().filter(|other| other.version != version) {
-            let mut list = client.list_api_group_resources(&other.group_version).await?;
-            let is_known =
-                |name: &str| served.iter().any(|one| one.resource.group == group.name && one.resource.plural == name);
-            list.resources.retain(|resource| !is_known(&resource.name));
-            collect(&mut served, &group.name, &other.version, &list);
-        }
-    }
-    Ok(served)
-}
-
-fn collect(served: &mut Vec<Served>, group: &str, version: &str, list: &APIResourceList) {
-    for resource in &list.resources {
-        let can = |verb: &str| resource.verbs.iter().any(|known| known == verb);
-        if resource.name.contains('/') || !can("list") || !can("watch") {
-            continue;
-        }
-        served.push(Served {
-            resource: Resource {
-                group: group.to_owned().into(),
-                version: version.to_owned().into(),
-                plural: resource.name.clone().into(),
-            },
-            kind: resource.kind.clone(),
-            namespaced: resource.namespaced,
-            deletable: can("delete"),
-        });
-    }
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use apimachinery::codec::json::{self, Options};
 use apimachinery::schema::{FieldKind, Type, object_type};
 use k8s_openapi::api::{apps, batch, coordination, core, discovery, policy, rbac, storage};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions;
+use k8s_openapi::kube_aggregator::pkg::apis::apiregistration;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestError, TestRng, TestRunner};
 
@@ -141,6 +142,7 @@ fn is_readable_as<K: k8s_openapi::Resource, T: DeserializeOwned>() -> Resource {
 fn every_object_that_the_api_accepts_can_be_read() {
     let mut checked = [
         is_readable_as::<apiextensions::v1::CustomResourceDefinition, serde_json::Value>(),
+        is_readable_as::<apiregistration::v1::APIService, serde_json::Value>(),
         is_readable::<apps::v1::ControllerRevision>(),
         is_readable::<apps::v1::DaemonSet>(),
         is_readable::<apps::v1::Deployment>(),
