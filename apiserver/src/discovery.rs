@@ -190,8 +190,7 @@ fn group_version(group: &str, version: &str) -> String {
 }
 
 fn group_value(group: &str, versions: &[(&str, Origin<'_>)]) -> Value {
-    let version =
-        |(version, _): &(&str, Origin<'_>)| json!({ "groupVersion": group_version(group, version), "version": version });
+    let version = |(version, _): &(&str, Origin<'_>)| json!({ "groupVersion": group_version(group, version), "version": version });
     let versions: Vec<Value> = versions.iter().map(version).collect();
     json!({ "name": group, "preferredVersion": versions.first(), "versions": versions })
 }

@@ -321,7 +321,12 @@ status: {phase: Terminating, conditions: [
         let running = "{apiVersion: v1, kind: Pod, metadata: {name: p, namespace: a}}";
         for (given, deleted) in [(vec![TERMINATING, running, map], "pods"), (vec![TERMINATING, map], "configmaps")] {
             let given = Vec::from_iter(given.into_iter().map(str::to_owned));
-            check_lines(&CONTROLLER, "namespaces a", &given, &["SomeResourcesRemain", &format!("delete all {deleted}")]);
+            check_lines(
+                &CONTROLLER,
+                "namespaces a",
+                &given,
+                &["SomeResourcesRemain", &format!("delete all {deleted}")],
+            );
         }
     }
 

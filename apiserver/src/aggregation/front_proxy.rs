@@ -88,7 +88,9 @@ mod tests {
 
     #[test]
     fn a_name_that_a_header_would_change_is_refused() {
-        for (name, is_sent) in [("Zoë Doe", true), (" admin", false), ("admin\t", false), ("a\r\nx-remote-group: b", false)] {
+        for (name, is_sent) in
+            [("Zoë Doe", true), (" admin", false), ("admin\t", false), ("a\r\nx-remote-group: b", false)]
+        {
             let user = UserInfo { name: name.to_owned(), ..UserInfo::default() };
             assert_eq!(identify(&mut HeaderMap::new(), &user).is_ok(), is_sent, "{name:?}");
         }

@@ -106,15 +106,15 @@ mod tests {
     use super::*;
 
     fn resources(document: &'static str) -> Value {
-        let remote = Remote { group: "g".into(), version: "v1".into(), resources: document.into(), ..Remote::default() };
+        let remote =
+            Remote { group: "g".into(), version: "v1".into(), resources: document.into(), ..Remote::default() };
         remote.aggregated()["resources"].clone()
     }
 
     #[test]
     fn a_subresource_without_a_parent_gets_one() {
         let found = resources(r#"{"resources":[{"name":"pods/load","namespaced":true,"kind":"List","verbs":null}]}"#);
-        let subresource =
-            json!({ "subresource": "load", "responseKind": { "group": "g", "version": "v1", "kind": "List" }, "verbs": [] });
+        let subresource = json!({ "subresource": "load", "responseKind": { "group": "g", "version": "v1", "kind": "List" }, "verbs": [] });
         assert_eq!((&found[0]["resource"], &found[0]["scope"]), (&json!("pods"), &json!("Namespaced")));
         assert_eq!(found[0]["subresources"], json!([subresource]));
     }

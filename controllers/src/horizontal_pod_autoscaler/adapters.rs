@@ -64,7 +64,9 @@ impl Calculator<'_> {
         let unable = |why: String| format!("unable to get metric {name} on {} {}: {why}", object.kind, object.name);
         let value = match present(samples, "custom").map_err(unable)? {
             [(_, value)] => i128::from(*value),
-            many => return Err(unable(format!("the custom metrics API returned {} results instead of one", many.len()))),
+            many => {
+                return Err(unable(format!("the custom metrics API returned {} results instead of one", many.len())));
+            }
         };
         let (replicas, current) = self.by_total(value, &source.target)?;
         let status = ObjectMetricStatus { current, described_object: object.clone(), metric: source.metric.clone() };
@@ -93,7 +95,8 @@ impl Calculator<'_> {
             let ratio = total as f64 / (average as f64 * f64::from(pods));
             (ratio, total as f64 / average as f64)
         } else {
-            let value = value.ok_or("invalid metric source: neither a value target nor an average value target was set")?;
+            let value =
+                value.ok_or("invalid metric source: neither a value target nor an average value target was set")?;
             current.value = Some(quantity(total));
             let ratio = total as f64 / value as f64;
             if self.pods.is_empty() && !self.tolerances.contain(ratio) {

@@ -172,7 +172,8 @@ fn custom_and_external_metrics_ask_for_as_many_replicas_as_upstream() {
         });
         let autoscaler = autoscaler(&[json!({ "type": kind, (kind.to_lowercase()): source })], &Value::Null);
         let items = values.iter().enumerate();
-        let items = items.map(|(index, value)| json!({ "describedObject": { "name": format!("p{index}") }, "value": value }));
+        let items =
+            items.map(|(index, value)| json!({ "describedObject": { "name": format!("p{index}") }, "value": value }));
         let samples = vec![read_samples(&json!({ "items": Vec::from_iter(items) }))];
         let view = View { samples, ..view(&autoscaler, 3, states) };
         assert_eq!(recommendation(&view), *expected, "{kind} {target} {values:?}");

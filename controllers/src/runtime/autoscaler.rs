@@ -172,7 +172,8 @@ impl Autoscalers {
         let pods = self.select(key, &selector);
         let running = scale["status"]["replicas"].as_i64().and_then(|count| i32::try_from(count).ok()).unwrap_or(0);
         let wanted = autoscaler.spec.metrics.as_deref().filter(|_| pods.is_ok() && replicas > 0).unwrap_or_default();
-        let has_resources = wanted.iter().any(|metric| metric.resource.is_some() || metric.container_resource.is_some());
+        let has_resources =
+            wanted.iter().any(|metric| metric.resource.is_some() || metric.container_resource.is_some());
         let metrics = if has_resources { self.get_metrics(key, &selector).await } else { Ok(Metrics::new()) };
         let mut requests = Vec::new();
         for metric in wanted {

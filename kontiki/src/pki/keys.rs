@@ -131,10 +131,7 @@ impl Keys {
         AuthorityPairs {
             store: Pair { cert: self.store_bundle(), key: self.authorities.store.key.clone() },
             cluster: Pair { cert: self.cluster_bundle(), key: self.authorities.cluster.key.clone() },
-            front_proxy: Pair {
-                cert: self.front_proxy_bundle(),
-                key: self.authorities.front_proxy.key.clone(),
-            },
+            front_proxy: Pair { cert: self.front_proxy_bundle(), key: self.authorities.front_proxy.key.clone() },
         }
     }
 

@@ -183,5 +183,6 @@ async fn refresh(backend: &Backend, path: &str, tag: &mut Option<HeaderValue>) -
         }
         other => Err(format!("bad status {other}")),
     });
-    result.inspect_err(|error| tracing::debug!(server = backend.client.authority(), path, error, "cannot fetch OpenAPI"))
+    result
+        .inspect_err(|error| tracing::debug!(server = backend.client.authority(), path, error, "cannot fetch OpenAPI"))
 }

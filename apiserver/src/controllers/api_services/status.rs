@@ -34,7 +34,8 @@ pub(crate) async fn keep(writer: &Writer, server: &Server) {
         for (api_service, revision) in &stored {
             done &= settle(writer, server, api_service, *revision).await;
         }
-        let changed = if done { changes.changed().await } else { timeout(RETRY, changes.changed()).await.unwrap_or(Ok(())) };
+        let changed =
+            if done { changes.changed().await } else { timeout(RETRY, changes.changed()).await.unwrap_or(Ok(())) };
         if changed.is_err() {
             return;
         }
@@ -66,7 +67,8 @@ async fn settle(writer: &Writer, server: &Server, api_service: &Value, revision:
         Some(condition) => *condition = new,
         None => conditions.push(new),
     }
-    let patch = json!({ "metadata": { "resourceVersion": revision.to_string() }, "status": { "conditions": conditions } });
+    let patch =
+        json!({ "metadata": { "resourceVersion": revision.to_string() }, "status": { "conditions": conditions } });
     let path = format!("{}/{}/{name}/status", version_path(KIND.group, KIND.version), KIND.plural);
     let (code, body) = writer.send(Method::PATCH, &path, "application/merge-patch+json", &patch).await;
     if !code.is_success() {

@@ -77,7 +77,8 @@ mod tests {
         let pods = json!({ "type": "Pods", "pods": { "metric": metric, "target": {} } });
         assert!(of(&pods).unwrap_err().ends_with("v1beta2 or v1beta1; install a metrics adapter"));
 
-        let api = |group: &str| AggregatedApi { group: group.into(), version: "v1beta1".into(), ..AggregatedApi::default() };
+        let api =
+            |group: &str| AggregatedApi { group: group.into(), version: "v1beta1".into(), ..AggregatedApi::default() };
         caches.set_aggregated(vec![api(CUSTOM.0), api(EXTERNAL.0)]);
         let object = |api_version: &str, kind: &str| {
             let object = json!({ "apiVersion": api_version, "kind": kind, "name": "x" });

@@ -179,7 +179,10 @@ mod tests {
             ),
             (
                 &KIND,
-                &format!("metadata: {{name: v1.apps}}\n{}, service: {{namespace: n1, name: s}}}}", good.replace("a.b", "apps")),
+                &format!(
+                    "metadata: {{name: v1.apps}}\n{}, service: {{namespace: n1, name: s}}}}",
+                    good.replace("a.b", "apps")
+                ),
                 &["spec.service: Forbidden: apps/v1 is built in, and cannot be served by a Service"],
             ),
             (
