@@ -181,6 +181,11 @@ impl Quantity {
         self.ceil(NANO_PER_UNIT / 1000)
     }
 
+    /// Billionths, exactly.
+    pub const fn nano_value(&self) -> i128 {
+        self.nano
+    }
+
     /// Whether it is a whole number of units.
     pub const fn is_integer(&self) -> bool {
         self.nano % NANO_PER_UNIT == 0

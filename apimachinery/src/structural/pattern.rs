@@ -113,6 +113,12 @@ pub fn translate(pattern: &str) -> String {
             rest = &rest[2..];
             continue;
         }
+        if let Some(quoted) = rest.strip_prefix(r"\Q") {
+            let literal;
+            (literal, rest) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
+            translated.push_str(&regex::escape(literal));
+            continue;
+        }
         // What is copied as it is, unless it is one character that has to be told to mean itself.
         let (taken, literal) = match first {
             '\\' if rest.starts_with("\\<") || rest.starts_with("\\>") => {
@@ -134,6 +140,7 @@ pub fn translate(pattern: &str) -> String {
                 (1, false)
             }
             '&' | '~' if in_class => (1, true),
+            '-' if in_class && translated.ends_with('-') && !translated.ends_with(r"\-") => (1, true),
             '{' if !in_class => (1, !is_repetition(rest)),
             other => (other.len_utf8(), false),
         };
@@ -153,6 +160,7 @@ fn named_class(text: &str) -> Option<&'static str> {
         r"\S" => r"[^\t\n\f\r ]",
         r"\w" => "[0-9A-Za-z_]",
         r"\W" => "[^0-9A-Za-z_]",
+        r"\b" => r"(?-u:\b)",
         _ => return None,
     })
 }
@@ -199,6 +207,9 @@ mod tests {
             (r"^[[:alpha:]]{2,3}$", "abc", "a1"),
             (r"^[\w-.]+\d$", "a-b.1", "a-b.\u{661}"),
             (r"^[^\s&&a]\S$", "bc", "&c"),
+            (r"^\Qa.b\E+$", "a.bb", "axb"),
+            (r"^[+--]$", ",", "."),
+            (r"a\b", "aé", "ab"),
             (r"^\\d$", r"\d", "1"),
             (r"^\p{Lu}\x{41}\<é$", "AA<é", "aa<é"),
         ] {

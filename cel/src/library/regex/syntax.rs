@@ -1,0 +1,90 @@
+//! Checks a regular expression in Go's syntax without compiling it, with Go's errors.
+
+use apimachinery::structural::go_regex;
+use regex_syntax::ast::parse::ParserBuilder;
+use regex_syntax::ast::{self, Ast, ClassSetItem, ErrorKind, RepetitionKind, RepetitionRange, Span, Visitor};
+
+/// The longest pattern.
+const PATTERN_BYTES_MAX: usize = 16 * 1024;
+/// The highest count of a repetition.
+const REPETITIONS_MAX: u32 = 1000;
+
+/// The pattern in the syntax of the `regex` crate.
+pub(super) fn translate(pattern: &str) -> Result<String, String> {
+    if pattern.len() > PATTERN_BYTES_MAX {
+        return Err(format!("error parsing regexp: expression too large: the limit is {PATTERN_BYTES_MAX} bytes"));
+    }
+    let translated = go_regex(pattern);
+    let text = Text(&translated);
+    let parsed = ParserBuilder::new().octal(true).build().parse(&translated);
+    ast::visit(&parsed.map_err(|error| text.explain(&error, pattern))?, text)?;
+    Ok(translated)
+}
+
+#[derive(Clone, Copy)]
+struct Text<'t>(&'t str);
+
+fn problem(what: &str, part: &str) -> String {
+    format!("error parsing regexp: {what}: `{part}`")
+}
+
+impl<'t> Text<'t> {
+    fn at(self, span: &Span) -> &'t str {
+        &self.0[span.start.offset..span.end.offset]
+    }
+
+    fn explain(self, error: &ast::Error, pattern: &str) -> String {
+        let (part, rest) = (self.at(error.span()), &self.0[error.span().start.offset..]);
+        match error.kind() {
+            ErrorKind::ClassUnclosed => problem("missing closing ]", rest),
+            ErrorKind::GroupUnclosed => problem("missing closing )", pattern),
+            ErrorKind::GroupUnopened => problem("unexpected )", pattern),
+            ErrorKind::ClassRangeInvalid => problem("invalid character class range", part),
+            ErrorKind::EscapeUnrecognized => problem("invalid escape sequence", part),
+            ErrorKind::EscapeUnexpectedEof => problem("trailing backslash at end of expression", ""),
+            ErrorKind::RepetitionCountInvalid => problem("invalid repeat count", part),
+            ErrorKind::UnsupportedLookAround => problem("invalid or unsupported Perl syntax", part),
+            ErrorKind::RepetitionMissing => {
+                problem("missing argument to repetition operator", rest.get(..1).unwrap_or_default())
+            }
+            other => problem(&other.to_string(), part),
+        }
+    }
+
+    fn check_class(self, span: &Span) -> Result<(), String> {
+        let class = self.at(span);
+        regex_syntax::parse(class).map(drop).map_err(|_| problem("invalid character class range", class))
+    }
+}
+
+/// Finds what the parser accepts and Go does not.
+impl Visitor for Text<'_> {
+    type Output = ();
+    type Err = String;
+
+    fn finish(self) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn visit_pre(&mut self, ast: &Ast) -> Result<(), String> {
+        let repetition = match ast {
+            Ast::ClassUnicode(class) => return self.check_class(&class.span),
+            Ast::Repetition(repetition) => repetition,
+            _ => return Ok(()),
+        };
+        if let Ast::Repetition(inner) = &*repetition.ast {
+            let both = Span::new(inner.op.span.start, repetition.op.span.end);
+            return Err(problem("invalid nested repetition operator", self.at(&both)));
+        }
+        match repetition.op.kind {
+            RepetitionKind::Range(
+                RepetitionRange::Exactly(count) | RepetitionRange::AtLeast(count) | RepetitionRange::Bounded(_, count),
+            ) if count > REPETITIONS_MAX => Err(problem("invalid repeat count", self.at(&repetition.op.span))),
+            _ => Ok(()),
+        }
+    }
+
+    fn visit_class_set_item_pre(&mut self, item: &ClassSetItem) -> Result<(), String> {
+        if let ClassSetItem::Unicode(class) = item { self.check_class(&class.span) } else { Ok(()) }
+    }
+}
