@@ -34,7 +34,7 @@ const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/le
 
 pub(crate) struct Fixture {
     client: kube::Client,
-    server: ApiServer,
+    pub(crate) server: ApiServer,
     store: Store,
     silent: Arc<Mutex<Vec<String>>>,
     _stop: DropGuard,

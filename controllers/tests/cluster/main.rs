@@ -3,6 +3,8 @@
 //! Only the nodes are simulated: their objects, their leases, and a kubelet that starts and stops pods instantly.
 
 #[cfg(test)]
+mod aggregation;
+#[cfg(test)]
 mod availability;
 #[cfg(test)]
 mod disruption;
