@@ -15,6 +15,7 @@ mod compare;
 mod field_set;
 mod last_applied;
 mod merge;
+mod mutation;
 mod open;
 mod path_element;
 mod update;
@@ -22,6 +23,7 @@ mod update;
 pub use apply::{Applied, ApplyError, Conflict, Conflicts, apply, keep_times_if_unchanged};
 pub use field_set::{Error as FieldsV1Error, FieldSet};
 pub use last_applied::renew_last_applied;
+pub use mutation::merge_configuration;
 pub use path_element::{PathElement, Scalar};
 pub use update::update;
 

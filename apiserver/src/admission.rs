@@ -26,6 +26,7 @@ pub(crate) mod namespace_lifecycle;
 pub(crate) mod node_restriction;
 pub(crate) mod persistent_volume_claim_resize;
 pub(crate) mod pod_security;
+mod policy_params;
 pub(crate) mod priority;
 pub(crate) mod resource_quota;
 pub(crate) mod role_escalation;
@@ -165,6 +166,7 @@ pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()>
     device_admin_access::admit(change, object).await?;
     certificates::validate(change, object)?;
     role_escalation::admit(change, object).await?;
+    policy_params::admit(change, object).await?;
     fence::admit(change, object)?;
     // Comes last, for it books what is written.
     resource_quota::constraints(change, object)

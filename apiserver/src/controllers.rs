@@ -7,4 +7,5 @@ pub(crate) mod compaction;
 pub(crate) mod crd;
 pub(crate) mod crd_registry;
 pub(crate) mod flow_control;
+pub(crate) mod policy_status;
 pub(crate) mod quota;

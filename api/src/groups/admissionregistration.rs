@@ -1,6 +1,6 @@
 //! The group `admissionregistration.k8s.io`: admission webhooks and policies.
-//!
-//! CEL expressions must be present, but are not compiled or cost-checked.
 
+pub mod expressions;
+pub mod type_checking;
 pub mod v1;
 pub mod v1beta1;

@@ -13,10 +13,14 @@ use tokio::{sync::watch, time::timeout};
 use super::Change;
 use crate::{error::Result, registry::storage::Storage};
 
+pub(crate) mod evaluation;
 pub(crate) mod hooks;
 pub(crate) mod matcher;
+mod mutating_policy;
+mod policy;
 mod reinvocation;
 pub(crate) mod request;
+mod validating_policy;
 mod webhooks;
 
 use hooks::{GROUP, Hooks, RESOURCES};
@@ -44,6 +48,11 @@ impl Dynamic {
     pub(crate) fn publish(&self, hooks: Hooks, revisions: Revisions) {
         self.hooks.store(Some(Arc::new(hooks)));
         self.revisions.send_replace(revisions);
+    }
+
+    /// Changes whenever a configuration does.
+    pub(crate) fn changes(&self) -> watch::Receiver<Revisions> {
+        self.revisions.subscribe()
     }
 
     /// The snapshot, if any of its rules may match the change.
@@ -85,19 +94,22 @@ impl Request<'_> {
     /// Runs mutating policies and webhooks, and once more those that ask for it if the object has changed since. With
     /// `built_in`, the built-in mutating plugins also run again then, so that an injected container gets its defaults.
     pub(crate) async fn mutate(&self, mut object: Option<&mut Object>, built_in: bool) -> Result<()> {
-        let mut webhooks = Reinvocation::default();
-        let changed = webhooks::mutate(self, object.as_deref_mut(), &mut webhooks).await?;
+        let (mut policies, mut webhooks) = (Reinvocation::default(), Reinvocation::default());
+        let mut changed = mutating_policy::mutate(self, object.as_deref_mut(), &mut policies).await?;
+        changed |= webhooks::mutate(self, object.as_deref_mut(), &mut webhooks).await?;
         if !changed {
             return Ok(());
         }
         if built_in && let Some(object) = object.as_deref_mut() {
             super::mutate(&self.change, object).await?;
         }
+        mutating_policy::mutate(self, object.as_deref_mut(), &mut policies).await?;
         webhooks::mutate(self, object, &mut webhooks).await.map(drop)
     }
 
     /// Runs validating policies and webhooks.
     pub(crate) async fn validate(&self, object: Option<&Object>) -> Result<()> {
+        validating_policy::validate(self, object).await?;
         webhooks::validate(self, object).await
     }
 

@@ -17,7 +17,7 @@ use crate::{
         options::WriteOptions,
         user::{MASTERS, UserInfo},
     },
-    rest::{admit, call::Call, field_manager},
+    rest::{call::Call, field_manager},
 };
 
 /// Reads a question, answers it and forgets it.
@@ -27,7 +27,6 @@ pub(crate) async fn create(call: &Call, body: Body) -> Result<Response> {
     let mut review = verbs::decode(call, body, &options).await?;
     verbs::check_namespace(call, &mut review)?;
     field_manager::update(call, None, &mut review, &options);
-    admit::create(call, &mut review).await?;
     let errors = kind.validate(&review);
     if !errors.is_empty() {
         // Kubernetes names neither the kind nor the object here.

@@ -113,6 +113,15 @@ impl Resources {
         self.find(group, plural, |resource| resource.kind.version == version)
     }
 
+    /// The resource that is served with this group, version and kind.
+    pub(crate) fn of_kind(&self, group: &str, version: &str, kind: &str) -> Option<Arc<Resource>> {
+        let find = |resources: &ByName<Vec<Arc<Resource>>>| {
+            let mut all = resources.get(group)?.values().flatten();
+            all.find(|own| own.served && own.kind.version == version && own.kind.kind == kind).cloned()
+        };
+        find(&self.built_in).or_else(|| find(&self.custom.load()))
+    }
+
     /// The served versions of a custom resource.
     pub(crate) fn custom_versions(&self, group: &str, plural: &str) -> Vec<&'static Kind> {
         let custom = self.custom.load();

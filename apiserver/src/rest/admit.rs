@@ -1,4 +1,6 @@
-//! Dynamic admission of requests whose body is not the stored object: bindings, evictions, tokens, reviews, connections.
+//! Dynamic admission of requests whose body is not the stored object: bindings, evictions, tokens and connections.
+//!
+//! As in Kubernetes 1.37, token and access reviews are exempt: a broken hook must not break authentication.
 
 use api::{Node, Object, schema::FieldKind, status::Status};
 
@@ -12,10 +14,9 @@ use crate::{
     request::info::{encode_query, is_true, query_pairs},
 };
 
-/// Admits the body of a POST that stores no such object.
+/// Admits the body of a POST to a subresource.
 pub(crate) async fn create(call: &Call, body: &mut Object) -> Result<()> {
-    let name = if call.info.name.is_empty() { body.name().to_owned() } else { call.info.name.clone() };
-    let change = call.change(&name, Operation::Create, None);
+    let change = call.change(&call.info.name, Operation::Create, None);
     let Some(hooks) = call.server.admission.select(&change).await? else { return Ok(()) };
     if !change.namespace.is_empty() && body.namespace().is_empty() {
         body.set("metadata.namespace", change.namespace);

@@ -26,9 +26,14 @@ impl<K: Ord> Reinvocation<K> {
     /// Begins a round, and returns its number from 0.
     pub(super) fn begin(&mut self, object: Option<&Object>) -> u8 {
         if self.last.take().is_some_and(|last| Some(&last) != object) {
-            self.outdated.append(&mut self.current);
+            self.outdate();
         }
         self.round
+    }
+
+    /// Makes every invocation so far that asks for it run again.
+    pub(super) fn outdate(&mut self) {
+        self.outdated.append(&mut self.current);
     }
 
     /// Whether an invocation belongs to this round.
@@ -39,7 +44,7 @@ impl<K: Ord> Reinvocation<K> {
     /// Records an invocation.
     pub(super) fn record(&mut self, key: K, changed: bool, reinvoke: bool) {
         if changed {
-            self.outdated.append(&mut self.current);
+            self.outdate();
         }
         if reinvoke {
             self.current.insert(key);

@@ -111,6 +111,14 @@ impl Request<'_> {
         Ok(Some(namespace.ok_or_else(|| Status::not_found(Grouped::new("", "namespaces"), name))?))
     }
 
+    /// A 403 that names the object.
+    pub(crate) fn forbidden(&self, object: Option<&Object>, why: &str) -> Status {
+        let own = |path: &str| object.map_or("", |object| object.str_at(path));
+        let names = [self.change.name, own("metadata.name"), own("metadata.generateName")];
+        let name = names.into_iter().find(|name| !name.is_empty()).unwrap_or("Unknown");
+        Status::forbidden(self.change.kind.resource(), name, why)
+    }
+
     /// The group, version and kind of the request's body when its resource has the version of `kind`.
     pub(crate) fn body_kind(&self, kind: &'static Kind) -> (&'static str, &'static str, &'static str) {
         match kind.subresource(self.change.subresource) {
@@ -141,10 +149,7 @@ impl Request<'_> {
 
     /// Makes the result of a mutation in the version of `kind` the request's object, with defaults.
     pub(crate) async fn accept(&self, mut mutated: Object, kind: &'static Kind) -> Result<Object> {
-        if *mutated.kind != *kind.kind {
-            return Ok(mutated);
-        }
-        kind.default(&mut mutated);
+        set_defaults(&mut mutated, kind);
         if std::ptr::eq(kind, self.change.kind) {
             return Ok(mutated);
         }
@@ -214,6 +219,13 @@ impl Request<'_> {
             ("dryRun", json!(self.is_dry_run().then_some(["All"]))),
         ]));
         Value::Object(options)
+    }
+}
+
+/// Fills in the defaults of a request's body in the version of `kind`. A Scale, for example, has none.
+pub(super) fn set_defaults(body: &mut Object, kind: &Kind) {
+    if *body.kind == *kind.kind {
+        kind.default(body);
     }
 }
 

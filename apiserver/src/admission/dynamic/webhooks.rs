@@ -1,9 +1,10 @@
 //! Selects the webhooks of a request and calls them: mutating ones in order, validating ones concurrently.
 
-use api::{Node, Object, kind::Kind};
+use api::{Node, Object, admissionregistration::expressions::Compiler, kind::Kind};
 use futures_util::future::join_all;
 
 use super::{
+    evaluation::{Conditions, Inputs, paced},
     hooks::{GROUP, RESOURCES},
     matcher::Matcher,
     reinvocation::Reinvocation,
@@ -17,6 +18,9 @@ use crate::{
 /// One webhook of a configuration, with what decides when it is called.
 pub(super) struct Hook {
     pub(super) matcher: Matcher,
+    conditions: Conditions,
+    /// `failurePolicy: Fail`.
+    fails_closed: bool,
     reinvoke: bool,
     webhook: Webhook,
 }
@@ -25,6 +29,8 @@ impl Hook {
     pub(super) fn new(configuration: &str, webhook: &Node) -> Self {
         Self {
             matcher: Matcher::of_webhook(webhook),
+            conditions: Conditions::new(&Compiler::new(false), webhook.items_at("matchConditions")),
+            fails_closed: webhook.str_at("failurePolicy") != "Ignore",
             reinvoke: webhook.str_at("reinvocationPolicy") == "IfNeeded",
             webhook: Webhook::new(configuration, webhook),
         }
@@ -32,7 +38,16 @@ impl Hook {
 
     /// If the webhook is to be called: the version of the resource that it wants.
     async fn matches(&self, request: &Request<'_>, object: Option<&Object>) -> Result<Option<&'static Kind>> {
-        self.matcher.matches(request, object).await
+        let matched = self.matcher.matches(request, object).await?;
+        let Some(kind) = matched.filter(|_| !self.conditions.is_empty()) else { return Ok(matched) };
+        let [new, old] = request.objects(object, kind).await?;
+        let (new, old) = (new.as_deref(), old.as_deref());
+        let inputs = Inputs { request, kind, object: new, old, params: None, namespace: None, variables: None };
+        match paced(|| self.conditions.hold(inputs)).await {
+            Ok(true) => Ok(Some(kind)),
+            Err(error) if self.fails_closed => Err(request.forbidden(object, &error).into()),
+            Ok(false) | Err(_) => Ok(None),
+        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! Validation of match rules: operations, groups, versions, resources and selectors.
 
+use crate::admissionregistration::expressions::{Compiler, Usage};
 use crate::meta::shown;
 use crate::names;
 use crate::selector;
@@ -128,8 +129,8 @@ fn check_resources(rule: &Node, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// Checks `matchConditions`: each has a name of its own and an expression.
-pub(super) fn check_conditions(conditions: &[Node], path: &Path<'_>, errors: &mut Errors) {
+/// Checks `matchConditions`: each has a name of its own and an expression that compiles.
+pub(super) fn check_conditions(conditions: &[Node], compiler: &Compiler, path: &Path<'_>, errors: &mut Errors) {
     if conditions.len() > CONDITIONS_MAX {
         errors.too_many(path, conditions.len(), CONDITIONS_MAX);
     }
@@ -139,6 +140,7 @@ pub(super) fn check_conditions(conditions: &[Node], path: &Path<'_>, errors: &mu
         if condition.str_at("expression").trim().is_empty() {
             errors.required(&path.field("expression"), "");
         }
+        compiler.check(condition.str_at("expression").trim(), Usage::Condition, &path.field("expression"), errors);
         if name.is_empty() {
             errors.required(&path.field("name"), "");
             continue;

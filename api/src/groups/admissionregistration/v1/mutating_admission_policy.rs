@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 
 use super::policy;
+use crate::admissionregistration::expressions::{Compiler, Usage};
 use crate::core::v1::pod_spec::check_choice;
 use crate::kind::Kind;
 use crate::object::Object;
@@ -38,26 +39,29 @@ fn row(object: &Object, now: Timestamp) -> Row {
 }
 
 fn check(object: &Object, errors: &mut Errors) {
-    policy::check(object, errors);
+    let compiler = policy::check(object, errors);
     let path = Path::Root.field("spec");
     let mutations = object.body.items_at("spec.mutations");
     if mutations.is_empty() {
         errors.required(&path.field("mutations"), "mutations must contain at least one item");
     }
     for (index, mutation) in mutations.iter().enumerate() {
-        check_mutation(mutation, &path.field("mutations").index(index), errors);
+        check_mutation(mutation, &compiler, &path.field("mutations").index(index), errors);
     }
     let reinvocation = object.str_at("spec.reinvocationPolicy");
     check_choice(reinvocation, &["IfNeeded", "Never"], &path.field("reinvocationPolicy"), errors);
 }
 
-fn check_mutation(mutation: &Node, path: &Path<'_>, errors: &mut Errors) {
+fn check_mutation(mutation: &Node, compiler: &Compiler, path: &Path<'_>, errors: &mut Errors) {
     let given = mutation.str_at("patchType");
     check_choice(given, &FORMS.map(|(form, _)| form), &path.field("patchType"), errors);
     let Some((form, own)) = FORMS.iter().find(|(form, _)| *form == given) else { return };
+    let usage = if given == "JSONPatch" { Usage::JsonPatch } else { Usage::ApplyConfiguration };
     for (_, field) in FORMS {
         match mutation.get(field) {
-            Some(expression) if field == *own => policy::check_expression(expression, &path.field(field), errors),
+            Some(expression) if field == *own => {
+                policy::check_expression(expression, compiler, usage, &path.field(field), errors)
+            }
             None if field == *own => {
                 errors.required(&path.field(field), format!("must be specified when patchType is {form}"));
             }

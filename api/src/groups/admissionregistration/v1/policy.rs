@@ -1,6 +1,7 @@
 //! Validation shared by both kinds of admission policy.
 
 use super::match_resources;
+use crate::admissionregistration::expressions::{Compiler, Usage};
 use crate::kind::{Generation, Kind, Scope};
 use crate::names;
 use crate::object::Object;
@@ -56,9 +57,9 @@ pub(super) fn param_kind(policy: &Object) -> String {
     kind.map_or_else(|| "<unset>".to_owned(), |kind| format!("{}/{}", kind.str_at("apiVersion"), kind.str_at("kind")))
 }
 
-/// Checks everything up to what the policy does.
-pub(super) fn check(policy: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("spec");
+/// Checks everything up to what the policy does. Returns the compiler for that, with the variables declared.
+pub(super) fn check(policy: &Object, errors: &mut Errors) -> Compiler {
+    let (path, mut compiler) = (Path::Root.field("spec"), Compiler::of_policy(policy));
     let failure = policy.at("spec.failurePolicy");
     match_resources::check_optional_choice(failure, &["Fail", "Ignore"], &path.field("failurePolicy"), errors);
     if let Some(kind) = policy.at("spec.paramKind") {
@@ -75,7 +76,7 @@ pub(super) fn check(policy: &Object, errors: &mut Errors) {
         }
     }
     let conditions = policy.body.items_at("spec.matchConditions");
-    match_resources::check_conditions(conditions, &path.field("matchConditions"), errors);
+    match_resources::check_conditions(conditions, &compiler, &path.field("matchConditions"), errors);
     for (index, variable) in policy.body.items_at("spec.variables").iter().enumerate() {
         let path = path.field("variables");
         let path = path.index(index);
@@ -85,15 +86,26 @@ pub(super) fn check(policy: &Object, errors: &mut Errors) {
         } else if !is_identifier(name) {
             errors.invalid(&path.field("name"), name, "must be a valid CEL identifier");
         }
-        check_expression(variable, &path, errors);
+        if is_present(variable, &path, errors) {
+            compiler.variable(name, variable.str_at("expression")).report(&path.field("expression"), errors);
+        }
+    }
+    compiler
+}
+
+/// Checks that there is an expression, and that it compiles.
+pub(super) fn check_expression(holder: &Node, compiler: &Compiler, usage: Usage, path: &Path<'_>, errors: &mut Errors) {
+    if is_present(holder, path, errors) {
+        compiler.check(holder.str_at("expression"), usage, &path.field("expression"), errors);
     }
 }
 
-/// Checks that there is an expression.
-pub(super) fn check_expression(holder: &Node, path: &Path<'_>, errors: &mut Errors) {
-    if holder.str_at("expression").trim().is_empty() {
+fn is_present(holder: &Node, path: &Path<'_>, errors: &mut Errors) -> bool {
+    let is_blank = holder.str_at("expression").trim().is_empty();
+    if is_blank {
         errors.required(&path.field("expression"), "expression is not specified");
     }
+    !is_blank
 }
 
 fn is_identifier(name: &str) -> bool {

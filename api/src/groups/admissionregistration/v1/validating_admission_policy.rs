@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 
 use super::policy;
+use crate::admissionregistration::expressions::{Compiler, Usage};
 use crate::kind::{Kind, READ_AND_CHANGE, Subresource};
 use crate::meta::shown;
 use crate::names;
@@ -47,7 +48,7 @@ fn row(object: &Object, now: Timestamp) -> Row {
 }
 
 fn check(object: &Object, errors: &mut Errors) {
-    policy::check(object, errors);
+    let compiler = policy::check(object, errors);
     let path = Path::Root.field("spec");
     let validations = object.body.items_at("spec.validations");
     let annotations = object.body.items_at("spec.auditAnnotations");
@@ -58,7 +59,7 @@ fn check(object: &Object, errors: &mut Errors) {
         }
     }
     for (index, validation) in validations.iter().enumerate() {
-        check_validation(validation, &path.field("validations").index(index), errors);
+        check_validation(validation, &compiler, &path.field("validations").index(index), errors);
     }
     let path = path.field("auditAnnotations");
     if annotations.len() > ANNOTATIONS_MAX {
@@ -67,7 +68,7 @@ fn check(object: &Object, errors: &mut Errors) {
     }
     for (index, annotation) in annotations.iter().enumerate() {
         let path = path.index(index);
-        check_annotation(object.name(), annotation, &path, errors);
+        check_annotation(object.name(), annotation, &compiler, &path, errors);
         let key = annotation.str_at("key");
         if annotations[..index].iter().any(|before| before.str_at("key") == key) {
             errors.duplicate(&path.field("key"), key);
@@ -75,13 +76,14 @@ fn check(object: &Object, errors: &mut Errors) {
     }
 }
 
-fn check_validation(validation: &Node, path: &Path<'_>, errors: &mut Errors) {
-    policy::check_expression(validation, path, errors);
+fn check_validation(validation: &Node, compiler: &Compiler, path: &Path<'_>, errors: &mut Errors) {
+    policy::check_expression(validation, compiler, Usage::Validation, path, errors);
     let is_blank = |text: &str| !text.is_empty() && text.trim().is_empty();
     let (expression, message) = (validation.str_at("messageExpression"), validation.str_at("message"));
     if is_blank(expression) {
         errors.invalid(&path.field("messageExpression"), expression, "must be non-empty if specified");
     }
+    compiler.check(expression, Usage::Message, &path.field("messageExpression"), errors);
     if is_blank(message) {
         errors.invalid(&path.field("message"), message, "must be non-empty if specified");
     } else if message.trim().contains(['\n', '\r']) {
@@ -93,7 +95,7 @@ fn check_validation(validation: &Node, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_annotation(policy: &str, annotation: &Node, path: &Path<'_>, errors: &mut Errors) {
+fn check_annotation(policy: &str, annotation: &Node, compiler: &Compiler, path: &Path<'_>, errors: &mut Errors) {
     let key = annotation.str_at("key");
     if policy.is_empty() {
         errors.invalid(&path.field("key"), key, "requires metadata.name be non-empty");
@@ -107,6 +109,8 @@ fn check_annotation(policy: &str, annotation: &Node, path: &Path<'_>, errors: &m
     } else if expression.len() > ANNOTATION_EXPRESSION_MAX {
         let detail = format!("must not exceed {ANNOTATION_EXPRESSION_MAX} bytes in length");
         errors.required(&path.field("valueExpression"), detail);
+    } else {
+        compiler.check(expression, Usage::Annotation, &path.field("valueExpression"), errors);
     }
 }
 
@@ -148,7 +152,7 @@ mod tests {
             ),
             (
                 &KIND,
-                &with("auditAnnotations: [{key: a, valueExpression: x}, {key: a}]"),
+                &with("auditAnnotations: [{key: a, valueExpression: 'null'}, {key: a}]"),
                 &[
                     "spec.auditAnnotations[1].valueExpression: Required value: valueExpression is not specified",
                     "spec.auditAnnotations[1].key: Duplicate value: \"a\"",

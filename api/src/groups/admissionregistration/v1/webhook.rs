@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 
 use super::{client_config, match_resources};
+use crate::admissionregistration::expressions::Compiler;
 use crate::kind::{Generation, Kind, Scope};
 use crate::meta::shown;
 use crate::names;
@@ -93,7 +94,8 @@ fn check_one(webhook: &Node, path: &Path<'_>, errors: &mut Errors) {
     }
     match_resources::check_selectors(webhook, path, errors);
     client_config::check(webhook.get("clientConfig"), &path.field("clientConfig"), errors);
-    match_resources::check_conditions(webhook.items_at("matchConditions"), &path.field("matchConditions"), errors);
+    let conditions = webhook.items_at("matchConditions");
+    match_resources::check_conditions(conditions, &Compiler::new(false), &path.field("matchConditions"), errors);
     check_reviews(webhook, &path.field("admissionReviewVersions"), errors);
 }
 

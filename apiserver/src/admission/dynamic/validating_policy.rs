@@ -1,0 +1,265 @@
+//! ValidatingAdmissionPolicy: evaluates validations and audit annotations, and applies the bindings' actions.
+
+use std::collections::BTreeMap;
+
+use api::{
+    Object,
+    admissionregistration::expressions::{Compiler, Expression, Usage},
+    size::clip,
+    status::{Cause, Reason},
+};
+use cel::{Arena, Value, limits::REQUEST_COST};
+use serde::Serialize;
+
+use super::{
+    evaluation::{Failure, Inputs, Scope, paced},
+    policy::{self, Binding, Bound, Policy, Rules},
+    request::Request,
+};
+use crate::error::{Error, Result};
+
+const MESSAGE_BYTES_MAX: usize = 5 * 1024;
+const ANNOTATION_BYTES_MAX: usize = 10 * 1024;
+/// The audit annotation lists at most so many failed validations.
+const AUDITED_MAX: usize = 50;
+const AUDIT_KEY: &str = "validation.policy.admission.k8s.io/validation_failure";
+
+/// The validations and audit annotations of a policy.
+pub(super) struct Validations {
+    validations: Vec<Validation>,
+    /// By key.
+    annotations: Vec<(String, Expression)>,
+}
+
+struct Validation {
+    expression: Expression,
+    message_expression: Option<Expression>,
+    message: String,
+    reason: Reason,
+}
+
+impl Rules for Validations {
+    fn compile(policy: &Object, compiler: &Compiler) -> Self {
+        let validations = policy.body.items_at("spec.validations").iter().map(|validation| {
+            let (source, message) = (validation.str_at("expression"), validation.str_at("messageExpression"));
+            Validation {
+                expression: compiler.compile(source, Usage::Validation),
+                message_expression: (!message.is_empty()).then(|| compiler.compile(message, Usage::Message)),
+                message: match validation.str_at("message").trim() {
+                    "" => format!("failed expression: {}", source.trim()),
+                    message => message.to_owned(),
+                },
+                reason: match validation.str_at("reason") {
+                    "Forbidden" => Reason::Forbidden,
+                    "RequestEntityTooLarge" => Reason::RequestEntityTooLarge,
+                    _ => Reason::Invalid,
+                },
+            }
+        });
+        let annotations = policy.body.items_at("spec.auditAnnotations").iter().map(|annotation| {
+            let expression = compiler.compile(annotation.str_at("valueExpression"), Usage::Annotation);
+            (annotation.str_at("key").to_owned(), expression)
+        });
+        Self { validations: validations.collect(), annotations: annotations.collect() }
+    }
+
+    fn expressions(&self) -> impl Iterator<Item = &Expression> {
+        let validations = self.validations.iter();
+        let validations = validations.flat_map(|own| std::iter::once(&own.expression).chain(&own.message_expression));
+        validations.chain(self.annotations.iter().map(|(_, expression)| expression))
+    }
+}
+
+/// A validation that is false, or that has failed under `failurePolicy: Fail`.
+struct Violation {
+    index: usize,
+    message: String,
+    reason: Reason,
+}
+
+/// The outcome of a policy for one binding and one value of `params`.
+#[derive(Default)]
+struct Outcome<'p> {
+    violations: Vec<Violation>,
+    /// By key: the value, or the error.
+    annotations: Vec<(&'p str, Result<String, String>)>,
+}
+
+impl Validation {
+    /// The message of a validation that is false. A `messageExpression` that yields no single line is passed over.
+    fn message<'a>(&'a self, scope: &Scope<'a>) -> String {
+        let value = self.message_expression.as_ref().and_then(|expression| scope.evaluate(expression).ok());
+        let text = value.and_then(|value| value.as_str().ok()).map(str::trim);
+        let text = text.filter(|text| !text.is_empty() && text.len() <= MESSAGE_BYTES_MAX && !text.contains('\n'));
+        text.unwrap_or(&self.message).to_owned()
+    }
+}
+
+/// The error is a failure of the policy as a whole.
+fn evaluate<'p>(policy: &'p Policy<Validations>, inputs: Inputs<'_>) -> Result<Outcome<'p>, String> {
+    let mut outcome = Outcome::default();
+    if !policy.common.conditions.hold(inputs)? {
+        return Ok(outcome);
+    }
+    let arena = Arena::new();
+    let scope = Scope::new(inputs, &arena);
+    let mut results = Vec::new();
+    for (index, validation) in policy.rules.validations.iter().enumerate() {
+        match scope.evaluate(&validation.expression) {
+            Ok(Value::Bool(true)) => {}
+            Ok(_) => results.push((index, validation, None)),
+            Err(Failure::Expression(error)) if policy.common.fails_closed => {
+                results.push((index, validation, Some(error)))
+            }
+            Err(Failure::Expression(_)) => {}
+            Err(failure @ Failure::Budget) => return Err(failure.into_message()),
+        }
+    }
+    // Messages come last, so that they cannot use up the validations' budget.
+    for (index, validation, error) in results {
+        let reason = if error.is_some() { Reason::Invalid } else { validation.reason };
+        outcome.violations.push(Violation {
+            index,
+            message: error.unwrap_or_else(|| validation.message(&scope)),
+            reason,
+        });
+    }
+    scope.set_budget(REQUEST_COST);
+    for (key, expression) in &policy.rules.annotations {
+        match scope.evaluate(expression) {
+            Ok(Value::String(text)) if !text.trim().is_empty() => {
+                outcome.annotations.push((key.as_str(), Ok(clip(text.trim(), ANNOTATION_BYTES_MAX).to_owned())));
+            }
+            Ok(_) => {}
+            Err(Failure::Expression(error)) => outcome.annotations.push((key.as_str(), Err(error))),
+            Err(failure @ Failure::Budget) => return Err(failure.into_message()),
+        }
+    }
+    Ok(outcome)
+}
+
+/// An entry of the audit annotation [`AUDIT_KEY`].
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Audited<'a> {
+    message: String,
+    policy: &'a str,
+    binding: &'a str,
+    expression_index: usize,
+    validation_actions: &'a [String],
+}
+
+/// What all policies have said about a request.
+#[derive(Default)]
+struct Verdict<'a> {
+    /// The first denial.
+    denial: Option<(String, Reason)>,
+    audited: Vec<Audited<'a>>,
+}
+
+impl<'a> Verdict<'a> {
+    fn deny(&mut self, policy: &str, binding: Option<&Binding>, message: &str, reason: Reason) {
+        self.denial.get_or_insert_with(|| {
+            let binding = binding.map(|binding| format!(" with binding '{}'", binding.name)).unwrap_or_default();
+            (format!("ValidatingAdmissionPolicy '{policy}'{binding} denied request: {message}"), reason)
+        });
+    }
+
+    /// Takes the binding's `validationActions`.
+    fn act(&mut self, request: &Request<'_>, binding: &'a Binding, violation: &Violation) {
+        let (policy, name, message) = (binding.policy.as_str(), binding.name.as_str(), &violation.message);
+        for action in &binding.actions {
+            match action.as_str() {
+                "Deny" => self.deny(policy, Some(binding), message, violation.reason),
+                "Warn" => request.change.warnings.add(format!(
+                    "Validation failed for ValidatingAdmissionPolicy '{policy}' with binding '{name}': {message}"
+                )),
+                "Audit" if self.audited.len() < AUDITED_MAX => self.audited.push(Audited {
+                    message: message.clone(),
+                    policy,
+                    binding: name,
+                    expression_index: violation.index,
+                    validation_actions: &binding.actions,
+                }),
+                _ => {}
+            }
+        }
+    }
+}
+
+/// Evaluates all policies, also after a denial: the others may warn or audit.
+pub(super) async fn validate(request: &Request<'_>, object: Option<&Object>) -> Result<()> {
+    if policy::is_exempt(request) {
+        return Ok(());
+    }
+    let mut verdict = Verdict::default();
+    for bound in &request.hooks.validating_policies {
+        validate_one(request, object, bound, &mut verdict).await?;
+    }
+    if !verdict.audited.is_empty() {
+        request.change.annotations.add(|| (AUDIT_KEY, serde_json::to_string(&verdict.audited).unwrap_or_default()));
+    }
+    let Some((message, reason)) = verdict.denial else { return Ok(()) };
+    let mut status = request.forbidden(object, &message);
+    (status.reason, status.code) = (Some(reason), reason.code());
+    status.details.get_or_insert_default().causes.push(Cause { message, ..Cause::default() });
+    Err(Error::from(status))
+}
+
+async fn validate_one<'a>(
+    request: &Request<'_>,
+    object: Option<&Object>,
+    bound: &'a Bound<Validations>,
+    verdict: &mut Verdict<'a>,
+) -> Result<()> {
+    let common = &bound.policy.common;
+    // Whatever the bindings' actions, a misconfigured policy denies.
+    let fail = |verdict: &mut Verdict<'_>, binding: Option<&Binding>, error: &str| {
+        if common.fails_closed {
+            verdict.deny(&common.name, binding, error, Reason::Invalid);
+        }
+    };
+    let matched = common.matches(request, object).await.inspect_err(|error| fail(verdict, None, error));
+    let Ok(Some(matched)) = matched else { return Ok(()) };
+    let mut annotations: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for binding in &bound.bindings {
+        let binding: &Binding = binding;
+        let all = binding.evaluations(request, object, &matched).await;
+        let all = all.inspect_err(|error| fail(verdict, Some(binding), error)).unwrap_or_default();
+        if all.is_empty() {
+            continue;
+        }
+        let converted = request.objects(object, matched.kind).await;
+        let converted = converted
+            .map_err(|error| format!("failed to configure binding: failed to convert object version: {error}"));
+        let Ok([new, old]) = converted.inspect_err(|error| fail(verdict, Some(binding), error)) else { continue };
+        let namespace = common.namespace(request).await?;
+        for params in &all {
+            let inputs = Inputs {
+                request,
+                kind: matched.kind,
+                object: new.as_deref(),
+                old: old.as_deref(),
+                params: params.as_ref(),
+                namespace: namespace.as_ref(),
+                variables: Some(&common.variables),
+            };
+            let outcome = paced(|| evaluate(&bound.policy, inputs)).await.unwrap_or_else(|message| {
+                let violation = common.fails_closed.then_some(Violation { index: 0, message, reason: Reason::Invalid });
+                Outcome { violations: violation.into_iter().collect(), annotations: Vec::new() }
+            });
+            outcome.violations.iter().for_each(|violation| verdict.act(request, binding, violation));
+            for (key, value) in outcome.annotations {
+                match value {
+                    Ok(value) if annotations.get(key).is_some_and(|values| values.contains(&value)) => {}
+                    Ok(value) => annotations.entry(key).or_default().push(value),
+                    Err(error) => fail(verdict, Some(binding), &error),
+                }
+            }
+        }
+    }
+    for (key, values) in annotations {
+        request.change.annotations.add(|| (format!("{}/{key}", common.name), values.join(", ")));
+    }
+    Ok(())
+}

@@ -1,0 +1,94 @@
+//! Writes `status.typeChecking` of ValidatingAdmissionPolicies, on the leader.
+
+use std::{sync::Arc, time::Duration};
+
+use api::{
+    Object,
+    admissionregistration::{type_checking, v1::validating_admission_policy::KIND},
+    custom::Definition,
+    kind::Kind,
+};
+use http::{Method, StatusCode};
+use serde_json::{Value, json};
+
+use crate::{
+    admission::dynamic::evaluation::off_request_thread, controllers::bootstrap::writer::Writer,
+    discovery::version_path, request::user::Fence, server::Server,
+};
+
+/// A changed policy is checked after this time, so that a CRD from the same manifest is served by then.
+const DELAY: Duration = Duration::from_secs(1);
+
+/// Does the leader's part whenever this master is the one that acts, until shutdown.
+pub(crate) async fn run(server: Arc<Server>) {
+    let mut leadership = server.storage.store().leadership();
+    loop {
+        let now = *leadership.borrow_and_update();
+        let lead = async {
+            if !now.acting {
+                return std::future::pending().await;
+            }
+            keep(&server, &Writer::new(server.clone(), Fence { term: now.term })).await;
+        };
+        tokio::select! {
+            () = server.shutdown.cancelled() => return,
+            changed = leadership.changed() => if changed.is_err() { return },
+            () = lead => return,
+        }
+    }
+}
+
+async fn keep(server: &Server, writer: &Writer) {
+    let mut changes = server.admission.changes();
+    loop {
+        changes.mark_unchanged();
+        let outdated = outdated(server);
+        if outdated.is_empty() {
+            if changes.changed().await.is_err() {
+                return;
+            }
+            continue;
+        }
+        tokio::time::sleep(DELAY).await;
+        for policy in &outdated {
+            write_status(server, writer, policy).await;
+        }
+    }
+}
+
+/// The policies whose generation has not been checked.
+fn outdated(server: &Server) -> Vec<Object> {
+    let mut policies = Vec::new();
+    server.storage.visit_local(KIND.group, KIND.plural, "", |_, stored| {
+        let is_outdated = |policy: &Object| policy.body.i64_at("status.observedGeneration") < Some(policy.generation());
+        policies.extend(stored.to_object(KIND.ty).ok().filter(is_outdated));
+        true
+    });
+    policies
+}
+
+async fn write_status(server: &Server, writer: &Writer, policy: &Object) {
+    let warnings = off_request_thread(|| warnings(server, policy));
+    let patch = json!({
+        "metadata": { "resourceVersion": policy.resource_version() },
+        "status": { "observedGeneration": policy.generation(), "typeChecking": { "expressionWarnings": warnings } },
+    });
+    let path = format!("{}/{}/{}/status", version_path(KIND.group, KIND.version), KIND.plural, policy.name());
+    let (code, body) = writer.send(Method::PATCH, &path, "application/merge-patch+json", &patch).await;
+    if !code.is_success() && ![StatusCode::CONFLICT, StatusCode::NOT_FOUND].contains(&code) {
+        tracing::warn!(path, %code, body, "cannot write the status of a ValidatingAdmissionPolicy");
+    }
+}
+
+fn warnings(server: &Server, policy: &Object) -> Vec<Value> {
+    let resources = server.storage.resources().iter();
+    let served: Vec<&'static Kind> =
+        resources.filter(|resource| resource.served).map(|resource| resource.kind).collect();
+    let definitions = server.custom.definitions();
+    let schema = |kind: &Kind| {
+        let definition = Definition::new(definitions.get(&format!("{}.{}", kind.plural, kind.group))?);
+        definition.versions().find(|version| version.name() == kind.version).map(|version| version.schema())
+    };
+    let warnings = type_checking::warnings(policy, &served, &schema).into_iter();
+    warnings.map(|(field, warning)| json!({ "fieldRef": field, "warning": warning })).collect()
+}
