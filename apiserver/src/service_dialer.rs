@@ -170,19 +170,16 @@ impl Client {
         }
     }
 
-    /// Sends a request that is safe to repeat, and reads a response of at most `limit` bytes. If a pooled connection turns
-    /// out to be dead, the request is repeated once on a new one.
+    /// Sends a request that is safe to repeat, and reads a response of at most `limit` bytes. If the connection turns out
+    /// to be dead, and was pooled or there is another endpoint, the request is repeated once on a new one.
     pub(crate) async fn fetch(&self, mut request: Request<Bytes>, limit: usize) -> Result<Response<Bytes>, DialError> {
         request.headers_mut().insert(header::HOST, self.settings()?.host.clone());
         let lease = self.lease(true).await?;
-        if !lease.reused {
-            return self.exchange(lease, request, limit).await;
-        }
-        let endpoint = lease.endpoint.clone();
+        let (endpoint, reused) = (lease.endpoint.clone(), lease.reused);
         let replacement = tokio::select! {
             biased;
             result = self.exchange(lease, request.clone(), limit) => match result {
-                Err(DialError::Failed(_)) => None,
+                Err(DialError::Failed(_)) if reused || self.pool.has_several() => None,
                 other => return other,
             },
             replacement = self.replace_if_dead(&endpoint) => Some(replacement),

@@ -98,6 +98,10 @@ impl Pool {
         (recent && !state.entries.is_empty()).then(|| state.candidates())
     }
 
+    pub(super) fn has_several(&self) -> bool {
+        self.state.lock().entries.len() > 1
+    }
+
     /// An idle connection to the first candidate.
     pub(super) fn take(&self, candidates: &[Arc<Endpoint>]) -> Option<(Arc<Endpoint>, Sender)> {
         let mut state = self.state.lock();
