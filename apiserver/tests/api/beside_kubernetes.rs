@@ -37,6 +37,7 @@ use tokio_rustls::TlsConnector;
 use crate::harness::{Authority, Fixture};
 
 mod requests;
+mod webhooks;
 
 const OBJECTS: &str = include_str!("beside_kubernetes/objects.yaml");
 /// How long Kubernetes' programs may take on a machine that is busy with other tests.
@@ -69,6 +70,7 @@ async fn answers_are_those_of_kube_apiserver() {
         different[number] = names;
     }
     different.push(requests::differences(&ours, &theirs).await);
+    different.push(webhooks::differences(&ours, &theirs).await);
     let text = different.concat().iter().fold(String::new(), |text, name| text + name + "\n");
     expect_test::expect_file!["beside_kubernetes/differences.txt"].assert_eq(&text);
 }

@@ -46,5 +46,6 @@ mod streaming;
 mod tokens;
 mod views;
 mod watching;
+mod webhooks;
 mod websockets;
 mod workload_kinds;

@@ -15,6 +15,7 @@ mod doctor;
 mod drain;
 mod egress;
 mod expensive_bodies;
+mod extensions;
 mod failover;
 mod formats;
 mod kube_apiserver;
