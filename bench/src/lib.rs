@@ -5,6 +5,7 @@
 //! *ceiling* is a server on the same stack that does no work; the disk's ceiling is sequential appends with fdatasync.
 
 pub mod api;
+pub mod api_admission;
 pub mod api_ceiling;
 pub mod api_pods;
 pub mod api_servers;

@@ -9,6 +9,7 @@ use anyhow::Result;
 use bench::{
     SETTLING,
     api::{self, Endpoint, Operation},
+    api_admission::{self, Webhook},
     api_ceiling, api_pods,
     api_servers::Ceiling,
     api_watchers,
@@ -43,7 +44,10 @@ struct Arguments {
     /// Serve as the ceiling on this port instead (used by the bench itself)
     #[arg(long, hide = true, requires = "pki")]
     ceiling: Option<u16>,
-    /// The directory of the ceiling's certificates
+    /// Serve as the admission webhook on this port instead (used by the bench itself)
+    #[arg(long, hide = true, requires = "pki")]
+    webhook: Option<u16>,
+    /// The directory of the ceiling's or the webhook's certificates
     #[arg(long, hide = true)]
     pki: Option<PathBuf>,
 }
@@ -60,6 +64,9 @@ fn main() -> Result<()> {
         tracing::debug!("a TLS provider was installed before");
     }
     let runtime = bench::runtime(arguments.ceiling.is_some())?;
+    if let (Some(port), Some(pki)) = (arguments.webhook, &arguments.pki) {
+        return runtime.block_on(api_admission::serve(port, pki));
+    }
     match (arguments.ceiling, &arguments.pki) {
         (Some(port), Some(pki)) => runtime.block_on(api_ceiling::serve(([127, 0, 0, 1], port).into(), pki)),
         _ => runtime.block_on(async {
@@ -98,7 +105,71 @@ async fn measure(arguments: &Arguments) -> Result<()> {
             say(&format!("| {LARGE}: {what} | {figure} | | |"));
         }
     }
+    if arguments.wants(ADMISSION) {
+        admission(arguments).await?;
+    }
     Ok(())
+}
+
+/// CEL rules and a webhook on one master and on kube-apiserver, and what hooks cost a request that matches none.
+async fn admission(arguments: &Arguments) -> Result<()> {
+    let folder = tempfile::Builder::new().prefix("kontiki-bench-").tempdir_in(".")?;
+    let duration = Duration::from_secs(arguments.seconds);
+    let webhook = Webhook::start(folder.path())?;
+    let (master, peer) = (Masters::start(&arguments.kontiki, 1).await?, KubeApiserver::start(folder.path()).await?);
+    let sides = [(master.endpoints()[0].clone(), master.pids()), (peer.endpoints()[0].clone(), peer.pids())];
+    for (endpoint, _) in &sides {
+        webhook.install(endpoint).await?;
+    }
+    say(&format!("\n{ADMISSION_HEAD}"));
+    for (name, plural) in
+        [("with 20 rules", api_admission::WITH_RULES), ("through one webhook", api_admission::WITH_WEBHOOK)]
+    {
+        let mut medians = Vec::new();
+        for (endpoint, pids) in &sides {
+            let mut runs = Vec::new();
+            for _ in 0..RUNS {
+                runs.push(costed(pids, api_admission::run(plural, duration, endpoint)).await?);
+            }
+            medians.extend(table::median(runs));
+            tokio::time::sleep(SETTLING).await;
+        }
+        say(&format!("| create a custom resource {name} | {} |", side_by_side(&medians)));
+    }
+    drop((master, peer));
+
+    // With and without hooks in turns, on one server, since the difference is smaller than the machine's drift.
+    let master = Masters::start(&arguments.kontiki, 1).await?;
+    let (endpoints, pids) = (master.endpoints(), master.pids());
+    api::fill(&endpoints[0]).await?;
+    let (mut with, mut without) = (Vec::new(), Vec::new());
+    for turn in 0..4 * RUNS + 2 {
+        let hooked = matches!(turn % 4, 1 | 2);
+        api_admission::remove_hooks(&endpoints[0]).await?;
+        if hooked {
+            webhook.add_bystanders(&endpoints[0]).await?;
+        }
+        let run = costed(&pids, api::run(Operation::Update, duration, endpoints)).await?;
+        if hooked { with.push(run) } else { without.push(run) }
+    }
+    let medians: Vec<Run> = [with, without].into_iter().filter_map(table::median).collect();
+    let count = api_admission::BYSTANDERS;
+    say(&format!(
+        "\n| 1 master | with {count} policies and {count} webhooks | without | ratio | CPU time per operation |"
+    ));
+    say(&format!(
+        "|---|---|---|---|---|\n| update a ConfigMap, which none of them matches | {} |",
+        side_by_side(&medians)
+    ));
+    Ok(())
+}
+
+/// The cells of two runs, the ratio of their rates, and their CPU times.
+fn side_by_side(runs: &[Run]) -> String {
+    let [first, second] = runs else { return String::new() };
+    let cells = [first, second].map(|run| table::cell(Some(&run.figures))).join(" | ");
+    let costs = [first.servers, second.servers].map(table::micros).join(", ");
+    format!("{cells} | {:.2}× | {costs}", first.figures.rate / second.figures.rate)
 }
 
 /// Loads on one master, on three, on kube-apiserver, and on the ceiling.
@@ -214,6 +285,9 @@ const READY: &str = "ready after its start";
 const MEMORY: &str = "memory of a master (PSS), idle for a minute, two nodes";
 const UNWANTED: &str =
     "extra CPU time per selector for an update that matches none of 1,000 watchers with 100 selectors";
+const ADMISSION: &str = "admission";
+const ADMISSION_HEAD: &str = "| load, 16 connections | 1 master | kube-apiserver and etcd | ratio | CPU time per operation |\n\
+ |---|---|---|---|---|";
 const LARGE: &str = "100,000 pods of 7 KiB";
 
 const HEAD: &str = "| load, 1 KiB ConfigMaps, 16 connections | 1 master | 3 masters | kube-apiserver and etcd, one each | ceiling | \
