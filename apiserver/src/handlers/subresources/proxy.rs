@@ -21,8 +21,10 @@ use crate::{
     rest::{admit, call::Call},
 };
 
+mod links;
 mod target;
 
+use links::Links;
 use target::Target;
 
 /// The agent's own protocols for a connection into its pod network: plain, and with TLS between the agent and the pod.
@@ -103,7 +105,17 @@ async fn to(call: &Call, target: &Target, path: &str, body: Body) -> Result<Resp
             agent::send(call, TokioIo::new(io), request).await
         }
     };
-    relay::answer(call, answer.map_err(|error| unreachable(&error))?)
+    let response = relay::answer(call, answer.map_err(|error| unreachable(&error))?)?;
+    Ok(Links { prefix: prefix(call), authority }.rewrite(response))
+}
+
+/// The path up to and including `proxy`.
+fn prefix(call: &Call) -> String {
+    let (resource, name) = (&call.info.resource, &call.info.name);
+    match call.namespace() {
+        "" => format!("/api/v1/{resource}/{name}/proxy"),
+        namespace => format!("/api/v1/namespaces/{namespace}/{resource}/{name}/proxy"),
+    }
 }
 
 async fn direct(address: IpAddr, port: u16) -> std::io::Result<impl Connection + 'static> {
@@ -126,6 +138,18 @@ fn request(call: &Call, path: &str, host: &str, body: Body) -> Result<Request<Bo
             request.headers_mut().append(name, value.clone());
         }
     }
+    // Links in a compressed page could not be rewritten.
+    if call
+        .parts
+        .headers
+        .get(header::ACCEPT)
+        .and_then(|value| value.to_str().ok())
+        .is_some_and(|it| it.contains("text/html"))
+    {
+        request.headers_mut().remove(header::ACCEPT_ENCODING);
+    }
+    let forwarded = HeaderValue::from_str(&format!("{}{path}", prefix(call))).map_err(|error| bad(&error))?;
+    request.headers_mut().insert("x-forwarded-uri", forwarded);
     request.headers_mut().insert(header::HOST, HeaderValue::from_str(host).map_err(|error| bad(&error))?);
     Ok(request)
 }
