@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use arc_swap::ArcSwapOption;
 use jiff::Timestamp;
 
 use crate::json_path::JsonPath;
@@ -22,8 +23,11 @@ use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};
 
 mod definition;
+mod rules;
 
 pub use definition::{Definition, Version};
+pub(crate) use rules::Checker;
+pub use rules::RuleHost;
 
 /// A cell of a table shows so much of a value.
 const CELL_BYTES: usize = 16 * 1024;
@@ -33,11 +37,21 @@ const VERBS_WHILE_DELETED: &[&str] = &["delete", "deletecollection", "get", "lis
 /// What a kind has that was defined at run time.
 #[derive(Debug)]
 pub struct Custom {
-    slot: &'static Slot,
+    slots: &'static Slots,
     list_kind: &'static str,
     cells: Box<[Source]>,
     has_conversion_webhook: bool,
 }
+
+/// The replaceable parts of one version.
+#[derive(Debug, Default)]
+struct Slots {
+    schema: Slot,
+    rules: ArcSwapOption<rules::Level>,
+}
+
+// A rule is compiled once and never changed, so a panic cannot leave one half written.
+impl std::panic::RefUnwindSafe for Slots {}
 
 /// Where the value of a cell is.
 #[derive(Debug)]
@@ -50,7 +64,7 @@ struct Source {
 #[derive(Default)]
 pub struct Compiler {
     texts: BTreeSet<&'static str>,
-    slots: BTreeMap<(String, String, String), &'static Slot>,
+    slots: BTreeMap<(String, String, String), &'static Slots>,
     kinds: BTreeMap<String, &'static Kind>,
 }
 
@@ -67,15 +81,15 @@ impl Custom {
 
     /// Where the schema stands.
     pub fn slot(&self) -> &'static Slot {
-        self.slot
+        &self.slots.schema
     }
 
     pub(crate) fn has_default_status(&self) -> bool {
-        self.slot.load().property("status").is_some_and(|status| status.default.is_some())
+        self.slot().load().property("status").is_some_and(|status| status.default.is_some())
     }
 
     pub(crate) fn default(&self, body: &mut Struct) {
-        let schema = self.slot.load();
+        let schema = self.slot().load();
         let mut added = crate::size::Size::default();
         for name in schema.property_names() {
             let Some(property) = schema.property(name) else { continue };
@@ -97,7 +111,11 @@ impl Custom {
     }
 
     pub(crate) fn check(&self, new: &Object, old: Option<&Object>, errors: &mut Errors) {
-        let schema = self.slot.load();
+        self.check_with(new, old, &rules::Inline, errors);
+    }
+
+    pub(crate) fn check_with(&self, new: &Object, old: Option<&Object>, host: &dyn RuleHost, errors: &mut Errors) {
+        let schema = self.slot().load();
         if let Some(metadata) = schema.property("metadata") {
             let path = Path::Root.field("metadata");
             for name in ["name", "generateName"] {
@@ -109,6 +127,9 @@ impl Custom {
         }
         let members: Vec<(&str, &Node)> = members(&new.body).collect();
         validate_root(&schema, &members, &|name| old?.body.member(name), errors);
+        if let Some(root) = &*self.slots.rules.load() {
+            rules::validate(root, new, old, host, errors);
+        }
     }
 
     pub(crate) fn row(&self, object: &Object, now: Timestamp) -> Row {
@@ -178,11 +199,13 @@ impl Compiler {
     /// Forgets the schemas of a definition that is gone.
     pub fn forget(&mut self, definition: &Definition<'_>) {
         for version in definition.versions() {
-            self.slot(definition, &version).store(Structural::default());
+            let slots = self.slots(definition, &version);
+            slots.schema.store(Structural::default());
+            slots.rules.store(None);
         }
     }
 
-    fn slot(&mut self, definition: &Definition<'_>, version: &Version<'_>) -> &'static Slot {
+    fn slots(&mut self, definition: &Definition<'_>, version: &Version<'_>) -> &'static Slots {
         let key = (definition.group().to_owned(), version.name().to_owned(), definition.plural().to_owned());
         self.slots.entry(key).or_insert_with(|| Box::leak(Box::default()))
     }
@@ -206,15 +229,16 @@ impl Compiler {
         version: &Version<'_>,
         stored_as: Option<&'static Kind>,
     ) -> &'static Kind {
-        let slot = self.slot(definition, version);
-        let schema = Structural::parse(&version.schema());
+        let (slots, json) = (self.slots(definition, version), version.schema());
+        let schema = Structural::parse(&json);
         let fields = root_fields(&schema, version);
-        slot.store(schema);
+        slots.schema.store(schema);
+        slots.rules.store(rules::Level::of(&json).map(Into::into));
         let key = format!("{}{fields:?}{stored_as:p}", definition.shape(version), stored_as = option(stored_as));
         if let Some(known) = self.kinds.get(&key) {
             return known;
         }
-        let kind = self.make(definition, version, stored_as, slot, &fields);
+        let kind = self.make(definition, version, stored_as, slots, &fields);
         self.kinds.insert(key, kind);
         kind
     }
@@ -224,7 +248,7 @@ impl Compiler {
         definition: &Definition<'_>,
         version: &Version<'_>,
         stored_as: Option<&'static Kind>,
-        slot: &'static Slot,
+        slots: &'static Slots,
         fields: &[String],
     ) -> &'static Kind {
         let names = definition.names();
@@ -234,7 +258,7 @@ impl Compiler {
             version.selectable().map(|path| SelectableField::text(self.text(path))).collect();
         let field_paths = Vec::leak(selectable.iter().map(|field| field.path).collect());
         let has_conversion_webhook = definition.has_conversion_webhook();
-        let custom = Custom { slot, list_kind: self.text(names.list_kind), cells, has_conversion_webhook };
+        let custom = Custom { slots, list_kind: self.text(names.list_kind), cells, has_conversion_webhook };
         Box::leak(Box::new(Kind {
             group: self.text(definition.group()),
             version: self.text(version.name()),
@@ -246,7 +270,7 @@ impl Compiler {
             scope: if definition.is_namespaced() { Scope::Namespaced } else { Scope::Cluster },
             verbs: if definition.is_deleting() { VERBS_WHILE_DELETED } else { ALL_VERBS },
             subresources: self.subresources(version, kind),
-            ty: self.ty(kind, slot, fields),
+            ty: self.ty(kind, &slots.schema, fields),
             stored_as,
             selectable: Vec::leak(selectable),
             field_paths,

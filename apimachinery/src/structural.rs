@@ -8,7 +8,7 @@
 //! Values are plain JSON in [`Node`](crate::Node)s: maps, lists, scalars and null. The schema hangs in a [`Slot`] that
 //! outlives it, so that a type of the tables can refer to it and it can still be replaced.
 //!
-//! CEL rules (`x-kubernetes-validations`) are stored with the CRD and not evaluated.
+//! CEL rules (`x-kubernetes-validations`) are compiled and evaluated by `api::custom`.
 
 mod check;
 mod defaulting;
@@ -24,6 +24,7 @@ mod work;
 pub use check::{Checker, check, has_rules, visit};
 pub use defaulting::{default, default_within, drop_nulls};
 pub use formats::{is_known_format, is_valid as is_of_format};
+pub use parse::node as json_node;
 pub use pattern::{positions as pattern_positions, translate as go_regex};
 pub use prune::prune;
 pub use schema::{ListType, Structural};

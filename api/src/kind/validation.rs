@@ -1,6 +1,7 @@
 //! Create and update validation of any kind.
 
 use super::Kind;
+use crate::custom::RuleHost;
 use crate::meta;
 use crate::object::Object;
 use crate::validation::Errors;
@@ -30,6 +31,18 @@ impl Kind {
             custom.check(new, Some(old), &mut errors);
         }
         errors
+    }
+
+    /// Everything wrong with a custom resource that is created or updated, with a host for its CEL rules. `None` for a
+    /// built-in kind.
+    pub fn validate_custom(&self, new: &Object, old: Option<&Object>, host: &dyn RuleHost) -> Option<Errors> {
+        let (custom, mut errors) = (self.custom?, Errors::new());
+        match old {
+            Some(old) => meta::check_update(self, new, old, &mut errors),
+            None => meta::check(self, new, &mut errors),
+        }
+        custom.check_with(new, old, host, &mut errors);
+        Some(errors)
     }
 
     /// What is wrong with the new object but was not with the old one. An object that was stored before there was a rule can be

@@ -146,7 +146,7 @@ fn rules(schema: &Value, patterns: &Patterns) -> Option<Box<Rules>> {
 }
 
 /// Plain JSON as a node.
-pub(crate) fn node(value: &Value) -> Node {
+pub fn node(value: &Value) -> Node {
     match value {
         Value::Null => Node::Null,
         Value::Bool(value) => Node::Bool(*value),

@@ -38,7 +38,7 @@ pub(crate) fn of(call: &Call, body: &[u8]) -> Cost {
         }
         _ if call.info.is_mutating() => {
             let bytes = body.len().max(stored_bytes(call));
-            let heavy = bytes > HEAVY_WRITE || may_have_aliases(call, body);
+            let heavy = bytes > HEAVY_WRITE || may_have_aliases(call, body) || checks_schema(call);
             let load = match heavy {
                 true => Load::Heavy,
                 // The small writes of this master's own controllers.
@@ -88,6 +88,11 @@ fn stored_bytes(call: &Call) -> usize {
     }
     let key = call.resource.key(call.namespace(), &call.info.name);
     call.server.storage.view().get(key.as_bytes()).map_or(0, |row| row.value.len())
+}
+
+/// Checking even a small CRD can take long: its rules are evaluated on its defaults.
+fn checks_schema(call: &Call) -> bool {
+    call.resource.kind.group == "apiextensions.k8s.io" && call.subresource.is_none() && call.fence().is_none()
 }
 
 fn may_have_aliases(call: &Call, body: &[u8]) -> bool {

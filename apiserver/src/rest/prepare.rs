@@ -78,6 +78,7 @@ pub(crate) fn update(call: &Call, object: &mut Object, old: &Object) {
 pub(crate) fn validate(call: &Call, object: &Object, old: Option<&Object>) -> Result<()> {
     let kind = call.resource.kind;
     let errors = match (old, call.info.subresource.as_str()) {
+        _ if kind.custom.is_some() => kind.validate_custom(object, old, call).unwrap_or_default(),
         (None, _) => kind.validate(object),
         (Some(old), "" | "scale") => kind.validate_update(object, old),
         (Some(old), "status") => kind.validate_status_update(object, old),
@@ -89,6 +90,20 @@ pub(crate) fn validate(call: &Call, object: &Object, old: Option<&Object>) -> Re
     }
     // A kind that is seen in two groups is named as it is stored.
     Err(Status::invalid(kind.storage().grouped_kind(), object.name(), &errors).into())
+}
+
+impl api::custom::RuleHost for Call {
+    fn warn(&self, warning: String) {
+        self.warnings.add(warning);
+    }
+
+    /// Hands this thread's other requests, such as health checks, to another thread meanwhile.
+    fn run_long(&self, work: &mut dyn FnMut()) {
+        match tokio::runtime::Handle::current().runtime_flavor() {
+            tokio::runtime::RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
+            _ => work(),
+        }
+    }
 }
 
 /// True when nothing holds an object any longer whose deletion has begun.

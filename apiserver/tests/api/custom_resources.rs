@@ -415,7 +415,7 @@ async fn a_definition_is_refused_with_its_mistakes_and_warned_of_rules() {
     let schema = &mut with_rules["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
     schema["x-kubernetes-validations"] = json!([{ "rule": "self.spec.replicas > 0" }]);
     let accepted = api.post(DEFINITIONS, &with_rules).await;
-    assert!(accepted.warnings[0].contains("its rules are not evaluated yet"), "{:?}", accepted.warnings);
+    assert!(accepted.warnings.is_empty(), "{:?}", accepted.warnings);
     let stored = accepted.expect(201);
     let kept = &stored["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["x-kubernetes-validations"];
     assert_eq!(kept[0]["rule"], "self.spec.replicas > 0");

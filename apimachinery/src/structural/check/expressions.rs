@@ -1,4 +1,4 @@
-//! Checks that CEL rules are present and have valid messages. The expressions are not compiled.
+//! Checks that CEL rules are present and have valid messages. `api::custom` compiles them.
 
 use serde_json::Value;
 

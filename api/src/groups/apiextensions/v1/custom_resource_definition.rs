@@ -6,9 +6,9 @@ use serde_json::Value;
 use crate::kind::{Generation, Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::object::Object;
 use crate::schema::types;
-use crate::structural::{has_rules, is_known_format, visit};
+use crate::structural::{is_known_format, visit};
 use crate::table::{Column, Row, column, name_column};
-use crate::validation::{Errors, Path, quoted};
+use crate::validation::{Errors, quoted};
 use crate::value::{Node, Struct};
 use crate::warnings::Warnings;
 
@@ -116,15 +116,8 @@ fn on_delete(definition: &mut Object) {
 
 fn warnings(definition: &Object, warnings: &mut Warnings) {
     let mut said: Vec<String> = vec![];
-    for (index, version) in crate::custom::Definition::new(definition).versions().enumerate() {
-        let schema = version.schema();
-        if has_rules(&schema) {
-            let path = Path::Root.field("spec");
-            let path = path.field("versions");
-            let why = "x-kubernetes-validations is kept, but its rules are not evaluated yet";
-            warnings.at(&path.index(index).field("schema").field("openAPIV3Schema"), why);
-        }
-        visit(&schema, &mut |schema| said.extend(oddities(schema)));
+    for version in crate::custom::Definition::new(definition).versions() {
+        visit(&version.schema(), &mut |schema| said.extend(oddities(schema)));
     }
     said.sort_unstable();
     said.dedup();

@@ -3,7 +3,7 @@
 //! Kubernetes validates fields that all versions share at their v1beta1 location, so those errors have paths such as
 //! `spec.validation`, and come last.
 
-use crate::custom::{Definition, Version};
+use crate::custom::{Checker, Definition, Version};
 use crate::groups::admissionregistration::v1::client_config;
 use crate::meta::{check_immutable, shown};
 use crate::names;
@@ -38,7 +38,7 @@ pub(super) fn check(definition: &Object, errors: &mut Errors) {
             &|part| is_shared(versions, part),
             &spec,
             "validation",
-            &crate::structural::Checker::default(),
+            &Checker::default(),
             errors,
         );
     }
@@ -209,7 +209,7 @@ fn check_versions(definition: &Object, spec: &Path<'_>, errors: &mut Errors) {
     {
         errors.required(&path.index(index).field("schema").field("openAPIV3Schema"), "");
     }
-    let checker = crate::structural::Checker::default();
+    let checker = Checker::default();
     for (index, version) in versions.iter().enumerate() {
         let path = path.index(index);
         check_label(version.str_at("name"), version.str_at("name"), "", &path.field("name"), errors);

@@ -183,14 +183,11 @@ fn objects_go_before_their_definition() {
 }
 
 #[test]
-fn rules_in_cel_are_accepted_with_a_warning() {
+fn rules_in_cel_are_accepted_without_a_warning() {
     let with_rules =
         with(&[("a: {type: string}", "a: {type: string, x-kubernetes-validations: [{rule: 'self != \"\"'}]}")]);
     assert_eq!(errors(&KIND, &with_rules), Vec::<String>::new());
-    let warnings = advice(&KIND, &with_rules);
-    assert_eq!(warnings.len(), 1);
-    assert!(warnings[0].starts_with("spec.versions[0].schema.openAPIV3Schema: x-kubernetes-validations"));
-    assert!(advice(&KIND, TABS).is_empty());
+    assert!(advice(&KIND, &with_rules).is_empty());
 }
 
 #[test]

@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-use crate::custom::Version;
-use crate::structural::{self, Structural};
+use crate::custom::{Checker, Version};
+use crate::structural::Structural;
 use crate::validation::{Errors, Path};
 use crate::value::Node;
 
@@ -38,7 +38,7 @@ pub(super) fn check_parts(
     wanted: &dyn Fn(&str) -> bool,
     path: &Path<'_>,
     schema_field: &str,
-    checker: &structural::Checker,
+    checker: &Checker,
     errors: &mut Errors,
 ) {
     let schema = version.as_struct().map(|version| Version::new(version).schema()).unwrap_or_default();
