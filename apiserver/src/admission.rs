@@ -23,6 +23,7 @@ pub(crate) mod dynamic;
 mod fence;
 pub(crate) mod limit_ranger;
 pub(crate) mod namespace_lifecycle;
+mod no_effect;
 pub(crate) mod node_restriction;
 pub(crate) mod persistent_volume_claim_resize;
 pub(crate) mod pod_security;
@@ -168,6 +169,7 @@ pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()>
     role_escalation::admit(change, object).await?;
     policy_params::admit(change, object).await?;
     fence::admit(change, object)?;
+    no_effect::warn(change, object);
     // Comes last, for it books what is written.
     resource_quota::constraints(change, object)
 }

@@ -179,7 +179,8 @@ fn others(value: &Value) -> Vec<Value> {
 }
 
 /// An answer without what differs from run to run, from server to server, or between Kubernetes' versions.
-fn comparable(code: u16, body: Value, warnings: Vec<String>) -> Value {
+fn comparable(code: u16, body: Value, mut warnings: Vec<String>) -> Value {
+    warnings.retain(|warning| !warning.contains("but does not act on it"));
     let mut answer = json!({ "code": code, "body": body, "warnings": warnings });
     make_comparable(&mut answer);
     answer
