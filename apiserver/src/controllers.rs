@@ -9,3 +9,4 @@ pub(crate) mod crd_registry;
 pub(crate) mod flow_control;
 pub(crate) mod policy_status;
 pub(crate) mod quota;
+pub(crate) mod storage_version_migration;

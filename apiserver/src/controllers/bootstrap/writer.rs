@@ -100,6 +100,17 @@ impl Writer {
         body: &Value,
     ) -> (StatusCode, String) {
         let body = if body.is_null() { Body::empty() } else { Body::from(body.to_string()) };
+        self.send_body(method, path, content_type, body).await
+    }
+
+    /// The same for a body that is encoded already.
+    pub(crate) async fn send_body(
+        &self,
+        method: Method,
+        path: &str,
+        content_type: &str,
+        body: Body,
+    ) -> (StatusCode, String) {
         let request = Request::builder()
             .method(method)
             .uri(path)

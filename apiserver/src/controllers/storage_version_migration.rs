@@ -1,0 +1,248 @@
+//! Runs StorageVersionMigrations on the leader: every object of the resource is written unchanged, which stores it in the
+//! current version unless it is stored so already. A new leader starts an unfinished migration again.
+
+use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
+
+use api::{
+    apiextensions::v1::custom_resource_definition::KIND as DEFINITIONS, custom::Definition,
+    storagemigration::v1::storage_version_migration::KIND,
+};
+use futures_util::{StreamExt as _, future::join_all};
+use http::{Method, StatusCode};
+use serde_json::{Value, json};
+use store::mvccpb::KeyValue;
+use tokio::time::sleep;
+
+use crate::{
+    controllers::bootstrap::writer::Writer,
+    discovery::version_path,
+    error::Error,
+    registry::resource::Resource,
+    request::{info::encode_query, user::Fence},
+    server::Server,
+};
+
+const JSON: &str = "application/json";
+const MERGE: &str = "application/merge-patch+json";
+/// Objects that are rewritten at once.
+const PAGE: usize = 16;
+const RETRY: Duration = Duration::from_secs(2);
+
+/// Why a migration does not go on.
+enum Stop {
+    Retry(String),
+    Fail(String),
+}
+
+impl From<Error> for Stop {
+    fn from(error: Error) -> Self {
+        Self::Retry(error.to_string())
+    }
+}
+
+/// The storage key from which each migration goes on, by its UID.
+type Cursors = BTreeMap<String, Vec<u8>>;
+
+/// Does the leader's part whenever this master is the one that acts, until shutdown.
+pub(crate) async fn run(server: Arc<Server>) {
+    let mut leadership = server.storage.store().leadership();
+    loop {
+        let now = *leadership.borrow_and_update();
+        let lead = async {
+            if !now.acting {
+                return std::future::pending().await;
+            }
+            Migrator { server: &server, writer: Writer::new(server.clone(), Fence { term: now.term }) }.keep().await;
+        };
+        tokio::select! {
+            biased;
+            () = server.shutdown.cancelled() => return,
+            changed = leadership.changed() => if changed.is_err() { return },
+            () = lead => return,
+        }
+    }
+}
+
+struct Migrator<'a> {
+    server: &'a Server,
+    writer: Writer,
+}
+
+impl Migrator<'_> {
+    async fn keep(&self) {
+        let Some(events) = self.server.hubs.source(KIND.group, KIND.version, KIND.plural, Vec::new()) else { return };
+        let (mut events, mut cursors) = (pin!(events.ready_chunks(128)), Cursors::new());
+        while events.next().await.is_some() {
+            loop {
+                let mut open = Vec::new();
+                self.server.storage.visit_local(KIND.group, KIND.plural, "", |_, migration| {
+                    open.extend(serde_json::from_slice::<Value>(migration.json()).ok().filter(|it| !is_over(it)));
+                    true
+                });
+                cursors.retain(|uid, _| open.iter().any(|migration| migration["metadata"]["uid"] == uid.as_str()));
+                let mut is_done = true;
+                for migration in &open {
+                    let uid = migration["metadata"]["uid"].as_str().unwrap_or_default().to_owned();
+                    is_done &= self.advance(migration, cursors.entry(uid).or_default()).await;
+                }
+                if is_done {
+                    break;
+                }
+                sleep(RETRY).await;
+            }
+        }
+    }
+
+    /// False if it has to be tried again.
+    async fn advance(&self, migration: &Value, cursor: &mut Vec<u8>) -> bool {
+        const RUNNING: &str = "StorageVersionMigrationInProgress";
+        let is_new = migration["status"]["resourceVersion"].as_str().is_none_or(str::is_empty);
+        if is_new && !self.report(migration, "Running", RUNNING, "the objects are being rewritten").await {
+            return false;
+        }
+        match self.migrate(migration, cursor).await {
+            Ok(()) => {
+                let message = "all objects are stored in the current version";
+                self.report(migration, "Succeeded", "StorageVersionMigrationSucceeded", message).await
+            }
+            Err(Stop::Fail(why)) => self.report(migration, "Failed", "StorageVersionMigrationFailed", &why).await,
+            Err(Stop::Retry(why)) => {
+                self.report(migration, "Running", RUNNING, &format!("retrying: {why}")).await;
+                false
+            }
+        }
+    }
+
+    /// The migration as it is now, unless it is over or gone.
+    fn current(&self, migration: &Value) -> Option<Value> {
+        let metadata = &migration["metadata"];
+        let current = self.server.storage.local_json(KIND.group, KIND.plural, "", metadata["name"].as_str()?)?;
+        (current["metadata"]["uid"] == metadata["uid"] && !is_over(&current)).then_some(current)
+    }
+
+    /// Makes one condition true; any other than `Running` makes that false.
+    async fn report(&self, migration: &Value, kind: &str, reason: &str, message: &str) -> bool {
+        let Some(current) = self.current(migration) else { return true };
+        let before = current["status"]["conditions"].as_array().cloned().unwrap_or_default();
+        let (mut conditions, now) = (before.clone(), api::time::format(self.server.config.surroundings.now()));
+        for (kind, status) in [("Running", if kind == "Running" { "True" } else { "False" }), (kind, "True")] {
+            let same = before.iter().find(|it| it["type"] == kind && it["status"] == status);
+            let since = same.map_or_else(|| Value::from(now.as_str()), |same| same["lastTransitionTime"].clone());
+            conditions.retain(|it| it["type"] != kind);
+            let message = format!("{message:.1024}");
+            conditions.push(
+                json!({ "type": kind, "status": status, "reason": reason, "message": message, "lastTransitionTime": since }),
+            );
+        }
+        let mut patch =
+            json!({ "metadata": { "uid": current["metadata"]["uid"] }, "status": { "conditions": conditions } });
+        if current["status"]["resourceVersion"].as_str().is_none_or(str::is_empty) {
+            patch["status"]["resourceVersion"] = self.server.storage.view().revision().to_string().into();
+        }
+        let name = current["metadata"]["name"].as_str().unwrap_or_default();
+        let path = format!("{}/{}/{name}/status", version_path(KIND.group, KIND.version), KIND.plural);
+        self.writer.send(Method::PATCH, &path, MERGE, &patch).await.0.is_success()
+    }
+
+    async fn migrate(&self, migration: &Value, cursor: &mut Vec<u8>) -> Result<(), Stop> {
+        let storage = &self.server.storage;
+        let text = |field: &str| migration["spec"]["resource"][field].as_str().unwrap_or_default();
+        let (group, plural) = (text("group"), text("resource"));
+        let name = if group.is_empty() { plural.to_owned() } else { format!("{plural}.{group}") };
+        storage.barrier().await?;
+        let definition = self.definition(&name)?;
+        let resource =
+            storage.resources().get(group, plural).filter(|it| it.kind.stored && it.kind.verbs.contains(&"patch"));
+        let resource = resource.ok_or_else(|| Stop::Fail(format!("the server stores no resource {name}")))?;
+        while self.current(migration).is_some() {
+            let page =
+                storage.view().prefix(resource.root.as_bytes(), cursor.as_slice(), PAGE, 0).map_err(Error::from)?;
+            let rows: Vec<&KeyValue> = page.kvs.iter().filter(|row| row.key[..] != cursor[..]).collect();
+            let Some(last) = rows.last().map(|row| row.key.to_vec()) else {
+                cursor.clear();
+                return match definition {
+                    Some(definition) => self.forget_versions(&resource, &definition).await,
+                    None => Ok(()),
+                };
+            };
+            let rewrites: Vec<_> = rows.into_iter().map(|row| self.rewrite(&resource, row)).collect();
+            join_all(rewrites).await.into_iter().collect::<Result<(), Stop>>()?;
+            *cursor = last;
+        }
+        Err(Stop::Retry("the migration is gone".to_owned()))
+    }
+
+    /// The resource's CRD, once this server serves its latest revision.
+    fn definition(&self, name: &str) -> Result<Option<Arc<api::Object>>, Stop> {
+        let storage = &self.server.storage;
+        let definitions = storage.resources().get(DEFINITIONS.group, DEFINITIONS.plural);
+        let Some(row) = definitions.and_then(|it| storage.view().get(it.key("", name).as_bytes())) else {
+            return Ok(None);
+        };
+        let served = self.server.custom.definitions().get(name).cloned();
+        let is_current = |it: &Arc<api::Object>| {
+            it.resource_version().parse::<i64>() == Ok(row.mod_revision) && Definition::new(it).is_established()
+        };
+        served.filter(is_current).map(Some).ok_or_else(|| Stop::Retry(format!("the CRD {name} is not established yet")))
+    }
+
+    async fn rewrite(&self, resource: &Resource, row: &KeyValue) -> Result<(), Stop> {
+        let (kind, key) = (resource.kind, String::from_utf8_lossy(&row.key));
+        let id = key.get(resource.root.len()..).unwrap_or_default();
+        let path = match id.split_once('/') {
+            Some((namespace, name)) => format!("namespaces/{namespace}/{}/{}", kind.plural, encode_query(name)),
+            None => format!("{}/{}", kind.plural, encode_query(id)),
+        };
+        let path = format!("{}/{path}", version_path(kind.group, kind.version));
+        // The control plane's patches skip conversion webhooks, and a PUT of some built-in kinds would recreate a deleted object.
+        let response = match kind.custom {
+            None => self.writer.send(Method::PATCH, &path, MERGE, &json!({})).await,
+            Some(_) => match self.writer.send(Method::GET, &path, JSON, &Value::Null).await {
+                (StatusCode::OK, object) => self.writer.send_body(Method::PUT, &path, JSON, object.into()).await,
+                failure => failure,
+            },
+        };
+        match response {
+            // The other write has stored it, which is checked at the end.
+            (StatusCode::CONFLICT, _) => Ok(()),
+            (code, _) if code.is_success() || code == StatusCode::NOT_FOUND => Ok(()),
+            (code, body) => {
+                let status: Value = serde_json::from_str(&body).unwrap_or_default();
+                let why = format!("{id}: {}", status["message"].as_str().unwrap_or(code.as_str()));
+                let may_pass = code.is_server_error() || code == StatusCode::TOO_MANY_REQUESTS;
+                Err(if may_pass { Stop::Retry(why) } else { Stop::Fail(why) })
+            }
+        }
+    }
+
+    /// Leaves only the storage version in the CRD's `status.storedVersions`, after checking that every object has it.
+    async fn forget_versions(&self, resource: &Resource, definition: &api::Object) -> Result<(), Stop> {
+        let (storage, read) = (&self.server.storage, Definition::new(definition));
+        let version = read.versions().find(|version| version.is_storage()).map(|version| version.name());
+        let version = version.unwrap_or_default();
+        let api_version = format!("{}/{version}", read.group());
+        storage.barrier().await?;
+        let rows = storage.view().prefix(resource.root.as_bytes(), b"", usize::MAX, 0).map_err(Error::from)?.kvs;
+        for row in &rows {
+            let json = storage.text(row)?;
+            if !api::json::peek_type_meta(&json).is_ok_and(|meta| *meta.api_version == *api_version) {
+                return Err(Stop::Retry(format!("{} is not stored as {version}", String::from_utf8_lossy(&row.key))));
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+        let patch = json!({
+            "metadata": { "resourceVersion": definition.resource_version() }, "status": { "storedVersions": [version] },
+        });
+        let root = version_path(DEFINITIONS.group, DEFINITIONS.version);
+        let path = format!("{root}/{}/{}/status", DEFINITIONS.plural, definition.name());
+        match self.writer.send(Method::PATCH, &path, MERGE, &patch).await {
+            (code, _) if code.is_success() => Ok(()),
+            (code, _) => Err(Stop::Retry(format!("the CRD's status cannot be written: {code}"))),
+        }
+    }
+}
+
+fn is_over(migration: &Value) -> bool {
+    let conditions = migration["status"]["conditions"].as_array().into_iter().flatten();
+    conditions.filter(|it| it["status"] == "True").any(|it| it["type"] == "Succeeded" || it["type"] == "Failed")
+}
