@@ -44,6 +44,7 @@ use crate::{
     watch::{hubs::Hubs, quorum::Lifetime, source::SourceEvent},
 };
 
+mod access;
 mod permission;
 
 pub use permission::Permission;
@@ -107,6 +108,7 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
         flow_control: FlowControl::new(&mut registry),
         admission: crate::admission::dynamic::Dynamic::default(),
         turns: Turns::default(),
+        auditor: std::sync::OnceLock::new(),
         metrics,
         node_usage: crate::node_usage::NodeUsage::default(),
         registry: RwLock::new(registry),
@@ -131,6 +133,7 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
     server.0.tasks.spawn(bootstrap::run(server.0.clone()));
     server.0.tasks.spawn(crd_registry::follow(server.0.clone()));
     server.0.tasks.spawn(crd::run(server.0.clone()));
+    server.0.tasks.spawn(crate::controllers::storage_version_migration::run(server.0.clone()));
     server.0.tasks.spawn(crate::controllers::api_services::follow(server.0.clone()));
     Ok(server)
 }

@@ -3,12 +3,20 @@
 //! Anonymous requests are subject to RBAC, which by default allows only health and version. An invalid token is
 //! rejected, never treated as anonymous.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicI64, Ordering},
+    },
+    time::Duration,
+};
 
 use api::{
     env::Surroundings,
     status::{Reason, Status},
 };
+use arc_swap::ArcSwapOption;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use http::{HeaderMap, header, request::Parts};
 use jiff::{SignedDuration, Timestamp};
@@ -17,7 +25,7 @@ use ring::digest::{SHA256, digest};
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    error::Result,
+    error::{Error, Result},
     registry::storage::Storage,
     request::{
         info::RequestInfo,
@@ -26,11 +34,13 @@ use crate::{
 };
 
 pub(crate) mod impersonation;
+pub(crate) mod jwt;
 pub(crate) mod peers;
 pub(crate) mod service_account;
 mod websocket;
 pub(crate) mod x509;
 
+use jwt::{Issuers, KeySet, Refusal};
 use peers::{Peer, Peers};
 use service_account::{Claims, KeyError, Reference, StoredClaims, TokenError, TokenKeys};
 
@@ -53,11 +63,19 @@ pub(crate) struct Verified {
     pub audiences: Vec<String>,
 }
 
+/// A request extension: the token that newer keys of its issuer might verify.
+#[derive(Clone)]
+struct Unverified(String, Arc<KeySet>);
+
 /// Finds out who calls.
 pub(crate) struct Authenticator {
     pub(crate) peers: Peers,
     /// The CAs of client certificates (PEM), once they were set in place of the configured ones.
     pub(crate) authorities: watch::Sender<Option<String>>,
+    /// The OIDC issuers, and what anonymous callers may ask.
+    pub(crate) issuers: ArcSwapOption<Issuers>,
+    /// The second in which a refused token of an issuer was last logged.
+    logged_at: AtomicI64,
     keys: Arc<TokenKeys>,
     audiences: Vec<String>,
     storage: Storage,
@@ -74,7 +92,18 @@ impl Authenticator {
         surroundings: Surroundings,
     ) -> Self {
         let (peers, authorities) = (Peers::new(storage.store().clone()), watch::Sender::new(None));
-        Self { peers, authorities, keys, audiences, storage, surroundings, remembered: Mutex::default() }
+        let (issuers, logged_at) = (ArcSwapOption::empty(), AtomicI64::new(0));
+        Self {
+            peers,
+            authorities,
+            issuers,
+            logged_at,
+            keys,
+            audiences,
+            storage,
+            surroundings,
+            remembered: Mutex::default(),
+        }
     }
 
     /// Uses other service account keys, and forgets the tokens that the former ones verified.
@@ -84,7 +113,13 @@ impl Authenticator {
         Ok(())
     }
 
-    /// The caller of a request, or 401.
+    /// Uses another configuration, and forgets the tokens that the former one verified.
+    pub(crate) fn set_issuers(&self, issuers: Issuers) {
+        self.issuers.store(Some(Arc::new(issuers.started())));
+        self.remembered.lock().clear();
+    }
+
+    /// The caller of a request, or 401. After a 401, [`Self::retry`] may still find the caller.
     pub(crate) fn authenticate(&self, parts: &mut Parts) -> Result<Arc<UserInfo>> {
         // Taken out whoever calls: a connection to an agent passes on what is left.
         let offered = websocket::take_token(&mut parts.headers);
@@ -100,16 +135,39 @@ impl Authenticator {
             None => offered?,
         };
         let Some(token) = token else {
+            let path = parts.uri.path();
+            if !is_health_path(path) && self.issuers.load().as_ref().is_some_and(|it| !it.allows_anonymous(path)) {
+                return Err(Status::unauthorized().into());
+            }
             let groups = vec![UNAUTHENTICATED.to_owned()];
             return Ok(Arc::new(UserInfo { name: ANONYMOUS.into(), groups, ..UserInfo::default() }));
         };
         match self.verify(&token, &self.audiences) {
             Ok(verified) => Ok(verified.user),
-            Err(error) => {
-                tracing::debug!(%error, "bearer token refused");
+            Err(TokenError::Issuer(Refusal { awaits: Some(keys), .. })) => {
+                parts.extensions.insert(Unverified(token, keys));
                 Err(Status::unauthorized().into())
             }
+            Err(error) => Err(self.refuse(&error)),
         }
+    }
+
+    /// For a request that [`Self::authenticate`] refused with `error`: waits for the issuer's new keys, if they may help.
+    pub(crate) async fn retry(&self, parts: &mut Parts, error: Error) -> Result<Arc<UserInfo>> {
+        let Some(Unverified(token, keys)) = parts.extensions.remove() else { return Err(error) };
+        keys.refreshed().await;
+        self.verify(&token, &self.audiences).map(|verified| verified.user).map_err(|error| self.refuse(&error))
+    }
+
+    /// The caller is not told why. The administrator is, at most once a second.
+    fn refuse(&self, error: &TokenError) -> Error {
+        let now = self.surroundings.now().as_second();
+        if matches!(error, TokenError::Issuer(_)) && self.logged_at.swap(now, Ordering::Relaxed) != now {
+            tracing::warn!(%error, "refused an OIDC token");
+        } else {
+            tracing::debug!(%error, "bearer token refused");
+        }
+        Status::unauthorized().into()
     }
 
     /// The audiences this server itself answers to.
@@ -125,17 +183,13 @@ impl Authenticator {
         let verified = match known {
             Some((verified, _)) => verified,
             None => {
-                let verified = match self.keys.verify(token, self.surroundings.now().as_second()) {
-                    // Not requested, but held by a secret perhaps.
-                    Err(TokenError::Foreign) => self.resolve_stored(token)?,
-                    claims => self.resolve(claims?)?,
-                };
+                let (verified, lasts) = self.verify_anew(token)?;
                 let mut remembered = self.remembered.lock();
                 if remembered.len() >= MAX_REMEMBERED {
                     remembered.retain(|_, (_, until)| *until > now);
                 }
                 if remembered.len() < MAX_REMEMBERED {
-                    remembered.insert(id, (verified.clone(), now + REMEMBERED));
+                    remembered.insert(id, (verified.clone(), now + lasts));
                 }
                 verified
             }
@@ -144,6 +198,24 @@ impl Authenticator {
             return Err(TokenError::Audience(audiences.to_vec()));
         }
         Ok(verified)
+    }
+
+    /// With the time for which the result may be remembered.
+    fn verify_anew(&self, token: &str) -> Result<(Verified, Duration), TokenError> {
+        let now = self.surroundings.now();
+        let seconds = now.as_duration().as_secs_f64();
+        if let Some(result) = self.issuers.load().as_ref().and_then(|issuers| issuers.verify(token, seconds)) {
+            let (user, left) = result.map_err(TokenError::Issuer)?;
+            let lasts = Duration::try_from_secs_f64(left).map_or(REMEMBERED, |left| left.min(REMEMBERED));
+            // As in Kubernetes, such a token is for this server, whatever its own audience is.
+            return Ok((Verified { user: Arc::new(user), audiences: self.audiences.clone() }, lasts));
+        }
+        let verified = match self.keys.verify(token, now.as_second()) {
+            // Not requested, but held by a secret perhaps.
+            Err(TokenError::Foreign) => self.resolve_stored(token)?,
+            claims => self.resolve(claims?)?,
+        };
+        Ok((verified, REMEMBERED))
     }
 
     /// Looks whether the account and what the token is bound to still exist.

@@ -86,6 +86,12 @@ impl Authorizer {
     pub(crate) fn allows(&self, user: &UserInfo, request: &Attributes<'_>) -> bool {
         user.in_group(MASTERS) || self.node.allows(user, request) || self.roles.read().allows(user, request)
     }
+
+    /// Why an allowed request is allowed. As in Kubernetes, only RBAC gives a reason.
+    pub(crate) fn reason(&self, user: &UserInfo, request: &Attributes<'_>) -> String {
+        let reason = (!user.in_group(MASTERS)).then(|| self.roles.read().reason(user, request));
+        reason.flatten().unwrap_or_default()
+    }
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use apimachinery::cidr::Cidr;
 use crate::config::{dialer::NodeDialer, runtime_config::RuntimeConfig};
 
 pub(crate) mod dialer;
+pub(crate) mod file;
 pub(crate) mod runtime_config;
 
 /// The largest request body.

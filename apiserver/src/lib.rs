@@ -11,6 +11,7 @@
 mod admission;
 mod aggregation;
 mod api_server;
+mod audit;
 mod authentication;
 mod authorization;
 mod config;
@@ -38,6 +39,9 @@ pub use admission::node_restriction::is_own_label as node_may_set_label;
 pub use aggregation::front_proxy::{FRONT_PROXY_CLIENT, FrontProxyError};
 pub use api_server::{ApiServer, Permission, StartError, router};
 pub use apimachinery::cidr::{BadCidr, Cidr};
+pub use audit::{AuditMode, AuditOptions};
+pub use authentication::jwt::{AuthenticationOptions, OidcOptions};
+pub use config::file::ConfigError;
 pub use config::{
     Config, MAX_BODY,
     dialer::{Connection, DirectDialer, NodeDialer},

@@ -18,6 +18,7 @@ use http::{Request, request::Parts};
 use tokio::time::{Instant, timeout};
 
 use crate::{
+    audit::{self, Record},
     authentication::{self, impersonation},
     authorization::{Attributes, node::view},
     error::Result,
@@ -25,6 +26,7 @@ use crate::{
     handlers::{aggregated, cost, resource_metrics, verbs},
     registry::resource::Resources,
     request::{
+        annotations::Annotations,
         info::RequestInfo,
         negotiation::{self, Encoding, Forms},
         route, timeout,
@@ -48,26 +50,34 @@ const REPRESENTATIONS: [&str; 5] = [
 /// Answers a request.
 pub(crate) async fn handle(server: Arc<Server>, request: Request<Body>) -> Response {
     let begin = Instant::now();
-    let (parts, body) = request.into_parts();
+    let (mut parts, body) = request.into_parts();
     let mut info = RequestInfo::new(&parts.method, &parts.uri);
     info.applies = negotiation::body_type(&parts.headers) == verbs::patch::APPLY;
     let known = server.storage.resources().served(&info.group, &info.version, &info.resource).is_some();
     let wishes = headers::Wishes::new(&parts, &server.config.surroundings);
     let stays_open = info.is_long_running();
     let time = if stays_open { Ok(timeout::LONGEST) } else { timeout::of(parts.uri.query().unwrap_or_default()) };
-    let mut ticket = None;
+    let (mut ticket, mut record) = (None, None);
+    if server.auditor.get().is_some() {
+        parts.headers.insert(audit::ID_HEADER, wishes.audit_id());
+    }
     let result = match time {
         Ok(time) => {
-            let served = pin!(serve(&server, info.clone(), parts, body, time / WAIT_FRACTION, &mut ticket));
+            let served =
+                pin!(serve(&server, info.clone(), parts, body, time / WAIT_FRACTION, &mut ticket, &mut record));
             if stays_open {
                 served.await
             } else {
                 timeout(time, served).await.unwrap_or_else(|_| Err(timeout::exceeded()))
             }
         }
-        Err(error) => Err(error),
+        Err(error) => Box::pin(caller(&server, &info, &mut parts, &mut record)).await.and(Err(error)),
     };
-    let response = wishes.fulfil(result.unwrap_or_else(IntoResponse::into_response));
+    let mut response = result.unwrap_or_else(IntoResponse::into_response);
+    if let Some(record) = record {
+        response = Box::pin(record.finish(response, known)).await;
+    }
+    let response = wishes.fulfil(response);
     server.metrics.finished(&info, known || !info.is_resource, response.status().as_u16(), begin.elapsed());
     match ticket {
         Some(ticket) => ticket.finish(response),
@@ -75,7 +85,30 @@ pub(crate) async fn handle(server: Arc<Server>, request: Request<Body>) -> Respo
     }
 }
 
-/// Leaves the request's `ticket` with the caller, since it outlasts the handler and belongs to an error's response too.
+/// Whom the request is served as. Opens its audit `record`.
+async fn caller(
+    server: &Server,
+    info: &RequestInfo,
+    parts: &mut Parts,
+    record: &mut Option<Box<Record>>,
+) -> Result<Arc<UserInfo>> {
+    let mut user = server.authenticator.authenticate(parts);
+    if let Err(error) = user {
+        user = Box::pin(server.authenticator.retry(parts, error)).await;
+    }
+    if let Some(auditor) = server.auditor.get() {
+        Box::pin(auditor.open(record, user.as_deref().ok(), info, parts)).await?;
+    }
+    let user = user?;
+    let Some(record) = record else { return impersonation::impersonate(&server.authorizer, user, &parts.headers) };
+    let acting = impersonation::impersonate(&server.authorizer, user.clone(), &parts.headers)?;
+    if !Arc::ptr_eq(&acting, &user) {
+        record.impersonates(&acting);
+    }
+    Ok(acting)
+}
+
+/// Leaves the request's `ticket` and `record` with the caller: they outlast the handler and belong to an error's response too.
 async fn serve<'a>(
     server: &'a Arc<Server>,
     info: RequestInfo,
@@ -83,15 +116,17 @@ async fn serve<'a>(
     body: Body,
     wait: Duration,
     ticket: &mut Option<Ticket<'a>>,
+    record: &mut Option<Box<Record>>,
 ) -> Result<Response> {
-    let user = server.authenticator.authenticate(&mut parts)?;
-    let user = impersonation::impersonate(&server.authorizer, user, &parts.headers)?;
+    let user = caller(server, &info, &mut parts, record).await?;
     let ticket = ticket.insert(server.flow_control.classify(&user, &info, parts.extensions.get()));
     ticket.open(&info, &parts.uri)?;
     // Every node may have the views; the verbs narrow their response by the same test.
-    if !view::is_requested(&user, &info, &parts) {
-        authorize(server, &user, &info)?;
+    let allowed = if view::is_requested(&user, &info, &parts) { Ok(()) } else { authorize(server, &user, &info) };
+    if let Some(record) = record {
+        record.authorized(&server.authorizer, &user, &info, allowed.is_ok());
     }
+    allowed?;
     if let Some(backend) = server.aggregation.backend_of(&info) {
         return Box::pin(aggregated::serve(server, &backend, &info, (parts, body), &user)).await;
     }
@@ -116,6 +151,9 @@ async fn serve<'a>(
     } else {
         let body = call.info.is_mutating().then_some(body);
         let bytes = if let Some(body) = body { ticket.receive(body).await? } else { Bytes::new() };
+        if let Some(record) = record {
+            record.body(&bytes, &call.parts.headers);
+        }
         let cost = cost::of(&call, &bytes);
         execute(ticket, &call.user, &call.info, cost, wait, pin!(verbs::serve(&call, Body::from(bytes)))).await
     };
@@ -174,6 +212,7 @@ fn route(server: &Arc<Server>, info: RequestInfo, parts: Parts, user: Arc<UserIn
     let call = Call { server, info, parts, user, resource, subresource, encoding, warnings: Warnings::default() };
     if !call.resource.kind.deprecation.is_empty() {
         call.warn(call.resource.kind.deprecation);
+        Annotations::of(&call.parts.extensions).add(|| ("k8s.io/deprecated", "true"));
     }
     Ok(Some(call))
 }

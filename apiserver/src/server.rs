@@ -1,7 +1,7 @@
 //! The state that all requests and background tasks of one server share.
 
 use std::sync::{
-    Arc,
+    Arc, OnceLock,
     atomic::{AtomicBool, Ordering},
 };
 
@@ -12,6 +12,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use crate::{
     admission::dynamic::Dynamic,
     aggregation::Aggregation,
+    audit::Auditor,
     authentication::{Authenticator, service_account::TokenKeys},
     authorization::Authorizer,
     config::Config,
@@ -40,6 +41,7 @@ pub(crate) struct Server {
     pub(crate) aggregation: Aggregation,
     pub(crate) flow_control: FlowControl,
     pub(crate) turns: Turns,
+    pub(crate) auditor: OnceLock<Arc<Auditor>>,
     pub(crate) metrics: Metrics,
     pub(crate) node_usage: NodeUsage,
     pub(crate) registry: RwLock<Registry>,

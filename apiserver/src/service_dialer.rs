@@ -21,7 +21,7 @@ use crate::{config::dialer::NodeDialer, registry::storage::Storage};
 mod connect;
 mod endpoints;
 mod pool;
-mod tls;
+pub(crate) mod tls;
 pub(crate) mod webhook;
 
 use endpoints::Endpoint;

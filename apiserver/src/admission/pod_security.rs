@@ -66,11 +66,22 @@ pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
         Some((level, label(format!("{PREFIX}{mode}-version")).unwrap_or("latest")))
     };
     let (enforce, warn) = (wanted("enforce").filter(|_| is_pod), wanted("warn"));
-    if enforce.is_none() && warn.is_none() {
+    if is_pod {
+        let (level, version) = enforce.unwrap_or((Level::Privileged, "latest"));
+        change.annotations.add(|| (format!("{PREFIX}enforce-policy"), format!("{}:{version}", level.name())));
+    }
+    let audit = if change.annotations.is_audited() { wanted("audit") } else { None };
+    if enforce.is_none() && warn.is_none() && audit.is_none() {
         return Ok(());
     }
     let json: Value = serde_json::from_slice(&api::json::encode(object)).unwrap_or_default();
     let pod = path.iter().fold(&json, |json, step| &json[*step]);
+    if let Some((level, version)) = audit
+        && let Some(violations) = checks::violations(level, &pod["spec"])
+    {
+        let text = format!("would violate PodSecurity \"{}:{version}\": {violations}", level.name());
+        change.annotations.add(|| (format!("{PREFIX}audit-violations"), text));
+    }
     if let Some((level, version)) = enforce
         && let Some(violations) = checks::violations(level, &pod["spec"])
     {

@@ -38,6 +38,9 @@ pub(crate) enum TokenError {
     /// What the token is bound to is gone.
     #[error("token is bound to {0}, which no longer exists")]
     Unbound(String),
+    /// It names an OIDC issuer, whose rules refuse it.
+    #[error("oidc: {:.1024}", .0.reason)]
+    Issuer(super::jwt::Refusal),
 }
 
 /// A reference to the object a token is bound to.

@@ -225,6 +225,31 @@ impl RoleIndex {
         allowed
     }
 
+    /// Names a binding that allows the request, in Kubernetes' words.
+    pub(crate) fn reason(&self, user: &UserInfo, request: &Attributes<'_>) -> Option<String> {
+        let account = user.name.strip_prefix(SERVICE_ACCOUNT_PREFIX).and_then(|rest| rest.split_once(':'));
+        let groups = user.groups.iter().map(|group| format!("g:{group}"));
+        std::iter::once(format!("u:{}", user.name)).chain(groups).find_map(|subject| {
+            let bindings = self.by_subject.get(&subject)?.keys();
+            let mut bindings = bindings.filter(|key| key.0.is_empty() || key.0 == request.namespace);
+            let ((namespace, name), (is_cluster_role, _, role)) = bindings.find_map(|key| {
+                let role = &self.bindings.get(key)?.role;
+                self.roles.get(role)?.iter().any(|rule| rule.allows(request)).then_some((key, role))
+            })?;
+            let binding = match namespace.as_str() {
+                "" => format!("ClusterRoleBinding \"{name}\""),
+                namespace => format!("RoleBinding \"{name}/{namespace}\""),
+            };
+            let whom = match (subject.strip_prefix("g:"), account) {
+                (Some(group), _) => format!("Group \"{group}\""),
+                (None, Some((namespace, name))) => format!("ServiceAccount \"{name}/{namespace}\""),
+                (None, None) => format!("User \"{}\"", user.name),
+            };
+            let kind = if *is_cluster_role { "ClusterRole" } else { "Role" };
+            Some(format!("RBAC: allowed by {binding} of {kind} \"{role}\" to {whom}"))
+        })
+    }
+
     /// The first piece of `rules` that `user` does not hold in `namespace`; `None` when all are held.
     pub(crate) fn missing(&self, user: &UserInfo, namespace: &str, rules: &[PolicyRule]) -> Option<Missing> {
         let mut held = Vec::new();

@@ -52,6 +52,10 @@ pub(crate) struct Connection {
     wakers: [AtomicWaker; 2],
     /// What the request that upgraded the connection is counted as.
     upgrade: Mutex<Option<Charge>>,
+    /// The audit record of that request.
+    record: Mutex<Option<Box<dyn Send>>>,
+    /// The client's address.
+    pub(crate) peer: Option<IpAddr>,
 }
 
 impl Default for Connections {
@@ -76,6 +80,8 @@ impl Connections {
             closed: CancellationToken::new(),
             wakers: Default::default(),
             upgrade: Mutex::default(),
+            record: Mutex::default(),
+            peer,
         });
         self.enter(&connection);
         Socket { inner: socket, connection }
@@ -147,6 +153,11 @@ impl Connection {
     /// Completes when the connection is to be closed.
     pub(crate) async fn closed(&self) {
         self.closed.cancelled().await;
+    }
+
+    /// Drops `record` when the connection ends.
+    pub(crate) fn hold(&self, record: Box<dyn Send>) {
+        *self.record.lock() = Some(record);
     }
 
     pub(super) fn keep(&self, charge: Option<Charge>) {

@@ -10,6 +10,7 @@ use axum::{body::Body, response::Response};
 use http::StatusCode;
 
 use crate::{
+    authentication::{jwt::Refusal, service_account::TokenError},
     authorization::Attributes,
     error::Result,
     handlers::verbs,
@@ -37,7 +38,7 @@ pub(crate) async fn create(call: &Call, body: Body) -> Result<Response> {
             review.set("metadata.creationTimestamp", api::time::format(call.surroundings().now()));
             set_user(&mut review, "status.userInfo", &call.user);
         }
-        ("authentication.k8s.io", "tokenreviews") => token(call, &mut review)?,
+        ("authentication.k8s.io", "tokenreviews") => Box::pin(token(call, &mut review)).await?,
         ("authorization.k8s.io", "selfsubjectrulesreviews") => rules(call, &mut review)?,
         ("authorization.k8s.io", "selfsubjectaccessreviews") => access(call, &mut review, &call.user),
         ("authorization.k8s.io", "subjectaccessreviews" | "localsubjectaccessreviews") => {
@@ -113,7 +114,7 @@ fn set_user(review: &mut Object, path: &str, user: &UserInfo) {
     }
 }
 
-fn token(call: &Call, review: &mut Object) -> Result<()> {
+async fn token(call: &Call, review: &mut Object) -> Result<()> {
     if review.str_at("spec.token").is_empty() {
         return Err(Status::bad_request("token is required for TokenReview in authentication").into());
     }
@@ -123,7 +124,12 @@ fn token(call: &Call, review: &mut Object) -> Result<()> {
     if audiences.is_empty() {
         audiences = authenticator.audiences().to_vec();
     }
-    match authenticator.verify(review.str_at("spec.token"), &audiences) {
+    let mut result = authenticator.verify(review.str_at("spec.token"), &audiences);
+    if let Err(TokenError::Issuer(Refusal { awaits: Some(keys), .. })) = &result {
+        keys.refreshed().await;
+        result = authenticator.verify(review.str_at("spec.token"), &audiences);
+    }
+    match result {
         Ok(verified) => {
             review.set("status.authenticated", true);
             set_user(review, "status.user", &verified.user);

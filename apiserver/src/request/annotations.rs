@@ -25,6 +25,10 @@ impl Annotations {
         request.get().unwrap_or(&NOT_AUDITED)
     }
 
+    pub(crate) fn is_audited(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// Adds an annotation; the first value of a key stays. `make` runs only if the request is audited.
     pub(crate) fn add<K: Into<String>, V: Into<String>>(&self, make: impl FnOnce() -> (K, V)) {
         let Some(annotations) = &self.0 else { return };

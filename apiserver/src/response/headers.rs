@@ -43,6 +43,11 @@ impl Wishes {
         }
     }
 
+    /// The ID that the response will have.
+    pub(crate) fn audit_id(&self) -> HeaderValue {
+        self.audit_id.clone()
+    }
+
     /// Completes an answer.
     pub(crate) fn fulfil(self, mut response: Response) -> Response {
         if let Some(status) = response.extensions_mut().remove::<Status>()

@@ -26,7 +26,7 @@ static SYSTEM_ROOTS: LazyLock<RootCertStore> = LazyLock::new(|| {
     roots
 });
 
-pub(super) fn connector(tls: &Tls) -> Result<TlsConnector, DialError> {
+pub(crate) fn connector(tls: &Tls) -> Result<TlsConnector, DialError> {
     let trust = if tls.skip_verify {
         Trust::Any
     } else if tls.ca_bundle.is_empty() {

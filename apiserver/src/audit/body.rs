@@ -1,0 +1,158 @@
+//! Request and response bodies as an audit event holds them: JSON on one line, whatever their encoding was.
+
+use std::io::Read as _;
+
+use api::{
+    protobuf,
+    schema::{object_type, split_api_version},
+};
+use axum::{body::Body, response::Response};
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use http::{HeaderMap, header};
+use serde::Deserialize;
+use serde_json::{Value, value::RawValue};
+
+use crate::request::{body, negotiation};
+
+/// A larger response is left out of the event.
+const MAX_BYTES: usize = 4 << 20;
+
+/// A body as it was sent.
+pub(super) struct Captured {
+    bytes: Bytes,
+    is_yaml: bool,
+    is_gzip: bool,
+}
+
+/// What an event's `objectRef` takes from the request's object.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Metadata {
+    pub(super) name: Option<String>,
+    pub(super) uid: Option<String>,
+    pub(super) resource_version: Option<String>,
+}
+
+impl Metadata {
+    pub(super) fn of(object: &RawValue) -> Self {
+        #[derive(Deserialize)]
+        struct Object {
+            metadata: Metadata,
+        }
+        serde_json::from_str::<Object>(object.get()).map(|object| object.metadata).unwrap_or_default()
+    }
+}
+
+impl Captured {
+    pub(super) fn request(bytes: &Bytes, headers: &HeaderMap) -> Self {
+        Self { bytes: bytes.clone(), is_yaml: negotiation::body_type(headers).ends_with("yaml"), is_gzip: false }
+    }
+
+    /// Reads the body of a response and puts it back. `None` if it is too large.
+    pub(super) async fn response(response: &mut Response) -> Option<Self> {
+        let mut rest = std::mem::take(response.body_mut()).into_data_stream();
+        let (mut pieces, mut size) = (Vec::new(), 0);
+        while let Some(piece) = rest.next().await {
+            size += piece.as_ref().map_or(MAX_BYTES + 1, Bytes::len);
+            pieces.push(piece);
+            if size > MAX_BYTES {
+                *response.body_mut() = Body::from_stream(stream::iter(pieces).chain(rest));
+                return None;
+            }
+        }
+        let bytes = Bytes::from(pieces.into_iter().flatten().collect::<Vec<Bytes>>().concat());
+        *response.body_mut() = Body::from(bytes.clone());
+        let is_gzip = response.headers().contains_key(header::CONTENT_ENCODING);
+        Some(Self { is_gzip, ..Self::request(&bytes, response.headers()) })
+    }
+
+    /// Whether converting it is too much work for a request thread.
+    pub(super) fn is_large(&self) -> bool {
+        self.is_gzip || self.bytes.len() > 64 << 10
+    }
+
+    /// `None` if it cannot be read, or is too large.
+    pub(super) fn json(&self, omits_managed_fields: bool) -> Option<Box<RawValue>> {
+        let mut bytes = self.bytes.clone();
+        if self.is_gzip {
+            let mut plain = Vec::new();
+            flate2::read::GzDecoder::new(&*self.bytes).take(MAX_BYTES as u64 + 1).read_to_end(&mut plain).ok()?;
+            bytes = Some(plain).filter(|plain| plain.len() <= MAX_BYTES)?.into();
+        }
+        if bytes.starts_with(protobuf::MAGIC) {
+            bytes = from_protobuf(&bytes)?.into();
+        } else if self.is_yaml {
+            bytes = body::yaml(&bytes).ok()?.into();
+        }
+        let raw = RawValue::from_string(String::from_utf8_lossy(&bytes).into_owned()).ok()?;
+        let reduced = if omits_managed_fields { without_managed_fields(&raw) } else { None };
+        reduced.or_else(|| RawValue::from_string(without_spaces(raw.get())).ok())
+    }
+
+    /// The body as one JSON string.
+    pub(super) fn text(&self) -> Option<Box<RawValue>> {
+        serde_json::value::to_raw_value(&String::from_utf8_lossy(&self.bytes)).ok()
+    }
+}
+
+fn from_protobuf(bytes: &[u8]) -> Option<Vec<u8>> {
+    let meta = protobuf::peek_type_meta(bytes).ok()?;
+    let (group, version) = split_api_version(&meta.api_version);
+    protobuf::check_size(object_type(group, version, &meta.kind)?, bytes).ok()?;
+    Some(api::json::encode(&protobuf::decode(bytes).ok()?))
+}
+
+/// `json` is valid.
+fn without_spaces(json: &str) -> String {
+    let (mut in_string, mut is_escaped) = (false, false);
+    let mut text = json.to_owned();
+    text.retain(|character| {
+        in_string ^= character == '"' && !is_escaped;
+        is_escaped = character == '\\' && !is_escaped;
+        in_string || !character.is_ascii_whitespace()
+    });
+    text
+}
+
+/// Of an object, a list or a Table. `None` if there is nothing to remove.
+fn without_managed_fields(raw: &RawValue) -> Option<Box<RawValue>> {
+    if !raw.get().contains("\"managedFields\"") {
+        return None;
+    }
+    body::check_size(raw.get().as_bytes()).ok()?;
+    let remove = |object: &mut Value, metadata: &str| {
+        if let Some(Value::Object(metadata)) = object.pointer_mut(metadata) {
+            metadata.remove("managedFields");
+        }
+    };
+    let mut value: Value = serde_json::from_str(raw.get()).ok()?;
+    remove(&mut value, "/metadata");
+    for (list, metadata) in [("items", "/metadata"), ("rows", "/object/metadata")] {
+        let items = value.get_mut(list).and_then(Value::as_array_mut);
+        items.into_iter().flatten().for_each(|item| remove(item, metadata));
+    }
+    serde_json::value::to_raw_value(&value).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_body_becomes_one_line_or_nothing() {
+        let deep = format!("{}\"managedFields\"{}", "[".repeat(200), "]".repeat(200));
+        for (text, is_yaml, expected) in [
+            ("{\n \"a b\": \"\\\" \\\\\",\r\n \"c\": [1, 2] }\n", false, Some(r#"{"a b":"\" \\","c":[1,2]}"#)),
+            ("a: |\n  x\n", true, Some(r#"{"a":"x\n"}"#)),
+            (r#"{"items": [{"metadata": {"managedFields": []}}]}"#, false, Some(r#"{"items":[{"metadata":{}}]}"#)),
+            (deep.as_str(), false, Some(deep.as_str())),
+            ("{}\n{\"kind\":\"Event\"}", false, None),
+            ("1 2", false, None),
+            ("k8s\0garbage", false, None),
+        ] {
+            let json = Captured { bytes: text.to_owned().into(), is_yaml, is_gzip: false }.json(true);
+            assert_eq!(json.as_deref().map(RawValue::get), expected, "{text}");
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Configuration files that are read at start-up and again whenever they change.
+
+use std::{
+    fs::File,
+    io::Read as _,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+const MAX_BYTES: usize = 1 << 20;
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why a configuration cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct ConfigError(pub(crate) String);
+
+impl ConfigError {
+    pub(crate) fn in_file(path: &Path, reason: impl std::fmt::Display) -> Self {
+        Self(format!("{}: {reason}", path.display()))
+    }
+}
+
+pub(crate) fn read(path: &Path) -> Result<String, String> {
+    let mut text = String::new();
+    let read = File::open(path).and_then(|file| file.take(MAX_BYTES as u64 + 1).read_to_string(&mut text));
+    match read {
+        Ok(size) if size > MAX_BYTES => Err("the file is larger than 1 MiB".to_owned()),
+        Ok(_) => Ok(text),
+        Err(error) => Err(format!("cannot read the file: {error}")),
+    }
+}
+
+/// Reads YAML or JSON of this kind, in one of these API versions. A `null` counts as absent.
+pub(crate) fn parse<T: DeserializeOwned>(text: &str, kind: &str, versions: &[&str]) -> Result<T, String> {
+    let json = api::yaml::to_json(text).map_err(|error| error.to_string())?;
+    if let Some(duplicate) = api::yaml::duplicate_keys(text).into_iter().next() {
+        return Err(duplicate);
+    }
+    let mut document: Value = serde_json::from_slice(&json).map_err(|error| error.to_string())?;
+    if document["kind"] != kind || !versions.iter().any(|version| document["apiVersion"] == *version) {
+        return Err(format!("the file must have `apiVersion: {}` and `kind: {kind}`", versions[0]));
+    }
+    if let Some(fields) = document.as_object_mut() {
+        fields.retain(|name, _| !matches!(name.as_str(), "apiVersion" | "kind" | "metadata"));
+    }
+    remove_nulls(&mut document);
+    serde_json::from_value(document).map_err(|error| error.to_string())
+}
+
+fn remove_nulls(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|_, field| !field.is_null());
+            fields.values_mut().for_each(remove_nulls);
+        }
+        Value::Array(items) => items.iter_mut().for_each(remove_nulls),
+        _ => {}
+    }
+}
+
+/// Calls `apply` with each new text of the file, forever. A text counts once it was read twice, so a half-written file does not.
+pub(crate) async fn follow(path: PathBuf, text: String, mut apply: impl FnMut(&str) -> Result<(), String>) {
+    let (mut handled, mut last) = (Ok(text.clone()), Ok(text));
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let file = path.clone();
+        let Ok(now) = tokio::task::spawn_blocking(move || read(&file)).await else { continue };
+        if now == last && now != handled {
+            handled.clone_from(&now);
+            let file = path.display();
+            match now.clone().and_then(|text| apply(&text)) {
+                Ok(()) => tracing::info!(%file, "reloaded a configuration file"),
+                Err(error) => tracing::error!(%file, error, "cannot reload a file: the former configuration stays"),
+            }
+        }
+        last = now;
+    }
+}
