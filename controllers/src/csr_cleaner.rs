@@ -1,4 +1,5 @@
 //! Deletes a CertificateSigningRequest an hour after it was issued, denied or failed, and after a day without such an outcome.
+//! One whose certificate expires sooner goes then.
 
 use std::time::Duration;
 
@@ -54,7 +55,15 @@ fn expiry(request: &CertificateSigningRequest) -> Option<Timestamp> {
         };
         condition.last_update_time.as_ref().map_or(created, |time| time.0).checked_add(kept).ok()
     });
-    ends.min().or_else(|| created.checked_add(WITHOUT_OUTCOME).ok())
+    let end = ends.min().or_else(|| created.checked_add(WITHOUT_OUTCOME).ok());
+    let expires = status.and_then(|status| not_after(&status.certificate.as_ref()?.0));
+    end.into_iter().chain(expires).min()
+}
+
+fn not_after(pem: &[u8]) -> Option<Timestamp> {
+    let (_, block) = x509_parser::pem::parse_x509_pem(pem).ok()?;
+    let seconds = block.parse_x509().ok()?.validity().not_after.timestamp();
+    Timestamp::from_second(seconds).ok()
 }
 
 #[cfg(test)]
@@ -68,7 +77,12 @@ mod tests {
         let condition = |kind: &str, time: &str| {
             format!("conditions: [{{type: {kind}, status: 'True', lastUpdateTime: '2025-12-31T{time}:00Z'}}]")
         };
+        let mut expired = rcgen::CertificateParams::default();
+        expired.not_after = rcgen::date_time_ymd(2025, 12, 31);
+        let expired = expired.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().pem();
+        let expired = serde_json::to_string(&k8s_openapi::ByteString(expired.into())).unwrap();
         for (created, status, expected) in [
+            ("20:00", format!("{}, certificate: {expired}", condition("Approved", "23:11")), deleted),
             ("00:11", String::new(), "wake after 60s\n"),
             ("00:10", String::new(), deleted),
             ("20:00", condition("Denied", "23:11"), "wake after 60s\n"),

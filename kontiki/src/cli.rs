@@ -28,6 +28,7 @@ mod credentials;
 mod install;
 mod manual;
 mod store;
+mod teams;
 mod values;
 
 const API_PORT: u16 = 6443;
@@ -198,6 +199,13 @@ pub(crate) struct ServerArgs {
     /// For fault tests: a file with this process's clock offset in milliseconds
     #[arg(long, value_name = "FILE", env = clock_offset::VARIABLE, hide = true)]
     pub(crate) clock_ahead: Option<PathBuf>,
+    /// The longest lifetime of a certificate for a CertificateSigningRequest
+    #[arg(long, value_name = "DURATION", default_value = "365d", value_parser = access::duration)]
+    pub(crate) cluster_signing_duration: Duration,
+    #[command(flatten)]
+    pub(crate) authentication: teams::AuthenticationArgs,
+    #[command(flatten)]
+    pub(crate) audit: teams::AuditArgs,
 }
 
 impl ServerArgs {

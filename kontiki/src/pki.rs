@@ -25,6 +25,7 @@ use crate::{files, pki::identity::random_id};
 pub(crate) mod identity;
 pub(crate) mod keys;
 pub(crate) mod records;
+pub(crate) mod requested;
 mod signed;
 pub(crate) mod tls;
 mod user;

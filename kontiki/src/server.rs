@@ -53,6 +53,7 @@ mod credentials;
 pub(crate) mod master_key;
 pub(crate) mod ranges;
 mod rejoin;
+mod signer;
 
 pub(crate) use certificates::{issue_all, renew_authorities};
 pub(crate) use creation::{check_unchanged, describe, ensure_empty, save};
@@ -112,6 +113,7 @@ pub(crate) async fn run(args: ServerArgs) -> Result<()> {
 pub(crate) fn check_flags(args: &ServerArgs) -> Result<()> {
     RuntimeConfig::parse(&args.runtime_config).context("--runtime-config")?;
     args.backups.schedule(&args.dir)?;
+    check_access_flags(args)?;
     args.api_vip.map_or(Ok(()), |address| api_vip::check(address, args.master.advertise_address))?;
     if let Some(address) = args.api_vip.filter(|it| args.load_balancer_pool.iter().any(|pool| pool.contains(*it))) {
         bail!("--load-balancer-pool contains {address}, which is the --api-vip: leave it out of the pool");
@@ -128,6 +130,12 @@ pub(crate) fn check_flags(args: &ServerArgs) -> Result<()> {
         bail!("--api-port, --client-port and --peer-port must differ");
     }
     Ok(())
+}
+
+/// Reads the files that the flags for OIDC and the audit log name.
+pub(crate) fn check_access_flags(args: &ServerArgs) -> Result<()> {
+    args.authentication.options()?.map_or(Ok(()), |options| options.check())?;
+    Ok(args.audit.options(&args.dir)?.map_or(Ok(()), |options| options.check())?)
 }
 
 /// Refuses a pool that shares addresses with these lists of Service and pod ranges.
@@ -211,8 +219,8 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, s
         settings: master.settings.clone(),
         master_key,
     });
-    let router = api.router().merge(join::service::routes(join_service.clone()));
-    let router = router.merge(admin_routes::routes(dir.clone(), master.clone(), join_service.clone()));
+    let routes = admin_routes::routes(dir.clone(), master.clone(), join_service.clone());
+    let router = api.router().merge(api.audited(routes.merge(join::service::routes(join_service.clone()))));
     let mut tasks = JoinSet::new();
     // The parts are told to end only after leadership is handed over.
     let parts = CancellationToken::new();
@@ -225,6 +233,7 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, s
     let credentials =
         CredentialManager { dir: dir.clone(), master: master.clone(), service, certificate, verifier, dialer };
     tasks.spawn(credentials.run(valid, parts.clone()));
+    tasks.spawn(signer::run(join_service.clone(), args.cluster_signing_duration, parts.clone()));
     tasks.spawn(master_key::check(store.clone(), dir.clone(), master_key, parts.clone()));
     tasks.spawn(rejoin::remember_peers(dir.to_path_buf(), join_service.clone(), parts.clone()));
     tasks.spawn(crate::systemd::report_master(api.clone(), stop.clone(), parts.clone()));
@@ -241,16 +250,22 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, s
     };
     step_aside(&store, &api).await;
     parts.cancel();
-    while let Some(task) = tasks.join_next().await {
-        if let Ok(Err(error)) = task {
-            tracing::warn!(error = format!("{error:#}"), "a component of the master did not shut down cleanly");
-        }
-    }
+    finish(tasks, &api).await;
     store.shutdown().await;
     match store.departure() {
         Some(departure) => Ok(End::Lost(departure.into())),
         None => ended.map(|()| End::Stopped),
     }
+}
+
+/// Waits for the components, and for the audit events of their last requests.
+async fn finish(mut tasks: JoinSet<Result<()>>, api: &ApiServer) {
+    while let Some(task) = tasks.join_next().await {
+        if let Ok(Err(error)) = task {
+            tracing::warn!(error = format!("{error:#}"), "a component of the master did not shut down cleanly");
+        }
+    }
+    api.flush_audit_log().await;
 }
 
 /// The store, or what is lost of it.

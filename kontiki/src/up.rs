@@ -130,8 +130,10 @@ fn stop_for_changes(
         let agents = || cluster.running().into_iter().filter(|(_, role, _)| *role == "agent");
         down::kill_all(|| agents().map(|(.., process)| process).collect())?;
     }
-    if settings.load_balancer_pool != former.load_balancer_pool {
-        say("Stopping the masters to change the load balancer's pool; pods keep running");
+    let is_pool = settings.load_balancer_pool != former.load_balancer_pool;
+    if is_pool || settings.server_args != former.server_args {
+        let what = if is_pool { "the load balancer's pool" } else { "their flags" };
+        say(&format!("Stopping the masters to change {what}; pods keep running"));
         let masters = || cluster.running().into_iter().filter(|(_, role, _)| *role == "server");
         down::kill_all(|| masters().map(|(.., process)| process).collect())?;
     }

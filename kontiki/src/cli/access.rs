@@ -79,7 +79,7 @@ fn hex_id(text: &str) -> Result<String, String> {
     if is_valid { Ok(text.to_owned()) } else { Err("an ID has 16 hexadecimal digits".to_owned()) }
 }
 
-fn duration(text: &str) -> Result<Duration, String> {
+pub(super) fn duration(text: &str) -> Result<Duration, String> {
     let syntax = || "write it like 90s, 8h or 30d".to_owned();
     let span: jiff::Span = text.parse().map_err(|_| syntax())?;
     let signed = span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).map_err(|_| syntax())?;

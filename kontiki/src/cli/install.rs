@@ -82,7 +82,7 @@ impl FromArgMatches for InstallArgs {
             }
             let mut values = Vec::new();
             for value in matches.get_raw(id).into_iter().flatten() {
-                let is_path = is_path(&flag) && !value.is_empty();
+                let is_path = is_path(&flag) && !value.is_empty() && value != "-";
                 let value = if is_path { std::path::absolute(value)?.into_os_string() } else { value.to_owned() };
                 values.push(value.into_string().map_err(|_| clap::Error::new(ErrorKind::InvalidUtf8))?);
             }

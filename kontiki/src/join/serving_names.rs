@@ -32,7 +32,7 @@ struct Holder {
 }
 
 /// What belongs to the masters.
-pub(super) struct Reserved {
+pub(crate) struct Reserved {
     names: BTreeSet<String>,
     addresses: BTreeSet<IpAddr>,
     services: Vec<Cidr>,
@@ -40,7 +40,7 @@ pub(super) struct Reserved {
 
 impl Reserved {
     /// According to the local replica: learners, masters that are down, and former masters' names too.
-    pub(super) fn of(service: &JoinService) -> Result<Self> {
+    pub(crate) fn of(service: &JoinService) -> Result<Self> {
         let view = service.store.view();
         let rows = |prefix: &str| view.prefix(prefix.as_bytes(), b"", usize::MAX, 0).map(|page| page.kvs);
         let (mut names, mut hosts) = (BTreeSet::new(), api_addresses(&rows(MASTERS)?, service.api_address)?);
@@ -69,7 +69,7 @@ impl Reserved {
         reserved
     }
 
-    pub(super) fn has_name(&self, name: &str) -> bool {
+    pub(crate) fn has_name(&self, name: &str) -> bool {
         let name = canonical(name);
         // Some clients take such a name for an address.
         let is_numeric = name.rsplit('.').next().is_some_and(|label| label.bytes().all(|byte| byte.is_ascii_digit()));
@@ -80,7 +80,14 @@ impl Reserved {
             || self.names.contains(&name)
     }
 
-    pub(super) fn has_address(&self, address: IpAddr) -> bool {
+    /// The same for a canonical name that may be a wildcard.
+    pub(crate) fn is_covered_by(&self, name: &str) -> bool {
+        // `*.default.svc` is valid for `kubernetes.default.svc`.
+        let is_of_service = name.strip_prefix("*.").is_some_and(|parent| parent.split('.').next() == Some("default"));
+        is_of_service || self.has_name(name) || self.names.iter().any(|own| covers(name, own))
+    }
+
+    pub(crate) fn has_address(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         address.is_loopback()
             || address.is_unspecified()
@@ -89,12 +96,17 @@ impl Reserved {
     }
 }
 
-fn canonical(name: &str) -> String {
+pub(crate) fn canonical(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 
+/// Whether a certificate for `pattern`, which may be a wildcard, is valid for `name`. Both are canonical.
+pub(crate) fn covers(pattern: &str, name: &str) -> bool {
+    pattern == name || name.split_once('.').is_some_and(|(_, parent)| pattern.strip_prefix("*.") == Some(parent))
+}
+
 /// The write that records that the CA with the key ID `issuer` gave `node` this name or address.
-pub(super) fn record(name: &str, node: &str, issuer: &str) -> Result<RequestOp> {
+pub(crate) fn record(name: &str, node: &str, issuer: &str) -> Result<RequestOp> {
     let holder = Holder { format: Format, node: node.to_owned(), issuer: issuer.to_owned() };
     Ok(records::put(&format!("{HOLDERS}{name}"), serde_json::to_vec(&holder)?))
 }
@@ -103,7 +115,9 @@ pub(super) fn record(name: &str, node: &str, issuer: &str) -> Result<RequestOp> 
 pub(crate) fn warn_if_given_away(master: &Master, view: &View, bundle: &str) {
     let authorities = Certificate::all_in(bundle);
     let own = [master.name.clone(), master.address.to_canonical().to_string()];
-    for name in own.into_iter().chain(master.extra_names.clone()) {
+    let own: Vec<String> = own.into_iter().chain(master.extra_names.clone()).collect();
+    let wildcards = own.iter().filter_map(|name| Some(format!("*.{}", name.split_once('.')?.1)));
+    for name in wildcards.chain(own.clone()) {
         let row = view.get(format!("{HOLDERS}{name}").as_bytes());
         if let Some(Holder { node, issuer, .. }) = row.and_then(|row| serde_json::from_slice(&row.value).ok())
             && authorities.iter().any(|authority| authority.key == issuer)
@@ -145,6 +159,17 @@ mod tests {
         }
         for name in ["w1", "m10", "kubernetes-worker-1", "10.example"] {
             assert!(!reserved.has_name(name), "{name}");
+        }
+        for (name, expected) in [
+            ("*.example", true),
+            ("*.api.example", true),
+            ("*.default.svc", true),
+            ("*.0.0.1", true),
+            ("m1", true),
+            ("*.vault.svc", false),
+            ("web.default.svc", false),
+        ] {
+            assert_eq!(reserved.is_covered_by(name), expected, "{name}");
         }
         for address in [
             "10.9.9.9",

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use rcgen::{ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, SigningKey as _};
+use rcgen::{
+    CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, PublicKeyData, SigningKey as _,
+};
 
 use super::{Authority, Pair, params};
 
@@ -30,20 +32,27 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
-        let draft = params.signed_by(&key, &self.issuer)?;
+        Ok(Pair { cert: self.sign_with_subject(&params, &key, &subject(name, groups))?, key: key.serialize_pem() })
+    }
 
+    /// A certificate (PEM) with this subject (DER).
+    pub(super) fn sign_with_subject(
+        &self,
+        params: &CertificateParams,
+        key: &impl PublicKeyData,
+        subject: &[u8],
+    ) -> Result<String> {
+        let draft = params.signed_by(key, &self.issuer)?;
         let malformed = "the new certificate is malformed";
         let parts = children(draft.der()).filter(|parts| parts.len() == 3).context(malformed)?;
-        let subject = subject(name, groups);
         let mut fields = children(parts[0]).context(malformed)?;
-        *fields.get_mut(SUBJECT).context(malformed)? = &subject;
+        *fields.get_mut(SUBJECT).context(malformed)? = subject;
         let signed = encode(SEQUENCE, &fields.concat());
         // A bit string begins with the number of unused bits.
         let signature = [vec![0], KeyPair::from_pem(&self.pair.key)?.sign(&signed)?].concat();
         let der = encode(SEQUENCE, &[signed, parts[1].to_vec(), encode(BIT_STRING, &signature)].concat());
         let lines: Vec<String> = der.chunks(48).map(|line| STANDARD.encode(line)).collect();
-        let cert = format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"));
-        Ok(Pair { cert, key: key.serialize_pem() })
+        Ok(format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n")))
     }
 }
 

@@ -52,7 +52,10 @@ pub(super) fn api_server(
         surroundings: Surroundings::real(),
         dialer: Arc::new(dialer),
     };
-    apiserver::router(store.clone(), config).context("the API server did not start")
+    let api = apiserver::router(store.clone(), config).context("the API server did not start")?;
+    args.audit.options(&args.dir)?.map_or(Ok(()), |options| api.enable_audit_log(&options))?;
+    args.authentication.options()?.map_or(Ok(()), |options| api.set_authentication(&options))?;
+    Ok(api)
 }
 
 /// The name servers of this machine.
@@ -140,7 +143,7 @@ fn client_factory(api: &ApiServer, identity: &'static Identity) -> Arc<dyn Fn(u6
 }
 
 /// A client whose requests are function calls, made as `identity` and fenced.
-fn in_process(api: &ApiServer, identity: &Identity, fence: Option<Fence>) -> kube::Client {
+pub(super) fn in_process(api: &ApiServer, identity: &Identity, fence: Option<Fence>) -> kube::Client {
     let user = UserInfo::new(identity.user, ["system:authenticated"]);
     let service = api.router().map_request(move |request: http::Request<kube::client::Body>| {
         let mut request = request.map(Body::new);

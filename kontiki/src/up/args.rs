@@ -44,6 +44,9 @@ pub(crate) struct UpArgs {
     /// A flag for every `kontiki agent`; repeatable. Remembered until others are given; an empty one clears them
     #[arg(long = "agent-arg", value_name = "--FLAG=VALUE", allow_hyphen_values = true)]
     pub(crate) agent_args: Vec<String>,
+    /// A flag for every `kontiki server`, such as --audit-policy-file; repeatable. Remembered as --agent-arg is
+    #[arg(long = "server-arg", value_name = "--FLAG=VALUE", allow_hyphen_values = true)]
+    pub(crate) server_args: Vec<String>,
     /// Keep the hosts off other networks, and leave this machine's firewall alone. Remembered until --offline=false
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(env = "KONTIKI_OFFLINE", value_parser = clap::builder::BoolishValueParser::new())]

@@ -13,13 +13,42 @@ use super::{
     UpArgs,
     cluster::{PODS_V6, SERVICES_V6},
 };
-use crate::{cli::AgentArgs, files};
+use crate::{
+    cli::{
+        AgentArgs,
+        config::{Config, Service},
+    },
+    files,
+};
 
 const FILE: &str = "settings.json";
 const FORMAT: u32 = 1;
 /// Flags that `kontiki up` itself gives to every agent.
 const OWN_FLAGS: [&str; 8] =
     ["--shared-machine", "--dir", "--images", "--cgroup-root", "--name", "--node-address", "--join", "--token"];
+/// The same for masters, and flags that cannot be the same for all of them.
+const OWN_SERVER_FLAGS: [&str; 20] = [
+    "dir",
+    "server-dir",
+    "config",
+    "init",
+    "join",
+    "token",
+    "name",
+    "advertise-address",
+    "api-port",
+    "client-port",
+    "peer-port",
+    "peer",
+    "service-cidr",
+    "cluster-cidr",
+    "load-balancer-pool",
+    "disable",
+    "runtime-config",
+    "scheduler-config",
+    "audit-log-path",
+    "clock-ahead",
+];
 
 /// A directory without the file has the default ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +66,9 @@ pub(crate) struct Settings {
     /// The value of `--load-balancer-pool` for every master; `None` is the cluster's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) load_balancer_pool: Option<String>,
+    /// Further flags of every master, with absolute paths.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) server_args: Vec<String>,
 }
 
 impl Settings {
@@ -51,6 +83,7 @@ impl Settings {
                 agent_working_dir: None,
                 disabled: String::new(),
                 load_balancer_pool: None,
+                server_args: Vec::new(),
             },
             Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
         };
@@ -89,8 +122,35 @@ impl Settings {
                 settings.agent_working_dir = std::env::current_dir().ok();
             }
         }
+        if !args.server_args.is_empty() {
+            settings.server_args = server_flags(&args.server_args).context("--server-arg")?;
+        }
         Ok(settings)
     }
+}
+
+/// Whole flags with absolute paths, checked with their files.
+fn server_flags(given: &[String]) -> Result<Vec<String>> {
+    let (known, mut config) = (Service::Server.flags(), Config::default());
+    for flag in given.iter().map(|flag| flag.trim_start_matches('-')).filter(|flag| !flag.is_empty()) {
+        let (name, value) = flag.split_once('=').unwrap_or((flag, "true"));
+        ensure!(!OWN_SERVER_FLAGS.contains(&name), "`kontiki up` sets --{name} itself, or has its own flag for it");
+        let (_, known) = known.iter().find(|(key, _)| key == name).with_context(|| {
+            format!(
+                "unknown flag --{name}: write each as --server-arg=--FLAG=VALUE, with a flag of `kontiki server --help`"
+            )
+        })?;
+        let is_switch = !known.get_action().takes_values();
+        ensure!(
+            if is_switch { ["true", "false"].contains(&value) } else { flag.contains('=') },
+            "write --{name}=VALUE"
+        );
+        let is_file = known.get_value_names().unwrap_or_default().iter().any(|name| name.as_str() == "FILE");
+        let value = if is_file { std::path::absolute(value)?.to_string_lossy().into_owned() } else { value.to_owned() };
+        config.0.entry(name.to_owned()).or_default().push(value);
+    }
+    crate::server::check_access_flags(&config.args_of::<crate::cli::ServerArgs>(Service::Server)?)?;
+    Ok(config.flags_of(Service::Server))
 }
 
 /// A pool, checked as the masters will check it.
@@ -127,6 +187,30 @@ mod tests {
         assert_eq!(checked_pool("10.1.0.8/31").unwrap(), "10.1.0.8-10.1.0.9");
         for pool in ["10.1.0.8,10.96.0.7", "10.0.0.0/8", "fd00:10:244::9"] {
             assert!(checked_pool(pool).unwrap_err().to_string().contains("overlaps"), "{pool}");
+        }
+    }
+
+    #[test]
+    fn server_flags_are_checked_with_their_files() {
+        let flags = |given: &str| server_flags(&given.split(' ').map(str::to_owned).collect::<Vec<_>>());
+        let oidc = "--oidc-issuer-url=https://a.invalid --oidc-client-id=k";
+        assert_eq!(flags(&oidc.replace("--", "")).unwrap().join(" "), oidc);
+        assert!(flags("").unwrap().is_empty());
+        let symmetric = format!("{oidc} --oidc-signing-algs=HS256");
+        let missing = std::path::absolute("missing.yaml").unwrap();
+        for (given, complaint) in [
+            ("--no-such-flag=1", "unknown flag"),
+            ("--audit-log-path=a", "sets --audit-log-path itself"),
+            ("--oidc-client-id", "write --oidc-client-id=VALUE"),
+            ("--oidc-client-id=k", "need --oidc-issuer-url"),
+            ("--oidc-issuer-url=https://a.invalid", "must be given together"),
+            (symmetric.as_str(), "not supported"),
+            ("--audit-log-compress", "need --audit-policy-file"),
+            ("--audit-policy-file=missing.yaml", missing.to_str().unwrap()),
+            ("--authentication-config=/dev/null", "kind: AuthenticationConfiguration"),
+        ] {
+            let error = flags(given).unwrap_err().to_string();
+            assert!(error.contains(complaint), "{given}: {error}");
         }
     }
 

@@ -69,7 +69,7 @@ fn spawn(cluster: &Cluster, host: &Host, role: &str, creates: bool, program: &Pa
     if role == "server" {
         let pool = settings.load_balancer_pool.unwrap_or_else(|| cluster.load_balancer_pool());
         command.env("KONTIKI_LOAD_BALANCER_POOL", pool);
-        command.args(server_arguments(cluster, host, &dir, creates));
+        command.args(server_arguments(cluster, host, &dir, creates)).args(settings.server_args);
     } else {
         command.args(agent_arguments(cluster, host, &dir)).args(settings.agent_args);
         if let Some(working_dir) = settings.agent_working_dir.filter(|working_dir| working_dir.is_dir()) {
