@@ -137,6 +137,7 @@ fn fits(value: &Value, depth: usize, placed: &mut usize) -> bool {
 }
 
 fn missing(operation: &str, path: &str) -> Error {
+    let path = if matches!(operation, "add" | "remove") { format!("\"{path}\"") } else { path.to_owned() };
     Error::Inapplicable(format!("{operation} operation does not apply: doc is missing path: {path}: missing value"))
 }
 

@@ -28,6 +28,10 @@ async fn run(server: &Server) {
     while server.storage.barrier().await.is_err() {
         tokio::time::sleep(RETRY).await;
     }
+    // Parameters and equivalent versions may be custom resources.
+    if server.custom.changes.subscribe().wait_for(|count| *count > 0).await.is_err() {
+        return;
+    }
     let mut sources = Vec::new();
     for (index, plural) in RESOURCES.into_iter().enumerate() {
         let Some(events) = server.hubs.source(GROUP, "v1", plural, Vec::new()) else { return };

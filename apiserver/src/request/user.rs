@@ -10,6 +10,8 @@ pub const AUTHENTICATED: &str = "system:authenticated";
 pub const NODES: &str = "system:nodes";
 /// What an agent's user name begins with.
 pub const NODE_PREFIX: &str = "system:node:";
+/// The user of the API server's own writes.
+pub(crate) const API_SERVER: &str = "system:apiserver";
 /// What a service account's user name begins with.
 pub(crate) const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 

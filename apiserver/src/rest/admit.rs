@@ -17,7 +17,7 @@ use crate::{
 /// Admits the body of a POST to a subresource.
 pub(crate) async fn create(call: &Call, body: &mut Object) -> Result<()> {
     let change = call.change(&call.info.name, Operation::Create, None);
-    let Some(hooks) = call.server.admission.select(&change).await? else { return Ok(()) };
+    let Some(hooks) = call.hooks(&change).await? else { return Ok(()) };
     if !change.namespace.is_empty() && body.namespace().is_empty() {
         body.set("metadata.namespace", change.namespace);
     }
@@ -30,7 +30,7 @@ pub(crate) async fn create(call: &Call, body: &mut Object) -> Result<()> {
 pub(crate) async fn connect(call: &mut Call) -> Result<()> {
     let Some(subresource) = call.subresource.filter(|subresource| subresource.is_connection()) else { return Ok(()) };
     let change = call.change(&call.info.name, Operation::Connect, None);
-    let Some(hooks) = call.server.admission.select(&change).await? else { return Ok(()) };
+    let Some(hooks) = call.hooks(&change).await? else { return Ok(()) };
     let given = options(call, subresource.kind)?;
     let (mut admitted, freshness) = (given.clone(), &Freshness::new(true, None));
     Request { change, hooks, options: Options::Connect, freshness }.admit(Some(&mut admitted)).await?;

@@ -13,14 +13,14 @@ use bytes::Bytes;
 use http::{StatusCode, request::Parts};
 
 use crate::{
-    admission::{Change, Operation},
+    admission::{Change, Operation, dynamic::hooks::Hooks},
     authorization::Attributes,
     error::{Error, Result},
     registry::resource::Resource,
     request::{
         info::RequestInfo,
         negotiation::Encoding,
-        user::{Fence, UserInfo},
+        user::{API_SERVER, Fence, UserInfo},
     },
     response::{
         encode::{self, Raw, Show},
@@ -113,6 +113,15 @@ impl Call {
             warnings: &self.warnings,
             annotations: crate::request::annotations::Annotations::of(&self.parts.extensions),
         }
+    }
+
+    /// The policies and webhooks, if any of them may match the change. The API server's own writes are exempt: a broken hook
+    /// must not keep a master from becoming ready, or a CRD from being deleted.
+    pub(crate) async fn hooks(&self, change: &Change<'_>) -> Result<Option<Arc<Hooks>>> {
+        if self.user.name == API_SERVER && self.parts.extensions.get::<Fence>().is_some() {
+            return Ok(None);
+        }
+        self.server.admission.select(change).await
     }
 
     /// Refuses a caller who may do what the method says, but not this.

@@ -36,6 +36,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::harness::{Authority, Fixture};
 
+mod policies;
 mod requests;
 mod webhooks;
 
@@ -248,6 +249,10 @@ struct KubeApiserver {
 
 impl KubeApiserver {
     async fn start() -> Self {
+        Self::start_with(&[]).await
+    }
+
+    async fn start_with(flags: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let authority = Authority::new("kubernetes");
         let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
@@ -258,6 +263,7 @@ impl KubeApiserver {
         let port = free_address().port();
         let (etcd, url) = kubernetes::etcd(folder.path()).unwrap();
         let mut server = kubernetes::kube_apiserver(port, folder.path());
+        server.args(flags);
         let server = Process::spawn(server.arg(format!("--etcd-servers={url}")), &folder.path().join("log")).unwrap();
         let this = Self { port, tls: administrator(&authority), _processes: [server, etcd], _folder: folder };
         testing::eventually(PATIENCE, async || this.is_ready().await).await;

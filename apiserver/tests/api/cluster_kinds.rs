@@ -73,9 +73,14 @@ async fn live(api: &Fixture, case: &Case) {
         let holds =
             |object: &Value| status.as_object().unwrap().iter().all(|(key, value)| object["status"][key] == *value);
         assert!(!holds(&made), "{}: a status is not created", case.path);
-        let mut stated = made.clone();
-        stated["status"] = status.clone();
-        let stated = api.put(&format!("{object}/status"), &stated).await.expect(200);
+        // The server writes the status of some kinds too.
+        let stated = testing::eventually(SOON, async || {
+            let mut stated = api.get(&object).await.expect(200);
+            stated["status"] = status.clone();
+            let answer = api.put(&format!("{object}/status"), &stated).await;
+            if answer.code == 409 { Err(answer.text()) } else { Ok(answer.expect(200)) }
+        })
+        .await;
         assert!(holds(&stated), "{}: {stated}", case.path);
         let mut emptied = stated.clone();
         emptied["status"] = json!({});

@@ -32,6 +32,7 @@ mod pagination;
 mod patching;
 mod pod_parts;
 mod pod_security;
+mod policies;
 mod protobuf;
 mod refusals;
 mod resource_metrics;

@@ -26,7 +26,7 @@ use tokio::{
 use super::request::Request;
 use crate::{
     authorization::Attributes,
-    request::user::{MASTERS, UserInfo},
+    request::user::{AUTHENTICATED, MASTERS, UserInfo},
 };
 
 /// Beyond this cost, about a millisecond, an evaluation first hands its thread's other tasks to another thread.
@@ -222,8 +222,12 @@ impl<'a> Activation<'a> for Scope<'a> {
 impl Authorizer for Scope<'_> {
     fn check(&self, check: &Check) -> Decision {
         let change = &self.inputs.request.change;
-        let account =
-            check.service_account.as_ref().map(|(namespace, name)| UserInfo::service_account(namespace, name, ""));
+        let account = check.service_account.as_ref().map(|(namespace, name)| {
+            let mut account = UserInfo::service_account(namespace, name, "");
+            // As in Kubernetes, what every user may do does not count.
+            account.groups.retain(|group| group != AUTHENTICATED);
+            account
+        });
         let user = account.as_ref().unwrap_or(change.user);
         let fields = FieldSelector::parse(&check.field_selector).unwrap_or_default();
         let attributes = Attributes {

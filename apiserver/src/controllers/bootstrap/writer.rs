@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::{
     pipeline,
-    request::user::{Fence, MASTERS, UserInfo},
+    request::user::{API_SERVER, Fence, MASTERS, UserInfo},
     server::Server,
 };
 
@@ -25,7 +25,7 @@ pub(crate) struct Writer {
 
 impl Writer {
     pub(crate) fn new(server: Arc<Server>, fence: Fence) -> Self {
-        Self { server, fence, user: UserInfo::new("system:apiserver", [MASTERS]) }
+        Self { server, fence, user: UserInfo::new(API_SERVER, [MASTERS]) }
     }
 
     /// Creates the object, or sets in the present one what differs, its status too if it is given. False when that did

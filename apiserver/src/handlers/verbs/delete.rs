@@ -114,7 +114,7 @@ async fn attempt(
     admission::delete(&change).await?;
     // An eviction has been admitted as the creation of an Eviction.
     if call.subresource.is_none()
-        && let Some(hooks) = call.server.admission.select(&change).await?
+        && let Some(hooks) = call.hooks(&change).await?
     {
         let freshness = &Freshness::new(*fresh, Some((call.resource.key(namespace, name), live.revision)));
         let admitted =

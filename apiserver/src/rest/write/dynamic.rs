@@ -50,7 +50,7 @@ impl<'a> Dynamic<'a> {
         if matches!(subject, Subject::Admitted) {
             return Ok(None);
         }
-        Ok(call.server.admission.select(change).await?.map(|hooks| Self { call, hooks, subject }))
+        Ok(call.hooks(change).await?.map(|hooks| Self { call, hooks, subject }))
     }
 
     fn freshness(&self, change: &Change<'_>, fresh: bool) -> Freshness {

@@ -27,7 +27,7 @@ pub(super) async fn differences(ours: &Fixture, theirs: &KubeApiserver) -> Vec<S
 }
 
 /// Sends a line's request: method, path, the media type of the body or, without a body, of the answer, and the body.
-async fn answer(server: &mut SendRequest<Full<Bytes>>, line: &str) -> Value {
+pub(super) async fn answer(server: &mut SendRequest<Full<Bytes>>, line: &str) -> Value {
     let mut words = line.splitn(4, ' ');
     let [method, path, media, body] = std::array::from_fn(|_| words.next().unwrap_or_default());
     let path = path.replace("core:", "/api/v1/namespaces/n/").replace("apps:", "/apis/apps/v1/namespaces/n/");
@@ -119,7 +119,7 @@ fn items<'v>(body: &'v mut Value, pointer: &str) -> impl Iterator<Item = &'v mut
 }
 
 /// RFC 7386.
-fn merge(target: &mut Value, patch: Value) {
+pub(super) fn merge(target: &mut Value, patch: Value) {
     let Value::Object(patch) = patch else { return *target = patch };
     if !target.is_object() {
         *target = Value::Object(serde_json::Map::new());

@@ -58,6 +58,15 @@ pub(super) fn check(resources: &Node, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
+/// Checks that a mutating policy or its binding names no deletions, which have no object to change.
+pub(super) fn check_mutable(resources: Option<&Node>, path: &Path<'_>, errors: &mut Errors) {
+    let rules = resources.into_iter().flat_map(|resources| resources.items_at("resourceRules"));
+    if rules.flat_map(|rule| rule.items_at("operations")).any(|operation| operation.as_str() == Some("DELETE")) {
+        let supported = ["*", "CONNECT", "CREATE", "UPDATE"];
+        errors.not_supported(&path.field("resourceRules").field("operations"), "DELETE", &supported);
+    }
+}
+
 /// Checks the two selectors of a webhook or a policy.
 pub(super) fn check_selectors(target: &Node, path: &Path<'_>, errors: &mut Errors) {
     for field in ["namespaceSelector", "objectSelector"] {

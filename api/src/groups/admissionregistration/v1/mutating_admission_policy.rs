@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 
-use super::policy;
+use super::{match_resources, policy};
 use crate::admissionregistration::expressions::{Compiler, Usage};
 use crate::core::v1::pod_spec::check_choice;
 use crate::kind::Kind;
@@ -41,6 +41,7 @@ fn row(object: &Object, now: Timestamp) -> Row {
 fn check(object: &Object, errors: &mut Errors) {
     let compiler = policy::check(object, errors);
     let path = Path::Root.field("spec");
+    match_resources::check_mutable(object.at("spec.matchConstraints"), &path.field("matchConstraints"), errors);
     let mutations = object.body.items_at("spec.mutations");
     if mutations.is_empty() {
         errors.required(&path.field("mutations"), "mutations must contain at least one item");

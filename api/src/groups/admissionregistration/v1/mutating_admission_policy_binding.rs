@@ -1,8 +1,10 @@
 //! `MutatingAdmissionPolicyBinding`: activates a mutating policy.
 
-use super::binding;
+use super::{binding, match_resources};
 use crate::kind::Kind;
+use crate::object::Object;
 use crate::schema::types;
+use crate::validation::{Errors, Path};
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -10,8 +12,15 @@ pub static KIND: Kind = Kind {
     singular: "mutatingadmissionpolicybinding",
     kind: "MutatingAdmissionPolicyBinding",
     ty: &types::ADMISSIONREGISTRATION_V1_MUTATING_ADMISSION_POLICY_BINDING,
+    check,
     ..binding::BASE
 };
+
+fn check(object: &Object, errors: &mut Errors) {
+    binding::check(object, errors);
+    let path = Path::Root.field("spec");
+    match_resources::check_mutable(object.at("spec.matchResources"), &path.field("matchResources"), errors);
+}
 
 #[cfg(test)]
 mod tests {
