@@ -133,7 +133,6 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
     server.0.tasks.spawn(bootstrap::run(server.0.clone()));
     server.0.tasks.spawn(crd_registry::follow(server.0.clone()));
     server.0.tasks.spawn(crd::run(server.0.clone()));
-    server.0.tasks.spawn(crate::controllers::storage_version_migration::run(server.0.clone()));
     server.0.tasks.spawn(crate::controllers::api_services::follow(server.0.clone()));
     Ok(server)
 }
@@ -175,6 +174,11 @@ impl ApiServer {
         known: Vec<Arc<api::stored::StoredObject>>,
     ) -> Option<impl Stream<Item = SourceEvent> + Send + use<>> {
         self.0.hubs.source(group, version, plural, known)
+    }
+
+    /// Runs StorageVersionMigrations whenever this master leads. As in Kubernetes, an API server alone does not.
+    pub fn start_storage_version_migrator(&self) {
+        self.0.tasks.spawn(crate::controllers::storage_version_migration::run(self.0.clone()));
     }
 
     /// Makes the key that encrypts Secrets, where there is none yet: from then on the cluster has this master's master key.

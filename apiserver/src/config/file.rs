@@ -80,3 +80,30 @@ pub(crate) async fn follow(path: PathBuf, text: String, mut apply: impl FnMut(&s
         last = now;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn each_new_text_is_applied_once_and_errors_end_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, applied) = (dir.path().join("file"), parking_lot::Mutex::new(Vec::new()));
+        let apply = |text: &str| {
+            applied.lock().push(text.to_owned());
+            if text == "bad" { Err("it is bad".to_owned()) } else { Ok(()) }
+        };
+        let edit = async {
+            tokio::time::sleep(INTERVAL / 2).await;
+            for (text, reads) in [(Some("first"), 3), (Some("half"), 1), (Some("bad"), 4), (None, 3), (Some("good"), 4)]
+            {
+                text.map_or_else(|| std::fs::remove_file(&path), |text| std::fs::write(&path, text)).unwrap();
+                tokio::time::sleep(INTERVAL * reads).await;
+            }
+        };
+        tokio::select! {
+            () = follow(path.clone(), "first".to_owned(), apply) => unreachable!("it never returns"),
+            () = edit => assert_eq!(*applied.lock(), ["bad", "good"]),
+        }
+    }
+}

@@ -4,6 +4,7 @@
 
 mod access;
 mod answers;
+mod audit;
 mod beside_kubernetes;
 mod bootstrap;
 mod classes;
@@ -27,6 +28,7 @@ mod limits;
 mod logs;
 mod managed_fields;
 mod nodes;
+mod oidc;
 mod optimistic_concurrency;
 mod pagination;
 mod patching;
@@ -43,6 +45,7 @@ mod rules;
 mod runtime_config;
 mod server_side_apply;
 mod services;
+mod storage_version_migration;
 mod streaming;
 mod tokens;
 mod views;

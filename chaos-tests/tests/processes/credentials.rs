@@ -26,6 +26,8 @@ use testing::eventually_blocking;
 
 use crate::program;
 
+mod signers;
+
 const NODES: &str = "/api/v1/nodes";
 const RENEWAL: &str = "/kontiki/v1/renew/node";
 
@@ -105,13 +107,31 @@ fn stop(cluster: &Cluster, host: &str, role: &str) {
 
 #[test]
 fn a_token_gives_no_other_identity_and_certificates_can_be_revoked() {
-    let cluster = Cluster::up(program(), &["--workers", "1"]);
+    let policy = tempfile::NamedTempFile::new().expect("a file");
+    let rules = "[{level: Request, nonResourceURLs: [/kontiki/v1/join/*]}, {level: Metadata, users: [carol]}]";
+    fs::write(&policy, format!("apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: {rules}")).expect("the policy");
+    let audit = format!("--server-arg=--audit-policy-file={}", policy.path().display());
+    let cluster = Cluster::up(program(), &["--workers", "1", &audit]);
+    signers::a_user_gets_a_certificate_that_can_be_revoked(&cluster);
+    signers::a_request_gives_no_identity_of_a_master_or_of_another_node(&cluster);
+    joins_and_users_are_audited(&cluster);
     a_token_gives_nothing_that_passes_for_a_master(&cluster);
     a_token_gives_no_existing_node_and_can_be_deleted(&cluster);
     a_node_without_a_record_proves_itself_by_its_certificate(&cluster);
     a_deleted_node_is_refused_until_it_joins_again(&cluster);
     the_administrator_is_revoked_and_gets_a_new_certificate(&cluster);
     a_user_and_a_masters_client_certificates_are_revoked(&cluster);
+}
+
+fn joins_and_users_are_audited(cluster: &Cluster) {
+    let dir = cluster.host_dir("m1", "server");
+    let log = fs::read_to_string(dir.join("audit/audit.log")).expect("the audit log");
+    let first_of = |words: &str| -> Value {
+        serde_json::from_str(log.lines().find(|line| line.contains(words)).expect(words)).expect("JSON")
+    };
+    assert_eq!(first_of("/join/master")["sourceIPs"].as_array().map(Vec::len), Some(1));
+    assert_eq!(first_of("selfsubjectreviews")["user"]["username"], "carol");
+    assert!(!log.contains(fs::read_to_string(dir.join("tokens/master")).expect("the token").trim()));
 }
 
 fn passes_for(certificate: &str, server: &str) -> bool {

@@ -55,6 +55,7 @@ pub(super) fn api_server(
     let api = apiserver::router(store.clone(), config).context("the API server did not start")?;
     args.audit.options(&args.dir)?.map_or(Ok(()), |options| api.enable_audit_log(&options))?;
     args.authentication.options()?.map_or(Ok(()), |options| api.set_authentication(&options))?;
+    api.start_storage_version_migrator();
     Ok(api)
 }
 
