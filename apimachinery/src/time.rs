@@ -22,6 +22,11 @@ pub fn parse(text: &str) -> Option<Timestamp> {
     text.parse().ok()
 }
 
+/// The nanoseconds of a Go duration such as `1h30m`.
+pub fn parse_duration(text: &str) -> Option<i64> {
+    crate::codec::json::parse_duration(text).ok()
+}
+
 /// A duration of `seconds` in at most two units, as coarse as it is long.
 ///
 /// One second in the future counts as now, since clocks differ; more is `<invalid>`.

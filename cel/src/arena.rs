@@ -1,11 +1,16 @@
 //! The memory of evaluations.
 
 use std::any::Any;
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
+use std::collections::BTreeMap;
 
+use apimachinery::Node;
 use bumpalo::Bump;
 
 use crate::{Error, Opaque, Value, limits};
+
+/// About how much larger parsed JSON is than its text.
+const BYTES_PER_JSON_BYTE: usize = 8;
 
 /// The slots for values with destructors. Each block is twice as large as the one before it.
 #[derive(Default)]
@@ -22,6 +27,8 @@ pub struct Arena {
     owned: Block,
     owned_count: Cell<usize>,
     used: Cell<usize>,
+    /// The slots of the JSON texts that have been parsed, by the address of the text.
+    parsed: RefCell<BTreeMap<usize, usize>>,
     /// The summed depths of the programs that are being evaluated.
     pub(crate) depth: Cell<usize>,
 }
@@ -47,11 +54,6 @@ impl Arena {
         Ok(())
     }
 
-    /// The bytes counted so far.
-    pub(crate) fn used(&self) -> usize {
-        self.used.get()
-    }
-
     /// Copies a string.
     pub fn str(&self, text: &str) -> Result<&str, Error> {
         self.reserve(text.len())?;
@@ -73,13 +75,34 @@ impl Arena {
     /// Takes over a value that owns `heap_bytes` of further memory.
     pub fn own<T: Any>(&self, value: T, heap_bytes: usize) -> Result<&T, Error> {
         self.reserve(heap_bytes.saturating_add(size_of::<T>() + 64))?;
-        let (mut block, mut index) = (&self.owned, self.owned_count.replace(self.owned_count.get() + 1));
+        let slot = self.slot(self.owned_count.replace(self.owned_count.get() + 1));
+        Ok(slot.get_or_init(|| Box::new(value)).downcast_ref().expect("the slot was empty"))
+    }
+
+    fn slot(&self, mut index: usize) -> &OnceCell<Box<dyn Any>> {
+        let mut block = &self.owned;
         while index >= block.slots.len() {
             index -= block.slots.len();
             let slots = (0..(block.slots.len() * 2).max(4)).map(|_| OnceCell::new());
             block = block.next.get_or_init(|| Box::new(Block { slots: slots.collect(), next: OnceCell::new() }));
         }
-        Ok(block.slots[index].get_or_init(|| Box::new(value)).downcast_ref().expect("the slot was empty"))
+        &block.slots[index]
+    }
+
+    /// The result of `parse` for a JSON text. It runs once for each text, however often that is read.
+    pub(crate) fn parsed(&self, text: &str, parse: fn(&str) -> Result<Node, Error>) -> Result<&Node, Error> {
+        let address = text.as_ptr().addr();
+        let known = self.parsed.borrow().get(&address).and_then(|index| self.slot(*index).get());
+        if let Some((source, node)) = known.and_then(|entry| entry.downcast_ref::<(Box<str>, Node)>())
+            && **source == *text
+        {
+            return Ok(node);
+        }
+        self.reserve(text.len().saturating_mul(BYTES_PER_JSON_BYTE))?;
+        let index = self.owned_count.get();
+        let (_, node) = self.own((Box::<str>::from(text), parse(text)?), 0)?;
+        self.parsed.borrow_mut().insert(address, index);
+        Ok(node)
     }
 
     /// Takes over a library's value.

@@ -22,7 +22,7 @@ impl Environment {
         self
     }
 
-    /// Allows the literals `Object{}`, `Object.spec{}` and `JSONPatch{}`, and lists and maps of mixed types.
+    /// Allows the literals `Object{}`, `Object.spec{}` and `JSONPatch{}`.
     #[must_use]
     pub fn with_mutation(mut self) -> Self {
         self.mutation = true;

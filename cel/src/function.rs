@@ -2,9 +2,20 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use crate::{Context, Error, Type, Value};
+
+/// The most arguments of a function, with its receiver.
+pub(crate) const ARGUMENTS_MAX: usize = 4;
+/// The cost of building a list.
+pub(crate) const LIST_COST: u64 = 10;
+/// The cost of building a map.
+pub(crate) const MAP_COST: u64 = 30;
+/// The cost of building an object.
+pub(crate) const OBJECT_COST: u64 = 40;
+/// The function of the list library that the `sortBy` macro calls with the list and its keys.
+pub(crate) const SORT_BY_KEYS: &str = "@sortByAssociatedKeys";
 
 /// The body of an overload. A receiver is the first argument. The arguments have the declared types at their top level;
 /// the elements of a list may have any type.
@@ -15,6 +26,7 @@ pub type Prepared = Arc<dyn Any + Send + Sync>;
 
 pub(crate) type Cost = for<'a> fn(&Context<'a, '_>, &[Value<'a>]) -> u64;
 pub(crate) type Prepare = fn(&str) -> Result<Prepared, String>;
+pub(crate) type CheckTemplate = fn(&str, &[Type]) -> Result<(), (Option<usize>, String)>;
 
 /// What the cost estimate knows about an argument.
 #[derive(Clone, Debug)]
@@ -55,6 +67,7 @@ pub struct Overload {
     pub(crate) cost: Option<Cost>,
     pub(crate) estimate: Option<fn(&[Operand]) -> Estimate>,
     pub(crate) prepare: Option<(usize, Prepare)>,
+    pub(crate) check_template: Option<CheckTemplate>,
 }
 
 impl Overload {
@@ -77,6 +90,13 @@ impl Overload {
         self.prepare = Some((index, prepare));
         self
     }
+
+    /// Runs `check` at compile time if the arguments are a string literal and a list literal, as in `"%d".format([1])`. It
+    /// gets the string and the types of the elements. Its error is reported at the element that it names, or at the call.
+    pub fn check_template(&mut self, check: CheckTemplate) -> &mut Self {
+        self.check_template = Some(check);
+        self
+    }
 }
 
 /// All functions, by name.
@@ -87,11 +107,32 @@ pub struct Library {
 }
 
 impl Library {
+    /// The standard functions and all libraries.
+    pub(crate) fn shared() -> &'static Self {
+        static SHARED: LazyLock<Library> = LazyLock::new(|| {
+            let mut library = Library::default();
+            crate::standard::declare(&mut library);
+            crate::library::declare(&mut library);
+            library
+        });
+        &SHARED
+    }
+
     /// Adds an overload that is called as `name(a, b)`. The name may be qualified: `sets.contains`.
     pub fn global(&mut self, name: &'static str, params: &[Type], result: Type, run: Implementation) -> &mut Overload {
+        assert!(params.len() <= ARGUMENTS_MAX, "{name} has too many parameters");
         let overloads = self.functions.entry(name).or_default();
         let (index, params) = (overloads.len(), params.to_vec());
-        overloads.push(Overload { member: false, params, result, run, cost: None, estimate: None, prepare: None });
+        overloads.push(Overload {
+            member: false,
+            params,
+            result,
+            run,
+            cost: None,
+            estimate: None,
+            prepare: None,
+            check_template: None,
+        });
         &mut overloads[index]
     }
 
@@ -100,6 +141,11 @@ impl Library {
         let overload = self.global(name, params, result, run);
         overload.member = true;
         overload
+    }
+
+    /// Adds a signature for the checker alone: the evaluator has a node of its own for this function.
+    pub(crate) fn special(&mut self, name: &'static str, member: bool, params: &[Type], result: Type) {
+        self.global(name, params, result, |_, _| Err(Error::no_such_overload())).member = member;
     }
 
     /// Lets expressions name an opaque type, as in `type(x) == net.IP`.

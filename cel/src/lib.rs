@@ -5,15 +5,25 @@
 //! from an [`Arena`]. Length, depth, CPU time and memory are all bounded: see [`limits`].
 
 mod arena;
+mod ast;
 pub mod authorizer;
+mod checker;
+mod constants;
 mod context;
 mod environment;
 mod error;
+mod estimate;
+mod evaluator;
 mod function;
 pub mod library;
 pub mod limits;
+mod parser;
 mod program;
 mod schema;
+mod source;
+mod standard;
+mod time;
+mod typed;
 mod types;
 mod value;
 
@@ -24,5 +34,6 @@ pub use error::{CompileError, Error, ErrorKind};
 pub use function::{Estimate, Implementation, Library, Operand, Overload, Prepared, traversal_cost};
 pub use program::{Outcome, Program};
 pub use schema::{Field, ListKind, ObjectType, Schema, Shape, escape};
+pub use time::Timestamp;
 pub use types::Type;
-pub use value::{List, Map, Opaque, Timestamp, Value};
+pub use value::{List, Map, Opaque, Value};

@@ -1,11 +1,15 @@
 //! A compiled expression.
 
-use crate::{Activation, Arena, CompileError, Environment, Error, Type, Value};
+use crate::limits::EVALUATION_DEPTH;
+use crate::typed::Typed;
+use crate::{Activation, Arena, CompileError, Context, Environment, Error, Type, Value};
+use crate::{checker, constants, estimate, evaluator, parser};
 
 /// A checked expression, ready to be evaluated by any number of threads.
 #[derive(Debug)]
 pub struct Program {
-    result: Type,
+    root: Typed,
+    height: usize,
     estimated_cost: u64,
     used: Vec<usize>,
 }
@@ -20,13 +24,18 @@ pub struct Outcome<'a> {
 }
 
 impl Program {
-    pub(crate) fn compile(_: &Environment, _: &str) -> Result<Self, CompileError> {
-        Err(CompileError("CEL is not available in this build".to_owned()))
+    pub(crate) fn compile(environment: &Environment, source: &str) -> Result<Self, CompileError> {
+        let expr = parser::parse(source)?;
+        let height = expr.height;
+        let (mut root, used) = checker::check(environment, source, expr)?;
+        let estimated_cost = estimate::estimate(environment, &root);
+        constants::fold(&mut root);
+        Ok(Self { root, height, estimated_cost, used })
     }
 
     /// The static type of the result.
     pub fn result_type(&self) -> &Type {
-        &self.result
+        &self.root.ty
     }
 
     /// The highest cost that an evaluation can have, given the sizes in the schemas.
@@ -40,7 +49,17 @@ impl Program {
     }
 
     /// Evaluates the expression, and stops once it has cost more than `limit`.
-    pub fn evaluate<'a>(&'a self, _arena: &'a Arena, _activation: &dyn Activation<'a>, _limit: u64) -> Outcome<'a> {
-        Outcome { result: Err(Error::new("CEL is not available in this build")), cost: 0 }
+    pub fn evaluate<'a>(&'a self, arena: &'a Arena, activation: &dyn Activation<'a>, limit: u64) -> Outcome<'a> {
+        // The frames between two programs, from a lazy variable to its evaluation, count as two levels.
+        let (outer, own) = (arena.depth.get(), self.height + 2);
+        if outer + own > EVALUATION_DEPTH {
+            let error = Error::limit("operation cancelled: variables are nested too deeply: use a shorter chain");
+            return Outcome { result: Err(error), cost: 0 };
+        }
+        arena.depth.set(outer + own);
+        let cx = Context::new(arena, activation, limit);
+        let result = evaluator::evaluate(&cx, &self.root);
+        arena.depth.set(outer);
+        Outcome { result, cost: cx.cost() }
     }
 }

@@ -2,16 +2,31 @@
 
 use std::any::Any;
 use std::fmt;
+use std::ops::ControlFlow;
 
+mod arithmetic;
 mod compare;
+mod json;
 mod list;
 mod map;
 mod node;
+mod text;
 
 pub use list::List;
 pub use map::Map;
 
-use crate::Error;
+use crate::{Context, Error, Timestamp};
+
+/// The bytes that can be compared, copied or counted in one step of [`Context::work`].
+pub(crate) const BYTES_PER_STEP: usize = 64;
+
+/// The result of one turn of a loop.
+pub(crate) type Flow = Result<ControlFlow<()>, Error>;
+
+#[cold]
+pub(crate) fn no_such_key<'a>(cx: &Context<'a, '_>, key: Value<'a>) -> Error {
+    Error::new(format!("no such key: {}", key.describe(cx)))
+}
 
 /// A value.
 #[derive(Clone, Copy, Debug)]
@@ -45,15 +60,6 @@ pub enum Value<'a> {
     Type(&'a str),
     /// A value of a library's type.
     Opaque(&'a dyn Opaque),
-}
-
-/// A point in time between the years 1 and 9999.
-#[derive(Clone, Copy, Debug)]
-pub struct Timestamp {
-    pub(crate) seconds: i64,
-    pub(crate) nanos: u32,
-    /// The offset from UTC that it was written with, in seconds. It shows only in `string()`.
-    pub(crate) offset: i32,
 }
 
 /// A value of a library's type, such as a URL.
@@ -121,6 +127,26 @@ impl<'a> Value<'a> {
             Self::Optional(_) => "optional_type",
             Self::Type(_) => "type",
             Self::Opaque(opaque) => opaque.type_name(),
+        }
+    }
+
+    /// The length of a string or of bytes; 0 for everything else.
+    pub(crate) fn byte_length(self) -> usize {
+        match self {
+            Self::String(text) => text.len(),
+            Self::Bytes(bytes) => bytes.len(),
+            _ => 0,
+        }
+    }
+
+    /// The `int` that a number of any type equals.
+    #[expect(clippy::cast_possible_truncation, reason = "the number is whole and in range")]
+    pub(crate) fn as_whole_number(self) -> Option<i64> {
+        match self {
+            Self::Int(value) => Some(value),
+            Self::Uint(value) => value.try_into().ok(),
+            Self::Double(value) if value.fract() == 0.0 && value.abs() < i64::MAX as f64 => Some(value as i64),
+            _ => None,
         }
     }
 
