@@ -110,6 +110,8 @@ pub(crate) enum MacroKind {
     SortBy,
     OptMap,
     OptFlatMap,
+    /// `cel.bind`, whose value stands in place of a range.
+    Bind,
 }
 
 impl Expr {

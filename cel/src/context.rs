@@ -75,6 +75,11 @@ impl<'a, 'c> Context<'a, 'c> {
         if self.steps.get() / STEPS_PER_COST > self.limit { Err(exceeded()) } else { Ok(()) }
     }
 
+    /// The highest cost that the evaluation may reach.
+    pub(crate) fn limit(&self) -> u64 {
+        self.limit
+    }
+
     /// The cost so far.
     pub fn cost(&self) -> u64 {
         self.cost.get().max(self.steps.get() / STEPS_PER_COST)

@@ -7,6 +7,7 @@ use crate::{CompileError, Program, Schema};
 pub struct Environment {
     pub(crate) variables: Vec<(Box<str>, Schema)>,
     pub(crate) mutation: bool,
+    pub(crate) bindings: bool,
 }
 
 impl Environment {
@@ -26,6 +27,13 @@ impl Environment {
     #[must_use]
     pub fn with_mutation(mut self) -> Self {
         self.mutation = true;
+        self
+    }
+
+    /// Allows the macro `cel.bind(name, value, body)`.
+    #[must_use]
+    pub fn with_bindings(mut self) -> Self {
+        self.bindings = true;
         self
     }
 

@@ -214,6 +214,7 @@ impl<'e> Estimator<'e> {
     #[inline(never)]
     fn declare(&mut self, call: &Macro<Typed>, range: Bound<'e>) {
         let steps: &[Step<'_>] = match (matches!(call.range.ty, Type::List(_)), call.two_variables) {
+            _ if call.kind == MacroKind::Bind => return self.locals.push(range),
             _ if matches!(call.kind, MacroKind::OptMap | MacroKind::OptFlatMap) => return self.locals.push(costing(1)),
             (true, false) => &[Step::Element],
             (true, true) => &[Step::Index, Step::Element],
@@ -263,6 +264,7 @@ fn macro_bound<'e>(
         MacroKind::Map => list(2, body.max_size()),
         MacroKind::TransformMap => Bound { size: Some(range.max_size()), ..looping(MAP_COST + 1, 3) },
         MacroKind::TransformMapEntry => Bound { size: Some(range.max_size()), ..looping(MAP_COST + 1, 2) },
+        MacroKind::Bind => Bound { cost: sum([range.cost, body.cost, LIST_COST]), origin: Origin::Computed, ..body },
         MacroKind::OptMap => costing(sum([range.cost, range.cost, body.cost, LIST_COST + 3])),
         MacroKind::OptFlatMap => costing(sum([range.cost, range.cost, body.cost, LIST_COST + 2])),
         MacroKind::SortBy => {

@@ -26,7 +26,6 @@ pub type Prepared = Arc<dyn Any + Send + Sync>;
 
 pub(crate) type Cost = for<'a> fn(&Context<'a, '_>, &[Value<'a>]) -> u64;
 pub(crate) type Prepare = fn(&str) -> Result<Prepared, String>;
-pub(crate) type CheckTemplate = fn(&str, &[Type]) -> Result<(), (Option<usize>, String)>;
 
 /// What the cost estimate knows about an argument.
 #[derive(Clone, Debug)]
@@ -67,7 +66,6 @@ pub struct Overload {
     pub(crate) cost: Option<Cost>,
     pub(crate) estimate: Option<fn(&[Operand]) -> Estimate>,
     pub(crate) prepare: Option<(usize, Prepare)>,
-    pub(crate) check_template: Option<CheckTemplate>,
 }
 
 impl Overload {
@@ -88,13 +86,6 @@ impl Overload {
     /// that argument, and its result is available as [`Context::prepared`].
     pub fn prepare(&mut self, index: usize, prepare: Prepare) -> &mut Self {
         self.prepare = Some((index, prepare));
-        self
-    }
-
-    /// Runs `check` at compile time if the arguments are a string literal and a list literal, as in `"%d".format([1])`. It
-    /// gets the string and the types of the elements. Its error is reported at the element that it names, or at the call.
-    pub fn check_template(&mut self, check: CheckTemplate) -> &mut Self {
-        self.check_template = Some(check);
         self
     }
 }
@@ -123,16 +114,7 @@ impl Library {
         assert!(params.len() <= ARGUMENTS_MAX, "{name} has too many parameters");
         let overloads = self.functions.entry(name).or_default();
         let (index, params) = (overloads.len(), params.to_vec());
-        overloads.push(Overload {
-            member: false,
-            params,
-            result,
-            run,
-            cost: None,
-            estimate: None,
-            prepare: None,
-            check_template: None,
-        });
+        overloads.push(Overload { member: false, params, result, run, cost: None, estimate: None, prepare: None });
         &mut overloads[index]
     }
 

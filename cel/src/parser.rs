@@ -31,10 +31,12 @@ struct Parser<'s> {
     tokens: Vec<Token<'s>>,
     position: usize,
     depth: usize,
+    /// Whether `cel.bind` is a macro.
+    bindings: bool,
     problems: Problems,
 }
 
-pub(crate) fn parse(source: &str) -> Result<Expr, CompileError> {
+pub(crate) fn parse(source: &str, bindings: bool) -> Result<Expr, CompileError> {
     let size = source.chars().count();
     if size > EXPRESSION_LENGTH {
         let message = format!("expression code point size exceeds limit: size: {size}, limit {EXPRESSION_LENGTH}");
@@ -42,7 +44,7 @@ pub(crate) fn parse(source: &str) -> Result<Expr, CompileError> {
     }
     let mut problems = Problems::default();
     let tokens = lexer::tokens(source, &mut problems);
-    let mut parser = Parser { tokens, position: 0, depth: 0, problems };
+    let mut parser = Parser { tokens, position: 0, depth: 0, bindings, problems };
     let parsed = parser.expression().and_then(|expr| parser.expect("<EOF>", |_| false).map(|_| expr));
     parser.problems.into_result(source)?;
     parsed.map_err(|stop| match stop {
@@ -201,7 +203,7 @@ impl<'s> Parser<'s> {
         while matches!(self.peek(0).text, "." | "[") {
             expr = self.suffix(expr)?;
         }
-        if count % 2 == 0 { Ok(expr) } else { operator(&[first.text, "_"].concat(), first.offset, vec![expr]) }
+        if count.is_multiple_of(2) { Ok(expr) } else { operator(&[first.text, "_"].concat(), first.offset, vec![expr]) }
     }
 
     /// Parses a selection, a member call or an index.
@@ -244,7 +246,7 @@ impl<'s> Parser<'s> {
             }
         }
         self.expect(")", follows_operand)?;
-        bounded(macros::call(name, member, args, offset, &mut self.problems))
+        bounded(macros::call(self, name, member, args, offset))
     }
 
     fn primary(&mut self) -> Parsed {

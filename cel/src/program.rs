@@ -25,7 +25,7 @@ pub struct Outcome<'a> {
 
 impl Program {
     pub(crate) fn compile(environment: &Environment, source: &str) -> Result<Self, CompileError> {
-        let expr = parser::parse(source)?;
+        let expr = parser::parse(source, environment.bindings)?;
         let height = expr.height;
         let (mut root, used) = checker::check(environment, source, expr)?;
         let estimated_cost = estimate::estimate(environment, &root);

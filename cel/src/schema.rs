@@ -115,6 +115,13 @@ impl Schema {
         Self::new(Shape::Object(Arc::new(ObjectType::new(name, properties))), 0)
     }
 
+    /// An object type whose fields have exactly these names.
+    pub fn object_unescaped<'n>(name: &str, fields: impl IntoIterator<Item = (&'n str, Self)>) -> Self {
+        let fields =
+            fields.into_iter().map(|(name, schema)| Field { name: name.into(), property: name.into(), schema });
+        Self::new(Shape::Object(Arc::new(ObjectType::with_fields(name, fields.collect()))), 0)
+    }
+
     /// The static type.
     pub fn ty(&self) -> Type {
         match &self.shape {
@@ -181,6 +188,10 @@ impl ObjectType {
                 fields.push(Field { name: name.into(), property: property.into(), schema });
             }
         }
+        Self::with_fields(name, fields)
+    }
+
+    fn with_fields(name: &str, mut fields: Vec<Field>) -> Self {
         fields.sort_by(|a, b| a.name.cmp(&b.name));
         Self { name: name.into(), fields, open: false }
     }

@@ -8,7 +8,6 @@ use crate::typed::{Op, Typed};
 
 impl Checker<'_> {
     #[inline(never)]
-    #[expect(clippy::boxed_local, reason = "the caller recurses, and its frame must stay small")]
     pub(super) fn macro_call(&mut self, offset: usize, names: Vec<String>, call: Box<Macro<Expr>>) -> Checked {
         let Macro { kind, two_variables, range, filter, body } = *call;
         let range = self.check(range);
@@ -25,6 +24,7 @@ impl Checker<'_> {
     #[inline(never)]
     fn declare(&mut self, offset: usize, kind: MacroKind, range: &Typed, names: Vec<String>) {
         let types = match &range.ty {
+            ty if kind == MacroKind::Bind => [ty.clone(), Type::Error],
             _ if matches!(kind, MacroKind::OptMap | MacroKind::OptFlatMap) => {
                 self.result_of(offset, "hasValue", true, std::slice::from_ref(&range.ty));
                 [self.result_of(offset, "value", true, std::slice::from_ref(&range.ty)), Type::Error]
@@ -65,6 +65,7 @@ impl Checker<'_> {
             MacroKind::SortBy => {
                 return self.result_of(offset, SORT_BY_KEYS, true, &[call.range.ty.clone(), Type::list(body)]);
             }
+            MacroKind::Bind => return body,
             MacroKind::OptMap => return Type::optional(body),
             MacroKind::OptFlatMap => {
                 let none = Type::optional(self.inference.fresh());

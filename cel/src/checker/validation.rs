@@ -3,6 +3,7 @@
 use super::mismatch;
 use crate::Type;
 use crate::ast::Item;
+use crate::library::check_format;
 use crate::source::Problems;
 use crate::typed::{Call, Op, Typed};
 
@@ -56,12 +57,12 @@ fn check_arguments(call: &mut Call, offset: usize, problems: &mut Problems) {
             Err(message) => problems.add(call.args[index].offset, message),
         }
     }
-    if let Some(check) = call.overloads.iter().find_map(|overload| overload.check_template)
+    if call.name == "format"
         && let [template, Typed { op: Op::List(items), .. }] = &call.args[..]
         && let Some(text) = template.as_str()
     {
         let types: Vec<Type> = items.iter().map(|item| item.value.ty.clone()).collect();
-        if let Err((culprit, message)) = check(text, &types) {
+        if let Err((culprit, message)) = check_format(text, &types) {
             problems.add(culprit.and_then(|index| items.get(index)).map_or(offset, |item| item.value.offset), message);
         }
     }

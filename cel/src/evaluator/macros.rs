@@ -24,6 +24,7 @@ impl<'a> Scope<'a, '_> {
             MacroKind::TransformMap | MacroKind::TransformMapEntry => self.collect_map(call, range),
             MacroKind::SortBy => sort_by_keys(self.cx, range, self.collect_list(call, range)?),
             MacroKind::OptMap | MacroKind::OptFlatMap => self.map_optional(call, range),
+            MacroKind::Bind => self.with(range, &call.body),
         }
     }
 
@@ -111,11 +112,15 @@ impl<'a> Scope<'a, '_> {
         flow.and_then(|_| Map::build_distinct(self.cx, entries)).map(Value::Map)
     }
 
+    /// Evaluates `body` with one more variable.
+    fn with(self, value: Value<'a>, body: &'a Typed) -> Evaluated<'a> {
+        Scope { cx: self.cx, locals: Some(&Local { value, outer: self.locals }) }.evaluate(body)
+    }
+
     #[inline(never)]
     fn map_optional(self, call: &'a Macro<Typed>, range: Value<'a>) -> Evaluated<'a> {
         let Some(value) = range.as_optional()? else { return Ok(range) };
-        let local = Local { value: *value, outer: self.locals };
-        let result = Scope { cx: self.cx, locals: Some(&local) }.evaluate(&call.body)?;
+        let result = self.with(*value, &call.body)?;
         if call.kind == MacroKind::OptMap { self.cx.some(result) } else { Ok(result) }
     }
 }

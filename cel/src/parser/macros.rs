@@ -1,10 +1,12 @@
 //! Recognises the calls that are macros.
 
+use super::Parser;
 use crate::ast::{Expr, Kind, Macro, MacroKind, Selection};
-use crate::source::Problems;
 
 /// The node for a call at `offset`: a macro, if the name and the number of arguments make it one.
-pub(super) fn call(name: &str, member: bool, mut args: Vec<Expr>, offset: usize, problems: &mut Problems) -> Expr {
+#[inline(never)]
+pub(super) fn call(parser: &mut Parser<'_>, name: &str, member: bool, mut args: Vec<Expr>, offset: usize) -> Expr {
+    let problems = &mut parser.problems;
     if !member && name == "has" && args.len() == 1 {
         let argument = args.remove(0);
         if let Kind::Select(operand, field, Selection::Required) = argument.kind {
@@ -13,7 +15,18 @@ pub(super) fn call(name: &str, member: bool, mut args: Vec<Expr>, offset: usize,
         problems.add(argument.offset, "invalid argument to has() macro".to_owned());
         return argument;
     }
-    let shape = if member { shape(name, args.len() - 1) } else { None };
+    let shape = match &args[..] {
+        _ if !member => None,
+        [Expr { kind: Kind::Ident(namespace), .. }, _, _, _]
+            if parser.bindings && namespace == "cel" && name == "bind" =>
+        {
+            // The value takes the place of the receiver.
+            args.swap(0, 2);
+            args.remove(2);
+            Some((MacroKind::Bind, 1))
+        }
+        _ => shape(name, args.len() - 1),
+    };
     let Some((kind, variables)) = shape else {
         return Expr::new(offset, Kind::Call { name: name.to_owned(), member, args });
     };
@@ -52,6 +65,7 @@ fn shape(name: &str, arguments: usize) -> Option<(MacroKind, usize)> {
 
 fn names(kind: MacroKind, variables: Vec<Expr>) -> Result<Vec<String>, (usize, String)> {
     let not_a_name = match kind {
+        MacroKind::Bind => "cel.bind() variable names must be simple identifiers",
         MacroKind::OptMap => "optMap() variable name must be a simple identifier",
         MacroKind::OptFlatMap => "optFlatMap() variable name must be a simple identifier",
         MacroKind::Map | MacroKind::Filter | MacroKind::SortBy if variables.len() == 1 => {
