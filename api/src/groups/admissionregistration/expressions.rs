@@ -141,7 +141,7 @@ impl Compiler {
 
     /// The type of `variables`.
     pub fn variables(&self) -> Schema {
-        Schema::object(VARIABLES_TYPE, self.variables.iter().map(|(name, ty)| (&**name, ty.clone().into())))
+        Schema::object_unescaped(VARIABLES_TYPE, self.variables.iter().map(|(name, ty)| (&**name, ty.clone().into())))
     }
 
     /// Compiles an expression and checks the type of its result.
@@ -197,7 +197,7 @@ impl Compiler {
     fn mentioned_variables(&self, source: &str) -> Schema {
         let words: BTreeSet<&str> = source.split(|c: char| c != '_' && !c.is_ascii_alphanumeric()).collect();
         let known = words.into_iter().filter_map(|word| Some((word, self.variables.get(word)?.clone().into())));
-        Schema::object(VARIABLES_TYPE, known)
+        Schema::object_unescaped(VARIABLES_TYPE, known)
     }
 }
 
