@@ -1,0 +1,106 @@
+// A live list of one kind, with its filter. The filter and the order are part of the URL.
+
+import { Search } from "lucide-preact";
+import type { ComponentChildren } from "preact";
+import { useMemo, useRef } from "preact/hooks";
+
+import { DeleteDialog } from "../actions/Delete";
+import { pluralName, targetOf } from "../api/discovery";
+import { cell, type FeedQuery, type Snapshot, useFeed } from "../api/feed";
+import { useUsage } from "../api/metrics";
+import { allowed } from "../api/permissions";
+import type { Resource } from "../api/types";
+import type { Row } from "../api/watch";
+import { number } from "../lib/format";
+import type { Bindings } from "../lib/keys";
+import { podTone, ratioTone, toneOf, WORKLOADS } from "../lib/objects";
+import { navigate, objectHref, parameter, setParameters } from "../lib/router";
+import { type Column, columnsOf, filterRows, sortRows, usageColumns } from "../lib/rows";
+import { Badge, Empty, explain, Notice, type Parent, Unavailable } from "./basics";
+import { SearchBox } from "./fields";
+import { openDialog, toast } from "./overlays";
+import { Table } from "./Table";
+
+/** Above this, reading the usage of every row every few seconds costs more than it tells. */
+const USAGE_ROWS_MAX = 2000;
+
+function decorate({ id }: Resource, feed: Snapshot, { name }: Column, row: Row, text: string): ComponentChildren {
+  if (!text) return <span class="faint" aria-hidden="true">–</span>;
+  if (name === "Status") return <Badge tone={id === "pods" ? podTone(text, cell(feed.columns, row, "Ready")) : toneOf(text)}>{text}</Badge>;
+  if (name === "Type" && text === "Warning") return <Badge tone="warn">{text}</Badge>;
+  if (name === "Restarts" && text !== "0") return <span class="warn">{text}</span>;
+  const tone = name === "Ready" && id !== "pods" ? ratioTone(text) : undefined;
+  return tone ? <Badge tone={tone}>{text}</Badge> : text;
+}
+
+function rowKeys(resource: Resource, { object }: Row): Bindings {
+  const target = targetOf(resource, object);
+  const go = (tab: string) => () => navigate(objectHref(target, tab));
+  const remove = async () => {
+    if (await allowed("delete", target)) openDialog(<DeleteDialog target={target} object={object} />);
+    else toast(`You do not have permission to delete ${target.name}.`, "warn");
+  };
+  return {
+    ...{ d: go(""), y: go("yaml"), e: go("edit"), v: go("events"), h: go("history"), Delete: remove, "Mod+d": remove },
+    l: resource.id === "pods" || WORKLOADS.includes(resource.id) ? go("logs") : undefined,
+    s: resource.id === "pods" ? go("terminal") : undefined,
+  };
+}
+
+/** `children` go into the toolbar; `empty` explains a list without rows. */
+export function ResourceList({ query, empty, children }: Parent & { query: FeedQuery; empty: ComponentChildren }) {
+  const { resource, namespace, labels, fields } = query;
+  const feed = useFeed(query);
+  const hasUsage = feed.loaded && feed.rows.length > 0 && feed.rows.length <= USAGE_ROWS_MAX;
+  const usage = useUsage(hasUsage && (resource.id === "pods" || resource.id === "nodes") ? { of: resource.id, namespace, labels } : undefined);
+  const printed = useMemo(() => columnsOf(resource, feed.columns, resource.namespaced && !namespace), [resource, feed.columns, namespace]);
+  const columns = useMemo(
+    () => (usage.value?.size ? [...printed.slice(0, -1), ...usageColumns(usage.value), ...printed.slice(-1)] : printed),
+    [printed, usage.value],
+  );
+
+  const filter = parameter("q");
+  const order = parameter("sort") || (resource.id === "events" ? "Last Seen" : "Name");
+  const sort = { name: order.replace(/^-/, ""), descending: order.startsWith("-") };
+  const by = columns.find(({ name }) => name === sort.name);
+  const sorted = useMemo(() => (by ? sortRows(feed.rows, by, sort.descending) : feed.rows), [feed, by, sort.descending]);
+  const rows = useMemo(() => filterRows(sorted, filter), [sorted, filter]);
+  const enter = useRef<(() => void) | undefined>(undefined);
+  const name = pluralName(resource);
+  const isKnown = feed.rows.length > 0 || (feed.loaded && !feed.error);
+
+  return (
+    <div class="panel">
+      <div class="toolbar">
+        <SearchBox label="Filter" value={filter} onInput={(q) => setParameters({ q })} onDone={() => enter.current?.()} />
+        {children}
+        <span class="muted count">
+          {isKnown && `${filter ? `${number(rows.length)} of ` : ""}${number(feed.rows.length)}${feed.loaded ? "" : " so far"}`}
+        </span>
+      </div>
+      {feed.error && feed.rows.length > 0 && <Notice tone="warn">This list may be out of date. {explain(feed.error)}</Notice>}
+      {!isKnown ? (
+        <Unavailable error={feed.error} />
+      ) : feed.rows.length === 0 ? (
+        <Empty title={`No ${name}`}>{empty}</Empty>
+      ) : rows.length === 0 ? (
+        <Empty icon={Search} title="Nothing matches the filter">
+          <p>Every word must occur in a row. <code>app=web</code> matches a label, and <code>!running</code> excludes a word.</p>
+        </Empty>
+      ) : (
+        <Table
+          key={`${namespace}/${labels}/${fields}`}
+          label={name}
+          columns={columns}
+          rows={rows}
+          sort={sort}
+          onSort={(column) => setParameters({ sort: order === column ? `-${column}` : column })}
+          hrefOf={({ object }) => objectHref(targetOf(resource, object))}
+          renderCell={(column, row, text) => decorate(resource, feed, column, row, text)}
+          keysFor={(row) => rowKeys(resource, row)}
+          enter={enter}
+        />
+      )}
+    </div>
+  );
+}

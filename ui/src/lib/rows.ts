@@ -1,0 +1,115 @@
+// The columns of a list, and its rows filtered and sorted. What is derived from a row is computed once.
+
+import { cellText } from "../api/feed";
+import type { Usage } from "../api/metrics";
+import type { Resource } from "../api/types";
+import type { ColumnDefinition, Row } from "../api/watch";
+import { bytes, compare, cores, duration, naturalKey, parseDuration, quantity } from "./format";
+
+export interface Column {
+  name: string;
+  description?: string;
+  text: (row: Row, now: number) => string;
+  /** What it sorts by. */
+  key: (row: Row) => string | number;
+  numeric?: boolean;
+}
+
+/** Columns that kubectl shows only with `-o wide`, and that are worth their room here. */
+const WIDE: Record<string, string[]> = {
+  pods: ["IP", "Node"],
+  nodes: ["Internal-IP"],
+  services: ["Selector"],
+  events: ["Count"],
+  "deployments.apps": ["Images"],
+  "statefulsets.apps": ["Images"],
+  "replicasets.apps": ["Images"],
+};
+const TIMES = ["Last Seen", "First Seen", "Last Schedule"];
+const AMOUNT = /^\d+(\.\d+)?([kMGTP]|[KMGTP]i)$/;
+
+function memoized<T>(compute: (row: Row) => T): (row: Row) => T {
+  const known = new WeakMap<Row, T>();
+  return (row) => {
+    if (!known.has(row)) known.set(row, compute(row));
+    return known.get(row) as T;
+  };
+}
+
+/** A column of ages that keep counting. `time` is NaN for a row that has none. */
+function ageColumn(name: string, time: (row: Row) => number, otherwise: (row: Row) => string): Column {
+  const since = memoized(time);
+  return {
+    name,
+    numeric: true,
+    text: (row, now) => (Number.isNaN(since(row)) ? otherwise(row) : duration(now - since(row))),
+    key: (row) => -since(row) || 0,
+  };
+}
+
+export function printedColumn({ name, type, description }: ColumnDefinition, index: number): Column {
+  const raw = (row: Row) => cellText(row.cells[index]);
+  if (type === "date" || TIMES.includes(name)) return ageColumn(name, (row) => row.received - (parseDuration(raw(row)) ?? NaN), raw);
+  const numeric = type === "integer" || type === "number" || name === "Restarts";
+  // "3 (5m ago)" would go out of date.
+  const text = name === "Restarts" ? (row: Row) => raw(row).replace(/ \(.*/, "") : raw;
+  const key = (row: Row) => (numeric ? Number(text(row)) || 0 : naturalKey(AMOUNT.test(text(row)) ? String(quantity(text(row))) : text(row)));
+  return { name, description, numeric, text, key: memoized(key) };
+}
+
+export function columnsOf(resource: Resource, definitions: ColumnDefinition[], withNamespace: boolean): Column[] {
+  const printed = definitions.flatMap((definition, index) => {
+    const isShown = !definition.priority || WIDE[resource.id]?.includes(definition.name);
+    return isShown && !["Name", "Age", "Created At"].includes(definition.name) ? [printedColumn(definition, index)] : [];
+  });
+  const name: Column = {
+    name: "Name",
+    text: ({ object }) => object.metadata.name,
+    key: memoized(({ object: { metadata } }) => `${naturalKey(metadata.name)} ${metadata.namespace ?? ""}`),
+  };
+  const namespace: Column = {
+    name: "Namespace",
+    text: ({ object }) => object.metadata.namespace ?? "",
+    key: memoized(({ object: { metadata } }) => `${metadata.namespace ?? ""} ${naturalKey(metadata.name)}`),
+  };
+  const scope = withNamespace ? [namespace] : [];
+  if (resource.id === "events") {
+    const rank = ({ name }: Column) => ["Object", "Type", "Reason", "Message", "Count", "Last Seen"].indexOf(name);
+    const [first = name, ...rest] = printed.sort((a, b) => rank(a) - rank(b));
+    return [first, ...scope, ...rest];
+  }
+  const age = ageColumn("Age", ({ object }) => Date.parse(object.metadata.creationTimestamp ?? ""), () => "");
+  const isStatus = (column: Column) => column.name === "Status";
+  return [name, ...printed.filter(isStatus), ...scope, ...printed.filter((column) => !isStatus(column)), age];
+}
+
+export function usageColumns(usages: Map<string, Usage>): Column[] {
+  const column = (name: string, field: keyof Usage, format: (value: number) => string): Column => ({
+    name,
+    numeric: true,
+    text: ({ key }) => (usages.has(key) ? format(usages.get(key)?.[field] ?? 0) : ""),
+    key: ({ key }) => usages.get(key)?.[field] ?? -1,
+  });
+  return [column("CPU", "cpu", cores), column("Memory", "memory", bytes)];
+}
+
+const searchText = memoized(({ key, cells }) => `${key} ${cells.map(cellText).join(" ")}`.toLowerCase());
+
+/** Every word must occur in the row. `key=value` matches a label, and `!` negates a word. */
+export function filterRows<T extends Row>(rows: T[], filter: string): T[] {
+  const tests = filter.split(/\s+/).flatMap((word) => {
+    const [negated, term] = word.startsWith("!") ? [true, word.slice(1)] : [false, word];
+    const [, label, unequal, value] = /^([^=!]+)(!?)=(.*)$/.exec(term) ?? [];
+    const lower = term.toLowerCase();
+    const matches = (row: Row) =>
+      label === undefined ? searchText(row).includes(lower) : (row.object.metadata.labels?.[label] === value) !== (unequal === "!");
+    return term ? [(row: Row) => matches(row) !== negated] : [];
+  });
+  return tests.length === 0 ? rows : rows.filter((row) => tests.every((test) => test(row)));
+}
+
+export function sortRows<T extends Row>(rows: T[], column: Column, descending: boolean): T[] {
+  const sign = descending ? -1 : 1;
+  const keyed = rows.map((row) => ({ row, key: column.key(row) }));
+  return keyed.sort((a, b) => sign * compare(a.key, b.key) || compare(a.row.key, b.row.key)).map(({ row }) => row);
+}

@@ -1,0 +1,63 @@
+// Everything that is broken, each with its chain of causes.
+
+import { ChevronRight } from "lucide-preact";
+import { useState } from "preact/hooks";
+
+import { request } from "../../api/http";
+import { noQuorum } from "../../api/masters";
+import { Badge, Card, explain, Icon, Notice } from "../../components/basics";
+import { Causes, type Finding, findingKey, Prose, rootCause, sameObject } from "../../components/Causes";
+import { count, number, printable } from "../../lib/format";
+import { useLoad } from "../../lib/hooks";
+import { namespace } from "../../lib/router";
+
+interface Report {
+  problems: Finding[];
+  total: number;
+  unreadable: string[];
+}
+
+const SHOWN_FIRST = 5;
+
+function Problem({ finding }: { finding: Finding }) {
+  const { kind, name, namespace } = finding.object;
+  const root = rootCause(finding);
+  return (
+    <details class="problem">
+      <summary>
+        <Icon of={ChevronRight} />
+        <span class="what">
+          <span class="kind">{printable(kind)} </span>
+          <strong>{namespace && `${namespace}/`}{printable(name)}</strong>
+        </span>
+        <span class="cause"><Prose text={sameObject(root, finding) ? root.message : `${root.object.kind} ${root.object.name} ${root.message}`} /></span>
+      </summary>
+      <Causes findings={[finding]} />
+    </details>
+  );
+}
+
+export function Problems() {
+  const query = { namespace: namespace.value };
+  const { value, error } = useLoad(query.namespace, (signal) => request<Report>("/ui/problems", { query, signal }), 3000);
+  const [all, setAll] = useState(false);
+  const unchecked = value?.unreadable.length ? `Not checked, because you may not read them: ${value.unreadable.join(", ")}.` : "";
+
+  if (!value?.problems.length) {
+    if (noQuorum.value) return null;
+    if (error) return <Notice tone="warn"><strong>Could not check for problems.</strong> {explain(error)}</Notice>;
+    if (!value) return <Notice tone="busy">Checking for problems…</Notice>;
+    return <Notice tone={unchecked ? "idle" : "good"}><strong>No problems found.</strong> {unchecked}</Notice>;
+  }
+  const shown = all ? value.problems : value.problems.slice(0, SHOWN_FIRST);
+  return (
+    <Card title="Problems" aside={<Badge pill tone="bad">{count(value.total, "problem")}{(error || noQuorum.value) && ", when last checked"}</Badge>} flush>
+      {shown.map((finding) => <Problem key={findingKey(finding)} finding={finding} />)}
+      {shown.length < value.problems.length && (
+        <button type="button" class="more" onClick={() => setAll(true)}>Show {number(value.problems.length - shown.length)} more</button>
+      )}
+      {all && value.total > shown.length && <p class="footnote">Choose a namespace to see the other {number(value.total - shown.length)}.</p>}
+      {unchecked && <p class="footnote">{unchecked}</p>}
+    </Card>
+  );
+}
