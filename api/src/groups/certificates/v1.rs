@@ -5,4 +5,4 @@ pub mod cluster_trust_bundle;
 pub mod pod_certificate_request;
 
 pub(crate) mod pem;
-mod signer_name;
+pub(crate) mod signer_name;

@@ -1,5 +1,7 @@
 //! `PodCertificateRequest`: a node's request for a pod's certificate, which a signer resolves once.
 
+use std::ops::RangeInclusive;
+
 use jiff::Timestamp;
 
 use super::signer_name;
@@ -82,6 +84,12 @@ fn row(request: &Object, now: Timestamp) -> Row {
     ])
 }
 
+/// The values of `maxExpirationSeconds` that a signer may be asked for.
+pub(crate) fn lifetimes(signer: &str) -> RangeInclusive<i64> {
+    let max = if signer.starts_with("kubernetes.io/") { KUBERNETES_SECONDS_MAX } else { SECONDS_MAX };
+    SECONDS_MIN..=max
+}
+
 fn check_create(request: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
     let text = |field: &str| request.at("spec").map_or("", |spec| spec.str_at(field));
@@ -99,7 +107,7 @@ fn check_create(request: &Object, errors: &mut Errors) {
     }
     let (seconds_path, seconds) =
         (path.field("maxExpirationSeconds"), request.body.i64_at("spec.maxExpirationSeconds"));
-    let max = if signer.starts_with("kubernetes.io/") { KUBERNETES_SECONDS_MAX } else { SECONDS_MAX };
+    let max = *lifetimes(signer).end();
     match seconds {
         None => errors.required(&seconds_path, "must be set"),
         Some(seconds) if !(SECONDS_MIN..=max).contains(&seconds) => {

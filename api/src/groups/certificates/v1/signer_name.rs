@@ -7,7 +7,7 @@ use crate::validation::{Errors, Path};
 const LENGTH_MAX: usize = 571;
 
 /// Checks the name of a signer.
-pub(super) fn check(name: &str, path: &Path<'_>, errors: &mut Errors) {
+pub(crate) fn check(name: &str, path: &Path<'_>, errors: &mut Errors) {
     if name.is_empty() {
         errors.required(path, "");
         return;

@@ -2,12 +2,16 @@
 
 use super::container::check_relative;
 use super::environment::{FILE_FIELDS, check_field, check_resource};
+use crate::certificates::v1::{pod_certificate_request, signer_name};
 use crate::meta::shown;
+use crate::names;
 use crate::validation::{Errors, Path};
 use crate::value::Node;
 
 /// The longest life of a token in seconds.
 const TOKEN_MAX: i64 = 1 << 32;
+const KEY_TYPES: [&str; 6] = ["RSA3072", "RSA4096", "ECDSAP256", "ECDSAP384", "ECDSAP521", "ED25519"];
+const CERTIFICATE_PATHS: [&str; 3] = ["credentialBundlePath", "keyPath", "certificateChainPath"];
 
 fn require(value: &str, path: &Path<'_>, errors: &mut Errors) {
     if value.is_empty() {
@@ -84,12 +88,18 @@ pub(super) fn check_projected(source: &Node, volume: &Path<'_>, errors: &mut Err
                 "downwardAPI" => check_downward(source, &path, errors),
                 "serviceAccountToken" => check_token(source, &path, volume, errors),
                 "clusterTrustBundle" => check_trust_bundle(source, &path, errors),
+                "podCertificate" => check_certificate(source, &path, errors),
                 _ => {}
             }
-            for file in source.items_at("items").iter().map(|item| item.str_at("path")).filter(|file| !file.is_empty())
-            {
+            let own: &[&str] = match field.name {
+                "clusterTrustBundle" => &["path"],
+                "podCertificate" => &CERTIFICATE_PATHS,
+                _ => &[],
+            };
+            let items = source.items_at("items").iter().map(|item| item.str_at("path"));
+            for file in items.chain(own.iter().map(|name| source.str_at(name))).filter(|file| !file.is_empty()) {
                 if files.contains(&file) {
-                    let shown = if field.name == "downwardAPI" { file } else { source.str_at("name") };
+                    let shown = if matches!(field.name, "secret" | "configMap") { source.str_at("name") } else { file };
                     errors.invalid(volume, shown, "conflicting duplicate paths");
                 }
                 files.push(file);
@@ -123,4 +133,32 @@ fn check_trust_bundle(source: &Node, path: &Path<'_>, errors: &mut Errors) {
     }
     require(source.str_at("path"), &path.field("path"), errors);
     check_file_path(source.str_at("path"), &path.field("path"), errors);
+}
+
+fn check_certificate(source: &Node, path: &Path<'_>, errors: &mut Errors) {
+    let signer = source.str_at("signerName");
+    signer_name::check(signer, &path.field("signerName"), errors);
+    for (key, _) in source.get("userAnnotations").and_then(Node::as_map).into_iter().flat_map(|map| map.iter()) {
+        let mut problems = names::qualified_name(&key.to_lowercase());
+        problems
+            .extend((!key.contains('/')).then(|| "must be a domain-prefixed key (such as \"acme.io/foo\")".to_owned()));
+        errors.invalid_each(&path.field("userAnnotations"), key, problems);
+    }
+    let key_type = source.str_at("keyType");
+    if !KEY_TYPES.contains(&key_type) {
+        errors.not_supported(&path.field("keyType"), key_type, &KEY_TYPES);
+    }
+    let allowed = pod_certificate_request::lifetimes(signer);
+    if let Some(seconds) = source.i64_at("maxExpirationSeconds").filter(|seconds| !allowed.contains(seconds)) {
+        let (relation, bound) =
+            if seconds < *allowed.start() { (">=", allowed.start()) } else { ("<=", allowed.end()) };
+        let detail = format!("if provided, maxExpirationSeconds must be {relation} {bound}");
+        errors.invalid(&path.field("maxExpirationSeconds"), seconds, detail);
+    }
+    for name in CERTIFICATE_PATHS {
+        check_file_path(source.str_at(name), &path.field(name), errors);
+    }
+    if CERTIFICATE_PATHS.iter().all(|name| source.str_at(name).is_empty()) {
+        errors.required(path, "specify at least one of credentialBundlePath, keyPath, and certificateChainPath");
+    }
 }

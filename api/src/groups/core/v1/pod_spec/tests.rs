@@ -385,3 +385,28 @@ spec:
     );
     assert_eq!(errors(&KIND, &text), [""; 0]);
 }
+
+#[test]
+fn a_projected_pod_certificate_is_checked() {
+    let good = "signerName: a.b/c, keyType: ED25519, keyPath: key";
+    let told = |fields: &str| {
+        errors(
+            &KIND,
+            &pod(&format!("volumes: [{{name: v, projected: {{sources: [{{podCertificate: {{{fields}}}}}]}}}}]")),
+        )
+    };
+    assert_eq!(told(&format!("{good}, maxExpirationSeconds: 3600, userAnnotations: {{spiffe/path: x}}")), [""; 0]);
+    for (fields, want) in [
+        (format!("{good}, maxExpirationSeconds: 3599"), "if provided, maxExpirationSeconds must be >= 3600"),
+        (format!("{good}, maxExpirationSeconds: 7862401"), "if provided, maxExpirationSeconds must be <= 7862400"),
+        (format!("{good}, certificateChainPath: key"), "conflicting duplicate paths"),
+        (format!("{good}, credentialBundlePath: ../up"), "must not contain '..'"),
+        (format!("{good}, userAnnotations: {{plain: x}}"), "must be a domain-prefixed key"),
+        (good.replace("ED25519", "DSA"), "keyType: Unsupported value"),
+        (good.replace("a.b/c", "''"), "signerName: Required value"),
+        (good.replace(", keyPath: key", ""), "specify at least one of"),
+    ] {
+        let told = told(&fields);
+        assert!(told.len() == 1 && told[0].contains(want), "{fields}: {told:?}");
+    }
+}
