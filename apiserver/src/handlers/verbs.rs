@@ -43,7 +43,9 @@ pub(crate) async fn serve(call: &Call, body: Body) -> Result<Response> {
         return Err(Status::method_not_allowed().into());
     }
     if let Some(subresource) = call.subresource {
-        if !subresource.verbs.contains(&call.info.verb) {
+        // OPTIONS has no verb, so only a rule for all verbs has authorized it.
+        let is_proxied = subresource.name == "proxy" && call.parts.method == Method::OPTIONS;
+        if !subresource.verbs.contains(&call.info.verb) && !is_proxied {
             return Err(Status::method_not_allowed().into());
         }
         return Box::pin(subresources::serve(call, subresource, body)).await;

@@ -80,6 +80,10 @@ async fn a_proxy_passes_path_and_query_to_the_node() {
     assert_eq!(api.get("/api/v1/nodes/one/proxy").await.code, 301);
     let posted = api.send(Method::POST, "/api/v1/nodes/one/proxy", "text/plain", "a").await;
     assert_eq!(posted.text(), "one 10.1.2.3:10250 /\n");
+    for method in [Method::DELETE, Method::OPTIONS, Method::PATCH, Method::PUT] {
+        let answer = api.send(method.clone(), "/api/v1/nodes/one/proxy?a=b", "text/plain", "").await;
+        assert_eq!(answer.text(), "one 10.1.2.3:10250 /?a=b\n", "{method}");
+    }
     let discovery = api.get("/api/v1").await.json();
     let find = |name: &str| {
         let resources = discovery["resources"].as_array().unwrap();
