@@ -111,6 +111,7 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
         auditor: std::sync::OnceLock::new(),
         metrics,
         node_usage: crate::node_usage::NodeUsage::default(),
+        timeline: crate::registry::timeline::Timeline::default(),
         registry: RwLock::new(registry),
         indicators,
         readiness: Readiness::default(),

@@ -4,3 +4,4 @@ pub(crate) mod allocator;
 pub(crate) mod random;
 pub(crate) mod resource;
 pub(crate) mod storage;
+pub(crate) mod timeline;

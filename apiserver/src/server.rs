@@ -22,7 +22,7 @@ use crate::{
     metrics::Metrics,
     node_usage::NodeUsage,
     quota::Turns,
-    registry::storage::Storage,
+    registry::{storage::Storage, timeline::Timeline},
     service_dialer::ServiceDialer,
     watch::{hubs::Hubs, quorum::Lifetime},
 };
@@ -44,6 +44,7 @@ pub(crate) struct Server {
     pub(crate) auditor: OnceLock<Arc<Auditor>>,
     pub(crate) metrics: Metrics,
     pub(crate) node_usage: NodeUsage,
+    pub(crate) timeline: Timeline,
     pub(crate) registry: RwLock<Registry>,
     /// What tells how the server is doing as seen from outside.
     pub(crate) indicators: Registry,

@@ -82,6 +82,16 @@ impl Mvcc {
         }
     }
 
+    /// The versions and deletions of the key that can still be read, from the one in effect at the revision backwards.
+    pub(crate) fn versions<'a>(&'a self, key: &'a [u8], revision: i64) -> impl Iterator<Item = &'a Arc<Record>> {
+        let at = move |revision: i64| {
+            let live = self.get(key).filter(|record| record.kv.mod_revision <= revision);
+            live.or_else(|| self.past_at(key, revision)).filter(|_| revision >= self.compacted)
+        };
+        let all = std::iter::successors(at(revision), move |record| at(record.kv.mod_revision - 1));
+        all.filter(|record| !record.tombstone || record.kv.mod_revision > self.compacted)
+    }
+
     /// The newest superseded version or deletion of the key up to the revision.
     fn past_at(&self, key: &[u8], revision: i64) -> Option<&Arc<Record>> {
         self.past.at_or_before((key, revision, u32::MAX)).map(|past| &past.0).filter(|record| record.kv.key == key)

@@ -34,6 +34,7 @@ pub(crate) async fn run(server: &Server) {
             () = tokio::time::sleep(pause) => {}
         }
         let (revision, compacted) = (store.view().revision(), store.view().compacted());
+        server.timeline.record(revision, compacted, server.config.surroundings.now());
         let due = history.due(revision, compacted, Instant::now());
         pause = if revision - seen >= BUSY { LOOK_BUSY } else { LOOK };
         seen = revision;

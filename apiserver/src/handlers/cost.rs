@@ -2,6 +2,7 @@
 
 use crate::{
     flow_control::{Cost, Load},
+    handlers::verbs::history,
     request::{
         info::RequestInfo,
         negotiation::{self, MediaType},
@@ -36,6 +37,7 @@ pub(crate) fn of(call: &Call, body: &[u8]) -> Cost {
         "list" | "deletecollection" => {
             ListOptions::parse(call.query(), false).map_or(CHEAP, |options| of_list(call, &options))
         }
+        "get" if history::is_requested(call) => Cost { response_bytes: history::BYTES_MAX, load: Load::Heavy, ..CHEAP },
         _ if call.info.is_mutating() => {
             let bytes = body.len().max(stored_bytes(call));
             let heavy = bytes > HEAVY_WRITE || may_have_aliases(call, body) || checks_schema(call);

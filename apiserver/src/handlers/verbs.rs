@@ -29,6 +29,7 @@ mod create;
 pub(crate) mod delete;
 mod delete_collection;
 mod get;
+pub(crate) mod history;
 mod list;
 pub(crate) mod patch;
 mod stale;
@@ -60,6 +61,7 @@ pub(crate) async fn serve(call: &Call, body: Body) -> Result<Response> {
         "get" if !kind.stored => component_statuses::get(call),
         "list" if !kind.stored => Box::pin(component_statuses::list(call)).await,
         "create" => Box::pin(create::create(call, body)).await,
+        "get" if history::is_requested(call) => Box::pin(history::history(call)).await,
         "get" => get::get(call).await,
         "list" if is_view() => view::list(Box::pin(list::list(call)).await?, &call.user, &call.info).await,
         "watch" if is_view() => Ok(view::watch(Box::pin(watch::watch(call)).await?, &call.user, &call.info)),

@@ -18,6 +18,7 @@ mod flow_control;
 mod generate_name;
 mod harness;
 mod health;
+mod history;
 mod impersonation;
 mod kubectl;
 mod kubectl_commands;

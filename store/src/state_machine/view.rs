@@ -113,6 +113,11 @@ impl View {
         Ok(self.state.mvcc.get_at(key, revision).map(|record| record.kv.clone()))
     }
 
+    /// The key's retained versions, from the one in effect at a revision backwards. A deletion has the `version` 0.
+    pub fn versions<'a>(&'a self, key: &'a [u8], revision: i64) -> impl Iterator<Item = &'a KeyValue> {
+        self.state.mvcc.versions(key, revision).map(|record| &record.kv)
+    }
+
     /// Answers a range request as etcd does; the header holds the revision only.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, Error> {
         self.state.mvcc.range(request, self.revision())

@@ -1,0 +1,108 @@
+//! GET of one object with `?history=COUNT`: its retained versions, newest first, also after its deletion.
+//!
+//! A watch from an old revision shows the same, so the caller needs the verb `watch` as well as `get`. The cost is one
+//! index lookup for each version.
+
+use api::status::Status;
+use axum::response::Response;
+use http::StatusCode;
+use serde::Serialize;
+use serde_json::value::RawValue;
+use store::mvccpb::KeyValue;
+
+use crate::{
+    error::Result,
+    request::{info::query_pairs, negotiation::Encoding},
+    response::headers,
+    rest::call::Call,
+};
+
+const COUNT_MAX: usize = 1000;
+/// A response ends before the version that would exceed this, but has at least two.
+pub(crate) const BYTES_MAX: usize = 4 << 20;
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct History {
+    kind: &'static str,
+    api_version: &'static str,
+    /// Every change after this revision is retained.
+    compacted_revision: i64,
+    compacted_time: Option<String>,
+    /// Older versions are retained, and `historyBefore` gets them.
+    more: bool,
+    /// Older versions are retained, but cannot be read: their key has been rotated away.
+    unreadable: bool,
+    versions: Vec<Version>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Version {
+    revision: i64,
+    /// `created`, `modified` or `deleted`.
+    r#type: &'static str,
+    /// When this master applied it, if it was running.
+    observed_time: Option<String>,
+    /// As it is stored; absent for a deletion.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    object: Option<Box<RawValue>>,
+}
+
+pub(crate) fn is_requested(call: &Call) -> bool {
+    call.subresource.is_none() && call.query().split('&').any(|pair| pair.split('=').next() == Some("history"))
+}
+
+pub(super) async fn history(call: &Call) -> Result<Response> {
+    call.authorize_also("watch")?;
+    let (count, before) = options(call.query())?;
+    let view = call.server.storage.view_at_least(None).await?;
+    let key = call.resource.key(call.namespace(), &call.info.name);
+    let now = call.surroundings().now();
+    let time_of = |revision| call.server.timeline.time_of(revision, now).map(api::time::format);
+    let mut history = History {
+        kind: "History",
+        api_version: "kontiki.io/v1",
+        compacted_revision: view.compacted(),
+        compacted_time: time_of(view.compacted()),
+        more: false,
+        unreadable: false,
+        versions: Vec::new(),
+    };
+    let mut bytes = 0;
+    for row in view.versions(key.as_bytes(), before - 1) {
+        bytes += row.value.len();
+        if history.versions.len() == count || (bytes > BYTES_MAX && history.versions.len() >= 2) {
+            history.more = true;
+            break;
+        }
+        let Ok(object) = (row.version > 0).then(|| object(call, row)).transpose() else {
+            history.unreadable = true;
+            break;
+        };
+        let r#type = match row.version {
+            0 => "deleted",
+            1 => "created",
+            _ => "modified",
+        };
+        let revision = row.mod_revision;
+        history.versions.push(Version { revision, r#type, observed_time: time_of(revision), object });
+    }
+    let body = serde_json::to_vec(&history).map_err(Status::internal)?;
+    Ok(headers::whole(StatusCode::OK, Encoding::JSON, body, &call.parts.headers))
+}
+
+/// The most versions to return, and the revision that all of them precede.
+fn options(query: &str) -> Result<(usize, i64)> {
+    let asked = |option: &str| query_pairs(query).find(|(key, _)| key == option).map(|(_, value)| value);
+    let count = asked("history").and_then(|text| text.parse().ok()).filter(|count| (1..=COUNT_MAX).contains(count));
+    let count = count.ok_or_else(|| Status::bad_request(format!("history must be a count from 1 to {COUNT_MAX}")))?;
+    let before = asked("historyBefore").map_or(Some(i64::MAX), |text| text.parse().ok().filter(|before| *before > 0));
+    Ok((count, before.ok_or_else(|| Status::bad_request("historyBefore must be a revision"))?))
+}
+
+fn object(call: &Call, row: &KeyValue) -> Result<Box<RawValue>> {
+    let mut json = Vec::new();
+    call.server.storage.decode(&call.resource, row)?.write_json_at(&mut json, row.mod_revision);
+    Ok(serde_json::from_slice(&json).map_err(Status::internal)?)
+}
