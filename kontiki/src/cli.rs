@@ -25,6 +25,7 @@ mod access;
 mod chaos;
 pub(crate) mod config;
 mod credentials;
+mod inspect;
 mod install;
 mod manual;
 mod store;
@@ -43,6 +44,7 @@ pub(crate) use chaos::{ChaosArgs, ChaosCommand, RunArgs, VictimArgs};
 pub(crate) use credentials::{
     RetireArgs, RevokeArgs, RevokeCommand, RotateArgs, RotateCommand, TokenArgs, TokenCommand,
 };
+pub(crate) use inspect::{Format, HistoryArgs, ObjectArgs, UiArgs};
 pub(crate) use install::{InstallArgs, UninstallArgs};
 pub(crate) use store::{BackupArgs, RecoverArgs, RestoreArgs, SaveArgs, SnapshotCommand, TargetArgs};
 
@@ -62,6 +64,12 @@ enum Command {
     Down(FolderArgs),
     /// Show masters, nodes and pods, their versions, and whether a master can be restarted
     Status(StatusArgs),
+    /// Open the dashboard in a browser, with your kubeconfig and rights
+    Ui(UiArgs),
+    /// Explain why an object is not healthy, down to the cause to fix
+    Why(ObjectArgs),
+    /// Show each retained revision of an object as a diff, also after its deletion
+    History(HistoryArgs),
     /// Make this machine a master or a node: check it, join it, and start its services
     Install(InstallArgs),
     /// Stop this machine's services and remove its pods; data stays unless purged
@@ -348,6 +356,9 @@ fn run(command: Command) -> Result<bool> {
     let done = match command {
         Command::Chaos(args) => return in_runtime(crate::chaos::command(args, &mut say)),
         Command::Doctor(args) => return in_runtime(doctor::run(args, &mut say)),
+        Command::Why(args) => return in_runtime(crate::why::run(&args, &mut say)),
+        Command::History(args) => in_runtime(crate::history::run(&args, &mut say)),
+        Command::Ui(args) => in_runtime(crate::ui::run(&args, &mut say)),
         Command::Up(args) => in_runtime(up::run(args, &mut say)),
         Command::Simulate(args) => crate::simulate::run(args, &mut say),
         Command::Down(args) => up::down(&args.dir, &mut say),

@@ -10,12 +10,14 @@
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 mod agent;
+mod any_kind;
 pub mod chaos;
 mod cli;
 mod clock_offset;
 mod commands;
 mod etcd;
 mod files;
+mod history;
 mod install;
 mod join;
 mod machine;
@@ -28,7 +30,9 @@ mod server;
 mod shutdown;
 mod simulate;
 mod systemd;
+mod ui;
 mod up;
+mod why;
 
 pub use cli::main;
 pub use client::{Kubeconfig, tls::client_config as client_tls};

@@ -88,7 +88,7 @@ impl ApiAccess {
         Ok(client::kube_client::over(service, component))
     }
 
-    fn bearer(&self) -> Result<Option<HeaderValue>> {
+    pub(crate) fn bearer(&self) -> Result<Option<HeaderValue>> {
         let Some(token) = &self.token else { return Ok(None) };
         let mut value = HeaderValue::try_from(format!("Bearer {token}")).context("the token is malformed")?;
         value.set_sensitive(true);

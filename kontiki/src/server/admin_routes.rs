@@ -22,6 +22,7 @@ use crate::{
     commands::{store_report::StoreReport, target::Target},
     join::service::{JoinService, MASTERS, api_addresses},
     pki::identity::Master,
+    ui::masters::{OWN_QUERY, own_report},
 };
 
 /// A [`StoreReport`].
@@ -60,6 +61,7 @@ async fn masters(State(routes): State<Arc<Routes>>, request: Request) -> Respons
 async fn status(State(routes): State<Arc<Routes>>, request: Request) -> Response {
     let (mut parts, _) = request.into_parts();
     match routes.service.api.authorize(&mut parts, Permission::GetPath) {
+        Ok(()) if parts.uri.query() == Some(OWN_QUERY) => Json(own_report(&routes.service.store)).into_response(),
         Ok(()) => respond(routes.status().await),
         Err(status) => failure(&status),
     }

@@ -163,7 +163,7 @@ pub(super) fn keep_logs(cluster: &Cluster) -> Result<Option<std::path::PathBuf>>
     Ok(Some(dir))
 }
 
-/// How long it took, where the kubeconfig is, and three next commands.
+/// How long it took, where the kubeconfig is, and the next commands.
 pub(super) fn greeting(cluster: &Cluster, took: Duration) -> String {
     let kubeconfig = cluster.dir.join("kubeconfig");
     let shown = std::env::current_dir().ok().and_then(|here| Some(kubeconfig.strip_prefix(here).ok()?.to_owned()));
@@ -174,8 +174,20 @@ pub(super) fn greeting(cluster: &Cluster, took: Duration) -> String {
         "  kubectl create configmap greeting --from-literal=hello=world\n  kubectl get configmaps"
     };
     format!(
-        "Ready in {:.1} s. Next:\n\n  export KUBECONFIG={}\n{next}\n",
+        "Ready in {:.1} s. Next:\n\n  export KUBECONFIG={}\n{next}\n  {} ui\n",
         took.as_secs_f64(),
-        std::path::absolute(&kubeconfig).unwrap_or(kubeconfig).display()
+        std::path::absolute(&kubeconfig).unwrap_or(kubeconfig).display(),
+        own_command().display()
     )
+}
+
+/// How the user's shell finds this program: by its name if it is installed, or else by its path.
+fn own_command() -> PathBuf {
+    let program = std::env::current_exe().unwrap_or_else(|_| NAME.into());
+    let is_this = |dir: PathBuf| dir.join(NAME).canonicalize().is_ok_and(|found| found == program);
+    if std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).any(is_this) {
+        return NAME.into();
+    }
+    let relative = std::env::current_dir().ok().and_then(|here| Some(program.strip_prefix(here).ok()?.to_owned()));
+    relative.filter(|path| path.components().count() > 1).unwrap_or(program)
 }

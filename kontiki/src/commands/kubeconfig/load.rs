@@ -113,6 +113,11 @@ impl Merged {
         Ok((context, find(&self.clusters, "cluster", context.text("cluster"))?))
     }
 
+    /// A field of the context, such as its namespace, if it is set.
+    pub(crate) fn context_field(&self, context: Option<&str>, field: &str) -> Option<&str> {
+        Some(self.context(context).ok()?.0.text(field)).filter(|value| !value.is_empty())
+    }
+
     /// The URL that kubectl would use.
     pub(crate) fn server(&self, context: Option<&str>) -> Result<&str> {
         Ok(self.context(context)?.1.text("server"))

@@ -1,0 +1,177 @@
+//! Nodes, namespaces that do not go, and what can be said of any kind: finalizers and conditions.
+
+use serde_json::Value;
+
+use super::{
+    Cause, Finding, World, condition, diagnose,
+    finding::count,
+    follow, pod,
+    world::{API_SERVICES, NAMESPACES, NODES, PODS, SERVICES, subject},
+};
+use crate::any_kind::{Subject, items, name, text};
+
+/// A controller removes its finalizer well within this time.
+const FINALIZER_SECONDS: i64 = 10;
+/// Of the objects of one type that are left in a namespace.
+const CONTENT_MAX: usize = 3;
+/// Conditions that are bad when they are false.
+const CONDITIONS: [&str; 9] = [
+    "Ready",
+    "Available",
+    "Accepted",
+    "Programmed",
+    "ResolvedRefs",
+    "Established",
+    "Synced",
+    "AbleToScale",
+    "ScalingActive",
+];
+
+pub(super) fn node(node: &Value) -> Finding {
+    let (it, ready) = (subject(&NODES, node), condition(node, "Ready"));
+    if ready["status"] != "True" {
+        let (message, fix) = match text(&ready["status"]) {
+            "False" => ("is not ready", "run `sudo kontiki doctor` on it".to_owned()),
+            _ => (
+                "does not report to the masters",
+                format!("start it and its agent; if it is gone for good: kubectl delete node {}", it.name),
+            ),
+        };
+        return Finding::new(&it, Cause::NodeNotReady, message).detail(text(&ready["message"])).fix(fix);
+    }
+    for (r#type, what) in [("MemoryPressure", "memory"), ("DiskPressure", "disk space"), ("PIDPressure", "process IDs")]
+    {
+        if condition(node, r#type)["status"] == "True" {
+            let finding = Finding::new(&it, Cause::NodePressure, format!("is short of {what}"));
+            return finding.fix(format!("free {what} on it, or move pods away"));
+        }
+    }
+    Finding::new(
+        &it,
+        Cause::Healthy,
+        if node["spec"]["unschedulable"] == true { "is ready, and cordoned" } else { "is ready" },
+    )
+}
+
+/// An object whose deletion has begun.
+pub(super) fn deletion(world: &World, it: &Subject, object: &Value) -> Finding {
+    let finalizers: Vec<&str> = items(&object["metadata"]["finalizers"]).iter().map(text).collect();
+    // A pod's timestamp is the end of its grace period.
+    let overdue = world.age(&object["metadata"]["deletionTimestamp"]);
+    let is_stopping = it.r#type == PODS && !pod::is_finished(object) && object["spec"]["nodeName"].is_string();
+    if finalizers.is_empty() && is_stopping && overdue > pod::PATIENCE_SECONDS {
+        let finding = Finding::new(it, Cause::Finalizer, "is past its grace period, and its node has not stopped it");
+        return finding.fix(format!("see the events in `kubectl describe {}`, and the agent's log", it.arguments()));
+    }
+    if finalizers.is_empty() || (is_stopping && overdue < 0) {
+        return Finding::new(it, Cause::InProgress, "is being deleted");
+    }
+    // Kubernetes' own finalizers have controllers that run here.
+    let is_built_in = |finalizer: &&str| {
+        !finalizer.contains('/') || finalizer.split('/').next().is_some_and(|it| it.ends_with("kubernetes.io"))
+    };
+    let message = format!("is being deleted, and waits for the finalizer {}", finalizers.join(", "));
+    if finalizers.iter().all(is_built_in) && overdue < FINALIZER_SECONDS {
+        return Finding::new(it, Cause::InProgress, message);
+    }
+    if finalizers == ["foregroundDeletion"] {
+        return Finding::new(it, Cause::Finalizer, message)
+            .fix("it goes when all that it owns is gone: ask `kontiki why` about that");
+    }
+    let patch = format!("kubectl patch {} --type=merge -p '{{\"metadata\":{{\"finalizers\":null}}}}'", it.arguments());
+    Finding::new(it, Cause::Finalizer, message)
+        .fix(format!("run the controller that removes it; or, to skip its cleanup: {patch}"))
+}
+
+pub(super) fn namespace(world: &World, namespace: &Value) -> Finding {
+    let it = subject(&NAMESPACES, namespace);
+    if namespace["metadata"]["deletionTimestamp"].is_null() {
+        return Finding::new(&it, Cause::Healthy, "is active");
+    }
+    let said =
+        |r#type| Some(condition(namespace, r#type)).filter(|it| it["status"] == "True").map(|it| text(&it["message"]));
+    let mut causes = Vec::new();
+    if let Some(message) = said("NamespaceDeletionDiscoveryFailure").or(said("NamespaceDeletionContentFailure")) {
+        let services = world.list(&API_SERVICES, "").unwrap_or_default().iter();
+        causes.extend(services.map(|service| api_service(world, service)).filter(|finding| !finding.is_healthy()));
+        if causes.is_empty() {
+            let finding =
+                Finding::new(&it, Cause::NamespaceContent, "cannot list or delete some of its content").detail(message);
+            causes.push(finding.fix("repair the API or the webhook that this names"));
+        }
+    }
+    if let Some(message) = said("NamespaceContentRemaining") {
+        let types =
+            message.split_once(": ").map_or("", |(_, list)| list).split(", ").filter_map(|part| part.split(' ').next());
+        let mut is_known = true;
+        for r#type in types {
+            let found = world.find_type(r#type).and_then(|r#type| Some((r#type, world.list(r#type, &it.name)?)));
+            is_known &= found.is_some();
+            let Some((r#type, objects)) = found else { continue };
+            let deleted =
+                objects.iter().filter(|object| object["metadata"]["deletionTimestamp"].is_string()).take(CONTENT_MAX);
+            let mut findings: Vec<Finding> =
+                deleted.map(|object| diagnose(world, &subject(r#type, object), object)).collect();
+            if let Some(last) = findings.pop_if(|_| objects.len() > CONTENT_MAX) {
+                findings
+                    .push(last.detail(format!("the namespace has {} of this kind", count(objects.len(), "object"))));
+            }
+            causes.extend(findings);
+        }
+        if !is_known {
+            let finding = Finding::new(&it, Cause::NamespaceContent, "still has content").detail(message);
+            causes.push(
+                finding
+                    .detail(said("NamespaceFinalizersRemaining").unwrap_or_default())
+                    .fix("ask `kontiki why` about these objects"),
+            );
+        }
+    }
+    let foreign: Vec<&str> =
+        items(&namespace["spec"]["finalizers"]).iter().map(text).filter(|it| *it != "kubernetes").collect();
+    if !foreign.is_empty() {
+        let finding =
+            Finding::new(&it, Cause::Finalizer, format!("waits for {} in spec.finalizers", foreign.join(", ")));
+        causes.push(finding.fix("run the controller that removes it, or remove it through the subresource finalize"));
+    }
+    if causes.is_empty() {
+        deletion(world, &it, namespace)
+    } else {
+        Finding::because(&it, "is deleted only when it is empty", causes)
+    }
+}
+
+pub(super) fn api_service(world: &World, api_service: &Value) -> Finding {
+    let (it, available) = (subject(&API_SERVICES, api_service), condition(api_service, "Available"));
+    let service = &api_service["spec"]["service"];
+    if available["status"] == "True" || service.is_null() {
+        return Finding::new(&it, Cause::Healthy, "is available");
+    }
+    let service = Subject::new(&SERVICES, text(&service["namespace"]), text(&service["name"]));
+    let cause = follow(world, &service, || (Cause::MissingService, "install that API server again".to_owned()));
+    let finding = Finding::new(&it, Cause::ApiUnavailable, "is not available").detail(text(&available["message"]));
+    let finding = finding
+        .fix(format!("repair its server; if that is gone for good: kubectl delete apiservice {}", name(api_service)));
+    Finding { causes: cause.into_iter().filter(|cause| !cause.is_healthy()).collect(), ..finding }
+}
+
+/// A kind of which only its conditions are understood, its own and those for each parent or listener.
+pub(super) fn conditions(it: &Subject, object: &Value) -> Finding {
+    let status = &object["status"];
+    let holders = std::iter::once(status).chain(items(&status["parents"])).chain(items(&status["listeners"]));
+    let is_bad = |condition: &&Value| match text(&condition["type"]) {
+        "Failed" | "Degraded" | "Stalled" | "Denied" => condition["status"] == "True",
+        r#type => CONDITIONS.contains(&r#type) && condition["status"] != "True",
+    };
+    let describe = |condition: &Value| {
+        let message = format!("reports {}={}", text(&condition["type"]), text(&condition["status"]));
+        let said: Vec<&str> = ["reason", "message"].iter().filter_map(|field| condition[field].as_str()).collect();
+        Finding::new(it, Cause::Condition, message).detail(said.join(": "))
+    };
+    let causes: Vec<Finding> =
+        holders.flat_map(|holder| items(&holder["conditions"])).filter(is_bad).map(describe).collect();
+    match causes.is_empty() {
+        true => Finding::new(it, Cause::Healthy, "exists, and reports no failing condition"),
+        false => Finding::because(it, "reports problems", causes),
+    }
+}
