@@ -12,9 +12,11 @@ export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER := sudo -E
 endif
 # The build that `make bench` measures: release, as `make up` runs it, or dist.
 BUILD := release
+# A plain `cargo build` leaves the dashboard out if it cannot be built. Here that is an error.
+export KONTIKI_REQUIRE_UI := 1
 # The shim is no member of the workspace.
 SHIM := node-agent/shim/Cargo.toml
-SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 dist gate link-static make-fixtures package rustc-wrapper stock storage-test systemd-test test-images vm-image vm-test) \
+SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 dist gate link-static make-fixtures package rustc-wrapper stock storage-test systemd-test test-images ui vm-image vm-test) \
 	$(wildcard chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run) chaos-tests/tests/vm/storage
 
 .PHONY: up down status test test-slow lint bench build dist profile chaos evidence
@@ -46,12 +48,13 @@ test: ## Lint and tests, with the time of each stage; asks for root where hosts 
 test-slow: ## The tests that need a VM, Kubernetes' own kubelet or minutes of waiting.
 	@tools/gate slow
 
-lint: ## Format, clippy, shellcheck, licences; the tidy tests are among the tests.
+lint: ## Format, clippy, shellcheck, ESLint, tsc, licences; the tidy tests are among the tests.
 	@tools/bootstrap lint
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 	cargo fmt --manifest-path $(SHIM) --check
 	cargo clippy --manifest-path $(SHIM) --target-dir target/shim --all-targets --locked -- -D warnings
+	tools/ui lint
 	shellcheck --shell=bash $(SCRIPTS)
 	target/tools/bin/cargo-deny check licenses bans sources
 
@@ -81,3 +84,4 @@ endif
 	@$(SUDO) target/$(BUILD)/kontiki-bench-ingress --kontiki target/$(BUILD)/kontiki
 	@$(SUDO) target/$(BUILD)/kontiki-bench-rules --kontiki target/$(BUILD)/kontiki
 	@$(SUDO) target/$(BUILD)/kontiki-bench-volumes --kontiki target/$(BUILD)/kontiki
+	@tools/ui bench target/$(BUILD)/kontiki
