@@ -91,13 +91,16 @@ pub(super) fn claim(world: &World, claim: &Value) -> Finding {
     };
     let waits = class["volumeBindingMode"] == "WaitForFirstConsumer"
         || !said(&["WaitForFirstConsumer", "WaitForPodScheduled"]).is_empty();
-    if waits && claim["metadata"]["annotations"][SELECTED_NODE].is_null() {
+    let failure = said(&["ProvisioningFailed"]);
+    // A class that did not exist at first leaves such an event too.
+    let failure = if failure.starts_with("storageclass.") { "" } else { failure };
+    if waits && failure.is_empty() && claim["metadata"]["annotations"][SELECTED_NODE].is_null() {
         return consumer(world, claim);
     }
     let provisioner = class["provisioner"].as_str().unwrap_or("of its class");
     let is_late = world.age(&claim["metadata"]["creationTimestamp"]) >= PROVISIONER_SECONDS
         && events.first().is_none_or(|event| world.age(&event["firstTimestamp"]) >= PROVISIONER_SECONDS);
-    match said(&["ProvisioningFailed"]) {
+    match failure {
         _ if provisioner == "kubernetes.io/no-provisioner" => {
             no_volume(format!("finds no matching volume of class {class_name}"))
         }
