@@ -37,3 +37,6 @@ pub use schema::{Field, ListKind, ObjectType, Schema, Shape, escape};
 pub use time::Timestamp;
 pub use types::Type;
 pub use value::{List, Map, Opaque, Value};
+
+#[cfg(test)]
+mod tests;
