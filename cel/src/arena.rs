@@ -29,8 +29,8 @@ pub struct Arena {
     used: Cell<usize>,
     /// The slots of the JSON texts that have been parsed, by the address of the text.
     parsed: RefCell<BTreeMap<usize, usize>>,
-    /// The summed depths of the programs that are being evaluated.
-    pub(crate) depth: Cell<usize>,
+    /// The address on the stack at which the outermost evaluation began, while one runs.
+    pub(crate) stack_base: Cell<Option<usize>>,
 }
 
 impl Arena {

@@ -13,8 +13,8 @@ pub const MATCH_CONDITIONS_COST: u64 = 2_500_000;
 /// The most bytes that one [`Arena`](crate::Arena) holds.
 pub const MEMORY: usize = 32 << 20;
 /// The deepest nesting of a value that is compared or converted.
-pub const VALUE_DEPTH: usize = 512;
-/// The highest sum of the depths of expressions that wait for each other's results as lazy variables.
-pub(crate) const EVALUATION_DEPTH: usize = 2 * EXPRESSION_DEPTH;
+pub const VALUE_DEPTH: usize = 256;
+/// The most stack that evaluations may hold while they wait for a lazy variable.
+pub(crate) const NESTING_STACK_BYTES: usize = 256 << 10;
 /// The steps that count as one unit of cost, where Kubernetes' cost model misses work.
 pub(crate) const STEPS_PER_COST: u64 = 16;

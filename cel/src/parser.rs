@@ -14,6 +14,8 @@ use crate::limits::{EXPRESSION_DEPTH, EXPRESSION_LENGTH};
 use crate::schema::RESERVED;
 use crate::source::{Problems, without_position};
 
+/// The symbols that start an expression, as messages list them.
+const OPENERS: &str = "'[', '{', '(', '.', '-', '!'";
 /// How the lists of expected tokens end wherever an expression may start.
 const OPERANDS: &str = "'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER";
 
@@ -151,6 +153,15 @@ impl<'s> Parser<'s> {
         Stop::Reported
     }
 
+    /// Reports that no operand follows a unary operator.
+    #[cold]
+    fn missing_operand(&mut self, operator: Token<'_>) -> Stop {
+        if operator.text == "-" {
+            return self.no_viable_alternative(self.position - 1);
+        }
+        self.unexpected(&format!("{{{OPENERS}, {OPERANDS}}}"), true).err().unwrap_or(Stop::Reported)
+    }
+
     fn expression(&mut self) -> Parsed {
         self.depth += 1;
         if self.depth > EXPRESSION_DEPTH {
@@ -190,14 +201,14 @@ impl<'s> Parser<'s> {
     }
 
     fn unary(&mut self) -> Parsed {
-        self.expect_start("'[', '{', '(', '.', '-', '!'", &[])?;
+        self.expect_start(OPENERS, &[])?;
         let (first, start) = (self.peek(0), self.position);
         if first.text == "!" || first.text == "-" && !matches!(self.peek(1).class, Class::Int | Class::Double) {
             while self.eat(first.text) {}
         }
         let count = self.position - start;
-        if count > 0 && !starts_expression(self.peek(0)) {
-            return Err(self.no_viable_alternative(if first.text == "-" { start } else { self.position }));
+        if count > 0 && (!starts_expression(self.peek(0)) || self.peek(0).text == "!") {
+            return Err(self.missing_operand(first));
         }
         let mut expr = self.primary()?;
         while matches!(self.peek(0).text, "." | "[") {
@@ -291,7 +302,7 @@ impl<'s> Parser<'s> {
 
     /// Whether another element of a literal follows. If not, it consumes the `closer`, and a comma before it.
     fn has_element(&mut self, closer: &str, is_first: bool) -> Parsed<bool> {
-        if !is_first && !matches!(self.peek(0).text, "," | "]" | "}") {
+        if !is_first && ![",", closer].contains(&self.peek(0).text) {
             let fits = [",", closer].contains(&self.peek(1).text);
             self.unexpected(&format!("{{'{closer}', ','}}"), fits)?;
         }

@@ -1,6 +1,6 @@
 //! A compiled expression.
 
-use crate::limits::EVALUATION_DEPTH;
+use crate::limits::NESTING_STACK_BYTES;
 use crate::typed::Typed;
 use crate::{Activation, Arena, CompileError, Context, Environment, Error, Type, Value};
 use crate::{checker, constants, estimate, evaluator, parser};
@@ -9,7 +9,6 @@ use crate::{checker, constants, estimate, evaluator, parser};
 #[derive(Debug)]
 pub struct Program {
     root: Typed,
-    height: usize,
     estimated_cost: u64,
     used: Vec<usize>,
 }
@@ -26,11 +25,10 @@ pub struct Outcome<'a> {
 impl Program {
     pub(crate) fn compile(environment: &Environment, source: &str) -> Result<Self, CompileError> {
         let expr = parser::parse(source, environment.bindings)?;
-        let height = expr.height;
         let (mut root, used) = checker::check(environment, source, expr)?;
         let estimated_cost = estimate::estimate(environment, &root);
         constants::fold(&mut root);
-        Ok(Self { root, height, estimated_cost, used })
+        Ok(Self { root, estimated_cost, used })
     }
 
     /// The static type of the result.
@@ -50,16 +48,17 @@ impl Program {
 
     /// Evaluates the expression, and stops once it has cost more than `limit`.
     pub fn evaluate<'a>(&'a self, arena: &'a Arena, activation: &dyn Activation<'a>, limit: u64) -> Outcome<'a> {
-        // The frames between two programs, from a lazy variable to its evaluation, count as two levels.
-        let (outer, own) = (arena.depth.get(), self.height + 2);
-        if outer + own > EVALUATION_DEPTH {
+        // Programs nest through lazy variables, from any depth of an expression or of a comparison. No count of levels
+        // covers all those frames, so the stack itself is measured.
+        let (outer, here) = (arena.stack_base.get(), std::ptr::from_ref(std::hint::black_box(&limit)).addr());
+        if outer.is_some_and(|base| base.abs_diff(here) > NESTING_STACK_BYTES) {
             let error = Error::limit("operation cancelled: variables are nested too deeply: use a shorter chain");
             return Outcome { result: Err(error), cost: 0 };
         }
-        arena.depth.set(outer + own);
+        arena.stack_base.set(outer.or(Some(here)));
         let cx = Context::new(arena, activation, limit);
         let result = evaluator::evaluate(&cx, &self.root);
-        arena.depth.set(outer);
+        arena.stack_base.set(outer);
         Outcome { result, cost: cx.cost() }
     }
 }

@@ -5,6 +5,9 @@ use std::sync::Arc;
 
 use crate::ObjectType;
 
+/// The longest name of a type in a message.
+const TEXT_BYTES_MAX: usize = 1024;
+
 /// The static type of an expression. It prints as in cel-go's messages: `list(string)`.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
@@ -68,8 +71,24 @@ impl Type {
 
 impl fmt::Display for Type {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(match self {
-            Self::Dyn => "dyn",
+        let mut text = String::new();
+        self.write(&mut text);
+        if text.len() > TEXT_BYTES_MAX {
+            text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+            text.push_str("...");
+        }
+        formatter.write_str(&text)
+    }
+}
+
+impl Type {
+    /// Appends the type's name, and stops once the text is too long: types share their parts, so they can be huge.
+    fn write(&self, text: &mut String) {
+        if text.len() > TEXT_BYTES_MAX {
+            return;
+        }
+        text.push_str(match self {
+            Self::Dyn | Self::Variable(_) => "dyn",
             Self::Null => "null",
             Self::Bool => "bool",
             Self::Int => "int",
@@ -82,11 +101,28 @@ impl fmt::Display for Type {
             Self::Error => "!error!",
             Self::Object(object) => object.name(),
             Self::Opaque(name) | Self::Param(name) => name,
-            Self::Variable(index) => return write!(formatter, "_var{index}"),
-            Self::List(element) => return write!(formatter, "list({element})"),
-            Self::Map(key, value) => return write!(formatter, "map({key}, {value})"),
-            Self::Optional(value) => return write!(formatter, "optional_type({value})"),
-            Self::Type(of) => return write!(formatter, "type({of})"),
-        })
+            Self::List(_) => "list",
+            Self::Map(..) => "map",
+            Self::Optional(_) => "optional_type",
+            Self::Type(_) => "type",
+        });
+        let mut separator = "(";
+        for parameter in self.parameters() {
+            text.push_str(std::mem::replace(&mut separator, ", "));
+            parameter.write(text);
+        }
+        if separator != "(" {
+            text.push(')');
+        }
+    }
+
+    /// The parameters of the type.
+    pub(crate) fn parameters(&self) -> impl Iterator<Item = &Self> {
+        let (first, second) = match self {
+            Self::List(inner) | Self::Optional(inner) | Self::Type(inner) => (Some(inner), None),
+            Self::Map(key, value) => (Some(key), Some(value)),
+            _ => (None, None),
+        };
+        first.into_iter().chain(second).map(|parameter| &**parameter)
     }
 }

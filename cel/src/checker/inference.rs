@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use crate::Type;
+use crate::value::BYTES_PER_STEP;
 
 /// The deepest descent into a type, with the hops from a variable to its binding.
 const DEPTH_MAX: usize = 640;
@@ -17,16 +18,6 @@ pub(super) struct Inference {
     /// The bindings that the current attempt has replaced.
     trail: Vec<(usize, Option<Type>)>,
     steps_left: usize,
-}
-
-/// The parameters of a type.
-fn parameters(ty: &Type) -> impl Iterator<Item = &Type> {
-    let (first, second) = match ty {
-        Type::List(inner) | Type::Optional(inner) | Type::Type(inner) => (Some(inner), None),
-        Type::Map(key, value) => (Some(key), Some(value)),
-        _ => (None, None),
-    };
-    first.into_iter().chain(second).map(|parameter| &**parameter)
 }
 
 /// The type with its parameters replaced by what `replace` returns for them; `None` if it replaces none.
@@ -129,7 +120,7 @@ impl Inference {
             (Type::List(_), Type::List(_))
             | (Type::Optional(_), Type::Optional(_))
             | (Type::Map(..), Type::Map(..)) => {
-                parameters(a).zip(parameters(b)).all(|(a, b)| self.unify(a, b, depth + 1))
+                a.parameters().zip(b.parameters()).all(|(a, b)| self.unify(a, b, depth + 1))
             }
             _ => a == b,
         }
@@ -161,7 +152,7 @@ impl Inference {
             Type::Variable(other) => {
                 self.bindings[*other].clone().is_some_and(|bound| self.occurs(variable, &bound, depth + 1))
             }
-            _ => parameters(within).any(|inner| self.occurs(variable, inner, depth + 1)),
+            _ => within.parameters().any(|inner| self.occurs(variable, inner, depth + 1)),
         }
     }
 
@@ -173,7 +164,7 @@ impl Inference {
             (Type::List(_), Type::List(_))
             | (Type::Optional(_), Type::Optional(_))
             | (Type::Map(..), Type::Map(..)) => {
-                parameters(a).zip(parameters(b)).all(|(a, b)| self.is_as_general(a, b, depth + 1))
+                a.parameters().zip(b.parameters()).all(|(a, b)| self.is_as_general(a, b, depth + 1))
             }
             _ => a == b,
         }
@@ -207,6 +198,10 @@ impl Inference {
                 Some(bound) => self.substitute(&bound, free_is_dyn, depth + 1).or(Some(bound)),
                 None => free_is_dyn.then_some(Type::Dyn),
             };
+        }
+        if let Type::Object(object) = ty {
+            // Comparing object types compares their names.
+            self.steps_left = self.steps_left.saturating_sub(object.name().len() / BYTES_PER_STEP);
         }
         let new = rebuilt(ty, &mut |inner| self.substitute(inner, free_is_dyn, depth + 1))?;
         self.steps_left = self.steps_left.saturating_sub(ALLOCATION_STEPS);

@@ -1,11 +1,11 @@
 //! Checks of a well-typed tree: literals have elements of one type, and literal arguments are valid.
 
 use super::mismatch;
-use crate::Type;
-use crate::ast::Item;
+use crate::ast::{Item, Literal};
 use crate::library::check_format;
 use crate::source::Problems;
 use crate::typed::{Call, Op, Typed};
+use crate::{Timestamp, Type};
 
 /// Checks the tree, and prepares the literal arguments of its calls.
 pub(super) fn validate(typed: &mut Typed) -> Problems {
@@ -56,6 +56,12 @@ fn check_arguments(call: &mut Call, offset: usize, problems: &mut Problems) {
             Ok(prepared) => call.prepared = Some(prepared),
             Err(message) => problems.add(call.args[index].offset, message),
         }
+    }
+    if call.name == "timestamp"
+        && let [Typed { op: Op::Literal(Literal::Int(seconds)), offset, .. }] = call.args[..]
+        && Timestamp::from_seconds(seconds).is_err()
+    {
+        problems.add(offset, "invalid timestamp argument".to_owned());
     }
     if call.name == "format"
         && let [template, Typed { op: Op::List(items), .. }] = &call.args[..]

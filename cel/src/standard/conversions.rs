@@ -107,6 +107,6 @@ fn to_timestamp<'a>(cx: &Context<'a, '_>, args: &[Value<'a>]) -> Result<Value<'a
 
 /// A string that is about to be parsed. Kubernetes charges 1 for that, however long it is.
 fn parsed<'a>(cx: &Context<'a, '_>, value: Value<'a>) -> Result<&'a str, Error> {
-    cx.work(value.byte_length() / 2)?;
+    cx.work(2 * value.byte_length())?;
     value.as_str()
 }

@@ -5,8 +5,8 @@ use jiff::tz::TimeZone;
 use crate::time::{Civil, time_zone};
 use crate::{Context, Error, Implementation, Library, Type, Value};
 
-/// The steps charged for loading a time zone.
-const ZONE_STEPS: usize = 2_000;
+/// The steps charged for finding a time zone and the date in it.
+const CALENDAR_STEPS: usize = 32;
 
 pub(super) fn declare(library: &mut Library) {
     let of_timestamps: [(&str, Implementation); 10] = [
@@ -23,10 +23,7 @@ pub(super) fn declare(library: &mut Library) {
     ];
     for (name, run) in of_timestamps {
         library.member(name, &[Type::Timestamp], Type::Int, run);
-        // An unknown zone is an error of the evaluation, as in Kubernetes.
-        library
-            .member(name, &[Type::Timestamp, Type::String], Type::Int, run)
-            .prepare(1, |name| Ok(std::sync::Arc::new(time_zone(name))));
+        library.member(name, &[Type::Timestamp, Type::String], Type::Int, run);
     }
     let of_durations: [(&str, Implementation); 4] = [
         ("getHours", |_, args| whole(args[0], 3_600_000_000_000)),
@@ -41,11 +38,8 @@ pub(super) fn declare(library: &mut Library) {
 
 fn part<'a>(cx: &Context<'a, '_>, args: &[Value<'a>], pick: fn(&Civil) -> i64) -> Result<Value<'a>, Error> {
     let Value::Timestamp(time) = args[0] else { return Err(Error::no_such_overload()) };
-    let zone = match (args.get(1), cx.prepared::<Result<TimeZone, Error>>()) {
-        (None, _) => TimeZone::UTC,
-        (Some(_), Some(prepared)) => prepared.clone()?,
-        (Some(name), None) => cx.work(ZONE_STEPS).and_then(|()| time_zone(name.as_str()?))?,
-    };
+    cx.work(CALENDAR_STEPS)?;
+    let zone = args.get(1).map_or(Ok(TimeZone::UTC), |name| time_zone(name.as_str()?))?;
     Ok(Value::Int(pick(&time.civil(&zone))))
 }
 

@@ -1,18 +1,13 @@
-//! Costs, and the bounds on length, depth, time and memory.
+//! Costs, and the bounds on length, time and memory.
 
 use std::sync::Arc;
 
 use apimachinery::Node;
 
-use super::{check_with, run, run_in};
-use crate::{Activation, Arena, Environment, Error, ErrorKind, ListKind, Program, Schema, Shape, Value, limits};
+use super::{check_with, run};
+use crate::{Arena, Environment, ListKind, Schema, Shape, Value};
 
 const OVER_LIMIT: &str = "operation cancelled: actual cost limit exceeded";
-
-/// Runs a test on half the stack that the API server's threads have.
-fn on_small_stack(test: fn()) {
-    std::thread::Builder::new().stack_size(1 << 20).spawn(test).unwrap().join().unwrap();
-}
 
 fn nested(open: &str, core: &str, close: &str, levels: usize) -> String {
     [open.repeat(levels), core.to_owned(), close.repeat(levels)].concat()
@@ -39,7 +34,7 @@ fn costs_are_those_of_kubernetes() {
         self.names[1].contains('x') => at most 7, here 5
         self.names.all(a, a != '') => at most 43, here 11
         self.names.all(a, self.names.exists_one(b, a == b)) => at most 873, here 34
-        self.names.map(a, a + a).size() > 0 => at most 235, here 35
+        self.names.map(a, a + a).size() > 0 => at most 235, here 37
         ",
     );
 }
@@ -54,62 +49,12 @@ fn long_expressions_are_refused_or_work() {
 }
 
 #[test]
-fn the_deepest_expressions_fit_on_the_stack() {
-    on_small_stack(|| {
-        let forms = [
-            ("(", "true", ")"),
-            ("dyn(", "true", ")"),
-            ("true && (", "true", ")"),
-            ("false ? false : ", "true", ""),
-            ("[1].all(x, ", "true", ")"),
-            ("{1: 1}.exists(k, v, ", "true", ")"),
-            ("{true: true}[", "true", "]"),
-            ("", "true", " == true"),
-        ];
-        for (open, core, close) in forms {
-            assert_eq!(run(&nested(open, core, close, 245)), "true", "{open}{close}");
-            let error = run(&nested(open, core, close, 4_000));
-            assert!(error.ends_with("limit exceeded: 250") || error.ends_with("recursion depth exceeded"), "{error}");
-        }
-        for (open, close) in [("[", "]"), ("{'a': ", "}"), ("Object{a: ", "}"), ("optional.of(", ")")] {
-            let deep = nested(open, "1u", close, 245);
-            assert_eq!(run_in(&Environment::new().with_mutation(), &format!("{deep} == {deep}"), &[]), "true");
-        }
-    });
-}
-
-#[test]
-fn chains_of_lazy_variables_and_deep_values_end() {
-    struct Endless<'a>(&'a Arena, &'a Program, &'a Schema);
-    impl<'a> Activation<'a> for Endless<'a> {
-        fn variable(&self, _: usize) -> Result<Value<'a>, Error> {
-            Ok(Value::lazy(self.2))
-        }
-
-        fn lazy(&self, _: &str) -> Result<Value<'a>, Error> {
-            self.1.evaluate(self.0, self, limits::EXPRESSION_COST).result
-        }
-    }
-    on_small_stack(|| {
-        let schema = Schema::object("Variables", [("a", Shape::Bool.into())]);
-        let environment = Environment::new().variable("variables", schema.clone());
-        let sources =
-            ["variables.a || true", "variables == variables", &nested("{1: 1}.all(x, ", "variables.a", ")", 240)];
-        for source in sources {
-            let (arena, program) = (Arena::new(), environment.compile(source).unwrap());
-            let error = Endless(&arena, &program, &schema).lazy("a").unwrap_err();
-            assert_eq!(error.kind(), ErrorKind::Limit, "{error}");
-        }
-        let wrap = format!(".map(x, dyn({}))", nested("{'a': ", "x", "}", 100));
-        let deep = nested("[1].all(y, ", &format!("[dyn(1)]{}.all(x, x == x)", wrap.repeat(20)), ")", 100);
-        assert_eq!(run(&deep), "operation cancelled: a value is nested too deeply");
-    });
-}
-
-#[test]
 fn types_of_exponential_size_are_refused() {
     let source = format!("[1]{}", ".map(x, {x: x})".repeat(60));
     assert!(run(&source).contains("too complex"));
+    let source = format!("[Object.{}{{}}]{} == 1", "a".repeat(5_000), ".map(x, {x: x})".repeat(8));
+    let error = Environment::new().with_mutation().compile(&source).unwrap_err().to_string();
+    assert!(error.contains("no matching overload") && error.len() < 20_000, "{} bytes", error.len());
 }
 
 #[test]

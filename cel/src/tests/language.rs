@@ -49,6 +49,7 @@ fn numbers_compare_across_types() {
         dyn('2') != 2 && dyn(null) != 0 && 0.0 / 0.0 != 0.0 / 0.0
         0.0 / 0.0 < 1.0 => NaN values cannot be ordered
         dyn('2') < 3 => no such overload
+        dyn('2') * 3 => no such overload
         dyn([2]) < 3 => no such overload: _<_
         int(dyn([2])) => no such overload: int(list)
         ",

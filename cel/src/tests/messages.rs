@@ -21,6 +21,8 @@ fn syntax_errors_name_the_token() {
         true and false => 1:6: Syntax error: mismatched input 'and' expecting <EOF>
         a.in => 1:3: Syntax error: no viable alternative at input '.in'
         a.`b-c` => 1:3: unsupported syntax: '`'
+        -!true => 1:2: Syntax error: no viable alternative at input '-!'
+        {1: 2] => 1:6: Syntax error: mismatched input ']' expecting {'}', ','}
         while => 1:1: reserved identifier: while
         9223372036854775808 => 1:1: invalid int literal
         has(a) => 1:5: invalid argument to has() macro
@@ -50,6 +52,7 @@ fn type_errors_name_the_types() {
         {'a': 1, 'b': 2.0} => 1:15: expected type 'int' but found 'double'
         duration('1 day') => 1:10: invalid duration argument
         timestamp('2024-02-30T00:00:00Z') => 1:11: invalid timestamp argument
+        timestamp(253402300800) => 1:11: invalid timestamp argument
         Object{} => 1:7: undeclared reference to 'Object' (in container '')
         ",
     );

@@ -10,7 +10,7 @@ use crate::{Context, Error, ObjectType, Schema, Shape, Value};
 type Entry<'a> = (Value<'a>, Value<'a>);
 
 /// The steps charged for one search, besides those for the length of the key.
-const SEARCH_STEPS: usize = 2;
+const SEARCH_STEPS: usize = 4;
 
 /// A map or an object.
 #[derive(Clone, Copy, Debug)]

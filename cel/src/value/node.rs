@@ -38,7 +38,7 @@ impl<'a> Value<'a> {
     /// As [`from_node`](Self::from_node), and counts the work of decoding.
     pub(super) fn read(cx: &Context<'a, '_>, node: &'a Node, schema: &'a Schema) -> Result<Self, Error> {
         match (node, &schema.shape) {
-            (Node::Str(text), Shape::Duration | Shape::Date | Shape::DateTime) => cx.work(text.len())?,
+            (Node::Str(text), Shape::Duration | Shape::Date | Shape::DateTime) => cx.work(2 * text.len())?,
             (Node::Str(text), Shape::Bytes) => cx.work(text.len() / 8)?,
             (Node::Raw(text), _) => cx.work(text.len() / BYTES_PER_STEP)?,
             _ => {}
