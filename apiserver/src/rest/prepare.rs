@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use api::{Node, Object, status::Status, validation::Errors};
 
-use crate::{error::Result, registry::random, rest::call::Call};
+use crate::{admission::dynamic::evaluation::off_request_thread, error::Result, registry::random, rest::call::Call};
 
 /// Metadata that clients may write in vain: only the server sets it.
 const SERVER_SET: [&str; 6] =
@@ -97,12 +97,8 @@ impl api::custom::RuleHost for Call {
         self.warnings.add(warning);
     }
 
-    /// Hands this thread's other requests, such as health checks, to another thread meanwhile.
     fn run_long(&self, work: &mut dyn FnMut()) {
-        match tokio::runtime::Handle::current().runtime_flavor() {
-            tokio::runtime::RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
-            _ => work(),
-        }
+        off_request_thread(work);
     }
 }
 
@@ -110,4 +106,19 @@ impl api::custom::RuleHost for Call {
 pub(crate) fn is_released(call: &Call, object: &Object) -> bool {
     let grace = object.body.i64_at("metadata.deletionGracePeriodSeconds").unwrap_or_default();
     object.is_deleting() && grace == 0 && object.finalizers().next().is_none() && !(call.resource.kind.held)(object)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{sync::mpsc, time::Duration};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn other_requests_are_served_while_rules_run_long() {
+        let write = tokio::spawn(async {
+            let (served, is_served) = mpsc::channel();
+            tokio::spawn(async move { served.send(()) });
+            super::off_request_thread(|| is_served.recv_timeout(Duration::from_secs(60)).ok())
+        });
+        assert_eq!(write.await.unwrap(), Some(()));
+    }
 }

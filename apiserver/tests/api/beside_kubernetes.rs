@@ -3,7 +3,7 @@
 //! Every object in `objects.yaml` is created as a dry run: unchanged, and with each field in turn missing, empty, too
 //! long, out of range or of the wrong type. The requests in `requests.txt` follow. The comparison covers the code,
 //! message, causes and warnings of an error, and every field of an object. Known differences are in `differences.txt`,
-//! which `UPDATE_EXPECT=1` regenerates. Most are rules that changed after the compared version, CEL expressions, and
+//! which `UPDATE_EXPECT=1` regenerates. Most are rules that changed after the compared version, and
 //! Go's formatting of its own structs.
 
 use std::{
@@ -38,6 +38,7 @@ use crate::harness::{Authority, Fixture};
 
 mod policies;
 mod requests;
+mod rules;
 mod webhooks;
 
 const OBJECTS: &str = include_str!("beside_kubernetes/objects.yaml");
@@ -71,6 +72,7 @@ async fn answers_are_those_of_kube_apiserver() {
         different[number] = names;
     }
     different.push(requests::differences(&ours, &theirs).await);
+    different.push(rules::differences(&ours, &theirs).await);
     different.push(webhooks::differences(&ours, &theirs).await);
     let text = different.concat().iter().fold(String::new(), |text, name| text + name + "\n");
     expect_test::expect_file!["beside_kubernetes/differences.txt"].assert_eq(&text);
@@ -191,6 +193,7 @@ static MASKS: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
     let masks = [
         ("[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "UID"),
         (r"kube-api-access-\w{5}", "kube-api-access-X"),
+        (r"selfType\d+", "selfType"),
         // Names of Go's types.
         (r"(Go (struct field \S+|value) of type) \S+", "$1 T"),
         // It has been said in bytes since 1.35.

@@ -9,6 +9,7 @@ mod beside_kubernetes;
 mod bootstrap;
 mod classes;
 mod cluster_kinds;
+mod custom_resource_rules;
 mod custom_resources;
 mod deletion;
 mod dry_run;

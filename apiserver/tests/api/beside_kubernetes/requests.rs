@@ -91,7 +91,13 @@ async fn read(server: &mut SendRequest<Full<Bytes>>, path: &str) -> Value {
     serde_json::from_slice(&body).unwrap()
 }
 
-async fn ask(server: &mut SendRequest<Full<Bytes>>, method: &str, path: &str, media: &str, body: String) -> Value {
+pub(super) async fn ask(
+    server: &mut SendRequest<Full<Bytes>>,
+    method: &str,
+    path: &str,
+    media: &str,
+    body: String,
+) -> Value {
     let (code, warnings, body) = send(server, method, path, media, body).await;
     let text = || String::from_utf8_lossy(&body).into_owned().into();
     let mut body: Value = serde_json::from_slice(&body).unwrap_or_else(|_| text());
