@@ -19,6 +19,7 @@ mod url;
 
 pub use authorization::{AUTHORIZER, RESOURCE_CHECK, authorizer_value, resource_check_value};
 pub(crate) use interpolation::check_format;
+pub use quantity::QUANTITY;
 
 use std::cmp::Ordering;
 

@@ -9,7 +9,8 @@ use super::cost;
 use crate::{Context, Error, Library, Opaque, Type, Value};
 
 const NAME: &str = "kubernetes.Quantity";
-const QUANTITY: Type = Type::Opaque(NAME);
+/// The type of a quantity.
+pub const QUANTITY: Type = Type::Opaque(NAME);
 
 /// A quantity with what Kubernetes' representation of it reveals.
 #[derive(Clone, Copy, Debug)]

@@ -11,8 +11,8 @@ mod syntax;
 
 use cache::Compiled;
 
-/// A search whose worst case has more steps is not started.
-const STEPS_MAX: usize = 100_000_000;
+/// A search is not started if its worst case has more steps than this for each unit of the cost limit.
+const WORST_STEPS_PER_COST: u64 = 100;
 /// A search whose worst case has fewer steps is not timed.
 const UNTIMED_STEPS: usize = 4096;
 
@@ -45,7 +45,7 @@ fn check(pattern: &str) -> Result<Prepared, String> {
 /// all searches take a small part of that, so a search counts by its duration, up to the worst case.
 fn search<T>(cx: &Context<'_, '_>, pattern: &Compiled, bytes: usize, run: impl FnOnce() -> T) -> Result<T, Error> {
     let worst_case = bytes.saturating_mul(pattern.positions);
-    if worst_case > STEPS_MAX {
+    if worst_case as u64 / WORST_STEPS_PER_COST > cx.limit() {
         cx.work(worst_case)?;
     }
     if worst_case < UNTIMED_STEPS {

@@ -1,5 +1,7 @@
 //! Validation shared by claims and classes: device selectors and opaque driver configuration.
 
+use cel::{Environment, Schema, Shape, Type};
+
 use crate::names;
 use crate::validation::{Errors, Path};
 use crate::value::Node;
@@ -7,9 +9,9 @@ use crate::value::Node;
 const SELECTORS_MAX: usize = 32;
 const CONFIGURATIONS_MAX: usize = 32;
 const EXPRESSION_MAX: usize = 10 * 1024;
+/// The most attributes and capacities of one device.
+const ATTRIBUTES_MAX: u64 = 32;
 const PARAMETERS_MAX: usize = 10 * 1024;
-/// What the compiler of CEL says of nothing at all. Other expressions are not compiled.
-pub(super) const NO_EXPRESSION: &str = "compilation failed: ERROR: <input>:1:0: Syntax error: mismatched input '<EOF>' expecting {'[', '{', '(', '.', '-', '!', 'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}";
 
 /// Checks selectors of devices.
 pub(super) fn check_selectors(selectors: &[Node], path: &Path<'_>, errors: &mut Errors) {
@@ -25,11 +27,33 @@ pub(super) fn check_selectors(selectors: &[Node], path: &Path<'_>, errors: &mut 
             Some(cel) if cel.str_at("expression").len() > EXPRESSION_MAX => {
                 errors.too_long(&path.field("expression"), EXPRESSION_MAX);
             }
-            Some(cel) if cel.str_at("expression").is_empty() => {
-                errors.invalid(&path.field("expression"), "", NO_EXPRESSION);
-            }
-            Some(_) => {}
+            Some(cel) => check_expression(cel.str_at("expression"), &path.field("expression"), errors),
         }
+    }
+}
+
+fn check_expression(source: &str, path: &Path<'_>, errors: &mut Errors) {
+    let by_domain = |value: Schema| {
+        let by_name = Schema::new(Shape::Map(value.into()), ATTRIBUTES_MAX);
+        Schema::new(Shape::Map(by_name.into()), ATTRIBUTES_MAX)
+    };
+    let fields = [
+        ("driver", Schema::new(Shape::String, 63)),
+        ("attributes", by_domain(Schema::new(Shape::Dyn, 64))),
+        ("capacity", by_domain(Schema::new(Shape::Of(cel::library::QUANTITY), 0))),
+        ("allowMultipleAllocations", Schema::new(Shape::Bool, 0)),
+    ];
+    let device = Schema::object("kubernetes.DRADevice", fields);
+    match Environment::new().with_bindings().variable("device", device).compile(source) {
+        Err(error) => errors.invalid(path, source, format!("compilation failed: {error}")),
+        Ok(program) if !matches!(program.result_type(), Type::Bool | Type::Dyn) => {
+            let detail = format!("must evaluate to bool or the unknown type, not {}", program.result_type());
+            errors.invalid(path, source, detail);
+        }
+        Ok(program) if program.estimated_cost() > cel::limits::EXPRESSION_COST => {
+            errors.forbidden(path, "too complex, exceeds cost limit");
+        }
+        Ok(_) => {}
     }
 }
 

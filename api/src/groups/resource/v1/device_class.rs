@@ -48,10 +48,15 @@ mod tests {
             (&KIND, "spec: {selectors: [{cel: {expression: 'true'}}], extendedResourceName: a.b/gpu}", &[]),
             (
                 &KIND,
-                "spec: {selectors: [{}, {cel: {}}], config: [{}, {opaque: {driver: a.b, parameters: 1}}], extendedResourceName: cpu}",
+                r#"spec: {selectors: [{cel: {expression: "cel.bind(gpu, device.capacity['a.b'], gpu.memory.isLessThan(quantity('1Gi'))) && device.attributes['a.b'].model.startsWith('x')"}}]}"#,
+                &[],
+            ),
+            (
+                &KIND,
+                "spec: {selectors: [{}, {cel: {expression: '1'}}], config: [{}, {opaque: {driver: a.b, parameters: 1}}], extendedResourceName: cpu}",
                 &[
                     "spec.selectors[0].cel: Required value",
-                    &format!("spec.selectors[1].cel.expression: Invalid value: \"\": {}", configuration::NO_EXPRESSION),
+                    "spec.selectors[1].cel.expression: Invalid value: \"1\": must evaluate to bool or the unknown type, not int",
                     "spec.config[0].opaque: Required value",
                     "spec.config[1].opaque.parameters: Invalid value: \"<value omitted>\": must be a valid JSON object",
                     "spec.extendedResourceName: Invalid value: \"cpu\": must be a valid extended resource name",
