@@ -223,7 +223,8 @@ fn double(Clause { verb, precision }: Clause, number: f64) -> String {
     const SUPERSCRIPTS: [char; 10] = ['⁰', '¹', '²', '³', '⁴', '⁵', '⁶', '⁷', '⁸', '⁹'];
     let mut text = String::from(if number < 0.0 { "-" } else { "" });
     if !number.is_finite() {
-        return text + if number.is_nan() { "NaN" } else { "∞" };
+        text.push_str(if number.is_nan() { "NaN" } else { "∞" });
+        return if verb == 'e' { format!("{text:>precision$}") } else { text };
     }
     if verb == 'f' {
         let plain = format!("{:.precision$}", number.abs());

@@ -65,7 +65,7 @@ fn limit(arguments: &[Value<'_>], index: usize) -> Result<usize, Error> {
 
 fn char_at<'a>(cx: &Context<'a, '_>, arguments: &[Value<'a>]) -> Result<Value<'a>, Error> {
     let (text, index) = (arguments[0].as_str()?, arguments[1].as_int()?);
-    cx.work(usize::try_from(index).unwrap_or(0).min(text.len()) / 16)?;
+    cx.work(usize::try_from(index).unwrap_or(0).min(text.len()) / 2)?;
     let rest = &text[offset(text, index).ok_or_else(|| out_of_range(index))?..];
     Ok(Value::String(&rest[..rest.chars().next().map_or(0, char::len_utf8)]))
 }

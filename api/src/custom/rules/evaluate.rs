@@ -107,6 +107,13 @@ enum Subject<'a> {
     Node(&'a Node),
 }
 
+impl Subject<'_> {
+    /// What it takes to read a string that has a format.
+    fn decoding_cost(self) -> u64 {
+        if let Self::Node(Node::Str(text)) = self { text.len() as u64 / 64 } else { 0 }
+    }
+}
+
 /// The values for the rules of one level.
 struct Scope<'s> {
     level: &'s Level,
@@ -117,16 +124,25 @@ struct Scope<'s> {
     path: &'s Path<'s>,
 }
 
-/// `self` and `oldSelf`, which are read only if a rule uses them.
+/// `self` and `oldSelf`, which are read when a rule first uses them.
 struct Variables<'a> {
     arena: &'a Arena,
     schema: &'a Schema,
     subjects: [Option<Subject<'a>>; 2],
     optional_old_self: bool,
+    values: [Cell<Option<Value<'a>>>; 2],
 }
 
 impl<'a> Activation<'a> for Variables<'a> {
     fn variable(&self, index: usize) -> Result<Value<'a>, cel::Error> {
+        let value = self.values[index].get().map_or_else(|| self.read(index), Ok)?;
+        self.values[index].set(Some(value));
+        Ok(value)
+    }
+}
+
+impl<'a> Variables<'a> {
+    fn read(&self, index: usize) -> Result<Value<'a>, cel::Error> {
         let value = match self.subjects[index] {
             Some(Subject::Object(object)) => Some(Value::from_object(object, self.schema)),
             Some(Subject::Node(node)) => Some(Value::from_node(self.arena, node, self.schema)?),
@@ -321,7 +337,11 @@ impl Run {
         activity: &str,
     ) -> Result<Result<Value<'a>, cel::Error>, Stop> {
         let schema = scope.level.this.as_ref().unwrap_or(Schema::dynamic());
-        let variables = Variables { arena, schema, subjects: [Some(scope.new), scope.old], optional_old_self };
+        let subjects = [Some(scope.new), scope.old];
+        if matches!(schema.shape, Shape::Bytes | Shape::Duration | Shape::Date | Shape::DateTime) {
+            self.visits += subjects.into_iter().flatten().map(Subject::decoding_cost).sum::<u64>();
+        }
+        let variables = Variables { arena, schema, subjects, optional_old_self, values: Default::default() };
         let outcome = program.evaluate(arena, &variables, if self.is_quick { QUICK_COST } else { EXPRESSION_COST });
         // The call that is refused for its cost has not run.
         self.cost += outcome.cost.min(EXPRESSION_COST + 1);
