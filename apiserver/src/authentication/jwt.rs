@@ -191,7 +191,7 @@ impl Issuer {
         let time = |name: &str| claims[name].as_f64().or_else(|| claims[name].as_str()?.parse().ok());
         let left = time("exp").map(|end| end - now).filter(|left| *left > 0.0);
         let left = left.ok_or("the token has expired, or has no exp claim")?;
-        if claims.get("nbf").is_some() && !time("nbf").is_some_and(|start| start <= now + NOT_BEFORE_LEEWAY_SECONDS) {
+        if !claims["nbf"].is_null() && !time("nbf").is_some_and(|start| start <= now + NOT_BEFORE_LEEWAY_SECONDS) {
             return Err("the token is not valid yet: compare the clocks of the issuer and the masters".to_owned());
         }
         Ok((self.mapper.user(claims)?, left))
