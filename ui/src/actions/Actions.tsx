@@ -1,6 +1,19 @@
 // The buttons of an object: those that fit its kind and state, and that the user may use.
 
-import { Ban, Globe, Image, LogOut, type LucideIcon, Pause, Pencil, Play, RotateCw, Scaling, Trash, Undo2 } from "lucide-preact";
+import {
+  Ban,
+  Globe,
+  Image,
+  LogOut,
+  type LucideIcon,
+  Pause,
+  Pencil,
+  Play,
+  RotateCw,
+  Scaling,
+  Trash,
+  Undo2,
+} from "lucide-preact";
 import type { FunctionComponent } from "preact";
 
 import { resourceById } from "../api/discovery";
@@ -31,13 +44,22 @@ function actionsOf(props: ActionProps): Action[] {
     const resource = resourceById(type);
     return resource && can(verb, { resource, namespace: target.namespace }, subresource);
   };
-  const action = (label: string, icon: LucideIcon, keys: string[], offered: boolean | undefined, Form: FunctionComponent<ActionProps>) => ({
-    ...{ label, icon, keys, offered },
-    start: () => openDialog(<Form {...props} />),
-  });
+  const action = (
+    label: string,
+    icon: LucideIcon,
+    keys: string[],
+    offered: boolean | undefined,
+    Form: FunctionComponent<ActionProps>,
+  ) => ({ ...{ label, icon, keys, offered }, start: () => openDialog(<Form {...props} />) });
   const mayPatch = can("patch", target);
-  const flip = (verb: string, done: string, icon: LucideIcon, keys: string[], spec: Record<string, true | null>, effect: string) =>
-    action(verb, icon, keys, mayPatch, () => <SwitchDialog {...props} {...{ verb, done, effect, spec }} />);
+  const flip = (
+    verb: string,
+    done: string,
+    icon: LucideIcon,
+    keys: string[],
+    spec: Record<string, true | null>,
+    effect: string,
+  ) => action(verb, icon, keys, mayPatch, () => <SwitchDialog {...props} {...{ verb, done, effect, spec }} />);
 
   const actions: Action[] = [action("Scale", Scaling, ["s"], can("patch", target, "scale"), ScaleDialog)];
   if (ROLLING.includes(id)) {
@@ -47,7 +69,10 @@ function actionsOf(props: ActionProps): Action[] {
       action("Roll back", Undo2, ["u"], mayPatch && may("list", revisionsKind(id)), RollBackDialog),
       action("Expose", Globe, ["x"], may("create", "services"), ExposeDialog),
     );
-    if ((object as Workload).spec.paused) actions.push(flip("Resume", "Resumed", Play, [], { paused: null }, "Changes to its pod template are rolled out again."));
+    if ((object as Workload).spec.paused)
+      actions.push(
+        flip("Resume", "Resumed", Play, [], { paused: null }, "Changes to its pod template are rolled out again."),
+      );
   } else if (id === "cronjobs.batch") {
     actions.push(
       action("Run now", Play, ["r"], may("create", "jobs.batch"), RunDialog),
@@ -59,12 +84,27 @@ function actionsOf(props: ActionProps): Action[] {
     actions.push(
       (object as Node).spec?.unschedulable
         ? flip("Uncordon", "Uncordoned", Play, ["c"], { unschedulable: null }, "New pods may be scheduled on it again.")
-        : flip("Cordon", "Cordoned", Ban, ["c"], { unschedulable: true }, "No new pods are scheduled on it. Those that it has stay."),
+        : flip(
+            "Cordon",
+            "Cordoned",
+            Ban,
+            ["c"],
+            { unschedulable: true },
+            "No new pods are scheduled on it. Those that it has stay.",
+          ),
       action("Drain", LogOut, ["r"], mayPatch && may("list", "pods") && may("create", "pods", "eviction"), DrainDialog),
     );
   }
-  const edit = { label: "Edit", icon: Pencil, keys: ["e"], offered: mayPatch, start: () => navigate(objectHref(target, "edit")) };
-  return [...actions, edit, action("Delete", Trash, ["Delete", "Mod+d"], can("delete", target), DeleteDialog)].filter(({ offered }) => offered);
+  const edit = {
+    label: "Edit",
+    icon: Pencil,
+    keys: ["e"],
+    offered: mayPatch,
+    start: () => navigate(objectHref(target, "edit")),
+  };
+  return [...actions, edit, action("Delete", Trash, ["Delete", "Mod+d"], can("delete", target), DeleteDialog)].filter(
+    ({ offered }) => offered,
+  );
 }
 
 export function Actions(props: ActionProps) {
@@ -73,7 +113,14 @@ export function Actions(props: ActionProps) {
   return (
     <div class="actions" role="group" aria-label="Actions">
       {actions.map(({ label, icon, keys: [key], start }) => (
-        <button key={label} type="button" class={label === "Delete" ? "destructive" : undefined} title={key && `Shortcut: ${key}`} aria-keyshortcuts={key} onClick={start}>
+        <button
+          key={label}
+          type="button"
+          class={label === "Delete" ? "destructive" : undefined}
+          title={key && `Shortcut: ${key}`}
+          aria-keyshortcuts={key}
+          onClick={start}
+        >
           <Icon of={icon} size={15} />
           {label}
         </button>

@@ -35,16 +35,27 @@ export function DeleteDialog({ target, object }: ActionProps) {
     return `${resource.kind} ${name} is being deleted.`;
   };
   return (
-    <FormDialog title={`Delete ${resource.kind}`} confirm="Delete" danger disabled={grave !== undefined && typed !== name} onSubmit={submit}>
+    <FormDialog
+      title={`Delete ${resource.kind}`}
+      confirm="Delete"
+      danger
+      disabled={grave !== undefined && typed !== name}
+      onSubmit={submit}
+    >
       <p>
-        Delete <strong>{printable(name)}</strong>{namespace && ` in the namespace ${namespace}`}?
+        Delete <strong>{printable(name)}</strong>
+        {namespace && ` in the namespace ${namespace}`}?
         {WORKLOADS.includes(resource.id) && " Its pods are deleted with it."}
         {controller && ` Its ${controller.kind} may replace it.`}
       </p>
       {grave && <Notice tone="warn">{grave}</Notice>}
       {grave && <Field label="Type its name to confirm" value={typed} onInput={setTyped} />}
       {resource.id === "pods" && object.metadata.deletionTimestamp && (
-        <Toggle label="Force: do not wait for its node to confirm that it has stopped" checked={force} onChange={setForce} />
+        <Toggle
+          label="Force: do not wait for its node to confirm that it has stopped"
+          checked={force}
+          onChange={setForce}
+        />
       )}
     </FormDialog>
   );

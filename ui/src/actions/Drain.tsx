@@ -18,7 +18,8 @@ import type { ActionProps } from "./Delete";
 const RETRY_MS = 2000;
 
 const controllerOf = (pod: Pod) => pod.metadata.ownerReferences?.find((owner) => owner.controller);
-const stays = (pod: Pod) => controllerOf(pod)?.kind === "DaemonSet" || "kubernetes.io/config.mirror" in (pod.metadata.annotations ?? {});
+const stays = (pod: Pod) =>
+  controllerOf(pod)?.kind === "DaemonSet" || "kubernetes.io/config.mirror" in (pod.metadata.annotations ?? {});
 
 /** What evicting it destroys. */
 function lossOf(pod: Pod): string | undefined {
@@ -29,7 +30,9 @@ function lossOf(pod: Pod): string | undefined {
 
 export function DrainDialog({ target }: ActionProps) {
   const resource = resourceById("pods");
-  const feed = useFeed<Pod>(resource && { resource, fields: fieldSelector({ "spec.nodeName": target.name }), whole: true });
+  const feed = useFeed<Pod>(
+    resource && { resource, fields: fieldSelector({ "spec.nodeName": target.name }), whole: true },
+  );
   const pods = feed.rows.map(({ object }) => object).filter((pod) => !stays(pod));
   const [acceptsLoss, setAcceptsLoss] = useState(false);
   const [refusals, setRefusals] = useState(new Map<string | undefined, string>());
@@ -44,7 +47,8 @@ export function DrainDialog({ target }: ActionProps) {
       await evict(targetOf(resource, pod), pod.metadata.uid);
     } catch (caught) {
       const error = ApiError.from(caught);
-      if (error.code === 429 || error.code >= 500) setRefusals((last) => new Map(last).set(pod.metadata.uid, error.message));
+      if (error.code === 429 || error.code >= 500)
+        setRefusals((last) => new Map(last).set(pod.metadata.uid, error.message));
       else if (error.code !== 404 && error.code !== 409) throw error;
     }
   };
@@ -65,20 +69,36 @@ export function DrainDialog({ target }: ActionProps) {
 
   const risky = pods.filter(lossOf).length;
   return (
-    <FormDialog title={`Drain ${target.name}`} confirm="Drain" danger wide disabled={!feed.loaded || (risky > 0 && !acceptsLoss)} onSubmit={submit}>
+    <FormDialog
+      title={`Drain ${target.name}`}
+      confirm="Drain"
+      danger
+      wide
+      disabled={!feed.loaded || (risky > 0 && !acceptsLoss)}
+      onSubmit={submit}
+    >
       <p>
-        The node is cordoned, and {feed.loaded ? count(pods.length, "pod") : "its pods"} evicted as disruption budgets allow. DaemonSet pods
-        stay. Keep this dialog open until it is done.
+        The node is cordoned, and {feed.loaded ? count(pods.length, "pod") : "its pods"} evicted as disruption budgets
+        allow. DaemonSet pods stay. Keep this dialog open until it is done.
       </p>
       {!feed.loaded && <Unavailable error={feed.error} />}
-      {risky > 0 && <Toggle label={`Also evict ${count(risky, "pod")} that will not be replaced or will lose data`} checked={acceptsLoss} onChange={setAcceptsLoss} />}
+      {risky > 0 && (
+        <Toggle
+          label={`Also evict ${count(risky, "pod")} that will not be replaced or will lose data`}
+          checked={acceptsLoss}
+          onChange={setAcceptsLoss}
+        />
+      )}
       {pods.length > 0 && (
         <ul class="rows boxed" tabIndex={0} aria-label="Pods to evict">
           {pods.map((pod) => {
             const state = stateOf(pod);
             return (
               <li key={pod.metadata.uid}>
-                <span><span class="muted">{pod.metadata.namespace}/</span>{pod.metadata.name}</span>
+                <span>
+                  <span class="muted">{pod.metadata.namespace}/</span>
+                  {pod.metadata.name}
+                </span>
                 {state && <Badge tone={state[0]}>{state[1]}</Badge>}
               </li>
             );

@@ -28,7 +28,9 @@ export function revisionsKind(id: string): string {
 }
 
 function revisionOf(kept: Kept) {
-  const template: (PodTemplate & { $patch?: string }) | undefined = structuredClone(kept.spec?.template ?? kept.data?.spec?.template);
+  const template: (PodTemplate & { $patch?: string }) | undefined = structuredClone(
+    kept.spec?.template ?? kept.data?.spec?.template,
+  );
   if (!template) return [];
   delete template.$patch;
   delete template.metadata?.labels?.["pod-template-hash"];
@@ -41,7 +43,9 @@ function revisionOf(kept: Kept) {
 export function RollBackDialog({ target, object }: ActionProps) {
   const { spec, metadata } = object as Workload;
   const resource = resourceById(revisionsKind(target.resource.id));
-  const feed = useFeed<Kept>(resource && { resource, namespace: target.namespace, labels: podSelectorOf(target.resource, object), whole: true });
+  const feed = useFeed<Kept>(
+    resource && { resource, namespace: target.namespace, labels: podSelectorOf(target.resource, object), whole: true },
+  );
   const revisions = feed.rows
     .filter((row) => row.object.metadata.ownerReferences?.some(({ uid }) => uid === metadata.uid))
     .flatMap((row) => revisionOf(row.object))
@@ -55,14 +59,29 @@ export function RollBackDialog({ target, object }: ActionProps) {
     return `Rolling ${target.name} back to revision ${chosen?.number}.`;
   };
   return (
-    <FormDialog title={`Roll back ${target.name}`} confirm="Roll back" wide disabled={!chosen || spec.paused} onSubmit={submit}>
+    <FormDialog
+      title={`Roll back ${target.name}`}
+      confirm="Roll back"
+      wide
+      disabled={!chosen || spec.paused}
+      onSubmit={submit}
+    >
       {spec.paused && <p>Its rollout is paused. Resume it first.</p>}
       {!feed.loaded && <Unavailable error={feed.error} />}
       {feed.loaded && !chosen && <p>There is no earlier revision.</p>}
       {chosen && (
         <>
-          <Select label="Revision" value={String(chosen.number)} options={revisions.map(({ number, label }) => [String(number), label])} onChange={setPicked} />
-          {yaml ? <Diff lines={yaml.diffText(yaml.toYaml(spec.template), yaml.toYaml(chosen.template))} /> : <Loading />}
+          <Select
+            label="Revision"
+            value={String(chosen.number)}
+            options={revisions.map(({ number, label }) => [String(number), label])}
+            onChange={setPicked}
+          />
+          {yaml ? (
+            <Diff lines={yaml.diffText(yaml.toYaml(spec.template), yaml.toYaml(chosen.template))} />
+          ) : (
+            <Loading />
+          )}
         </>
       )}
     </FormDialog>

@@ -20,7 +20,9 @@ export function ScaleDialog({ target, object }: ActionProps) {
   // A custom resource may keep its replicas in any field.
   const known = (object as { spec?: { replicas?: number } }).spec?.replicas;
   const scale = useLoad(known === undefined ? "scale" : undefined, async () =>
-    (await allowed("get", target, "scale")) ? request<{ spec: { replicas?: number } }>(objectPath(target, "scale")) : undefined,
+    (await allowed("get", target, "scale"))
+      ? request<{ spec: { replicas?: number } }>(objectPath(target, "scale"))
+      : undefined,
   );
   const [typed, setTyped] = useState<string | undefined>(undefined);
   const replicas = typed ?? String(known ?? scale.value?.spec.replicas ?? "");
@@ -45,7 +47,11 @@ export function RestartDialog({ target, object }: ActionProps) {
   };
   return (
     <FormDialog title={`Restart ${target.name}`} confirm="Restart" disabled={isPaused} onSubmit={submit}>
-      <p>{isPaused ? "Its rollout is paused. Resume it first." : "Its pods are replaced by new ones, as its update strategy says."}</p>
+      <p>
+        {isPaused
+          ? "Its rollout is paused. Resume it first."
+          : "Its pods are replaced by new ones, as its update strategy says."}
+      </p>
     </FormDialog>
   );
 }
@@ -54,7 +60,9 @@ export function ImageDialog({ target, object }: ActionProps) {
   const { containers, initContainers = [] } = (object as Workload).spec.template.spec;
   const [images, setImages] = useState(new Map<string, string>());
   const changed = (list: Container[]) => {
-    const entries = list.flatMap(({ name, image }) => ((images.get(name) ?? image) === image ? [] : [{ name, image: images.get(name)?.trim() }]));
+    const entries = list.flatMap(({ name, image }) =>
+      (images.get(name) ?? image) === image ? [] : [{ name, image: images.get(name)?.trim() }],
+    );
     return entries.length > 0 ? entries : undefined;
   };
   const spec = { containers: changed(containers), initContainers: changed(initContainers) };
@@ -63,9 +71,20 @@ export function ImageDialog({ target, object }: ActionProps) {
     return `Rolling out ${target.name}.`;
   };
   return (
-    <FormDialog title={`Set the image of ${target.name}`} confirm="Roll out" disabled={!spec.containers && !spec.initContainers} onSubmit={submit}>
+    <FormDialog
+      title={`Set the image of ${target.name}`}
+      confirm="Roll out"
+      disabled={!spec.containers && !spec.initContainers}
+      onSubmit={submit}
+    >
       {[...containers, ...initContainers].map(({ name, image = "" }) => (
-        <Field key={name} label={`Image of ${name}`} required value={images.get(name) ?? image} onInput={(value) => setImages(new Map(images).set(name, value))} />
+        <Field
+          key={name}
+          label={`Image of ${name}`}
+          required
+          value={images.get(name) ?? image}
+          onInput={(value) => setImages(new Map(images).set(name, value))}
+        />
       ))}
     </FormDialog>
   );
@@ -74,14 +93,21 @@ export function ImageDialog({ target, object }: ActionProps) {
 export function ExposeDialog({ target, object }: ActionProps) {
   const { selector, template } = (object as Workload).spec;
   const [declared] = template.spec.containers.flatMap(({ ports = [] }) => ports);
-  const [form, setForm] = useState({ name: target.name, port: "80", targetPort: String(declared?.containerPort ?? ""), type: "ClusterIP" });
+  const [form, setForm] = useState({
+    name: target.name,
+    port: "80",
+    targetPort: String(declared?.containerPort ?? ""),
+    type: "ClusterIP",
+  });
   const set = (key: keyof typeof form) => (value: string) => setForm((last) => ({ ...last, [key]: value }));
   const submit = async () => {
     const services = resourceById("services");
     if (!services) throw new Error("The cluster serves no Services.");
     // A Service cannot select by expressions, but the template's labels satisfy them.
     const labels = selector?.matchExpressions?.length ? template.metadata?.labels : selector?.matchLabels;
-    const ports = [{ port: Number(form.port), targetPort: Number(form.targetPort || form.port), protocol: declared?.protocol }];
+    const ports = [
+      { port: Number(form.port), targetPort: Number(form.targetPort || form.port), protocol: declared?.protocol },
+    ];
     const service = {
       apiVersion: "v1",
       kind: "Service",
@@ -96,7 +122,15 @@ export function ExposeDialog({ target, object }: ActionProps) {
       <Field label="Service name" required value={form.name} onInput={set("name")} />
       <div class="pair">
         <Field label="Port" numeric min={1} max={65_535} required value={form.port} onInput={set("port")} />
-        <Field label="Target port" numeric min={1} max={65_535} placeholder={form.port} value={form.targetPort} onInput={set("targetPort")} />
+        <Field
+          label="Target port"
+          numeric
+          min={1}
+          max={65_535}
+          placeholder={form.port}
+          value={form.targetPort}
+          onInput={set("targetPort")}
+        />
       </div>
       <Select
         label="Type"
@@ -117,7 +151,13 @@ export function RunDialog({ target, object }: ActionProps) {
     const jobs = resourceById("jobs.batch");
     if (!jobs) throw new Error("The cluster serves no Jobs.");
     const { metadata, spec } = (object as CronJob).spec.jobTemplate;
-    const owner = { apiVersion: apiVersionOf(target.resource), kind: "CronJob", name: target.name, uid: object.metadata.uid, controller: true };
+    const owner = {
+      apiVersion: apiVersionOf(target.resource),
+      kind: "CronJob",
+      name: target.name,
+      uid: object.metadata.uid,
+      controller: true,
+    };
     const job = {
       apiVersion: apiVersionOf(jobs),
       kind: "Job",
@@ -139,7 +179,9 @@ export function RunDialog({ target, object }: ActionProps) {
 }
 
 /** Sets or clears one boolean of the spec. */
-export function SwitchDialog(props: ActionProps & { verb: string; done: string; effect: string; spec: Record<string, true | null> }) {
+export function SwitchDialog(
+  props: ActionProps & { verb: string; done: string; effect: string; spec: Record<string, true | null> },
+) {
   const { target, verb, done, effect, spec } = props;
   const submit = async () => {
     await patch(target, "merge", { spec }, options);

@@ -25,7 +25,13 @@ const nameOf = ({ kind, metadata }: Manifest) => `${kind} ${metadata.name ?? "wi
 
 function locate(manifest: Manifest, namespace: string): Target | undefined {
   const resource = resourceInVersion(manifest.apiVersion, manifest.kind);
-  return resource && { resource, namespace: resource.namespaced ? (manifest.metadata.namespace ?? namespace) : "", name: manifest.metadata.name };
+  return (
+    resource && {
+      resource,
+      namespace: resource.namespaced ? (manifest.metadata.namespace ?? namespace) : "",
+      name: manifest.metadata.name,
+    }
+  );
 }
 
 async function find(target: Target): Promise<KubeObject | undefined> {
@@ -35,12 +41,22 @@ async function find(target: Target): Promise<KubeObject | undefined> {
   return items?.length ? request<KubeObject>(objectPath(target)) : undefined;
 }
 
-async function write(target: Target, { manifest, exists }: Pick<Step, "manifest" | "exists">, options: WriteOptions): Promise<KubeObject> {
+async function write(
+  target: Target,
+  { manifest, exists }: Pick<Step, "manifest" | "exists">,
+  options: WriteOptions,
+): Promise<KubeObject> {
   try {
-    return await (exists ? patch(target, "apply", manifest, options) : create(target.resource, target.namespace, manifest, options));
+    return await (exists
+      ? patch(target, "apply", manifest, options)
+      : create(target.resource, target.namespace, manifest, options));
   } catch (caught) {
     const { code, reason, message } = ApiError.from(caught);
-    throw new ApiError({ code, reason, message: message.includes(`"${target.name}"`) ? message : `${nameOf(manifest)}: ${message}` });
+    throw new ApiError({
+      code,
+      reason,
+      message: message.includes(`"${target.name}"`) ? message : `${nameOf(manifest)}: ${message}`,
+    });
   }
 }
 
@@ -52,7 +68,10 @@ function shown(object: KubeObject | undefined): string {
 function prerequisite(manifest: Manifest, target: Target | undefined, earlier: Step[]): Step | undefined {
   return earlier.find(({ exists, manifest: { kind, metadata, spec } }) => {
     if (target) return !exists && kind === "Namespace" && metadata.name === target.namespace;
-    return kind === "CustomResourceDefinition" && (spec as { names?: { kind?: string } } | undefined)?.names?.kind === manifest.kind;
+    return (
+      kind === "CustomResourceDefinition" &&
+      (spec as { names?: { kind?: string } } | undefined)?.names?.kind === manifest.kind
+    );
   });
 }
 
@@ -62,12 +81,21 @@ export async function dryRun(manifests: Manifest[], namespace: string): Promise<
   for (const manifest of manifests) {
     const target = locate(manifest, namespace);
     const needed = prerequisite(manifest, target, steps);
-    if (!target && !needed) throw new Error(`The cluster does not serve the kind ${manifest.kind} in ${manifest.apiVersion}.`);
+    if (!target && !needed)
+      throw new Error(`The cluster does not serve the kind ${manifest.kind} in ${manifest.apiVersion}.`);
     const warnings = needed ? [`Not checked: it needs the ${nameOf(needed.manifest)}, which does not exist yet.`] : [];
     const before = target && !needed ? await find(target) : undefined;
     const exists = before !== undefined;
-    const after = target && !needed ? await write(target, { manifest, exists }, { dryRun: true, onWarning: (it) => warnings.push(it) }) : manifest;
-    if (exists && manifest.kind === "Secret" && toYaml(editable(before)) !== toYaml(editable(after)) && shown(before) === shown(after)) {
+    const after =
+      target && !needed
+        ? await write(target, { manifest, exists }, { dryRun: true, onWarning: (it) => warnings.push(it) })
+        : manifest;
+    if (
+      exists &&
+      manifest.kind === "Secret" &&
+      toYaml(editable(before)) !== toYaml(editable(after)) &&
+      shown(before) === shown(after)
+    ) {
       warnings.push("Its hidden values would change.");
     }
     const title = `${exists ? "Update" : "Create"} ${nameOf(manifest)}${target?.namespace ? ` in ${target.namespace}` : ""}`;
@@ -84,11 +112,14 @@ export async function apply(steps: Step[], namespace: string): Promise<void> {
     }
     const target = locate(step.manifest, namespace);
     try {
-      if (!target) throw new Error(`The cluster does not serve the kind ${step.manifest.kind} in ${step.manifest.apiVersion}.`);
+      if (!target)
+        throw new Error(`The cluster does not serve the kind ${step.manifest.kind} in ${step.manifest.apiVersion}.`);
       step.written = targetOf(target.resource, await write(target, step, {}));
     } catch (error) {
       const done = steps.filter(({ written }) => written).map(({ manifest }) => nameOf(manifest));
-      throw done.length > 0 ? new Error(`${ApiError.from(error).message}\nAlready written: ${done.join(", ")}.`) : error;
+      throw done.length > 0
+        ? new Error(`${ApiError.from(error).message}\nAlready written: ${done.join(", ")}.`)
+        : error;
     }
   }
 }

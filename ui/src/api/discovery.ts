@@ -80,7 +80,12 @@ export function resourceInVersion(apiVersion: string, kind: string): Resource | 
 }
 
 /** What an owner reference, an event or a finding points to. */
-export function resolve(reference: { apiVersion?: string; kind?: string; namespace?: string; name?: string }): Target | undefined {
+export function resolve(reference: {
+  apiVersion?: string;
+  kind?: string;
+  namespace?: string;
+  name?: string;
+}): Target | undefined {
   const { apiVersion = "v1", kind, namespace = "", name } = reference;
   const group = apiVersion.includes("/") ? apiVersion.split("/")[0] : "";
   const resource = [...(resources.value?.values() ?? [])].find((it) => it.group === group && it.kind === kind);

@@ -45,16 +45,21 @@ function sourceOf(query: FeedQuery, stop: AbortSignal): Source {
   const { resource, namespace = "", name } = query;
   const [path, parameters] = [listPath(resource, namespace), parametersOf(query)];
   const get = (name: string) =>
-    request<Page>(objectPath({ resource, namespace, name }), { accept: TABLE, query: { includeObject: "Object" } }).catch(
-      (error: unknown) => {
-        if (ApiError.from(error).code === 404) return { items: [] };
-        throw error;
-      },
-    );
+    request<Page>(objectPath({ resource, namespace, name }), {
+      accept: TABLE,
+      query: { includeObject: "Object" },
+    }).catch((error: unknown) => {
+      if (ApiError.from(error).code === 404) return { items: [] };
+      throw error;
+    });
   return {
     async list(token) {
       if (await allowed("list", query)) {
-        return request<Page>(path, { accept: TABLE, query: { ...parameters, limit: PAGE_SIZE, continue: token }, signal: stop });
+        return request<Page>(path, {
+          accept: TABLE,
+          query: { ...parameters, limit: PAGE_SIZE, continue: token },
+          signal: stop,
+        });
       }
       if (name && (await allowed("get", query))) return get(name);
       throw forbidden(name ? "get" : "list", query);

@@ -18,14 +18,17 @@ export interface LogSource {
   running: boolean;
 }
 
-export const TAIL_LINES = 2000;
+const TAIL_LINES = 2000;
 const PUBLISH_MS = 150;
+const LAST_LINES_MS = 3000;
 
 interface Follower {
   source: LogSource;
   reader: LogReader;
   active: boolean;
   removed: boolean;
+  /** Ends its current stream. */
+  hangUp?: () => void;
 }
 
 export class LogSet {
@@ -39,11 +42,12 @@ export class LogSet {
 
   constructor(private readonly previous: boolean) {}
 
-  /** The lines of a source that is gone stay, and its stream is read to the end. */
+  /** The lines of a source that is gone stay, and its stream gets a moment to deliver the last ones. */
   follow(sources: LogSource[]): void {
     for (const [key, follower] of this.followers) {
       if (sources.some((source) => source.key === key)) continue;
       follower.removed = true;
+      setTimeout(() => follower.hangUp?.(), LAST_LINES_MS);
       this.followers.delete(key);
       this.report(follower, undefined);
     }
@@ -64,7 +68,7 @@ export class LogSet {
 
   private async run(follower: Follower): Promise<void> {
     follower.active = true;
-    for (let failures = 0; !this.stop.signal.aborted && !follower.removed; ) {
+    for (let failures = 0; !this.stop.signal.aborted && !follower.removed;) {
       const [{ run, running }, started] = [follower.source, Date.now()];
       const failure = await this.stream(follower);
       failures = Date.now() - started > 5000 ? 1 : failures + 1;
@@ -81,7 +85,12 @@ export class LogSet {
   private stream(follower: Follower): Promise<Status | undefined> {
     const { source, reader } = follower;
     const from = reader.time ? { sinceTime: `${reader.time.slice(0, 19)}Z` } : { tailLines: TAIL_LINES };
-    const query = { container: source.container, timestamps: true, [this.previous ? "previous" : "follow"]: true, ...from };
+    const query = {
+      container: source.container,
+      timestamps: true,
+      [this.previous ? "previous" : "follow"]: true,
+      ...from,
+    };
     const socket = openSocket(withQuery(objectPath(source.pod, "log"), query), "kontiki.stream");
     reader.resume();
     return new Promise((resolve) => {
@@ -104,6 +113,7 @@ export class LogSet {
         if (!failure) this.add(reader.finish());
         end();
       };
+      follower.hangUp = end;
       this.stop.signal.addEventListener("abort", end);
     });
   }

@@ -60,7 +60,9 @@ function extend(spans: RoleSpan[], role: Role, time: number): RoleSpan[] {
   const last = kept.at(-1);
   // A hidden page does not poll, and knows nothing about that time.
   if (!last || time - last.to > 5000) return [...kept, { role, from: time - POLL_MS, to: time }];
-  return last.role === role ? [...kept.slice(0, -1), { ...last, to: time }] : [...kept, { role, from: last.to, to: time }];
+  return last.role === role
+    ? [...kept.slice(0, -1), { ...last, to: time }]
+    : [...kept, { role, from: last.to, to: time }];
 }
 
 export function watchMasters(stop: AbortSignal): void {
@@ -75,7 +77,9 @@ export function watchMasters(stop: AbortSignal): void {
         masters.value = state;
         disconnected.value = false;
         leaderlessFor.value = time - lastQuorum;
-        roleHistory.value = new Map(state.members.map(({ name, role }) => [name, extend(before.get(name) ?? [], role, time)]));
+        roleHistory.value = new Map(
+          state.members.map(({ name, role }) => [name, extend(before.get(name) ?? [], role, time)]),
+        );
       });
     } catch (error) {
       disconnected.value = ApiError.from(error).reason === "Disconnected";

@@ -51,14 +51,19 @@ export function total(usages: Iterable<Usage>): Usage {
 
 function record(key: string, usage: Usage): void {
   const time = Date.now() / 1000;
-  const kept = (series.get(key) ?? []).filter((sample) => sample.time > time - SERIES_SECONDS && sample.time < time - 1);
+  const kept = (series.get(key) ?? []).filter(
+    (sample) => sample.time > time - SERIES_SECONDS && sample.time < time - 1,
+  );
   series.delete(key);
   series.set(key, [...kept, { time, ...usage }]);
   for (const oldest of [...series.keys()].slice(0, -SERIES_MAX)) series.delete(oldest);
 }
 
 /** The usage of each object by the key of its row, and the series of their sum. */
-export function useUsage(query: UsageQuery | undefined): Loaded<Map<string, Usage>> & { samples: Sample[] } {
+export function useUsage(
+  query: UsageQuery | undefined,
+  seconds = SAMPLE_SECONDS,
+): Loaded<Map<string, Usage>> & { samples: Sample[] } {
   const resource = query && resourceById(`${query.of}.metrics.k8s.io`);
   const key = resource && JSON.stringify(query);
   const load = async (stop: AbortSignal) => {
@@ -76,6 +81,6 @@ export function useUsage(query: UsageQuery | undefined): Loaded<Map<string, Usag
     if (usages.size > 0) record(key, total(usages.values()));
     return usages;
   };
-  const loaded = useLoad(key, load, SAMPLE_SECONDS * 1000);
+  const loaded = useLoad(key, load, seconds * 1000);
   return { ...loaded, samples: useMemo(() => series.get(key ?? "") ?? [], [key, loaded.value]) };
 }

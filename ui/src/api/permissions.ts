@@ -46,7 +46,8 @@ function ask(verb: string, { resource, namespace, name }: Scope, subresource?: s
     (isAllowed) => (answer.value.value = isAllowed),
     () => {
       answer.asked = Date.now() - FRESH_MS + RETRY_MS;
-      if (answer.value.peek() === undefined) setTimeout(() => ask(verb, { resource, namespace, name }, subresource), RETRY_MS + 100);
+      if (answer.value.peek() === undefined)
+        setTimeout(() => ask(verb, { resource, namespace, name }, subresource), RETRY_MS + 100);
     },
   );
   return answer;
@@ -69,5 +70,9 @@ export async function allowed(verb: string, scope: Scope, subresource?: string):
 export function forbidden(verb: string, { resource, namespace, name }: Scope): ApiError {
   const what = name ? `the ${resource.kind} ${name}` : resource.id;
   const where = !resource.namespaced ? "" : namespace ? ` in the namespace ${namespace}` : " in all namespaces";
-  return new ApiError({ code: 403, reason: "Forbidden", message: `You do not have permission to ${verb} ${what}${where}.` });
+  return new ApiError({
+    code: 403,
+    reason: "Forbidden",
+    message: `You do not have permission to ${verb} ${what}${where}.`,
+  });
 }

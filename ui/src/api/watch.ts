@@ -49,7 +49,10 @@ const QUIET_FAILURES = 5;
 
 function rowsOf(page: Page): Row[] {
   const plain = (object: KubeObject) => ({ cells: [object.metadata.name], object });
-  const rows = page.kind === "Table" ? (page.rows ?? []) : (page.items ?? (page.items === null ? [] : [page as KubeObject])).map(plain);
+  const rows =
+    page.kind === "Table"
+      ? (page.rows ?? [])
+      : (page.items ?? (page.items === null ? [] : [page as KubeObject])).map(plain);
   const received = Date.now();
   return rows.map(({ cells, object }) => {
     object.metadata.managedFields = undefined;

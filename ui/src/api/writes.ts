@@ -17,14 +17,27 @@ const PATCH_TYPES = {
 };
 
 function common({ dryRun, onWarning }: WriteOptions, force?: boolean): Options {
-  return { query: { fieldManager: "kontiki-ui", fieldValidation: "Strict", dryRun: dryRun ? "All" : undefined, force }, onWarning };
+  return {
+    query: { fieldManager: "kontiki-ui", fieldValidation: "Strict", dryRun: dryRun ? "All" : undefined, force },
+    onWarning,
+  };
 }
 
-export function create(resource: Resource, namespace: string, body: unknown, options: WriteOptions = {}): Promise<KubeObject> {
+export function create(
+  resource: Resource,
+  namespace: string,
+  body: unknown,
+  options: WriteOptions = {},
+): Promise<KubeObject> {
   return request(listPath(resource, namespace), { ...common(options), method: "POST", body });
 }
 
-export function patch(target: Target, type: keyof typeof PATCH_TYPES, body: unknown, options: WriteOptions = {}): Promise<KubeObject> {
+export function patch(
+  target: Target,
+  type: keyof typeof PATCH_TYPES,
+  body: unknown,
+  options: WriteOptions = {},
+): Promise<KubeObject> {
   return request(objectPath(target, options.subresource), {
     ...common(options, type === "apply" || undefined),
     method: "PATCH",

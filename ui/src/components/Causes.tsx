@@ -46,14 +46,21 @@ export function Causes({ findings, parent }: { findings: Finding[]; parent?: Fin
         <li key={index} class={finding.causes.length > 0 ? undefined : isAlarming(finding) ? "root alarming" : "root"}>
           <div class="finding">
             <div>
-              {!(parent && sameObject(parent, finding)) && <><ObjectLink to={finding.object} withKind /> </>}
+              {!(parent && sameObject(parent, finding)) && (
+                <>
+                  <ObjectLink to={finding.object} withKind />{" "}
+                </>
+              )}
               <Prose text={finding.message} />
             </div>
             {finding.details?.length ? <pre>{printable(finding.details.join("\n"))}</pre> : null}
             {finding.fix && (
               <p class="fix">
                 <Icon of={Wrench} size={14} />
-                <span><strong>Fix: </strong><Prose text={finding.fix} /></span>
+                <span>
+                  <strong>Fix: </strong>
+                  <Prose text={finding.fix} />
+                </span>
               </p>
             )}
           </div>

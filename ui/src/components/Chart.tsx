@@ -8,7 +8,7 @@ import { bytes, cores } from "../lib/format";
 import { colour, dark } from "../lib/theme";
 
 const HEIGHT = 132;
-const SPAN_MIN_SECONDS = 60;
+const SPAN_MIN_SECONDS = 20;
 const BINARY_STEPS = Array.from({ length: 50 }, (_, power) => 2 ** power);
 
 interface Props {
@@ -18,8 +18,10 @@ interface Props {
 
 function dataOf({ field, samples }: Props): UPlot.AlignedData {
   const points = samples.flatMap((sample, index): [number, number | null][] => {
-    const before = samples[index - 1]?.time ?? sample.time;
+    const before = samples[index - 1]?.time;
     const point: [number, number] = [sample.time, sample[field]];
+    // A value describes the seconds before it, so the first one is a line already.
+    if (before === undefined) return [[sample.time - SAMPLE_SECONDS, sample[field]], point];
     return sample.time - before > 6 * SAMPLE_SECONDS ? [[before + 1, null], point] : [point];
   });
   return [points.map(([time]) => time), points.map(([, value]) => value)];
@@ -42,21 +44,26 @@ function optionsOf(field: keyof Usage, width: number, readout: HTMLElement): UPl
     cursor: { y: false, drag: { x: false } },
     hooks: { setCursor: [showCursor] },
     scales: {
-      x: { range: ({ data: [times] }) => [Math.min(times[0] ?? 0, (times.at(-1) ?? 0) - SPAN_MIN_SECONDS), times.at(-1) ?? 0] },
-      y: { range: (_plot, _min, max) => [0, max * 1.25 || 1] },
+      x: {
+        range: ({ data: [times] }) => [
+          Math.min(times[0] ?? 0, (times.at(-1) ?? 0) - SPAN_MIN_SECONDS),
+          times.at(-1) ?? 0,
+        ],
+      },
+      y: { range: (_plot, _min, max) => [0, Math.max(1.25 * max, field === "cpu" ? 0.002 : 1024)] },
     },
     axes: [
       { ...axis, size: 24, space: 90, grid: { show: false }, values: (_plot, times) => times.map(clock) },
       {
         ...axis,
-        size: 64,
+        size: field === "cpu" ? 58 : 62,
         space: 26,
         grid: { stroke: colour("line"), width: 1 },
         values: (_plot, values) => values.map(format),
         ...(field === "memory" && { incrs: BINARY_STEPS }),
       },
     ],
-    series: [{}, { stroke: line, fill: `${line}22`, width: 2, points: { show: ({ data }) => data[0].length < 4, fill: line } }],
+    series: [{}, { stroke: line, fill: `${line}22`, width: 2, points: { show: false } }],
   };
 }
 

@@ -34,7 +34,9 @@ export function Diff({ lines, limit = 400 }: { lines: DiffLine[]; limit?: number
         );
       })}
       {shown !== lines && (
-        <button type="button" class="more" onClick={() => setWhole(true)}>Show {count(lines.length - limit, "more line")}</button>
+        <button type="button" class="more" onClick={() => setWhole(true)}>
+          Show {count(lines.length - limit, "more line")}
+        </button>
       )}
     </div>
   );

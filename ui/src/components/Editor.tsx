@@ -50,12 +50,19 @@ export function Editor(props: Props) {
       doc: props.text,
       extensions: [
         [lineNumbers(), foldGutter(), highlightSpecialChars(), highlightSelectionMatches(), search({ top: true })],
-        [yaml(), syntaxHighlighting(COLOURS), EditorView.lineWrapping],
+        [yaml(), syntaxHighlighting(COLOURS)],
         props.onChange ? [history(), highlightActiveLine()] : EditorState.readOnly.of(true),
-        keymap.of([{ key: "Mod-Enter", run: submit }, ...defaultKeymap, ...historyKeymap, ...searchKeymap, ...foldKeymap]),
+        keymap.of([
+          { key: "Mod-Enter", run: submit },
+          ...defaultKeymap,
+          ...historyKeymap,
+          ...searchKeymap,
+          ...foldKeymap,
+        ]),
         EditorView.contentAttributes.of({ "aria-label": "YAML", tabindex: "0" }),
         EditorView.updateListener.of(({ docChanged, state }) => {
-          if (docChanged && state.doc.toString() !== latest.current.text) latest.current.onChange?.(state.doc.toString());
+          if (docChanged && state.doc.toString() !== latest.current.text)
+            latest.current.onChange?.(state.doc.toString());
         }),
       ],
     });
@@ -65,7 +72,8 @@ export function Editor(props: Props) {
 
   useLayoutEffect(() => {
     const shown = view.current?.state.doc.toString();
-    if (shown !== undefined && shown !== props.text) view.current?.dispatch({ changes: changeBetween(shown, props.text) });
+    if (shown !== undefined && shown !== props.text)
+      view.current?.dispatch({ changes: changeBetween(shown, props.text) });
   }, [props.text]);
 
   useLayoutEffect(() => {

@@ -9,7 +9,9 @@ import { compare, number, printable } from "../lib/format";
 import { Age, Badge, Empty, ObjectLink, Unavailable } from "./basics";
 
 function timeOf(event: KubeEvent): string {
-  return event.series?.lastObservedTime ?? event.lastTimestamp ?? event.eventTime ?? event.metadata.creationTimestamp ?? "";
+  return (
+    event.series?.lastObservedTime ?? event.lastTimestamp ?? event.eventTime ?? event.metadata.creationTimestamp ?? ""
+  );
 }
 
 /** Times have whole seconds, so the order of writing decides within one. */
@@ -31,8 +33,23 @@ function newest(events: KubeEvent[], limit: number): KubeEvent[] {
   return kept.sort(newestFirst).slice(0, limit);
 }
 
-export function EventList({ feed, limit, withObject }: { feed: Snapshot<KubeEvent>; limit: number; withObject?: boolean }) {
-  const events = useMemo(() => newest(feed.rows.map(({ object }) => object), limit), [feed, limit]);
+export function EventList({
+  feed,
+  limit,
+  withObject,
+}: {
+  feed: Snapshot<KubeEvent>;
+  limit: number;
+  withObject?: boolean;
+}) {
+  const events = useMemo(
+    () =>
+      newest(
+        feed.rows.map(({ object }) => object),
+        limit,
+      ),
+    [feed, limit],
+  );
   if (events.length === 0 && (feed.error || !feed.loaded)) return <Unavailable error={feed.error} />;
   if (events.length === 0) return <Empty icon={Bell} title="No recent events" />;
   return (
@@ -43,7 +60,14 @@ export function EventList({ feed, limit, withObject }: { feed: Snapshot<KubeEven
         return (
           <li key={event.metadata.uid}>
             <div class="head">
-              {event.type === "Warning" ? <Badge tone="warn"><span class="hidden">Warning: </span>{reason}</Badge> : <strong>{reason}</strong>}
+              {event.type === "Warning" ? (
+                <Badge tone="warn">
+                  <span class="hidden">Warning: </span>
+                  {reason}
+                </Badge>
+              ) : (
+                <strong>{reason}</strong>
+              )}
               {times > 1 && <span class="chip">×{number(times)}</span>}
               {withObject && <ObjectLink to={event.involvedObject} withKind />}
               <Age of={timeOf(event)} />

@@ -25,8 +25,14 @@ import { Table } from "./Table";
 const USAGE_ROWS_MAX = 2000;
 
 function decorate({ id }: Resource, feed: Snapshot, { name }: Column, row: Row, text: string): ComponentChildren {
-  if (!text) return <span class="faint" aria-hidden="true">–</span>;
-  if (name === "Status") return <Badge tone={id === "pods" ? podTone(text, cell(feed.columns, row, "Ready")) : toneOf(text)}>{text}</Badge>;
+  if (!text)
+    return (
+      <span class="faint" aria-hidden="true">
+        –
+      </span>
+    );
+  if (name === "Status")
+    return <Badge tone={id === "pods" ? podTone(text, cell(feed.columns, row, "Ready")) : toneOf(text)}>{text}</Badge>;
   if (name === "Type" && text === "Warning") return <Badge tone="warn">{text}</Badge>;
   if (name === "Restarts" && text !== "0") return <span class="warn">{text}</span>;
   const tone = name === "Ready" && id !== "pods" ? ratioTone(text) : undefined;
@@ -47,13 +53,27 @@ function rowKeys(resource: Resource, { object }: Row): Bindings {
   };
 }
 
-/** `children` go into the toolbar; `empty` explains a list without rows. */
-export function ResourceList({ query, empty, children }: Parent & { query: FeedQuery; empty: ComponentChildren }) {
+interface Props extends Parent {
+  query: FeedQuery;
+  /** Explains a list without rows. */
+  empty: ComponentChildren;
+  initialKey?: string;
+}
+
+/** `children` go into the toolbar. */
+export function ResourceList({ query, empty, initialKey, children }: Props) {
   const { resource, namespace, labels, fields } = query;
   const feed = useFeed(query);
   const hasUsage = feed.loaded && feed.rows.length > 0 && feed.rows.length <= USAGE_ROWS_MAX;
-  const usage = useUsage(hasUsage && (resource.id === "pods" || resource.id === "nodes") ? { of: resource.id, namespace, labels } : undefined);
-  const printed = useMemo(() => columnsOf(resource, feed.columns, resource.namespaced && !namespace), [resource, feed.columns, namespace]);
+  const usage = useUsage(
+    hasUsage && (resource.id === "pods" || resource.id === "nodes")
+      ? { of: resource.id, namespace, labels }
+      : undefined,
+  );
+  const printed = useMemo(
+    () => columnsOf(resource, feed.columns, resource.namespaced && !namespace),
+    [resource, feed.columns, namespace],
+  );
   const columns = useMemo(
     () => (usage.value?.size ? [...printed.slice(0, -1), ...usageColumns(usage.value), ...printed.slice(-1)] : printed),
     [printed, usage.value],
@@ -63,7 +83,10 @@ export function ResourceList({ query, empty, children }: Parent & { query: FeedQ
   const order = parameter("sort") || (resource.id === "events" ? "Last Seen" : "Name");
   const sort = { name: order.replace(/^-/, ""), descending: order.startsWith("-") };
   const by = columns.find(({ name }) => name === sort.name);
-  const sorted = useMemo(() => (by ? sortRows(feed.rows, by, sort.descending) : feed.rows), [feed, by, sort.descending]);
+  const sorted = useMemo(
+    () => (by ? sortRows(feed.rows, by, sort.descending) : feed.rows),
+    [feed, by, sort.descending],
+  );
   const rows = useMemo(() => filterRows(sorted, filter), [sorted, filter]);
   const enter = useRef<(() => void) | undefined>(undefined);
   const name = pluralName(resource);
@@ -72,20 +95,31 @@ export function ResourceList({ query, empty, children }: Parent & { query: FeedQ
   return (
     <div class="panel">
       <div class="toolbar">
-        <SearchBox label="Filter" value={filter} onInput={(q) => setParameters({ q })} onDone={() => enter.current?.()} />
+        <SearchBox
+          label="Filter"
+          value={filter}
+          onInput={(q) => setParameters({ q })}
+          onDone={() => enter.current?.()}
+        />
         {children}
         <span class="muted count">
-          {isKnown && `${filter ? `${number(rows.length)} of ` : ""}${number(feed.rows.length)}${feed.loaded ? "" : " so far"}`}
+          {isKnown &&
+            `${filter ? `${number(rows.length)} of ` : ""}${number(feed.rows.length)}${feed.loaded ? "" : " so far"}`}
         </span>
       </div>
-      {feed.error && feed.rows.length > 0 && <Notice tone="warn">This list may be out of date. {explain(feed.error)}</Notice>}
+      {feed.error && feed.rows.length > 0 && (
+        <Notice tone="warn">This list may be out of date. {explain(feed.error)}</Notice>
+      )}
       {!isKnown ? (
         <Unavailable error={feed.error} />
       ) : feed.rows.length === 0 ? (
         <Empty title={`No ${name}`}>{empty}</Empty>
       ) : rows.length === 0 ? (
         <Empty icon={Search} title="Nothing matches the filter">
-          <p>Every word must occur in a row. <code>app=web</code> matches a label, and <code>!running</code> excludes a word.</p>
+          <p>
+            Every word must occur in a row. <code>app=web</code> matches a label, and <code>!running</code> excludes a
+            word.
+          </p>
         </Empty>
       ) : (
         <Table
@@ -99,6 +133,7 @@ export function ResourceList({ query, empty, children }: Parent & { query: FeedQ
           renderCell={(column, row, text) => decorate(resource, feed, column, row, text)}
           keysFor={(row) => rowKeys(resource, row)}
           enter={enter}
+          initialKey={initialKey}
         />
       )}
     </div>

@@ -28,16 +28,29 @@ export function Review({ changes, confirm, task, onConfirm, onBack }: Props) {
   return (
     <section class="panel" aria-label="Review">
       <div class="toolbar">
-        <span class="grow"><strong>Dry run.</strong> <span class="muted">Nothing has changed yet. The cluster would store this.</span></span>
-        <button type="button" onClick={onBack}>Back</button>
-        <button type="button" class="primary" ref={button} aria-busy={task.busy} onClick={onConfirm}>{confirm}</button>
+        <span class="grow">
+          <strong>Dry run.</strong> <span class="muted">Nothing has changed yet. The cluster would store this.</span>
+        </span>
+        <button type="button" onClick={onBack}>
+          Back
+        </button>
+        <button type="button" class="primary" ref={button} aria-busy={task.busy} onClick={onConfirm}>
+          {confirm}
+        </button>
       </div>
       <ErrorNotice error={task.error} />
       <div class="review" tabIndex={0} role="group" aria-label="Changes">
         {changes.map(({ title, diff, warnings }, index) => (
           <div key={index}>
-            <div class="spread"><h2>{printable(title)}</h2><DiffSize lines={diff} /></div>
-            {warnings.map((warning) => <Notice key={warning} tone="warn">{printable(warning)}</Notice>)}
+            <div class="spread">
+              <h2>{printable(title)}</h2>
+              <DiffSize lines={diff} />
+            </div>
+            {warnings.map((warning) => (
+              <Notice key={warning} tone="warn">
+                {printable(warning)}
+              </Notice>
+            ))}
             {diff.length > 0 ? <Diff lines={diff} /> : <p class="muted">It would not change.</p>}
           </div>
         ))}

@@ -29,6 +29,8 @@ interface Props {
   renderCell: (column: Column, row: Row, text: string) => ComponentChildren;
   /** Shortcuts for the row under the cursor. */
   keysFor: (row: Row) => Bindings;
+  /** The row that has the cursor at first. */
+  initialKey?: string;
   /** Receives a function that puts the focus on the first row. */
   enter: RefObject<(() => void) | undefined>;
 }
@@ -42,9 +44,10 @@ function useWidths(columns: Column[], sample: Row[], room: number): number[] {
     longest.set(name, Math.max(longest.get(name) ?? name.length + 2, ...lengths));
     return Math.min(100, longest.get(name) ?? 0) * CHARACTER_WIDTH + CELL_PADDING;
   });
-  const capped = (cap: number) => wanted.map((width, index) => Math.min(width, index === 0 ? Math.max(cap, Math.min(room / 2, 380)) : cap));
+  const capped = (cap: number) =>
+    wanted.map((width, index) => Math.min(width, index === 0 ? Math.max(cap, Math.min(0.66 * room, 380)) : cap));
   let cap = 800;
-  while (cap > 170 && capped(cap).reduce((sum, width) => sum + width, 0) > room) cap -= 10;
+  while (cap > 180 && capped(cap).reduce((sum, width) => sum + width, 0) > room) cap -= 10;
   return capped(cap);
 }
 
@@ -54,7 +57,9 @@ function useViewport(scroller: RefObject<HTMLElement | null>) {
     if (!scroller.current) return;
     const { scrollTop, clientHeight: height, clientWidth: width } = scroller.current;
     const top = Math.floor(scrollTop / ROW_HEIGHT);
-    setView((last) => (last.top === top && last.height === height && last.width === width ? last : { top, height, width }));
+    setView((last) =>
+      last.top === top && last.height === height && last.width === width ? last : { top, height, width },
+    );
   };
   useLayoutEffect(() => {
     const observer = new ResizeObserver(() => requestAnimationFrame(measure));
@@ -105,7 +110,10 @@ export function Table(props: Props) {
   const moveTo = (wanted: number) => {
     const [index, element] = [Math.max(0, Math.min(rows.length - 1, wanted)), scroller.current];
     if (!element) return;
-    element.scrollTop = Math.max(Math.min(element.scrollTop, index * ROW_HEIGHT), (index + 2) * ROW_HEIGHT - element.clientHeight);
+    element.scrollTop = Math.max(
+      Math.min(element.scrollTop, index * ROW_HEIGHT),
+      (index + 2) * ROW_HEIGHT - element.clientHeight,
+    );
     view.measure();
     wantsFocus.current = true;
     if (index === cursor) focusCursor();
@@ -115,12 +123,26 @@ export function Table(props: Props) {
     if (wantsFocus.current) focusCursor();
   });
   props.enter.current = () => moveTo(0);
+  useLayoutEffect(() => {
+    const index = rows.findIndex(({ key }) => key === props.initialKey);
+    if (index >= 0) moveTo(index);
+  }, []);
 
-  const step = (by: number) => () => moveTo(cursor < 0 ? view.top : cursor + by);
+  // After its row is deleted, the cursor goes on from the same place.
+  const lastIndex = useRef<number | undefined>(undefined);
+  if (cursor >= 0) lastIndex.current = cursor;
+  const step = (by: number) => () => moveTo(cursor < 0 ? (lastIndex.current ?? view.top) : cursor + by);
   const current = rows[cursor];
   useKeys({
     ...(current && props.keysFor(current)),
-    ...{ j: step(1), ArrowDown: step(1), k: step(-1), ArrowUp: step(-1), PageDown: step(page - 2), PageUp: step(2 - page) },
+    ...{
+      j: step(1),
+      ArrowDown: step(1),
+      k: step(-1),
+      ArrowUp: step(-1),
+      PageDown: step(page - 2),
+      PageUp: step(2 - page),
+    },
     ...{ Home: () => moveTo(0), End: () => moveTo(rows.length - 1) },
   });
 
@@ -128,23 +150,47 @@ export function Table(props: Props) {
     const isOwn = event.target instanceof Element && !event.target.closest("a");
     if (isOwn && getSelection()?.isCollapsed !== false) navigate(hrefOf(row));
   };
-  const spacer = (count: number) => <tr class="spacer" aria-hidden="true" style={{ height: `${count * ROW_HEIGHT}px` }} />;
+  const spacer = (count: number) => (
+    <tr class="spacer" aria-hidden="true" style={{ height: `${count * ROW_HEIGHT}px` }} />
+  );
   return (
     <div class="scroller" ref={scroller} onScroll={view.measure}>
-      <table class="list" aria-label={label} aria-rowcount={rows.length + 1} style={{ minWidth: `${widths.reduce((a, b) => a + b, 0)}px` }}>
-        <colgroup>{widths.map((width, index) => <col key={index} style={{ width: `${width}px` }} />)}</colgroup>
-        <thead><Head {...props} /></thead>
+      <table
+        class="list"
+        aria-label={label}
+        aria-rowcount={rows.length + 1}
+        style={{ minWidth: `${widths.reduce((a, b) => a + b, 0)}px` }}
+      >
+        <colgroup>
+          {widths.map((width, index) => (
+            <col key={index} style={{ width: `${width}px` }} />
+          ))}
+        </colgroup>
+        <thead>
+          <Head {...props} />
+        </thead>
         <tbody>
           {spacer(first)}
           {shown.map((row, offset) => (
-            <tr key={row.key} aria-rowindex={first + offset + 2} class={row.key === cursorKey ? "cursor" : undefined} onClick={(event) => open(event, row)}>
+            <tr
+              key={row.key}
+              aria-rowindex={first + offset + 2}
+              class={row.key === cursorKey ? "cursor" : undefined}
+              onClick={(event) => open(event, row)}
+            >
               {columns.map((column, index) => {
                 const text = printable(column.text(row, now.value));
                 const title = text.length * CHARACTER_WIDTH + CELL_PADDING > (widths[index] ?? 0) ? text : undefined;
                 return (
                   <td key={column.name} class={column.numeric ? "numeric" : undefined} title={title}>
-                    {index > 0 ? renderCell(column, row, text) : (
-                      <a href={hrefOf(row)} tabIndex={row.key === tabStop ? 0 : -1} onFocus={() => setCursorKey(row.key)}>
+                    {index > 0 ? (
+                      renderCell(column, row, text)
+                    ) : (
+                      <a
+                        href={hrefOf(row)}
+                        tabIndex={row.key === tabStop ? 0 : -1}
+                        onFocus={() => setCursorKey(row.key)}
+                      >
                         {text || printable(row.object.metadata.name)}
                       </a>
                     )}

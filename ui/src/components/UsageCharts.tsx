@@ -20,9 +20,26 @@ export function UsageCharts({ usage: { value, error, samples }, bound, boundName
   const card = (title: string, field: keyof Usage, format: (value: number) => string) => {
     const of = bound?.[field] ? ` of ${format(bound[field])} ${boundName}` : "";
     return (
-      <Card title={title} aside={last && !error && <span><strong class="figure">{format(last[field])}</strong>{of}</span>}>
+      <Card
+        title={title}
+        aside={
+          last &&
+          !error && (
+            <span>
+              <strong class="figure">{format(last[field])}</strong>
+              {of}
+            </span>
+          )
+        }
+      >
         <div class="chart-room">
-          {last ? <Chart field={field} samples={samples} /> : value ? <p class="loading">No usage is reported yet.</p> : <Unavailable error={error} />}
+          {last ? (
+            <Chart field={field} samples={samples} />
+          ) : value ? (
+            <p class="loading">No usage is reported yet.</p>
+          ) : (
+            <Unavailable error={error} />
+          )}
         </div>
       </Card>
     );

@@ -1,6 +1,16 @@
 // Small parts that every view uses.
 
-import { Circle, CircleCheck, CircleDashed, CircleX, Inbox, Info, Lock, type LucideIcon, TriangleAlert } from "lucide-preact";
+import {
+  Circle,
+  CircleCheck,
+  CircleDashed,
+  CircleX,
+  Inbox,
+  Info,
+  Lock,
+  type LucideIcon,
+  TriangleAlert,
+} from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useId } from "preact/hooks";
 
@@ -16,7 +26,13 @@ export interface Parent {
   children?: ComponentChildren;
 }
 
-const TONE_ICONS: Record<Tone, LucideIcon> = { good: CircleCheck, warn: TriangleAlert, bad: CircleX, busy: CircleDashed, idle: Circle };
+const TONE_ICONS: Record<Tone, LucideIcon> = {
+  good: CircleCheck,
+  warn: TriangleAlert,
+  bad: CircleX,
+  busy: CircleDashed,
+  idle: Circle,
+};
 
 export function Icon({ of: Shape, size = 16 }: { of: LucideIcon; size?: number }) {
   return <Shape size={size} aria-hidden="true" class="icon" />;
@@ -33,7 +49,7 @@ export function Badge({ tone, pill, children }: Parent & { tone: Tone; pill?: bo
 }
 
 export function Age({ of, suffix = " ago" }: { of: string | null | undefined; suffix?: string }) {
-  if (!of) return null;
+  if (!of || Number.isNaN(Date.parse(of))) return null;
   return (
     <time dateTime={of} title={new Date(of).toLocaleString()}>
       {duration(now.value - Date.parse(of)) + suffix}
@@ -41,7 +57,12 @@ export function Age({ of, suffix = " ago" }: { of: string | null | undefined; su
   );
 }
 
-export function Card({ title, aside, flush, children }: Parent & { title: string; aside?: ComponentChildren; flush?: boolean }) {
+export function Card({
+  title,
+  aside,
+  flush,
+  children,
+}: Parent & { title: string; aside?: ComponentChildren; flush?: boolean }) {
   const id = useId();
   return (
     <section class="card" aria-labelledby={id}>
@@ -65,7 +86,11 @@ export function Empty({ icon = Inbox, title, children }: Parent & { icon?: Lucid
 }
 
 export function Loading() {
-  return <p class="loading" role="status">Loading…</p>;
+  return (
+    <p class="loading" role="status">
+      Loading…
+    </p>
+  );
 }
 
 export function Notice({ tone, children }: Parent & { tone: Tone }) {
@@ -118,12 +143,14 @@ export function Meter({ label, value, max, text }: { label: string; value: numbe
 export function Facts({ items }: { items: [string, ComponentChildren][] }) {
   return (
     <dl class="facts">
-      {items.filter(([, value]) => value || value === 0).map(([name, value]) => (
-        <div key={name}>
-          <dt>{name}</dt>
-          <dd>{typeof value === "string" ? printable(value) : value}</dd>
-        </div>
-      ))}
+      {items
+        .filter(([, value]) => value || value === 0)
+        .map(([name, value]) => (
+          <div key={name}>
+            <dt>{name}</dt>
+            <dd>{typeof value === "string" ? printable(value) : value}</dd>
+          </div>
+        ))}
     </dl>
   );
 }
@@ -147,7 +174,15 @@ export function ObjectLink({ to, withKind }: { to: Reference; withKind?: boolean
   );
 }
 
-export function Toggle({ label, checked, onChange }: { label: string; checked: boolean; onChange: (checked: boolean) => void }) {
+export function Toggle({
+  label,
+  checked,
+  onChange,
+}: {
+  label: string;
+  checked: boolean;
+  onChange: (checked: boolean) => void;
+}) {
   return (
     <label class="toggle">
       <input type="checkbox" checked={checked} onChange={(event) => onChange(event.currentTarget.checked)} />

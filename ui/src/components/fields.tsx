@@ -50,23 +50,39 @@ interface SelectProps {
 export function Select({ label, value, options, onChange, bare, id }: SelectProps) {
   const generated = useId();
   const pairs = options.map((option) => (typeof option === "string" ? [option, option] : option));
+  const choose = ({ currentTarget }: { currentTarget: HTMLSelectElement }) => {
+    const chosen = currentTarget.value;
+    // The choice may be declined; the next render shows the one that holds.
+    currentTarget.value = value;
+    onChange(chosen);
+  };
   return (
     <div class={bare ? "select" : "field"}>
-      <label for={id ?? generated} class={bare ? "hidden" : undefined}>{label}</label>
-      <select id={id ?? generated} value={value} onChange={(event) => onChange(event.currentTarget.value)}>
-        {pairs.map(([option, text]) => <option key={option} value={option}>{text}</option>)}
+      <label for={id ?? generated} class={bare ? "hidden" : undefined}>
+        {label}
+      </label>
+      <select id={id ?? generated} value={value} onChange={choose}>
+        {pairs.map(([option, text]) => (
+          <option key={option} value={option}>
+            {text}
+          </option>
+        ))}
       </select>
     </div>
   );
 }
 
 /** `/` focuses it; Enter and the down arrow go on to the results, and Escape clears it. */
-export function SearchBox(props: { label: string; value: string; onInput: (value: string) => void; onDone?: () => void }) {
+export function SearchBox(props: {
+  label: string;
+  value: string;
+  onInput: (value: string) => void;
+  onDone?: () => void;
+}) {
   const input = useRef<HTMLInputElement>(null);
   useKeys({ "/": () => input.current?.focus() });
   const onKeyDown = (event: KeyboardEvent) => {
     if (event.key === "Escape" && props.value) props.onInput("");
-    else if (event.key === "Escape") input.current?.blur();
     else if (event.key === "Enter" || event.key === "ArrowDown") props.onDone?.();
     else return;
     event.preventDefault();

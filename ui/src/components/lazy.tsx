@@ -12,7 +12,8 @@ export function lazy<Props extends object>(load: () => Promise<FunctionComponent
   return function Lazy(props) {
     loading ??= load().then(
       (Loaded) => (state.value = { Loaded }),
-      () => (state.value = { error: new ApiError({ message: "Check that kontiki ui still runs, and reload the page." }) }),
+      () =>
+        (state.value = { error: new ApiError({ message: "Check that kontiki ui still runs, and reload the page." }) }),
     );
     const { Loaded, error } = state.value;
     return Loaded ? <Loaded {...props} /> : <Unavailable error={error} />;

@@ -42,14 +42,22 @@ export function Overlays() {
     <>
       {dialog.value}
       <div class="toasts" role="status">
-        {toasts.value.map(({ id, text, tone }) => <div key={id}><Badge tone={tone}>{text}</Badge></div>)}
+        {toasts.value.map(({ id, text, tone }) => (
+          <div key={id}>
+            <Badge tone={tone}>{text}</Badge>
+          </div>
+        ))}
       </div>
     </>
   );
 }
 
 /** The browser traps the focus in it, closes it on Escape, and gives the focus back. */
-export function Dialog({ title, variant = "", children }: Parent & { title: string; variant?: "wide" | "palette" | "" }) {
+export function Dialog({
+  title,
+  variant = "",
+  children,
+}: Parent & { title: string; variant?: "wide" | "palette" | "" }) {
   const element = useRef<HTMLDialogElement>(null);
   const id = useId();
   useLayoutEffect(() => {
@@ -66,10 +74,14 @@ export function Dialog({ title, variant = "", children }: Parent & { title: stri
   };
   return (
     <dialog ref={element} class={variant} aria-labelledby={id} onCancel={onCancel} onClick={onClick}>
-      <h2 id={id} class={variant === "palette" ? "hidden" : undefined}>{title}</h2>
+      <h2 id={id} class={variant === "palette" ? "hidden" : undefined}>
+        {title}
+      </h2>
       {children}
       {variant !== "palette" && (
-        <button type="button" class="quiet square close" aria-label="Close" onClick={closeDialog}><Icon of={X} /></button>
+        <button type="button" class="quiet square close" aria-label="Close" onClick={closeDialog}>
+          <Icon of={X} />
+        </button>
       )}
     </dialog>
   );
@@ -108,8 +120,12 @@ export function FormDialog({ title, confirm, danger, wide, disabled, onSubmit, c
           <ErrorNotice error={task.error} />
         </div>
         <footer>
-          <button type="button" onClick={closeDialog}>Cancel</button>
-          <button type="submit" class={danger ? "danger" : "primary"} disabled={disabled} aria-busy={task.busy}>{confirm}</button>
+          <button type="button" onClick={closeDialog}>
+            Cancel
+          </button>
+          <button type="submit" class={danger ? "danger" : "primary"} disabled={disabled} aria-busy={task.busy}>
+            {confirm}
+          </button>
         </footer>
       </form>
     </Dialog>

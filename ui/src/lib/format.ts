@@ -65,7 +65,7 @@ export const capitalize = (text: string): string => text.charAt(0).toUpperCase()
 
 /** A key by which web-2 sorts before web-10. */
 export function naturalKey(text: string): string {
-  return text.toLowerCase().replace(/\d+/g, (digits) => digits.padStart(12, "0"));
+  return text.toLowerCase().replace(/\d+/g, (digits) => digits.padStart(19, "0"));
 }
 
 export function compare(a: string | number, b: string | number): number {

@@ -15,7 +15,11 @@ export interface Loaded<T> {
  * Loads a value whenever `key` changes, and again every `interval` milliseconds if that is given.
  * Without an interval, only failures that may pass are retried. An undefined key loads nothing.
  */
-export function useLoad<T>(key: string | undefined, load: (stop: AbortSignal) => Promise<T>, interval?: number): Loaded<T> {
+export function useLoad<T>(
+  key: string | undefined,
+  load: (stop: AbortSignal) => Promise<T>,
+  interval?: number,
+): Loaded<T> {
   const [state, setState] = useState<Loaded<T> & { key?: string }>({});
   useEffect(() => {
     if (key === undefined) return;

@@ -25,9 +25,15 @@ export function useKeys(bindings: Bindings): void {
 
 function nameOf(event: KeyboardEvent): string | undefined {
   const within = (selector: string) => event.target instanceof Element && event.target.closest(selector) !== null;
-  if (event.defaultPrevented || event.isComposing || document.querySelector("dialog[open]") || within(".xterm")) return undefined;
+  if (event.defaultPrevented || event.isComposing || document.querySelector("dialog[open]") || within(".xterm"))
+    return undefined;
   if (event.ctrlKey || event.metaKey) return event.altKey || event.shiftKey ? undefined : `Mod+${event.key}`;
-  if (event.altKey || within("input:not([type=checkbox]), textarea, select, [contenteditable=true]")) return undefined;
+  if (within("input:not([type=checkbox]), textarea, select, [contenteditable=true]")) {
+    // Escape leaves a field, so that the shortcuts work again.
+    if (event.key === "Escape") document.querySelector("main")?.focus();
+    return undefined;
+  }
+  if (event.altKey) return undefined;
   if (event.key.length === 1 && characterKeys.peek() === "off") return undefined;
   const inSequence = event.timeStamp - sequenceStart < SEQUENCE_MS;
   sequenceStart = event.key === "g" && !inSequence ? event.timeStamp : -Infinity;

@@ -12,7 +12,12 @@ export const LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration";
 
 /** The tone of a word in a Status column. */
 export function toneOf(status: string): Tone {
-  if (/Err|BackOff|Fail|OOM|Evicted|NotReady|Invalid|Lost|Unknown|Denied|Unhealthy|ExitCode|Signal|CannotRun|Exceeded|OutOf/.test(status)) return "bad";
+  if (
+    /Err|BackOff|Fail|OOM|Evicted|NotReady|Invalid|Lost|Unknown|Denied|Unhealthy|ExitCode|Signal|CannotRun|Exceeded|OutOf/.test(
+      status,
+    )
+  )
+    return "bad";
   if (/^Warning$|SchedulingDisabled|Gated|Released/.test(status)) return "warn";
   if (/Pending|Creating|Initializing|Terminating|^Init:/.test(status)) return "busy";
   return /^(Running|Ready|Active|Bound|Available|Healthy|Approved|True)\b/.test(status) ? "good" : "idle";
@@ -68,7 +73,9 @@ export function masked(secret: KubeObject & { data?: Labels; stringData?: Labels
 /** Undefined if the bytes are not UTF-8. */
 export function decodeBase64(encoded: string): string | undefined {
   try {
-    return new TextDecoder("utf-8", { fatal: true }).decode(Uint8Array.from(atob(encoded), (byte) => byte.charCodeAt(0)));
+    return new TextDecoder("utf-8", { fatal: true }).decode(
+      Uint8Array.from(atob(encoded), (byte) => byte.charCodeAt(0)),
+    );
   } catch {
     return undefined;
   }

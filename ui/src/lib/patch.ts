@@ -9,8 +9,10 @@ export function isMap(value: unknown): value is Json {
 const own = (map: unknown, key: string): unknown => (isMap(map) && Object.hasOwn(map, key) ? map[key] : undefined);
 
 export function equal(a: unknown, b: unknown): boolean {
-  if (Array.isArray(a) && Array.isArray(b)) return a.length === b.length && a.every((item, index) => equal(item, b[index]));
-  if (isMap(a) && isMap(b)) return [...Object.keys(a), ...Object.keys(b)].every((key) => equal(own(a, key), own(b, key)));
+  if (Array.isArray(a) && Array.isArray(b))
+    return a.length === b.length && a.every((item, index) => equal(item, b[index]));
+  if (isMap(a) && isMap(b))
+    return [...Object.keys(a), ...Object.keys(b)].every((key) => equal(own(a, key), own(b, key)));
   return (a ?? null) === (b ?? null);
 }
 

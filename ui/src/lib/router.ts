@@ -9,6 +9,19 @@ const url = signal(new URL(location.href));
 /** Asked before a view with unsaved text is left. */
 let mayLeave: (() => boolean) | undefined;
 
+let previousPath = "";
+/** The filter and order that each list had when it was last shown, by its path. */
+const listQueries = new Map<string, Query>();
+
+function show(next: URL): void {
+  const { pathname, searchParams } = url.peek();
+  if (pathname !== next.pathname) {
+    previousPath = pathname;
+    if (/^\/resources\/[^/]+$/.test(pathname)) listQueries.set(pathname, Object.fromEntries(searchParams));
+  }
+  url.value = next;
+}
+
 export const path = computed(() => url.value.pathname);
 /** The chosen namespace; empty for all. */
 export const namespace = computed(() => parameter("namespace"));
@@ -19,8 +32,12 @@ export function parameter(name: string): string {
 
 /** The decoded parts of the path; undefined if it is malformed. */
 export function segments(): string[] | undefined {
+  return decode(path.value);
+}
+
+function decode(text: string): string[] | undefined {
   try {
-    return path.value.split("/").filter(Boolean).map(decodeURIComponent);
+    return text.split("/").filter(Boolean).map(decodeURIComponent);
   } catch {
     return undefined;
   }
@@ -35,6 +52,17 @@ export function listHref(type: string, query: Query = {}): string {
   return href(`/resources/${encodeURIComponent(type)}`, query);
 }
 
+/** The list as it was left. */
+export function backHref(type: string): string {
+  return listHref(type, { ...listQueries.get(`/resources/${encodeURIComponent(type)}`), namespace: namespace.value });
+}
+
+/** The row key of the object of this type that was shown just before. */
+export function previousObject(type: string): string | undefined {
+  const [, shown, scope, name] = decode(previousPath) ?? [];
+  return shown === type && name ? `${scope === "-" ? "" : scope}/${name}` : undefined;
+}
+
 export function objectHref({ resource, namespace, name }: Target, tab = "", query: Query = {}): string {
   const parts = [resource.id, namespace || "-", name, tab].filter(Boolean);
   return href(`/resources/${parts.map(encodeURIComponent).join("/")}`, query);
@@ -45,7 +73,7 @@ export function navigate(to: string): void {
   if (next.href === location.href) return;
   if (next.pathname !== path.peek() && mayLeave?.() === false) return;
   history.pushState(null, "", next);
-  url.value = next;
+  show(next);
 }
 
 let pendingWrite: ReturnType<typeof setTimeout> | undefined;
@@ -78,7 +106,7 @@ export function guardLeaving(guard: (() => boolean) | undefined): void {
 export function startRouter(): void {
   addEventListener("popstate", () => {
     if (location.pathname !== path.peek() && mayLeave?.() === false) history.pushState(null, "", url.peek());
-    else url.value = new URL(location.href);
+    else show(new URL(location.href));
   });
   addEventListener("beforeunload", (event) => {
     if (mayLeave) event.preventDefault();

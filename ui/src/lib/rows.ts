@@ -49,18 +49,22 @@ function ageColumn(name: string, time: (row: Row) => number, otherwise: (row: Ro
 
 export function printedColumn({ name, type, description }: ColumnDefinition, index: number): Column {
   const raw = (row: Row) => cellText(row.cells[index]);
-  if (type === "date" || TIMES.includes(name)) return ageColumn(name, (row) => row.received - (parseDuration(raw(row)) ?? NaN), raw);
+  if (type === "date" || TIMES.includes(name))
+    return ageColumn(name, (row) => row.received - (parseDuration(raw(row)) ?? NaN), raw);
   const numeric = type === "integer" || type === "number" || name === "Restarts";
   // "3 (5m ago)" would go out of date.
   const text = name === "Restarts" ? (row: Row) => raw(row).replace(/ \(.*/, "") : raw;
-  const key = (row: Row) => (numeric ? Number(text(row)) || 0 : naturalKey(AMOUNT.test(text(row)) ? String(quantity(text(row))) : text(row)));
+  const key = (row: Row) =>
+    numeric ? Number(text(row)) || 0 : naturalKey(AMOUNT.test(text(row)) ? String(quantity(text(row))) : text(row));
   return { name, description, numeric, text, key: memoized(key) };
 }
 
 export function columnsOf(resource: Resource, definitions: ColumnDefinition[], withNamespace: boolean): Column[] {
   const printed = definitions.flatMap((definition, index) => {
     const isShown = !definition.priority || WIDE[resource.id]?.includes(definition.name);
-    return isShown && !["Name", "Age", "Created At"].includes(definition.name) ? [printedColumn(definition, index)] : [];
+    return isShown && !["Name", "Age", "Created At"].includes(definition.name)
+      ? [printedColumn(definition, index)]
+      : [];
   });
   const name: Column = {
     name: "Name",
@@ -78,7 +82,11 @@ export function columnsOf(resource: Resource, definitions: ColumnDefinition[], w
     const [first = name, ...rest] = printed.sort((a, b) => rank(a) - rank(b));
     return [first, ...scope, ...rest];
   }
-  const age = ageColumn("Age", ({ object }) => Date.parse(object.metadata.creationTimestamp ?? ""), () => "");
+  const age = ageColumn(
+    "Age",
+    ({ object }) => Date.parse(object.metadata.creationTimestamp ?? ""),
+    () => "",
+  );
   const isStatus = (column: Column) => column.name === "Status";
   return [name, ...printed.filter(isStatus), ...scope, ...printed.filter((column) => !isStatus(column)), age];
 }
@@ -102,7 +110,9 @@ export function filterRows<T extends Row>(rows: T[], filter: string): T[] {
     const [, label, unequal, value] = /^([^=!]+)(!?)=(.*)$/.exec(term) ?? [];
     const lower = term.toLowerCase();
     const matches = (row: Row) =>
-      label === undefined ? searchText(row).includes(lower) : (row.object.metadata.labels?.[label] === value) !== (unequal === "!");
+      label === undefined
+        ? searchText(row).includes(lower)
+        : (row.object.metadata.labels?.[label] === value) !== (unequal === "!");
     return term ? [(row: Row) => matches(row) !== negated] : [];
   });
   return tests.length === 0 ? rows : rows.filter((row) => tests.every((test) => test(row)));

@@ -13,7 +13,11 @@ export interface DeploymentForm {
 }
 
 function podTemplate(name: string, image: string, port: string) {
-  const container = { name: name.replaceAll(".", "-"), image, ports: port ? [{ containerPort: Number(port) }] : undefined };
+  const container = {
+    name: name.replaceAll(".", "-"),
+    image,
+    ports: port ? [{ containerPort: Number(port) }] : undefined,
+  };
   return { metadata: { labels: { app: name } }, spec: { containers: [container] } };
 }
 
@@ -29,7 +33,11 @@ export function deployment({ name, image, replicas, port }: DeploymentForm): obj
 
 const template = podTemplate("example", DEMO_IMAGE, "8080");
 const selector = { matchLabels: template.metadata.labels };
-const job = { template: { spec: { restartPolicy: "Never", containers: [{ name: "example", image: "busybox", command: ["echo", "hello"] }] } } };
+const job = {
+  template: {
+    spec: { restartPolicy: "Never", containers: [{ name: "example", image: "busybox", command: ["echo", "hello"] }] },
+  },
+};
 const backend = { service: { name: "example", port: { number: 80 } } };
 
 const BODIES: Record<string, object> = {
@@ -40,7 +48,9 @@ const BODIES: Record<string, object> = {
   "jobs.batch": { spec: job },
   "cronjobs.batch": { spec: { schedule: "0 * * * *", jobTemplate: { spec: job } } },
   services: { spec: { selector: selector.matchLabels, ports: [{ port: 80, targetPort: 8080 }] } },
-  "ingresses.networking.k8s.io": { spec: { rules: [{ host: "example.test", http: { paths: [{ path: "/", pathType: "Prefix", backend }] } }] } },
+  "ingresses.networking.k8s.io": {
+    spec: { rules: [{ host: "example.test", http: { paths: [{ path: "/", pathType: "Prefix", backend }] } }] },
+  },
   configmaps: { data: { key: "value" } },
   secrets: { stringData: { key: "value" } },
   persistentvolumeclaims: { spec: { accessModes: ["ReadWriteOnce"], resources: { requests: { storage: "1Gi" } } } },
@@ -50,5 +60,10 @@ const BODIES: Record<string, object> = {
 export const TEMPLATE_KINDS = Object.keys(BODIES);
 
 export function example(resource: Resource): object {
-  return { apiVersion: apiVersionOf(resource), kind: resource.kind, metadata: { name: "example" }, ...BODIES[resource.id] };
+  return {
+    apiVersion: apiVersionOf(resource),
+    kind: resource.kind,
+    metadata: { name: "example" },
+    ...BODIES[resource.id],
+  };
 }

@@ -10,7 +10,8 @@ import { isMap, type Json } from "./patch";
 /** Kubernetes reads YAML 1.1 (`yes`, `0644`), but leaves dates and times such as 12:30 as text. */
 const DIALECT = {
   version: "1.1",
-  customTags: (tags: Tags) => tags.filter((tag) => typeof tag === "string" || !(tag.tag.endsWith(":timestamp") || tag.format === "TIME")),
+  customTags: (tags: Tags) =>
+    tags.filter((tag) => typeof tag === "string" || !(tag.tag.endsWith(":timestamp") || tag.format === "TIME")),
 } as const;
 
 export function toYaml(value: unknown): string {
@@ -21,7 +22,8 @@ export function toYaml(value: unknown): string {
 export function editable(object: KubeObject): KubeObject & Json {
   const copy = structuredClone(object) as KubeObject & Json;
   delete copy.status;
-  for (const key of ["managedFields", "resourceVersion", "generation", "uid", "creationTimestamp"] as const) delete copy.metadata[key];
+  for (const key of ["managedFields", "resourceVersion", "generation", "uid", "creationTimestamp"] as const)
+    delete copy.metadata[key];
   return { apiVersion: copy.apiVersion, kind: copy.kind, ...copy };
 }
 
@@ -50,7 +52,11 @@ export function parseManifests(text: string): Manifest[] {
 }
 
 export function diffText(before: string, after: string): DiffLine[] {
-  const whole = (op: "+" | "-", text: string) => text.split("\n").slice(0, -1).map((line) => ({ op, text: line }));
+  const whole = (op: "+" | "-", text: string) =>
+    text
+      .split("\n")
+      .slice(0, -1)
+      .map((line) => ({ op, text: line }));
   const patch = structuredPatch("", "", before, after, "", "", { context: 4, timeout: 1000 });
   if (!patch) return [...whole("-", before), ...whole("+", after)];
   return patch.hunks.flatMap(({ lines }, index) => [

@@ -5,6 +5,7 @@ import { useErrorBoundary, useLayoutEffect, useRef, useState } from "preact/hook
 
 import { discover, resourceById, resources } from "../api/discovery";
 import { ApiError, loggedOut } from "../api/http";
+import { useUsage } from "../api/metrics";
 import { allowed } from "../api/permissions";
 import { loadUsername, loginError, session } from "../api/session";
 import { Empty, Loading, type Parent, Unavailable } from "../components/basics";
@@ -22,6 +23,7 @@ import { Outage, TopBar } from "./TopBar";
 
 const Create = lazy(async () => (await import("../views/Create")).Create);
 const DISCOVERY_MS = 15_000;
+const BACKGROUND_USAGE_SECONDS = 15;
 
 function NotFound({ what }: { what: string }) {
   useTitle("Not found");
@@ -29,7 +31,9 @@ function NotFound({ what }: { what: string }) {
     <div class="page">
       <h1>Not found</h1>
       <div class="panel">
-        <Empty icon={Search} title={what}><a href={href("/resources")}>Show all kinds</a></Empty>
+        <Empty icon={Search} title={what}>
+          <a href={href("/resources")}>Show all kinds</a>
+        </Empty>
       </div>
     </div>
   );
@@ -38,7 +42,11 @@ function NotFound({ what }: { what: string }) {
 /** Its CRD may be newer than the last discovery. */
 function UnknownKind({ type }: { type: string }) {
   const checked = useLoad(type, () => discover().then(() => true), 3000);
-  return checked.value ? <NotFound what={`The cluster serves no ${printable(type)}`} /> : <Unavailable error={checked.error} />;
+  return checked.value ? (
+    <NotFound what={`The cluster serves no ${printable(type)}`} />
+  ) : (
+    <Unavailable error={checked.error} />
+  );
 }
 
 function View({ error }: { error?: ApiError }) {
@@ -52,7 +60,13 @@ function View({ error }: { error?: ApiError }) {
   if (!resource) return <UnknownKind type={type} />;
   if (!scope || !name) return <List key={type} resource={resource} />;
   if (resource.namespaced === (scope === "-")) return <NotFound what="There is no such page" />;
-  return <ObjectPage key={`${type}/${scope}/${name}`} target={{ resource, namespace: resource.namespaced ? scope : "", name }} tab={tab} />;
+  return (
+    <ObjectPage
+      key={`${type}/${scope}/${name}`}
+      target={{ resource, namespace: resource.namespaced ? scope : "", name }}
+      tab={tab}
+    />
+  );
 }
 
 /** An object of an unexpected shape breaks its own view, and not the page. */
@@ -69,7 +83,9 @@ function LoggedOut() {
       <h1 class="hidden">Log in</h1>
       <Empty icon={KeyRound} title="Log in from your terminal">
         {loginError.value && <p role="alert">{printable(capitalize(loginError.value))}</p>}
-        <p>Open the newest link in the terminal where <code>kontiki ui</code> runs. Each link works once.</p>
+        <p>
+          Open the newest link in the terminal where <code>kontiki ui</code> runs. Each link works once.
+        </p>
       </Empty>
     </main>
   );
@@ -78,7 +94,14 @@ function LoggedOut() {
 /** A user who may not see all namespaces begins in the one of their kubeconfig. */
 async function chooseFirstNamespace(): Promise<void> {
   const resource = resourceById("pods");
-  if (resource && !namespace.peek() && !(await allowed("list", { resource }))) setParameters({ namespace: session.peek()?.namespace ?? "" });
+  if (resource && !namespace.peek() && !(await allowed("list", { resource })))
+    setParameters({ namespace: session.peek()?.namespace ?? "" });
+}
+
+/** Keeps the overview's charts filled while other views are shown. */
+function BackgroundUsage() {
+  useUsage({ of: "nodes" }, BACKGROUND_USAGE_SECONDS);
+  return null;
 }
 
 function Frame() {
@@ -98,14 +121,19 @@ function Frame() {
 
   return (
     <div class="frame" onKeyDown={({ key }) => key === "Escape" && setMenuOpen(false)}>
-      <button type="button" class="skip" onClick={() => main.current?.focus()}>Skip to the content</button>
+      <button type="button" class="skip" onClick={() => main.current?.focus()}>
+        Skip to the content
+      </button>
       <TopBar menuOpen={menuOpen} onMenu={() => setMenuOpen(!menuOpen)} />
       <Sidebar open={menuOpen} onClose={() => setMenuOpen(false)} />
       <main ref={main} tabIndex={-1} onClick={() => setMenuOpen(false)}>
         <Outage />
-        <Boundary><View error={error} /></Boundary>
+        <Boundary>
+          <View error={error} />
+        </Boundary>
       </main>
       <Overlays />
+      {path.value !== "/" && <BackgroundUsage />}
     </div>
   );
 }

@@ -18,29 +18,48 @@ interface Choice {
 }
 
 const CHOICES_MAX = 40;
-const SEARCHED = ["deployments.apps", "statefulsets.apps", "daemonsets.apps", "services", "nodes", "namespaces", "pods"];
+const SEARCHED = [
+  "deployments.apps",
+  "statefulsets.apps",
+  "daemonsets.apps",
+  "services",
+  "nodes",
+  "namespaces",
+  "pods",
+];
 
 function useObjects(id: string, wanted: string): Choice[] {
   const resource = resourceById(id);
   const { rows } = useFeed(resource && { resource, namespace: namespace.value });
   if (!resource || !wanted) return [];
-  return rows.filter(({ object }) => object.metadata.name.includes(wanted)).slice(0, CHOICES_MAX).map(({ object }) => ({
-    label: object.metadata.name,
-    note: [resource.kind, object.metadata.namespace].filter(Boolean).join(" in "),
-    names: [object.metadata.name],
-    to: () => (id === "namespaces" ? href("/", { namespace: object.metadata.name }) : objectHref(targetOf(resource, object))),
-  }));
+  return rows
+    .filter(({ object }) => object.metadata.name.includes(wanted))
+    .slice(0, CHOICES_MAX)
+    .map(({ object }) => ({
+      label: object.metadata.name,
+      note: [resource.kind, object.metadata.namespace].filter(Boolean).join(" in "),
+      names: [object.metadata.name],
+      to: () =>
+        id === "namespaces" ? href("/", { namespace: object.metadata.name }) : objectHref(targetOf(resource, object)),
+    }));
 }
 
 function views(): Choice[] {
   const rank = (id: string) => ENTRIES.findIndex((entry) => entry.id === id) >>> 0;
-  const kinds = listable().sort((a, b) => rank(a.id) - rank(b.id)).map((resource) => ({
-    label: pluralName(resource),
-    note: resource.group || "core",
-    names: [...resource.shortNames, resource.plural, resource.kind.toLowerCase(), resource.id],
-    to: () => listHref(resource.id),
-  }));
-  const page = (label: string, path: string) => ({ label, note: "", names: [label.toLowerCase()], to: () => href(path) });
+  const kinds = listable()
+    .sort((a, b) => rank(a.id) - rank(b.id))
+    .map((resource) => ({
+      label: pluralName(resource),
+      note: resource.group || "core",
+      names: [...resource.shortNames, resource.plural, resource.kind.toLowerCase(), resource.id],
+      to: () => listHref(resource.id),
+    }));
+  const page = (label: string, path: string) => ({
+    label,
+    note: "",
+    names: [label.toLowerCase()],
+    to: () => href(path),
+  });
   return [page("Overview", "/"), ...kinds, page("All kinds", "/resources")];
 }
 
@@ -49,7 +68,13 @@ export function Palette() {
   const [position, setPosition] = useState(0);
   const wanted = text.trim().toLowerCase();
   const score = ({ names }: Choice) =>
-    names.includes(wanted) ? 3 : names.some((name) => name.startsWith(wanted)) ? 2 : names.some((name) => name.includes(wanted)) ? 1 : 0;
+    names.includes(wanted)
+      ? 3
+      : names.some((name) => name.startsWith(wanted))
+        ? 2
+        : names.some((name) => name.includes(wanted))
+          ? 1
+          : 0;
   // SEARCHED is constant, so the hooks keep their order.
   const choices = [...views(), ...SEARCHED.flatMap((id) => useObjects(id, wanted))]
     .filter(score)
@@ -92,13 +117,23 @@ export function Palette() {
       />
       <ul id="choices" role="listbox" aria-label="Results" hidden={choices.length === 0}>
         {choices.map((choice, index) => (
-          <li key={index} id={`choice-${index}`} role="option" aria-selected={index === active} onClick={() => choose(choice)}>
+          <li
+            key={index}
+            id={`choice-${index}`}
+            role="option"
+            aria-selected={index === active}
+            onClick={() => choose(choice)}
+          >
             <span>{printable(choice.label)}</span>
             <span class="muted">{choice.note}</span>
           </li>
         ))}
       </ul>
-      {choices.length === 0 && <p class="loading" role="status">Nothing has that name.</p>}
+      {choices.length === 0 && (
+        <p class="loading" role="status">
+          Nothing has that name.
+        </p>
+      )}
     </Dialog>
   );
 }

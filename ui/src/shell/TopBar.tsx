@@ -36,7 +36,13 @@ function OtherNamespace() {
   };
   return (
     <FormDialog title="Another namespace" confirm="Show" onSubmit={submit}>
-      <Field label="Name" hint="You do not have permission to list namespaces." required value={name} onInput={setName} />
+      <Field
+        label="Name"
+        hint="You do not have permission to list namespaces."
+        required
+        value={name}
+        onInput={setName}
+      />
     </FormDialog>
   );
 }
@@ -45,7 +51,11 @@ function NamespacePicker() {
   const resource = resourceById("namespaces");
   const feed = useFeed(resource && { resource });
   const isDenied = feed.error?.code === 403;
-  const known = [...feed.rows.map(({ object }) => object.metadata.name), namespace.value, isDenied ? (session.value?.namespace ?? "") : ""];
+  const known = [
+    ...feed.rows.map(({ object }) => object.metadata.name),
+    namespace.value,
+    isDenied ? (session.value?.namespace ?? "") : "",
+  ];
   const names = [...new Set(known.filter(Boolean))].sort();
   return (
     <Select
@@ -60,15 +70,54 @@ function NamespacePicker() {
 }
 
 function Connection() {
-  if (disconnected.value) return <Badge pill tone="bad">Disconnected</Badge>;
-  if (paused.value) return <Badge pill tone="warn">Paused</Badge>;
-  if (noQuorum.value) return <Badge pill tone="bad">No quorum</Badge>;
-  return masters.value?.quorum ? <Badge pill tone="good">Live</Badge> : <Badge pill tone="busy">Connecting</Badge>;
+  if (disconnected.value)
+    return (
+      <Badge pill tone="bad">
+        Disconnected
+      </Badge>
+    );
+  if (paused.value)
+    return (
+      <Badge pill tone="warn">
+        Paused
+      </Badge>
+    );
+  if (noQuorum.value)
+    return (
+      <Badge pill tone="bad">
+        No quorum
+      </Badge>
+    );
+  return masters.value?.quorum ? (
+    <Badge pill tone="good">
+      Live
+    </Badge>
+  ) : (
+    <Badge pill tone="busy">
+      Connecting
+    </Badge>
+  );
 }
 
-function Tool({ label, icon, onClick, optional }: { label: string; icon: LucideIcon; onClick: () => void; optional?: boolean }) {
+function Tool({
+  label,
+  icon,
+  onClick,
+  optional,
+}: {
+  label: string;
+  icon: LucideIcon;
+  onClick: () => void;
+  optional?: boolean;
+}) {
   return (
-    <button type="button" class={`quiet square ${optional ? "optional" : ""}`} aria-label={label} title={label} onClick={onClick}>
+    <button
+      type="button"
+      class={`quiet square ${optional ? "optional" : ""}`}
+      aria-label={label}
+      title={label}
+      onClick={onClick}
+    >
       <Icon of={icon} />
     </button>
   );
@@ -89,7 +138,9 @@ export function TopBar({ menuOpen, onMenu }: { menuOpen: boolean; onMenu: () => 
   const pause = () => void (paused.value = !paused.value);
   const offersCreate = mayCreate();
   useKeys({
-    ...Object.fromEntries(ENTRIES.filter(({ key }) => key).map(({ id, key }) => [`g ${key}`, () => navigate(listHref(id))])),
+    ...Object.fromEntries(
+      ENTRIES.filter(({ key }) => key).map(({ id, key }) => [`g ${key}`, () => navigate(listHref(id))]),
+    ),
     ...{ "g o": () => navigate(href("/")), "g a": () => navigate(href("/resources")) },
     ...{ ":": search, "Mod+k": search, "?": help, P: pause, T: toggleTheme },
     n: () => document.getElementById("namespace")?.focus(),
@@ -97,18 +148,42 @@ export function TopBar({ menuOpen, onMenu }: { menuOpen: boolean; onMenu: () => 
   });
   return (
     <header class="topbar">
-      <button type="button" class="quiet square menu" aria-label="Menu" aria-controls="sidebar" aria-expanded={menuOpen} onClick={onMenu}>
+      <button
+        type="button"
+        class="quiet square menu"
+        aria-label="Menu"
+        aria-controls="sidebar"
+        aria-expanded={menuOpen}
+        onClick={onMenu}
+      >
         <Icon of={Menu} />
       </button>
       <NamespacePicker />
       <button type="button" class="goto" aria-label="Go to…" onClick={search}>
-        <Icon of={Search} /><span>Go to…</span><kbd aria-hidden="true">:</kbd>
+        <Icon of={Search} />
+        <span>Go to…</span>
+        <kbd aria-hidden="true">:</kbd>
       </button>
-      <span class="connection" role="status"><Connection /></span>
-      <Tool label={paused.value ? "Resume live updates" : "Pause live updates"} icon={paused.value ? Play : Pause} onClick={pause} />
-      <Tool label={dark.value ? "Use the light theme" : "Use the dark theme"} icon={dark.value ? Sun : Moon} onClick={toggleTheme} />
+      <span class="connection" role="status">
+        <Connection />
+      </span>
+      <Tool
+        label={paused.value ? "Resume live updates" : "Pause live updates"}
+        icon={paused.value ? Play : Pause}
+        onClick={pause}
+      />
+      <Tool
+        label={dark.value ? "Use the light theme" : "Use the dark theme"}
+        icon={dark.value ? Sun : Moon}
+        onClick={toggleTheme}
+      />
       <Tool label="Keyboard shortcuts" icon={Keyboard} onClick={help} optional />
-      {offersCreate && <a class="button primary create" href={href("/create")} aria-label="Create"><Icon of={Plus} /><span>Create</span></a>}
+      {offersCreate && (
+        <a class="button primary create" href={href("/create")} aria-label="Create">
+          <Icon of={Plus} />
+          <span>Create</span>
+        </a>
+      )}
     </header>
   );
 }
@@ -118,17 +193,23 @@ export function Outage() {
   if (disconnected.value) {
     return (
       <Notice tone="bad">
-        <strong>Disconnected.</strong> <code>kontiki ui</code> does not respond, so this page is out of date. If it has stopped, run it again.
+        <strong>Disconnected.</strong> <code>kontiki ui</code> does not respond, so this page is out of date. If it has
+        stopped, run it again.
       </Notice>
     );
   }
   if (!noQuorum.value) return null;
   const silent = masters.value?.members.filter(({ role }) => role === "silent").map(({ name }) => name) ?? [];
-  const reason = masters.value?.reachable === 0 ? "No master responds." : silent.length > 0 ? `These masters do not respond: ${silent.join(", ")}.` : "";
+  const reason =
+    masters.value?.reachable === 0
+      ? "No master responds."
+      : silent.length > 0
+        ? `These masters do not respond: ${silent.join(", ")}.`
+        : "";
   return (
     <Notice tone="bad">
-      <strong>No quorum.</strong> {reason} Until a majority of the masters is back, nothing can be changed, and what you see may be out of
-      date. Running pods keep running.
+      <strong>No quorum.</strong> {reason} Until a majority of the masters is back, nothing can be changed, and what you
+      see may be out of date. Running pods keep running.
     </Notice>
   );
 }

@@ -1,7 +1,21 @@
 // The kinds that the sidebar names, and the keys that lead to them.
 
 import {
-  Bell, Box, Boxes, Clock, Database, FileText, Folder, Globe, HardDrive, KeyRound, Layers, type LucideIcon, Network, Server, Zap,
+  Bell,
+  Box,
+  Boxes,
+  Clock,
+  Database,
+  FileText,
+  Folder,
+  Globe,
+  HardDrive,
+  KeyRound,
+  Layers,
+  type LucideIcon,
+  Network,
+  Server,
+  Zap,
 } from "lucide-preact";
 
 export interface Entry {
@@ -41,5 +55,7 @@ export const ENTRIES = Object.values(SECTIONS).flat();
 
 /** Whether a group comes from a CRD or an extension server. */
 export function isCustomGroup(group: string): boolean {
-  return group.includes(".") && (!group.endsWith(".k8s.io") || /^(gateway\.networking|snapshot\.storage)\./.test(group));
+  return (
+    group.includes(".") && (!group.endsWith(".k8s.io") || /^(gateway\.networking|snapshot\.storage)\./.test(group))
+  );
 }

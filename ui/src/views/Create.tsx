@@ -12,7 +12,15 @@ import { toast } from "../components/overlays";
 import { Review, useUnsaved } from "../components/Review";
 import { count, printable } from "../lib/format";
 import { useTask, useTitle } from "../lib/hooks";
-import { guardLeaving, href, namespace as chosenNamespace, navigate, objectHref, parameter, setParameters } from "../lib/router";
+import {
+  guardLeaving,
+  href,
+  namespace as chosenNamespace,
+  navigate,
+  objectHref,
+  parameter,
+  setParameters,
+} from "../lib/router";
 import { DEMO_IMAGE, deployment, type DeploymentForm, example, TEMPLATE_KINDS } from "../lib/templates";
 import { parseManifests, toYaml } from "../lib/yaml";
 
@@ -25,10 +33,31 @@ function Form({ form, onChange }: { form: DeploymentForm; onChange: (change: Par
   return (
     <div class="form" ref={element}>
       <Field label="Name" required placeholder="web" value={form.name} onInput={(name) => onChange({ name })} />
-      <Field label="Image" required hint={`${DEMO_IMAGE} is built in, and listens on port 8080.`} value={form.image} onInput={(image) => onChange({ image })} />
+      <Field
+        label="Image"
+        required
+        hint={`${DEMO_IMAGE} is built in, and listens on port 8080.`}
+        value={form.image}
+        onInput={(image) => onChange({ image })}
+      />
       <div class="pair">
-        <Field label="Replicas" numeric required min={0} value={form.replicas} onInput={(replicas) => onChange({ replicas })} />
-        <Field label="Container port" numeric min={1} max={65_535} placeholder="Optional" value={form.port} onInput={(port) => onChange({ port })} />
+        <Field
+          label="Replicas"
+          numeric
+          required
+          min={0}
+          value={form.replicas}
+          onInput={(replicas) => onChange({ replicas })}
+        />
+        <Field
+          label="Container port"
+          numeric
+          min={1}
+          max={65_535}
+          placeholder="Optional"
+          value={form.port}
+          onInput={(port) => onChange({ port })}
+        />
       </div>
     </div>
   );
@@ -46,15 +75,23 @@ export function Create() {
   useUnsaved(typed !== undefined);
 
   const resource = resourceById(kind);
-  const generated = kind === DEPLOYMENTS ? deployment({ ...form, name: form.name.trim() || "example", image: form.image.trim() }) : resource && example(resource);
+  const generated =
+    kind === DEPLOYMENTS
+      ? deployment({ ...form, name: form.name.trim() || "example", image: form.image.trim() })
+      : resource && example(resource);
   const text = typed ?? (generated ? toYaml(generated) : "");
-  const review = () => task.run(async () => setPlan({ steps: await dryRun(parseManifests(text), namespace), namespace }));
+  const review = () =>
+    task.run(async () => setPlan({ steps: await dryRun(parseManifests(text), namespace), namespace }));
   const confirm = () =>
     task.run(async () => {
       if (!plan) return;
       await apply(plan.steps, plan.namespace);
       const [{ written, exists } = {}, ...others] = plan.steps;
-      toast(others.length > 0 ? `Applied ${count(plan.steps.length, "object")}.` : `${exists ? "Updated" : "Created"} ${written?.resource.kind} ${written?.name}.`);
+      toast(
+        others.length > 0
+          ? `Applied ${count(plan.steps.length, "object")}.`
+          : `${exists ? "Updated" : "Created"} ${written?.resource.kind} ${written?.name}.`,
+      );
       guardLeaving(undefined);
       navigate(written ? objectHref(written) : href("/"));
     });
@@ -75,23 +112,50 @@ export function Create() {
     <div class={asYaml || plan ? "page fill" : "page"}>
       <div class="title">
         <h1>Create</h1>
-        <span class="muted">in the namespace {printable(namespace)}{asYaml && ", unless an object names another"}</span>
+        <span class="muted">
+          in the namespace {printable(namespace)}
+          {asYaml && ", unless an object names another"}
+        </span>
       </div>
-      {plan && <Review changes={plan.steps} confirm={verb} task={task} onConfirm={confirm} onBack={() => setPlan(undefined)} />}
+      {plan && (
+        <Review changes={plan.steps} confirm={verb} task={task} onConfirm={confirm} onBack={() => setPlan(undefined)} />
+      )}
       <form class={asYaml ? "panel" : "panel narrow"} hidden={plan !== undefined} onSubmit={submit}>
         <div class="toolbar">
           <div class="segments" role="group" aria-label="Input">
-            <button type="button" aria-pressed={!asYaml} onClick={() => asYaml && start({ kind: "", as: "" })}>Deployment</button>
-            <button type="button" aria-pressed={asYaml} onClick={() => setParameters({ as: "yaml" })}>YAML</button>
+            <button type="button" aria-pressed={!asYaml} onClick={() => asYaml && start({ kind: "", as: "" })}>
+              Deployment
+            </button>
+            <button type="button" aria-pressed={asYaml} onClick={() => setParameters({ as: "yaml" })}>
+              YAML
+            </button>
           </div>
-          {asYaml && <Select bare label="Template" value={kind} options={kinds.map(({ id, kind }) => [id, kind])} onChange={(id) => start({ kind: id, as: "yaml" })} />}
+          {asYaml && (
+            <Select
+              bare
+              label="Template"
+              value={kind}
+              options={kinds.map(({ id, kind }) => [id, kind])}
+              onChange={(id) => start({ kind: id, as: "yaml" })}
+            />
+          )}
           <span class="grow" />
-          {asYaml && <button type="submit" class="primary" aria-busy={task.busy} title="Shortcut: Ctrl+Enter">Review</button>}
+          {asYaml && (
+            <button type="submit" class="primary" aria-busy={task.busy} title="Shortcut: Ctrl+Enter">
+              Review
+            </button>
+          )}
         </div>
         {!plan && <ErrorNotice error={task.error} />}
         {asYaml && <Editor text={text} onChange={setTyped} onSubmit={review} focused={!plan} />}
         {!asYaml && !plan && <Form form={form} onChange={(change) => setForm((last) => ({ ...last, ...change }))} />}
-        {!asYaml && <footer><button type="submit" class="primary" aria-busy={task.busy}>Review</button></footer>}
+        {!asYaml && (
+          <footer>
+            <button type="submit" class="primary" aria-busy={task.busy}>
+              Review
+            </button>
+          </footer>
+        )}
       </form>
     </div>
   );

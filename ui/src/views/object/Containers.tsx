@@ -6,14 +6,23 @@ import { printable } from "../../lib/format";
 import { toneOf } from "../../lib/objects";
 
 export function statusesOf(status: Pod["status"]): ContainerStatus[] {
-  return [...(status?.containerStatuses ?? []), ...(status?.initContainerStatuses ?? []), ...(status?.ephemeralContainerStatuses ?? [])];
+  return [
+    ...(status?.containerStatuses ?? []),
+    ...(status?.initContainerStatuses ?? []),
+    ...(status?.ephemeralContainerStatuses ?? []),
+  ];
 }
 
 function State({ status: { state, ready }, needsReady }: { status: ContainerStatus; needsReady: boolean }) {
-  if (state?.running) return ready || !needsReady ? <Badge tone="good">Running</Badge> : <Badge tone="warn">Running, not ready</Badge>;
+  if (state?.running)
+    return ready || !needsReady ? <Badge tone="good">Running</Badge> : <Badge tone="warn">Running, not ready</Badge>;
   if (state?.terminated) {
     const { reason = "Terminated", exitCode } = state.terminated;
-    return <Badge tone={exitCode === 0 ? "idle" : "bad"}>{printable(reason)}, exit code {exitCode}</Badge>;
+    return (
+      <Badge tone={exitCode === 0 ? "idle" : "bad"}>
+        {printable(reason)}, exit code {exitCode}
+      </Badge>
+    );
   }
   const reason = state?.waiting?.reason ?? "Waiting";
   return <Badge tone={toneOf(reason)}>{printable(reason)}</Badge>;
@@ -21,7 +30,10 @@ function State({ status: { state, ready }, needsReady }: { status: ContainerStat
 
 function Item({ container, status, role }: { container: Container; status?: ContainerStatus; role?: string }) {
   const { name, image, command = [], args = [], ports, resources } = container;
-  const amounts = (values: Labels = {}) => Object.entries(values).map(([key, value]) => `${key} ${value}`).join(", ");
+  const amounts = (values: Labels = {}) =>
+    Object.entries(values)
+      .map(([key, value]) => `${key} ${value}`)
+      .join(", ");
   const [line, last] = [[...command, ...args].join(" "), status?.lastState?.terminated];
   return (
     <li>
@@ -39,7 +51,14 @@ function Item({ container, status, role }: { container: Container; status?: Cont
           ["Requests", amounts(resources?.requests)],
           ["Limits", amounts(resources?.limits)],
           ["Restarts", status?.restartCount || undefined],
-          ["Last exit", last && <>{printable(last.reason ?? "")}, code {last.exitCode}, <Age of={last.finishedAt} /></>],
+          [
+            "Last exit",
+            last && (
+              <>
+                {printable(last.reason ?? "")}, code {last.exitCode}, <Age of={last.finishedAt} />
+              </>
+            ),
+          ],
         ]}
       />
     </li>
@@ -49,19 +68,36 @@ function Item({ container, status, role }: { container: Container; status?: Cont
 /** Kind and name of each ConfigMap, Secret and claim. */
 function usedBy({ containers, initContainers = [], volumes = [] }: PodSpec): string[][] {
   const references = [...containers, ...initContainers].flatMap(({ env = [], envFrom = [] }) => [
-    ...env.flatMap(({ valueFrom }) => [["ConfigMap", valueFrom?.configMapKeyRef?.name], ["Secret", valueFrom?.secretKeyRef?.name]]),
-    ...envFrom.flatMap(({ configMapRef, secretRef }) => [["ConfigMap", configMapRef?.name], ["Secret", secretRef?.name]]),
+    ...env.flatMap(({ valueFrom }) => [
+      ["ConfigMap", valueFrom?.configMapKeyRef?.name],
+      ["Secret", valueFrom?.secretKeyRef?.name],
+    ]),
+    ...envFrom.flatMap(({ configMapRef, secretRef }) => [
+      ["ConfigMap", configMapRef?.name],
+      ["Secret", secretRef?.name],
+    ]),
   ]);
   for (const { configMap, secret, persistentVolumeClaim } of volumes) {
-    references.push(["ConfigMap", configMap?.name], ["Secret", secret?.secretName], ["PersistentVolumeClaim", persistentVolumeClaim?.claimName]);
+    references.push(
+      ["ConfigMap", configMap?.name],
+      ["Secret", secret?.secretName],
+      ["PersistentVolumeClaim", persistentVolumeClaim?.claimName],
+    );
   }
-  return [...new Set(references.filter(([, name]) => name).map((pair) => pair.join("/")))].map((text) => text.split("/"));
+  return [...new Set(references.filter(([, name]) => name).map((pair) => pair.join("/")))].map((text) =>
+    text.split("/"),
+  );
 }
 
 export function Containers({ spec, status, namespace }: { spec: PodSpec; status: Pod["status"]; namespace: string }) {
   const items = (containers: Container[] = [], role?: string) =>
     containers.map((container) => (
-      <Item key={container.name} container={container} role={role} status={statusesOf(status).find(({ name }) => name === container.name)} />
+      <Item
+        key={container.name}
+        container={container}
+        role={role}
+        status={statusesOf(status).find(({ name }) => name === container.name)}
+      />
     ));
   const used = usedBy(spec);
   return (
@@ -71,7 +107,14 @@ export function Containers({ spec, status, namespace }: { spec: PodSpec; status:
         {items(spec.containers)}
         {items(spec.ephemeralContainers, "debug")}
       </ul>
-      {used.length > 0 && <p class="footnote uses">Uses {used.map(([kind, name]) => <ObjectLink key={`${kind}/${name}`} to={{ kind, name, namespace }} withKind />)}</p>}
+      {used.length > 0 && (
+        <p class="footnote uses">
+          Uses{" "}
+          {used.map(([kind, name]) => (
+            <ObjectLink key={`${kind}/${name}`} to={{ kind, name, namespace }} withKind />
+          ))}
+        </p>
+      )}
     </Card>
   );
 }

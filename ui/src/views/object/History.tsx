@@ -37,10 +37,21 @@ function Entry({ revision }: { revision: Revision }) {
     <li class={isStatusChange(revision) ? "status" : type}>
       <div class="head">
         <strong>{isStatusChange(revision) ? "Status changed" : TITLES[type]}</strong>
-        {manager && <span>by <code>{printable(manager)}</code></span>}
+        {manager && (
+          <span>
+            by <code>{printable(manager)}</code>
+          </span>
+        )}
         {subresource && subresource !== "status" && <span class="chip">{printable(subresource)}</span>}
         {type === "modified" && <DiffSize lines={diff} />}
-        <span class="muted end">{time && <><Age of={time} /> · </>}revision {revision.revision}</span>
+        <span class="muted end">
+          {time && (
+            <>
+              <Age of={time} /> ·{" "}
+            </>
+          )}
+          revision {revision.revision}
+        </span>
       </div>
       {diff.length > 0 && <Diff lines={diff} limit={type === "modified" ? 40 : 12} />}
     </li>
@@ -70,7 +81,14 @@ export function History({ target, version }: { target: Target; version: string |
   const showOlder = ({ revisions }: Timeline) =>
     navigate(objectHref(target, "history", { before: revisions.at(-1)?.revision, status: parameter("status") }));
 
-  if (error?.code === 404) return <div class="card"><Empty icon={Clock} title="No history"><p>{explain(error)}</p></Empty></div>;
+  if (error?.code === 404)
+    return (
+      <div class="card">
+        <Empty icon={Clock} title="No history">
+          <p>{explain(error)}</p>
+        </Empty>
+      </div>
+    );
   const revisions = value?.revisions.filter((revision) => withStatus || !isStatusChange(revision)) ?? [];
   const statusChanges = value?.revisions.filter(isStatusChange).length ?? 0;
   return (
@@ -79,14 +97,28 @@ export function History({ target, version }: { target: Target; version: string |
         <span class="muted grow">{value && printable(capitalize(value.note))}</span>
         {before && <a href={objectHref(target, "history")}>Show the newest</a>}
         {statusChanges > 0 && (
-          <Toggle label={`Show ${count(statusChanges, "status change")}`} checked={withStatus} onChange={(on) => setParameters({ status: on ? "" : "hidden" })} />
+          <Toggle
+            label={`Show ${count(statusChanges, "status change")}`}
+            checked={withStatus}
+            onChange={(on) => setParameters({ status: on ? "" : "hidden" })}
+          />
         )}
         {resource.id === "secrets" && <Toggle label="Reveal values" checked={reveal} onChange={setReveal} />}
       </div>
       {!value && <Unavailable error={error} />}
       {value && error && <Notice tone="warn">This may be out of date. {explain(error)}</Notice>}
-      {value && <ol class="timeline" aria-label="Revisions">{revisions.map((revision) => <Entry key={revision.revision} revision={revision} />)}</ol>}
-      {value?.truncated && <button type="button" class="more" onClick={() => showOlder(value)}>Show older revisions</button>}
+      {value && (
+        <ol class="timeline" aria-label="Revisions">
+          {revisions.map((revision) => (
+            <Entry key={revision.revision} revision={revision} />
+          ))}
+        </ol>
+      )}
+      {value?.truncated && (
+        <button type="button" class="more" onClick={() => showOlder(value)}>
+          Show older revisions
+        </button>
+      )}
     </div>
   );
 }

@@ -36,7 +36,10 @@ function sourcesOf(resource: Resource, pod: Pod, previous: boolean, withPod: boo
 
 function download(lines: LogLine[], name: string): void {
   const text = lines.map(({ time, source, text }) => `${[time, source].filter(Boolean).join(" ")} ${text}\n`);
-  const link = Object.assign(document.createElement("a"), { href: URL.createObjectURL(new Blob(text, { type: "text/plain" })), download: name });
+  const link = Object.assign(document.createElement("a"), {
+    href: URL.createObjectURL(new Blob(text, { type: "text/plain" })),
+    download: name,
+  });
   link.click();
   setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
 }
@@ -53,7 +56,11 @@ function Line({ line, pattern, colour }: { line: LogLine; pattern: RegExp | unde
       <div class="line">
         <span class="time">{clock(line.time)} </span>
         {line.source && <span class={`source c${colour}`}>{line.source} </span>}
-        <span class="text">{pattern ? text.split(pattern).map((part, index) => (index % 2 ? <mark key={index}>{part}</mark> : part)) : text}</span>
+        <span class="text">
+          {pattern
+            ? text.split(pattern).map((part, index) => (index % 2 ? <mark key={index}>{part}</mark> : part))
+            : text}
+        </span>
       </div>
     );
   }, [line, pattern, colour]);
@@ -84,15 +91,27 @@ function Output({ lines, pattern }: { lines: LogLine[]; pattern: RegExp | undefi
     if (fromEnd - box.clientHeight < 8) follow();
     else if (isUp && !held) setHeld(lines);
   };
-  const colourOf = (source: string) => colours.get(source) ?? colours.set(source, colours.size % COLOURS).get(source) ?? 0;
+  const colourOf = (source: string) =>
+    colours.get(source) ?? colours.set(source, colours.size % COLOURS).get(source) ?? 0;
 
   return (
     <div class="output">
       <div class="log" ref={element} role="log" aria-live="off" aria-label="Log lines" tabIndex={0} onScroll={onScroll}>
-        {all.length > size && <button type="button" class="more" onClick={() => setSize(size + WINDOW)}>Show earlier lines ({number(all.length - size)})</button>}
-        {all.slice(-size).map((line) => <Line key={line.id} line={line} pattern={pattern} colour={colourOf(line.source)} />)}
+        {all.length > size && (
+          <button type="button" class="more" onClick={() => setSize(size + WINDOW)}>
+            Show earlier lines ({number(all.length - size)})
+          </button>
+        )}
+        {all.slice(-size).map((line) => (
+          <Line key={line.id} line={line} pattern={pattern} colour={colourOf(line.source)} />
+        ))}
       </div>
-      {held && <button type="button" class="primary follow" onClick={follow}><Icon of={ArrowDown} size={15} />Follow</button>}
+      {held && (
+        <button type="button" class="primary follow" onClick={follow}>
+          <Icon of={ArrowDown} size={15} />
+          Follow
+        </button>
+      )}
     </div>
   );
 }
@@ -101,9 +120,14 @@ export function Logs({ pods }: { pods: FeedQuery }) {
   const feed = useFeed<Pod>({ ...pods, whole: true });
   const mayRead = can("get", pods, "log");
   const [filter, container, previous] = [parameter("q"), parameter("container"), parameter("previous") === "true"];
-  const names = useMemo(() => [...new Set(feed.rows.flatMap(({ object }) => statusesOf(object.status).map(({ name }) => name)))], [feed]);
+  const names = useMemo(
+    () => [...new Set(feed.rows.flatMap(({ object }) => statusesOf(object.status).map(({ name }) => name)))],
+    [feed],
+  );
   const sources = useMemo(() => {
-    const newestFirst = feed.rows.map(({ object }) => object).sort((a, b) => compare(b.metadata.creationTimestamp ?? "", a.metadata.creationTimestamp ?? ""));
+    const newestFirst = feed.rows
+      .map(({ object }) => object)
+      .sort((a, b) => compare(b.metadata.creationTimestamp ?? "", a.metadata.creationTimestamp ?? ""));
     const all = newestFirst.flatMap((pod) => sourcesOf(pods.resource, pod, previous, !pods.name));
     return all.filter((source) => !container || source.container === container);
   }, [feed, container, previous]);
@@ -112,28 +136,78 @@ export function Logs({ pods }: { pods: FeedQuery }) {
   useEffect(() => () => set.close(), [set]);
   useEffect(() => set.follow(mayRead ? sources.slice(0, SOURCES_MAX) : []), [set, sources, mayRead]);
 
-  const pattern = useMemo(() => (filter ? new RegExp(`(${filter.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")})`, "i") : undefined), [filter]);
+  const pattern = useMemo(
+    () => (filter ? new RegExp(`(${filter.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")})`, "i") : undefined),
+    [filter],
+  );
   const all = set.lines.value;
-  const lines = useMemo(() => (pattern ? all.filter(({ text, source }) => pattern.test(text) || pattern.test(source)) : all), [all, pattern]);
+  const lines = useMemo(
+    () => (pattern ? all.filter(({ text, source }) => pattern.test(text) || pattern.test(source)) : all),
+    [all, pattern],
+  );
   const [failure] = Object.entries(set.errors.value);
 
-  if (mayRead === false) return <div class="card"><Unavailable error={forbidden("read the logs of", pods)} /></div>;
-  const nothing = all.length > 0 ? "No line matches" : sources.length > 0 ? "No output yet" : previous ? "No container has restarted" : "No container has started";
+  if (mayRead === false)
+    return (
+      <div class="card">
+        <Unavailable error={forbidden("read the logs of", pods)} />
+      </div>
+    );
+  const nothing =
+    all.length > 0
+      ? "No line matches"
+      : sources.length > 0
+        ? "No output yet"
+        : previous
+          ? "No container has restarted"
+          : "No container has started";
   return (
     <div class="panel">
       <div class="toolbar">
-        <SearchBox label="Search the logs" value={filter} onInput={(q) => setParameters({ q })} onDone={() => document.querySelector<HTMLElement>(".log")?.focus()} />
+        <SearchBox
+          label="Search the logs"
+          value={filter}
+          onInput={(q) => setParameters({ q })}
+          onDone={() => document.querySelector<HTMLElement>(".log")?.focus()}
+        />
         {(names.length > 1 || container) && (
-          <Select bare label="Container" value={container} options={[["", "All containers"], ...names]} onChange={(name) => setParameters({ container: name })} />
+          <Select
+            bare
+            label="Container"
+            value={container}
+            options={[["", "All containers"], ...names]}
+            onChange={(name) => setParameters({ container: name })}
+          />
         )}
-        <Toggle label="Previous run" checked={previous} onChange={(on) => setParameters({ previous: on ? "true" : "" })} />
-        <span class="muted count">{filter && `${number(lines.length)} of `}{count(all.length, "line")}</span>
-        <button type="button" class="quiet" disabled={lines.length === 0} onClick={() => download(lines, `${pods.name ?? "pods"}.log`)}>
-          <Icon of={Download} size={15} />Download
+        <Toggle
+          label="Previous run"
+          checked={previous}
+          onChange={(on) => setParameters({ previous: on ? "true" : "" })}
+        />
+        <span class="muted count">
+          {filter && `${number(lines.length)} of `}
+          {count(all.length, "line")}
+        </span>
+        <button
+          type="button"
+          class="quiet"
+          disabled={lines.length === 0}
+          onClick={() => download(lines, `${pods.name ?? "pods"}.log`)}
+        >
+          <Icon of={Download} size={15} />
+          Download
         </button>
       </div>
-      {sources.length > SOURCES_MAX && <Notice tone="idle">Showing the newest {SOURCES_MAX} of {number(sources.length)} containers.</Notice>}
-      {failure && <Notice tone="warn">Cannot read {failure[0] || "the log"}: {printable(failure[1])}</Notice>}
+      {sources.length > SOURCES_MAX && (
+        <Notice tone="idle">
+          Showing the newest {SOURCES_MAX} of {number(sources.length)} containers.
+        </Notice>
+      )}
+      {failure && (
+        <Notice tone="warn">
+          Cannot read {failure[0] || "the log"}: {printable(failure[1])}
+        </Notice>
+      )}
       {lines.length > 0 ? (
         <Output key={`${filter}/${container}/${previous}`} lines={lines} pattern={pattern} />
       ) : feed.loaded ? (

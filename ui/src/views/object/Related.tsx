@@ -30,7 +30,15 @@ const OWNED: Record<string, string[]> = {
   services: ["endpointslices.discovery.k8s.io"],
 };
 const OWNED_BY_CUSTOM = [
-  "deployments.apps", "statefulsets.apps", "daemonsets.apps", "cronjobs.batch", "jobs.batch", "pods", "services", "configmaps", "secrets",
+  "deployments.apps",
+  "statefulsets.apps",
+  "daemonsets.apps",
+  "cronjobs.batch",
+  "jobs.batch",
+  "pods",
+  "services",
+  "configmaps",
+  "secrets",
   "persistentvolumeclaims",
 ];
 
@@ -41,7 +49,11 @@ interface Member {
 }
 
 function statusOf({ resource, row, columns }: Member): [Tone, string] | undefined {
-  const [status, ready, desired] = ["Status", "Ready", "Desired"].map((name) => cell(columns, row, name)) as [string, string, string];
+  const [status, ready, desired] = ["Status", "Ready", "Desired"].map((name) => cell(columns, row, name)) as [
+    string,
+    string,
+    string,
+  ];
   if (status) return [resource.id === "pods" ? podTone(status, ready) : toneOf(status), status];
   const ratio = desired ? `${ready}/${desired}` : ready;
   const tone = ratioTone(ratio);
@@ -56,10 +68,17 @@ function Line({ target, member, current, children }: Parent & { target: Target; 
       <div class={current ? "branch current" : "branch"}>
         <span class="object">
           <span class="kind">{target.resource.kind} </span>
-          {current ? <strong>{printable(target.name)}</strong> : <a href={objectHref(target)}>{printable(target.name)}</a>}
+          {current ? (
+            <strong>{printable(target.name)}</strong>
+          ) : (
+            <a href={objectHref(target)}>{printable(target.name)}</a>
+          )}
         </span>
         {status && <Badge tone={status[0]}>{printable(status[1])}</Badge>}
-        <span class="muted end">{node && `${node} · `}<Age of={member?.row.object.metadata.creationTimestamp} suffix="" /></span>
+        <span class="muted end">
+          {node && `${node} · `}
+          <Age of={member?.row.object.metadata.creationTimestamp} suffix="" />
+        </span>
       </div>
       {children}
     </li>
@@ -74,9 +93,12 @@ function descendantKinds({ id, group }: Resource): string[] {
 
 /** Objects by the UID of their owner. The component is keyed by its object, so the hooks keep their order. */
 function useOwned({ resource, namespace }: Target, object: KubeObject): Map<string, Member[]> {
-  const labels = resource.id === "services" ? `kubernetes.io/service-name=${object.metadata.name}` : podSelectorOf(resource, object);
+  const labels =
+    resource.id === "services" ? `kubernetes.io/service-name=${object.metadata.name}` : podSelectorOf(resource, object);
   const kinds = descendantKinds(resource).map(resourceById);
-  const feeds: Snapshot[] = kinds.map((kind) => useFeed(kind && resource.namespaced ? { resource: kind, namespace, labels } : undefined));
+  const feeds: Snapshot[] = kinds.map((kind) =>
+    useFeed(kind && resource.namespaced ? { resource: kind, namespace, labels } : undefined),
+  );
   return useMemo(() => {
     const owned = new Map<string, Member[]>();
     feeds.forEach(({ rows, columns }, index) => {
@@ -97,8 +119,15 @@ function Children({ of, owned, depth }: { of: KubeObject; owned: Map<string, Mem
   // What is broken comes first, what is idle last, and otherwise the newest first.
   const members = useMemo(() => {
     const rank = (member: Member) => ({ bad: 0, warn: 1, busy: 2, good: 2, idle: 3 })[statusOf(member)?.[0] ?? "good"];
-    const ranked = (owned.get(of.metadata.uid ?? "") ?? []).map((member) => ({ member, rank: rank(member), ...member.row.object.metadata }));
-    return ranked.sort((a, b) => a.rank - b.rank || compare(b.creationTimestamp ?? "", a.creationTimestamp ?? "") || compare(a.name, b.name));
+    const ranked = (owned.get(of.metadata.uid ?? "") ?? []).map((member) => ({
+      member,
+      rank: rank(member),
+      ...member.row.object.metadata,
+    }));
+    return ranked.sort(
+      (a, b) =>
+        a.rank - b.rank || compare(b.creationTimestamp ?? "", a.creationTimestamp ?? "") || compare(a.name, b.name),
+    );
   }, [owned, of]);
   if (members.length === 0 || depth >= DEPTH_MAX) return null;
   return (
@@ -111,7 +140,9 @@ function Children({ of, owned, depth }: { of: KubeObject; owned: Map<string, Mem
       {members.length > limit && (
         <li>
           <div class="branch">
-            <button type="button" class="quiet" onClick={() => setLimit(limit + CHILDREN_STEP)}>Show more of {number(members.length)}</button>
+            <button type="button" class="quiet" onClick={() => setLimit(limit + CHILDREN_STEP)}>
+              Show more of {number(members.length)}
+            </button>
           </div>
         </li>
       )}
@@ -127,18 +158,26 @@ function ownerOf({ metadata: { ownerReferences = [], namespace } }: KubeObject):
 /** Nests `children` under the owner of `of`, and that under its own. */
 function Owners({ of, depth, children }: Parent & { of: KubeObject | undefined; depth: number }): ComponentChildren {
   const owner = of && depth < DEPTH_MAX ? ownerOf(of) : undefined;
-  const { rows: [row], columns } = useObject(owner);
+  const {
+    rows: [row],
+    columns,
+  } = useObject(owner);
   if (!owner) return children;
   return (
     <Owners of={row?.object} depth={depth + 1}>
-      <Line target={owner} member={row && { resource: owner.resource, row, columns }}><ul>{children}</ul></Line>
+      <Line target={owner} member={row && { resource: owner.resource, row, columns }}>
+        <ul>{children}</ul>
+      </Line>
     </Owners>
   );
 }
 
 export function Related({ target, object }: { target: Target; object: KubeObject }) {
   const owned = useOwned(target, object);
-  const { rows: [row], columns } = useObject(target);
+  const {
+    rows: [row],
+    columns,
+  } = useObject(target);
   if (!ownerOf(object) && !owned.has(object.metadata.uid ?? "")) return null;
   return (
     <Card title="Owners and dependents">

@@ -1,8 +1,9 @@
 // An object at a glance: why it is broken, its facts, usage, relatives and metadata.
 
 import type { ComponentChildren } from "preact";
+import { useMemo } from "preact/hooks";
 
-import type { FeedQuery } from "../../api/feed";
+import { cellText, type FeedQuery } from "../../api/feed";
 import { request } from "../../api/http";
 import { parseUsage, total, type UsageQuery, useUsage } from "../../api/metrics";
 import type { Condition, KubeEvent, KubeObject, Labels, Node, Pod, Target } from "../../api/types";
@@ -25,6 +26,8 @@ import { Related } from "./Related";
 /** Conditions that are good when they are false. */
 const NEGATIVE = /Pressure|Unavailable|Fail|Disruption|Limited|Remaining|Degraded|Denied|Terminating|Conflicted|Error/;
 
+const CONTENT_MAX = 20_000;
+
 interface Props {
   target: Target;
   row: Row;
@@ -34,10 +37,21 @@ interface Props {
 
 function Why({ target: { resource, namespace, name } }: { target: Target }) {
   const query = { type: resource.id, namespace, name };
-  const { value, error } = useLoad("why", (signal) => request<{ healthy: boolean; root: Finding }>("/ui/why", { query, signal }), 2000);
-  if (error && error.code !== 404) return <Notice tone="idle">Could not check it for problems. {explain(error)}</Notice>;
+  const { value, error } = useLoad(
+    "why",
+    (signal) => request<{ healthy: boolean; root: Finding }>("/ui/why", { query, signal }),
+    2000,
+  );
+  if (error && error.code !== 404)
+    return <Notice tone="idle">Could not check it for problems. {explain(error)}</Notice>;
   if (!value || value.healthy) return null;
-  return <div class={isAlarming(value.root) ? "why alarming" : "why"}><Card title={isAlarming(value.root) ? "Why it is not healthy" : "What it waits for"}><Causes findings={[value.root]} /></Card></div>;
+  return (
+    <div class={isAlarming(value.root) ? "why alarming" : "why"}>
+      <Card title={isAlarming(value.root) ? "Why it is not healthy" : "What it waits for"}>
+        <Causes findings={[value.root]} />
+      </Card>
+    </div>
+  );
 }
 
 function Usage({ target: { resource, namespace, name }, row: { object }, pods }: Props) {
@@ -47,8 +61,12 @@ function Usage({ target: { resource, namespace, name }, row: { object }, pods }:
   else if (pods && resource.id !== "services") query = { of: "pods", namespace: pods.namespace, labels: pods.labels };
   const usage = useUsage(query);
   if (usage.samples.length === 0) return null;
-  if (resource.id === "nodes") return <UsageCharts usage={usage} bound={parseUsage((object as Node).status?.allocatable)} />;
-  const requests = resource.id === "pods" ? (object as Pod).spec.containers.map(({ resources }) => parseUsage(resources?.requests)) : [];
+  if (resource.id === "nodes")
+    return <UsageCharts usage={usage} bound={parseUsage((object as Node).status?.allocatable)} />;
+  const requests =
+    resource.id === "pods"
+      ? (object as Pod).spec.containers.map(({ resources }) => parseUsage(resources?.requests))
+      : [];
   return <UsageCharts usage={usage} bound={total(requests)} boundName="requested" />;
 }
 
@@ -57,23 +75,38 @@ function factsOf({ target: { resource }, row, columns }: Props): [string, Compon
     const text = printedColumn(definition, index).text(row, now.value);
     if (["Name", "Age", "Created At", "Containers", "Images"].includes(definition.name)) return [];
     if (definition.name === "Node" && text) return [["Node", <ObjectLink to={{ kind: "Node", name: text }} />]];
-    if (definition.name === "Object" && resource.id === "events") return [["Object", <ObjectLink to={(row.object as KubeEvent).involvedObject} withKind />]];
+    if (definition.name === "Object" && resource.id === "events")
+      return [["Object", <ObjectLink to={(row.object as KubeEvent).involvedObject} withKind />]];
     return [[definition.name, text]];
   });
   const { creationTimestamp, finalizers } = row.object.metadata;
   if (resource.id === "nodes") {
     const { podCIDR, taints } = (row.object as Node).spec ?? {};
-    facts.push(["Pod range", podCIDR], ["Taints", taints?.map(({ key, value, effect }) => `${key}${value ? `=${value}` : ""}:${effect}`).join(", ")]);
+    facts.push(
+      ["Pod range", podCIDR],
+      ["Taints", taints?.map(({ key, value, effect }) => `${key}${value ? `=${value}` : ""}:${effect}`).join(", ")],
+    );
   }
-  return [...facts, ["Finalizers", finalizers?.join(", ")], ["Created", creationTimestamp && new Date(creationTimestamp).toLocaleString()]];
+  return [
+    ...facts,
+    ["Finalizers", finalizers?.join(", ")],
+    ["Created", creationTimestamp && new Date(creationTimestamp).toLocaleString()],
+  ];
 }
 
 function Conditions({ object }: { object: KubeObject }) {
   const listed = (object as { status?: { conditions?: unknown } }).status?.conditions;
-  const isCondition = (it: unknown): it is Condition => isMap(it) && typeof it.type === "string" && typeof it.status === "string";
+  const isCondition = (it: unknown): it is Condition =>
+    isMap(it) && typeof it.type === "string" && typeof it.status === "string";
   const conditions = Array.isArray(listed) ? listed.filter(isCondition) : [];
   const toneOf = ({ type, status, reason }: Condition): Tone =>
-    reason === "PodCompleted" ? "idle" : status === "Unknown" ? "warn" : (status === "True") !== NEGATIVE.test(type) ? "good" : "bad";
+    reason === "PodCompleted"
+      ? "idle"
+      : status === "Unknown"
+        ? "warn"
+        : (status === "True") !== NEGATIVE.test(type)
+          ? "good"
+          : "bad";
   if (conditions.length === 0) return null;
   return (
     <Card title="Conditions" flush>
@@ -85,7 +118,7 @@ function Conditions({ object }: { object: KubeObject }) {
               <Badge tone={toneOf(condition)}>{printable(condition.status)}</Badge>
               <Age of={condition.lastTransitionTime} />
             </div>
-            <p>{printable(String(condition.message || condition.reason || ""))}</p>
+            <p>{printable(cellText(condition.message || condition.reason))}</p>
           </li>
         ))}
       </ul>
@@ -103,32 +136,73 @@ function Metadata({ target: { resource }, object: { metadata } }: { target: Targ
         <Card title="Labels">
           <ul class="chips">
             {labels.map(([key, value]) => (
-              <li key={key}><a class="chip" href={listHref(resource.id, { labels: `${key}=${value}` })}>{printable(`${key}=${value}`)}</a></li>
+              <li key={key}>
+                <a class="chip" href={listHref(resource.id, { labels: `${key}=${value}` })}>
+                  {printable(`${key}=${value}`)}
+                </a>
+              </li>
             ))}
           </ul>
         </Card>
       )}
-      {annotations.length > 0 && <Card title="Annotations"><Facts items={annotations.map(([key, value]) => [key, shorten(value)])} /></Card>}
+      {annotations.length > 0 && (
+        <Card title="Annotations">
+          <div class="stacked">
+            <Facts items={annotations.map(([key, value]) => [key, shorten(value)])} />
+          </div>
+        </Card>
+      )}
     </>
   );
 }
 
+/** For kinds without a card of their own: what is neither metadata nor status. */
+function Content({ object }: { object: KubeObject }) {
+  const yaml = useLoad("yaml", () => import("../../lib/yaml")).value;
+  const fields = Object.entries(object).filter(([key]) => !["apiVersion", "kind", "metadata", "status"].includes(key));
+  const text = useMemo(() => yaml?.toYaml(Object.fromEntries(fields)), [yaml, object]);
+  if (!text || fields.length === 0) return null;
+  const shown = text.length > CONTENT_MAX ? `${text.slice(0, CONTENT_MAX)}…` : text;
+  return (
+    <Card title="Content">
+      <pre class="excerpt" tabIndex={0}>
+        {printable(shown)}
+      </pre>
+    </Card>
+  );
+}
+
 function Details(props: Props) {
-  return <Card title="Details"><Facts items={factsOf(props)} /></Card>;
+  return (
+    <Card title="Details">
+      <Facts items={factsOf(props)} />
+    </Card>
+  );
 }
 
 export function Summary(props: Props) {
-  const { target, row: { object } } = props;
+  const {
+    target,
+    row: { object },
+  } = props;
   const { id } = target.resource;
   const spec = podSpecOf(target.resource, object);
+  const hasData = id === "secrets" || id === "configmaps";
   return (
     <>
       <Why target={target} />
       <div class="columns">
         <div>
           <Related target={target} object={object} />
-          {spec && <Containers spec={spec} status={id === "pods" ? (object as Pod).status : undefined} namespace={target.namespace} />}
-          {(id === "secrets" || id === "configmaps") && <Data object={object} isSecret={id === "secrets"} />}
+          {spec && (
+            <Containers
+              spec={spec}
+              status={id === "pods" ? (object as Pod).status : undefined}
+              namespace={target.namespace}
+            />
+          )}
+          {!spec && !hasData && id !== "nodes" && id !== "namespaces" && <Content object={object} />}
+          {hasData && <Data object={object} isSecret={id === "secrets"} />}
           <Usage {...props} />
           <Conditions object={object} />
         </div>

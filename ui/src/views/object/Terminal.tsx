@@ -30,7 +30,13 @@ interface Ending {
 }
 
 /** Returns the function that hangs up. */
-function connect(terminal: Xterm, target: Target, container: string, onOpen: () => void, onEnd: (ending: Ending) => void): () => void {
+function connect(
+  terminal: Xterm,
+  target: Target,
+  container: string,
+  onOpen: () => void,
+  onEnd: (ending: Ending) => void,
+): () => void {
   const query = new URLSearchParams({ container, stdin: "true", stdout: "true", tty: "true" });
   for (const word of SHELL) query.append("command", word);
   const socket = openSocket(`${objectPath(target, "exec")}?${query.toString()}`, "v5.channel.k8s.io");
@@ -56,7 +62,10 @@ function connect(terminal: Xterm, target: Target, container: string, onOpen: () 
     if (bytes[0] === STDOUT || bytes[0] === STDERR) terminal.write(bytes.subarray(1));
     if (bytes[0] !== STATUS || bytes.length === 1) return;
     const { status, reason, message = "" } = parseStatus(new TextDecoder().decode(bytes.subarray(1)));
-    ending = status === "Success" || reason === "NonZeroExitCode" ? { failed: false, message: "The shell has exited." } : { failed: true, message };
+    ending =
+      status === "Success" || reason === "NonZeroExitCode"
+        ? { failed: false, message: "The shell has exited." }
+        : { failed: true, message };
   };
   socket.onclose = () => onEnd(ending);
   return () => {
@@ -65,13 +74,28 @@ function connect(terminal: Xterm, target: Target, container: string, onOpen: () 
   };
 }
 
-function Session({ target, container, onChange }: { target: Target; container: string; onChange: (state: "open" | Ending) => void }) {
+function Session({
+  target,
+  container,
+  onChange,
+}: {
+  target: Target;
+  container: string;
+  onChange: (state: "open" | Ending) => void;
+}) {
   const element = useRef<HTMLDivElement>(null);
   const current = useRef<Xterm | undefined>(undefined);
   useLayoutEffect(() => {
     if (!element.current) return;
     const theme = { background: colour("console"), foreground: colour("console-text") };
-    const terminal = new Xterm({ theme, fontFamily: colour("mono"), fontSize: 13, lineHeight: 1.2, scrollback: 5000, minimumContrastRatio: 4.5 });
+    const terminal = new Xterm({
+      theme,
+      fontFamily: colour("mono"),
+      fontSize: 13,
+      lineHeight: 1.2,
+      scrollback: 5000,
+      minimumContrastRatio: 4.5,
+    });
     const fit = new FitAddon();
     terminal.loadAddon(fit);
     terminal.attachCustomKeyEventHandler((event) => !(event.key === "Tab" && event.shiftKey));
@@ -91,21 +115,40 @@ function Session({ target, container, onChange }: { target: Target; container: s
   useLayoutEffect(() => {
     if (current.current) current.current.options.screenReaderMode = screenReader.value === "on";
   }, [screenReader.value]);
-  return <div class="console" role="group" aria-label="Terminal"><div ref={element} /></div>;
+  return (
+    <div class="console" role="group" aria-label="Terminal">
+      <div ref={element} />
+    </div>
+  );
 }
 
 function DebugDialog({ target, container }: { target: Target; container: string }) {
   const [image, setImage] = useState("busybox");
   const submit = async () => {
     const name = `debugger-${Math.random().toString(36).slice(2, 7)}`;
-    const debug = { name, image: image.trim(), command: ["sh"], stdin: true, tty: true, targetContainerName: container };
-    await patch(target, "strategic", { spec: { ephemeralContainers: [debug] } }, { subresource: "ephemeralcontainers" });
+    const debug = {
+      name,
+      image: image.trim(),
+      command: ["sh"],
+      stdin: true,
+      tty: true,
+      targetContainerName: container,
+    };
+    await patch(
+      target,
+      "strategic",
+      { spec: { ephemeralContainers: [debug] } },
+      { subresource: "ephemeralcontainers" },
+    );
     setParameters({ container: name });
     return `Added the container ${name}.`;
   };
   return (
     <FormDialog title="Add a debug container" confirm="Add" onSubmit={submit}>
-      <p>It shares the pod's network and the processes of <strong>{container}</strong>, and stays until the pod is deleted.</p>
+      <p>
+        It shares the pod's network and the processes of <strong>{container}</strong>, and stays until the pod is
+        deleted.
+      </p>
       <Field label="Image" hint="It must contain sh." required value={image} onInput={setImage} />
     </FormDialog>
   );
@@ -114,7 +157,8 @@ function DebugDialog({ target, container }: { target: Target; container: string 
 export function Terminal({ target, object }: ActionProps) {
   const pod = object as Pod;
   const statuses = statusesOf(pod.status);
-  const main = pod.metadata.annotations?.["kubectl.kubernetes.io/default-container"] ?? pod.spec.containers[0]?.name ?? "";
+  const main =
+    pod.metadata.annotations?.["kubectl.kubernetes.io/default-container"] ?? pod.spec.containers[0]?.name ?? "";
   const container = parameter("container") || main;
   const [attempt, setAttempt] = useState(0);
   const key = `${container}/${attempt}`;
@@ -124,30 +168,62 @@ export function Terminal({ target, object }: ActionProps) {
   const status = statuses.find(({ name }) => name === container)?.state;
   const mayExec = can("create", target, "exec") && can("get", target, "exec");
   const mayDebug = can("patch", target, "ephemeralcontainers");
-  if (!mayExec) return <div class="card"><Unavailable error={mayExec === false ? forbidden("run commands in", target) : undefined} /></div>;
+  if (!mayExec)
+    return (
+      <div class="card">
+        <Unavailable error={mayExec === false ? forbidden("run commands in", target) : undefined} />
+      </div>
+    );
 
-  const names = [...new Set([container, ...statuses.filter(({ state }) => state?.running).map(({ name }) => name)])].sort();
+  const names = [
+    ...new Set([container, ...statuses.filter(({ state }) => state?.running).map(({ name }) => name)]),
+  ].sort();
   const hasNoShell = /executable file not found|no such file/i.test(ending?.message ?? "");
   const isShown = state !== undefined || status?.running !== undefined;
   return (
     <div class="panel">
       <div class="toolbar">
-        <Select bare label="Container" value={container} options={names} onChange={(name) => setParameters({ container: name })} />
+        <Select
+          bare
+          label="Container"
+          value={container}
+          options={names}
+          onChange={(name) => setParameters({ container: name })}
+        />
         {state === "open" && <Badge tone="good">Connected</Badge>}
         <span class="muted grow optional">{state === "open" && "Shift+Tab leaves the terminal."}</span>
-        <Toggle label="Screen reader" checked={screenReader.value === "on"} onChange={(on) => (screenReader.value = on ? "on" : "")} />
-        {ending && <button type="button" onClick={() => setAttempt(attempt + 1)}><Icon of={RotateCw} size={15} />Reconnect</button>}
+        <Toggle
+          label="Screen reader"
+          checked={screenReader.value === "on"}
+          onChange={(on) => (screenReader.value = on ? "on" : "")}
+        />
+        {ending && (
+          <button type="button" onClick={() => setAttempt(attempt + 1)}>
+            <Icon of={RotateCw} size={15} />
+            Reconnect
+          </button>
+        )}
         {mayDebug && pod.status?.phase === "Running" && (
-          <button type="button" onClick={() => openDialog(<DebugDialog target={target} container={main} />)}><Icon of={Wrench} size={15} />Debug container</button>
+          <button type="button" onClick={() => openDialog(<DebugDialog target={target} container={main} />)}>
+            <Icon of={Wrench} size={15} />
+            Debug container
+          </button>
         )}
       </div>
       {ending && (
         <Notice tone={ending.failed ? "warn" : "idle"}>
-          {hasNoShell ? `This image has no shell.${mayDebug ? " Add a debug container to get one beside it." : ""}` : printable(ending.message)}
+          {hasNoShell
+            ? `This image has no shell.${mayDebug ? " Add a debug container to get one beside it." : ""}`
+            : printable(ending.message)}
         </Notice>
       )}
       {isShown ? (
-        <Session key={key} target={target} container={container} onChange={(next) => setReported({ key, state: next })} />
+        <Session
+          key={key}
+          target={target}
+          container={container}
+          onChange={(next) => setReported({ key, state: next })}
+        />
       ) : (
         <Empty icon={Play} title="The container is not running">
           <p>{status?.waiting?.reason && `${printable(status.waiting.reason)}. `}The terminal opens when it runs.</p>

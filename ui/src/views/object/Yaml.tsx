@@ -33,10 +33,14 @@ export function Yaml({ target, object }: ActionProps) {
         <span class="muted grow">Revision {object.metadata.resourceVersion}, without managed fields</span>
         {isSecret && (
           <button type="button" class="quiet" onClick={() => setRevealed(!revealed)}>
-            <Icon of={revealed ? EyeOff : Eye} size={15} />{revealed ? "Hide values" : "Reveal values"}
+            <Icon of={revealed ? EyeOff : Eye} size={15} />
+            {revealed ? "Hide values" : "Reveal values"}
           </button>
         )}
-        <button type="button" class="quiet" onClick={() => copy(text)}><Icon of={Copy} size={15} />Copy</button>
+        <button type="button" class="quiet" onClick={() => copy(text)}>
+          <Icon of={Copy} size={15} />
+          Copy
+        </button>
       </div>
       <Editor text={text} />
     </div>
@@ -47,7 +51,12 @@ function patchOf(original: KubeObject, text: string): Json {
   const [edited, ...others] = parseManifests(text);
   const { apiVersion, kind, metadata } = original;
   if (!edited || others.length > 0) throw new Error("Edit one object here. Use Create to add others.");
-  if (edited.apiVersion !== apiVersion || edited.kind !== kind || edited.metadata.name !== metadata.name || edited.metadata.namespace !== metadata.namespace) {
+  if (
+    edited.apiVersion !== apiVersion ||
+    edited.kind !== kind ||
+    edited.metadata.name !== metadata.name ||
+    edited.metadata.namespace !== metadata.namespace
+  ) {
     throw new Error("The apiVersion, kind, name and namespace cannot change. Use Create to make a copy.");
   }
   if ("status" in edited) throw new Error("The status cannot be edited here: its controller writes it.");
@@ -60,10 +69,15 @@ function patchOf(original: KubeObject, text: string): Json {
 async function save(target: Target, original: KubeObject, changes: Json, options: WriteOptions) {
   for (let attempt = 0; ; attempt += 1) {
     const before = await request<KubeObject>(objectPath(target));
-    if (before.metadata.uid !== original.metadata.uid) throw new Error("It was deleted and created again while you were editing. Copy your text, and start over.");
+    if (before.metadata.uid !== original.metadata.uid)
+      throw new Error("It was deleted and created again while you were editing. Copy your text, and start over.");
     const clashes = conflicts(changes, original, before);
-    if (clashes.length > 0) throw new Error(`Somebody else changed ${clashes.join(", ")} while you were editing. Copy your text, and start over.`);
-    const metadata = { ...(changes.metadata as Json | undefined), resourceVersion: before.metadata.resourceVersion };
+    if (clashes.length > 0)
+      throw new Error(
+        `Somebody else changed ${clashes.join(", ")} while you were editing. Copy your text, and start over.`,
+      );
+    const resourceVersion = options.dryRun ? undefined : before.metadata.resourceVersion;
+    const metadata = { ...(changes.metadata as Json | undefined), resourceVersion };
     try {
       return { before, after: await patch(target, "merge", { ...changes, metadata }, options) };
     } catch (error) {
@@ -83,8 +97,15 @@ function EditForm({ target, object }: ActionProps) {
   const review = () =>
     task.run(async () => {
       const warnings: string[] = [];
-      const { before, after } = await save(target, original, patchOf(original, text), { dryRun: true, onWarning: (it) => warnings.push(it) });
-      setChange({ title: `${target.resource.kind} ${target.name}`, diff: diffText(toYaml(editable(before)), toYaml(editable(after))), warnings });
+      const { before, after } = await save(target, original, patchOf(original, text), {
+        dryRun: true,
+        onWarning: (it) => warnings.push(it),
+      });
+      setChange({
+        title: `${target.resource.kind} ${target.name}`,
+        diff: diffText(toYaml(editable(before)), toYaml(editable(after))),
+        warnings,
+      });
     });
   const apply = () =>
     task.run(async () => {
@@ -96,12 +117,18 @@ function EditForm({ target, object }: ActionProps) {
 
   return (
     <>
-      {change && <Review changes={[change]} confirm="Apply" task={task} onConfirm={apply} onBack={() => setChange(undefined)} />}
+      {change && (
+        <Review changes={[change]} confirm="Apply" task={task} onConfirm={apply} onBack={() => setChange(undefined)} />
+      )}
       <div class="panel" hidden={change !== undefined}>
         <div class="toolbar">
           <span class="muted grow">Only what you change is sent.</span>
-          <a class="button" href={objectHref(target, "yaml")}>Cancel</a>
-          <button type="button" class="primary" aria-busy={task.busy} title="Shortcut: Ctrl+Enter" onClick={review}>Review</button>
+          <a class="button" href={objectHref(target, "yaml")}>
+            Cancel
+          </a>
+          <button type="button" class="primary" aria-busy={task.busy} title="Shortcut: Ctrl+Enter" onClick={review}>
+            Review
+          </button>
         </div>
         {!change && <ErrorNotice error={task.error} />}
         <Editor text={text} onChange={setText} onSubmit={review} focused={!change} />
@@ -113,13 +140,22 @@ function EditForm({ target, object }: ActionProps) {
 export function Edit(props: ActionProps) {
   const [revealed, setRevealed] = useState(props.target.resource.id !== "secrets");
   const mayEdit = can("patch", props.target);
-  if (!mayEdit) return <div class="card"><Unavailable error={mayEdit === false ? forbidden("patch", props.target) : undefined} /></div>;
+  if (!mayEdit)
+    return (
+      <div class="card">
+        <Unavailable error={mayEdit === false ? forbidden("patch", props.target) : undefined} />
+      </div>
+    );
   if (revealed) return <EditForm {...props} />;
   return (
     <div class="card">
       <Empty icon={KeyRound} title="Editing shows the values">
-        <p>They are in base64. To set one as plain text, add it under <code>stringData</code>.</p>
-        <button type="button" class="primary" onClick={() => setRevealed(true)}>Reveal and edit</button>
+        <p>
+          They are in base64. To set one as plain text, add it under <code>stringData</code>.
+        </p>
+        <button type="button" class="primary" onClick={() => setRevealed(true)}>
+          Reveal and edit
+        </button>
       </Empty>
     </div>
   );

@@ -2,7 +2,15 @@
 
 import { Crown } from "lucide-preact";
 
-import { type Masters, masters, type Member, type Role, roleHistory, ROLES_KEPT_MS, type RoleSpan } from "../../api/masters";
+import {
+  type Masters,
+  masters,
+  type Member,
+  type Role,
+  roleHistory,
+  ROLES_KEPT_MS,
+  type RoleSpan,
+} from "../../api/masters";
 import { Badge, Card, Facts, Icon, Loading, Notice } from "../../components/basics";
 import { Prose } from "../../components/Causes";
 import { count, number, printable } from "../../lib/format";
@@ -26,7 +34,11 @@ function RoleStrip({ spans }: { spans: RoleSpan[] }) {
   return (
     <div class="strip" role="img" aria-label={label} title={label}>
       {spans.map(({ role, from, to }) => (
-        <span key={from} class={role} style={{ left: share(Math.max(0, from - start)), width: share(to - Math.max(from, start)) }} />
+        <span
+          key={from}
+          class={role}
+          style={{ left: share(Math.max(0, from - start)), width: share(to - Math.max(from, start)) }}
+        />
       ))}
     </div>
   );
@@ -39,8 +51,22 @@ function MemberTile({ member: { name, address, role, version, state } }: { membe
   return (
     <li class={`member ${role}`} aria-label={`${name}: ${text}`}>
       <div class="spread">
-        <span><strong>{printable(name)}</strong> <span class="muted" title={version ? `Version ${version}` : undefined}>{address}</span></span>
-        {role === "leader" ? <span class="badge pill leader"><Icon of={Crown} size={14} />{text}</span> : <Badge pill tone={role === "follower" ? "idle" : tone}>{text}</Badge>}
+        <span>
+          <strong>{printable(name)}</strong>{" "}
+          <span class="muted" title={version ? `Version ${version}` : undefined}>
+            {address}
+          </span>
+        </span>
+        {role === "leader" ? (
+          <span class="badge pill leader">
+            <Icon of={Crown} size={14} />
+            {text}
+          </span>
+        ) : (
+          <Badge pill tone={role === "follower" ? "idle" : tone}>
+            {text}
+          </Badge>
+        )}
       </div>
       <Facts
         items={[
@@ -50,19 +76,35 @@ function MemberTile({ member: { name, address, role, version, state } }: { membe
           ["Flush p99", micros === undefined ? "–" : `${(micros / 1000).toFixed(micros < 10_000 ? 1 : 0)} ms`],
         ]}
       />
-      {state?.alarms.map((alarm) => <Badge key={alarm} tone="bad">{printable(alarm)}</Badge>)}
+      {state?.alarms.map((alarm) => (
+        <Badge key={alarm} tone="bad">
+          {printable(alarm)}
+        </Badge>
+      ))}
       <RoleStrip spans={roleHistory.value.get(name) ?? []} />
     </li>
   );
 }
 
 function Tolerance({ state: { quorum, denied, mayFail, leader, term } }: { state: Masters }) {
-  if (!quorum) return <Badge pill tone="bad">No quorum</Badge>;
-  if (denied) return <Badge pill tone="good">Quorum</Badge>;
+  if (!quorum)
+    return (
+      <Badge pill tone="bad">
+        No quorum
+      </Badge>
+    );
+  if (denied)
+    return (
+      <Badge pill tone="good">
+        Quorum
+      </Badge>
+    );
   return (
     <>
       <span>{leader && `${printable(leader)} leads term ${term}`}</span>
-      <Badge pill tone={mayFail > 0 ? "good" : "warn"}>{mayFail > 0 ? `${count(mayFail, "more master")} may fail` : "No master may fail"}</Badge>
+      <Badge pill tone={mayFail > 0 ? "good" : "warn"}>
+        {mayFail > 0 ? `${count(mayFail, "more master")} may fail` : "No master may fail"}
+      </Badge>
     </>
   );
 }
@@ -70,15 +112,35 @@ function Tolerance({ state: { quorum, denied, mayFail, leader, term } }: { state
 export function MastersCard() {
   const state = masters.value;
   return (
-    <Card title="Masters" aside={state && <span class="cluster" role="status"><Tolerance state={state} /></span>}>
+    <Card
+      title="Masters"
+      aside={
+        state && (
+          <span class="cluster" role="status">
+            <Tolerance state={state} />
+          </span>
+        )
+      }
+    >
       {!state && <Loading />}
       {state?.members.length === 0 && (
         <p class="muted">
-          {count(state.reachable, "master responds", "masters respond")}.{state.denied && " You do not have permission to see their state."}
+          {count(state.reachable, "master responds", "masters respond")}.
+          {state.denied && " You do not have permission to see their state."}
         </p>
       )}
-      {state?.members.length ? <ul class="members">{state.members.map((member) => <MemberTile key={member.id || member.name} member={member} />)}</ul> : null}
-      {state?.warnings.map((warning) => <Notice key={warning} tone="warn"><Prose text={warning} /></Notice>)}
+      {state?.members.length ? (
+        <ul class="members">
+          {state.members.map((member) => (
+            <MemberTile key={member.id || member.name} member={member} />
+          ))}
+        </ul>
+      ) : null}
+      {state?.warnings.map((warning) => (
+        <Notice key={warning} tone="warn">
+          <Prose text={warning} />
+        </Notice>
+      ))}
     </Card>
   );
 }

@@ -24,21 +24,36 @@ function PodSquares({ pods, rows }: { pods: Snapshot; rows: Row[] }) {
       {rows.slice(0, SQUARES_MAX).map((row) => {
         const status = cell(pods.columns, row, "Status");
         const open = () => resource && navigate(objectHref(targetOf(resource, row.object)));
-        return <span key={row.key} class={podTone(status, cell(pods.columns, row, "Ready"))} title={`${row.key}: ${status}`} onClick={open} />;
+        return (
+          <span
+            key={row.key}
+            class={podTone(status, cell(pods.columns, row, "Ready"))}
+            title={`${row.key}: ${status}`}
+            onClick={open}
+          />
+        );
       })}
     </div>
   );
 }
 
 function PodCount({ pods, rows, to }: { pods: Snapshot; rows: Row[]; to: string }) {
-  const isUnwell = (row: Row) => !["good", "idle"].includes(podTone(cell(pods.columns, row, "Status"), cell(pods.columns, row, "Ready")));
+  const isUnwell = (row: Row) =>
+    !["good", "idle"].includes(podTone(cell(pods.columns, row, "Status"), cell(pods.columns, row, "Ready")));
   const unwell = rows.filter(isUnwell).length;
-  return pods.loaded ? <a class="pods" href={to}>{count(rows.length, "pod")}{unwell > 0 && `, ${number(unwell)} not ready`}</a> : null;
+  return pods.loaded ? (
+    <a class="pods" href={to}>
+      {count(rows.length, "pod")}
+      {unwell > 0 && `, ${number(unwell)} not ready`}
+    </a>
+  ) : null;
 }
 
 export function NodesCard({ nodes, usages }: { nodes: Snapshot<Node>; usages?: Map<string, Usage> }) {
   const [nodeKind, podKind] = [resourceById("nodes"), resourceById("pods")];
-  const pods = useFeed(podKind && nodes.rows.length > 0 ? { resource: podKind, namespace: namespace.value } : undefined);
+  const pods = useFeed(
+    podKind && nodes.rows.length > 0 ? { resource: podKind, namespace: namespace.value } : undefined,
+  );
   const byNode = useMemo(() => {
     const groups = new Map<string, Row[]>();
     for (const row of pods.rows) {
@@ -61,7 +76,14 @@ export function NodesCard({ nodes, usages }: { nodes: Snapshot<Node>; usages?: M
   const summary = `${number(ordered.filter(({ ready }) => ready).length)} of ${number(ordered.length)} ready`;
   return (
     <Card title="Nodes" aside={ordered.length > 0 && <a href={listHref("nodes")}>{summary}</a>} flush>
-      {ordered.length === 0 && (nodes.loaded && !nodes.error ? <Empty icon={Server} title="No nodes"><p>Pods wait until a node joins.</p></Empty> : <Unavailable error={nodes.error} />)}
+      {ordered.length === 0 &&
+        (nodes.loaded && !nodes.error ? (
+          <Empty icon={Server} title="No nodes">
+            <p>Pods wait until a node joins.</p>
+          </Empty>
+        ) : (
+          <Unavailable error={nodes.error} />
+        ))}
       <ul class="nodes">
         {ordered.slice(0, NODES_MAX).map(({ row: { key, object }, status }) => {
           const [usage, room] = [usages?.get(key), parseUsage(object.status?.allocatable)];
@@ -75,8 +97,18 @@ export function NodesCard({ nodes, usages }: { nodes: Snapshot<Node>; usages?: M
               </div>
               {usage && (
                 <div class="meters">
-                  <Meter label="CPU" value={usage.cpu} max={room.cpu} text={`${cores(usage.cpu)} of ${cores(room.cpu)}`} />
-                  <Meter label="Memory" value={usage.memory} max={room.memory} text={`${bytes(usage.memory)} of ${bytes(room.memory)}`} />
+                  <Meter
+                    label="CPU"
+                    value={usage.cpu}
+                    max={room.cpu}
+                    text={`${cores(usage.cpu)} of ${cores(room.cpu)}`}
+                  />
+                  <Meter
+                    label="Memory"
+                    value={usage.memory}
+                    max={room.memory}
+                    text={`${bytes(usage.memory)} of ${bytes(room.memory)}`}
+                  />
                 </div>
               )}
               {rows.length > 0 && <PodSquares pods={pods} rows={rows} />}
@@ -85,12 +117,21 @@ export function NodesCard({ nodes, usages }: { nodes: Snapshot<Node>; usages?: M
         })}
         {unscheduled && (
           <li>
-            <div class="head"><strong>Waiting for a node</strong><a class="pods" href={listHref("pods", { q: "Pending" })}>{count(unscheduled.length, "pod")}</a></div>
+            <div class="head">
+              <strong>Waiting for a node</strong>
+              <a class="pods" href={listHref("pods", { q: "Pending" })}>
+                {count(unscheduled.length, "pod")}
+              </a>
+            </div>
             <PodSquares pods={pods} rows={unscheduled} />
           </li>
         )}
       </ul>
-      {ordered.length > NODES_MAX && <p class="footnote"><a href={listHref("nodes")}>{count(ordered.length - NODES_MAX, "more node")}</a></p>}
+      {ordered.length > NODES_MAX && (
+        <p class="footnote">
+          <a href={listHref("nodes")}>{count(ordered.length - NODES_MAX, "more node")}</a>
+        </p>
+      )}
     </Card>
   );
 }

@@ -19,16 +19,24 @@ import { Problems } from "./Problems";
 function Events() {
   const resource = resourceById("events");
   const warnings = parameter("events") === "warnings";
-  const feed = useFeed<KubeEvent>(resource && { resource, namespace: namespace.value, fields: warnings ? "type=Warning" : undefined, whole: true });
+  const feed = useFeed<KubeEvent>(
+    resource && { resource, namespace: namespace.value, fields: warnings ? "type=Warning" : undefined, whole: true },
+  );
   const aside = (
     <>
-      <Toggle label="Warnings only" checked={warnings} onChange={(on) => setParameters({ events: on ? "warnings" : "" })} />
+      <Toggle
+        label="Warnings only"
+        checked={warnings}
+        onChange={(on) => setParameters({ events: on ? "warnings" : "" })}
+      />
       <a href={listHref("events")}>All events</a>
     </>
   );
   return (
     <Card title="Events" aside={aside} flush>
-      <div class="ticker" tabIndex={0} role="group" aria-label="Recent events"><EventList feed={feed} limit={30} withObject /></div>
+      <div class="ticker" tabIndex={0} role="group" aria-label="Recent events">
+        <EventList feed={feed} limit={30} withObject />
+      </div>
     </Card>
   );
 }
@@ -39,9 +47,16 @@ export function Overview() {
   const nodes = useFeed<Node>(resource && { resource, whole: true });
   // Those who may not see nodes get the usage of their pods.
   const ofPods = nodes.error?.code === 403;
-  const usage = useUsage(ofPods ? { of: "pods", namespace: namespace.value } : nodes.loaded ? { of: "nodes" } : undefined);
+  const usage = useUsage(
+    ofPods ? { of: "pods", namespace: namespace.value } : nodes.loaded ? { of: "nodes" } : undefined,
+  );
   const allocatable = useMemo(
-    () => total(nodes.rows.filter(({ key }) => usage.value?.has(key)).map(({ object }) => parseUsage(object.status?.allocatable))),
+    () =>
+      total(
+        nodes.rows
+          .filter(({ key }) => usage.value?.has(key))
+          .map(({ object }) => parseUsage(object.status?.allocatable)),
+      ),
     [nodes, usage.value],
   );
   const hasMetrics = !resources.value || resourceById("nodes.metrics.k8s.io");
@@ -49,11 +64,18 @@ export function Overview() {
     <div class="page">
       <div class="title">
         <h1>Overview</h1>
-        {namespace.value && <span class="muted">Problems, pods and events of the namespace {printable(namespace.value)}</span>}
+        {namespace.value && (
+          <span class="muted">Problems, pods and events of the namespace {printable(namespace.value)}</span>
+        )}
       </div>
       <Problems />
       <MastersCard />
-      {hasMetrics && <UsageCharts usage={{ ...usage, error: usage.error ?? (ofPods ? undefined : nodes.error) }} bound={allocatable} />}
+      {hasMetrics && (
+        <UsageCharts
+          usage={{ ...usage, error: usage.error ?? (ofPods ? undefined : nodes.error) }}
+          bound={allocatable}
+        />
+      )}
       <div class="pair">
         <NodesCard nodes={nodes} usages={usage.value} />
         <Events />

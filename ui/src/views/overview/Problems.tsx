@@ -28,9 +28,16 @@ function Problem({ finding }: { finding: Finding }) {
         <Icon of={ChevronRight} />
         <span class="what">
           <span class="kind">{printable(kind)} </span>
-          <strong>{namespace && `${namespace}/`}{printable(name)}</strong>
+          <strong>
+            {namespace && `${namespace}/`}
+            {printable(name)}
+          </strong>
         </span>
-        <span class="cause"><Prose text={sameObject(root, finding) ? root.message : `${root.object.kind} ${root.object.name} ${root.message}`} /></span>
+        <span class="cause">
+          <Prose
+            text={sameObject(root, finding) ? root.message : `${root.object.kind} ${root.object.name} ${root.message}`}
+          />
+        </span>
       </summary>
       <Causes findings={[finding]} />
     </details>
@@ -39,24 +46,54 @@ function Problem({ finding }: { finding: Finding }) {
 
 export function Problems() {
   const query = { namespace: namespace.value };
-  const { value, error } = useLoad(query.namespace, (signal) => request<Report>("/ui/problems", { query, signal }), 3000);
+  const { value, error } = useLoad(
+    query.namespace,
+    (signal) => request<Report>("/ui/problems", { query, signal }),
+    3000,
+  );
   const [all, setAll] = useState(false);
-  const unchecked = value?.unreadable.length ? `Not checked, because you may not read them: ${value.unreadable.join(", ")}.` : "";
+  const unchecked = value?.unreadable.length
+    ? `Not checked, because you may not read them: ${value.unreadable.join(", ")}.`
+    : "";
 
   if (!value?.problems.length) {
     if (noQuorum.value) return null;
-    if (error) return <Notice tone="warn"><strong>Could not check for problems.</strong> {explain(error)}</Notice>;
+    if (error)
+      return (
+        <Notice tone="warn">
+          <strong>Could not check for problems.</strong> {explain(error)}
+        </Notice>
+      );
     if (!value) return <Notice tone="busy">Checking for problems…</Notice>;
-    return <Notice tone={unchecked ? "idle" : "good"}><strong>No problems found.</strong> {unchecked}</Notice>;
+    return (
+      <Notice tone={unchecked ? "idle" : "good"}>
+        <strong>No problems found.</strong> {unchecked}
+      </Notice>
+    );
   }
   const shown = all ? value.problems : value.problems.slice(0, SHOWN_FIRST);
   return (
-    <Card title="Problems" aside={<Badge pill tone="bad">{count(value.total, "problem")}{(error || noQuorum.value) && ", when last checked"}</Badge>} flush>
-      {shown.map((finding) => <Problem key={findingKey(finding)} finding={finding} />)}
+    <Card
+      title="Problems"
+      aside={
+        <Badge pill tone="bad">
+          {count(value.total, "problem")}
+          {(error || noQuorum.value) && ", when last checked"}
+        </Badge>
+      }
+      flush
+    >
+      {shown.map((finding) => (
+        <Problem key={findingKey(finding)} finding={finding} />
+      ))}
       {shown.length < value.problems.length && (
-        <button type="button" class="more" onClick={() => setAll(true)}>Show {number(value.problems.length - shown.length)} more</button>
+        <button type="button" class="more" onClick={() => setAll(true)}>
+          Show {number(value.problems.length - shown.length)} more
+        </button>
       )}
-      {all && value.total > shown.length && <p class="footnote">Choose a namespace to see the other {number(value.total - shown.length)}.</p>}
+      {all && value.total > shown.length && (
+        <p class="footnote">Choose a namespace to see the other {number(value.total - shown.length)}.</p>
+      )}
       {unchecked && <p class="footnote">{unchecked}</p>}
     </Card>
   );
