@@ -54,7 +54,7 @@ const { metafile } = await build({
   bundle: true,
   splitting: true,
   format: "esm",
-  target: ["chrome111", "firefox115", "safari16.4"],
+  target: ["chrome111", "firefox121", "safari16.4"],
   minify: true,
   legalComments: "none",
   metafile: true,

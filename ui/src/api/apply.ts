@@ -28,7 +28,7 @@ function locate(manifest: Manifest, namespace: string): Target | undefined {
   return (
     resource && {
       resource,
-      namespace: resource.namespaced ? (manifest.metadata.namespace ?? namespace) : "",
+      namespace: resource.namespaced ? manifest.metadata.namespace || namespace : "",
       name: manifest.metadata.name,
     }
   );

@@ -23,6 +23,7 @@ import { Table } from "./Table";
 
 /** Above this, reading the usage of every row every few seconds costs more than it tells. */
 const USAGE_ROWS_MAX = 2000;
+const SLOW_USAGE_SECONDS = 15;
 
 function decorate({ id }: Resource, feed: Snapshot, { name }: Column, row: Row, text: string): ComponentChildren {
   if (!text)
@@ -49,8 +50,20 @@ function rowKeys(resource: Resource, { object }: Row): Bindings {
   return {
     ...{ d: go(""), y: go("yaml"), e: go("edit"), v: go("events"), h: go("history"), Delete: remove, "Mod+d": remove },
     l: resource.id === "pods" || WORKLOADS.includes(resource.id) ? go("logs") : undefined,
+    p: [...WORKLOADS, "services", "nodes", "namespaces"].includes(resource.id) ? go("pods") : undefined,
     s: resource.id === "pods" ? go("terminal") : undefined,
   };
+}
+
+/** The way to an object that is in no list any more. */
+function HistoryHint({ query: { resource, namespace = "" }, name }: { query: FeedQuery; name: string }) {
+  if (!/^[a-z0-9][a-z0-9.:-]*$/.test(name)) return null;
+  if (resource.namespaced && !namespace) return <p>If it was deleted, choose its namespace to see its history.</p>;
+  return (
+    <p>
+      If it was deleted, see the <a href={objectHref({ resource, namespace, name }, "history")}>history of {name}</a>.
+    </p>
+  );
 }
 
 interface Props extends Parent {
@@ -69,6 +82,8 @@ export function ResourceList({ query, empty, initialKey, children }: Props) {
     hasUsage && (resource.id === "pods" || resource.id === "nodes")
       ? { of: resource.id, namespace, labels }
       : undefined,
+    // Metrics cannot be selected by node, so those of all pods are read.
+    fields ? SLOW_USAGE_SECONDS : undefined,
   );
   const printed = useMemo(
     () => columnsOf(resource, feed.columns, resource.namespaced && !namespace),
@@ -83,10 +98,12 @@ export function ResourceList({ query, empty, initialKey, children }: Props) {
   const order = parameter("sort") || (resource.id === "events" ? "Last Seen" : "Name");
   const sort = { name: order.replace(/^-/, ""), descending: order.startsWith("-") };
   const by = columns.find(({ name }) => name === sort.name);
+  const previous = useRef<Row[]>([]);
   const sorted = useMemo(
-    () => (by ? sortRows(feed.rows, by, sort.descending) : feed.rows),
+    () => (by ? sortRows(feed.rows, by, sort.descending, previous.current) : feed.rows),
     [feed, by, sort.descending],
   );
+  previous.current = sorted;
   const rows = useMemo(() => filterRows(sorted, filter), [sorted, filter]);
   const enter = useRef<(() => void) | undefined>(undefined);
   const name = pluralName(resource);
@@ -113,13 +130,17 @@ export function ResourceList({ query, empty, initialKey, children }: Props) {
       {!isKnown ? (
         <Unavailable error={feed.error} />
       ) : feed.rows.length === 0 ? (
-        <Empty title={`No ${name}`}>{empty}</Empty>
+        <Empty title={`No ${name}`}>
+          {empty}
+          <HistoryHint query={query} name={filter.trim()} />
+        </Empty>
       ) : rows.length === 0 ? (
         <Empty icon={Search} title="Nothing matches the filter">
           <p>
             Every word must occur in a row. <code>app=web</code> matches a label, and <code>!running</code> excludes a
             word.
           </p>
+          <HistoryHint query={query} name={filter.trim()} />
         </Empty>
       ) : (
         <Table

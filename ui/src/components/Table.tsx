@@ -14,7 +14,7 @@ import { Icon } from "./basics";
 
 /** As in the style sheet. */
 const ROW_HEIGHT = 38;
-const OVERSCAN = 6;
+const OVERSCAN = 4;
 const CHARACTER_WIDTH = 7.4;
 const CELL_PADDING = 28;
 const BADGE_COLUMNS = ["Status", "Ready", "Type"];

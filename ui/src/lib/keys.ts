@@ -10,7 +10,7 @@ export type Bindings = Record<string, (() => unknown) | undefined>;
 /** "off" disables shortcuts of one character, which speech input can trigger by accident. */
 export const characterKeys = stored("keys");
 
-const SEQUENCE_MS = 1500;
+const SEQUENCE_MS = 5000;
 const stack: { current: Bindings }[] = [];
 let sequenceStart = -Infinity;
 

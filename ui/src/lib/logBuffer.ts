@@ -2,7 +2,7 @@
 
 export const LINES_MAX = 20_000;
 export const LINE_LENGTH_MAX = 16_384;
-const CHARACTERS_MAX = 16_000_000;
+const AVERAGE_LENGTH_MAX = 500;
 
 export interface LogLine {
   id: number;
@@ -68,10 +68,15 @@ export class LogReader {
 /** The newest lines of both, in the order of time. */
 export function mergeLines(lines: LogLine[], added: LogLine[]): LogLine[] {
   const merged = lines.concat(added).sort((a, b) => (a.time < b.time ? -1 : a.time > b.time ? 1 : a.id - b.id));
-  let [start, characters] = [merged.length, 0];
-  while (start > 0 && merged.length - start < LINES_MAX && characters < CHARACTERS_MAX) {
+  return lastLines(merged, LINES_MAX);
+}
+
+/** At most `count` lines from the end, and fewer if they are long. */
+export function lastLines(lines: LogLine[], count: number): LogLine[] {
+  let [start, characters] = [lines.length, 0];
+  while (start > 0 && lines.length - start < count && characters < count * AVERAGE_LENGTH_MAX) {
     start -= 1;
-    characters += merged[start]?.text.length ?? 0;
+    characters += lines[start]?.text.length ?? 0;
   }
-  return merged.slice(start);
+  return lines.slice(start);
 }

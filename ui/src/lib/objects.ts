@@ -33,6 +33,7 @@ export function ratioTone(text: string): Tone | undefined {
 
 /** A pod that runs and is not ready serves nothing. */
 export function podTone(status: string, ready: string): Tone {
+  if (status === "Running" && ready === "1/1") return "good";
   return status === "Running" && ratioTone(ready) !== "good" ? "warn" : toneOf(status);
 }
 

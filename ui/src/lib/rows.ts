@@ -31,8 +31,9 @@ const AMOUNT = /^\d+(\.\d+)?([kMGTP]|[KMGTP]i)$/;
 function memoized<T>(compute: (row: Row) => T): (row: Row) => T {
   const known = new WeakMap<Row, T>();
   return (row) => {
-    if (!known.has(row)) known.set(row, compute(row));
-    return known.get(row) as T;
+    let value = known.get(row);
+    if (value === undefined) known.set(row, (value = compute(row)));
+    return value;
   };
 }
 
@@ -118,8 +119,11 @@ export function filterRows<T extends Row>(rows: T[], filter: string): T[] {
   return tests.length === 0 ? rows : rows.filter((row) => tests.every((test) => test(row)));
 }
 
-export function sortRows<T extends Row>(rows: T[], column: Column, descending: boolean): T[] {
+/** Starting from the `previous` result leaves only the changed rows to be placed. */
+export function sortRows(rows: Row[], column: Column, descending: boolean, previous: Row[] = []): Row[] {
+  const unplaced = new Set(rows);
+  const kept = previous.filter((row) => unplaced.delete(row));
   const sign = descending ? -1 : 1;
-  const keyed = rows.map((row) => ({ row, key: column.key(row) }));
+  const keyed = [...kept, ...unplaced].map((row) => ({ row, key: column.key(row) }));
   return keyed.sort((a, b) => sign * compare(a.key, b.key) || compare(a.row.key, b.row.key)).map(({ row }) => row);
 }

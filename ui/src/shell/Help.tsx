@@ -31,10 +31,10 @@ const GROUPS: Record<string, string[][]> = {
     ["Events", "v"],
     ["YAML", "y"],
     ["History", "h"],
-  ],
-  Actions: [
     ["Edit", "e"],
     ["Delete", "Del"],
+  ],
+  "On an object's page": [
     ["Scale", "s"],
     ["Set image", "i"],
     ["Restart, drain, run now", "r"],

@@ -11,7 +11,7 @@ import type { Pod, Resource } from "../../api/types";
 import { Empty, Icon, Notice, Toggle, Unavailable } from "../../components/basics";
 import { SearchBox, Select } from "../../components/fields";
 import { compare, count, number, printable } from "../../lib/format";
-import type { LogLine } from "../../lib/logBuffer";
+import { lastLines, type LogLine } from "../../lib/logBuffer";
 import { parameter, setParameters } from "../../lib/router";
 import { statusesOf } from "./Containers";
 
@@ -74,6 +74,7 @@ function Output({ lines, pattern }: { lines: LogLine[]; pattern: RegExp | undefi
   const position = useRef({ top: 0, fromEnd: 0 });
   const colours = useRef(new Map<string, number>()).current;
   const all = held ?? lines;
+  const shown = lastLines(all, size);
 
   useLayoutEffect(() => {
     const box = element.current;
@@ -97,12 +98,12 @@ function Output({ lines, pattern }: { lines: LogLine[]; pattern: RegExp | undefi
   return (
     <div class="output">
       <div class="log" ref={element} role="log" aria-live="off" aria-label="Log lines" tabIndex={0} onScroll={onScroll}>
-        {all.length > size && (
+        {all.length > shown.length && (
           <button type="button" class="more" onClick={() => setSize(size + WINDOW)}>
-            Show earlier lines ({number(all.length - size)})
+            Show earlier lines ({number(all.length - shown.length)})
           </button>
         )}
-        {all.slice(-size).map((line) => (
+        {shown.map((line) => (
           <Line key={line.id} line={line} pattern={pattern} colour={colourOf(line.source)} />
         ))}
       </div>
