@@ -6,6 +6,9 @@ use crate::Timestamp;
 use crate::ast::{Item, Literal};
 use crate::typed::{Call, Op, Typed};
 
+/// The conversions that Kubernetes applies to a literal ahead of time.
+const CONVERSIONS: [&str; 8] = ["bool", "bytes", "double", "dyn", "int", "string", "type", "uint"];
+
 /// Folds the constants in a checked tree, and fixes the costs that Kubernetes fixes when it plans a program.
 pub(crate) fn fold(typed: &mut Typed) {
     typed.children().into_iter().for_each(fold);
@@ -56,6 +59,7 @@ fn folded_call(call: &Call) -> Option<Literal> {
 fn fixed_cost(call: &Call) -> Option<u64> {
     match &call.args[..] {
         [_, Typed { op: Op::Constant(node), .. }] if call.name == "@in" && matches!(**node, Node::List(_)) => Some(0),
+        [Typed { op: Op::Literal(_), .. }] if CONVERSIONS.contains(&call.name) => Some(0),
         // Kubernetes prices an operator by its overload only if the checker has settled on one.
         _ => (call.is_operator() && call.overloads.len() > 1).then_some(1),
     }

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use super::{Evaluated, Local, Scope, Verdict, fits};
 use crate::ast::{Macro, MacroKind};
-use crate::function::{LIST_COST, MAP_COST, SORT_BY_KEYS};
+use crate::function::{LIST_COST, SORT_BY_KEYS};
 use crate::typed::Typed;
 use crate::value::Flow;
 use crate::{Context, Error, Library, Map, Value};
@@ -97,7 +97,6 @@ impl<'a> Scope<'a, '_> {
 
     #[inline(never)]
     fn collect_map(self, call: &'a Macro<Typed>, range: Value<'a>) -> Evaluated<'a> {
-        self.cx.charge(MAP_COST)?;
         let mut entries = Vec::new();
         let flow = self.each(call, range, &mut |scope, key| {
             let (value, before) = (scope.evaluate(&call.body)?, entries.len());

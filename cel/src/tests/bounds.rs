@@ -34,6 +34,8 @@ fn costs_are_those_of_kubernetes() {
         self.names[1].contains('x') => at most 7, here 5
         self.names.all(a, a != '') => at most 43, here 11
         self.names.all(a, self.names.exists_one(b, a == b)) => at most 873, here 34
+        self.n > int('0') => at most 4, here 3
+        self.names.transformMap(i, a, 1).size() > 0 => at most 65, here 9
         self.names.map(a, a + a).size() > 0 => at most 235, here 37
         ",
     );
