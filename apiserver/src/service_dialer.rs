@@ -12,7 +12,10 @@ use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use rustls::{pki_types::ServerName, sign::CertifiedKey};
-use tokio::time::{sleep, timeout};
+use tokio::{
+    sync::Semaphore,
+    time::{sleep, timeout},
+};
 use tokio_rustls::TlsConnector;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -29,6 +32,9 @@ use pool::{Pool, Sender};
 
 /// An endpoint that has not completed a handshake in this time gets a competitor.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// A client reads at most [`LARGE_READS`] responses beyond this size at a time, which bounds what a server can make it buffer.
+const LARGE_RESPONSE: usize = 128 * 1024;
+const LARGE_READS: usize = 8;
 
 /// Makes clients. Clones share everything.
 #[derive(Clone)]
@@ -104,7 +110,7 @@ impl ServiceDialer {
             Ok(Settings { connector, name, host: HeaderValue::from_str(&authority).map_err(|_| invalid())? })
         });
         let pool = Pool::new(self.tasks.clone(), self.shutdown.clone());
-        Client { dialer: self.clone(), target, authority, settings, pool }
+        Client { dialer: self.clone(), target, authority, settings, pool, large_reads: Semaphore::new(LARGE_READS) }
     }
 }
 
@@ -126,6 +132,7 @@ pub(crate) struct Client {
     authority: String,
     settings: Result<Settings, DialError>,
     pool: Arc<Pool>,
+    large_reads: Semaphore,
 }
 
 /// A connection that is ready for a request.
@@ -215,7 +222,7 @@ impl Client {
         let Lease { endpoint, mut sender, .. } = lease;
         let waiting = self.pool.wait_for(&endpoint);
         let result = match sender.send_request(request.map(Body::from)).await {
-            Ok(response) => read(response, limit).await,
+            Ok(response) => read(response, limit, &self.large_reads).await,
             Err(error) => Err(connect::failed(&error)),
         };
         waiting.done();
@@ -279,14 +286,23 @@ impl Client {
     }
 }
 
-async fn read(response: Response<Incoming>, limit: usize) -> Result<Response<Bytes>, DialError> {
+async fn read(
+    response: Response<Incoming>,
+    limit: usize,
+    large_reads: &Semaphore,
+) -> Result<Response<Bytes>, DialError> {
     let (parts, body) = response.into_parts();
     if hyper::body::Body::size_hint(&body).lower() > limit as u64 {
         return Err(DialError::TooLarge(limit));
     }
     // Frames are copied as they come: a list of one-byte chunks would take far more memory than the limit.
-    let (mut body, mut bytes) = (Limited::new(body, limit), Vec::new());
-    while let Some(frame) = body.frame().await {
+    let (mut body, mut bytes) = (Limited::new(body, limit), Vec::<u8>::new());
+    let mut permit = None;
+    loop {
+        if permit.is_none() && bytes.len() > LARGE_RESPONSE {
+            permit = large_reads.acquire().await.ok();
+        }
+        let Some(frame) = body.frame().await else { break };
         match frame {
             Ok(frame) => bytes.extend_from_slice(&frame.into_data().unwrap_or_default()),
             Err(error) if error.is::<LengthLimitError>() => return Err(DialError::TooLarge(limit)),

@@ -57,7 +57,7 @@ impl Client {
         let mut sender = self.handshake(io).await?;
         let response = sender.send_request(request).await.map_err(|error| failed(&error))?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            let response = read(response, MESSAGE_MAX).await?;
+            let response = read(response, MESSAGE_MAX, &self.large_reads).await?;
             return Err(DialError::Failed(String::from_utf8_lossy(response.body()).trim().to_owned()));
         }
         let upgraded = hyper::upgrade::on(response).await.map_err(|error| failed(&error))?;
