@@ -43,7 +43,7 @@ async fn a_migration_lets_a_crd_drop_its_old_version() {
     }
     let stored_as = |version: &str| {
         let rows = api.store.view().prefix(b"/registry/example.com/things/", b"", usize::MAX, 0).unwrap().kvs;
-        let field = format!(r#""apiVersion":"example.com/{version}","kind":"Thing""#);
+        let field = format!(r#""kind":"Thing","apiVersion":"example.com/{version}""#);
         rows.iter().filter(|row| String::from_utf8_lossy(&row.value).contains(&field)).count()
     };
     let both = json!({ "spec": { "versions": [version("v1", false), version("v2", true)] } });

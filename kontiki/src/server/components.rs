@@ -145,7 +145,7 @@ fn client_factory(api: &ApiServer, identity: &'static Identity) -> Arc<dyn Fn(u6
 
 /// A client whose requests are function calls, made as `identity` and fenced.
 pub(super) fn in_process(api: &ApiServer, identity: &Identity, fence: Option<Fence>) -> kube::Client {
-    let user = UserInfo::new(identity.user, ["system:authenticated"]);
+    let user = UserInfo::new(identity.user, Vec::<String>::new());
     let service = api.router().map_request(move |request: http::Request<kube::client::Body>| {
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(user.clone());

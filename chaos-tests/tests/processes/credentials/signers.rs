@@ -40,7 +40,7 @@ fn outcome(cluster: &Cluster, name: &str) -> Result<String, String> {
         let csr: Value = serde_json::from_str(&csr).expect("JSON");
         let certificate = serde_json::from_value::<k8s_openapi::ByteString>(csr["status"]["certificate"].clone());
         match (certificate, csr["status"]["conditions"][1]["message"].as_str()) {
-            (Ok(pem), _) => Ok(Ok(String::from_utf8(pem.0).expect("PEM"))),
+            (Ok(pem), _) if !pem.0.is_empty() => Ok(Ok(String::from_utf8(pem.0).expect("PEM"))),
             (_, Some(message)) => Ok(Err(message.to_owned())),
             _ => Err(csr["status"].to_string()),
         }
