@@ -164,10 +164,8 @@ fn not_started(world: &World, pod: &Value) -> Finding {
         .map_or(&condition(pod, "PodScheduled")["lastTransitionTime"], |(_, it)| &it["state"]["running"]["startedAt"]);
     match world.age(since) {
         ..PATIENCE_SECONDS => Finding::new(&it, Cause::InProgress, doing),
-        age => {
-            Finding::new(&it, Cause::SlowStart, format!("{doing}, and has been for {}", api::time::human_duration(age)))
-                .fix(format!("see its logs, and the events in `kubectl describe {}`", it.arguments()))
-        }
+        age => Finding::new(&it, Cause::SlowStart, format!("{doing}, for {} now", api::time::human_duration(age)))
+            .fix(format!("see its logs, and the events in `kubectl describe {}`", it.arguments())),
     }
 }
 

@@ -37,7 +37,7 @@ pub(super) fn diagnose(world: &World, service: &Value) -> Finding {
 /// A Service without a selector.
 fn manual(world: &World, it: &Subject) -> Finding {
     let Some(slices) = world.list(&SLICES, &it.namespace) else {
-        return Finding::new(it, Cause::Unknown, "has endpoints that are unknown");
+        return Finding::new(it, Cause::Unknown, "has endpoints that you may not read");
     };
     let own = slices.iter().filter(|slice| slice["metadata"]["labels"]["kubernetes.io/service-name"] == it.name);
     match own
@@ -59,7 +59,7 @@ fn matches(selector: &Value, object: &Value) -> bool {
 
 fn selected(world: &World, it: &Subject, service: &Value) -> Finding {
     let Some(all) = world.list(&PODS, &it.namespace) else {
-        return Finding::new(it, Cause::Unknown, "has pods that are unknown");
+        return Finding::new(it, Cause::Unknown, "has pods that you may not read");
     };
     let selector = &service["spec"]["selector"];
     let pods: Vec<&Value> = all.iter().filter(|pod| matches(selector, pod) && !pod::is_finished(pod)).collect();

@@ -83,7 +83,7 @@ fn cases() -> Vec<Case> {
     let case = |text: &'static str| {
         let (title, rest) = text.split_once('\n').unwrap();
         let (objects, rest) = rest.split_once("$ kontiki why ").unwrap();
-        let (question, expected) = rest.split_once('\n').unwrap_or((rest, ""));
+        let (question, expected) = rest.split_once('\n').unwrap();
         let mut objects: Vec<Value> = objects.replace("\n  ", " ").lines().map(object).collect();
         if !objects.iter().any(|it| it["kind"] == "node") {
             objects.push(object("node/w1: {status: {conditions: [{type: Ready, status: 'True'}]}}"));

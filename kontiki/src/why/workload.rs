@@ -39,7 +39,7 @@ pub(super) fn deployment(world: &World, deployment: &Value) -> Finding {
         is_observed(deployment) && !is_rolling && updated == wanted && number(&status["availableReplicas"]) >= wanted;
     let mut message = readiness(number(&status["readyReplicas"]), wanted);
     if is_rolling {
-        message = format!("{message}, and {updated} updated");
+        message = format!("{message} in an unfinished rollout");
     }
     let owned = world.owned_by(deployment, &REPLICA_SETS);
     let mut sets = owned.clone().unwrap_or_default();
@@ -173,7 +173,7 @@ pub(super) fn job(world: &World, job: &Value) -> Finding {
 pub(super) fn cron_job(world: &World, cron_job: &Value) -> Finding {
     let it = Subject::new(&CRON_JOBS, namespace(cron_job), name(cron_job));
     let Some(jobs) = world.owned_by(cron_job, &JOBS) else {
-        return Finding::new(&it, Cause::Unknown, "has Jobs that are unknown");
+        return Finding::new(&it, Cause::Unknown, "has Jobs that you may not read");
     };
     let latest =
         jobs.into_iter().max_by_key(|job| text(&job["metadata"]["creationTimestamp"])).map(|latest| job(world, latest));
