@@ -103,7 +103,8 @@ async fn an_expression_stops_at_its_cost_limit_and_a_binding_at_its_budget() {
     let (api, mut object) = (Fixture::start().await, config_map("a", &"x".repeat(100_000)));
     // Searching a string costs the product of a tenth of each length.
     object["data"]["few"] = "x".repeat(900).into();
-    let costly = "validations: [{expression: 'object.data.a.contains(object.data.a)'}]";
+    object["data"]["many"] = "x".repeat(2000).into();
+    let costly = "validations: [{expression: 'object.data.a.contains(object.data.many)'}]";
     enforce(&api, &policy("costly", "/v1/configmaps", costly), "{}").await;
     let denial = settles_at(&api, CONFIG_MAPS, &object, 422).await;
     assert!(message(&denial).ends_with("actual cost limit exceeded"), "{denial}");
