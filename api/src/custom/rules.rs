@@ -41,6 +41,7 @@ pub(super) struct Level {
 /// One entry of `x-kubernetes-validations`.
 #[derive(Debug)]
 struct Rule {
+    /// Empty if it is blank.
     source: Box<str>,
     message: Box<str>,
     message_source: Box<str>,
@@ -83,7 +84,7 @@ fn properties(schema: &Value) -> impl Iterator<Item = (&str, &Value)> {
 impl Rule {
     fn new(entry: &Value, schema: &Value) -> Self {
         Self {
-            source: text(entry, "rule").into(),
+            source: Some(text(entry, "rule")).filter(|source| !source.trim().is_empty()).unwrap_or_default().into(),
             message: text(entry, "message").trim().into(),
             message_source: text(entry, "messageExpression").into(),
             reason: text(entry, "reason").into(),

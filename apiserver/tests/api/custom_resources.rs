@@ -398,7 +398,7 @@ async fn roles_name_custom_resources_by_plural_and_group() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_definition_is_refused_with_its_mistakes_and_warned_of_rules() {
+async fn a_definition_is_refused_with_its_mistakes_and_keeps_its_rules() {
     let api = Fixture::start().await;
     let mut bad = definition();
     bad["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]["type"] = "".into();

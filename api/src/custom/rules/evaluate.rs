@@ -231,7 +231,7 @@ impl Run {
     }
 
     fn rules(&mut self, scope: &Scope<'_>) -> Result<(), Stop> {
-        for rule in scope.level.rules.iter().filter(|rule| !rule.source.trim().is_empty()) {
+        for rule in scope.level.rules.iter().filter(|rule| !rule.source.is_empty()) {
             self.visits += 1;
             if self.is_quick && rule.compiled.get().is_none() {
                 self.visits += (rule.source.len() + rule.message_source.len()) as u64 * COMPILE_COST;

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 
 use serde_json::{Value, json};
 
-use super::{Checker, RuleHost};
+use super::{Checker, Level, RuleHost};
 use crate::custom::tests::established;
 use crate::custom::{Compiler, Definition};
 use crate::json::{self, Options};
@@ -98,10 +98,12 @@ fn a_stored_rule_is_stopped_at_its_limits() {
 
 #[test]
 fn rules_that_cost_nothing_count_towards_the_budget() {
-    let items = schema(json!({ "type": "integer" }), &["self == oldSelf"; 2000])["properties"]["spec"].take();
-    let kind = kind(&schema(json!({ "type": "array", "items": items }), &[]));
-    let errors = kind.validate(&object(kind, &json!(vec![0; 5001]))).to_string();
-    assert!(errors.starts_with("spec[5000]: ") && errors.contains("running out of cost budget"), "{errors}");
+    let level = Level::of(&schema(json!({ "type": "integer" }), &["true"; 11])).unwrap();
+    let (value, spent) =
+        (crate::structural::json_node(&json!({ "spec": 1 })), Cell::new(cel::limits::REQUEST_COST - 10));
+    let mut errors = Errors::new();
+    super::evaluate::validate_default(&level, &value, None, &Path::Root, &spent, &mut errors);
+    assert!(errors.to_string().contains("running out of cost budget"), "{errors}");
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Checks a regular expression in Go's syntax without compiling it, with Go's errors.
 
+use std::collections::BTreeSet;
+
 use apimachinery::structural::go_regex;
 use regex_syntax::ast::parse::ParserBuilder;
 use regex_syntax::ast::{self, Ast, ClassSetItem, ErrorKind, RepetitionKind, RepetitionRange, Span, Visitor};
@@ -15,26 +17,29 @@ pub(super) fn translate(pattern: &str) -> Result<String, String> {
         return Err(format!("error parsing regexp: expression too large: the limit is {PATTERN_BYTES_MAX} bytes"));
     }
     let translated = go_regex(pattern);
-    let text = Text(&translated);
+    let text = Text { source: &translated, classes: BTreeSet::new() };
     let parsed = ParserBuilder::new().octal(true).build().parse(&translated);
     ast::visit(&parsed.map_err(|error| text.explain(&error, pattern))?, text)?;
     Ok(translated)
 }
 
-#[derive(Clone, Copy)]
-struct Text<'t>(&'t str);
+struct Text<'t> {
+    source: &'t str,
+    /// The Unicode classes that were looked up already.
+    classes: BTreeSet<&'t str>,
+}
 
 fn problem(what: &str, part: &str) -> String {
     format!("error parsing regexp: {what}: `{part}`")
 }
 
 impl<'t> Text<'t> {
-    fn at(self, span: &Span) -> &'t str {
-        &self.0[span.start.offset..span.end.offset]
+    fn at(&self, span: &Span) -> &'t str {
+        &self.source[span.start.offset..span.end.offset]
     }
 
-    fn explain(self, error: &ast::Error, pattern: &str) -> String {
-        let (part, rest) = (self.at(error.span()), &self.0[error.span().start.offset..]);
+    fn explain(&self, error: &ast::Error, pattern: &str) -> String {
+        let (part, rest) = (self.at(error.span()), &self.source[error.span().start.offset..]);
         match error.kind() {
             ErrorKind::ClassUnclosed => problem("missing closing ]", rest),
             ErrorKind::GroupUnclosed => problem("missing closing )", pattern),
@@ -51,9 +56,13 @@ impl<'t> Text<'t> {
         }
     }
 
-    fn check_class(self, span: &Span) -> Result<(), String> {
+    fn check_class(&mut self, span: &Span) -> Result<(), String> {
         let class = self.at(span);
-        regex_syntax::parse(class).map(drop).map_err(|_| problem("invalid character class range", class))
+        // Go has no `\p{Age=15.0}`.
+        if class.contains(['=', ':']) || self.classes.insert(class) && regex_syntax::parse(class).is_err() {
+            return Err(problem("invalid character class range", class));
+        }
+        Ok(())
     }
 }
 
