@@ -54,6 +54,7 @@ fn describe(source: &str, offset: usize, message: &str, quote: bool) -> String {
     let left = before.rsplit('\n').next().unwrap_or_default();
     let right = after.split('\n').next().unwrap_or_default();
     let (line, column) = (before.matches('\n').count() + 1, left.chars().count() + 1);
+    let column = if source.is_empty() { 0 } else { column };
     let heading = format!("ERROR: <input>:{line}:{column}: {message}");
     if !quote || source.is_empty() || left.len() + right.len() > SNIPPET_BYTES_MAX {
         return heading;

@@ -9,8 +9,6 @@ use crate::value::Node;
 const SELECTORS_MAX: usize = 32;
 const CONFIGURATIONS_MAX: usize = 32;
 const EXPRESSION_MAX: usize = 10 * 1024;
-/// The most attributes and capacities of one device.
-const ATTRIBUTES_MAX: u64 = 32;
 const PARAMETERS_MAX: usize = 10 * 1024;
 
 /// Checks selectors of devices.
@@ -32,16 +30,13 @@ pub(super) fn check_selectors(selectors: &[Node], path: &Path<'_>, errors: &mut 
     }
 }
 
+/// Checks the types. The cost has no limit, because nothing evaluates selectors.
 fn check_expression(source: &str, path: &Path<'_>, errors: &mut Errors) {
-    let by_domain = |value: Schema| {
-        let by_name = Schema::new(Shape::Map(value.into()), ATTRIBUTES_MAX);
-        Schema::new(Shape::Map(by_name.into()), ATTRIBUTES_MAX)
-    };
     let fields = [
-        ("driver", Schema::new(Shape::String, 63)),
-        ("attributes", by_domain(Schema::new(Shape::Dyn, 64))),
-        ("capacity", by_domain(Schema::new(Shape::Of(cel::library::QUANTITY), 0))),
-        ("allowMultipleAllocations", Schema::new(Shape::Bool, 0)),
+        ("driver", Shape::String.into()),
+        ("attributes", Schema::map(Schema::map(Shape::Dyn))),
+        ("capacity", Schema::map(Schema::map(cel::library::QUANTITY))),
+        ("allowMultipleAllocations", Shape::Bool.into()),
     ];
     let device = Schema::object("kubernetes.DRADevice", fields);
     match Environment::new().with_bindings().variable("device", device).compile(source) {
@@ -49,9 +44,6 @@ fn check_expression(source: &str, path: &Path<'_>, errors: &mut Errors) {
         Ok(program) if !matches!(program.result_type(), Type::Bool | Type::Dyn) => {
             let detail = format!("must evaluate to bool or the unknown type, not {}", program.result_type());
             errors.invalid(path, source, detail);
-        }
-        Ok(program) if program.estimated_cost() > cel::limits::EXPRESSION_COST => {
-            errors.forbidden(path, "too complex, exceeds cost limit");
         }
         Ok(_) => {}
     }
