@@ -26,6 +26,8 @@ const JSON: &str = "application/json";
 const MERGE: &str = "application/merge-patch+json";
 /// Objects that are rewritten at once.
 const PAGE: usize = 16;
+/// For this long an unknown resource is no failure: its CRD may be about to be created.
+const DISCOVERY_TIME: jiff::SignedDuration = jiff::SignedDuration::from_mins(1);
 const RETRY: Duration = Duration::from_secs(2);
 
 /// Why a migration does not go on.
@@ -96,6 +98,13 @@ impl Migrator<'_> {
     /// False if it has to be tried again.
     async fn advance(&self, migration: &Value, cursor: &mut Vec<u8>) -> bool {
         const RUNNING: &str = "StorageVersionMigrationInProgress";
+        let target = |field: &str| migration["spec"]["resource"][field].as_str().unwrap_or_default();
+        let created = migration["metadata"]["creationTimestamp"].as_str().and_then(api::time::parse);
+        let now = self.server.config.surroundings.now();
+        let is_young = created.is_some_and(|created| now.duration_since(created) < DISCOVERY_TIME);
+        if is_young && self.server.storage.resources().get(target("group"), target("resource")).is_none() {
+            return false;
+        }
         let is_new = migration["status"]["resourceVersion"].as_str().is_none_or(str::is_empty);
         if is_new && !self.report(migration, "Running", RUNNING, "the objects are being rewritten").await {
             return false;

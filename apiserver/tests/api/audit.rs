@@ -25,7 +25,7 @@ fn options(api: &Fixture, rules: &str) -> AuditOptions {
 /// The events of the request with this ID.
 fn events(api: &Fixture, id: &str) -> Vec<Value> {
     let text = fs::read_to_string(api.dir.path().join("audit.log")).unwrap();
-    let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+    let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n') && line.contains(id));
     lines.map(|line| serde_json::from_str::<Value>(line).unwrap()).filter(|event| event["auditID"] == id).collect()
 }
 

@@ -94,7 +94,7 @@ async fn whoami(api: &Fixture, token: &str) -> Result<String, u16> {
     let request = Request::post("/apis/authentication.k8s.io/v1/selfsubjectreviews");
     let request = request.header("authorization", format!("Bearer {token}")).header("content-type", "application/json");
     let response = api.call(request.body(Body::from("{}")).unwrap()).await;
-    let user = response.json()["status"]["userInfo"].take();
+    let user = response.json().pointer("/status/userInfo").cloned().unwrap_or_default();
     user["username"].as_str().map(|name| format!("{name} {}", user["groups"])).ok_or(response.code.as_u16())
 }
 

@@ -63,8 +63,14 @@ async fn a_migration_lets_a_crd_drop_its_old_version() {
     let before = api.get(role).await.expect(200);
     assert_eq!(migrate(&api, "rbac.authorization.k8s.io", "clusterroles").await["type"], "Succeeded");
     assert_eq!(api.get(role).await.expect(200), before);
-    let failed = migrate(&api, "example.com", "nothings").await;
-    assert_eq!([&failed["type"], &failed["message"]], ["Failed", "the server stores no resource nothings.example.com"]);
+    let early = json!({ "metadata": { "name": "early" }, "spec": { "resource": { "resource": "nothings" } } });
+    let early = api.post(MIGRATIONS, &early).await.expect(201);
+    let failed = migrate(&api, "authentication.k8s.io", "tokenreviews").await;
+    assert_eq!(api.get(&format!("{MIGRATIONS}/early")).await.expect(200), early, "its CRD may still come");
+    assert_eq!(
+        [&failed["type"], &failed["message"]],
+        ["Failed", "the server stores no resource tokenreviews.authentication.k8s.io"]
+    );
 
     let class =
         api.post("/apis/resource.k8s.io/v1/deviceclasses", &json!({ "metadata": { "name": "a" }, "spec": {} })).await;
