@@ -119,6 +119,13 @@ async fn an_expression_stops_at_its_cost_limit_and_a_binding_at_its_budget() {
     enforce(&api, &policy("many", "/v1/configmaps", &spec.to_string()), "{}").await;
     let denial = settles_at(&api, CONFIG_MAPS, &object, 422).await;
     assert!(message(&denial).contains("running out of cost budget"), "{denial}");
+
+    let mut chain = vec![json!({"name": "v0", "expression": "true"})];
+    chain.extend((1..300).map(|n| json!({"name": format!("v{n}"), "expression": format!("variables.v{}", n - 1)})));
+    let spec = json!({"variables": chain, "validations": [{"expression": "variables.v299"}]});
+    enforce(&api, &policy("chain", "/v1/secrets", &spec.to_string()), "{}").await;
+    let denial = settles_at(&api, "/api/v1/namespaces/default/secrets", &json!({"metadata": {"name": "s"}}), 422).await;
+    assert!(message(&denial).contains("nested too deeply"), "{denial}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

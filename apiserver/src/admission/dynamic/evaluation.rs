@@ -31,6 +31,8 @@ use crate::{
 
 /// Beyond this cost, about a millisecond, an evaluation first hands its thread's other tasks to another thread.
 const INLINE_COST: u64 = 20_000;
+/// An error of this length names no further variables.
+const CHAIN_BYTES: usize = 512;
 const OUT_OF_BUDGET: &str =
     "validation failed due to running out of cost budget, no further validation rules will be run";
 
@@ -207,7 +209,10 @@ impl<'a> Activation<'a> for Scope<'a> {
             Error::new(format!("composited variable {name:?} fails to {step}: {error}"))
         };
         let value = match &expression.program {
-            Ok(program) => self.run(program).map_err(|error| failed("evaluate", &error)),
+            // A long chain of variables must not crowd the cause out of the message.
+            Ok(program) => self
+                .run(program)
+                .map_err(|error| if error.message().len() > CHAIN_BYTES { error } else { failed("evaluate", &error) }),
             Err(error) => Err(failed("compile", error)),
         };
         self.variables.borrow_mut().insert(name, value.clone());

@@ -43,14 +43,17 @@ pub(super) struct Dynamic<'a> {
     call: &'a Call,
     hooks: Arc<Hooks>,
     subject: Subject<'a>,
+    /// The name that the client gave the object; empty if none.
+    name: &'a str,
 }
 
 impl<'a> Dynamic<'a> {
-    pub(super) async fn select(call: &'a Call, change: &Change<'_>, subject: Subject<'a>) -> Result<Option<Self>> {
+    pub(super) async fn select(call: &'a Call, change: &Change<'a>, subject: Subject<'a>) -> Result<Option<Self>> {
         if matches!(subject, Subject::Admitted) {
             return Ok(None);
         }
-        Ok(call.hooks(change).await?.map(|hooks| Self { call, hooks, subject }))
+        let name = if matches!(subject, Subject::Unnamed) { "" } else { change.name };
+        Ok(call.hooks(change).await?.map(|hooks| Self { call, hooks, subject, name }))
     }
 
     fn freshness(&self, change: &Change<'_>, fresh: bool) -> Freshness {
@@ -121,7 +124,9 @@ impl<'a> Dynamic<'a> {
             let (body, old) = (projection.project(object), change.old.map(|old| projection.project(old)));
             self.request(Change { old: old.as_ref(), ..*change }, &freshness).validate(Some(&body)).await
         } else {
-            self.request(*change, &freshness).validate(Some(object)).await
+            // As in Kubernetes, `request.name` stays the client's when a hook renames the object.
+            let name = if self.name.is_empty() { change.name } else { self.name };
+            self.request(Change { name, ..*change }, &freshness).validate(Some(object)).await
         };
         *fresh = freshness.is_fresh();
         result
