@@ -18,8 +18,7 @@ const V1: &str = "/apis/hooks.example.com/v1/namespaces/default/widgets";
 const V2: &str = "/apis/hooks.example.com/v2/namespaces/default/widgets";
 
 /// Scripts for the webhooks `first` (mutating, reinvoked), `second` (mutating), `beta` (mutating, v1beta1), `lax` (mutating,
-/// failures ignored) and `check` (validating). After `~`, the error quotes a library, so its text is not compared. After `=`,
-/// the reviews are not: kube-apiserver gives validating webhooks the name that a renamed object had before.
+/// failures ignored) and `check` (validating). After `~`, the error quotes a library, so its text is not compared.
 const SCRIPTS: &str = r#"
 {}
 {"first": {"patch": [{"op": "add", "path": "/data/b", "value": "2"}]}}
@@ -27,7 +26,7 @@ const SCRIPTS: &str = r#"
 {"second": {"patch": [{"op": "replace", "path": "/data/a", "value": "1"}]}}
 {"second": {"patch": [{"op": "add", "path": "/unknown", "value": 1}]}}
 {"second": {"patch": [{"op": "add", "path": "/data/not valid", "value": "2"}]}}
-={"second": {"patch": [{"op": "replace", "path": "/metadata/name", "value": "renamed"}]}}
+{"second": {"patch": [{"op": "replace", "path": "/metadata/name", "value": "renamed"}]}}
 {"second": {"patch": [{"op": "add", "path": "/metadata/namespace", "value": "kube-system"}]}}
 {"first": {"patch": [{"op": "remove", "path": "/metadata/labels"}]}}
 {"second": {"patch": []}}
@@ -100,13 +99,11 @@ async fn run(api: &mut Connection, server: &Server) -> Vec<(String, Value)> {
     configure(api, server).await;
     let mut outcomes = Vec::new();
     for line in SCRIPTS.lines().skip(1) {
-        let object = scripted("hooked", &serde_json::from_str(line.trim_start_matches(['~', '='])).unwrap());
+        let object = scripted("hooked", &serde_json::from_str(line.trim_start_matches('~')).unwrap());
         let mut outcome = admit(api, server, (Method::POST, format!("{CONFIG_MAPS}?dryRun=All"), object)).await;
         if line.starts_with('~') {
             let is_call = outcome["body"]["message"].as_str().unwrap_or_default().contains("failed calling webhook");
             outcome["body"] = is_call.into();
-        } else if line.starts_with('=') {
-            outcome["reviews"] = Value::Null;
         }
         outcomes.push((line.to_owned(), outcome));
     }
