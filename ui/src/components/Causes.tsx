@@ -48,7 +48,7 @@ export function Causes({ findings, parent }: { findings: Finding[]; parent?: Fin
             <div>
               {!(parent && sameObject(parent, finding)) && (
                 <>
-                  <ObjectLink to={finding.object} withKind />{" "}
+                  <ObjectLink to={finding.object} withKind />:{" "}
                 </>
               )}
               <Prose text={finding.message} />

@@ -57,7 +57,7 @@ function optionsOf(field: keyof Usage, width: number, readout: HTMLElement): UPl
       {
         ...axis,
         size: field === "cpu" ? 58 : 62,
-        space: 26,
+        space: 20,
         grid: { stroke: colour("line"), width: 1 },
         values: (_plot, values) => values.map(format),
         ...(field === "memory" && { incrs: BINARY_STEPS }),

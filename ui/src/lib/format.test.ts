@@ -22,5 +22,5 @@ test("quantities", () => {
 });
 
 test("control characters become visible", () => {
-  assert.equal(printable("\x1b[31m<b>\r\u202e\x9b\tä\n"), "␛[31m<b>␍\ufffd\ufffd\tä\n");
+  assert.equal(printable("\x1b[31m<b>\r\u202e\x9b\tä\n"), "\\x1b[31m<b>\\x0d\\u202e\\x9b\tä\n");
 });

@@ -208,8 +208,8 @@ export function Outage() {
         : "";
   return (
     <Notice tone="bad">
-      <strong>No quorum.</strong> {reason} Until a majority of the masters is back, nothing can be changed, and what you
-      see may be out of date. Running pods keep running.
+      <strong>No quorum.</strong> {reason} Until a majority is back, nothing can be changed and this page may be out of
+      date.
     </Notice>
   );
 }

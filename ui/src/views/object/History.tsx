@@ -1,16 +1,16 @@
 // The timeline of an object's revisions, each as a diff.
 
-import { Clock } from "lucide-preact";
+import { ChevronDown, ChevronRight, Clock } from "lucide-preact";
 import { useRef, useState } from "preact/hooks";
 
 import { request } from "../../api/http";
 import { allowed, forbidden } from "../../api/permissions";
 import type { Target } from "../../api/types";
-import { Age, Empty, explain, Notice, Toggle, Unavailable } from "../../components/basics";
+import { Age, Empty, explain, Icon, Notice, Toggle, Unavailable } from "../../components/basics";
 import { Diff, type DiffLine, DiffSize } from "../../components/Diff";
 import { capitalize, count, printable } from "../../lib/format";
 import { useLoad } from "../../lib/hooks";
-import { navigate, objectHref, parameter, setParameters } from "../../lib/router";
+import { navigate, objectHref, parameter } from "../../lib/router";
 
 interface Revision {
   revision: number;
@@ -58,12 +58,53 @@ function Entry({ revision }: { revision: Revision }) {
   );
 }
 
+/** Consecutive status changes form one run; every other revision is a run of its own. */
+function runsOf(revisions: Revision[]): Revision[][] {
+  const runs: Revision[][] = [];
+  for (const revision of revisions) {
+    const last = runs.at(-1);
+    if (isStatusChange(revision) && last?.every(isStatusChange)) last.push(revision);
+    else runs.push([revision]);
+  }
+  return runs;
+}
+
+function Entries({ run }: { run: Revision[] }) {
+  return (
+    <>
+      {run.map((revision) => (
+        <Entry key={revision.revision} revision={revision} />
+      ))}
+    </>
+  );
+}
+
+/** A rollout writes dozens of these, which would bury the change that began it. */
+function StatusRun({ run }: { run: Revision[] }) {
+  const [open, setOpen] = useState(false);
+  return (
+    <>
+      <li class="status">
+        <div class="head">
+          <button type="button" class="quiet fold" aria-expanded={open} onClick={() => setOpen(!open)}>
+            {count(run.length, "status change")}
+            <Icon of={open ? ChevronDown : ChevronRight} size={14} />
+          </button>
+          <span class="muted end">
+            revisions {run.at(-1)?.revision} to {run[0]?.revision}
+          </span>
+        </div>
+      </li>
+      {open && <Entries run={run} />}
+    </>
+  );
+}
+
 /** `version` is the object's current resource version; the timeline is read again when it changes. */
 export function History({ target, version }: { target: Target; version: string | undefined }) {
   const { resource, namespace, name } = target;
   const [reveal, setReveal] = useState(false);
   const before = parameter("before");
-  const withStatus = parameter("status") !== "hidden";
   const latest = useRef(version);
   latest.current = version;
   const read = useRef<{ key: string; timeline: Promise<Timeline> } | undefined>(undefined);
@@ -79,7 +120,7 @@ export function History({ target, version }: { target: Target; version: string |
   };
   const { value, error } = useLoad(`${reveal}/${before}`, load, 500);
   const showOlder = ({ revisions }: Timeline) =>
-    navigate(objectHref(target, "history", { before: revisions.at(-1)?.revision, status: parameter("status") }));
+    navigate(objectHref(target, "history", { before: revisions.at(-1)?.revision }));
 
   if (error?.code === 404)
     return (
@@ -89,29 +130,24 @@ export function History({ target, version }: { target: Target; version: string |
         </Empty>
       </div>
     );
-  const revisions = value?.revisions.filter((revision) => withStatus || !isStatusChange(revision)) ?? [];
-  const statusChanges = value?.revisions.filter(isStatusChange).length ?? 0;
   return (
     <div class="card">
       <div class="toolbar">
         <span class="muted grow">{value && printable(capitalize(value.note))}</span>
         {before && <a href={objectHref(target, "history")}>Show the newest</a>}
-        {statusChanges > 0 && (
-          <Toggle
-            label={`Show ${count(statusChanges, "status change")}`}
-            checked={withStatus}
-            onChange={(on) => setParameters({ status: on ? "" : "hidden" })}
-          />
-        )}
         {resource.id === "secrets" && <Toggle label="Reveal values" checked={reveal} onChange={setReveal} />}
       </div>
       {!value && <Unavailable error={error} />}
       {value && error && <Notice tone="warn">This may be out of date. {explain(error)}</Notice>}
       {value && (
         <ol class="timeline" aria-label="Revisions">
-          {revisions.map((revision) => (
-            <Entry key={revision.revision} revision={revision} />
-          ))}
+          {runsOf(value.revisions).map((run) =>
+            run.length > 1 && resource.id !== "pods" ? (
+              <StatusRun key={run.at(-1)?.revision} run={run} />
+            ) : (
+              <Entries key={run.at(-1)?.revision} run={run} />
+            ),
+          )}
         </ol>
       )}
       {value?.truncated && (

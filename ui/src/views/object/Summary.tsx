@@ -5,6 +5,7 @@ import { useMemo } from "preact/hooks";
 
 import { cellText, type FeedQuery } from "../../api/feed";
 import { request } from "../../api/http";
+import { noQuorum } from "../../api/masters";
 import { parseUsage, total, type UsageQuery, useUsage } from "../../api/metrics";
 import type { Condition, KubeEvent, KubeObject, Labels, Node, Pod, Target } from "../../api/types";
 import type { ColumnDefinition, Row } from "../../api/watch";
@@ -42,9 +43,9 @@ function Why({ target: { resource, namespace, name } }: { target: Target }) {
     (signal) => request<{ healthy: boolean; root: Finding }>("/ui/why", { query, signal }),
     2000,
   );
-  if (error && error.code !== 404)
+  if (error && error.code !== 404 && !noQuorum.value)
     return <Notice tone="idle">Could not check it for problems. {explain(error)}</Notice>;
-  if (!value || value.healthy) return null;
+  if (!value || value.healthy || error) return null;
   return (
     <div class={isAlarming(value.root) ? "why alarming" : "why"}>
       <Card title={isAlarming(value.root) ? "Why it is not healthy" : "What it waits for"}>

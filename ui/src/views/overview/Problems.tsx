@@ -34,9 +34,13 @@ function Problem({ finding }: { finding: Finding }) {
           </strong>
         </span>
         <span class="cause">
-          <Prose
-            text={sameObject(root, finding) ? root.message : `${root.object.kind} ${root.object.name} ${root.message}`}
-          />
+          <Prose text={finding.message} />
+          {root !== finding && (
+            <>
+              <span class="muted"> → {!sameObject(root, finding) && `${printable(root.object.kind)}: `}</span>
+              <Prose text={root.message} />
+            </>
+          )}
         </span>
       </summary>
       <Causes findings={[finding]} />
