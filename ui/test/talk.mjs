@@ -19,7 +19,7 @@ async function rolledOut(cluster, page, name, replicas, image) {
 }
 
 async function exposed(cluster, name) {
-  await eventually(async () => assert.match(await cluster.api("GET", `/api/v1/namespaces/default/services/${name}:80/proxy/`), /version 1/));
+  await eventually(async () => assert.match(await cluster.api("GET", `/api/v1/namespaces/default/services/${name}:80/proxy/`), /^version: 1$/m));
 }
 
 /** The merged log has lines of two pods. */
