@@ -49,6 +49,8 @@ async function startUi(cluster) {
 }
 
 async function checkProblems(page, origin) {
+  await page.goto(`${origin}/?namespace=kube-system`);
+  await page.getByText("No problems found.").waitFor();
   await page.goto(`${origin}/?namespace=broken`);
   const problems = page.getByRole("region", { name: "Problems" });
   await problems.getByText("broken/stuck").first().click();

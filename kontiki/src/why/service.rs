@@ -12,6 +12,9 @@ use super::{
 };
 use crate::any_kind::{Subject, items, name, namespace, text};
 
+/// Words in the names of ports that are not for a Service's clients.
+const SIDE_PORTS: [&str; 5] = ["metrics", "prom", "health", "admin", "debug"];
+
 pub(super) fn diagnose(world: &World, service: &Value) -> Finding {
     let (it, spec) = (subject(&SERVICES, service), &service["spec"]);
     if spec["type"] == "ExternalName" {
@@ -36,6 +39,9 @@ pub(super) fn diagnose(world: &World, service: &Value) -> Finding {
 
 /// A Service without a selector.
 fn manual(world: &World, it: &Subject) -> Finding {
+    if it.namespace == "kube-system" && it.name == "kube-dns" {
+        return Finding::new(it, Cause::Healthy, "is served by the agent of each node");
+    }
     let Some(slices) = world.list(&SLICES, &it.namespace) else {
         return Finding::new(it, Cause::Unknown, "has endpoints that you may not read");
     };
@@ -75,7 +81,7 @@ fn selected(world: &World, it: &Subject, service: &Value) -> Finding {
     let ports = items(&service["spec"]["ports"]);
     let declared: Vec<&Value> =
         ready.iter().flat_map(|pod| pod::containers(pod)).flat_map(|(it, _)| items(&it["ports"])).collect();
-    let mut causes: Vec<Finding> = ports.iter().filter_map(|port| target_port(it, port, &declared)).collect();
+    let mut causes: Vec<Finding> = ports.iter().filter_map(|port| target_port(it, port, ports, &declared)).collect();
     causes.extend(isolation(world, &ready));
     if !causes.is_empty() {
         return Finding::because(it, "does not reach its pods", causes);
@@ -90,11 +96,15 @@ fn selected(world: &World, it: &Subject, service: &Value) -> Finding {
     }
 }
 
-/// A number need not be declared, so it counts as wrong only if others are.
-fn target_port(it: &Subject, port: &Value, declared: &[&Value]) -> Option<Finding> {
+/// A number need not be declared. It counts as wrong only if the pods declare a port that was probably meant.
+fn target_port(it: &Subject, port: &Value, ports: &[Value], declared: &[&Value]) -> Option<Finding> {
     let target = &port["targetPort"];
-    let field = if target.is_string() { "name" } else { "containerPort" };
-    if declared.iter().any(|it| it[field] == *target) || (declared.is_empty() && !target.is_string()) {
+    let is_target = |own: &Value, port: &Value| [&own["name"], &own["containerPort"]].contains(&&port["targetPort"]);
+    let is_spare = |own: &&Value| {
+        !SIDE_PORTS.iter().any(|word| text(&own["name"]).contains(word))
+            && !ports.iter().any(|port| is_target(own, port))
+    };
+    if declared.iter().any(|own| is_target(own, port)) || !(target.is_string() || declared.iter().any(is_spare)) {
         return None;
     }
     let describe = |port: &&Value| match port["name"].as_str() {
