@@ -7,7 +7,7 @@ use anyhow::{Result, anyhow};
 use super::{Finding, Host};
 
 /// Each module with its kernel option.
-const MODULES: [(&str, &str); 13] = [
+const MODULES: [(&str, &str); 14] = [
     ("overlay", "CONFIG_OVERLAY_FS"),
     ("veth", "CONFIG_VETH"),
     (TUNNEL, "CONFIG_VXLAN"),
@@ -21,9 +21,12 @@ const MODULES: [(&str, &str); 13] = [
     ("nft_reject_ipv4", "CONFIG_NFT_REJECT_IPV4"),
     ("nft_fib_ipv4", "CONFIG_NFT_FIB_IPV4"),
     ("nft_fib_ipv6", "CONFIG_NFT_FIB_IPV6"),
+    (POLICIES, "CONFIG_NFT_FIB_INET"),
 ];
 /// Nodes that share a link do without it.
 const TUNNEL: &str = "vxlan";
+/// Clusters without NetworkPolicies do without it.
+const POLICIES: &str = "nft_fib_inet";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
@@ -87,9 +90,14 @@ pub(super) fn check(host: &Host) -> Finding {
             "reboot if the kernel was upgraded; otherwise install the modules of Linux {release} \
              (on Ubuntu: linux-modules-extra-{release}), or boot a kernel with {options}"
         );
-        return match missing == [TUNNEL] {
-            true => Finding::warning("modules", "without the module vxlan, all nodes must share a link", fix),
-            false => Finding::failed("modules", format!("this kernel lacks {}", missing.join(", ")), fix),
+        let limit = |module: &&str| match *module {
+            TUNNEL => Some("without the module vxlan, all nodes must share a link"),
+            POLICIES => Some("without the module nft_fib_inet, pods that a NetworkPolicy selects do not start"),
+            _ => None,
+        };
+        return match missing.iter().map(limit).collect::<Option<Vec<_>>>() {
+            Some(limits) => Finding::warning("modules", limits.join("; "), fix),
+            None => Finding::failed("modules", format!("this kernel lacks {}", missing.join(", ")), fix),
         };
     }
     match with(State::Unknown).0.as_slice() {
@@ -143,6 +151,7 @@ mod tests {
         of("none").assert(Level::Ok, &[]);
         of("nft_nat").assert(Level::Failed, &["lacks nft_nat\n", "CONFIG_NFT_NAT"]);
         of("vxlan").assert(Level::Warning, &["share a link", "linux-modules-extra-6.1.0"]);
+        of("nft_fib_inet").assert(Level::Warning, &["NetworkPolicy", "CONFIG_NFT_FIB_INET"]);
     }
 
     #[test]
