@@ -1,6 +1,6 @@
 //! Invalid requests get etcd's messages and codes, and change nothing.
 
-use std::fmt::Debug;
+use std::{fmt::Debug, time::Duration};
 
 use bytes::Bytes;
 use proto::{
@@ -32,6 +32,16 @@ fn put(key: &'static str) -> PutRequest {
 
 fn get(key: &'static str) -> RangeRequest {
     RangeRequest { key: key.into(), ..RangeRequest::default() }
+}
+
+/// The response to a change of membership that is refused. etcd drops one that closely follows another, and never responds to it.
+async fn repeated<T>(mut request: impl AsyncFnMut() -> T) -> T {
+    for _ in 0..10 {
+        if let Ok(response) = tokio::time::timeout(Duration::from_secs(3), request()).await {
+            return response;
+        }
+    }
+    panic!("no response to ten requests");
 }
 
 fn puts(count: usize) -> Vec<RequestOp> {
@@ -127,23 +137,35 @@ async fn bad_requests_for_leases_and_members_get_etcds_errors() {
         let list = MemberListRequest { linearizable: true };
         let members = cluster.member_list(list).await.unwrap().into_inner().members;
         let no_member = "etcdserver: member not found";
-        refused(cluster.member_remove(MemberRemoveRequest { id: 99 }).await, NotFound, no_member);
-        refused(cluster.member_promote(MemberPromoteRequest { id: 99 }).await, NotFound, no_member);
+        refused(
+            repeated(async || cluster.member_remove(MemberRemoveRequest { id: 99 }).await).await,
+            NotFound,
+            no_member,
+        );
+        refused(
+            repeated(async || cluster.member_promote(MemberPromoteRequest { id: 99 }).await).await,
+            NotFound,
+            no_member,
+        );
         let update = MemberUpdateRequest { id: 99, peer_urls: vec!["https://127.0.0.1:1".into()] };
-        refused(cluster.member_update(update).await, NotFound, no_member);
+        refused(repeated(async || cluster.member_update(update.clone()).await).await, NotFound, no_member);
         let voter = members[0].id;
         let is_voter = "etcdserver: can only promote a learner member";
-        refused(cluster.member_promote(MemberPromoteRequest { id: voter }).await, FailedPrecondition, is_voter);
+        refused(
+            repeated(async || cluster.member_promote(MemberPromoteRequest { id: voter }).await).await,
+            FailedPrecondition,
+            is_voter,
+        );
         let too_few = "etcdserver: re-configuration failed due to not enough started members";
         let code = if target.ours_is_this() { FailedPrecondition } else { Unknown };
         // etcd forgets to give this one its code.
-        refused(cluster.member_remove(MemberRemoveRequest { id: voter }).await, code, too_few);
+        refused(repeated(async || cluster.member_remove(MemberRemoveRequest { id: voter }).await).await, code, too_few);
         let add = |url: &str| MemberAddRequest { peer_urls: vec![url.to_owned()], is_learner: true };
         for url in ["127.0.0.1:1", "https://127.0.0.1", "https://127.0.0.1:1/path", "ftp://127.0.0.1:1", ""] {
-            let answer = cluster.member_add(add(url)).await;
+            let answer = repeated(async || cluster.member_add(add(url)).await).await;
             refused(answer, InvalidArgument, "etcdserver: given member URLs are invalid");
         }
-        let taken = cluster.member_add(add(&members[0].peer_urls[0])).await;
+        let taken = repeated(async || cluster.member_add(add(&members[0].peer_urls[0])).await).await;
         refused(taken, FailedPrecondition, "etcdserver: Peer URLs already exists");
 
         let mut maintenance = MaintenanceClient::new(target.channel().await);

@@ -62,7 +62,7 @@ impl Target {
 
     /// A connection of its own.
     pub(crate) async fn channel(&self) -> Channel {
-        let endpoint = Channel::from_shared(self.url.clone()).unwrap();
+        let endpoint = Channel::from_shared(self.url.clone()).unwrap().timeout(std::time::Duration::from_secs(120));
         let endpoint = match &self.tls {
             Some(Tls { ca_pem, cert_pem, key_pem, .. }) => {
                 let tls = ClientTlsConfig::new()
