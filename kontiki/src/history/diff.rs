@@ -12,7 +12,7 @@ const CONTEXT_LINES: usize = 2;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Line {
-    /// `+`, `-`, a space, or `@` for a gap, whose text is the path of the lines after it.
+    /// `+`, `-`, a space, or `@` for a gap, whose text is the path of the next change.
     pub(super) op: char,
     pub(super) text: String,
 }
@@ -32,11 +32,13 @@ pub(super) fn yaml(object: &Value) -> String {
 pub(super) fn lines(old: &str, new: &str, deadline: Instant) -> Vec<Line> {
     let (old, new): (Vec<&str>, Vec<&str>) = (old.lines().collect(), new.lines().collect());
     let operations = similar::capture_diff_slices_deadline(Algorithm::Myers, &old, &new, Some(deadline));
-    let (mut lines, mut parents) = (Vec::new(), Parents::default());
+    let (mut lines, mut in_old, mut in_new) = (Vec::new(), Parents::default(), Parents::default());
     for group in similar::group_diff_ops(operations, CONTEXT_LINES) {
-        let start = group.first().map_or(0, |first| first.new_range().start);
-        if start > 0 {
-            lines.push(Line { op: '@', text: parents.of(&new, start) });
+        let has_gap = group.first().is_some_and(|first| first.new_range().start > 0);
+        let change = group.iter().map(similar::DiffOp::as_tag_tuple).find(|(tag, ..)| *tag != DiffTag::Equal);
+        if let Some((_, removed, added)) = change.filter(|_| has_gap) {
+            let text = if added.is_empty() { in_old.of(&old, removed.start) } else { in_new.of(&new, added.start) };
+            lines.push(Line { op: '@', text });
         }
         for (tag, removed, added) in group.iter().map(similar::DiffOp::as_tag_tuple) {
             let mut push =
