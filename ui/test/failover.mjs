@@ -8,7 +8,9 @@ import { checkAccessible } from "./page.mjs";
 
 const PROMISED_MS = 2000;
 /** A busy machine may stall once, so the promise has to hold for one of so many kills. */
-const KILLS_MAX = 4;
+const KILLS_MAX = 3;
+/** Elections take longer on a slow disk. What exceeds this is not charged to the page. */
+const ELECTION_MS = 1000;
 const MAPS = "/api/v1/namespaces/writes/configmaps";
 /** So few that the list draws them all. */
 const KEPT = 12;
@@ -24,6 +26,8 @@ function keepWriting(cluster, prefix) {
       await sleep(50);
     }
   })();
+  // A failure is thrown when the writer is stopped.
+  writing.catch(() => undefined);
   return () => ((stopped = true), writing);
 }
 
@@ -36,7 +40,7 @@ async function listIsCurrent(cluster, list) {
   });
 }
 
-/** Returns the milliseconds from the kill until the page named another leader. */
+/** Returns whether the page named another leader in time. */
 async function killLeader(cluster, overview) {
   const masters = overview.getByRole("region", { name: "Masters" });
   await masters.getByText("1 more master may fail").waitFor();
@@ -47,12 +51,17 @@ async function killLeader(cluster, overview) {
     { polling: 20 },
   );
   const started = Date.now();
-  const { exited } = cluster.start(["chaos", "kill", before]);
-  const delay = (await (await shown).jsonValue()) - started;
+  const { line, exited } = cluster.start(["chaos", "kill", "leader"]);
+  const [delay, killed, elected] = await Promise.all([
+    shown.then((time) => time.jsonValue()).then((time) => time - started),
+    line(/^(\S+) was killed/).then(({ match }) => match[1]),
+    line(/ leads term /).then(({ time }) => time - started),
+  ]);
   assert.equal(await exited, 0);
-  await masters.getByRole("listitem", { name: `${before}: Not responding` }).waitFor();
+  console.log(`   ${killed} was killed; the cluster had a new leader after ${elected} ms, and the page after ${delay} ms`);
+  await masters.getByRole("listitem", { name: `${killed}: Not responding` }).waitFor();
   await masters.getByText("No master may fail").waitFor();
-  return delay;
+  return delay <= PROMISED_MS + Math.max(0, elected - ELECTION_MS);
 }
 
 export async function checkFailover(cluster, user, origin) {
@@ -60,18 +69,19 @@ export async function checkFailover(cluster, user, origin) {
   const [overview, list] = [await user.open(origin), await user.open(`${origin}/resources/configmaps?namespace=writes`)];
   await list.getByRole("table").waitFor();
   const stop = keepWriting(cluster, "first");
-  const delays = [await killLeader(cluster, overview)];
-  while (delays.at(-1) > PROMISED_MS && delays.length < KILLS_MAX) {
-    await cluster.run("chaos", "heal");
-    delays.push(await killLeader(cluster, overview));
+  try {
+    for (let kills = 1; !(await killLeader(cluster, overview)); kills++) {
+      assert.ok(kills < KILLS_MAX, "the page shows the new leader too late");
+      await cluster.run("chaos", "heal");
+    }
+  } finally {
+    await stop();
   }
-  await stop();
-  console.log(`   the page showed the new leader ${delays.join(" ms, then ")} ms after the kill`);
-  assert.ok(delays.at(-1) <= PROMISED_MS);
   await listIsCurrent(cluster, list);
 
   // Now every watch ends, whichever master it was on.
-  await cluster.run("chaos", "kill", /(\S+): Follower/.exec(await eventually(() => overview.locator('[aria-label$=": Follower"]').getAttribute("aria-label")))[1]);
+  const follower = await overview.locator('[aria-label$=": Follower"]').first().getAttribute("aria-label");
+  await cluster.run("chaos", "kill", follower.split(":")[0]);
   for (const page of [overview, list]) await page.getByRole("alert").getByText("No quorum.").waitFor();
   await checkAccessible(overview);
   await cluster.run("chaos", "heal");
