@@ -78,17 +78,17 @@ export class Cluster {
     return (await promisify(execFile)(this.program, words, { env: this.environment, timeout: 3 * PATIENCE_MS })).stdout;
   }
 
-  /** Starts a kontiki command, and collects its lines with their times of arrival. */
+  /** Starts a kontiki command. `line` waits for a line of its output, and gives the match. */
   start(words, environment = {}) {
     const child = spawn(this.program, words, { env: { ...this.environment, ...environment }, stdio: ["ignore", "pipe", "inherit"] });
     this.#children.push(child);
     const lines = [];
-    createInterface({ input: child.stdout }).on("line", (line) => lines.push({ line, time: Date.now() }));
+    createInterface({ input: child.stdout }).on("line", (line) => lines.push(line));
     const line = (pattern, skip = 0) =>
       eventually(() => {
-        const found = lines.filter(({ line }) => pattern.test(line))[skip];
+        const found = lines.filter((line) => pattern.test(line))[skip];
         if (!found) throw new Error(`kontiki ${words.join(" ")} has not printed ${pattern}: ${JSON.stringify(lines)}`);
-        return { match: pattern.exec(found.line), time: found.time };
+        return pattern.exec(found);
       });
     return { child, line, exited: new Promise((resolve) => child.on("close", resolve)) };
   }
@@ -98,7 +98,7 @@ export class Cluster {
     const { child, line } = this.start(["ui", ...flags], environment);
     const pattern = /(http:\/\/127\.0\.0\.1:\d+)\/#code=\S+/;
     let used = 0;
-    return { child, origin: (await line(pattern)).match[1], link: async () => (await line(pattern, used++)).match[0] };
+    return { child, origin: (await line(pattern))[1], link: async () => (await line(pattern, used++))[0] };
   }
 
   /** One request as the administrator. After a master has failed to respond, the next one is used. */

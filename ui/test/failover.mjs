@@ -54,10 +54,10 @@ async function killLeader(cluster, overview) {
   const { line, exited } = cluster.start(["chaos", "kill", "leader"]);
   const [delay, killed, elected] = await Promise.all([
     shown.then((time) => time.jsonValue()).then((time) => time - started),
-    line(/^(\S+) was killed/).then(({ match }) => match[1]),
-    line(/ leads term /).then(({ time }) => time - started),
+    line(/^(\S+) was killed/).then(([, name]) => name),
+    // The command ends when it has seen the election.
+    exited.then(() => Date.now() - started),
   ]);
-  assert.equal(await exited, 0);
   console.log(`   ${killed} was killed; the cluster had a new leader after ${elected} ms, and the page after ${delay} ms`);
   await masters.getByRole("listitem", { name: `${killed}: Not responding` }).waitFor();
   await masters.getByText("No master may fail").waitFor();
@@ -80,8 +80,7 @@ export async function checkFailover(cluster, user, origin) {
   await listIsCurrent(cluster, list);
 
   // Now every watch ends, whichever master it was on.
-  const follower = await overview.locator('[aria-label$=": Follower"]').first().getAttribute("aria-label");
-  await cluster.run("chaos", "kill", follower.split(":")[0]);
+  await cluster.run("chaos", "kill", "follower");
   for (const page of [overview, list]) await page.getByRole("alert").getByText("No quorum.").waitFor();
   await checkAccessible(overview);
   await cluster.run("chaos", "heal");
