@@ -90,7 +90,7 @@ export class Cluster {
         if (!found) throw new Error(`kontiki ${words.join(" ")} has not printed ${pattern}: ${JSON.stringify(lines)}`);
         return pattern.exec(found);
       });
-    return { child, line, exited: new Promise((resolve) => child.on("close", resolve)) };
+    return { child, line };
   }
 
   /** Starts `kontiki ui`. Each call of `link` gives the next link that it prints. */

@@ -44,20 +44,21 @@ async function listIsCurrent(cluster, list) {
 async function killLeader(cluster, overview) {
   const masters = overview.getByRole("region", { name: "Masters" });
   await masters.getByText("1 more master may fail").waitFor();
-  const [, before] = /(\S+) leads term/.exec(await masters.getByText(/leads term/).innerText());
+  const [, killed] = /(\S+) leads term/.exec(await masters.getByText(/leads term/).innerText());
   const shown = overview.waitForFunction(
     (old) => [...document.querySelectorAll('[aria-label$=": Leader"]')].some(({ ariaLabel }) => ariaLabel !== `${old}: Leader`) && Date.now(),
-    before,
+    killed,
     { polling: 20 },
   );
   const started = Date.now();
-  const { line, exited } = cluster.start(["chaos", "kill", "leader"]);
-  const [delay, killed, elected] = await Promise.all([
-    shown.then((time) => time.jsonValue()).then((time) => time - started),
-    line(/^(\S+) was killed/).then(([, name]) => name),
-    // The command ends when it has seen the election.
-    exited.then(() => Date.now() - started),
-  ]);
+  const elect = async () => {
+    await cluster.run("chaos", "kill", killed);
+    // A read needs a leader.
+    await eventually(() => cluster.api("GET", MAPS));
+    return Date.now();
+  };
+  const times = await Promise.all([shown.then((time) => time.jsonValue()), elect()]);
+  const [delay, elected] = times.map((time) => time - started);
   console.log(`   ${killed} was killed; the cluster had a new leader after ${elected} ms, and the page after ${delay} ms`);
   await masters.getByRole("listitem", { name: `${killed}: Not responding` }).waitFor();
   await masters.getByText("No master may fail").waitFor();
@@ -80,7 +81,8 @@ export async function checkFailover(cluster, user, origin) {
   await listIsCurrent(cluster, list);
 
   // Now every watch ends, whichever master it was on.
-  await cluster.run("chaos", "kill", "follower");
+  const follower = await overview.locator('[aria-label$=": Follower"]').first().getAttribute("aria-label");
+  await cluster.run("chaos", "kill", follower.split(":")[0]);
   for (const page of [overview, list]) await page.getByRole("alert").getByText("No quorum.").waitFor();
   await checkAccessible(overview);
   await cluster.run("chaos", "heal");
