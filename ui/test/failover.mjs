@@ -46,7 +46,7 @@ async function killLeader(cluster, overview) {
   await masters.getByText("1 more master may fail").waitFor();
   const [, killed] = /(\S+) leads term/.exec(await masters.getByText(/leads term/).innerText());
   const shown = overview.waitForFunction(
-    (old) => [...document.querySelectorAll('[aria-label$=": Leader"]')].some(({ ariaLabel }) => ariaLabel !== `${old}: Leader`) && Date.now(),
+    (old) => [...document.querySelectorAll('li[aria-label$=": Leader"]')].some(({ ariaLabel }) => ariaLabel !== `${old}: Leader`) && Date.now(),
     killed,
     { polling: 20 },
   );
@@ -81,7 +81,7 @@ export async function checkFailover(cluster, user, origin) {
   await listIsCurrent(cluster, list);
 
   // Now every watch ends, whichever master it was on.
-  const follower = await overview.locator('[aria-label$=": Follower"]').first().getAttribute("aria-label");
+  const follower = await overview.locator('li[aria-label$=": Follower"]').first().getAttribute("aria-label");
   await cluster.run("chaos", "kill", follower.split(":")[0]);
   for (const page of [overview, list]) await page.getByRole("alert").getByText("No quorum.").waitFor();
   await checkAccessible(overview);
