@@ -2,6 +2,7 @@
 
 import { render } from "preact";
 
+import { keepDiscovering } from "./api/discovery";
 import { ApiError, loggedOut } from "./api/http";
 import { watchMasters } from "./api/masters";
 import { linkCode, logIn } from "./api/session";
@@ -24,7 +25,9 @@ async function start(root: Element): Promise<void> {
     }
   }
   render(<App />, root);
-  watchMasters(new AbortController().signal);
+  const { signal } = new AbortController();
+  keepDiscovering(signal);
+  watchMasters(signal);
 }
 
 startTheme();

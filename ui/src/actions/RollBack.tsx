@@ -77,11 +77,7 @@ export function RollBackDialog({ target, object }: ActionProps) {
             options={revisions.map(({ number, label }) => [String(number), label])}
             onChange={setPicked}
           />
-          {yaml ? (
-            <Diff lines={yaml.diffText(yaml.toYaml(spec.template), yaml.toYaml(chosen.template))} />
-          ) : (
-            <Loading />
-          )}
+          {yaml ? <Diff lines={yaml.diffValues(spec.template, chosen.template)} /> : <Loading />}
         </>
       )}
     </FormDialog>

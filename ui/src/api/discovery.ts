@@ -3,7 +3,8 @@
 import { signal } from "@preact/signals";
 
 import { capitalize } from "../lib/format";
-import { request } from "./http";
+import { repeat } from "../lib/time";
+import { ApiError, loggedOut, request } from "./http";
 import type { KubeObject, Resource, Target } from "./types";
 
 interface GroupList {
@@ -27,10 +28,16 @@ const ACCEPT = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscovery
 /** Other names for objects that are listed elsewhere. */
 const DUPLICATE_GROUPS = ["extensions", "events.k8s.io", "metrics.k8s.io"];
 
+const REFRESH_MS = 15_000;
+const RETRY_MS = 2000;
+
 /** Every version of every kind, the preferred version first. */
 let served: Resource[] = [];
 /** The preferred version of each kind, by ID. */
 export const resources = signal<ReadonlyMap<string, Resource> | undefined>(undefined);
+
+/** Why the last attempt failed. */
+export const discoveryError = signal<ApiError | undefined>(undefined);
 
 function flatten({ items = [] }: GroupList): Resource[] {
   return items.flatMap(({ metadata: { name: group = "" }, versions = [] }) =>
@@ -58,6 +65,20 @@ export async function discover(): Promise<void> {
   const preferred = new Map<string, Resource>();
   for (const resource of found) if (!preferred.has(resource.id)) preferred.set(resource.id, resource);
   resources.value = preferred;
+}
+
+export function keepDiscovering(stop: AbortSignal): void {
+  let succeeded = 0;
+  void repeat(RETRY_MS, stop, async () => {
+    if (loggedOut.peek() || Date.now() - succeeded < REFRESH_MS) return;
+    try {
+      await discover();
+      succeeded = Date.now();
+      discoveryError.value = undefined;
+    } catch (error) {
+      discoveryError.value = ApiError.from(error);
+    }
+  });
 }
 
 export function resourceById(id: string): Resource | undefined {

@@ -28,7 +28,8 @@ export async function logIn(): Promise<void> {
       secret.value = (await request<{ secret: string }>("/ui/login", { method: "POST", body: { code } })).secret;
     } catch (error) {
       // The secret of an earlier link may still be good.
-      loginError.value = ApiError.from(error).message;
+      const { code, message } = ApiError.from(error);
+      loginError.value = code === 401 ? "This link has been used or has expired." : message;
     }
   }
   loggedOut.value = !secret.value;

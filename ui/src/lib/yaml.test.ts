@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 
 import { masked } from "./objects";
-import { diffText, parseManifests, toYaml } from "./yaml";
+import { diffText, diffValues, parseManifests, toYaml } from "./yaml";
 
 const head = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\n";
 
@@ -45,6 +45,10 @@ test("a diff has the changed lines", () => {
     diffText("a\nb\n", "a\nc\n").map(({ op, text }) => op + text),
     [" a", "-b", "+c"],
   );
+});
+
+test("the order of keys is no difference", () => {
+  assert.deepEqual(diffValues({ list: [{ a: 1, b: 2 }] }, { list: [{ b: 2, a: 1 }] }), []);
 });
 
 test("a masked Secret shows no value", () => {

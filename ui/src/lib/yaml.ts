@@ -14,8 +14,19 @@ const DIALECT = {
     tags.filter((tag) => typeof tag === "string" || !(tag.tag.endsWith(":timestamp") || tag.format === "TIME")),
 } as const;
 
-export function toYaml(value: unknown): string {
-  return stringify(value, { version: "1.1", lineWidth: 0, indentSeq: false, aliasDuplicateObjects: false });
+export function toYaml(value: unknown, sortMapEntries = false): string {
+  return stringify(value, {
+    version: "1.1",
+    lineWidth: 0,
+    indentSeq: false,
+    aliasDuplicateObjects: false,
+    sortMapEntries,
+  });
+}
+
+/** For values whose keys come in different orders. */
+export function diffValues(before: unknown, after: unknown): DiffLine[] {
+  return diffText(toYaml(before, true), toYaml(after, true));
 }
 
 /** Without the status and the fields that the server maintains. */

@@ -3,7 +3,7 @@
 import { KeyRound, Search } from "lucide-preact";
 import { useErrorBoundary, useLayoutEffect, useRef, useState } from "preact/hooks";
 
-import { discover, resourceById, resources } from "../api/discovery";
+import { discover, discoveryError, resourceById, resources } from "../api/discovery";
 import { ApiError, loggedOut } from "../api/http";
 import { useUsage } from "../api/metrics";
 import { allowed } from "../api/permissions";
@@ -22,7 +22,6 @@ import { Sidebar } from "./Sidebar";
 import { Outage, TopBar } from "./TopBar";
 
 const Create = lazy(async () => (await import("../views/Create")).Create);
-const DISCOVERY_MS = 15_000;
 const BACKGROUND_USAGE_SECONDS = 15;
 
 function NotFound({ what }: { what: string }) {
@@ -49,10 +48,10 @@ function UnknownKind({ type }: { type: string }) {
   );
 }
 
-function View({ error }: { error?: ApiError }) {
+function View() {
   const [section, type, scope, name, tab = "", ...rest] = segments() ?? ["malformed"];
   if (!section) return <Overview />;
-  if (!resources.value) return <Unavailable error={error} />;
+  if (!resources.value) return <Unavailable error={discoveryError.value} />;
   if (section === "create" && !type) return <Create />;
   if (section !== "resources" || rest.length > 0 || (scope && !name)) return <NotFound what="There is no such page" />;
   if (!type) return <Kinds />;
@@ -107,7 +106,6 @@ function BackgroundUsage() {
 function Frame() {
   const [menuOpen, setMenuOpen] = useState(false);
   const main = useRef<HTMLElement>(null);
-  const { error } = useLoad("discovery", discover, DISCOVERY_MS);
   useLoad("user", loadUsername);
   useLoad(resources.value && "namespace", chooseFirstNamespace);
 
@@ -129,7 +127,7 @@ function Frame() {
       <main ref={main} tabIndex={-1} onClick={() => setMenuOpen(false)}>
         <Outage />
         <Boundary>
-          <View error={error} />
+          <View />
         </Boundary>
       </main>
       <Overlays />

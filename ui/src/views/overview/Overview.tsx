@@ -2,11 +2,11 @@
 
 import { useMemo } from "preact/hooks";
 
-import { resourceById, resources } from "../../api/discovery";
+import { discoveryError, resourceById, resources } from "../../api/discovery";
 import { useFeed } from "../../api/feed";
 import { parseUsage, total, useUsage } from "../../api/metrics";
 import type { KubeEvent, Node } from "../../api/types";
-import { Card, Toggle } from "../../components/basics";
+import { Card, Toggle, Unavailable } from "../../components/basics";
 import { EventList } from "../../components/EventList";
 import { UsageCharts } from "../../components/UsageCharts";
 import { printable } from "../../lib/format";
@@ -59,6 +59,17 @@ export function Overview() {
       ),
     [nodes, usage.value],
   );
+  if (!resources.value && discoveryError.value) {
+    return (
+      <div class="page">
+        <h1>Overview</h1>
+        <div class="card">
+          <Unavailable error={discoveryError.value} />
+        </div>
+        <MastersCard />
+      </div>
+    );
+  }
   const hasMetrics = !resources.value || resourceById("nodes.metrics.k8s.io");
   return (
     <div class="page">
