@@ -31,7 +31,8 @@ async fn webhooks_and_an_aggregated_server_outlive_the_leader_and_a_pod() {
     }
     let cluster = Cluster::up(program(), &["--masters", "3", "--workers", "2"]);
     let kubectl = cluster.kubectl("kubectl");
-    kubectl.with_input("create -f -", &objects(&cluster));
+    kubectl.with_input("create --validate=false -f -", &objects(&cluster));
+    kubectl.ok("rollout status daemonset/extension --timeout=120s");
     let mut masters = Vec::new();
     for (name, _) in cluster.masters() {
         masters.push((kube_rs::client_of(&cluster, &name).await, name));
