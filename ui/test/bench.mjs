@@ -42,10 +42,11 @@ function keepChanging(cluster) {
   const timer = setInterval(() => {
     while (sent < ((Date.now() - started) * CHANGES_PER_SECOND) / 1000) {
       const path = `/api/v1/namespaces/default/pods/pod-${(sent * 7919) % PODS}/status`;
-      const change = cluster.api("PATCH", path, { status: { reason: `Change${sent++}` } }).then(() => pending.delete(change) && done++);
-      pending.add(change);
+      const change = cluster.api("PATCH", path, { status: { reason: `Change${sent++}` } });
+      // One that fails only lowers the rate.
+      pending.add(change.then(() => done++, () => undefined));
     }
-  }, 10);
+  }, 10).unref();
   return async () => {
     clearInterval(timer);
     const rate = (1000 * done) / (Date.now() - started);

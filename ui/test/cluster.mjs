@@ -40,7 +40,13 @@ export class Cluster {
   /** Runs `use` with a new cluster, and removes the cluster whatever happens. */
   static async with(program, flags, use) {
     const cluster = new Cluster(program, await mkdtemp(join(tmpdir(), "kontiki-ui-")));
-    for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, () => cluster.#down().finally(() => process.exit(1)));
+    const abort = (reason) => {
+      console.error(reason);
+      process.on("uncaughtException", () => undefined);
+      return cluster.#down().finally(() => process.exit(1));
+    };
+    for (const signal of ["SIGINT", "SIGTERM"]) process.once(signal, abort);
+    process.once("uncaughtException", abort);
     try {
       cluster.greeting = await cluster.run("up", ...flags);
       await cluster.#readKubeconfig();

@@ -91,5 +91,5 @@ export async function checkFailover(cluster, user, origin) {
   await listIsCurrent(cluster, list);
   await overview.getByText("1 more master may fail").waitFor();
   assert.equal(await list.getByText("No quorum.").count(), 0);
-  user.checkErrors(502, 503, 504);
+  user.checkErrors(502);
 }
