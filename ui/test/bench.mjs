@@ -42,7 +42,7 @@ function keepChanging(cluster) {
   const timer = setInterval(() => {
     while (sent < ((Date.now() - started) * CHANGES_PER_SECOND) / 1000) {
       const path = `/api/v1/namespaces/default/pods/pod-${(sent * 7919) % PODS}/status`;
-      const change = cluster.api("PATCH", path, { status: { reason: `Change${sent++}` } });
+      const change = cluster.api("PATCH", path, { status: { conditions: null, reason: `Change${sent++}` } });
       // One that fails only lowers the rate.
       pending.add(change.then(() => done++, () => undefined));
     }
