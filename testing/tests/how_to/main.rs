@@ -1,7 +1,7 @@
 //! Runs the steps of a how-to page in a copy of the source tree.
 //!
 //! A fenced block with a language and a path is a whole file, `diff` and a path gives lines to insert, and `sh` is
-//! commands. The copy contains only `api` and `apimachinery`, so that it builds in seconds.
+//! commands. The copy contains only `api` and the crates below it, so that it builds in seconds.
 
 use std::{collections::BTreeMap, fs, path::Path, process::Command};
 
@@ -58,8 +58,11 @@ fn with_lines(text: &str, block: &str) -> Result<String, String> {
 /// What the crate `api` needs, by name.
 fn sources() -> BTreeMap<String, String> {
     let read = |name: &str| fs::read_to_string(root().join(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
-    let listed =
-        Command::new("git").args(["ls-files", "api", "apimachinery"]).current_dir(root()).output().expect("git runs");
+    let listed = Command::new("git")
+        .args(["ls-files", "api", "apimachinery", "cel"])
+        .current_dir(root())
+        .output()
+        .expect("git runs");
     let listed = String::from_utf8(listed.stdout).expect("file names are UTF-8");
     // What compares with upstream's types would build for as long as everything else together.
     let names = listed.lines().filter(|name| !name.starts_with("api/tests/"));
@@ -82,7 +85,7 @@ fn sources() -> BTreeMap<String, String> {
 
 /// Makes the copy consist of these files. What is there already stays as it is, so that nothing is built twice.
 fn lay_out(copy: &Path, files: &BTreeMap<String, String>) {
-    let mut folders = vec![copy.join("api"), copy.join("apimachinery")];
+    let mut folders = vec![copy.join("api"), copy.join("apimachinery"), copy.join("cel")];
     while let Some(folder) = folders.pop() {
         for path in fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()) {
             let name = path.strip_prefix(copy).expect("below the copy").to_string_lossy().into_owned();
