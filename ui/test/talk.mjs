@@ -86,6 +86,13 @@ export async function byMouse(cluster, page) {
   await tab("Terminal");
   await runCommand(page, 41);
   await checkAccessible(page);
+
+  await page.goto(new URL("/resources/deployments.apps/default/web", page.url()).href);
+  await act("Restart");
+  await confirm("Restart");
+  const { spec } = await cluster.api("GET", "/apis/apps/v1/namespaces/default/deployments/web");
+  assert.ok(spec.template.metadata.annotations["kubectl.kubernetes.io/restartedAt"]);
+  await rolledOut(cluster, page, "web", 2, DEMO);
 }
 
 /** Nothing here clicks or sets the focus. */
