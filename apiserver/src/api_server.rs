@@ -215,8 +215,8 @@ impl ApiServer {
     ///
     /// # Errors
     /// If the certificate or the key cannot be read, or they do not match; nothing changes then.
-    pub fn set_front_proxy(&self, authorities: &str, certificate: &str, key: &str) -> Result<(), FrontProxyError> {
-        let front_proxy = FrontProxy::new(authorities, certificate, key)?;
+    pub fn set_front_proxy(&self, ca_bundle: &str, certificate: &str, key: &str) -> Result<(), FrontProxyError> {
+        let front_proxy = FrontProxy::new(ca_bundle, certificate, key)?;
         self.0.aggregation.front_proxy.send_replace(Some(Arc::new(front_proxy)));
         Ok(())
     }

@@ -183,7 +183,7 @@ impl Authenticator {
         let verified = match known {
             Some((verified, _)) => verified,
             None => {
-                let (verified, lasts) = self.verify_anew(token)?;
+                let (verified, lasts) = self.verify_uncached(token)?;
                 let mut remembered = self.remembered.lock();
                 if remembered.len() >= MAX_REMEMBERED {
                     remembered.retain(|_, (_, until)| *until > now);
@@ -201,7 +201,7 @@ impl Authenticator {
     }
 
     /// With the time for which the result may be remembered.
-    fn verify_anew(&self, token: &str) -> Result<(Verified, Duration), TokenError> {
+    fn verify_uncached(&self, token: &str) -> Result<(Verified, Duration), TokenError> {
         let now = self.surroundings.now();
         let seconds = now.as_duration().as_secs_f64();
         if let Some(result) = self.issuers.load().as_ref().and_then(|issuers| issuers.verify(token, seconds)) {

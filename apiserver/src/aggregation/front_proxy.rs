@@ -32,25 +32,25 @@ pub struct FrontProxyError(String);
 /// This master's identity towards aggregated servers.
 pub(crate) struct FrontProxy {
     /// The CAs that they should trust, PEM.
-    authorities: String,
+    ca_bundle: String,
     pub(crate) identity: Arc<CertifiedKey>,
 }
 
 impl FrontProxy {
     /// All three are PEM.
-    pub(crate) fn new(authorities: &str, certificate: &str, key: &str) -> Result<Self, FrontProxyError> {
+    pub(crate) fn new(ca_bundle: &str, certificate: &str, key: &str) -> Result<Self, FrontProxyError> {
         let invalid = |error: &dyn std::fmt::Display| FrontProxyError(error.to_string());
         let certificate = CertificateDer::from_pem_slice(certificate.as_bytes()).map_err(|error| invalid(&error))?;
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|error| invalid(&error))?;
         let identity = CertifiedKey::from_der(vec![certificate], key, &rustls::crypto::ring::default_provider());
-        Ok(Self { authorities: authorities.to_owned(), identity: Arc::new(identity.map_err(|error| invalid(&error))?) })
+        Ok(Self { ca_bundle: ca_bundle.to_owned(), identity: Arc::new(identity.map_err(|error| invalid(&error))?) })
     }
 
     /// The entries of the ConfigMap `extension-apiserver-authentication`.
     pub(crate) fn published(&self) -> [(&'static str, Value); 6] {
         let list = |item: &str| Value::from(json!([item]).to_string());
         [
-            ("requestheader-client-ca-file", self.authorities.as_str().into()),
+            ("requestheader-client-ca-file", self.ca_bundle.as_str().into()),
             ("requestheader-allowed-names", list(FRONT_PROXY_CLIENT)),
             ("requestheader-username-headers", list(USER)),
             ("requestheader-uid-headers", list(UID)),

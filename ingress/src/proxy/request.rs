@@ -89,7 +89,7 @@ fn route(request: &mut Parts, client: &Client) -> Result<(Arc<Rule>, Asked), Ref
     Ok((rule.ok_or(NO_ROUTE)?, Asked { authority, path, upgrade }))
 }
 
-/// Every body is framed anew for the backend. Still, a request that two servers could read differently is refused.
+/// Every body is framed again for the backend. Still, a request that two servers could read differently is refused.
 fn check_framing(request: &Parts, client: &Client) -> Result<(), Refusal> {
     let mut encodings = request.headers.get_all(TRANSFER_ENCODING).iter();
     match (encodings.next(), encodings.next()) {

@@ -174,7 +174,7 @@ impl CredentialManager {
         self.certificate.replace(chain.as_bytes(), serving.key.as_bytes())?;
         self.verifier.trust(&bundle)?;
         api.set_client_authorities(&bundle);
-        // Issued anew whenever the other certificates are loaded, so it never expires before them and needs no file.
+        // Reissued whenever the other certificates are loaded, so it never expires before them and needs no file.
         let leaf = pki::Leaf { common_name: FRONT_PROXY_CLIENT.to_owned(), client: true, ..pki::Leaf::default() };
         let front_proxy = pki::Authority::from_pair(keys.for_masters().front_proxy.clone())?.issue(&leaf)?;
         api.set_front_proxy(&keys.front_proxy_bundle(), &front_proxy.cert, &front_proxy.key)?;

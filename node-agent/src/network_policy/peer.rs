@@ -56,7 +56,7 @@ pub(super) struct OwnPod {
 }
 
 impl OwnPod {
-    /// `None` for the placeholder of a pod that cannot be read.
+    /// `None` for a pod without a spec, which is how the watch reports one that it could not decode.
     pub(super) fn of(pod: &Pod) -> Option<Self> {
         pod.spec.as_ref()?;
         let revision = pod.metadata.resource_version.as_ref().and_then(|version| version.parse().ok());

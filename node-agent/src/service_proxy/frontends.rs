@@ -283,7 +283,7 @@ fn candidate(endpoint: &Endpoint, place: &Place) -> Candidate {
     }
 }
 
-/// Those that are ready, and of them the closest by their hints; when none is, those that still answer on their way out.
+/// Those that are ready, and of them the closest by their hints; when none is, those that are Terminating but still serving.
 fn usable(candidates: &Candidates, local: bool) -> Endpoints {
     let select = |is_chosen: &dyn Fn(&Candidate) -> bool| -> Option<Endpoints> {
         let chosen = candidates.iter().filter(|(_, candidate)| (candidate.is_here || !local) && is_chosen(candidate));

@@ -12,7 +12,7 @@ use crate::{Context, Error};
 const SIZES: [usize; 4] = [16 << 10, 128 << 10, 1 << 20, 10 << 20];
 /// The states that one search of one pattern keeps.
 const STATE_BYTES: usize = 128 << 10;
-/// The cache starts anew when the limits of its patterns add up to more.
+/// The cache is emptied when the limits of its patterns add up to more.
 const CACHE_BYTES: usize = 96 << 20;
 
 static CACHE: RwLock<Cache> = RwLock::new(Cache { patterns: BTreeMap::new(), bytes: 0 });

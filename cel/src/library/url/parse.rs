@@ -150,7 +150,7 @@ fn host(text: &str) -> Result<String, String> {
     Ok(host)
 }
 
-/// The path as it was written if nothing in it needs escaping, and otherwise escaped anew.
+/// The path as it was written if nothing in it needs escaping, and otherwise escaped again.
 fn escaped_path(text: &str) -> Result<String, String> {
     const PLAIN: &[u8] = b"-._~$&+,/:;=@";
     let bytes = unescape(text)?;
