@@ -82,6 +82,12 @@ async fn answers_are_those_of_kube_apiserver() {
 async fn differences(ours: &Fixture, theirs: &KubeApiserver, object: &Value) -> Vec<String> {
     let path = format!("{}?dryRun=All", collection(object));
     let mut connection = theirs.connect().await;
+    // If the object itself is refused, its variants may all get that same error and compare nothing.
+    testing::eventually(PATIENCE, async || {
+        let (code, body, _) = theirs.connect().await.create(&path, object).await.unwrap();
+        if code == 201 { Ok(()) } else { Err(format!("objects.yaml has an invalid object: {body}")) }
+    })
+    .await;
     let mut names = Vec::new();
     for (name, changed) in variants(object) {
         // What either says once, because it is busy, is no difference.
@@ -90,7 +96,7 @@ async fn differences(ours: &Fixture, theirs: &KubeApiserver, object: &Value) -> 
             let body = serde_json::from_slice(&answer.body).unwrap_or_else(|_| answer.text().into());
             let ours = comparable(answer.code.as_u16(), body, answer.warnings);
             let theirs = match connection.create(&path, &changed).await {
-                Ok((code, body, warnings)) => comparable(code, body, warnings),
+                Ok((code, body, warnings)) => comparable(code, correct_service_field(body), warnings),
                 Err(_) => {
                     connection = theirs.connect().await;
                     "it fails at this, and ends the connection".into()
@@ -106,6 +112,20 @@ async fn differences(ours: &Fixture, theirs: &KubeApiserver, object: &Value) -> 
         }
     }
     names
+}
+
+/// For an admission webhook's Service, kube-apiserver asks for the name when the namespace is missing, and the reverse.
+/// Kontiki names the field that is missing.
+fn correct_service_field(status: Value) -> Value {
+    let text = status.to_string();
+    let [name, namespace] = ["name", "namespace"].map(|field| format!("].clientConfig.service.{field}: Required value"));
+    let (from, to) = match (text.contains(&name), text.contains(&namespace)) {
+        (true, false) => ("name", "namespace"),
+        (false, true) => ("namespace", "name"),
+        _ => return status,
+    };
+    let field = Regex::new(&format!(r"(service[. ]){from}\b")).unwrap();
+    serde_json::from_str(&field.replace_all(&text, format!("${{1}}{to}"))).unwrap()
 }
 
 /// Where objects of this kind are created.

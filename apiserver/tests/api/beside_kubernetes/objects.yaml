@@ -72,7 +72,7 @@ spec:
   - {name: h, hostPath: {path: /h, type: Directory}}
   - {name: d, downwardAPI: {items: [{path: l, fieldRef: {fieldPath: metadata.labels}}, {path: r, resourceFieldRef: {containerName: c, resource: requests.memory}}]}}
   - {name: p, projected: {sources: [{serviceAccountToken: {audience: a, expirationSeconds: 3600, path: t}}, {configMap: {name: cm}}, {secret: {name: s}}, {downwardAPI: {items: [{path: x, fieldRef: {fieldPath: metadata.name}}]}}]}}
-  - {name: n, nfs: {server: s, path: /p}}
+  - {name: nfs, nfs: {server: s, path: /p}}
   - {name: csi, csi: {driver: d.example.com, volumeAttributes: {a: b}, nodePublishSecretRef: {name: s}}}
   - {name: eph, ephemeral: {volumeClaimTemplate: {metadata: {labels: {a: b}}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}}}
   - {name: iscsi, iscsi: {targetPortal: 1.2.3.4, iqn: "iqn.2001-04.com.example:storage", lun: 1}}
@@ -216,7 +216,7 @@ eventTime: "2026-01-01T00:00:00.000000Z"
 action: a
 reason: r
 type: Normal
-note: n
+note: "n"
 reportingController: a/b
 reportingInstance: i
 regarding: {kind: Pod, namespace: default, name: p}
@@ -362,12 +362,12 @@ spec:
   tls: [{hosts: [example.com], secretName: hidden}]
   rules:
   - host: example.com
-    http: {paths: [{path: /a, pathType: Prefix, backend: {service: {name: web, port: {name: http}}}}, {path: /b, pathType: Exact, backend: {resource: {apiGroup: a.b, kind: K, name: n}}}]}
+    http: {paths: [{path: /a, pathType: Prefix, backend: {service: {name: web, port: {name: http}}}}, {path: /b, pathType: Exact, backend: {resource: {apiGroup: a.b, kind: K, name: "n"}}}]}
 ---
 apiVersion: networking.k8s.io/v1
 kind: IngressClass
 metadata: {name: ic}
-spec: {controller: example.com/x, parameters: {apiGroup: a.b, kind: K, name: n, scope: Cluster}}
+spec: {controller: example.com/x, parameters: {apiGroup: a.b, kind: K, name: "n", scope: Cluster}}
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -480,7 +480,7 @@ webhooks: [{name: a.b.c, clientConfig: {url: "https://x.y/z"}, rules: [{apiGroup
 apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata: {name: mw}
-webhooks: [{name: a.b.c, clientConfig: {service: {name: s, namespace: n, path: /p, port: 443}}, rules: [{apiGroups: [a], apiVersions: [v1], operations: [CREATE], resources: [b]}], sideEffects: None, admissionReviewVersions: [v1], reinvocationPolicy: Never}]
+webhooks: [{name: a.b.c, clientConfig: {service: {name: s, namespace: ns, path: /p, port: 443}}, rules: [{apiGroups: [a], apiVersions: [v1], operations: [CREATE], resources: [b]}], sideEffects: None, admissionReviewVersions: [v1], reinvocationPolicy: Never}]
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -495,7 +495,7 @@ spec: {policyName: vap, validationActions: [Deny], matchResources: {namespaceSel
 apiVersion: apiregistration.k8s.io/v1
 kind: APIService
 metadata: {name: v1.example.com}
-spec: {group: example.com, version: v1, groupPriorityMinimum: 10, versionPriority: 10, insecureSkipTLSVerify: true, service: {name: s, namespace: n, port: 443}}
+spec: {group: example.com, version: v1, groupPriorityMinimum: 10, versionPriority: 10, insecureSkipTLSVerify: true, service: {name: s, namespace: ns, port: 443}}
 ---
 apiVersion: flowcontrol.apiserver.k8s.io/v1
 kind: FlowSchema

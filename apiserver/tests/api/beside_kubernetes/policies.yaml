@@ -59,6 +59,17 @@
 - name: variable-fails
   policy: {variables: [{name: z, expression: object.data.z}], validations: [{expression: "variables.z == 1"}]}
   requests: ["422"]
+# An operator absorbs the error of a variable that is over the cost limit, but not that of its own expression.
+- name: costly-variable
+  policy:
+    variables:
+      - &long {name: long, expression: "'aaaaaaaaaa'.replace('a', 'aaaaaaaaaa').replace('a', 'aaaaaaaaaa').replace('a', 'aaaaaaaaaaaa')"}
+      - {name: costly, expression: variables.long.contains(variables.long)}
+    validations: [{expression: "variables.costly || true"}, {expression: variables.costly}]
+  requests: ["422"]
+- name: costly-operand
+  policy: {variables: [*long], validations: [{expression: "variables.long.contains(variables.long) || true"}]}
+  requests: ["422"]
 - name: request
   rule: {operations: ["*"]}
   policy:
