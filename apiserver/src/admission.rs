@@ -77,6 +77,8 @@ pub(crate) struct Change<'a> {
     pub keys: &'a TokenKeys,
     /// Calls admission webhooks.
     pub webhooks: &'a webhook::Webhooks,
+    /// Counts failed validations.
+    pub policy_metrics: &'a dynamic::policy_metrics::PolicyMetrics,
     /// Calls conversion webhooks.
     pub conversions: &'a crate::conversion::Conversions,
     /// Who asks.

@@ -75,6 +75,11 @@ struct Build {
     git_version: String,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ApiService {
+    name: String,
+}
+
 #[derive(Clone)]
 struct Classes;
 
@@ -95,6 +100,7 @@ pub(crate) struct Metrics {
     objects: Family<Stored, Gauge>,
     healthy: Family<Check, Gauge>,
     build: Family<Build, Gauge>,
+    unavailable: Family<ApiService, Gauge>,
 }
 
 /// One request that stays open, counted until dropped.
@@ -118,6 +124,7 @@ impl Metrics {
             objects: Family::default(),
             healthy: Family::default(),
             build: Family::default(),
+            unavailable: Family::default(),
         };
         registry.register("apiserver_request", "Completed requests", metrics.requests.clone());
         let help = "Request latency in seconds, excluding long-running requests";
@@ -131,6 +138,8 @@ impl Metrics {
         registry.register("apiserver_storage_objects", "Objects in the store", metrics.objects.clone());
         registry.register("kubernetes_build_info", "Always 1; the version is in the labels", metrics.build.clone());
         metrics.build.get_or_create(&Build { git_version: version::git_version() }).set(1);
+        let help = "1 if this master's last check of an aggregated API server failed";
+        registry.register("aggregator_unavailable_apiservice", help, metrics.unavailable.clone());
         let help = "Whether a health check passes";
         indicators.register("kubernetes_healthcheck", help, metrics.healthy.clone());
         metrics
@@ -169,6 +178,14 @@ impl Metrics {
             let name = api::status::Grouped::new(resource.kind.group, resource.kind.plural).to_string();
             let count = i64::try_from(view.count(resource.root.as_bytes())).unwrap_or(i64::MAX);
             self.objects.get_or_create(&Stored { resource: name }).set(count);
+        }
+    }
+
+    /// Records which aggregated API servers there are, and whether each is available.
+    pub(crate) fn set_api_services(&self, services: impl Iterator<Item = (String, bool)>) {
+        self.unavailable.clear();
+        for (name, available) in services {
+            self.unavailable.get_or_create(&ApiService { name }).set(i64::from(!available));
         }
     }
 

@@ -10,7 +10,7 @@ use prometheus_client::registry::Registry;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    admission::dynamic::Dynamic,
+    admission::dynamic::{Dynamic, policy_metrics::PolicyMetrics},
     aggregation::Aggregation,
     audit::Auditor,
     authentication::{Authenticator, service_account::TokenKeys},
@@ -34,6 +34,7 @@ pub(crate) struct Server {
     pub(crate) authenticator: Authenticator,
     pub(crate) authorizer: Authorizer,
     pub(crate) admission: Dynamic,
+    pub(crate) policy_metrics: PolicyMetrics,
     pub(crate) keys: Arc<TokenKeys>,
     pub(crate) custom: CustomResources,
     pub(crate) webhooks: crate::admission::webhook::Webhooks,

@@ -18,6 +18,7 @@ pub(crate) mod hooks;
 pub(crate) mod matcher;
 mod mutating_policy;
 mod policy;
+pub(crate) mod policy_metrics;
 mod reinvocation;
 pub(crate) mod request;
 mod validating_policy;

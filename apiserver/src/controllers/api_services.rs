@@ -116,10 +116,15 @@ fn backend(server: &Server, spec: &Spec, former: Option<&Backend>) -> Arc<Backen
     Arc::new(Backend { spec: spec.clone(), client, retired, wake: Notify::new(), state: Mutex::new(state) })
 }
 
-/// Shows the present state in discovery, and then tells the leader's writer of conditions.
+/// Shows the present state in discovery and metrics, and then tells the leader's writer of conditions.
 fn publish(server: &Server) {
     server.custom.set_remote(|| {
         let backends = server.aggregation.backends.load();
+        server.metrics.set_api_services(
+            backends.iter().filter_map(|(name, backend)| {
+                Some((name.clone(), backend.state.lock().verdict.as_ref()?.is_available()))
+            }),
+        );
         backends.values().map(|backend| backend.state.lock().remote.clone()).collect()
     });
     server.aggregation.changes.send_replace(());

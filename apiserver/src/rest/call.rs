@@ -102,6 +102,7 @@ impl Call {
             authorizer: &self.server.authorizer,
             keys: &self.server.keys,
             webhooks: &self.server.webhooks,
+            policy_metrics: &self.server.policy_metrics,
             conversions: &self.server.conversions,
             user: &self.user,
             kind: self.resource.kind,

@@ -118,7 +118,8 @@ async fn differences(ours: &Fixture, theirs: &KubeApiserver, object: &Value) -> 
 /// Kontiki names the field that is missing.
 fn correct_service_field(status: Value) -> Value {
     let text = status.to_string();
-    let [name, namespace] = ["name", "namespace"].map(|field| format!("].clientConfig.service.{field}: Required value"));
+    let [name, namespace] =
+        ["name", "namespace"].map(|field| format!("].clientConfig.service.{field}: Required value"));
     let (from, to) = match (text.contains(&name), text.contains(&namespace)) {
         (true, false) => ("name", "namespace"),
         (false, true) => ("namespace", "name"),

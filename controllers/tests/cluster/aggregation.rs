@@ -69,6 +69,16 @@ async fn shows(cluster: &Fixture, path: &str, text: &str) -> Value {
     .await
 }
 
+async fn await_unavailable_metric(cluster: &Fixture, name: &str, expected: Option<&str>) {
+    let series = format!("aggregator_unavailable_apiservice{{name={name:?}}} ");
+    eventually(SOON, async || {
+        let body = to_bytes(open(cluster, admin(), "/metrics", &[]).await.into_body(), usize::MAX).await.unwrap();
+        let value = str::from_utf8(&body).unwrap().lines().find_map(|line| line.strip_prefix(&series));
+        if value == expected { Ok(()) } else { Err(format!("{series}is {value:?}")) }
+    })
+    .await;
+}
+
 fn admin() -> Arc<UserInfo> {
     UserInfo::new("admin", [MASTERS])
 }
@@ -228,8 +238,10 @@ async fn an_unavailable_api_blocks_only_the_namespaces_that_it_has_objects_in() 
     let metadata = owned("of-flunder", "wardle.example.com/v1", "Flunder", &owner["metadata"]["uid"]);
     cluster.post(MAPS, &json!({ "metadata": metadata })).await;
 
+    await_unavailable_metric(&cluster, NAME, Some("0")).await;
     cluster.delete(&format!("{SERVICES}/wardle")).await;
     reports(&cluster, NAME, "ServiceNotFound").await;
+    await_unavailable_metric(&cluster, NAME, Some("1")).await;
     cluster.delete("/api/v1/namespaces/used").await;
     cluster.delete("/api/v1/namespaces/unused").await;
     cluster.post(MAPS, &json!({ "metadata": owned("orphan", "v1", "ConfigMap", &json!("gone")) })).await;
@@ -267,4 +279,5 @@ async fn adapters_feed_the_autoscaler_and_replace_the_built_in_metrics() {
     assert_eq!(get(&cluster, admin(), "/apis/metrics.k8s.io/v1/nodes", &[]).await.0, 404);
     cluster.delete(&format!("{API_SERVICES}/{name}")).await;
     shows(&cluster, "/apis/metrics.k8s.io/v1beta1/nodes", "NodeMetricsList").await;
+    await_unavailable_metric(&cluster, name, None).await;
 }

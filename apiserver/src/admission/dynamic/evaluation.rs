@@ -33,7 +33,7 @@ use crate::{
 const INLINE_COST: u64 = 20_000;
 /// An error of this length names no further variables.
 const CHAIN_BYTES: usize = 512;
-const OUT_OF_BUDGET: &str =
+pub(super) const OUT_OF_BUDGET: &str =
     "validation failed due to running out of cost budget, no further validation rules will be run";
 
 /// Runs a long computation without holding up other requests.

@@ -14,6 +14,7 @@ use serde::Serialize;
 use super::{
     evaluation::{Failure, Inputs, Scope, paced},
     policy::{self, Binding, Bound, Policy, Rules},
+    policy_metrics::Tally,
     request::Request,
 };
 use crate::error::{Error, Result};
@@ -81,6 +82,8 @@ struct Violation {
 #[derive(Default)]
 struct Outcome<'p> {
     violations: Vec<Violation>,
+    /// The errors that `failurePolicy: Ignore` lets pass.
+    ignored: Vec<String>,
     /// By key: the value, or the error.
     annotations: Vec<(&'p str, Result<String, String>)>,
 }
@@ -111,7 +114,7 @@ fn evaluate<'p>(policy: &'p Policy<Validations>, inputs: Inputs<'_>) -> Result<O
             Err(Failure::Expression(error)) if policy.common.fails_closed => {
                 results.push((index, validation, Some(error)))
             }
-            Err(Failure::Expression(_)) => {}
+            Err(Failure::Expression(error)) => outcome.ignored.push(error),
             Err(failure @ Failure::Budget) => return Err(failure.into_message()),
         }
     }
@@ -155,6 +158,7 @@ struct Verdict<'a> {
     /// The first denial.
     denial: Option<(String, Reason)>,
     audited: Vec<Audited<'a>>,
+    tally: Tally,
 }
 
 impl<'a> Verdict<'a> {
@@ -169,6 +173,7 @@ impl<'a> Verdict<'a> {
     fn act(&mut self, request: &Request<'_>, binding: &'a Binding, violation: &Violation) {
         let (policy, name, message) = (binding.policy.as_str(), binding.name.as_str(), &violation.message);
         for action in &binding.actions {
+            self.tally.add(binding, action, message);
             match action.as_str() {
                 "Deny" => self.deny(policy, Some(binding), message, violation.reason),
                 "Warn" => request.change.warnings.add(format!(
@@ -195,6 +200,11 @@ pub(super) async fn validate(request: &Request<'_>, object: Option<&Object>) -> 
     let mut verdict = Verdict::default();
     for bound in &request.hooks.validating_policies {
         validate_one(request, object, bound, &mut verdict).await?;
+    }
+    if !verdict.tally.is_empty() {
+        // An attempt that is repeated because the replica may lag would count twice.
+        request.settle().await?;
+        request.change.policy_metrics.record(&verdict.tally);
     }
     if !verdict.audited.is_empty() {
         request.change.annotations.add(|| (AUDIT_KEY, serde_json::to_string(&verdict.audited).unwrap_or_default()));
@@ -245,15 +255,25 @@ async fn validate_one<'a>(
                 variables: Some(&common.variables),
             };
             let outcome = paced(|| evaluate(&bound.policy, inputs)).await.unwrap_or_else(|message| {
-                let violation = common.fails_closed.then_some(Violation { index: 0, message, reason: Reason::Invalid });
-                Outcome { violations: violation.into_iter().collect(), annotations: Vec::new() }
+                if !common.fails_closed {
+                    return Outcome { ignored: vec![message], ..Outcome::default() };
+                }
+                Outcome {
+                    violations: vec![Violation { index: 0, message, reason: Reason::Invalid }],
+                    ..Outcome::default()
+                }
             });
+            outcome.ignored.iter().for_each(|error| verdict.tally.add(binding, "Allow", error));
             outcome.violations.iter().for_each(|violation| verdict.act(request, binding, violation));
             for (key, value) in outcome.annotations {
                 match value {
                     Ok(value) if annotations.get(key).is_some_and(|values| values.contains(&value)) => {}
                     Ok(value) => annotations.entry(key).or_default().push(value),
-                    Err(error) => fail(verdict, Some(binding), &error),
+                    Err(error) if common.fails_closed => {
+                        verdict.tally.add(binding, "Deny", &error);
+                        fail(verdict, Some(binding), &error);
+                    }
+                    Err(_) => {}
                 }
             }
         }

@@ -138,7 +138,18 @@ async fn responses(mut server: Connection, cases: &[Case], mutating_version: &st
             ));
         }
     }
+    responses.push(("metrics".to_owned(), failed_checks(&mut server, &markers[0].name).await));
     responses
+}
+
+/// The series that count failed validations, except those of the marker, which is asked any number of times.
+async fn failed_checks(server: &mut Connection, marker: &str) -> Value {
+    let (_, metrics, _) = server.ask(Method::GET, "/metrics", "".into()).await.unwrap();
+    let lines = metrics.as_str().unwrap().lines();
+    let series = lines.filter_map(|line| line.strip_prefix("apiserver_validating_admission_policy_check_total"));
+    let mut series: Vec<&str> = series.filter(|line| !line.contains(&format!("policy={marker:?}"))).collect();
+    series.sort_unstable();
+    json!({"expected": !series.is_empty(), "series": series})
 }
 
 #[tokio::test(flavor = "multi_thread")]
