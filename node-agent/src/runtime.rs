@@ -56,7 +56,7 @@ use programs::ShimProgram;
 use protocol::Request;
 pub use seccomp::SeccompProfile;
 pub use spec::{ContainerSpec, Mount, Propagation, QosClass, Resources, SandboxSpec, Seccomp, Security};
-pub use status::{ContainerState, ContainerStatus, Event, Exit, SandboxState, SandboxStatus, Stats};
+pub use status::{ContainerState, ContainerStatus, Event, Exit, SandboxState, SandboxStatus, Stats, User};
 pub use stream::Stream;
 
 /// A receiver that falls further behind than this has to list the pods.

@@ -187,6 +187,9 @@ pub(crate) enum Reply {
         pid: u32,
         /// When, in nanoseconds since 1970.
         started_nanos: i64,
+        /// Who runs a container's first process. Older shims leave it out.
+        #[serde(default)]
+        user: Option<UserRecord>,
     },
     /// The output is being copied; the writing end of the input is attached, if there is one.
     Attached {
@@ -237,6 +240,17 @@ pub(crate) struct ContainerRecord {
     pub(crate) started_nanos: i64,
     /// How it ended.
     pub(crate) exit: Option<ExitRecord>,
+}
+
+/// A [`UserSetup`] after the image's account files are read.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct UserRecord {
+    /// User.
+    pub(crate) uid: u32,
+    /// Primary group.
+    pub(crate) gid: u32,
+    /// Additional groups, sorted.
+    pub(crate) groups: Vec<u32>,
 }
 
 /// How a container ended.

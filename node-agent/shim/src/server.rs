@@ -325,7 +325,8 @@ impl Server {
         };
         let (folder, users) = (self.containers_dir.join(id), self.namespaces.users.clone());
         let container = Container::start(id, &setup, folder, pid_namespace, users)?;
-        let reply = Reply::Started { pid: container.pid, started_nanos: container.started_nanos() };
+        let user = container.bounds.identity.record();
+        let reply = Reply::Started { pid: container.pid, started_nanos: container.started_nanos(), user };
         self.containers.push(container);
         Ok(reply)
     }
@@ -346,7 +347,7 @@ impl Server {
             return Err(Refusal { failure: Failure::NotFound, message: format!("container {id} has exited") });
         }
         let exec = Exec::start(number, container, &setup, [stdin, stdout, stderr])?;
-        let reply = Reply::Started { pid: exec.pid, started_nanos: clock::now_nanos() };
+        let reply = Reply::Started { pid: exec.pid, started_nanos: clock::now_nanos(), user: None };
         self.execs.push(exec);
         Ok(reply)
     }

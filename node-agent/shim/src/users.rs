@@ -1,6 +1,9 @@
 //! Resolves a container's user and groups from the image's account files, never the node's.
 
-use crate::protocol::UserSetup;
+use crate::protocol::{UserRecord, UserSetup};
+
+/// An image can give a user more groups than fit in a packet.
+const REPORTED_GROUPS_MAX: usize = 4096;
 
 /// The numbers a process runs with.
 #[derive(Debug, PartialEq, Eq)]
@@ -13,6 +16,14 @@ pub(crate) struct Identity {
     pub(crate) groups: Vec<u32>,
     /// Home directory.
     pub(crate) home: String,
+}
+
+impl Identity {
+    /// What the agent is told; nothing rather than a part of the groups.
+    pub(crate) fn record(&self) -> Option<UserRecord> {
+        let fits = self.groups.len() <= REPORTED_GROUPS_MAX;
+        fits.then(|| UserRecord { uid: self.uid, gid: self.gid, groups: self.groups.clone() })
+    }
 }
 
 struct Account<'a> {
@@ -116,6 +127,14 @@ mod tests {
         check(&wanted("1000:1001"), 1000, 1001, &[], "/");
         check(&UserSetup { gid: Some(7), groups: vec![9, 2], ..wanted("web") }, 33, 7, &[2, 4, 9], "/var/www");
         check(&UserSetup { strict_groups: true, ..wanted("web") }, 33, 34, &[], "/var/www");
+    }
+
+    #[test]
+    fn a_reported_user_fits_in_a_packet() {
+        let record = |count| Identity { uid: 1, gid: 2, groups: vec![u32::MAX; count], home: String::new() }.record();
+        let longest = serde_json::to_vec(&record(REPORTED_GROUPS_MAX).unwrap()).unwrap();
+        assert!(longest.len() < crate::protocol::PACKET_MAX / 2);
+        assert!(record(REPORTED_GROUPS_MAX + 1).is_none());
     }
 
     #[test]

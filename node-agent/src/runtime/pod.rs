@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::{broadcast, oneshot, watch};
 
 use super::{
-    ContainerState, ContainerStatus, Error, Event, Exit, Resources, SandboxSpec, SandboxState, SandboxStatus,
+    ContainerState, ContainerStatus, Error, Event, Exit, Resources, SandboxSpec, SandboxState, SandboxStatus, User,
     protocol::{ExitRecord, Failure, Reply, Request},
     record::{ContainerRecord, SandboxRecord},
     shim::{Answer, Listener, Shim},
@@ -59,6 +59,7 @@ impl State {
 struct Container {
     record: ContainerRecord,
     state: watch::Sender<ContainerState>,
+    user: Option<User>,
 }
 
 impl Pod {
@@ -94,12 +95,18 @@ impl Pod {
     }
 
     pub(super) fn add(&self, record: ContainerRecord, state: ContainerState) {
-        let container = Container { record, state: watch::Sender::new(state) };
+        let container = Container { record, state: watch::Sender::new(state), user: None };
         self.state.lock().containers.insert(container.record.id.clone(), container);
     }
 
     pub(super) fn drop_container(&self, id: &str) {
         self.state.lock().containers.remove(id);
+    }
+
+    pub(super) fn set_user(&self, id: &str, user: Option<User>) {
+        if let Some(container) = self.state.lock().containers.get_mut(id) {
+            container.user = user;
+        }
     }
 
     /// The program runs, unless its end was heard of first.
@@ -169,6 +176,7 @@ impl Pod {
             log_path: record.log_path,
             labels: record.labels,
             state: container.state.borrow().clone(),
+            user: container.user.clone(),
         }
     }
 

@@ -10,7 +10,7 @@ use ring::digest;
 
 use super::{
     AppArmor, ContainerOptions, ContainerSpec, ContainerState, ContainerStatus, Error, Runtime, StartError,
-    StartReason, blocking,
+    StartReason, User, blocking,
     pod::Pod,
     programs::sealed_file,
     protocol::{Failure, Reply, Request, SPEC_MAX},
@@ -122,7 +122,8 @@ impl Runtime {
         })
         .await?;
         match pod.call(Request::Start { id: id.clone() }, Some(file)).await? {
-            Reply::Started { pid, started_nanos } => {
+            Reply::Started { pid, started_nanos, user } => {
+                pod.set_user(&id, user.map(|user| User { uid: user.uid, gid: user.gid, groups: user.groups }));
                 pod.started(&id, pid, timestamp(started_nanos));
                 Ok(())
             }

@@ -50,6 +50,19 @@ pub struct ContainerStatus {
     pub labels: BTreeMap<String, String>,
     /// Its state now.
     pub state: ContainerState,
+    /// Who ran its first process at the start; known only to the agent that started it.
+    pub user: Option<User>,
+}
+
+/// The IDs of a process, as its container sees them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct User {
+    /// User.
+    pub uid: u32,
+    /// Primary group.
+    pub gid: u32,
+    /// Supplementary groups, sorted.
+    pub groups: Vec<u32>,
 }
 
 /// Life of a container.

@@ -135,3 +135,19 @@
     Pending false false true
     container has runAsNonRoot and image will run as root
     container's runAsUser breaks non-root policy
+
+- name: container-user
+  about: A container's status names the user and the groups that it started with.
+  run: |
+    pod p <<'E'
+    restartPolicy: Never
+    securityContext: {supplementalGroups: [2000], supplementalGroupsPolicy: Strict}
+    initContainers: [{name: i, image: "busybox:1", command: ["true"]}]
+    containers: [{name: c, image: "busybox:1", command: ["true"], securityContext: {runAsUser: 1000, runAsGroup: 1500}}]
+    E
+    within 90 ended p
+    field p '{.status.initContainerStatuses[0].user.linux}{"\n"}{.status.containerStatuses[0].user.linux}'
+  expect: |
+    {"gid":0,"supplementalGroups":[0,2000],"uid":0}
+    {"gid":1500,"supplementalGroups":[1500,2000],"uid":1000}
+  stock: containerd reports the user only from version 2

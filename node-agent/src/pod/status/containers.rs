@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     Container, ContainerState as State, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting,
-    ContainerStatus as Status, VolumeMountStatus,
+    ContainerStatus as Status, ContainerUser, LinuxContainerUser, VolumeMountStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
@@ -11,7 +11,7 @@ use super::{Statuses, seconds};
 use crate::pod::plan::{Plan, View, is_stopping};
 use crate::pod::runs::{self, Run};
 use crate::pod::{ephemeral_containers, init_containers, is_sidecar};
-use crate::runtime::{ContainerState, ContainerStatus, Exit};
+use crate::runtime::{ContainerState, ContainerStatus, Exit, User};
 
 pub(super) fn statuses(view: &View, plan: &Plan) -> Statuses {
     let of = |role: Role| move |container: &Container| status(view, plan, container, role);
@@ -106,10 +106,22 @@ fn volume_mounts(container: &Container) -> Option<Vec<VolumeMountStatus>> {
 }
 
 fn identity(record: &ContainerStatus, status: &mut Status) {
-    status.container_id = Some(format!("kontiki://{}", record.id));
+    let id = Some(format!("kontiki://{}", record.id));
+    // A restarted agent knows the user only from the last report.
+    if record.user.is_some() || status.container_id != id {
+        status.user = record.user.as_ref().map(container_user);
+    }
+    status.container_id = id;
     status.image = record.image.clone();
     status.image_id = record.image_id.clone();
     status.stop_signal = crate::pod::security::stop_signal(record).map(str::to_owned);
+}
+
+fn container_user(user: &User) -> ContainerUser {
+    let groups: Vec<i64> = user.groups.iter().copied().map(i64::from).collect();
+    let supplemental_groups = Some(groups).filter(|groups| !groups.is_empty());
+    let linux = LinuxContainerUser { uid: user.uid.into(), gid: user.gid.into(), supplemental_groups };
+    ContainerUser { linux: Some(linux) }
 }
 
 fn readiness(view: &View, container: &Container, record: &ContainerStatus, is_init: bool, status: &mut Status) {

@@ -161,6 +161,7 @@ impl Worker {
             log_path: spec.log_path.clone(),
             labels: spec.labels.clone(),
             state: ContainerState::Exited(exit),
+            user: None,
         });
     }
 
