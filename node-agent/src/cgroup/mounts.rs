@@ -112,14 +112,22 @@ impl Mounts {
 
     /// What a container may see of its own groups.
     pub(super) fn views(&self) -> Vec<ControllerView> {
-        let view = |hierarchy: &Hierarchy| ControllerView {
-            controllers: match hierarchy.version {
+        let mut views = Vec::new();
+        for hierarchy in &self.hierarchies {
+            let controllers: Option<Vec<String>> = match hierarchy.version {
                 Version::V1 => Some(hierarchy.controllers.iter().cloned().collect()),
-                Version::V2 => None,
-            },
-            folder: hierarchy.mount.file_name().unwrap_or_default().to_string_lossy().into_owned(),
-        };
-        self.hierarchies.iter().map(view).collect()
+                Version::V2 if CONTROLLERS.iter().any(|name| hierarchy.has(name)) => None,
+                // It holds no limits, and programs that find it look for theirs in the files of v2.
+                Version::V2 => continue,
+            };
+            let name = hierarchy.mount.file_name().unwrap_or_default().to_string_lossy().into_owned();
+            // `cpu,cpuacct` is also expected as `cpu` and as `cpuacct`.
+            let folders: BTreeSet<&str> = name.split(',').chain([name.as_str()]).collect();
+            for folder in folders {
+                views.push(ControllerView { controllers: controllers.clone(), folder: folder.to_owned() });
+            }
+        }
+        views
     }
 }
 
@@ -157,6 +165,22 @@ mod tests {
         let mounts = Mounts::parse(text, |_| "cpuset cpu io memory pids\n".to_owned());
         let [only] = mounts.hierarchies.as_slice() else { panic!("{mounts:?}") };
         assert!(only.has("memory") && only.has("cpu") && only.has("devices") && only.delegates);
+    }
+
+    #[test]
+    fn containers_see_the_hierarchies_with_limits_under_each_of_their_names() {
+        let joined = "26 25 0:23 / /sys/fs/cgroup/cpu,cpuacct rw - cgroup cgroup rw,cpu,cpuacct\n";
+        let unified = "25 24 0:22 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n";
+        for (text, of_v2, expected) in [
+            (HYBRID, "hugetlb", "cpu cpuacct cpuset memory devices"),
+            (HYBRID, "pids", "cpu cpuacct cpuset memory devices unified"),
+            (joined, "", "cpu cpu,cpuacct cpuacct"),
+            (unified, "cpu memory", "cgroup"),
+        ] {
+            let views = Mounts::parse(text, |_| of_v2.to_owned()).views();
+            let folders: Vec<String> = views.into_iter().map(|view| view.folder).collect();
+            assert_eq!(folders.join(" "), expected);
+        }
     }
 
     #[test]

@@ -35,3 +35,22 @@
     E
     output p
   expect: 64 MiB
+
+- name: cgroup-version-from-mounts
+  about: A container that tells the cgroup version from its mounts finds its limits, also on a node with both versions.
+  run: |
+    pod p <<'E'
+    restartPolicy: Never
+    containers:
+    - name: c
+      image: busybox:1
+      command:
+      - sh
+      - -c
+      - |
+        cd /sys/fs/cgroup
+        if grep -q cgroup2 /proc/mounts; then cut -d' ' -f1 memory.max cpu.max; else cat memory/memory.limit_in_bytes cpu/cpu.cfs_quota_us; fi
+      resources: {requests: {cpu: 1m}, limits: {cpu: 500m, memory: 64Mi}}
+    E
+    output p
+  expect: 67108864 50000
