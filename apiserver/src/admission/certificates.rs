@@ -19,6 +19,7 @@ use crate::{authorization::Attributes, error::Result, request::user::MASTERS};
 
 const GROUP: &str = "certificates.k8s.io";
 const REQUESTS: &str = "certificatesigningrequests";
+const POD_REQUESTS: &str = "podcertificaterequests";
 const BUNDLES: &str = "clustertrustbundles";
 /// The signer of certificates with which clients talk to the API server.
 const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
@@ -84,6 +85,14 @@ pub(super) fn validate(change: &Change<'_>, object: &Object) -> Result<()> {
         (REQUESTS, Operation::Update, "status") if changed("status.certificate") || changed("status.conditions") => {
             require(change, object, "sign", "sign requests with")
         }
+        (POD_REQUESTS, Operation::Update, "status") if changed("status.conditions") => {
+            let (mut errors, signer) = (Errors::new(), object.str_at("spec.signerName"));
+            if !is_allowed(change, signer, "sign") {
+                let why = format!("User {:?} is not permitted to \"sign\" for signer {signer:?}", change.user.name);
+                errors.forbidden(&Path::Root.field("spec").field("signerName"), why);
+            }
+            invalid(change, object, &errors)
+        }
         (BUNDLES, Operation::Create | Operation::Update, "") => {
             check_authorities(change, object)?;
             if object.str_at("spec.signerName").is_empty() {
@@ -96,15 +105,18 @@ pub(super) fn validate(change: &Change<'_>, object: &Object) -> Result<()> {
 }
 
 /// Whether the caller has the verb on the signer, or on all signers of its domain.
-fn require(change: &Change<'_>, object: &Object, verb: &str, deed: &str) -> Result<()> {
-    let signer = object.str_at("spec.signerName");
+fn is_allowed(change: &Change<'_>, signer: &str, verb: &str) -> bool {
     let domain = format!("{}/*", signer.split('/').next().unwrap_or_default());
-    let allowed = [signer, &domain].into_iter().any(|name| {
+    [signer, &domain].into_iter().any(|name| {
         let asked =
             Attributes { verb, is_resource: true, group: GROUP, resource: "signers", name, ..Attributes::default() };
         change.authorizer.allows(change.user, &asked)
-    });
-    if allowed {
+    })
+}
+
+fn require(change: &Change<'_>, object: &Object, verb: &str, deed: &str) -> Result<()> {
+    let signer = object.str_at("spec.signerName");
+    if is_allowed(change, signer, verb) {
         return Ok(());
     }
     forbidden(change, object, &format!("user not permitted to {deed} signerName \"{signer}\""))

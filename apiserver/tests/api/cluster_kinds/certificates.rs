@@ -1,6 +1,11 @@
 //! The group certificates.k8s.io.
 
-use super::Case;
+use apiserver::UserInfo;
+use http::Method;
+use serde_json::json;
+
+use super::{Case, named, yaml};
+use crate::harness::{Fixture, SOON};
 
 pub(super) const CASES: &[Case] = &[Case {
     path: "certificates.k8s.io/v1/namespaces/default/podcertificaterequests",
@@ -13,3 +18,27 @@ pub(super) const CASES: &[Case] = &[Case {
         "PodCertificateRequest.certificates.k8s.io \"bad\" is invalid: spec.stubPKCS10Request: Required value: must not be empty",
     ),
 }];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_its_signer_resolves_a_pod_certificate_request() {
+    const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
+    let (api, case) = (Fixture::start().await, &CASES[0]);
+    let role = "rules: [{apiGroups: [certificates.k8s.io], resources: [podcertificaterequests/status], verbs: [patch]}, \
+        {apiGroups: [certificates.k8s.io], resources: [signers], resourceNames: ['example.com/*'], verbs: [sign]}]";
+    api.post(&format!("{RBAC}/clusterroles"), &named(role, "signer")).await.expect(201);
+    let binding = "{roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: signer}, \
+        subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: signer}]}";
+    api.post(&format!("{RBAC}/clusterrolebindings"), &named(binding, "signer")).await.expect(201);
+    for (domain, code, expected) in [("example.com", 200, "Denied"), ("example.org", 422, "is not permitted to")] {
+        let request = named(&case.object.replace("example.com", domain), domain);
+        api.post(&format!("/apis/{}", case.path), &request).await.expect(201);
+        let (path, denial) = (format!("/apis/{}/{domain}/status", case.path), json!({ "status": yaml(case.status) }));
+        let body = testing::eventually(SOON, async || {
+            let user = Some(UserInfo::new("signer", Vec::<String>::new()));
+            let response = api.send_as(user, Method::PATCH, &path, "application/merge-patch+json", &denial).await;
+            if response.code == 403 { Err(response.text()) } else { Ok(response.expect(code)) }
+        })
+        .await;
+        assert!(body.to_string().contains(expected), "{body}");
+    }
+}
