@@ -17,6 +17,8 @@ use x509_parser::{
 use super::{Change, Operation};
 use crate::{authorization::Attributes, error::Result, request::user::MASTERS};
 
+mod pod_certificate;
+
 const GROUP: &str = "certificates.k8s.io";
 const REQUESTS: &str = "certificatesigningrequests";
 const POD_REQUESTS: &str = "podcertificaterequests";
@@ -85,8 +87,10 @@ pub(super) fn validate(change: &Change<'_>, object: &Object) -> Result<()> {
         (REQUESTS, Operation::Update, "status") if changed("status.certificate") || changed("status.conditions") => {
             require(change, object, "sign", "sign requests with")
         }
+        (POD_REQUESTS, Operation::Create, "") => invalid(change, object, &pod_certificate::check_stub(object)),
         (POD_REQUESTS, Operation::Update, "status") if changed("status.conditions") => {
-            let (mut errors, signer) = (Errors::new(), object.str_at("spec.signerName"));
+            let mut errors = pod_certificate::check_issued(object, change.config.surroundings.now().as_second());
+            let signer = object.str_at("spec.signerName");
             if !is_allowed(change, signer, "sign") {
                 let why = format!("User {:?} is not permitted to \"sign\" for signer {signer:?}", change.user.name);
                 errors.forbidden(&Path::Root.field("spec").field("signerName"), why);

@@ -212,9 +212,10 @@ async fn a_node_gets_the_credentials_that_its_pods_mount() {
         let request = json!({ "spec": { "audiences": audiences, "boundObjectRef": bound } });
         check(&api, Method::POST, &format!("{CORE}/serviceaccounts/{account}/token"), &request, code).await;
     }
+    let stub = rcgen::CertificateParams::default().serialize_request(&rcgen::KeyPair::generate().unwrap()).unwrap();
     let spec = json!({ "signerName": "example.com/a", "podName": "mine", "podUID": mine, "serviceAccountName": "mine",
         "serviceAccountUID": uid(&api, &format!("{CORE}/serviceaccounts/mine")).await,
-        "nodeName": "one", "nodeUID": uid(&api, "/api/v1/nodes/one").await, "stubPKCS10Request": "MAA=" });
+        "nodeName": "one", "nodeUID": uid(&api, "/api/v1/nodes/one").await, "stubPKCS10Request": BASE64_STANDARD.encode(stub.der()) });
     let path = "/apis/certificates.k8s.io/v1/namespaces/default/podcertificaterequests";
     let request = json!({ "metadata": { "name": "r" }, "spec": spec });
     for field in ["signerName", "podName", "podUID", "serviceAccountName", "serviceAccountUID", "nodeName", "nodeUID"] {

@@ -9,7 +9,7 @@ use crate::harness::{Fixture, SOON};
 
 pub(super) const CASES: &[Case] = &[Case {
     path: "certificates.k8s.io/v1/namespaces/default/podcertificaterequests",
-    object: "spec: {signerName: example.com/serving, podName: p, podUID: u, serviceAccountName: s, serviceAccountUID: u, nodeName: a, nodeUID: u, stubPKCS10Request: MAA=}",
+    object: "spec: {signerName: example.com/serving, podName: p, podUID: u, serviceAccountName: s, serviceAccountUID: u, nodeName: a, nodeUID: u, stubPKCS10Request: MH8wMwIBADAAMCowBQYDK2VwAyEAaOvdb5QXUW+MSChqE1W+wPU/YZu4Nb27arkvXFGFT6+gADAFBgMrZXADQQBwqhHOA5MyOhjMlJ2U3bMVc1VMXBByIhU3VSzGykPuw9rAq8/Uc+SpbL/kRMFdFdBQdBVP7aqgO4Oyece63EQH}",
     filled: &[("/spec/maxExpirationSeconds", "86400")],
     columns: "Name PodName ServiceAccountName NodeName SignerName State Age",
     status: "{conditions: [{type: Denied, status: 'True', reason: Refused, message: '', lastTransitionTime: '2026-01-01T00:00:00Z'}]}",
@@ -41,4 +41,19 @@ async fn only_its_signer_resolves_a_pod_certificate_request() {
         .await;
         assert!(body.to_string().contains(expected), "{body}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_malformed_stub_or_chain_is_refused() {
+    const TIME: &str = "2026-01-01T00:00:00Z";
+    let (api, case) = (Fixture::start().await, &CASES[0]);
+    let (path, mut request) = (format!("/apis/{}", case.path), named(case.object, "bad"));
+    request["spec"]["stubPKCS10Request"] = json!("MAA=");
+    assert!(api.post(&path, &request).await.refusal(422).contains("PKCS#10"));
+    api.post(&path, &named(case.object, "one")).await.expect(201);
+    let issued = json!({ "status": {
+        "conditions": [{ "type": "Issued", "status": "True", "reason": "Issued", "lastTransitionTime": TIME }],
+        "certificateChain": "text", "notBefore": TIME, "beginRefreshAt": TIME, "notAfter": TIME,
+    } });
+    assert!(api.merge(&format!("{path}/one/status"), &issued).await.refusal(422).contains("X.509"));
 }

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use jiff::Timestamp;
 
-use super::signer_name;
+use super::{pem, signer_name};
 use crate::kind::{Kind, READ_AND_CHANGE, SelectableField, Subresource, field_paths};
 use crate::meta::check_immutable;
 use crate::names;
@@ -90,11 +90,29 @@ pub(crate) fn lifetimes(signer: &str) -> RangeInclusive<i64> {
     SECONDS_MIN..=max
 }
 
+/// The issued chain as DER, leaf first, unless it has a PEM block that is not a certificate.
+pub fn chain(request: &Object) -> Option<Vec<Vec<u8>>> {
+    let blocks = pem::blocks(request.str_at("status.certificateChain"));
+    blocks.into_iter().map(|block| if block.label == "CERTIFICATE" { block.data } else { None }).collect()
+}
+
+/// The annotations that a pod passes to its signer.
+pub(crate) fn check_user_annotations(annotations: Option<&Node>, path: &Path<'_>, errors: &mut Errors) {
+    for (key, _) in annotations.and_then(Node::as_map).into_iter().flat_map(|map| map.iter()) {
+        let mut problems = names::qualified_name(&key.to_lowercase());
+        problems
+            .extend((!key.contains('/')).then(|| "must be a domain-prefixed key (such as \"acme.io/foo\")".to_owned()));
+        errors.invalid_each(path, key, problems);
+    }
+}
+
 fn check_create(request: &Object, errors: &mut Errors) {
     let path = Path::Root.field("spec");
     let text = |field: &str| request.at("spec").map_or("", |spec| spec.str_at(field));
     let signer = text("signerName");
     signer_name::check(signer, &path.field("signerName"), errors);
+    let annotations = request.at("spec.unverifiedUserAnnotations");
+    check_user_annotations(annotations, &path.field("unverifiedUserAnnotations"), errors);
     for field in ["podName", "serviceAccountName", "nodeName"] {
         errors.invalid_each(&path.field(field), text(field), names::dns1123_subdomain(text(field)));
     }
@@ -166,6 +184,8 @@ mod tests {
     #[test]
     fn mistakes_are_told_with_their_paths() {
         assert_eq!(errors(&KIND, WHOLE), Vec::<String>::new());
+        let annotated = WHOLE.replace("podName: p", "podName: p, unverifiedUserAnnotations: {plain: x}");
+        assert!(errors(&KIND, &annotated)[0].contains("must be a domain-prefixed key"));
         let short = WHOLE.replace("podUID: u1", "maxExpirationSeconds: 60");
         assert_eq!(
             errors(&KIND, &short),

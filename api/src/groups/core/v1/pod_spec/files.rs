@@ -4,7 +4,6 @@ use super::container::check_relative;
 use super::environment::{FILE_FIELDS, check_field, check_resource};
 use crate::certificates::v1::{pod_certificate_request, signer_name};
 use crate::meta::shown;
-use crate::names;
 use crate::validation::{Errors, Path};
 use crate::value::Node;
 
@@ -138,12 +137,11 @@ fn check_trust_bundle(source: &Node, path: &Path<'_>, errors: &mut Errors) {
 fn check_certificate(source: &Node, path: &Path<'_>, errors: &mut Errors) {
     let signer = source.str_at("signerName");
     signer_name::check(signer, &path.field("signerName"), errors);
-    for (key, _) in source.get("userAnnotations").and_then(Node::as_map).into_iter().flat_map(|map| map.iter()) {
-        let mut problems = names::qualified_name(&key.to_lowercase());
-        problems
-            .extend((!key.contains('/')).then(|| "must be a domain-prefixed key (such as \"acme.io/foo\")".to_owned()));
-        errors.invalid_each(&path.field("userAnnotations"), key, problems);
-    }
+    pod_certificate_request::check_user_annotations(
+        source.get("userAnnotations"),
+        &path.field("userAnnotations"),
+        errors,
+    );
     let key_type = source.str_at("keyType");
     if !KEY_TYPES.contains(&key_type) {
         errors.not_supported(&path.field("keyType"), key_type, &KEY_TYPES);
