@@ -53,7 +53,6 @@ pub(crate) fn record(name: &str, attempt: u32, state: ContainerState) -> Contain
         log_path: format!("/log/{name}/{attempt}.log").into(),
         labels: Default::default(),
         state,
-        user: None,
     }
 }
 

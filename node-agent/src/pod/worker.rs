@@ -313,6 +313,7 @@ impl Worker {
             sandbox.containers.iter().filter(|c| matches!(c.state, ContainerState::Running { .. })).collect();
         let ids: Vec<&str> = running.iter().map(|record| record.id.as_str()).collect();
         self.probes.retain(&ids);
+        self.memory.users.retain(|id, _| sandbox.containers.iter().any(|record| record.id == *id));
         self.memory.probes.retain(|id, _| ids.contains(&id.as_str()));
         self.memory.unhealthy.retain(|id| ids.contains(&id.as_str()));
         self.memory.stops.retain(|id, _| ids.contains(&id.as_str()));

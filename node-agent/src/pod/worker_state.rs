@@ -37,6 +37,8 @@ pub(crate) struct Memory {
     pub(crate) unhealthy: BTreeSet<String>,
     /// What the probes say of running containers, by id.
     pub(crate) probes: BTreeMap<String, ProbeState>,
+    /// The users of the containers that this agent started, by id.
+    pub(crate) users: BTreeMap<String, crate::runtime::User>,
     /// The words that ended containers left behind, by id.
     pub(crate) messages: BTreeMap<String, String>,
     /// The pod as a whole has failed: reason and message.

@@ -103,6 +103,10 @@ impl Pod {
         self.state.lock().containers.remove(id);
     }
 
+    pub(super) fn user(&self, id: &str) -> Option<User> {
+        self.state.lock().containers.get(id)?.user.clone()
+    }
+
     pub(super) fn set_user(&self, id: &str, user: Option<User>) {
         if let Some(container) = self.state.lock().containers.get_mut(id) {
             container.user = user;
@@ -176,7 +180,6 @@ impl Pod {
             log_path: record.log_path,
             labels: record.labels,
             state: container.state.borrow().clone(),
-            user: container.user.clone(),
         }
     }
 

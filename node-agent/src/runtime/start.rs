@@ -55,6 +55,11 @@ impl Runtime {
         pod.container(&id).ok_or(Error::ContainerNotFound(id))
     }
 
+    /// The user that a container's first process started as; known only to the runtime that started it.
+    pub fn container_user(&self, pod_uid: &str, id: &str) -> Option<User> {
+        self.find(pod_uid).ok()?.user(id)
+    }
+
     fn record(&self, pod: &Pod, spec: &ContainerSpec, options: &ContainerOptions) -> Result<ContainerRecord, Error> {
         Ok(ContainerRecord {
             id: container_id(pod.uid(), &spec.name, spec.attempt),

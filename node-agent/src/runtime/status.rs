@@ -50,8 +50,6 @@ pub struct ContainerStatus {
     pub labels: BTreeMap<String, String>,
     /// Its state now.
     pub state: ContainerState,
-    /// Who ran its first process at the start; known only to the agent that started it.
-    pub user: Option<User>,
 }
 
 /// The IDs of a process, as its container sees them.

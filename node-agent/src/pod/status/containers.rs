@@ -52,7 +52,7 @@ fn status(view: &View, plan: &Plan, container: &Container, role: Role) -> Status
     status.volume_mounts = volume_mounts(container);
     match latest.map(|record| (record, &record.state)) {
         Some((record, ContainerState::Running { started_at, .. })) => {
-            identity(record, &mut status);
+            identity(view, record, &mut status);
             status.last_state = previous_end(view, name, record.attempt).or(status.last_state);
             status.state = Some(running(*started_at));
             if role != Role::Ephemeral {
@@ -60,7 +60,7 @@ fn status(view: &View, plan: &Plan, container: &Container, role: Role) -> Status
             }
         }
         Some((record, ContainerState::Exited(exit))) => {
-            identity(record, &mut status);
+            identity(view, record, &mut status);
             let ended = terminated(view, record, exit);
             status.ready = role == Role::Init && !is_sidecar(container) && exit.code == 0;
             match plan.waiting.get(name) {
@@ -105,11 +105,12 @@ fn volume_mounts(container: &Container) -> Option<Vec<VolumeMountStatus>> {
     Some(mounts.collect())
 }
 
-fn identity(record: &ContainerStatus, status: &mut Status) {
+fn identity(view: &View, record: &ContainerStatus, status: &mut Status) {
     let id = Some(format!("kontiki://{}", record.id));
     // A restarted agent knows the user only from the last report.
-    if record.user.is_some() || status.container_id != id {
-        status.user = record.user.as_ref().map(container_user);
+    let user = view.memory.users.get(&record.id);
+    if user.is_some() || status.container_id != id {
+        status.user = user.map(container_user);
     }
     status.container_id = id;
     status.image = record.image.clone();

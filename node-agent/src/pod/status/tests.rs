@@ -249,12 +249,11 @@ fn a_rejected_pod_fails_without_containers_and_a_refused_one_waits() {
 fn the_user_is_reported_and_outlasts_the_agent_but_not_the_container() {
     let user = |world: &World| json!(said(world))["containerStatuses"][0]["user"].clone();
     let expected = json!({ "linux": { "uid": 0, "gid": 7, "supplementalGroups": [7, 9] } });
-    let mut record = running("a", 0);
-    record.user = Some(crate::runtime::User { uid: 0, gid: 7, groups: vec![7, 9] });
-    let mut world = World::new(single("Always"), Some(sandbox(vec![record])));
+    let mut world = World::new(single("Always"), Some(sandbox(vec![running("a", 0)])));
+    world.memory.users.insert("a-0".to_owned(), crate::runtime::User { uid: 0, gid: 7, groups: vec![7, 9] });
     assert_eq!(user(&world), expected);
     world.previous = said(&world);
-    world.sandbox = Some(sandbox(vec![running("a", 0)]));
+    world.memory.users.clear();
     assert_eq!(user(&world), expected);
     world.sandbox = Some(sandbox(vec![running("a", 1)]));
     assert!(user(&world).is_null());

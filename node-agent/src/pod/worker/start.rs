@@ -81,6 +81,8 @@ impl Worker {
             Ok(started) => {
                 self.memory.failures.remove(name);
                 self.memory.must_restart.remove(name);
+                let user = self.context.runtime.container_user(&self.uid, &started.id);
+                self.memory.users.extend(user.map(|user| (started.id.clone(), user)));
                 self.events.tell_of(name, "Created", format!("Created container: {name}"));
                 self.events.tell_of(name, "Started", format!("Started container {name}"));
                 self.post_start(pod, &container, &started.id).await;
@@ -161,7 +163,6 @@ impl Worker {
             log_path: spec.log_path.clone(),
             labels: spec.labels.clone(),
             state: ContainerState::Exited(exit),
-            user: None,
         });
     }
 
