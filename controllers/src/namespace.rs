@@ -23,6 +23,8 @@ const DISCOVERY_FAILURE: &str = "NamespaceDeletionDiscoveryFailure";
 const CONTENT_FAILURE: &str = "NamespaceDeletionContentFailure";
 /// No object changes when an aggregated API comes back.
 const RECHECK: Duration = Duration::from_secs(2);
+/// As in Kubernetes. `kubectl delete -f` deletes a manifest's namespace first, and fails if the other objects are gone.
+const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {
@@ -216,7 +218,11 @@ fn findings(view: &View<'_>, blocking: &[&AggregatedApi], last_failure: Option<&
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
     let namespace: Namespace = context.caches.typed(&NAMESPACES, &item.key)?;
-    namespace.metadata.deletion_timestamp.as_ref()?;
+    // A timestamp from a master whose clock is far ahead does not prolong the wait.
+    let age = context.now.duration_since(namespace.metadata.deletion_timestamp.as_ref()?.0).unsigned_abs();
+    if age < GRACE_PERIOD {
+        return Some(Plan { wake_after: Some(GRACE_PERIOD - age), ..Plan::default() });
+    }
     let served = context.caches.served();
     if served.is_empty() {
         // Without discovery nothing can be said to be empty.
@@ -303,6 +309,15 @@ status: {phase: Terminating, conditions: [
                 put namespaces/finalize a
             "#]],
         );
+    }
+
+    #[test]
+    fn nothing_is_deleted_during_the_grace_period() {
+        for (deleted, wait) in [("00:10:00", Some(5)), ("00:09:56", Some(1)), ("00:09:55", None), ("09:00:00", None)] {
+            let plan = plan_for(&caches(&TERMINATING.replacen("00:00:00", deleted, 1)), &CONTROLLER, "namespaces a");
+            assert_eq!(plan.wake_after, wait.map(Duration::from_secs), "{deleted}");
+            assert_eq!(plan.to_string().contains("delete all"), wait.is_none(), "{deleted}");
+        }
     }
 
     #[test]
