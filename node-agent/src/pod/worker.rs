@@ -44,6 +44,8 @@ use report::{Reported, Reporter};
 const REFRESH: Duration = Duration::from_secs(60);
 /// A pod whose last word the API has not taken is looked at again after this time.
 const RETRY: Duration = Duration::from_secs(1);
+/// How long the status may hide the gap between a container that the node has stopped and its replacement.
+const REPLACEMENT_GAP: Duration = Duration::from_secs(5);
 
 /// What the API wants of the pod.
 #[derive(Debug, Clone)]
@@ -237,11 +239,8 @@ impl Worker {
         // The API learns the news while the node acts; only the end of the object must come after the last word.
         let actions = plan.actions.into_iter().filter(|action| permit.allows(action));
         let (last, first): (Vec<_>, Vec<_>) = actions.partition(|a| *a == Action::DeleteObject);
-        let mut reporter = std::mem::take(&mut self.reporter);
-        let status = self.status.clone();
-        let (reported, acted) = tokio::join!(reporter.report(&status, gone), self.act(&pod, first));
-        self.reporter = reporter;
-        if !last.is_empty() && reported == Reported::Accepted {
+        let (reported, acted) = self.report_and_act(&pod, first, gone).await;
+        if !last.is_empty() && reported == Some(Reported::Accepted) {
             self.deleted = self.reporter.delete_object().await;
         }
         if self.is_over(gone) {
@@ -255,10 +254,30 @@ impl Worker {
         let resize_waits = self.memory.resize.pending.is_some() || self.memory.resize.error.is_some();
         let resize_waits = resize_waits && self.memory.stopping_since.is_none();
         let waits = resize_waits || permit != Permit::All;
-        if reported == Reported::Refused || acted == Acted::Failed || !last.is_empty() || waits {
+        if reported == Some(Reported::Refused) || acted == Acted::Failed || !last.is_empty() || waits {
             pause = pause.min(RETRY);
         }
         Next::Wait(pause)
+    }
+
+    /// Reports the status while it carries out the actions. The kubelet stops and replaces a container without a report in
+    /// between, so the pod stays Ready. Here, a quick replacement leaves the report to the next round.
+    async fn report_and_act(&mut self, pod: &Arc<Pod>, actions: Vec<Action>, gone: bool) -> (Option<Reported>, Acted) {
+        let replaces = actions
+            .iter()
+            .any(|action| matches!(action, Action::Start { name, .. } if self.memory.must_restart.contains(name)));
+        let (mut reporter, status) = (std::mem::take(&mut self.reporter), self.status.clone());
+        let result = {
+            let mut acting = std::pin::pin!(self.act(pod, actions));
+            if replaces && let Ok(acted) = tokio::time::timeout(REPLACEMENT_GAP, &mut acting).await {
+                (None, acted)
+            } else {
+                let (reported, acted) = tokio::join!(reporter.report(&status, gone), acting);
+                (Some(reported), acted)
+            }
+        };
+        self.reporter = reporter;
+        result
     }
 
     /// Takes note of what others have changed in the pod, and of its eviction.

@@ -54,6 +54,20 @@
     field p '{.status.containerStatuses[0].image} restarts={.status.containerStatuses[0].restartCount}' | sed 's,.*/,,'
   expect: debian:12 restarts=1
 
+- name: ready-while-replaced
+  about: A pod without probes is Ready in every status while its container is replaced.
+  run: |
+    pod p <<'E'
+    terminationGracePeriodSeconds: 1
+    containers: [{name: c, image: "busybox:1", command: [sleep, "300"]}]
+    E
+    up p
+    since=$(field p '{.metadata.resourceVersion}')
+    k set image pod/p c=debian:12 >/dev/null
+    within 60 is p '{.status.containerStatuses[0].restartCount}' 1
+    api "/api/v1/namespaces/$ns/pods?watch=1&resourceVersion=$since&timeoutSeconds=3" | grep -o '"ready":[a-z]*' | sort -u
+  expect: '"ready":true'
+
 - name: crash-loop
   about: A crashing container is restarted at once, then backs off; its last state and previous log stay readable.
   run: |
