@@ -101,8 +101,10 @@ impl Validation {
 /// The error is a failure of the policy as a whole.
 fn evaluate<'p>(policy: &'p Policy<Validations>, inputs: Inputs<'_>) -> Result<Outcome<'p>, String> {
     let mut outcome = Outcome::default();
-    if !policy.common.conditions.hold(inputs)? {
-        return Ok(outcome);
+    match policy.common.conditions.hold(inputs) {
+        Ok(true) => {}
+        Err(error) if policy.common.fails_closed => return Err(error),
+        Ok(false) | Err(_) => return Ok(outcome),
     }
     let arena = Arena::new();
     let scope = Scope::new(inputs, &arena);
