@@ -108,6 +108,9 @@ fn defaults(pod: &mut Struct) {
         }
     }
     request_as_a_whole(spec);
+    if spec.i64_at("terminationGracePeriodSeconds").is_some_and(|seconds| seconds < 0) {
+        spec.set("terminationGracePeriodSeconds", 1_i64);
+    }
     spec.set_default("enableServiceLinks", true);
     if spec.bool_at("hostNetwork") == Some(true) {
         open_ports_on_host(spec);
@@ -193,9 +196,6 @@ fn sync_addresses(pod: &mut Struct) {
 
 fn on_create(pod: &mut Object) {
     pod_spec::sync_service_account(pod.body.struct_at("spec"));
-    if pod.body.i64_at("spec.terminationGracePeriodSeconds").is_some_and(|seconds| seconds < 0) {
-        pod.set("spec.terminationGracePeriodSeconds", 1_i64);
-    }
     pod.set("status.phase", "Pending");
     let class = quality_of_service_class(pod);
     pod.set("status.qosClass", class);
