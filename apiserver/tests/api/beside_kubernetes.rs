@@ -60,6 +60,13 @@ async fn answers_are_those_of_kube_apiserver() {
     let mut compared = JoinSet::new();
     let mut different = vec![Vec::new(); objects.len()];
     for (number, object) in objects.into_iter().enumerate() {
+        // If the object itself is refused, its variants may all get that same error and compare nothing.
+        testing::eventually(PATIENCE, async || {
+            let path = format!("{}?dryRun=All", collection(&object));
+            let (code, body, _) = theirs.connect().await.create(&path, &object).await.unwrap();
+            if code == 201 { Ok(()) } else { Err(format!("objects.yaml has an invalid object: {body}")) }
+        })
+        .await;
         if compared.len() == AT_ONCE {
             let (number, names) = compared.join_next().await.unwrap().unwrap();
             different[number] = names;
@@ -82,12 +89,6 @@ async fn answers_are_those_of_kube_apiserver() {
 async fn differences(ours: &Fixture, theirs: &KubeApiserver, object: &Value) -> Vec<String> {
     let path = format!("{}?dryRun=All", collection(object));
     let mut connection = theirs.connect().await;
-    // If the object itself is refused, its variants may all get that same error and compare nothing.
-    testing::eventually(PATIENCE, async || {
-        let (code, body, _) = theirs.connect().await.create(&path, object).await.unwrap();
-        if code == 201 { Ok(()) } else { Err(format!("objects.yaml has an invalid object: {body}")) }
-    })
-    .await;
     let mut names = Vec::new();
     for (name, changed) in variants(object) {
         // What either says once, because it is busy, is no difference.

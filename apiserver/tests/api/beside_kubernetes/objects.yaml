@@ -180,7 +180,7 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}, limit
 apiVersion: v1
 kind: ResourceQuota
 metadata: {name: few, namespace: default}
-spec: {hard: {configmaps: "10", services: "5", requests.cpu: "1", count/deployments.apps: "3"}, scopes: [NotTerminating], scopeSelector: {matchExpressions: [{scopeName: PriorityClass, operator: In, values: [high]}]}}
+spec: {hard: {pods: "10", requests.cpu: "1", count/deployments.apps: "3"}, scopes: [NotTerminating], scopeSelector: {matchExpressions: [{scopeName: PriorityClass, operator: In, values: [high]}]}}
 ---
 apiVersion: v1
 kind: LimitRange
