@@ -1,5 +1,7 @@
 //! `exec` and `attach`: connects a client's streams to a process.
 
+use std::time::Duration;
+
 use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -14,6 +16,8 @@ use super::{Place, Streaming, query};
 use crate::runtime::{Attached, Exec, ExecSpec, Stream};
 
 const PIECE: usize = 32 * 1024;
+/// How long an attached client still gets output after its input has ended, if the container's input stays open.
+const DETACH_DELAY: Duration = Duration::from_secs(1);
 
 /// Runs a program in a container.
 pub(super) async fn exec(
@@ -204,13 +208,20 @@ async fn join(streaming: &Streaming, place: &Place, wanted: Wanted, mut streams:
     let has_ended = {
         let (out, err) = (streams.stdout.as_ref(), streams.stderr.as_ref());
         let output = async { tokio::join!(copy(stdout, out, &never), copy(stderr, err, &never)) };
-        let beside = async { tokio::join!(input, resizing) };
-        tokio::pin!(output, beside);
-        let mut is_fed = true;
+        tokio::pin!(output, input, resizing);
+        let (mut is_fed, mut is_resized) = (true, true);
         loop {
             tokio::select! {
                 _ = &mut output => break true,
-                _ = &mut beside, if is_fed => is_fed = false,
+                () = &mut resizing, if is_resized => is_resized = false,
+                () = &mut input, if is_fed => {
+                    is_fed = false;
+                    // The container does not see the end of the input, so it would never end the session.
+                    if fed && !place.stdin_once {
+                        tokio::time::timeout(DETACH_DELAY, &mut output).await.ok();
+                        break true;
+                    }
+                }
                 () = gone.cancelled() => {
                     // Its input ends like that of a client that says so.
                     if is_fed && fed && place.stdin_once {

@@ -17,6 +17,20 @@
     sleep 321 p pid=1 b exec
     Running True apart targeted 0 0 false false
 
+- name: detach-at-end-of-input
+  about: Without stdinOnce, the end of a client's input ends its session, and the container reads on.
+  run: |
+    pod p <<'E'
+    containers: [{name: c, image: "busybox:1", command: [cat], stdin: true}]
+    E
+    up p
+    for word in one two; do
+      echo $word | timeout 30 kubectl -n "$ns" attach -i p >/dev/null 2>&1 || echo "attach failed with $?"
+    done
+    within 60 logged p two
+    echo $(k logs p)
+  expect: one two
+
 - name: attached-session
   about: kubectl debug -i attaches to the new container and gives it the standard input.
   run: |
