@@ -90,6 +90,12 @@ struct Bucket {
     filled: Instant,
 }
 
+/// What an Event about a node refers to. As in Kubernetes the UID is the name, by which `kubectl describe node` finds it.
+pub fn node_reference(name: &str) -> ObjectReference {
+    let name = Some(name.to_owned());
+    ObjectReference { kind: Some("Node".to_owned()), uid: name.clone(), name, ..ObjectReference::default() }
+}
+
 impl EventRecorder {
     /// A recorder and the writer behind it. `component` is the source (`deployment-controller`), `host` where it runs.
     pub fn new(component: &str, host: &str) -> (Self, EventWriter) {

@@ -10,6 +10,7 @@
 pub mod balancer;
 pub mod built_in;
 pub mod cache;
+pub mod changes;
 mod connection;
 pub mod csi_translation;
 pub mod event_recorder;
@@ -20,6 +21,7 @@ pub mod load_balancer;
 pub mod local_storage;
 pub mod masters;
 pub mod matching;
+pub mod pod;
 pub mod proxy;
 pub mod readable;
 pub mod simulated;

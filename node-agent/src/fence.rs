@@ -1,15 +1,15 @@
 //! The node's side of pod fencing: each acknowledged renewal of the Lease gives fenced pods a new deadline.
 //!
-//! A worker arms its pod's fence (`pod/worker/fence.rs`), and the pod's shim enforces it.
+//! A worker arms its pod's fence (`pod_workers/worker/fence.rs`), and the pod's shim enforces it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use node_agent_runtime::runtime::{Deadline, FenceState, Runtime};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::config::Config;
-use crate::runtime::{Deadline, FenceState, Runtime};
 
 /// The deadline of this node's fenced pods.
 pub(crate) struct Fences {

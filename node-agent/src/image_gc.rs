@@ -4,35 +4,45 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use node_agent_host::capacity::{Amounts, amounts};
+use node_agent_runtime::image::Images;
+use node_agent_runtime::image::volumes::mounted_images;
+use node_agent_runtime::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
-use crate::image::volumes::mounted_images;
-use crate::node_status::{Amounts, amounts};
-use crate::pod::context::Context;
+use crate::config::Config;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// Above this share of the disk in use, images are collected; well before the disk counts as under pressure.
 const HIGH_PERCENT: i64 = 85;
 
+/// The images, and what says which of them are in use.
+#[derive(Clone)]
+pub(crate) struct Inputs {
+    pub(crate) config: Arc<Config>,
+    pub(crate) runtime: Runtime,
+    pub(crate) images: Images,
+}
+
 /// Looks at the disk once a minute until `shutdown`.
-pub(crate) async fn run(context: Arc<Context>, shutdown: CancellationToken) {
+pub(crate) async fn run(inputs: Inputs, shutdown: CancellationToken) {
     loop {
         tokio::select! {
             () = tokio::time::sleep(INTERVAL) => {}
             () = shutdown.cancelled() => return,
         }
-        if is_short(&amounts(&context.config.dir)) {
-            reclaim(&context).await;
+        if is_short(&amounts(&inputs.config.dir)) {
+            reclaim(&inputs).await;
         }
-        if let Err(error) = context.images.collect_replaced(&in_use(&context)).await {
+        if let Err(error) = inputs.images.collect_replaced(&in_use(&inputs)).await {
             tracing::warn!(%error, "cannot remove replaced images");
         }
     }
 }
 
 /// Removes the images that no pod uses.
-pub(crate) async fn reclaim(context: &Context) {
-    match context.images.collect(&in_use(context)).await {
+pub(crate) async fn reclaim(inputs: &Inputs) {
+    match inputs.images.collect(&in_use(inputs)).await {
         Ok(0) => {}
         Ok(bytes) => tracing::info!(bytes, "the disk is nearly full: unused images were removed"),
         Err(error) => tracing::warn!(%error, "cannot remove unused images"),
@@ -40,10 +50,10 @@ pub(crate) async fn reclaim(context: &Context) {
 }
 
 /// The images of containers and of volumes.
-fn in_use(context: &Context) -> HashSet<String> {
+fn in_use(inputs: &Inputs) -> HashSet<String> {
     let mut ids = HashSet::new();
-    for sandbox in context.runtime.pods() {
-        ids.extend(mounted_images(&context.config.pod_dir(&sandbox.spec.uid)));
+    for sandbox in inputs.runtime.pods() {
+        ids.extend(mounted_images(&inputs.config.pod_dir(&sandbox.spec.uid)));
         ids.extend(sandbox.containers.into_iter().map(|record| record.image_id));
     }
     ids

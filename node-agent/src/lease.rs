@@ -7,30 +7,30 @@ use apimachinery::{clock, fence};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
+use node_agent_runtime::runtime::Deadline;
 use serde_json::{Value, json};
 
 use crate::api_errors::ErrorLog;
-use crate::node_status;
-use crate::pod::context::Context;
-use crate::runtime::Deadline;
+use crate::fence::Fences;
+use crate::node_status::{self, Inputs};
 
 const NAMESPACE: &str = "kube-node-lease";
 /// After a failed renewal the next try comes soon: the duration covers three of the usual intervals only.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// Renews the Lease until it is dropped.
-pub(crate) async fn run(context: &Context) {
-    let config = &context.config;
+/// Renews the Lease until it is dropped. It registers the node again if that was deleted.
+pub(crate) async fn run(node: &Inputs, fences: &Fences) {
+    let config = &node.config;
     let leases: Api<Lease> = Api::namespaced(config.client.clone(), NAMESPACE);
     let mut errors = ErrorLog::new("renew the node's lease");
     loop {
         // From before the request: the control plane counts from when it arrives, however late the response is.
-        let deadline = Deadline::after(context.fences.timeout());
+        let deadline = Deadline::after(fences.timeout());
         // A renewal that hangs must not use up the time of the next ones.
-        let renewed = tokio::time::timeout(config.lease_renewal, renew(context, &leases)).await;
+        let renewed = tokio::time::timeout(config.lease_renewal, renew(node, fences, &leases)).await;
         let pause = match renewed.unwrap_or_else(|elapsed| Err(kube::Error::Service(elapsed.into()))) {
             Ok(()) => {
-                context.fences.renewed(deadline);
+                fences.renewed(deadline);
                 errors.succeeded();
                 config.lease_renewal
             }
@@ -43,14 +43,14 @@ pub(crate) async fn run(context: &Context) {
     }
 }
 
-async fn renew(context: &Context, leases: &Api<Lease>) -> Result<(), kube::Error> {
-    let name = &context.config.node_name;
-    let mut lease = renewal(context);
+async fn renew(node: &Inputs, fences: &Fences, leases: &Api<Lease>) -> Result<(), kube::Error> {
+    let name = &node.config.node_name;
+    let mut lease = renewal(node, fences);
     match leases.patch(name, &PatchParams::default(), &Patch::Merge(&lease)).await {
         Ok(_) => Ok(()),
         // The Lease is deleted with its Node, which may have to be registered again, under another uid.
         Err(kube::Error::Api(status)) if status.code == 404 => {
-            let uid = node_status::try_register(context).await?;
+            let uid = node_status::try_register(node).await?;
             lease["metadata"]["name"] = json!(name);
             lease["metadata"]["ownerReferences"] =
                 json!([{ "apiVersion": "v1", "kind": "Node", "name": name, "uid": uid }]);
@@ -62,10 +62,10 @@ async fn renew(context: &Context, leases: &Api<Lease>) -> Result<(), kube::Error
 }
 
 /// The annotation repeats `renewTime`, so it lapses when an agent of an older release renews the Lease.
-fn renewal(context: &Context) -> Value {
-    let config = &context.config;
+fn renewal(node: &Inputs, fences: &Fences) -> Value {
+    let config = &node.config;
     let now = clock::now().strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string();
-    let enforced = if context.fences.is_trustworthy(&context.runtime) { now.as_str() } else { "" };
+    let enforced = if fences.is_trustworthy(&node.runtime) { now.as_str() } else { "" };
     json!({
         "metadata": { "annotations": { fence::LEASE_ANNOTATION: enforced } },
         "spec": {

@@ -1,4 +1,4 @@
-//! The node agent: kubelet, container runtime, pod network, service proxy.
+//! The node agent: the kubelet, which drives the container runtime and the node's network.
 //!
 //! [`run`] registers a Node, renews its Lease, and runs the pods that are bound to it. [`clean_up`] removes everything
 //! that the agent created on the machine. `pod/plan.rs` decides, and [`runtime`] executes.
@@ -7,41 +7,34 @@
 //! image or volume is reported in an Event.
 
 mod api_errors;
-pub mod cgroup;
-mod changes;
 mod config;
+mod container_logs;
 mod diagnosis;
-mod dns;
+mod eviction;
 mod fence;
-mod files;
-pub mod image;
 mod image_gc;
 mod lease;
-mod load_balancer;
-pub mod network;
-mod network_policy;
 mod node_status;
 mod options;
 mod pod;
 mod pod_tls;
-mod protection;
+mod pod_workers;
 mod run;
-pub mod runtime;
 mod server;
-mod service_proxy;
 mod stats;
 mod streaming;
-mod sys;
 mod volumes;
 
 pub use config::{Config, ServerTls};
-pub use diagnosis::test_runtime;
+pub use node_agent_network::network::{self, PodRouting};
+pub use node_agent_network::service_proxy::{Destinations, observe_services};
+pub use node_agent_runtime::self_test::test_runtime;
+pub use node_agent_runtime::{cgroup, image, runtime};
+pub use node_agent_sys::name_service::use_builtin_name_services;
 pub use options::{
-    ImageOptions, NetworkOptions, Options, PodRouting, ProtectionOptions, SecurityOptions, ServiceOptions,
+    EvictionOptions, EvictionOptions as ProtectionOptions, ImageOptions, NetworkOptions, Options, SecurityOptions,
+    ServiceOptions,
 };
 pub use run::{RunError, clean_up, run, run_with};
 pub use server::ServeError;
-pub use service_proxy::{Destinations, observe_services};
-pub use sys::name_service::use_builtin_name_services;
-pub use volumes::KUBELET_DIR;
-pub use volumes::detach_loop_devices;
+pub use volumes::{KUBELET_DIR, detach_loop_devices};

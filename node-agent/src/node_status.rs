@@ -4,26 +4,28 @@ mod images;
 mod system;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeStatus};
+use k8s_openapi::api::core::v1::{Node, NodeCondition, NodeStatus, Taint};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
+use node_agent_host::capacity::amounts;
+use node_agent_network::network::PodNetwork;
+use node_agent_network::network::monitor::{self, Health};
+use node_agent_runtime::image::Images;
+use node_agent_runtime::runtime::Runtime;
 use serde_json::{Map, Value, json};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use system::{Amounts, amounts};
-
 use crate::api_errors::{ErrorLog, is_unauthorized};
 use crate::config::Config;
-use crate::network::monitor::{self, Health};
-use crate::pod::context::Context;
+use crate::eviction::{EvictionManager, Pressure, Pressures};
 use crate::pod::status::seconds;
-use crate::protection::{Pressure, Pressures};
 
 /// How often the machine is looked at.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -36,6 +38,18 @@ const START: Duration = Duration::from_secs(5);
 const ATTACHED_BY_CONTROLLER: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
 const STARTING: &str = "starting";
 
+/// What the Node object is made from.
+#[derive(Clone)]
+pub(crate) struct Inputs {
+    pub(crate) config: Arc<Config>,
+    /// The taints that the object is created with.
+    pub(crate) taints: Vec<Taint>,
+    pub(crate) eviction: Arc<EvictionManager>,
+    pub(crate) images: Images,
+    pub(crate) network: Arc<PodNetwork>,
+    pub(crate) runtime: Runtime,
+}
+
 /// What has to work before the node calls itself ready; an entry is what still keeps it from that.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Readiness {
@@ -44,10 +58,10 @@ pub(crate) struct Readiness {
 }
 
 /// Creates the Node object, or brings labels of an existing one up to date. Tries until it works; `None` at a shutdown.
-pub(crate) async fn register(context: &Context, shutdown: &CancellationToken) -> Option<()> {
+pub(crate) async fn register(inputs: &Inputs, shutdown: &CancellationToken) -> Option<()> {
     let mut errors = ErrorLog::new("register the node");
     loop {
-        match try_register(context).await {
+        match try_register(inputs).await {
             Ok(_) => {
                 errors.succeeded();
                 return Some(());
@@ -62,19 +76,19 @@ pub(crate) async fn register(context: &Context, shutdown: &CancellationToken) ->
 }
 
 /// One try of [`register`]; returns the Node's uid.
-pub(crate) async fn try_register(context: &Context) -> Result<String, kube::Error> {
-    let config = &context.config;
+pub(crate) async fn try_register(inputs: &Inputs) -> Result<String, kube::Error> {
+    let config = &inputs.config;
     let nodes: Api<Node> = Api::all(config.client.clone());
     let labels = labels(config);
     let annotations = json!({ ATTACHED_BY_CONTROLLER: "true" });
-    let taints = &context.options.register_with_taints;
+    let taints = &inputs.taints;
     let node = match nodes.get_opt(&config.node_name).await? {
         None => {
             let metadata = json!({ "name": config.node_name, "labels": labels, "annotations": annotations });
             let object = json!({ "metadata": metadata, "spec": { "taints": taints } });
             let mut node: Node = serde_json::from_value(object).map_err(kube::Error::SerdeError)?;
             node.status =
-                Some(status(context, &NodeStatus::default(), &Readiness::starting(), apimachinery::clock::now()));
+                Some(status(inputs, &NodeStatus::default(), &Readiness::starting(), apimachinery::clock::now()));
             let node = nodes.create(&PostParams::default(), &node).await?;
             tracing::info!(name = config.node_name, "registered the node");
             node
@@ -127,7 +141,7 @@ fn labels(config: &Config) -> Map<String, Value> {
         ("kubernetes.io/arch", arch),
         ("beta.kubernetes.io/os", "linux"),
         ("beta.kubernetes.io/arch", arch),
-        (crate::image::program::NODE_LABEL, env!("CARGO_PKG_VERSION")),
+        (node_agent_runtime::image::program::NODE_LABEL, env!("CARGO_PKG_VERSION")),
     ] {
         labels.insert(key.to_owned(), Value::from(value));
     }
@@ -137,25 +151,25 @@ fn labels(config: &Config) -> Map<String, Value> {
 /// Keeps the status true until `shutdown`. `own` is the node as the watch brings it: when someone else has written into
 /// it, a node that was taken for dead for example, the truth follows at once.
 pub(crate) async fn run(
-    context: &Context,
+    inputs: Inputs,
     mut own: watch::Receiver<Option<Node>>,
     mut readiness: watch::Receiver<Readiness>,
     shutdown: CancellationToken,
 ) {
-    let config = &context.config;
+    let config = &inputs.config;
     let nodes: Api<Node> = Api::all(config.client.clone());
     tokio::select! {
         () = known(&mut readiness) => {}
         () = shutdown.cancelled() => return,
     }
-    let mut pressures = context.protection.subscribe();
-    let mut network = context.network.health.subscribe();
-    let mut addresses = context.network.node_ips.subscribe();
+    let mut pressures = inputs.eviction.subscribe();
+    let mut network = inputs.network.health();
+    let mut addresses = inputs.network.watch_node_addresses();
     let mut errors = ErrorLog::new("report the node's status");
     loop {
         let ready = readiness.borrow_and_update().clone();
         let known = own.borrow_and_update().clone();
-        let pause = match report(context, &nodes, known, &ready).await {
+        let pause = match report(&inputs, &nodes, known, &ready).await {
             Ok(()) => {
                 errors.succeeded();
                 INTERVAL
@@ -179,12 +193,12 @@ pub(crate) async fn run(
 }
 
 async fn report(
-    context: &Context,
+    inputs: &Inputs,
     nodes: &Api<Node>,
     known: Option<Node>,
     readiness: &Readiness,
 ) -> Result<(), kube::Error> {
-    let config = &context.config;
+    let config = &inputs.config;
     let known = match known {
         Some(node) => Some(node),
         None => nodes.get_opt(&config.node_name).await?,
@@ -193,12 +207,12 @@ async fn report(
         Some(node) => node.status.unwrap_or_default(),
         // Someone has deleted the object of a living node: it comes back.
         None => {
-            try_register(context).await?;
+            try_register(inputs).await?;
             return Ok(());
         }
     };
-    let mut new = status(context, &old, readiness, apimachinery::clock::now());
-    let store = context.images.clone();
+    let mut new = status(inputs, &old, readiness, apimachinery::clock::now());
+    let store = inputs.images.clone();
     if let Ok(listed) = tokio::task::spawn_blocking(move || images::largest(&store.list())).await {
         // The API omits an empty list, which is sent only to clear another.
         new.images = Some(listed).filter(|listed| !listed.is_empty() || old.images.is_some());
@@ -215,7 +229,7 @@ async fn report(
     }
     match sent {
         // It was deleted, and the watch has not said so yet.
-        Err(kube::Error::Api(status)) if status.code == 404 => try_register(context).await.map(drop),
+        Err(kube::Error::Api(status)) if status.code == 404 => try_register(inputs).await.map(drop),
         result => result,
     }
 }
@@ -242,10 +256,10 @@ fn patch(old: &NodeStatus, new: &NodeStatus) -> Option<Value> {
     (!changed.is_empty()).then(|| json!({ "status": changed }))
 }
 
-fn status(context: &Context, old: &NodeStatus, readiness: &Readiness, now: Timestamp) -> NodeStatus {
-    let config = &context.config;
+fn status(inputs: &Inputs, old: &NodeStatus, readiness: &Readiness, now: Timestamp) -> NodeStatus {
+    let config = &inputs.config;
     let amounts = amounts(&config.dir);
-    let allocatable = context.protection.allocatable(&amounts);
+    let allocatable = inputs.eviction.allocatable(&amounts);
     // In canonical form, as the API returns them: otherwise they would always seem to have changed.
     let kibibytes = |bytes: i64| apimachinery::quantity::Quantity::from_bytes(bytes / 1024 * 1024).to_string();
     let resources = |milli_cpu: i64, memory: i64, storage: i64| {
@@ -255,10 +269,9 @@ fn status(context: &Context, old: &NodeStatus, readiness: &Readiness, now: Times
             "hugepages-1Gi": "0", "hugepages-2Mi": "0",
         })
     };
-    let user_namespaces = context.runtime.supports_user_namespaces();
+    let user_namespaces = inputs.runtime.supports_user_namespaces();
     let features = json!({ "recursiveReadOnlyMounts": true, "userNamespaces": user_namespaces });
-    let internal =
-        context.network.node_addresses().into_iter().map(|ip| json!({ "type": "InternalIP", "address": ip }));
+    let internal = inputs.network.node_addresses().into_iter().map(|ip| json!({ "type": "InternalIP", "address": ip }));
     let addresses: Vec<Value> = internal.chain([json!({ "type": "Hostname", "address": config.node_name })]).collect();
     let said = json!({
         "addresses": addresses,
@@ -275,9 +288,9 @@ fn status(context: &Context, old: &NodeStatus, readiness: &Readiness, now: Times
     let foreign = old.addresses.iter().flatten().filter(|it| !matches!(it.type_.as_str(), "InternalIP" | "Hostname"));
     status.addresses.get_or_insert_default().extend(foreign.cloned());
     status.images = old.images.clone();
-    let pressures = context.protection.pressures();
+    let pressures = inputs.eviction.pressures();
     let mut conditions = conditions(old.conditions.as_deref().unwrap_or_default(), &pressures, readiness, now);
-    set_network_health(&mut conditions, &context.network.health.borrow(), now);
+    set_network_health(&mut conditions, &inputs.network.health().borrow(), now);
     status.conditions = Some(conditions);
     status
 }

@@ -1,16 +1,16 @@
 //! The agent's optional settings. Each is a flag of `kontiki agent`, and its doc comment is the flag's help.
 
+mod eviction;
 mod images;
 mod network;
-mod protection;
 mod security;
 mod service;
 
 use clap::{Args, FromArgMatches};
 
+pub use eviction::EvictionOptions;
 pub use images::ImageOptions;
-pub use network::{NetworkOptions, PodRouting};
-pub use protection::ProtectionOptions;
+pub use network::NetworkOptions;
 pub use security::SecurityOptions;
 pub use service::ServiceOptions;
 
@@ -32,7 +32,7 @@ pub struct Options {
     pub network: NetworkOptions,
     /// Reserved resources, eviction and log rotation.
     #[command(flatten)]
-    pub protection: ProtectionOptions,
+    pub protection: EvictionOptions,
     /// Container isolation.
     #[command(flatten)]
     pub security: SecurityOptions,

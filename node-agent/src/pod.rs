@@ -1,16 +1,8 @@
-//! Pods on this node: one worker task per pod reconciles the desired and the actual state.
+//! The rules for one pod: admission, its containers' settings, probes, the [`plan`] of what to do next, and its [`status`].
 //!
-//! ```text
-//! changes   ─┐                       ┌─ plan     what to do (pure)
-//! runtime  ──┼─> manager ─> worker ──┼─ status   what to say (pure)
-//! probes   ──┘                       └─ executes: network, volumes, images, runtime, API
-//! ```
-//!
-//! Workers are level-triggered: each wake-up examines the whole pod and sandbox, so a missed event or an agent restart
-//! is harmless. A worker's in-memory state (back-offs, signals sent) can be lost safely.
+//! [`crate::pod_workers`] applies them to the node.
 
 pub(crate) mod admission;
-pub(crate) mod context;
 pub(crate) mod environment;
 pub(crate) mod events;
 pub(crate) mod field_ref;
@@ -18,11 +10,8 @@ pub(crate) mod field_ref;
 pub(crate) mod fixture;
 pub(crate) mod host_files;
 pub(crate) mod lifecycle;
-pub(crate) mod manager;
-mod monotonic_clock;
-pub(crate) mod node_shutdown;
 pub(crate) mod plan;
-mod probes;
+pub(crate) mod probes;
 pub(crate) mod resize;
 pub(crate) mod resources;
 pub(crate) mod restart_backoff;
@@ -31,9 +20,9 @@ pub(crate) mod security;
 pub(crate) mod service_environment;
 pub(crate) mod status;
 pub(crate) mod table;
-mod worker;
 pub(crate) mod worker_state;
 
+pub(crate) use client::pod::{containers, init_containers, is_host_network, is_sidecar, name, namespace, uid};
 use k8s_openapi::api::core::v1::{Container, Pod};
 
 /// The pod asks for something this node cannot give; shown as `CreateContainerConfigError`.
@@ -54,11 +43,6 @@ impl Rejection {
     }
 }
 
-/// Whether an init container keeps running beside the others.
-pub(crate) fn is_sidecar(container: &Container) -> bool {
-    container.restart_policy.as_deref() == Some("Always")
-}
-
 /// The container of that name, regular or init.
 pub(crate) fn container<'a>(pod: &'a Pod, name: &str) -> Option<&'a Container> {
     init_containers(pod).iter().chain(containers(pod)).find(|container| container.name == name)
@@ -75,28 +59,4 @@ pub(crate) fn ephemeral_containers(pod: &Pod) -> Vec<Container> {
 pub(crate) fn any_container(pod: &Pod, name: &str) -> Option<Container> {
     let ephemeral = || ephemeral_containers(pod).into_iter().find(|container| container.name == name);
     container(pod, name).cloned().or_else(ephemeral)
-}
-
-pub(crate) fn containers(pod: &Pod) -> &[Container] {
-    pod.spec.as_ref().map_or(&[][..], |spec| &spec.containers)
-}
-
-pub(crate) fn init_containers(pod: &Pod) -> &[Container] {
-    pod.spec.as_ref().and_then(|spec| spec.init_containers.as_deref()).unwrap_or_default()
-}
-
-pub(crate) fn uid(pod: &Pod) -> &str {
-    pod.metadata.uid.as_deref().unwrap_or_default()
-}
-
-pub(crate) fn name(pod: &Pod) -> &str {
-    pod.metadata.name.as_deref().unwrap_or_default()
-}
-
-pub(crate) fn namespace(pod: &Pod) -> &str {
-    pod.metadata.namespace.as_deref().unwrap_or_default()
-}
-
-pub(crate) fn is_host_network(pod: &Pod) -> bool {
-    pod.spec.as_ref().and_then(|spec| spec.host_network).unwrap_or(false)
 }

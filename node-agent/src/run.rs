@@ -1,40 +1,46 @@
 //! The agent's start-up order, tasks and shutdown.
 
+mod networking;
+mod tasks;
+
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
+use client::built_in::Component;
+use client::changes::follow_with_placeholders;
 use client::{EventRecorder, HttpSource};
-use k8s_openapi::api::core::v1::{Node, Pod, Service};
-use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::core::v1::{Node, Pod};
+use node_agent_host::capacity::amounts;
+use node_agent_network::network::{self, NetworkError, PodNetwork};
+use node_agent_network::network_policy::{self, NetworkPolicies};
+use node_agent_network::service_proxy;
+use node_agent_network::services::Services;
+use node_agent_runtime::cgroup::scope;
+use node_agent_runtime::runtime::{self, Runtime};
+use node_agent_runtime::{image, self_test};
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::cgroup::scope;
-use crate::changes::{follow, follow_with_placeholders};
 use crate::config::Config;
+use crate::container_logs::retention;
+use crate::eviction::{self, EvictionManager};
 use crate::fence::Fences;
-use crate::image;
-use crate::load_balancer::{self, Balancers};
-use crate::network::{self, NetworkError, PodNetwork, node_routes};
-use crate::network_policy::{self, NetworkPolicies};
 use crate::node_status::{self, Readiness};
-use crate::options::Options;
+use crate::options::{NetworkOptions, Options};
 use crate::pod::admission::Admission;
-use crate::pod::context::{Context, Services};
-use crate::pod::manager::Manager;
-use crate::pod::node_shutdown;
 use crate::pod::table::PodTable;
-use crate::protection::{self, Protection};
-use crate::runtime::{self, Runtime, self_test};
+use crate::pod_workers::{Context, Manager, node_shutdown};
 use crate::server::{self, ServeError, Server};
-use crate::stats::Sampler;
+use crate::stats::{self, Sampler};
 use crate::streaming::Streaming;
-use crate::volumes::{self, KubeletDir, VolumeManager, Volumes};
-use crate::{dns, image_gc, lease, service_proxy};
+use crate::volumes::{self, KubeletDir, VolumeManager, Volumes, local_report};
+use crate::{image_gc, lease};
+use tasks::Tasks;
 
 /// Changes between a watch and its consumer.
 const CHANGES_MAX: usize = 256;
+const SELF_TEST_RETRY: Duration = Duration::from_secs(10);
 
 /// Why the agent cannot start or go on.
 #[derive(Debug, thiserror::Error)]
@@ -101,7 +107,7 @@ async fn open(
     for path in [config.pods_dir(), config.run_dir.clone(), config.log_dir.join("pods")] {
         std::fs::create_dir_all(&path).map_err(|source| RunError::Directory { path, source })?;
     }
-    let protection = Protection::new(&config, &options.protection).map_err(invalid_option)?;
+    let eviction = EvictionManager::new(&config, &options.protection).map_err(invalid_option)?;
     let admission = Admission::new(&options.allowed_unsafe_sysctls).map_err(invalid_option)?;
     let runtime = Runtime::open(runtime_config(&config, options.service.systemd_unit.as_deref()).await).await?;
     let kubelet_dir = KubeletDir::create(&config.dir, options.kubelet_dir.as_deref());
@@ -109,21 +115,17 @@ async fn open(
     let volume_manager = VolumeManager::open(config.clone(), kubelet_dir.clone(), node.clone(), recorder.clone());
     Ok(Context {
         volume_manager: volume_manager.map_err(failed(&config.dir))?,
-        protection,
+        eviction: Arc::new(eviction),
         admission,
-        balancers: Balancers::new(&config, &options),
-        fences: Fences::new(&config, &runtime),
+        fences: Arc::new(Fences::new(&config, &runtime)),
         runtime,
         images: options.images.open(&config).await?,
-        network: PodNetwork::open_with(network_settings(&config), options.network.pod_routing, options.network.pod_mtu)
-            .await?
-            .with_second_address(options.network.second_node_ip)
-            .await?,
+        network: Arc::new(open_network(&config, &options.network).await?),
         volumes: Volumes::new(config.client.clone(), kubelet_dir),
-        policies: NetworkPolicies::new(&config, &options),
+        policies: NetworkPolicies::new(config.client.clone(), !options.disabled.contains(Component::NetworkPolicy)),
         services: Services::default(),
         table: PodTable::default(),
-        amounts: node_status::amounts(&config.dir),
+        amounts: amounts(&config.dir),
         config,
         options,
         node,
@@ -131,77 +133,99 @@ async fn open(
     })
 }
 
+async fn open_network(config: &Config, options: &NetworkOptions) -> Result<PodNetwork, NetworkError> {
+    let network = PodNetwork::open_with(network_settings(config), options.pod_routing, options.pod_mtu).await?;
+    network.with_second_address(options.second_node_ip).await
+}
+
 async fn run_until(config: Config, options: Options, shutdown: CancellationToken) -> Result<(), RunError> {
     runtime::protect_from_oom_killer(std::process::id());
     let config = Arc::new(config);
     // First, so that a second agent with this configuration fails before it touches the first one's pods.
     let server = Server::bind(config.listen, &config.tls, options.client_verifier.clone()).await?;
+    let log_limits = retention::Limits::parse(&options.protection).map_err(invalid_option)?;
     let (recorder, writer) = EventRecorder::new("kubelet", &config.node_name);
     let (own_sender, own) = watch::channel(None);
     let context = Arc::new(open(config.clone(), options, recorder, own.clone()).await?);
-    let names = dns::Server::bind(config.node_ip).await.map_err(RunError::Names)?;
-    let zone = dns::Zone::new(&config.cluster_domain);
-    // Workers and watches stop when any task does: half an agent is worse than one that is restarted.
-    let stop = CancellationToken::new();
-    let mut tasks: JoinSet<&'static str> = JoinSet::new();
-    let mut spawn = |name: &'static str, task: std::pin::Pin<Box<dyn Future<Output = ()> + Send>>| {
-        tasks.spawn(async move {
-            task.await;
-            name
-        });
-    };
+    let mut tasks = Tasks::default();
+    let stop = tasks.stop_token();
     // Pods of the last agent ask already, whether or not a master answers.
-    let named = (zone.clone(), names.port());
-    spawn("names", Box::pin(names.run(context.clone(), zone, stop.clone())));
-    if node_status::register(&context, &shutdown).await.is_none() {
+    let names = networking::serve_names(&mut tasks, &context).await.map_err(RunError::Names)?;
+    let node = node_status::Inputs {
+        config: config.clone(),
+        taints: context.options.register_with_taints.clone(),
+        eviction: context.eviction.clone(),
+        images: context.images.clone(),
+        network: context.network.clone(),
+        runtime: context.runtime.clone(),
+    };
+    if node_status::register(&node, &shutdown).await.is_none() {
         stop_pods_at_machine_shutdown(&context).await;
         return Ok(());
     }
-    spawn("events", Box::pin(writer.run(config.client.clone(), stop.clone())));
-    spawn("unreadable", Box::pin(until(stop.clone(), client::readable::record_events(context.recorder.clone()))));
-    spawn("lease", Box::pin(until(stop.clone(), renew_lease(context.clone()))));
+    let readiness = Arc::new(watch::Sender::new(Readiness::starting()));
+    tasks.spawn("events", writer.run(config.client.clone(), stop.clone()));
+    tasks.spawn_until_stop("unreadable", client::readable::record_events(context.recorder.clone()));
+    tasks.spawn_until_stop("lease", renew_lease(node.clone(), context.fences.clone()));
+    tasks.spawn("status", node_status::run(node, own, readiness.subscribe(), stop.clone()));
+    tasks.spawn_until_stop("probe", test_runtime(context.clone(), readiness.clone()));
+    tasks.spawn("volumes", context.volume_manager.clone().run(stop.clone()));
+    let sampler = start_housekeeping(&mut tasks, &context, log_limits);
+    let monitor = networking::start(&mut tasks, &context, names, own_sender, &readiness);
     let api =
         server::Api { config: config.clone(), pods: context.table.clone(), volumes: context.volume_manager.usage() };
     let streaming = Streaming::new(context.runtime.clone(), context.table.clone(), stop.clone());
-    let sampler = Sampler::new(context.clone());
-    let routes = streaming.clone().router().merge(sampler.clone().router());
-    spawn("stats", Box::pin(until(stop.clone(), sampler.run())));
-    let routes = routes.merge(network::monitor::router(context.clone()));
-    let routes = routes.merge(crate::diagnosis::router(config.clone()));
-    spawn("server", Box::pin(server.run(api, routes, stop.clone())));
-    let readiness = Arc::new(watch::Sender::new(Readiness::starting()));
-    spawn("status", Box::pin(report_status(context.clone(), own, readiness.subscribe(), stop.clone())));
-    spawn("probe", Box::pin(probe_and_stay(context.clone(), readiness.clone(), stop.clone())));
-    spawn("protection", Box::pin(protection::run(context.clone(), stop.clone())));
-    spawn("service routes", Box::pin(until(stop.clone(), network::service_routes::run(context.clone()))));
-    spawn("network monitor", Box::pin(until(stop.clone(), network::monitor::run(context.clone()))));
-    spawn("load balancer", Box::pin(until(stop.clone(), load_balancer::run(context.clone(), readiness.subscribe()))));
-    spawn("local storage", Box::pin(until(stop.clone(), volumes::report_local_storage(context.clone()))));
-    spawn("volumes", Box::pin(context.volume_manager.clone().run(stop.clone())));
-    spawn("image gc", Box::pin(image_gc::run(context.clone(), stop.clone())));
-    spawn("network policies", Box::pin(until(stop.clone(), network_policy::run(context.clone(), named.1))));
-    let (sender, changes) = mpsc::channel(CHANGES_MAX);
-    spawn("watch nodes", Box::pin(until(stop.clone(), follow::<Node>(node_routes::source(&config), sender))));
-    spawn("nodes", Box::pin(node_routes::run(context.clone(), changes, readiness.clone(), own_sender, stop.clone())));
-    let (sender, changes) = mpsc::channel(CHANGES_MAX);
-    let source = HttpSource::new(config.client.clone());
-    spawn("watch services", Box::pin(until(stop.clone(), follow::<Service>(source.clone(), sender))));
-    let (sender, slices) = mpsc::channel(CHANGES_MAX);
-    spawn("watch endpoint slices", Box::pin(until(stop.clone(), follow::<EndpointSlice>(source, sender))));
-    spawn("services", Box::pin(service_proxy::run(context.clone(), named, changes, slices, stop.clone())));
-    spawn("pods", Box::pin(run_pods_to_the_end(context.clone(), readiness.clone(), shutdown.clone(), stop.clone())));
+    let routes = streaming.clone().router().merge(sampler.router()).merge(network::monitor::router(monitor));
+    tasks.spawn("server", server.run(api, routes.merge(crate::diagnosis::router(config)), stop.clone()));
+    tasks.spawn("pods", run_pods_to_the_end(context.clone(), readiness, shutdown.clone(), stop));
 
     // At a shutdown the pods' task ends first: terminating pods still need names, Services and the lease.
-    let ended = tasks.join_next().await;
-    stop.cancel();
-    while tasks.join_next().await.is_some() {}
+    let ended = tasks.stop_with_the_first().await;
     streaming.drain().await;
     context.runtime.shutdown(false).await?;
-    match ended {
-        _ if shutdown.is_cancelled() => Ok(()),
-        Some(Ok(name)) => Err(RunError::TaskEnded(name)),
-        Some(Err(_)) | None => Err(RunError::TaskEnded("(panicked)")),
-    }
+    if shutdown.is_cancelled() { Ok(()) } else { Err(RunError::TaskEnded(ended)) }
+}
+
+/// Starts what measures the node's resources and keeps them from running out.
+fn start_housekeeping(tasks: &mut Tasks, context: &Context, log_limits: retention::Limits) -> Arc<Sampler> {
+    let Context { config, runtime, table, recorder, amounts, .. } = context;
+    let images = image_gc::Inputs { config: config.clone(), runtime: runtime.clone(), images: context.images.clone() };
+    tasks.spawn("image gc", image_gc::run(images.clone(), tasks.stop_token()));
+    let logs = retention::Inputs {
+        limits: log_limits,
+        config: config.clone(),
+        runtime: runtime.clone(),
+        table: table.clone(),
+    };
+    tasks.spawn_until_stop("logs", retention::run(logs.clone()));
+    let eviction = eviction::Inputs {
+        manager: context.eviction.clone(),
+        config: config.clone(),
+        amounts: *amounts,
+        runtime: runtime.clone(),
+        table: table.clone(),
+        recorder: recorder.clone(),
+        images,
+        logs,
+    };
+    tasks.spawn("eviction", eviction::run(eviction, tasks.stop_token()));
+    let local_storage = local_report::Inputs {
+        config: config.clone(),
+        node: context.node.clone(),
+        kept_free: amounts.storage.abs_diff(context.eviction.allocatable(amounts).storage),
+        recorder: recorder.clone(),
+    };
+    tasks.spawn_until_stop("local storage", local_report::run(local_storage));
+    let sampler = Sampler::new(stats::Inputs {
+        config: config.clone(),
+        amounts: *amounts,
+        shared_machine: context.options.shared_machine,
+        runtime: runtime.clone(),
+        table: table.clone(),
+        volumes: context.volume_manager.usage(),
+    });
+    tasks.spawn_until_stop("stats", sampler.clone().run());
+    sampler
 }
 
 /// Removes everything an agent with this configuration has on the machine: pods, their network, volumes and logs. Persistent
@@ -225,12 +249,13 @@ pub async fn clean_up(config: &Config) -> Result<(), RunError> {
     managed.map_or(Ok(()), |managed| managed.finish()).map_err(failed(&config.dir.join("kubelet")))?;
     runtime.shutdown(true).await?;
     PodNetwork::open(network_settings(config)).await?.clean_up().await?;
-    let services = service_proxy::clean_up(config).await.map_err(RunError::Services);
-    let policies = network_policy::clean_up(config).await.map_err(|error| RunError::Network(error.into()));
+    let agent = config.agent_identity();
+    let services = service_proxy::clean_up(&agent).await.map_err(RunError::Services);
+    let policies = network_policy::clean_up(&agent).await.map_err(|error| RunError::Network(error.into()));
     let pods_dir = config.pods_dir();
-    volumes::unmount_below(&pods_dir).map_err(failed(&pods_dir))?;
+    node_agent_host::mount_point::unmount_below(&pods_dir).map_err(failed(&pods_dir))?;
     for path in [pods_dir, config.log_dir.join("pods")] {
-        crate::files::remove_all(&path).map_err(failed(&path))?;
+        node_agent_host::files::remove_all(&path).map_err(failed(&path))?;
     }
     // The rest goes also where the packet filter gives no answer.
     services.and(policies)
@@ -262,30 +287,19 @@ fn network_settings(config: &Config) -> network::Settings {
     }
 }
 
-async fn renew_lease(context: Arc<Context>) {
-    tokio::join!(lease::run(&context), context.fences.extend(&context.runtime));
+async fn renew_lease(node: node_status::Inputs, fences: Arc<Fences>) {
+    tokio::join!(lease::run(&node, &fences), fences.extend(&node.runtime));
 }
 
-async fn report_status(
-    context: Arc<Context>,
-    own: watch::Receiver<Option<Node>>,
-    readiness: watch::Receiver<Readiness>,
-    stop: CancellationToken,
-) {
-    node_status::run(&context, own, readiness, stop).await;
-}
-
-/// The probe ends when it has worked; a task of the agent must not.
-async fn probe_and_stay(context: Arc<Context>, readiness: Arc<watch::Sender<Readiness>>, stop: CancellationToken) {
-    self_test::run(context, readiness, stop.clone()).await;
-    stop.cancelled().await;
-}
-
-async fn until(stop: CancellationToken, work: impl Future<Output = ()>) {
-    tokio::select! {
-        () = work => {}
-        () = stop.cancelled() => {}
+/// Repeats the runtime's self-test until it has passed once. Never returns.
+async fn test_runtime(context: Arc<Context>, readiness: Arc<watch::Sender<Readiness>>) {
+    while let Err(why) = self_test::once(&context.runtime, &context.images, &context.config.run_dir).await {
+        tracing::warn!(why, "this node cannot run containers");
+        readiness.send_modify(|readiness| readiness.runtime = Err(why));
+        tokio::time::sleep(SELF_TEST_RETRY).await;
     }
+    readiness.send_modify(|readiness| readiness.runtime = Ok(()));
+    std::future::pending().await
 }
 
 /// Runs the pods until `shutdown` or `stop`, and terminates them if the machine is shutting down.

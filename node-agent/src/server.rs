@@ -5,8 +5,6 @@
 
 mod authorization;
 mod container_logs;
-mod log_format;
-mod log_reader;
 mod tls;
 mod tokens;
 
@@ -32,7 +30,6 @@ use crate::config::{Config, ServerTls};
 use crate::pod::table::PodTable;
 pub(crate) use authorization::Identity;
 use authorization::{Authorizer, TokenAccepted};
-pub(crate) use log_reader::last_lines;
 
 /// A client that has not finished its TLS handshake by now is dropped.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
@@ -102,25 +99,10 @@ impl Server {
     pub(crate) async fn run(self, api: Api, further: Router<Api>, shutdown: CancellationToken) {
         let router = router(api, further);
         let serve = |stream, trust| serve(stream, trust, self.acceptor.clone(), router.clone(), shutdown.clone());
-        accept_with_trust(self.listener, &shutdown, serve).await;
+        let mut listener = Listener::new(self.listener, UNTRUSTED_MAX, TRUSTED_MAX);
+        while shutdown.run_until_cancelled(listener.step(&serve)).await.is_some() {}
+        listener.drain(DRAIN_LIMIT).await;
     }
-}
-
-/// Serves the short connections of callers that are all alike, until `shutdown`; then lets them end for a moment.
-pub(crate) async fn accept<F>(listener: TcpListener, shutdown: &CancellationToken, serve: impl Fn(TcpStream) -> F)
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    accept_with_trust(listener, shutdown, move |stream, _| serve(stream)).await;
-}
-
-async fn accept_with_trust<F>(port: TcpListener, shutdown: &CancellationToken, serve: impl Fn(TcpStream, Trust) -> F)
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    let mut listener = Listener::new(port, UNTRUSTED_MAX, TRUSTED_MAX);
-    while shutdown.run_until_cancelled(listener.step(&serve)).await.is_some() {}
-    listener.drain(DRAIN_LIMIT).await;
 }
 
 fn router(api: Api, further: Router<Api>) -> Router {
@@ -232,7 +214,7 @@ async fn metrics(State(api): State<Api>) -> impl IntoResponse {
         entries.iter().filter(|entry| entry.status.phase.as_deref() == Some("Running")).count()
     ) + &api.volumes.metrics()
         + &client::readable::metrics_text()
-        + &crate::network_policy::metrics_text()
+        + &node_agent_network::network_policy::metrics_text()
 }
 
 #[cfg(test)]

@@ -18,13 +18,18 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use node_agent_host::capacity;
+use node_agent_host::capacity::Amounts;
+use node_agent_runtime::runtime::Runtime;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::pod::context::Context;
-use crate::protection::{self, PodDiskUsage};
-use crate::{node_status, pod};
+use crate::config::Config;
+use crate::eviction::{self, PodDiskUsage};
+use crate::pod;
+use crate::pod::table::PodTable;
+use crate::volumes::VolumeUsage;
 use rates::Rates;
 use sample::Sample;
 
@@ -38,9 +43,20 @@ const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// The latest disk usage by pod UID.
 type Disks = BTreeMap<String, PodDiskUsage>;
 
+/// What is measured.
+pub(crate) struct Inputs {
+    pub(crate) config: Arc<Config>,
+    pub(crate) amounts: Amounts,
+    /// Other nodes run on this machine.
+    pub(crate) shared_machine: bool,
+    pub(crate) runtime: Runtime,
+    pub(crate) table: PodTable,
+    pub(crate) volumes: VolumeUsage,
+}
+
 /// See the module's documentation.
 pub(crate) struct Sampler {
-    context: Arc<Context>,
+    inputs: Arc<Inputs>,
     /// Held while a sample is taken, so that concurrent requests share it.
     latest: tokio::sync::Mutex<Option<(Instant, Arc<Sample>)>>,
     rates: Mutex<Rates>,
@@ -49,9 +65,9 @@ pub(crate) struct Sampler {
 }
 
 impl Sampler {
-    pub(crate) fn new(context: Arc<Context>) -> Arc<Self> {
+    pub(crate) fn new(inputs: Inputs) -> Arc<Self> {
         Arc::new(Self {
-            context,
+            inputs: Arc::new(inputs),
             latest: tokio::sync::Mutex::default(),
             rates: Mutex::default(),
             disks: Mutex::default(),
@@ -85,8 +101,8 @@ impl Sampler {
         loop {
             self.disks_wanted.notified().await;
             let mut disks = Disks::new();
-            for entry in self.context.table.all() {
-                let usage = protection::pod_disk_usage(&self.context, &entry.pod).await;
+            for entry in self.inputs.table.all() {
+                let usage = eviction::pod_disk_usage(&self.inputs.config, &self.inputs.runtime, &entry.pod).await;
                 disks.insert(pod::uid(&entry.pod).to_owned(), usage);
             }
             *self.disks.lock() = Arc::new(disks);
@@ -107,8 +123,8 @@ impl Sampler {
         {
             return Some(sample.clone());
         }
-        let context = self.context.clone();
-        let mut sample = tokio::task::spawn_blocking(move || Sample::read(&context)).await.ok()?;
+        let inputs = self.inputs.clone();
+        let mut sample = tokio::task::spawn_blocking(move || Sample::read(&inputs)).await.ok()?;
         self.rates.lock().fill_in(&mut sample);
         let sample = Arc::new(sample);
         *latest = Some((Instant::now(), sample.clone()));
@@ -118,13 +134,13 @@ impl Sampler {
 
 async fn serve_summary(State(sampler): State<Arc<Sampler>>, RawQuery(query): RawQuery) -> Response {
     let Some(sample) = sampler.sample().await else { return unreadable() };
-    let config = &sampler.context.config;
+    let config = &sampler.inputs.config;
     let brief = query.unwrap_or_default().split('&').any(|pair| pair == "only_cpu_and_memory=true");
     let disks = (!brief).then(|| sampler.disks());
-    let amounts = node_status::amounts(&config.dir);
+    let amounts = capacity::amounts(&config.dir);
     let mut document = summary::document(&config.node_name, &sample, &amounts, disks.as_deref());
     if !brief {
-        summary::add_volumes(&mut document, &sample, &sampler.context.volume_manager.usage().readings());
+        summary::add_volumes(&mut document, &sample, &sampler.inputs.volumes.readings());
     }
     Json(document).into_response()
 }
@@ -135,7 +151,7 @@ async fn serve_resource(State(sampler): State<Arc<Sampler>>) -> Response {
 
 async fn serve_cadvisor(State(sampler): State<Arc<Sampler>>) -> Response {
     let Some(sample) = sampler.sample().await else { return unreadable() };
-    text(prometheus::cadvisor(&sample, &sampler.context.amounts, &sampler.disks()))
+    text(prometheus::cadvisor(&sample, &sampler.inputs.amounts, &sampler.disks()))
 }
 
 fn text(body: String) -> Response {

@@ -25,11 +25,11 @@ use axum::Router;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::routing::{any, get};
+use node_agent_runtime::runtime::{ContainerState, Runtime};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::pod::table::PodTable;
-use crate::runtime::{ContainerState, Runtime};
 use upgrade::Refusal;
 
 /// Connections that may be open at once.

@@ -11,7 +11,6 @@ mod empty_dir;
 mod host_path;
 mod kubelet_dir;
 mod manager;
-mod mount_point;
 mod mounts;
 mod ownership;
 mod payload;
@@ -20,6 +19,7 @@ mod plugins;
 mod pod_certificate;
 mod projected;
 mod service_account_token;
+mod statistics;
 mod sub_path;
 mod tmpfs;
 mod trust_bundle;
@@ -38,12 +38,10 @@ pub(crate) use devices::make as make_device;
 pub use kubelet_dir::KUBELET_DIR;
 pub(crate) use kubelet_dir::KubeletDir;
 pub(crate) use manager::{VolumeManager, clean_up, is_managed};
-pub(crate) use mount_point::is_mounted;
 pub(crate) use mounts::{mount_target, of_container as container_mounts};
 use payload::{Access, Payload};
 pub use plugins::detach_loop_devices;
-pub(crate) use plugins::report_local_storage;
-pub(crate) use tmpfs::unmount_below;
+pub(crate) use plugins::local_report;
 pub(crate) use usage::{Readings, VolumeUsage};
 
 use crate::pod::field_ref::Facts;
@@ -152,8 +150,8 @@ impl Volumes {
         self.certificates.forget(uid);
         let pod_dir = pod_dir.to_owned();
         let remove = move || {
-            tmpfs::unmount_below(&pod_dir).map_err(VolumeError::io(&pod_dir))?;
-            crate::files::remove_all(&pod_dir).map_err(VolumeError::io(&pod_dir))
+            node_agent_host::mount_point::unmount_below(&pod_dir).map_err(VolumeError::io(&pod_dir))?;
+            node_agent_host::files::remove_all(&pod_dir).map_err(VolumeError::io(&pod_dir))
         };
         blocking(remove).await
     }

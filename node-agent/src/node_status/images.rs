@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::ContainerImage;
-
-use crate::image::Image;
+use node_agent_runtime::image::Image;
 
 /// The kubelet's limits.
 const IMAGES_MAX: usize = 50;
@@ -31,7 +30,7 @@ pub(super) fn largest(images: &[Arc<Image>]) -> Vec<ContainerImage> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::image::ImageConfig;
+    use node_agent_runtime::image::ImageConfig;
 
     fn image(reference: &str, size: u64) -> Arc<Image> {
         let (id, repo_digest) = (format!("sha256:{size}"), Some(format!("r@sha256:{size}")));

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use node_agent_runtime::image::{self, Images, Settings};
 
 use crate::config::Config;
-use crate::image::{self, Images, Settings};
 
 /// Images that are pulled from one registry at the same time.
 const PARALLEL_PULLS: usize = 4;
@@ -38,13 +38,12 @@ pub struct ImageOptions {
 impl ImageOptions {
     /// Opens the agent's image store.
     pub(crate) async fn open(&self, config: &Config) -> Result<Images, image::Error> {
-        let settings = Settings {
-            registries_file: self.private_registry.clone().or_else(|| self.default_private_registry.clone()),
-            registries_file_required: self.private_registry.is_some(),
-            default_endpoint: !self.disable_default_registry_endpoint,
-            progress_deadline: self.image_pull_progress_deadline,
-            verify_credentials: self.image_pull_credentials_verification_policy != NEVER_VERIFY,
-        };
+        let mut settings = Settings::default();
+        settings.registries_file = self.private_registry.clone().or_else(|| self.default_private_registry.clone());
+        settings.registries_file_required = self.private_registry.is_some();
+        settings.default_endpoint = !self.disable_default_registry_endpoint;
+        settings.progress_deadline = self.image_pull_progress_deadline;
+        settings.verify_credentials = self.image_pull_credentials_verification_policy != NEVER_VERIFY;
         Images::open_with(images_config(config), settings).await
     }
 }

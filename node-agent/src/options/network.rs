@@ -3,21 +3,9 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use clap::{Args, ValueEnum};
-
-use crate::network::cidr::Cidr;
-
-/// How packets get to the pods of other nodes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-#[non_exhaustive]
-pub enum PodRouting {
-    /// A direct route to each node on the same link, and VXLAN to the others
-    Auto,
-    /// Direct routes only; all nodes must share a link
-    Direct,
-    /// VXLAN to all nodes, for networks that drop packets with pod addresses
-    Vxlan,
-}
+use clap::Args;
+use node_agent_network::network::PodRouting;
+use node_agent_network::network::cidr::Cidr;
 
 /// The pod network, DNS and egress.
 #[derive(Debug, Clone, Args)]
@@ -48,7 +36,7 @@ impl NetworkOptions {
 }
 
 fn readable_file(text: &str) -> Result<PathBuf, String> {
-    match crate::pod::host_files::read(Path::new(text)) {
+    match node_agent_host::files::read_configuration(Path::new(text)) {
         Ok(_) => Ok(text.into()),
         Err(error) => Err(format!("{error}; name a file in the format of resolv.conf, or /dev/null for none")),
     }

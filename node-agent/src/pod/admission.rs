@@ -13,9 +13,9 @@ use std::collections::BTreeMap;
 use client::matching;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::Api;
+use node_agent_runtime::runtime::Runtime;
 use parking_lot::Mutex;
 
-use super::context::Context;
 use super::{Rejection, security, uid};
 use claims::Claim;
 
@@ -56,7 +56,13 @@ impl Admission {
         Ok(())
     }
 
-    fn claim(&self, pod: &Pod, node: &Node) -> Result<(), Rejection> {
+    /// Why a pod may not get a sandbox on this node, whenever it was admitted.
+    pub(crate) fn forbidden(&self, runtime: &Runtime, pod: &Pod) -> Option<Rejection> {
+        self.sysctls.rejection(pod).or_else(|| other_system(pod)).or_else(|| security::rejection(runtime, pod))
+    }
+
+    /// Takes the pod's share of the node, if it fits and matches.
+    pub(crate) fn claim(&self, pod: &Pod, node: &Node) -> Result<(), Rejection> {
         let mut claims = self.claims.lock();
         let new = Claim::of(pod);
         let others: Vec<&Claim> = claims.iter().filter(|(key, _)| *key != uid(pod)).map(|(_, claim)| claim).collect();
@@ -67,29 +73,10 @@ impl Admission {
     }
 }
 
-/// Why a pod may not get a sandbox on this node, whenever it was admitted.
-pub(crate) fn forbidden(context: &Context, pod: &Pod) -> Option<Rejection> {
-    let system = || other_system(pod);
-    context.admission.sysctls.rejection(pod).or_else(system).or_else(|| security::rejection(context, pod))
-}
-
-/// Decides on a pod that is new to this node. An error means that the API gave no response, and nothing is decided.
-pub(crate) async fn admit(context: &Context, pod: &Pod) -> Result<Option<Rejection>, kube::Error> {
-    if let Some(rejection) = context.protection.rejection(pod).or_else(|| forbidden(context, pod)) {
-        return Ok(Some(rejection));
-    }
-    if context.node.borrow().as_ref().is_some_and(|node| context.admission.claim(pod, node).is_ok()) {
-        return Ok(None);
-    }
-    // The scheduler may have seen a label or a capacity that the watch has not brought yet.
-    let node = Api::<Node>::all(context.config.client.clone()).get(&context.config.node_name).await?;
-    Ok(context.admission.claim(pod, &node).err())
-}
-
 /// Why the pod has to wait for a runtime that this node does not have.
-pub(crate) async fn unknown_handler(context: &Context, pod: &Pod) -> Option<Rejection> {
+pub(crate) async fn unknown_handler(client: &kube::Client, pod: &Pod) -> Option<Rejection> {
     let name = pod.spec.as_ref()?.runtime_class_name.as_deref().filter(|name| !name.is_empty())?;
-    let classes = Api::<k8s_openapi::api::node::v1::RuntimeClass>::all(context.config.client.clone());
+    let classes = Api::<k8s_openapi::api::node::v1::RuntimeClass>::all(client.clone());
     let message = match classes.get(name).await {
         Ok(class) if HANDLERS.contains(&class.handler.as_str()) => return None,
         Ok(class) => format!(

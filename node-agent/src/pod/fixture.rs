@@ -2,11 +2,11 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use node_agent_runtime::runtime::{ContainerState, ContainerStatus, Exit, SandboxSpec, SandboxState, SandboxStatus};
 use serde_json::{Value, json};
 
 use super::plan::View;
 use super::worker_state::Memory;
-use crate::runtime::{ContainerState, ContainerStatus, Exit, SandboxSpec, SandboxState, SandboxStatus};
 
 pub(crate) fn at(seconds: i64) -> Timestamp {
     Timestamp::UNIX_EPOCH + SignedDuration::from_secs(1_000_000 + seconds)

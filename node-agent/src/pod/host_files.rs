@@ -2,9 +2,7 @@
 
 mod resolver;
 
-use std::io::{self, Read as _};
 use std::net::IpAddr;
-use std::path::Path;
 
 use k8s_openapi::api::core::v1::Pod;
 
@@ -12,27 +10,12 @@ pub(crate) use resolver::{NodeFiles, Resolver};
 
 /// The longest host name that the kernel takes.
 const KERNEL_HOSTNAME_MAX: usize = 64;
-/// The longest file of the node's that is read.
-const FILE_BYTES_MAX: u64 = 10 << 20;
 
 /// How the cluster answers DNS.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ClusterDns {
     pub(crate) domain: String,
     pub(crate) servers: Vec<IpAddr>,
-}
-
-/// Reads a configuration file of the node.
-pub(crate) fn read(path: &Path) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    let read = std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-    match read {
-        Ok(length) if length as u64 > FILE_BYTES_MAX => {
-            Err(io::Error::other(format!("{} is over 10 MiB", path.display())))
-        }
-        Ok(_) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
-        Err(error) => Err(io::Error::new(error.kind(), format!("cannot read {}: {error}", path.display()))),
-    }
 }
 
 fn hostname_override(pod: &Pod) -> Option<&str> {

@@ -4,9 +4,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, LifecycleHandler, Pod};
+use node_agent_runtime::runtime::Runtime;
 
 use super::probes::http_get;
-use crate::runtime::Runtime;
 
 /// A container that ends gets at least this long after its `preStop`, whatever that has used of the grace period.
 pub(crate) const GRACE_MIN: Duration = Duration::from_secs(2);

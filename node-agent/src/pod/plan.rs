@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
+use node_agent_runtime::runtime::{ContainerStatus, SandboxState, SandboxStatus};
 
 use super::restart_backoff::ran_long;
 use super::runs::{self, Run};
 use super::worker_state::{Failure, Memory};
 use super::{containers, ephemeral_containers, init_containers, is_sidecar};
-use crate::runtime::{ContainerStatus, SandboxState, SandboxStatus};
 
 pub(crate) use restart::{definition, is_outdated, should_restart};
 
@@ -29,7 +29,7 @@ pub(crate) struct View<'a> {
     pub(crate) previous: &'a PodStatus,
     /// What the worker remembers.
     pub(crate) memory: &'a Memory,
-    /// The time that waits are measured by ([`super::monotonic_clock`]).
+    /// The time that waits are measured by (`pod_workers/monotonic_clock.rs`).
     pub(crate) now: Timestamp,
     /// The time of day, for what is shown.
     pub(crate) time_of_day: Timestamp,

@@ -279,7 +279,7 @@ mod tests {
         let seen = times.clone();
         let mut probes = Probes::new(std::sync::Arc::new(move |_, _, _| {
             seen.lock().push(begun.elapsed().as_secs());
-            Box::pin(async { Ok(crate::runtime::Ran { code: Some(1), output: String::new() }) })
+            Box::pin(async { Ok(node_agent_runtime::runtime::Ran { code: Some(1), output: String::new() }) })
         }));
         probes.watch("id", &serde_json::from_value(container).unwrap(), None, Duration::from_secs(age), known);
         if terminating {

@@ -6,8 +6,7 @@ use apimachinery::pod_resources::{Qos, at_most};
 use apimachinery::quantity::Quantity;
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
-
-use crate::runtime::{QosClass, Resources};
+use node_agent_runtime::runtime::{QosClass, Resources};
 
 type Amounts = BTreeMap<String, Text>;
 

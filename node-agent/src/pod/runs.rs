@@ -2,8 +2,7 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStatus as Reported, PodStatus};
-
-use crate::runtime::{ContainerState, ContainerStatus, SandboxStatus};
+use node_agent_runtime::runtime::{ContainerState, ContainerStatus, SandboxStatus};
 
 /// How far the latest start of a container got.
 #[derive(Debug, Clone, Copy)]

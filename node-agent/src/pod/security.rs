@@ -3,10 +3,9 @@
 use std::path::{Component, Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{Container, Pod, SELinuxOptions, SeccompProfile, SecurityContext};
+use node_agent_runtime::runtime::{AppArmor, ContainerStatus, Runtime, Seccomp, Security, apparmor};
 
-use super::context::Context;
 use super::{ConfigError, Rejection, resources};
-use crate::runtime::{AppArmor, ContainerStatus, Seccomp, Security, apparmor};
 
 /// The label of a container's record that holds the name of its stop signal.
 pub(crate) const STOP_SIGNAL_LABEL: &str = "kontiki.io/stop-signal";
@@ -19,8 +18,8 @@ pub(crate) fn stop_signal(container: &ContainerStatus) -> Option<&str> {
 }
 
 /// Why this node cannot isolate the pod as it asks.
-pub(crate) fn rejection(context: &Context, pod: &Pod) -> Option<Rejection> {
-    if has_user_namespace(pod) && !context.runtime.supports_user_namespaces() {
+pub(crate) fn rejection(runtime: &Runtime, pod: &Pod) -> Option<Rejection> {
+    if has_user_namespace(pod) && !runtime.supports_user_namespaces() {
         let message = "hostUsers: false needs user namespaces: raise the node's sysctl user.max_user_namespaces";
         return Some(Rejection::new("UserNamespacesNotSupported", message));
     }

@@ -9,12 +9,12 @@ use std::net::IpAddr;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ContainerStatus, HostIP, PodIP, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use node_agent_runtime::runtime::SandboxState;
 
 use super::admission::fields;
 use super::plan::{Plan, View, is_finished, is_stopping, should_restart};
 use super::resources::qos;
 use super::{init_containers, is_host_network, is_sidecar};
-use crate::runtime::SandboxState;
 
 pub(crate) use patch::{adopt_foreign, patch};
 

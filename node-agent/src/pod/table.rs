@@ -34,6 +34,11 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
+    /// Whether the pod has reached a final phase.
+    pub(crate) fn is_finished(&self) -> bool {
+        matches!(self.status.phase.as_deref(), Some("Succeeded" | "Failed"))
+    }
+
     /// The status of one container.
     pub(crate) fn container(&self, name: &str) -> Option<&ContainerStatus> {
         super::runs::reported(&self.status, name)
@@ -53,7 +58,7 @@ impl PodTable {
     }
 
     /// Waits for evictions and takes them.
-    pub(super) async fn evictions(&self) -> BTreeMap<String, Eviction> {
+    pub(crate) async fn evictions(&self) -> BTreeMap<String, Eviction> {
         self.evicting.notified().await;
         std::mem::take(&mut self.evictions.lock())
     }

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use node_agent_runtime::runtime::{ContainerState, ContainerStatus};
 
 use super::Rejection;
 use super::resize::{Resize, Sizes};
 use super::restart_backoff::Backoff;
 use super::table::Eviction;
-use crate::runtime::{ContainerState, ContainerStatus};
 
-/// The memory of one worker. All its times are of the worker's own clock ([`super::monotonic_clock`]).
+/// The memory of one worker. All its times are of the worker's own clock (`pod_workers/monotonic_clock.rs`).
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Memory {
     /// When the pod as a whole began to stop.
@@ -38,7 +38,7 @@ pub(crate) struct Memory {
     /// What the probes say of running containers, by id.
     pub(crate) probes: BTreeMap<String, ProbeState>,
     /// The users of the containers that this agent started, by id.
-    pub(crate) users: BTreeMap<String, crate::runtime::User>,
+    pub(crate) users: BTreeMap<String, node_agent_runtime::runtime::User>,
     /// The words that ended containers left behind, by id.
     pub(crate) messages: BTreeMap<String, String>,
     /// The pod as a whole has failed: reason and message.

@@ -11,8 +11,8 @@ use serde::Deserialize;
 use tokio::sync::mpsc;
 
 use super::Api;
-use super::log_format::{Formatter, Selection};
-use super::log_reader::LogReader;
+use crate::container_logs::format::{Formatter, Selection};
+use crate::container_logs::reader::LogReader;
 use crate::pod::table::Entry;
 
 /// How often a followed log is looked at while it does not grow.

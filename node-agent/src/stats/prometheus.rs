@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+use node_agent_host::capacity::Amounts;
+
 use super::Disks;
 use super::network::Interface;
 use super::sample::{Sample, Usage};
-use crate::node_status::Amounts;
 
 /// The CFS period that the agent sets with every CPU limit, in microseconds.
 const CPU_PERIOD: u64 = 100_000;

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
+use node_agent_runtime::cgroup::Statistics;
+use node_agent_runtime::runtime::{ContainerState, SandboxStatus};
 use tokio::time::Instant;
 
+use super::Inputs;
 use super::network::{self, Interface};
-use crate::cgroup::Statistics;
-use crate::pod::context::Context;
-use crate::runtime::{ContainerState, SandboxStatus};
 
 /// The usage of one cgroup.
 #[derive(Debug, Clone)]
@@ -64,13 +64,13 @@ impl Usage {
 
 impl Sample {
     /// Blocks while it reads.
-    pub(super) fn read(context: &Context) -> Self {
-        let known = context.runtime.pods().into_iter().filter(|pod| context.table.by_uid(&pod.spec.uid).is_some());
-        let mut pods: Vec<PodSample> = known.filter_map(|sandbox| read_pod(context, sandbox)).collect();
+    pub(super) fn read(inputs: &Inputs) -> Self {
+        let known = inputs.runtime.pods().into_iter().filter(|pod| inputs.table.by_uid(&pod.spec.uid).is_some());
+        let mut pods: Vec<PodSample> = known.filter_map(|sandbox| read_pod(inputs, sandbox)).collect();
         pods.sort_by(|a, b| (&a.namespace, &a.name).cmp(&(&b.namespace, &b.name)));
         Self {
             time: apimachinery::clock::now(),
-            node: Usage::new(read_node(context), None),
+            node: Usage::new(read_node(inputs), None),
             interfaces: network::interfaces("self"),
             pods,
         }
@@ -78,9 +78,9 @@ impl Sample {
 }
 
 /// The whole machine or, on a shared one, the pods and this process.
-fn read_node(context: &Context) -> Statistics {
-    let mut node = context.runtime.node_statistics(!context.options.shared_machine);
-    if context.options.shared_machine {
+fn read_node(inputs: &Inputs) -> Statistics {
+    let mut node = inputs.runtime.node_statistics(!inputs.shared_machine);
+    if inputs.shared_machine {
         let read = |file: &str| std::fs::read_to_string(file).unwrap_or_default();
         let (cpu_nanos, anonymous) = process_usage(&read("/proc/self/stat"), &read("/proc/self/status"));
         node.basic.cpu_nanos += cpu_nanos;
@@ -102,17 +102,17 @@ pub(super) fn process_usage(stat: &str, status: &str) -> (u64, u64) {
 }
 
 /// `None` for a pod without a running container.
-fn read_pod(context: &Context, sandbox: SandboxStatus) -> Option<PodSample> {
+fn read_pod(inputs: &Inputs, sandbox: SandboxStatus) -> Option<PodSample> {
     let spec = sandbox.spec;
     let (mut containers, mut process) = (Vec::new(), None);
     for container in sandbox.containers {
         let ContainerState::Running { pid, started_at } = container.state else { continue };
-        let usage = Usage::new(context.runtime.statistics(&spec.uid, Some(&container.id))?, Some(started_at));
+        let usage = Usage::new(inputs.runtime.statistics(&spec.uid, Some(&container.id))?, Some(started_at));
         containers.push(ContainerSample { name: container.name, id: container.id, image: container.image, usage });
         process = Some(pid);
     }
     let process = process?;
-    let usage = Usage::new(context.runtime.statistics(&spec.uid, None)?, Some(sandbox.created_at));
+    let usage = Usage::new(inputs.runtime.statistics(&spec.uid, None)?, Some(sandbox.created_at));
     let interfaces = if spec.netns.is_some() { network::interfaces(&process.to_string()) } else { Vec::new() };
     Some(PodSample { namespace: spec.namespace, name: spec.name, uid: spec.uid, usage, interfaces, containers })
 }

@@ -3,14 +3,14 @@
 //! `cpu.windowNanoSeconds` is an addition: the time over which `usageNanoCores` is averaged.
 
 use jiff::Timestamp;
+use node_agent_host::capacity::Amounts;
 use serde_json::{Value, json};
 
 use super::Disks;
 use super::network::Interface;
 use super::sample::{PodSample, Sample, Usage};
-use crate::node_status::Amounts;
+use crate::eviction::PodDiskUsage;
 use crate::pod::status::seconds;
-use crate::protection::PodDiskUsage;
 use crate::volumes::Readings;
 
 /// Without `disks` it has only CPU and memory.

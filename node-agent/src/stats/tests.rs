@@ -1,12 +1,12 @@
 //! Tests of rates and formats, on made-up samples.
 
 use jiff::Timestamp;
+use node_agent_runtime::cgroup::Statistics;
+use node_agent_runtime::runtime::Stats;
 
 use super::sample::{ContainerSample, PodSample, Rate, Usage};
 use super::*;
-use crate::cgroup::Statistics;
-use crate::protection::ContainerDiskUsage;
-use crate::runtime::Stats;
+use crate::eviction::ContainerDiskUsage;
 
 const NET_DEV: &str = "Inter-|   Receive  |  Transmit\n face |bytes packets\n\
     lo: 9 9 0 0 0 0 0 0 9 9 0 0 0 0 0 0\n  eth0: 100 2 3 4 0 0 0 0 500 6 7 8 0 0 0 0\n\
@@ -74,7 +74,7 @@ fn the_agents_own_usage_is_read_whatever_its_name() {
 fn the_formats_have_the_kubelets_names() {
     let mut sample = sample(Instant::now(), 8, 0, 2500);
     Rates::default().fill_in(&mut sample);
-    let amounts = node_status::amounts(&std::env::temp_dir());
+    let amounts = capacity::amounts(&std::env::temp_dir());
     let containers = [("c".to_owned(), ContainerDiskUsage { written: 7, logs: 2 })].into();
     let disk = PodDiskUsage { time: sample.time, total: 9, containers, volumes: BTreeMap::new() };
     let disks = Disks::from([("u".to_owned(), disk)]);

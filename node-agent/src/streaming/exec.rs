@@ -6,6 +6,7 @@ use axum::extract::{Path, Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use node_agent_runtime::runtime::{Attached, Exec, ExecSpec, Stream};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -13,7 +14,6 @@ use super::remote_command::{self, Accepted, Outcome, Sizes, Streams, Wanted};
 use super::upgrade::Refusal;
 use super::wire::Output;
 use super::{Place, Streaming, query};
-use crate::runtime::{Attached, Exec, ExecSpec, Stream};
 
 const PIECE: usize = 32 * 1024;
 /// How long an attached client still gets output after its input has ended, if the container's input stays open.

@@ -192,7 +192,7 @@ async fn connect(namespace: Option<PathBuf>, port: u16) -> Result<TcpStream, Str
         Ok(connected)
     };
     let dialled = tokio::task::spawn_blocking(move || match namespace {
-        Some(namespace) => crate::network::netns::within(&namespace, dial),
+        Some(namespace) => node_agent_network::network::netns::within(&namespace, dial),
         None => dial(),
     });
     let dialled = dialled.await.map_err(io::Error::other).flatten().and_then(TcpStream::from_std);

@@ -34,7 +34,7 @@ struct AttachAttributes {
 }
 
 /// Loads a device program, one instruction per number, and attaches it to the group behind `group`. The group keeps it.
-pub(crate) fn attach_device_program(instructions: &[u64], group: BorrowedFd<'_>) -> io::Result<()> {
+pub fn attach_device_program(instructions: &[u64], group: BorrowedFd<'_>) -> io::Result<()> {
     let license = c"Apache-2.0";
     let load = LoadAttributes {
         program_type: PROG_TYPE_CGROUP_DEVICE,

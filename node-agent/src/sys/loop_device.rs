@@ -12,9 +12,9 @@ const CONFIGURE: Ioctl = 0x4C0A;
 const GET_FREE: Ioctl = 0x4C82;
 
 /// The kernel detaches the device when its last user closes or unmounts it.
-pub(crate) const AUTOCLEAR: u32 = 4;
+pub const AUTOCLEAR: u32 = 4;
 /// The file's pages are not cached a second time. The kernel ignores this where the file system cannot do it.
-pub(crate) const DIRECT_IO: u32 = 16;
+pub const DIRECT_IO: u32 = 16;
 
 /// `struct loop_info64`.
 #[repr(C)]
@@ -48,12 +48,12 @@ fn without_argument(file: &File, request: Ioctl) -> io::Result<c_int> {
 }
 
 /// The number of an unused device, from `/dev/loop-control`. Somebody else may take it first.
-pub(crate) fn free_number(control: &File) -> io::Result<c_int> {
+pub fn free_number(control: &File) -> io::Result<c_int> {
     without_argument(control, GET_FREE)
 }
 
 /// Attaches `file` to an unused device.
-pub(crate) fn attach(device: &File, file: &File, block_size: u32, flags: u32) -> io::Result<()> {
+pub fn attach(device: &File, file: &File, block_size: u32, flags: u32) -> io::Result<()> {
     let info = Info { flags, ..Info::default() };
     let configuration = Configuration { file: file.as_raw_fd(), block_size, info, reserved: [0; 8] };
     // SAFETY: both descriptors are open, and the kernel reads one `struct loop_config`, whose layout this is.
@@ -61,7 +61,7 @@ pub(crate) fn attach(device: &File, file: &File, block_size: u32, flags: u32) ->
 }
 
 /// The device and inode numbers of the attached file.
-pub(crate) fn attached_file(device: &File) -> io::Result<(u64, u64)> {
+pub fn attached_file(device: &File) -> io::Result<(u64, u64)> {
     let mut info = Info::default();
     // SAFETY: the descriptor is open, and the kernel writes one `struct loop_info64`, whose layout this is.
     checked(unsafe { ioctl(device.as_raw_fd(), GET_STATUS, &raw mut info) })?;
@@ -69,11 +69,11 @@ pub(crate) fn attached_file(device: &File) -> io::Result<(u64, u64)> {
 }
 
 /// Makes the device as large as its file is now.
-pub(crate) fn update_size(device: &File) -> io::Result<()> {
+pub fn update_size(device: &File) -> io::Result<()> {
     without_argument(device, SET_CAPACITY).map(drop)
 }
 
 /// Detaches the file as soon as nobody has the device open.
-pub(crate) fn detach(device: &File) -> io::Result<()> {
+pub fn detach(device: &File) -> io::Result<()> {
     without_argument(device, CLEAR_FD).map(drop)
 }

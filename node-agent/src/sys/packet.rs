@@ -19,7 +19,7 @@ struct FlagsRequest {
 }
 
 /// Makes `socket` receive only what a classic BPF program accepts. An instruction is its code, both jumps and its constant.
-pub(crate) fn attach_filter(socket: BorrowedFd<'_>, program: &[(u16, u8, u8, u32)]) -> io::Result<()> {
+pub fn attach_filter(socket: BorrowedFd<'_>, program: &[(u16, u8, u8, u32)]) -> io::Result<()> {
     let mut filter: Vec<_> = program.iter().map(|&(code, jt, jf, k)| libc::sock_filter { code, jt, jf, k }).collect();
     let len = u16::try_from(filter.len()).map_err(io::Error::other)?;
     let program = libc::sock_fprog { len, filter: filter.as_mut_ptr() };
@@ -31,7 +31,7 @@ pub(crate) fn attach_filter(socket: BorrowedFd<'_>, program: &[(u16, u8, u8, u32
 }
 
 /// Whether the interface of this name exists in the network namespace of `socket`, is up, and has a carrier.
-pub(crate) fn is_running(socket: BorrowedFd<'_>, interface: &str) -> bool {
+pub fn is_running(socket: BorrowedFd<'_>, interface: &str) -> bool {
     let mut request = FlagsRequest { name: [0; 16], flags: 0, rest: [0; 22] };
     request.name.iter_mut().zip(interface.bytes().take(15)).for_each(|(to, from)| *to = from);
     // SAFETY: `request` is at least as large as `struct ifreq`, begins as it does, and its name ends with a zero.

@@ -7,10 +7,10 @@ use std::io;
 use std::os::unix::fs::{PermissionsExt, chown, lchown, symlink};
 use std::path::{Path, PathBuf};
 
+use node_agent_host::files::remove_all;
 use rustix::fs::{CWD, RenameFlags};
 
 use super::payload::{File, Payload};
-use crate::files::remove_all;
 
 pub(super) const DATA: &str = "..data";
 const NEW_DATA: &str = "..data_tmp";

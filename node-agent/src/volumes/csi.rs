@@ -229,7 +229,8 @@ impl Csi {
         let driver = self.driver(&source.driver)?;
         if !driver.can(capability::STATISTICS) {
             let (target, is_block) = (volume.target.to_owned(), volume.spec.is_block());
-            let read = move || super::mount_point::statistics(&target, is_block).map_err(VolumeError::io(&target));
+            let read =
+                move || crate::volumes::statistics::of_volume(&target, is_block).map_err(VolumeError::io(&target));
             return super::plugins::on_thread(read).await.map(Some);
         }
         let request = messages::StatisticsRequest {

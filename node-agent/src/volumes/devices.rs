@@ -5,10 +5,11 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use nix::mount::MsFlags;
+use node_agent_host::mount_point;
+use node_agent_runtime::runtime::BlockDevice;
 use rustix::fs::{CWD, FileType, Mode};
 
-use super::{kubelet_dir, mount_point};
-use crate::runtime::BlockDevice;
+use super::kubelet_dir;
 
 /// Makes a device file for the device at `source`, which every user of the container can open. It blocks.
 ///

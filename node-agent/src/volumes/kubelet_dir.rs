@@ -8,9 +8,9 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use nix::mount::{MntFlags, MsFlags};
+use node_agent_host::mount_point;
+use node_agent_host::mountinfo::{self, Mount};
 use parking_lot::Mutex;
-
-use super::{mount_point, tmpfs};
 
 /// The path in drivers' manifests.
 pub const KUBELET_DIR: &str = "/var/lib/kubelet";
@@ -67,8 +67,7 @@ impl KubeletDir {
         if *is_shared {
             return Ok(());
         }
-        let table = std::fs::read("/proc/self/mountinfo")?;
-        if !has_shared_propagation(&String::from_utf8_lossy(&table), &self.root) {
+        if !has_shared_propagation(&mountinfo::read()?, &self.root) {
             let (root, none) = (self.root.as_path(), None::<&str>);
             if !mount_point::is_mounted(root)? {
                 std::fs::write(&self.marker, "")?;
@@ -114,16 +113,11 @@ pub(super) fn remove_empty_tree(top: &Path, depth: usize) {
     std::fs::remove_dir(top).ok();
 }
 
-/// Whether the mount that contains `path` is shared, by the text of `/proc/self/mountinfo`.
-fn has_shared_propagation(table: &str, path: &Path) -> bool {
-    let mounts = table.lines().filter_map(|line| {
-        let mut fields = line.split(' ');
-        let point = PathBuf::from(tmpfs::unescape(fields.nth(4)?));
-        let is_shared = fields.take_while(|field| *field != "-").any(|field| field.starts_with("shared:"));
-        path.starts_with(&point).then(|| (point.components().count(), is_shared))
-    });
+/// Whether the mount that contains `path` is shared.
+fn has_shared_propagation(mounts: &[Mount], path: &Path) -> bool {
+    let above = mounts.iter().filter(|mount| path.starts_with(&mount.point));
     // Of mounts at the same place, the last is on top.
-    mounts.max_by_key(|(depth, _)| *depth).is_some_and(|(_, is_shared)| is_shared)
+    above.max_by_key(|mount| mount.point.components().count()).is_some_and(|mount| mount.is_shared)
 }
 
 #[cfg(test)]
@@ -136,7 +130,7 @@ mod tests {
                      2 1 8:2 / /var/my\\040data rw - ext4 shared:disk rw\n\
                      3 1 8:3 / /srv rw - ext4 /dev/c rw\n\
                      4 3 8:3 / /srv rw master:2 shared:3 - ext4 /dev/c rw\n";
-        let is_shared = |path| has_shared_propagation(table, Path::new(path));
+        let is_shared = |path| has_shared_propagation(&mountinfo::parse(table.as_bytes()), Path::new(path));
         assert_eq!(["/var/lib", "/var/my data/kubelet", "/srv"].map(is_shared), [true, false, true]);
     }
 
@@ -151,7 +145,7 @@ mod tests {
         assert_eq!(directory.on_node(Path::new("/var/lib/kubelet-other")), None);
 
         directory.share().unwrap();
-        assert!(has_shared_propagation(&std::fs::read_to_string("/proc/self/mountinfo").unwrap(), &location));
+        assert!(has_shared_propagation(&mountinfo::read().unwrap(), &location));
         create_private(&location.join("plugins/a/empty")).unwrap();
         std::fs::write(location.join("plugins/state"), "a driver's").unwrap();
         KubeletDir::open(&state).unwrap().remove().unwrap();

@@ -342,7 +342,7 @@ impl CleanUp {
     pub(crate) fn finish(self) -> io::Result<()> {
         for staging in self.operations.stagings() {
             for path in self.operations.targets(&staging).iter().chain([&staging]) {
-                super::mount_point::detach(&self.directory.join(path))?;
+                node_agent_host::mount_point::detach(&self.directory.join(path))?;
             }
         }
         self.directory.remove()

@@ -6,11 +6,11 @@ use std::os::fd::OwnedFd;
 use std::path::{Component, Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{Container, HostPathVolumeSource, Pod, Volume, VolumeMount};
+use node_agent_runtime::runtime::{Mount, Propagation};
 
 use super::{Directories, atomic_writer, declared, fs_group, host_path, is_api_data, sub_path};
 use crate::pod::ConfigError;
 use crate::pod::environment::expand;
-use crate::runtime::{Mount, Propagation};
 
 /// The mounts of one container.
 #[derive(Debug, Default)]

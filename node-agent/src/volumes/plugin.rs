@@ -15,10 +15,11 @@ use std::path::{Path, PathBuf};
 
 use futures_util::future::BoxFuture;
 use k8s_openapi::api::core::v1::{GitRepoVolumeSource, PersistentVolumeSpec, Pod};
+use node_agent_host::mount_point;
 use serde::{Deserialize, Serialize};
 
 use super::plugins::on_thread;
-use super::{VolumeError, blocking, mount_point};
+use super::{VolumeError, blocking};
 
 /// One call of a plugin. The text of its error is shown in the pod's Events.
 pub(crate) type Call<'a, T = ()> = BoxFuture<'a, Result<T, VolumeError>>;
@@ -157,7 +158,7 @@ pub(crate) trait Plugin: Send + Sync {
     fn statistics<'a>(&'a self, volume: Published<'a>) -> Call<'a, Option<Statistics>> {
         let (target, is_block) = (self.path(volume), volume.spec.is_block());
         Box::pin(on_thread(move || {
-            mount_point::statistics(&target, is_block).map(Some).map_err(VolumeError::io(&target))
+            crate::volumes::statistics::of_volume(&target, is_block).map(Some).map_err(VolumeError::io(&target))
         }))
     }
 }

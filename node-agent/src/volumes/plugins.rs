@@ -15,7 +15,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Pod, Secret, SecretReference};
 use kube::Api;
 
-pub(crate) use local::report_local_storage;
+pub(crate) use local::report as local_report;
 pub use loop_device::detach_loop_devices;
 use network_file_system::{Kind, NetworkFileSystem};
 

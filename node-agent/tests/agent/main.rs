@@ -3,11 +3,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod eviction;
 mod fake_api;
 mod lost_cluster;
 mod network_policies;
 mod node_shutdown;
-mod protection;
 mod sidecars;
 
 use std::collections::BTreeMap;

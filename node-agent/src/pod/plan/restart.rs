@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Container, ContainerRestartRule};
+use node_agent_runtime::runtime::{ContainerState, ContainerStatus};
 
 use super::{Action, Plan, View, stop};
 use crate::pod::resize::restarting_amounts;
 use crate::pod::runs::{self, Run};
 use crate::pod::{containers, init_containers, is_sidecar};
-use crate::runtime::{ContainerState, ContainerStatus};
 
 /// Labels of a container's record: the parts of its definition that can change only by a restart.
 const IMAGE: &str = "kontiki.io/image";

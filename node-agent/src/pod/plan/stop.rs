@@ -5,11 +5,11 @@
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, Probe};
+use node_agent_runtime::runtime::{ContainerState, ContainerStatus};
 
 use super::{Action, Plan, View};
 use crate::pod::lifecycle::{GRACE_MIN, pre_stop};
 use crate::pod::{init_containers, is_sidecar};
-use crate::runtime::{ContainerState, ContainerStatus};
 
 const DEFAULT_GRACE_SECONDS: i64 = 30;
 /// A kill that shows no effect is repeated after this time.

@@ -1,9 +1,9 @@
+use node_agent_runtime::runtime::ContainerState;
 use serde_json::json;
 
 use super::*;
 use crate::pod::fixture::{World, at, deleted, exited, lost, pod, record, running, sandbox, single};
 use crate::pod::worker_state::{ProbeState, Stop};
-use crate::runtime::ContainerState;
 
 fn actions(world: &World) -> Vec<Action> {
     plan(&world.view()).actions

@@ -7,11 +7,11 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Container, HTTPGetAction, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use node_agent_runtime::runtime::Ran;
 
 use super::connection::Endpoint;
 use super::{grpc, http};
 use crate::pod::environment;
-use crate::runtime::Ran;
 
 /// How a check went.
 #[derive(Debug, PartialEq, Eq)]

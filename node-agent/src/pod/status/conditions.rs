@@ -3,11 +3,11 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PodCondition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use node_agent_runtime::runtime::SandboxState;
 
 use super::Statuses;
 use crate::pod::plan::{Plan, View, is_initialized};
 use crate::pod::{init_containers, is_sidecar};
-use crate::runtime::SandboxState;
 
 const RESIZE_PENDING: &str = "PodResizePending";
 const RESIZE_IN_PROGRESS: &str = "PodResizeInProgress";

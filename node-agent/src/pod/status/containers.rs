@@ -6,12 +6,12 @@ use k8s_openapi::api::core::v1::{
     ContainerStatus as Status, ContainerUser, LinuxContainerUser, VolumeMountStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use node_agent_runtime::runtime::{ContainerState, ContainerStatus, Exit, User};
 
 use super::{Statuses, seconds};
 use crate::pod::plan::{Plan, View, is_stopping};
 use crate::pod::runs::{self, Run};
 use crate::pod::{ephemeral_containers, init_containers, is_sidecar};
-use crate::runtime::{ContainerState, ContainerStatus, Exit, User};
 
 pub(super) fn statuses(view: &View, plan: &Plan) -> Statuses {
     let of = |role: Role| move |container: &Container| status(view, plan, container, role);

@@ -250,7 +250,10 @@ fn the_user_is_reported_and_outlasts_the_agent_but_not_the_container() {
     let user = |world: &World| json!(said(world))["containerStatuses"][0]["user"].clone();
     let expected = json!({ "linux": { "uid": 0, "gid": 7, "supplementalGroups": [7, 9] } });
     let mut world = World::new(single("Always"), Some(sandbox(vec![running("a", 0)])));
-    world.memory.users.insert("a-0".to_owned(), crate::runtime::User { uid: 0, gid: 7, groups: vec![7, 9] });
+    world
+        .memory
+        .users
+        .insert("a-0".to_owned(), node_agent_runtime::runtime::User { uid: 0, gid: 7, groups: vec![7, 9] });
     assert_eq!(user(&world), expected);
     world.previous = said(&world);
     world.memory.users.clear();

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use k8s_openapi::api::core::v1::Pod;
+use node_agent_host::mount_point;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedMutexGuard, watch};
 use tokio_util::sync::CancellationToken;
@@ -14,7 +15,7 @@ use super::records::{self, Publication, Record, Records};
 use super::source;
 use crate::volumes::kubelet_dir::{create_private, remove_empty_tree};
 use crate::volumes::plugin::{Needs, Plugin, Published, Staged, VolumeSpec};
-use crate::volumes::{KubeletDir, VolumeError, blocking, mount_point};
+use crate::volumes::{KubeletDir, VolumeError, blocking};
 
 /// Where one pod gets one volume, and from which plugin.
 pub(super) struct Placement {

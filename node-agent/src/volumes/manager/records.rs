@@ -89,5 +89,5 @@ pub(super) fn save(directory: &Path, record: &Record) -> io::Result<()> {
 
 /// Not synced: a record that comes back after a power loss only repeats calls.
 pub(super) fn remove(directory: &Path, staging: &str) -> io::Result<()> {
-    crate::files::remove_all(&path_of(directory, staging))
+    node_agent_host::files::remove_all(&path_of(directory, staging))
 }

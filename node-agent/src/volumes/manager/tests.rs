@@ -159,7 +159,7 @@ async fn data_survives_a_plugin_that_does_not_unmount() {
     std::fs::write(data.path().join("rows"), "1").unwrap();
     fixture.mount("a", spec("data", "ReadWriteOnce")).await.unwrap();
     let target = fixture.dir.path().join("kubelet/pods/a/volumes/example.com~test/data/mount");
-    crate::volumes::mount_point::bind(data.path(), &target).unwrap();
+    node_agent_host::mount_point::bind(data.path(), &target).unwrap();
     assert!(fixture.release("a").await.unwrap_err().to_string().contains("is still mounted"));
     fixture.operations.remove_pod_directory("a").await;
     assert!(target.join("rows").exists());

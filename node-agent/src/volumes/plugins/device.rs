@@ -7,10 +7,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::mount::MsFlags;
+use node_agent_host::mount_point;
 
 use super::program::Program;
 use super::unmet;
-use crate::volumes::{VolumeError, mount_point};
+use crate::volumes::VolumeError;
 
 pub(super) const MKFS_EXT4: Program = Program { name: "mkfs.ext4", package: "e2fsprogs" };
 const BLKID: Program = Program { name: "blkid", package: "util-linux" };

@@ -13,13 +13,14 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{GitRepoVolumeSource, Pod};
 use nix::mount::MsFlags;
 use nix::sched::CloneFlags;
+use node_agent_host::disk_usage;
+use node_agent_host::files::remove_all;
+use node_agent_host::mount_point;
 
 use super::program::Program;
 use super::{id_by_name, on_thread, unmet};
-use crate::files::remove_all;
-use crate::protection::disk_usage;
+use crate::volumes::VolumeError;
 use crate::volumes::plugin::{Call, Plugin, Published, Staged, Statistics, VolumeSpec};
-use crate::volumes::{VolumeError, mount_point};
 
 const GIT: Program = Program { name: "git", package: "git" };
 const NOBODY: u32 = 65534;
@@ -159,7 +160,7 @@ fn git(scratch: &Path, arguments: &[String], limits: Limits) -> Result<(), Volum
     command.env("GIT_CONFIG_NOSYSTEM", "1").env("GIT_CONFIG_GLOBAL", "/dev/null");
     command.envs(PROXY_VARIABLES.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
     // A file that reaches this limit is also beyond the one that `check` reports.
-    crate::sys::child::limit(&mut command, MEMORY_MAX, limits.bytes + 1);
+    node_agent_sys::child::limit(&mut command, MEMORY_MAX, limits.bytes + 1);
     confine(scratch).map_err(|error| unmet(format!("cannot isolate git: {error}")))?;
     let mut check = || {
         let usage = disk_usage::of_tree(Path::new(INSIDE));

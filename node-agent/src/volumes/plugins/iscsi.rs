@@ -10,13 +10,14 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{ISCSIPersistentVolumeSource, Pod};
+use node_agent_host::mount_point;
 use parking_lot::Mutex;
 
 use super::program::Program;
 use super::{check_characters, device, loop_device, on_thread, read_secret, short_hash, unmet};
 use crate::config::Config;
+use crate::volumes::VolumeError;
 use crate::volumes::plugin::{Call, Plugin, Published, Staged, VolumeSpec};
-use crate::volumes::{VolumeError, mount_point};
 
 const ISCSIADM: Program = Program { name: "iscsiadm", package: "open-iscsi (or iscsi-initiator-utils)" };
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -178,7 +179,7 @@ impl Target {
         }
         let own = self.lun_record();
         if entries(&self.records).any(|record| record != own && name_of(&record).starts_with("lun ")) {
-            return crate::files::remove_all(&own).map_err(VolumeError::io(&own));
+            return node_agent_host::files::remove_all(&own).map_err(VolumeError::io(&own));
         }
         for record in entries(&self.records) {
             if let Some(portal) = name_of(&record).strip_prefix("login ") {
@@ -190,7 +191,7 @@ impl Target {
                 self.node(&portal, &["-o", "delete"], &[0, NOT_FOUND])?;
             }
         }
-        crate::files::remove_all(&self.records).map_err(VolumeError::io(&self.records))
+        node_agent_host::files::remove_all(&self.records).map_err(VolumeError::io(&self.records))
     }
 }
 

@@ -5,7 +5,7 @@
 
 mod ext4;
 mod pool;
-mod report;
+pub(crate) mod report;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -13,15 +13,15 @@ use std::path::Path;
 use apimachinery::quantity::Quantity;
 use client::local_storage::{self, DRIVER};
 use k8s_openapi::api::core::v1::Pod;
+use node_agent_host::mount_point;
 
 use pool::{Form, Pool, Volume};
-pub(crate) use report::run as report_local_storage;
 
 use super::loop_device::LoopDevice;
 use super::{device, on_thread, unmet};
 use crate::config::Config;
+use crate::volumes::VolumeError;
 use crate::volumes::plugin::{Call, Plugin, Published, Staged, Statistics, VolumeSpec};
-use crate::volumes::{VolumeError, mount_point};
 
 /// Any user of a pod may write to a new volume, as with k3s' default class.
 const ROOT_MODE: u32 = 0o777;
@@ -95,10 +95,10 @@ impl Plugin for Local {
         let (volume, target) = (self.volume(published.spec), published.target.to_owned());
         Box::pin(on_thread(move || {
             let volume = volume?;
-            let statistics = mount_point::statistics(&target, volume.form == Form::Block);
+            let statistics = crate::volumes::statistics::of_volume(&target, volume.form == Form::Block);
             let mut statistics = statistics.map_err(VolumeError::io(&target))?;
             if volume.form == Form::Directory {
-                let usage = crate::protection::disk_usage::of_tree(&volume.path());
+                let usage = node_agent_host::disk_usage::of_tree(&volume.path());
                 (statistics.bytes.used, statistics.inodes.used) =
                     (usage.bytes.unsigned_abs(), usage.inodes.unsigned_abs());
             }

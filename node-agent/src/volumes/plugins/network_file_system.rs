@@ -12,12 +12,13 @@ use k8s_openapi::api::core::v1::{
     CephFSPersistentVolumeSource, Endpoints, GlusterfsPersistentVolumeSource, NFSVolumeSource, Pod,
 };
 use kube::Api;
+use node_agent_host::mount_point;
 
 use super::program::Program;
 use super::{check_characters, id_by_name, on_thread, read_secret, short_hash, unmet};
 use crate::config::Config;
+use crate::volumes::VolumeError;
 use crate::volumes::plugin::{Call, Plugin, Published, Staged, Statistics, VolumeSpec};
-use crate::volumes::{VolumeError, mount_point};
 
 const MOUNT: Program = Program { name: "mount", package: "mount" };
 const MOUNT_NFS: Program = Program { name: "mount.nfs", package: "nfs-common (or nfs-utils)" };
@@ -104,7 +105,8 @@ impl NetworkFileSystem {
         let key = values.get("key").or(only).ok_or_else(|| unmet("the cephfs Secret must have the entry \"key\""))?;
         let name = short_hash(&id_by_name(spec));
         let path = self.config.run_dir.join(format!("ceph-{name}.key"));
-        crate::files::write_atomically(&path, key.trim().as_bytes(), 0o600).map_err(VolumeError::io(&path))?;
+        node_agent_host::files::write_atomically(&path, key.trim().as_bytes(), 0o600)
+            .map_err(VolumeError::io(&path))?;
         Ok(Some(KeyFile(path)))
     }
 }
@@ -171,7 +173,7 @@ impl Plugin for NetworkFileSystem {
         // Not at the target: a call that waits for the server keeps its mount busy, and the pod could not be deleted.
         let staging = volume.staging.to_owned();
         Box::pin(on_thread(move || {
-            mount_point::statistics(&staging, false).map(Some).map_err(VolumeError::io(&staging))
+            crate::volumes::statistics::of_volume(&staging, false).map(Some).map_err(VolumeError::io(&staging))
         }))
     }
 }

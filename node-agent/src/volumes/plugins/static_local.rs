@@ -4,10 +4,11 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::Pod;
+use node_agent_host::mount_point;
 
 use super::{device, id_by_name, on_thread, unmet};
+use crate::volumes::VolumeError;
 use crate::volumes::plugin::{Call, Plugin, Published, Staged, VolumeSpec};
-use crate::volumes::{VolumeError, mount_point};
 
 pub(super) struct StaticLocal;
 

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 
 use apimachinery::quantity::Quantity;
 use client::local_storage::image_size;
+use node_agent_host::files::remove_all;
 use ring::rand::SystemRandom;
 use rustix::fs::FallocateFlags;
 use rustix::io::Errno;
@@ -23,7 +24,6 @@ use rustix::io::Errno;
 use super::super::loop_device::LoopDevice;
 use super::super::unmet;
 use super::{ROOT_MODE, ext4};
-use crate::files::remove_all;
 use crate::volumes::VolumeError;
 
 const ID: &str = "pool";
@@ -141,11 +141,7 @@ impl Pool {
 
 /// Whether a directory of this name, or a part of it, is the root of a mount.
 fn is_bind_mounted(name: &str) -> io::Result<bool> {
-    let table = fs::read("/proc/self/mountinfo")?;
-    Ok(String::from_utf8_lossy(&table)
-        .lines()
-        .filter_map(|line| line.split(' ').nth(3))
-        .any(|root| root.contains(name)))
+    Ok(node_agent_host::mountinfo::read()?.iter().any(|mount| mount.root.to_string_lossy().contains(name)))
 }
 
 /// Allocates the first `bytes` of a file, and changes neither its length nor its content. Where the file system cannot do

@@ -4,28 +4,41 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::event_recorder::{Note, Severity};
+use client::EventRecorder;
+use client::event_recorder::{Note, Severity, node_reference};
 use client::local_storage::{self, DELETE, REPORT, Report};
-use k8s_openapi::api::core::v1::{Node, ObjectReference};
+use k8s_openapi::api::core::v1::Node;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
+use tokio::sync::watch;
 
 use super::super::device::MKFS_EXT4;
 use super::super::{loop_device, on_thread, unmet};
 use super::pool::Pool;
 use crate::api_errors::ErrorLog;
-use crate::pod::context::Context;
+use crate::config::Config;
 use crate::volumes::VolumeError;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 /// While a volume to delete is still in use, or the report could not be sent.
 const RETRY: Duration = Duration::from_secs(1);
 
+/// What the report needs.
+pub(crate) struct Inputs {
+    pub(crate) config: Arc<Config>,
+    /// This node's own object.
+    pub(crate) node: watch::Receiver<Option<Node>>,
+    /// Bytes of the disk that are reserved, or that the eviction thresholds keep free.
+    pub(crate) kept_free: u64,
+    pub(crate) recorder: EventRecorder,
+}
+
 /// Runs until it is dropped.
-pub(crate) async fn run(context: Arc<Context>) {
-    let nodes: Api<Node> = Api::all(context.config.client.clone());
-    let mut own = context.node.clone();
+pub(crate) async fn run(inputs: Inputs) {
+    let inputs = Arc::new(inputs);
+    let nodes: Api<Node> = Api::all(inputs.config.client.clone());
+    let mut own = inputs.node.clone();
     let mut errors = ErrorLog::new("report the node's local storage");
     loop {
         let annotations = own.borrow_and_update().as_ref().map(|node| node.metadata.annotations.clone());
@@ -33,7 +46,7 @@ pub(crate) async fn run(context: Arc<Context>) {
         if let Some(annotations) = annotations.map(Option::unwrap_or_default) {
             let requests = annotations.get(DELETE).cloned().unwrap_or_default();
             let sent = annotations.get(REPORT).and_then(|report| serde_json::from_str::<Report>(report).ok());
-            match survey(&context, &requests).await {
+            match survey(&inputs, &requests).await {
                 Ok(report) => {
                     if report.deleted.len() < local_storage::handles(&requests).len() {
                         pause = RETRY;
@@ -41,7 +54,7 @@ pub(crate) async fn run(context: Arc<Context>) {
                     if sent.is_none_or(|sent| differs(&sent, &report)) {
                         let text = serde_json::to_string(&report).unwrap_or_default();
                         let patch = Patch::Merge(json!({ "metadata": { "annotations": { REPORT: text } } }));
-                        match nodes.patch(&context.config.node_name, &PatchParams::default(), &patch).await {
+                        match nodes.patch(&inputs.config.node_name, &PatchParams::default(), &patch).await {
                             Ok(_) => errors.succeeded(),
                             Err(error) => {
                                 errors.failed(&error);
@@ -50,7 +63,7 @@ pub(crate) async fn run(context: Arc<Context>) {
                         }
                     }
                 }
-                Err(error) => warn(&context, "LocalStorageFailed", error.to_string()),
+                Err(error) => warn(&inputs, "LocalStorageFailed", error.to_string()),
             }
         }
         tokio::select! {
@@ -61,27 +74,26 @@ pub(crate) async fn run(context: Arc<Context>) {
 }
 
 /// Serves the requests to delete, and describes the pool as it is then.
-async fn survey(context: &Arc<Context>, requests: &str) -> Result<Report, VolumeError> {
-    let (context, requests) = (context.clone(), requests.to_owned());
+async fn survey(inputs: &Arc<Inputs>, requests: &str) -> Result<Report, VolumeError> {
+    let (inputs, requests) = (inputs.clone(), requests.to_owned());
     on_thread(move || {
-        let pool = Pool::of(&context.config.dir);
+        let pool = Pool::of(&inputs.config.dir);
         let failed = |error: std::io::Error| unmet(format!("cannot use the directory of local volumes: {error}"));
         let mut report = Report::default();
         report.pool = pool.open().map_err(failed)?;
-        report.deleted = delete(&context, &pool, &requests);
+        report.deleted = delete(&inputs, &pool, &requests);
         report.images = pool.reserve_images().map_err(failed)?;
-        let kept_free = context.amounts.storage - context.protection.allocatable(&context.amounts).storage;
-        report.available = pool.available(kept_free.unsigned_abs()).map_err(failed)?;
+        report.available = pool.available(inputs.kept_free).map_err(failed)?;
         report.unavailable = MKFS_EXT4.find().err().map(|error| error.to_string()).or_else(loop_device::unavailable);
         Ok(report)
     })
     .await
 }
 
-fn delete(context: &Context, pool: &Pool, requests: &str) -> BTreeSet<String> {
+fn delete(inputs: &Inputs, pool: &Pool, requests: &str) -> BTreeSet<String> {
     let is_deleted = |handle: &&str| {
         pool.delete(handle).unwrap_or_else(|error| {
-            warn(context, "VolumeFailedDelete", format!("cannot delete the local volume {handle}: {error}"));
+            warn(inputs, "VolumeFailedDelete", format!("cannot delete the local volume {handle}: {error}"));
             false
         })
     };
@@ -89,11 +101,9 @@ fn delete(context: &Context, pool: &Pool, requests: &str) -> BTreeSet<String> {
     handles.filter(is_deleted).map(str::to_owned).collect()
 }
 
-fn warn(context: &Context, reason: &str, message: String) {
-    let name = Some(context.config.node_name.clone());
-    let about =
-        ObjectReference { kind: Some("Node".to_owned()), uid: name.clone(), name, ..ObjectReference::default() };
-    context.recorder.record(Note { about, severity: Severity::Warning, reason: reason.to_owned(), message });
+fn warn(inputs: &Inputs, reason: &str, message: String) {
+    let about = node_reference(&inputs.config.node_name);
+    inputs.recorder.record(Note { about, severity: Severity::Warning, reason: reason.to_owned(), message });
 }
 
 /// Free space changes all the time, so only a change of 5% and 16 MiB is worth a write.

@@ -120,7 +120,7 @@ fn a_block_volume_has_one_device_which_grows_while_it_is_attached() {
     node.stage(&spec).unwrap();
     assert_eq!(attach(&volume).unwrap().path, device);
     expand(&volume, 8 * MIB).unwrap();
-    assert_eq!(mount_point::statistics(&device, true).unwrap().bytes.capacity, 8 * MIB);
+    assert_eq!(crate::volumes::statistics::of_volume(&device, true).unwrap().bytes.capacity, 8 * MIB);
     assert_eq!(node.plugin.pool.reserve_images().unwrap()["b"], 8 * MIB);
 }
 

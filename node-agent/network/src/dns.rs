@@ -1,0 +1,424 @@
+//! Cluster DNS: each agent serves the pods on its node.
+//!
+//! The Service `kube-system/kube-dns` routes to the local agent, so DNS needs no pod and no other node. Cluster names
+//! are resolved from Services and EndpointSlices. Other queries are forwarded unchanged to the node's resolvers.
+
+mod upstream;
+mod zone;
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::BoxFuture;
+use hickory_proto::ProtoError;
+use hickory_proto::op::{Edns, Message, MessageType, Metadata, OpCode, Query, ResponseCode};
+use hickory_proto::rr::rdata::CNAME;
+use hickory_proto::rr::{RData, Record, RecordType};
+use hickory_proto::serialize::binary::{BinEncodable, BinEncoder};
+use parking_lot::Mutex;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use crate::listener::accept;
+use crate::network::{PodNetwork, own_addresses};
+pub(crate) use crate::services::{DNS_PORT as PORT, DNS_SERVICE as SERVICE};
+use upstream::{Transport, Upstream};
+pub use zone::Zone;
+pub(crate) use zone::endpoint_address;
+use zone::{Found, TTL};
+
+/// The longest datagram that is read or sent: what passes every link whole.
+const DATAGRAM_MAX: u16 = 1232;
+/// Questions that wait for others at the same time; further ones are left to ask again.
+const WAITING_MAX: usize = 512;
+/// Where the agent listens if it can: a firewall of the node has to let its pods in there, by UDP and TCP.
+const LISTEN: u16 = 10053;
+/// Of ports that the kernel chooses, one may be taken by the other transport.
+const TRIES: usize = 8;
+/// How long the list of the host's addresses is good.
+const ADDRESSES_GOOD: Duration = Duration::from_secs(1);
+/// A new IPv6 address cannot be bound before duplicate address detection has ended.
+const BIND_RETRY: Duration = Duration::from_secs(1);
+/// Aliases that lead to each other.
+const ALIASES_MAX: usize = 8;
+/// How long a connection may be silent.
+const IDLE: Duration = Duration::from_secs(10);
+
+/// What the server needs.
+pub struct Inputs {
+    /// Knows the node's addresses, and those of its pods.
+    pub network: Arc<PodNetwork>,
+    /// The file that names the node's DNS servers.
+    pub resolver_file: PathBuf,
+}
+
+/// Sockets of both transports at one port.
+pub struct Server {
+    udp: UdpSocket,
+    tcp: TcpListener,
+    port: u16,
+}
+
+impl Server {
+    /// Listens at the node's address, since answers must come from where the packet filter has led the question. Always at the same
+    /// port if that is free: what the filter holds from the last agent is right then before the API has answered.
+    pub async fn bind(node: IpAddr) -> io::Result<Self> {
+        let mut last = io::ErrorKind::AddrInUse.into();
+        for at in [(node, LISTEN), (node, 0), (Ipv4Addr::UNSPECIFIED.into(), 0)] {
+            for _ in 0..TRIES {
+                match Self::bind_at(at).await {
+                    Ok(server) => return Ok(server),
+                    Err(error) => last = error,
+                }
+            }
+        }
+        Err(last)
+    }
+
+    async fn bind_at((address, port): (IpAddr, u16)) -> io::Result<Self> {
+        let udp = UdpSocket::bind((address, port)).await?;
+        let port = udp.local_addr()?.port();
+        Ok(Self { udp, tcp: TcpListener::bind((address, port)).await?, port })
+    }
+
+    /// The port that it listens at.
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+
+    /// Answers the pods of this node, and the node, at each of the node's addresses.
+    pub fn run(self, inputs: Inputs, zone: Zone, shutdown: CancellationToken) -> BoxFuture<'static, ()> {
+        Box::pin(self.answer_at_all(Arc::new(inputs), zone, shutdown))
+    }
+
+    async fn answer_at_all(self, inputs: Arc<Inputs>, zone: Zone, shutdown: CancellationToken) {
+        let (port, mut addresses) = (self.port, inputs.network.node_ips.subscribe());
+        let second = async {
+            loop {
+                let address = addresses.borrow_and_update().get(1).copied();
+                tokio::select! {
+                    () = Self::answer_at(address, port, &inputs, &zone, &shutdown) => {}
+                    _ = addresses.changed() => {}
+                }
+            }
+        };
+        tokio::select! {
+            () = self.answer(inputs.clone(), zone.clone(), shutdown.clone()) => {}
+            _ = second => {}
+        }
+    }
+
+    /// Answers at the node's second address, if it has one, until it is dropped.
+    async fn answer_at(
+        address: Option<IpAddr>,
+        port: u16,
+        inputs: &Arc<Inputs>,
+        zone: &Zone,
+        stop: &CancellationToken,
+    ) {
+        let mut is_logged = false;
+        while let Some(address) = address.filter(|_| !stop.is_cancelled()) {
+            match Self::bind_at((address, port)).await {
+                Ok(server) => server.answer(inputs.clone(), zone.clone(), stop.clone()).await,
+                Err(error) if !is_logged => {
+                    is_logged = true;
+                    tracing::warn!(%error, %address, port, "cannot serve DNS at the node's second address yet");
+                }
+                Err(_) => tokio::time::sleep(BIND_RETRY).await,
+            }
+        }
+        std::future::pending().await
+    }
+
+    async fn answer(self, inputs: Arc<Inputs>, zone: Zone, shutdown: CancellationToken) {
+        let own = OwnAddresses::default();
+        let upstream = Upstream::new(inputs.resolver_file.clone(), PORT);
+        let is_near = move |from: IpAddr| inputs.network.is_pod(from) || own.contain(from);
+        self.serve(Resolver { zone, upstream }, is_near, shutdown).await;
+    }
+
+    /// Whoever is not near is not answered: he would use this node to ask others, or to flood them with answers.
+    async fn serve(
+        self,
+        resolver: Resolver,
+        is_near: impl Fn(IpAddr) -> bool + Send + Sync + 'static,
+        shutdown: CancellationToken,
+    ) {
+        let (resolver, is_near) = (Arc::new(resolver), Arc::new(is_near));
+        let connections = accept(self.tcp, &shutdown, |stream| {
+            let (resolver, is_near) = (resolver.clone(), is_near.clone());
+            async move {
+                if stream.peer_addr().is_ok_and(|peer| is_near(peer.ip())) {
+                    answer_connection(&resolver, stream).await;
+                }
+            }
+        });
+        let datagrams = answer_datagrams(&resolver, Arc::new(self.udp), &*is_near);
+        let datagrams = async {
+            tokio::select! {
+                () = datagrams => {}
+                () = shutdown.cancelled() => {}
+            }
+        };
+        tokio::join!(connections, datagrams);
+    }
+}
+
+/// The addresses of this host, read now and then.
+#[derive(Default)]
+struct OwnAddresses(Mutex<Option<(Instant, Vec<IpAddr>)>>);
+
+impl OwnAddresses {
+    fn contain(&self, address: IpAddr) -> bool {
+        let mut read = self.0.lock();
+        if read.as_ref().is_none_or(|(at, _)| at.elapsed() >= ADDRESSES_GOOD) {
+            *read = Some((Instant::now(), own_addresses()));
+        }
+        read.as_ref().is_some_and(|(_, own)| own.contains(&address))
+    }
+}
+
+async fn answer_datagrams(resolver: &Arc<Resolver>, socket: Arc<UdpSocket>, is_near: &(dyn Fn(IpAddr) -> bool + Sync)) {
+    let waiting = Arc::new(Semaphore::new(WAITING_MAX));
+    let mut buffer = vec![0; usize::from(DATAGRAM_MAX)];
+    loop {
+        let (length, client) = match socket.recv_from(&mut buffer).await {
+            Ok(received) => received,
+            // As a rule it is about an answer sent before, whose client is gone.
+            Err(error) => {
+                tracing::debug!(%error, "cannot receive a DNS query");
+                tokio::task::yield_now().await;
+                continue;
+            }
+        };
+        if !is_near(client.ip()) {
+            continue;
+        }
+        let question = &buffer[..length];
+        match resolver.begin(question) {
+            Begun::Answer(answer) => send(&socket, client, &answer, question).await,
+            Begun::Ask(asked) => {
+                let Ok(permit) = waiting.clone().try_acquire_owned() else {
+                    tracing::debug!(%client, "too many DNS queries in flight; dropped one");
+                    continue;
+                };
+                let (resolver, socket, question) = (resolver.clone(), socket.clone(), question.to_vec());
+                tokio::spawn(async move {
+                    let answer = resolver.go_on(asked, &question, Transport::Udp).await;
+                    send(&socket, client, &answer, &question).await;
+                    drop(permit);
+                });
+            }
+            Begun::Nothing => {}
+        }
+    }
+}
+
+async fn send(socket: &UdpSocket, client: SocketAddr, answer: &Answer, question: &[u8]) {
+    let bytes = match answer {
+        Answer::Own(message) => {
+            let most = Message::from_vec(question).map_or(512, |question| question.max_payload().min(DATAGRAM_MAX));
+            datagram(message, most)
+        }
+        Answer::Passed(bytes) => Ok(bytes.clone()),
+    };
+    match bytes {
+        Ok(bytes) => {
+            if let Err(error) = socket.send_to(&bytes, client).await {
+                tracing::debug!(%error, %client, "cannot send a DNS response");
+            }
+        }
+        Err(error) => tracing::warn!(%error, "cannot encode a DNS response"),
+    }
+}
+
+/// As much of an answer as fits. Clients ask again by TCP for the rest, if they can: old ones take what is there.
+fn datagram(message: &Message, most: u16) -> Result<Vec<u8>, ProtoError> {
+    let whole = message.to_vec()?;
+    if whole.len() <= usize::from(most) {
+        return Ok(whole);
+    }
+    let mut message = message.clone();
+    message.additionals.clear();
+    let mut bytes = Vec::with_capacity(usize::from(most));
+    let mut encoder = BinEncoder::new(&mut bytes);
+    encoder.set_max_size(most);
+    message.emit(&mut encoder)?;
+    Ok(bytes)
+}
+
+/// Questions on a connection, one after the other, each after its length.
+async fn answer_connection(resolver: &Resolver, mut stream: TcpStream) {
+    let serve = async {
+        loop {
+            let length = tokio::time::timeout(IDLE, stream.read_u16()).await??;
+            let mut question = vec![0; usize::from(length)];
+            tokio::time::timeout(IDLE, stream.read_exact(&mut question)).await??;
+            let answer = match resolver.begin(&question) {
+                Begun::Answer(answer) => answer,
+                Begun::Ask(asked) => resolver.go_on(asked, &question, Transport::Tcp).await,
+                Begun::Nothing => return io::Result::Ok(()),
+            };
+            let bytes = match answer {
+                Answer::Own(message) => message.to_vec().map_err(io::Error::other)?,
+                Answer::Passed(bytes) => bytes,
+            };
+            let length = u16::try_from(bytes.len()).map_err(io::Error::other)?;
+            let answer = [&length.to_be_bytes(), bytes.as_slice()].concat();
+            tokio::time::timeout(IDLE, stream.write_all(&answer)).await??;
+        }
+    };
+    if let Err(error) = serve.await {
+        tracing::debug!(%error, "a DNS connection closed");
+    }
+}
+
+/// Who knows, and whom to ask.
+struct Resolver {
+    zone: Zone,
+    upstream: Upstream,
+}
+
+/// What is sent back.
+enum Answer {
+    /// Made here.
+    Own(Box<Message>),
+    /// As another server said it.
+    Passed(Vec<u8>),
+}
+
+/// How far one gets without waiting.
+enum Begun {
+    Answer(Answer),
+    Ask(Asked),
+    /// It was no question.
+    Nothing,
+}
+
+/// What others have to say something to.
+enum Asked {
+    /// The question as it came.
+    Whole(Box<Message>),
+    /// Another name, for which the one that was asked stands.
+    Target(Box<Message>, Query),
+}
+
+impl Resolver {
+    fn begin(&self, question: &[u8]) -> Begun {
+        let Ok(question) = Message::from_vec(question) else {
+            // Its number is enough to refuse it, unless it is an answer itself.
+            let Some([high, low, 0..=0x7f]) = question.first_chunk() else { return Begun::Nothing };
+            let refusal = Message::error_msg(u16::from_be_bytes([*high, *low]), OpCode::Query, ResponseCode::FormErr);
+            return Begun::Answer(Answer::Own(refusal.into()));
+        };
+        if question.metadata.message_type != MessageType::Query {
+            return Begun::Nothing;
+        }
+        let mut answer = reply(&question);
+        let query = match question.queries.as_slice() {
+            _ if question.metadata.op_code != OpCode::Query => return fail(answer, ResponseCode::NotImp),
+            [query] => query.clone(),
+            _ => return fail(answer, ResponseCode::FormErr),
+        };
+        let mut name = query.name().clone();
+        for _ in 0..ALIASES_MAX {
+            match self.zone.find(&name, query.query_type()) {
+                Found::Records { mut answers, further } => {
+                    // Clients take the first as a rule, so each gets another one.
+                    let turn = usize::from(question.metadata.id) % answers.len().max(1);
+                    answers.rotate_left(turn);
+                    answer.add_answers(answers);
+                    answer.add_additionals(further);
+                    return Begun::Answer(Answer::Own(answer));
+                }
+                Found::Alias(target) => {
+                    let alias = RData::CNAME(CNAME(target.clone()));
+                    answer.add_answer(Record::from_rdata(std::mem::replace(&mut name, target), TTL, alias));
+                    if query.query_type() == RecordType::CNAME {
+                        return Begun::Answer(Answer::Own(answer));
+                    }
+                }
+                Found::Nothing => return self.deny(answer, ResponseCode::NoError),
+                Found::NoName => return self.deny(answer, ResponseCode::NXDomain),
+                Found::Unknown => return fail(answer, ResponseCode::ServFail),
+                Found::Elsewhere if answer.answers.is_empty() => return Begun::Ask(Asked::Whole(answer)),
+                Found::Elsewhere => {
+                    return Begun::Ask(Asked::Target(answer, Query::query(name, query.query_type())));
+                }
+            }
+        }
+        fail(answer, ResponseCode::ServFail)
+    }
+
+    fn deny(&self, mut answer: Box<Message>, code: ResponseCode) -> Begun {
+        answer.metadata.response_code = code;
+        answer.add_authorities(self.zone.authority());
+        Begun::Answer(Answer::Own(answer))
+    }
+
+    /// Asks others. What they do not say is a failure, never a "no".
+    async fn go_on(&self, asked: Asked, question: &[u8], transport: Transport) -> Answer {
+        let (mut answer, result) = match asked {
+            Asked::Whole(answer) => match self.upstream.ask(question, transport, &self.zone.servers()).await {
+                Ok(bytes) => return Answer::Passed(bytes),
+                Err(error) => (answer, Err(error)),
+            },
+            Asked::Target(mut answer, query) => {
+                let result = self.ask_for(&query, answer.metadata.id).await.map(|found| {
+                    answer.metadata.response_code = found.metadata.response_code;
+                    answer.add_answers(found.answers);
+                });
+                (answer, result)
+            }
+        };
+        if let Err(error) = result {
+            tracing::debug!(%error, "no upstream DNS server responds");
+            answer.metadata.response_code = ResponseCode::ServFail;
+        }
+        Answer::Own(answer)
+    }
+
+    /// Asks for another name than the client did.
+    async fn ask_for(&self, query: &Query, id: u16) -> io::Result<Message> {
+        let mut question = Message::new(id, MessageType::Query, OpCode::Query);
+        question.metadata.recursion_desired = true;
+        question.add_query(query.clone());
+        let question = question.to_vec().map_err(io::Error::other)?;
+        let own = self.zone.servers();
+        let answer = self.upstream.ask(&question, Transport::Udp, &own).await?;
+        let answer = Message::from_vec(&answer).map_err(io::Error::other)?;
+        if !answer.metadata.truncation {
+            return Ok(answer);
+        }
+        let whole = self.upstream.ask(&question, Transport::Tcp, &own).await?;
+        Message::from_vec(&whole).map_err(io::Error::other)
+    }
+}
+
+/// An answer without anything in it yet.
+fn reply(question: &Message) -> Box<Message> {
+    let mut answer = Message::response(question.metadata.id, question.metadata.op_code);
+    answer.metadata = Metadata::response_from_request(&question.metadata);
+    answer.metadata.authoritative = true;
+    answer.metadata.recursion_available = true;
+    answer.add_queries(question.queries.iter().cloned());
+    if question.edns.is_some() {
+        let mut edns = Edns::new();
+        edns.set_max_payload(DATAGRAM_MAX);
+        answer.set_edns(edns);
+    }
+    answer.into()
+}
+
+fn fail(mut answer: Box<Message>, code: ResponseCode) -> Begun {
+    answer.metadata.response_code = code;
+    Begun::Answer(Answer::Own(answer))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,510 @@
+//! The cluster's DNS records for Services and pods, following Kubernetes' DNS specification 1.1.0.
+//!
+//! ```text
+//! web.shop.svc.cluster.local              A    the Service's address, or those of its ready pods when it is headless
+//! db-0.db.shop.svc.cluster.local          A    a pod of a headless Service, by its host name or by its address with dashes
+//! _http._tcp.web.shop.svc.cluster.local   SRV  a named port
+//! 10-244-1-7.shop.pod.cluster.local       A    what it says
+//! 7.0.96.10.in-addr.arpa                  PTR  back to the name
+//! ```
+//! IPv6 addresses have AAAA records in place of A, labels such as `fd00-42--7`, and PTR records under `ip6.arpa`.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use hickory_proto::rr::rdata::{A, AAAA, PTR, SOA, SRV, TXT};
+use hickory_proto::rr::{Name, RData, Record, RecordType};
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use parking_lot::RwLock;
+
+/// Seconds for which an answer is good, "no such name" too: Services come and go.
+pub(super) const TTL: u32 = 5;
+const VERSION: &str = "1.1.0";
+
+/// Namespace and name.
+type Key = (String, String);
+
+/// All names of the cluster's domain, shared by who knows them and who is asked.
+#[derive(Clone)]
+pub struct Zone {
+    domain: Name,
+    known: Arc<RwLock<Known>>,
+}
+
+#[derive(Default)]
+struct Known {
+    /// Before everything was listed once, a name that is missing may well exist.
+    is_whole: bool,
+    services: BTreeMap<Key, Entry>,
+    pointers: HashMap<IpAddr, BTreeSet<Name>>,
+}
+
+/// A Service, as names see it.
+struct Entry {
+    at: At,
+    /// Its ready pods, which have names below it.
+    pods: Vec<PodName>,
+    /// Where names lead back to it or to its pods.
+    pointers: Vec<(IpAddr, Name)>,
+}
+
+enum At {
+    /// One address of each of its families, behind which the service proxy chooses.
+    Address { addresses: BTreeSet<IpAddr>, ports: Vec<Port> },
+    /// Its pods themselves.
+    Pods,
+    /// Another name, outside of the cluster as a rule.
+    Alias(Name),
+}
+
+struct PodName {
+    label: String,
+    address: IpAddr,
+    ports: Vec<Port>,
+}
+
+/// A named port, as `_name._protocol`.
+#[derive(Clone)]
+struct Port {
+    name: String,
+    protocol: String,
+    number: u16,
+}
+
+/// What the zone says to a question.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Found {
+    /// Records that answer, and such that spare the next question.
+    Records { answers: Vec<Record>, further: Vec<Record> },
+    /// The name stands for this one, which has to be asked for.
+    Alias(Name),
+    /// There is such a name, without records of this type.
+    Nothing,
+    /// There is no such name.
+    NoName,
+    /// Nobody can tell yet.
+    Unknown,
+    /// Others have to say.
+    Elsewhere,
+}
+
+impl Zone {
+    /// Without a name yet. A domain that is no name answers nothing.
+    pub fn new(domain: &str) -> Self {
+        let mut domain = Name::from_ascii(domain).unwrap_or_default().to_lowercase();
+        domain.set_fqdn(true);
+        Self { domain, known: Arc::default() }
+    }
+
+    /// From now on, what is not here does not exist.
+    pub(crate) fn complete(&self) {
+        self.known.write().is_whole = true;
+    }
+
+    /// Takes over what a Service is now.
+    pub(crate) fn set<'a>(&self, key: &Key, service: &Service, slices: impl Iterator<Item = &'a EndpointSlice>) {
+        let entry = self.entry(key, service, slices);
+        let mut known = self.known.write();
+        known.forget(key);
+        let Some(entry) = entry else { return };
+        for (address, name) in &entry.pointers {
+            known.pointers.entry(*address).or_default().insert(name.clone());
+        }
+        known.services.insert(key.clone(), entry);
+    }
+
+    /// The Service is gone.
+    pub(crate) fn remove(&self, key: &Key) {
+        self.known.write().forget(key);
+    }
+
+    /// Where pods ask for names.
+    pub(crate) fn servers(&self) -> Vec<IpAddr> {
+        let (namespace, name) = super::SERVICE;
+        match self.known.read().services.get(&(namespace.to_owned(), name.to_owned())).map(|entry| &entry.at) {
+            Some(At::Address { addresses, .. }) => addresses.iter().copied().collect(),
+            Some(At::Pods | At::Alias(_)) | None => Vec::new(),
+        }
+    }
+
+    /// The record at the start of the domain, which comes with every "no".
+    pub(crate) fn authority(&self) -> Option<Record> {
+        let server = self.name(&["ns", "dns"])?;
+        let master = self.name(&["hostmaster"])?;
+        let soa = SOA::new(server, master, 1, 7200, 1800, 86400, TTL);
+        Some(Record::from_rdata(self.domain.clone(), TTL, RData::SOA(soa)))
+    }
+
+    /// What there is to say of a name.
+    pub(crate) fn find(&self, name: &Name, kind: RecordType) -> Found {
+        let lower = name.to_lowercase();
+        if self.domain.is_root() || !self.domain.zone_of(&lower) {
+            return self.find_pointer(name, kind);
+        }
+        let depth = usize::from(lower.num_labels() - self.domain.num_labels());
+        let labels: Result<Vec<&str>, _> = lower.iter().take(depth).map(std::str::from_utf8).collect();
+        let Ok(labels) = labels else { return Found::NoName };
+        let known = self.known.read();
+        if !known.is_whole {
+            return Found::Unknown;
+        }
+        let record = |data| Record::from_rdata(name.clone(), TTL, data);
+        match labels.as_slice() {
+            [] | ["svc" | "pod"] => Found::Nothing,
+            ["dns-version"] => match TXT::try_new([VERSION.as_bytes()].into_iter()) {
+                Ok(text) if kind == RecordType::TXT => one(record(RData::TXT(text))),
+                _ => Found::Nothing,
+            },
+            [namespace, "svc" | "pod"] => match known.services.keys().any(|(own, _)| own == namespace) {
+                true => Found::Nothing,
+                false => Found::NoName,
+            },
+            [address, _, "pod"] => {
+                match address.replace('-', ".").parse::<IpAddr>().or_else(|_| address.replace('-', ":").parse()) {
+                    Ok(address) => addresses(name, kind, &[address].into()),
+                    Err(_) => Found::NoName,
+                }
+            }
+            [before @ .., service, namespace, "svc"] => {
+                let key = ((*namespace).to_owned(), (*service).to_owned());
+                match known.services.get(&key) {
+                    Some(entry) => self.find_below(name, kind, before, &key, entry),
+                    None => Found::NoName,
+                }
+            }
+            _ => Found::NoName,
+        }
+    }
+
+    /// The name of a Service itself, of one of its pods, or of a port.
+    fn find_below(&self, name: &Name, kind: RecordType, before: &[&str], key: &Key, entry: &Entry) -> Found {
+        let at = |found: BTreeSet<IpAddr>| if found.is_empty() { Found::NoName } else { addresses(name, kind, &found) };
+        match (before, &entry.at) {
+            ([], At::Address { addresses, .. }) => self::addresses(name, kind, addresses),
+            ([], At::Alias(target)) => Found::Alias(target.clone()),
+            ([], At::Pods) => at(entry.pods.iter().map(|pod| pod.address).collect()),
+            ([protocol], _) if protocol.starts_with('_') => Found::Nothing,
+            ([label], _) => at(entry.pods.iter().filter(|pod| pod.label == *label).map(|pod| pod.address).collect()),
+            ([port, protocol], _) => {
+                let (Some(port), Some(protocol)) = (port.strip_prefix('_'), protocol.strip_prefix('_')) else {
+                    return Found::NoName;
+                };
+                self.find_port(name, kind, (port, protocol), key, entry)
+            }
+            _ => Found::NoName,
+        }
+    }
+
+    /// Where a named port is, with the addresses of the hosts that it names.
+    fn find_port(&self, name: &Name, kind: RecordType, port: (&str, &str), key: &Key, entry: &Entry) -> Found {
+        let is_asked = |own: &&Port| (own.name.as_str(), own.protocol.as_str()) == port;
+        let (namespace, service) = (key.0.as_str(), key.1.as_str());
+        let mut hosts = Vec::new();
+        match &entry.at {
+            At::Address { addresses, ports } => {
+                let host =
+                    ports.iter().find(is_asked).map(|port| port.number).zip(self.name(&[service, namespace, "svc"]));
+                hosts.extend(addresses.iter().filter_map(|address| host.clone().zip(Some(*address))));
+            }
+            At::Pods => {
+                for pod in &entry.pods {
+                    let number = pod.ports.iter().find(is_asked).map(|port| port.number);
+                    let host = self.name(&[&pod.label, service, namespace, "svc"]);
+                    hosts.extend(number.zip(host).zip(Some(pod.address)));
+                }
+            }
+            At::Alias(_) => {}
+        }
+        if hosts.is_empty() {
+            return Found::NoName;
+        }
+        if !matches!(kind, RecordType::SRV | RecordType::ANY) {
+            return Found::Nothing;
+        }
+        // A host with an address of each family is named once.
+        let mut seen = BTreeSet::new();
+        let named: Vec<&(u16, Name)> = hosts.iter().map(|(host, _)| host).filter(|host| seen.insert(*host)).collect();
+        let weight = u16::try_from(100 / named.len()).unwrap_or(1).max(1);
+        let answer = |(port, host): &(u16, Name)| {
+            Record::from_rdata(name.clone(), TTL, RData::SRV(SRV::new(0, weight, *port, host.clone())))
+        };
+        let further = hosts.iter().map(|((_, host), address)| address_record(host, *address)).collect();
+        Found::Records { answers: named.into_iter().map(answer).collect(), further }
+    }
+
+    fn find_pointer(&self, name: &Name, kind: RecordType) -> Found {
+        let Ok(range) = name.parse_arpa_name() else { return Found::Elsewhere };
+        let address = range.addr();
+        let known = self.known.read();
+        let Some(names) = known.pointers.get(&address).filter(|_| range.prefix_len() == range.max_prefix_len()) else {
+            return Found::Elsewhere;
+        };
+        if !matches!(kind, RecordType::PTR | RecordType::ANY) {
+            return Found::Nothing;
+        }
+        let record = |to: &Name| Record::from_rdata(name.clone(), TTL, RData::PTR(PTR(to.clone())));
+        Found::Records { answers: names.iter().map(record).collect(), further: Vec::new() }
+    }
+
+    /// A name of the cluster's domain.
+    fn name(&self, labels: &[&str]) -> Option<Name> {
+        Name::from_labels(labels.iter().map(|label| label.as_bytes())).ok()?.append_domain(&self.domain).ok()
+    }
+
+    fn entry<'a>(
+        &self,
+        key: &Key,
+        service: &Service,
+        slices: impl Iterator<Item = &'a EndpointSlice>,
+    ) -> Option<Entry> {
+        let spec = service.spec.as_ref()?;
+        let (namespace, name) = (key.0.as_str(), key.1.as_str());
+        if spec.type_.as_deref() == Some("ExternalName") {
+            let mut target = Name::from_ascii(spec.external_name.as_deref()?).ok()?;
+            target.set_fqdn(true);
+            return Some(Entry { at: At::Alias(target), pods: Vec::new(), pointers: Vec::new() });
+        }
+        let (pods, names) = self.pods(key, slices);
+        if spec.cluster_ip.as_deref() != Some("None") {
+            let listed = spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip);
+            let addresses: BTreeSet<IpAddr> = listed.filter_map(|address| address.parse().ok()).collect();
+            let own = self.name(&[name, namespace, "svc"]).filter(|_| !addresses.is_empty())?;
+            let ports = spec.ports.iter().flatten();
+            let ports = ports.filter_map(|own| port(own.name.as_deref(), own.protocol.as_deref(), own.port)).collect();
+            let pointers = addresses.iter().map(|address| (*address, own.clone())).collect();
+            return Some(Entry { at: At::Address { addresses, ports }, pods, pointers });
+        }
+        Some(Entry { at: At::Pods, pods, pointers: names })
+    }
+
+    /// The ready pods of a Service, and the names that those have which chose one.
+    fn pods<'a>(
+        &self,
+        (namespace, name): &Key,
+        slices: impl Iterator<Item = &'a EndpointSlice>,
+    ) -> (Vec<PodName>, Vec<(IpAddr, Name)>) {
+        let (mut pods, mut pointers) = (Vec::new(), Vec::new());
+        for slice in slices {
+            let ports = slice.ports.iter().flatten();
+            let ports = ports.filter_map(|own| port(own.name.as_deref(), own.protocol.as_deref(), own.port?));
+            let ports: Vec<Port> = ports.collect();
+            for endpoint in slice.endpoints.iter().flatten().filter(|endpoint| is_ready(endpoint)) {
+                let Some(address) = endpoint_address(slice, endpoint) else { continue };
+                let given = endpoint.hostname.clone().filter(|hostname| !hostname.is_empty());
+                if let Some(host) = given.as_deref().and_then(|host| self.name(&[host, name, namespace, "svc"])) {
+                    pointers.push((address, host));
+                }
+                let label = given.unwrap_or_else(|| address.to_string().replace(['.', ':'], "-"));
+                pods.push(PodName { label, address, ports: ports.clone() });
+            }
+        }
+        (pods, pointers)
+    }
+}
+
+impl Known {
+    fn forget(&mut self, key: &Key) {
+        let Some(entry) = self.services.remove(key) else { return };
+        for (address, name) in entry.pointers {
+            if let Some(names) = self.pointers.get_mut(&address) {
+                names.remove(&name);
+                if names.is_empty() {
+                    self.pointers.remove(&address);
+                }
+            }
+        }
+    }
+}
+
+fn one(answer: Record) -> Found {
+    Found::Records { answers: vec![answer], further: Vec::new() }
+}
+
+/// The addresses of the family that is asked for.
+fn addresses(name: &Name, kind: RecordType, addresses: &BTreeSet<IpAddr>) -> Found {
+    let records = addresses.iter().map(|address| address_record(name, *address));
+    let answers: Vec<Record> =
+        records.filter(|record| kind == RecordType::ANY || kind == record.record_type()).collect();
+    if answers.is_empty() { Found::Nothing } else { Found::Records { answers, further: Vec::new() } }
+}
+
+fn address_record(name: &Name, address: IpAddr) -> Record {
+    let data = match address {
+        IpAddr::V4(address) => RData::A(A(address)),
+        IpAddr::V6(address) => RData::AAAA(AAAA(address)),
+    };
+    Record::from_rdata(name.clone(), TTL, data)
+}
+
+/// An endpoint's address, if it is of its slice's type. Pods of simulated nodes have none that leads anywhere.
+pub(crate) fn endpoint_address(slice: &EndpointSlice, endpoint: &Endpoint) -> Option<IpAddr> {
+    let address = endpoint.addresses.first()?.parse::<IpAddr>().ok()?;
+    let is_usable = match address {
+        IpAddr::V4(address) => {
+            slice.address_type == "IPv4" && !client::simulated::is_endpoint(endpoint.node_name.as_deref(), address)
+        }
+        IpAddr::V6(_) => slice.address_type == "IPv6",
+    };
+    is_usable.then_some(address)
+}
+
+fn is_ready(endpoint: &Endpoint) -> bool {
+    endpoint.conditions.as_ref().and_then(|conditions| conditions.ready).unwrap_or(true)
+}
+
+/// Only ports with a name have a name.
+fn port(name: Option<&str>, protocol: Option<&str>, number: i32) -> Option<Port> {
+    let name = name.filter(|name| !name.is_empty())?.to_owned();
+    Some(Port { name, protocol: protocol.unwrap_or("TCP").to_lowercase(), number: u16::try_from(number).ok()? })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn put(zone: &Zone, name: &str, spec: Value, slices: &[Value]) {
+        let service: Service = serde_json::from_value(json!({ "spec": spec })).unwrap();
+        let slices: Vec<EndpointSlice> =
+            slices.iter().map(|slice| serde_json::from_value(slice.clone()).unwrap()).collect();
+        zone.set(&("shop".to_owned(), name.to_owned()), &service, slices.iter());
+    }
+
+    /// A Service of each kind in the namespace `shop`.
+    fn zone() -> Zone {
+        let zone = Zone::new("cluster.local");
+        let ports = json!([{ "name": "http", "port": 80 }, { "name": "dns", "port": 53, "protocol": "UDP" }]);
+        let named = json!({ "addresses": ["10.244.1.9"], "hostname": "web-0" });
+        let slice = json!({ "addressType": "IPv4", "ports": [], "endpoints": [named] });
+        put(&zone, "web", json!({ "clusterIP": "10.96.0.7", "ports": ports }), &[slice]);
+        let endpoint = |address: &str, hostname: Option<&str>, ready: bool| json!({ "addresses": [address], "hostname": hostname, "conditions": { "ready": ready } });
+        let slice = json!({
+            "addressType": "IPv4", "ports": [{ "name": "pg", "port": 5432, "protocol": "TCP" }],
+            "endpoints": [
+                endpoint("10.244.1.2", Some("db-0"), true),
+                endpoint("10.244.2.3", None, true),
+                endpoint("10.244.2.4", Some("db-2"), false),
+                { "addresses": ["240.0.1.1"], "nodeName": "simulated-1" },
+            ],
+        });
+        put(&zone, "db", json!({ "clusterIP": "None" }), &[slice]);
+        put(&zone, "outside", json!({ "type": "ExternalName", "externalName": "example.com" }), &[]);
+        zone.complete();
+        zone
+    }
+
+    /// The answer in one line, as `dig +short` would show it.
+    fn said(zone: &Zone, name: &str, kind: RecordType) -> String {
+        match zone.find(&Name::from_ascii(name).unwrap(), kind) {
+            Found::Records { answers, further } => {
+                let shown = |records: Vec<Record>| {
+                    records.iter().map(|record| record.data.to_string()).collect::<Vec<_>>().join(", ")
+                };
+                let (answers, further) = (shown(answers), shown(further));
+                if further.is_empty() { answers } else { format!("{answers} + {further}") }
+            }
+            Found::Alias(target) => format!("alias of {target}"),
+            other => format!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn names_are_answered_as_the_specification_says() {
+        use RecordType::{A, AAAA, PTR, SRV, TXT};
+        let zone = zone();
+        for (name, kind, expected) in [
+            ("web.shop.svc.cluster.local.", A, "10.96.0.7"),
+            ("WEB.shop.SVC.cluster.LOCAL.", A, "10.96.0.7"),
+            ("web.shop.svc.cluster.local.", AAAA, "Nothing"),
+            ("web.other.svc.cluster.local.", A, "NoName"),
+            ("web-0.web.shop.svc.cluster.local.", A, "10.244.1.9"),
+            ("web-1.web.shop.svc.cluster.local.", A, "NoName"),
+            ("shop.svc.cluster.local.", A, "Nothing"),
+            ("_http._tcp.web.shop.svc.cluster.local.", SRV, "0 100 80 web.shop.svc.cluster.local. + 10.96.0.7"),
+            ("_dns._udp.web.shop.svc.cluster.local.", SRV, "0 100 53 web.shop.svc.cluster.local. + 10.96.0.7"),
+            ("_http._tcp.web.shop.svc.cluster.local.", A, "Nothing"),
+            ("_http._udp.web.shop.svc.cluster.local.", SRV, "NoName"),
+            // Pods that are not ready are not there.
+            ("db.shop.svc.cluster.local.", A, "10.244.1.2, 10.244.2.3"),
+            ("db-0.db.shop.svc.cluster.local.", A, "10.244.1.2"),
+            ("db-2.db.shop.svc.cluster.local.", A, "NoName"),
+            ("10-244-2-3.db.shop.svc.cluster.local.", A, "10.244.2.3"),
+            (
+                "_pg._tcp.db.shop.svc.cluster.local.",
+                SRV,
+                "0 50 5432 db-0.db.shop.svc.cluster.local., 0 50 5432 10-244-2-3.db.shop.svc.cluster.local. \
+                 + 10.244.1.2, 10.244.2.3",
+            ),
+            ("outside.shop.svc.cluster.local.", A, "alias of example.com."),
+            ("10-244-9-9.shop.pod.cluster.local.", A, "10.244.9.9"),
+            ("nobody.shop.pod.cluster.local.", A, "NoName"),
+            ("7.0.96.10.in-addr.arpa.", PTR, "web.shop.svc.cluster.local."),
+            ("2.1.244.10.in-addr.arpa.", PTR, "db-0.db.shop.svc.cluster.local."),
+            ("3.2.244.10.in-addr.arpa.", PTR, "Elsewhere"),
+            ("96.10.in-addr.arpa.", PTR, "Elsewhere"),
+            ("dns-version.cluster.local.", TXT, "1.1.0"),
+            ("example.com.", A, "Elsewhere"),
+            ("cluster.local.", A, "Nothing"),
+            ("nonsense.cluster.local.", A, "NoName"),
+        ] {
+            assert_eq!(said(&zone, name, kind), expected, "{name} {kind}");
+        }
+    }
+
+    #[test]
+    fn each_family_has_its_records() {
+        use RecordType::{A, AAAA, PTR, SRV};
+        let zone = Zone::new("cluster.local");
+        let ports = json!([{ "name": "http", "port": 80 }]);
+        put(&zone, "both", json!({ "clusterIPs": ["fd43::7", "10.96.0.7"], "ports": ports }), &[]);
+        put(&zone, "six", json!({ "clusterIP": "fd43::8" }), &[]);
+        let slice = |family: &str, named: &str, other: &str| {
+            let endpoints = json!([{ "addresses": [named], "hostname": "db-0" }, { "addresses": [other] }]);
+            json!({ "addressType": family, "endpoints": endpoints })
+        };
+        let slices = [slice("IPv4", "10.244.1.2", "10.244.1.3"), slice("IPv6", "fd42::2", "fd42::3")];
+        put(&zone, "db", json!({ "clusterIP": "None" }), &slices);
+        zone.complete();
+        for (name, kind, expected) in [
+            ("both.shop.svc", A, "10.96.0.7"),
+            ("both.shop.svc", AAAA, "fd43::7"),
+            ("six.shop.svc", A, "Nothing"),
+            ("_http._tcp.both.shop.svc", SRV, "0 100 80 both.shop.svc.cluster.local. + 10.96.0.7, fd43::7"),
+            ("db.shop.svc", AAAA, "fd42::2, fd42::3"),
+            ("db-0.db.shop.svc", A, "10.244.1.2"),
+            ("db-0.db.shop.svc", AAAA, "fd42::2"),
+            ("fd42--3.db.shop.svc", AAAA, "fd42::3"),
+            ("fd42--9.shop.pod", AAAA, "fd42::9"),
+            ("fd42--9.shop.pod", A, "Nothing"),
+        ] {
+            assert_eq!(said(&zone, &format!("{name}.cluster.local."), kind), expected, "{name} {kind}");
+        }
+        for (address, expected) in
+            [("fd43::7", "both.shop.svc.cluster.local."), ("fd42::2", "db-0.db.shop.svc.cluster.local.")]
+        {
+            let name = Name::from(address.parse::<IpAddr>().unwrap());
+            assert_eq!(said(&zone, &name.to_ascii(), PTR), expected);
+        }
+    }
+
+    #[test]
+    fn what_is_gone_leaves_nothing_behind() {
+        let zone = zone();
+        zone.remove(&("shop".to_owned(), "web".to_owned()));
+        assert_eq!(said(&zone, "web.shop.svc.cluster.local.", RecordType::A), "NoName");
+        assert_eq!(said(&zone, "7.0.96.10.in-addr.arpa.", RecordType::PTR), "Elsewhere");
+        put(&zone, "db", json!({ "clusterIP": "None" }), &[]);
+        // Without a ready pod a headless Service has no name: the C library goes on with its list of domains.
+        assert_eq!(said(&zone, "db.shop.svc.cluster.local.", RecordType::A), "NoName");
+        assert_eq!(said(&zone, "2.1.244.10.in-addr.arpa.", RecordType::PTR), "Elsewhere");
+    }
+
+    #[test]
+    fn nothing_is_denied_before_everything_is_known() {
+        let zone = Zone::new("cluster.local");
+        assert_eq!(said(&zone, "web.shop.svc.cluster.local.", RecordType::A), "Unknown");
+    }
+}

@@ -1,0 +1,12 @@
+//! A node's network: the pod [`network`], Services ([`service_proxy`]), [`network_policy`], [`load_balancer`] addresses and cluster [`dns`].
+//!
+//! Each service has its own `Inputs`, and a `run` that returns its task. The task is boxed so that it is compiled here, and not
+//! again in the crate that spawns it. Nothing here knows the kubelet or the container runtime.
+
+pub mod dns;
+mod listener;
+pub mod load_balancer;
+pub mod network;
+pub mod network_policy;
+pub mod service_proxy;
+pub mod services;

@@ -1,0 +1,552 @@
+//! The pod network: a network namespace per pod, a routed veth pair, an address of the node's pod CIDRs, and routes
+//! to the pods of the other nodes: direct on one link, through VXLAN across routers.
+//!
+//! Everything is idempotent and derived from the pod UID, so a restarted agent finds its earlier work.
+//! [`PodNetwork::retain`] removes what belongs to no pod. Masquerading, host ports and source address checks are in
+//! `firewall`. `reconcile` keeps the host as it should be, and `monitor` reports what pods cannot reach.
+
+pub(crate) mod address_pool;
+mod advice;
+pub mod announce;
+pub mod cidr;
+mod diagnosis;
+mod firewall;
+pub mod gateway;
+pub mod host_ports;
+pub(crate) mod iptables;
+pub mod monitor;
+pub(crate) mod netfilter;
+pub(crate) mod netlink;
+pub mod netns;
+mod node_address;
+pub mod node_routes;
+mod pod_locks;
+mod probe;
+mod reconcile;
+mod routes;
+pub mod service_routes;
+mod sysctl;
+mod veth;
+pub mod virtual_address;
+mod vxlan;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use netlink_packet_route::route::RouteProtocol;
+use nix::sys::socket::SockaddrStorage;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use address_pool::AddressPool;
+pub use address_pool::AllocateError;
+use cidr::Cidr;
+use firewall::Firewall;
+use host_ports::HostPort;
+use netfilter::Family;
+use netlink::Host;
+
+/// Marks the routes of Kontiki in the routing table, so that no other route is ever touched.
+const ROUTE_PROTOCOL: RouteProtocol = RouteProtocol::Other(75);
+/// The MTU assumed for the path between nodes, unless the uplink's is smaller. Jumbo frames seldom cross routers.
+const DEFAULT_MTU: u32 = 1500;
+/// A link with a smaller MTU has no IPv6.
+const IPV6_MTU_MIN: u32 = 1280;
+
+/// What went wrong in the pod network.
+#[derive(Debug, thiserror::Error)]
+pub enum NetworkError {
+    /// The kernel refused a change of links, addresses or routes.
+    #[error("the kernel refused a network change: {0}")]
+    Netlink(rtnetlink::Error),
+    /// A route could not be expressed: mixed address families.
+    #[error("cannot build the route: {0}")]
+    Route(String),
+    /// An operation on a namespace, a file or the packet filter failed.
+    #[error("{0}")]
+    Io(io::Error),
+    /// No address was to be had.
+    #[error(transparent)]
+    Address(#[from] AllocateError),
+}
+
+impl From<rtnetlink::Error> for NetworkError {
+    fn from(error: rtnetlink::Error) -> Self {
+        Self::Netlink(error)
+    }
+}
+
+impl From<io::Error> for NetworkError {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error)
+    }
+}
+
+/// How packets get to the pods of other nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+#[non_exhaustive]
+pub enum PodRouting {
+    /// A direct route to each node on the same link, and VXLAN to the others
+    Auto,
+    /// Direct routes only; all nodes must share a link
+    Direct,
+    /// VXLAN to all nodes, for networks that drop packets with pod addresses
+    Vxlan,
+}
+
+/// Where the network keeps its things and what makes its names unique.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    /// Unique for this agent on this machine; names of links derive from it.
+    pub agent: String,
+    /// Namespaces stand in `<run_dir>/netns`.
+    pub run_dir: PathBuf,
+    /// The record of addresses is `<state_dir>/addresses.json`.
+    pub state_dir: PathBuf,
+    /// The node's address.
+    pub node_ip: IpAddr,
+}
+
+/// A pod's place in the network.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PodAddress {
+    /// The namespace's file.
+    pub namespace: PathBuf,
+    /// One address per pod CIDR.
+    pub addresses: Vec<IpAddr>,
+}
+
+/// The pod network of one agent.
+#[derive(Debug)]
+pub struct PodNetwork {
+    settings: Settings,
+    prefix: String,
+    pool: Mutex<AddressPool>,
+    firewall: Arc<Firewall>,
+    host: Host,
+    mtu: u32,
+    /// The node's address if this host has it: the source of what the host sends to pods.
+    source: Option<IpAddr>,
+    /// The node's address of the other IP family, if one was given.
+    second_address: Option<IpAddr>,
+    /// The name of the link that has the node's address.
+    uplink: Option<String>,
+    routing: PodRouting,
+    /// The name of the VXLAN device.
+    tunnel: String,
+    locks: pod_locks::PodLocks,
+    /// The other nodes as the last pass left them; `None` before the first.
+    peers: Mutex<Option<Vec<reconcile::Peer>>>,
+    /// Locked for a whole round of probes.
+    prober: tokio::sync::Mutex<Option<probe::Prober>>,
+    health: watch::Sender<monitor::Health>,
+    /// The node's addresses, at most one of each family, the primary one first.
+    pub(crate) node_ips: watch::Sender<Vec<IpAddr>>,
+    /// Whether the node needs routes to the Service ranges, and those that are known.
+    lacks_default_route: watch::Sender<bool>,
+    service_ranges: Mutex<Vec<Cidr>>,
+    /// The names of nodes that have stopped responding. The service proxy avoids their endpoints.
+    pub(crate) silent_nodes: watch::Sender<BTreeSet<String>>,
+}
+
+impl PodNetwork {
+    /// Opens the record of addresses and the netlink socket, and turns forwarding on in the agent's own namespace.
+    pub async fn open(settings: Settings) -> Result<Self, NetworkError> {
+        Self::open_with(settings, PodRouting::Auto, None).await
+    }
+
+    /// As [`Self::open`], with the values of `--pod-routing` and `--pod-mtu`.
+    pub async fn open_with(settings: Settings, routing: PodRouting, mtu: Option<u32>) -> Result<Self, NetworkError> {
+        std::fs::create_dir_all(settings.run_dir.join("netns"))?;
+        std::fs::create_dir_all(&settings.state_dir)?;
+        std::fs::write("/proc/sys/net/ipv4/ip_forward", "1")?;
+        let pool = AddressPool::open(&settings.state_dir.join("addresses.json"))?;
+        let host = Host::open()?;
+        let (uplink, uplink_mtu) = netlink::link_of(&host, settings.node_ip).await?.unzip();
+        // Pods leave room for VXLAN from the start: a node behind a router may join later.
+        let overhead = if routing == PodRouting::Direct { 0 } else { vxlan::OVERHEAD };
+        let path_mtu = uplink_mtu.map_or(DEFAULT_MTU, |mtu| mtu.min(DEFAULT_MTU));
+        if let Some((mtu, most)) = mtu.zip(uplink_mtu.map(|mtu| mtu.saturating_sub(overhead)))
+            && mtu > most
+        {
+            let why = format!("--pod-mtu={mtu} does not fit the link of {}: use at most {most}", settings.node_ip);
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, why).into());
+        }
+        let prefix = veth::link_prefix(&settings.agent);
+        Ok(Self {
+            firewall: Arc::new(Firewall::open(&settings, &prefix)?),
+            prefix,
+            pool: Mutex::new(pool),
+            host,
+            mtu: mtu.unwrap_or(path_mtu.saturating_sub(overhead)),
+            source: uplink_mtu.map(|_| settings.node_ip).filter(|address| !address.is_loopback()),
+            second_address: None,
+            uplink,
+            routing,
+            tunnel: vxlan::link_name(&settings.agent),
+            locks: pod_locks::PodLocks::default(),
+            peers: Mutex::default(),
+            prober: tokio::sync::Mutex::default(),
+            health: watch::Sender::new(monitor::Health::Unknown),
+            node_ips: watch::Sender::new(vec![settings.node_ip]),
+            lacks_default_route: watch::Sender::new(false),
+            service_ranges: Mutex::default(),
+            silent_nodes: watch::Sender::new(BTreeSet::new()),
+            settings,
+        })
+    }
+
+    /// Sets the ranges pods get their addresses from, and makes their unused addresses answer "unreachable".
+    pub async fn set_pod_cidrs(&self, cidrs: Vec<Cidr>) -> Result<(), NetworkError> {
+        self.prepare_ipv6(&cidrs)?;
+        for cidr in &cidrs {
+            routes::refuse_unused(&self.host, *cidr).await?;
+        }
+        self.pool.lock().set_cidrs(cidrs);
+        Ok(())
+    }
+
+    /// What makes the names of this agent unique.
+    pub(crate) fn agent(&self) -> &str {
+        &self.settings.agent
+    }
+
+    /// What the probes of the pod network show.
+    pub fn health(&self) -> watch::Receiver<monitor::Health> {
+        self.health.subscribe()
+    }
+
+    /// The node's addresses, as [`Self::node_addresses`], whenever they change.
+    pub fn watch_node_addresses(&self) -> watch::Receiver<Vec<IpAddr>> {
+        self.node_ips.subscribe()
+    }
+
+    /// Turns IPv6 forwarding on if pods are to have IPv6, or says why they cannot.
+    fn prepare_ipv6(&self, own: &[Cidr]) -> io::Result<()> {
+        let Some(cidr) = own.iter().find(|cidr| cidr.network().is_ipv6()) else { return Ok(()) };
+        let why = if !sysctl::new_links_have_ipv6() {
+            "IPv6 is disabled: set net.ipv6.conf.default.disable_ipv6=0, and boot without ipv6.disable".to_owned()
+        } else if self.mtu < IPV6_MTU_MIN {
+            format!("the pods' MTU is {}: IPv6 needs a --pod-mtu of at least {IPV6_MTU_MIN}", self.mtu)
+        } else {
+            return sysctl::ensure_ipv6_forwarding(|link| link.starts_with(&self.prefix) || link == self.tunnel);
+        };
+        Err(io::Error::other(format!("the node has the pod CIDR {cidr}, but {why}")))
+    }
+
+    /// The node's addresses, at most one of each family, the primary one first.
+    pub fn node_addresses(&self) -> Vec<IpAddr> {
+        self.node_ips.borrow().clone()
+    }
+
+    /// What the names of the node's ends of pods' links begin with.
+    pub(crate) fn pod_link_prefix(&self) -> &str {
+        &self.prefix
+    }
+
+    /// Whether an address is one that pods of this node may have.
+    pub fn is_pod(&self, address: IpAddr) -> bool {
+        self.pool.lock().holds(address)
+    }
+
+    /// Gives the pod its namespace, addresses and routes. Idempotent; a repeated call answers the same.
+    pub async fn attach(&self, uid: &str) -> Result<PodAddress, NetworkError> {
+        let _lock = self.locks.lock(uid).await;
+        let addresses = self.pool.lock().allocate(uid)?;
+        let namespace = self.namespace(uid);
+        let (path, name) = (namespace.clone(), veth::link_name(&self.prefix, uid));
+        if !netns::is_namespace(&namespace) {
+            // Closing TCP connections keep a lost namespace, and its link, alive for minutes.
+            veth::disconnect(&self.host, &name).await?;
+        }
+        tokio::task::spawn_blocking(move || netns::create(&path)).await.map_err(io::Error::other)??;
+        veth::connect(&self.host, &name, &namespace, &addresses, self.mtu, self.source).await?;
+        Ok(PodAddress { namespace, addresses })
+    }
+
+    /// Whether any host port leads to the pod.
+    pub fn has_host_ports(&self, uid: &str) -> bool {
+        self.firewall.has_host_ports(uid)
+    }
+
+    /// Makes these the host ports of an attached pod. They work when this returns.
+    pub async fn set_host_ports(&self, uid: &str, ports: &[HostPort]) -> io::Result<()> {
+        if ports.is_empty() && !self.has_host_ports(uid) {
+            return Ok(());
+        }
+        let addresses = self.addresses(uid).unwrap_or_default();
+        let (uid, ports) = (uid.to_owned(), ports.to_vec());
+        self.with_firewall(move |firewall| firewall.set_host_ports(&uid, &addresses, ports)).await
+    }
+
+    async fn with_firewall(&self, work: impl FnOnce(&Firewall) -> io::Result<()> + Send + 'static) -> io::Result<()> {
+        let firewall = self.firewall.clone();
+        tokio::task::spawn_blocking(move || work(&firewall)).await.map_err(io::Error::other)?
+    }
+
+    /// Takes everything of the pod away. The caller promises that no process of it lives.
+    pub async fn detach(&self, uid: &str) -> Result<(), NetworkError> {
+        let _lock = self.locks.lock(uid).await;
+        self.set_host_ports(uid, &[]).await?;
+        veth::disconnect(&self.host, &veth::link_name(&self.prefix, uid)).await?;
+        let path = self.namespace(uid);
+        tokio::task::spawn_blocking(move || netns::remove(&path)).await.map_err(io::Error::other)??;
+        self.pool.lock().release(uid)?;
+        Ok(())
+    }
+
+    /// The pod's addresses, if it has some.
+    pub fn addresses(&self, uid: &str) -> Option<Vec<IpAddr>> {
+        let pool = self.pool.lock();
+        pool.addresses(uid)
+    }
+
+    /// The UIDs of the pods that have addresses.
+    pub(crate) fn attached(&self) -> Vec<String> {
+        self.pool.lock().holders().map(str::to_owned).collect()
+    }
+
+    /// The name of the node's end of the pod's link.
+    pub(crate) fn link_name(&self, uid: &str) -> String {
+        veth::link_name(&self.prefix, uid)
+    }
+
+    /// Removes what belongs to none of `alive`: left-overs of a crash.
+    pub async fn retain(&self, alive: &BTreeSet<String>) -> Result<(), NetworkError> {
+        let mut stale: BTreeSet<String> = self.pool.lock().holders().map(str::to_owned).collect();
+        for entry in std::fs::read_dir(self.settings.run_dir.join("netns"))? {
+            stale.extend(entry?.file_name().into_string());
+        }
+        for uid in stale.difference(alive) {
+            self.detach(uid).await?;
+        }
+        let kept: BTreeSet<String> = alive
+            .iter()
+            .map(String::as_str)
+            .chain(probe::LINKS)
+            .map(|uid| veth::link_name(&self.prefix, uid))
+            .collect();
+        for name in veth::links_with_prefix(&self.host, &self.prefix).await? {
+            if !kept.contains(&name) {
+                veth::disconnect(&self.host, &name).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes all namespaces, links, routes, addresses and firewall rules of this agent.
+    pub async fn clean_up(&self) -> Result<(), NetworkError> {
+        self.retain(&BTreeSet::new()).await?;
+        for link in probe::LINKS {
+            veth::disconnect(&self.host, &veth::link_name(&self.prefix, link)).await?;
+        }
+        veth::disconnect(&self.host, &self.tunnel).await?;
+        routes::remove_all(&self.host).await?;
+        Ok(self.with_firewall(Firewall::remove).await?)
+    }
+
+    /// Where the pod's network namespace is mounted. One that is there before [`Self::attach`] is adopted.
+    pub fn namespace(&self, uid: &str) -> PathBuf {
+        namespace_path(&self.settings.run_dir, uid)
+    }
+}
+
+fn ipv4(address: IpAddr) -> Option<std::net::Ipv4Addr> {
+    match address {
+        IpAddr::V4(address) => Some(address),
+        IpAddr::V6(_) => None,
+    }
+}
+
+/// The IP families that the kernel has.
+pub(crate) fn families() -> impl Iterator<Item = Family> {
+    Family::BOTH.into_iter().filter(|family| *family == Family::V4 || Path::new("/proc/sys/net/ipv6/conf").exists())
+}
+
+/// The addresses of this host's interfaces.
+pub(crate) fn own_addresses() -> Vec<IpAddr> {
+    let interfaces = nix::ifaddrs::getifaddrs().into_iter().flatten();
+    let address = |storage: SockaddrStorage| match (storage.as_sockaddr_in(), storage.as_sockaddr_in6()) {
+        (Some(v4), _) => Some(IpAddr::V4(v4.ip())),
+        (_, Some(v6)) => Some(IpAddr::V6(v6.ip())),
+        _ => None,
+    };
+    interfaces.filter_map(|interface| address(interface.address?)).collect()
+}
+
+fn namespace_path(run_dir: &Path, uid: &str) -> PathBuf {
+    run_dir.join("netns").join(uid)
+}
+
+/// The route builder's error type has no public name.
+fn routable<T>(result: Result<T, impl std::fmt::Display>) -> Result<T, NetworkError> {
+    result.map_err(|error| NetworkError::Route(error.to_string()))
+}
+
+/// Whether the kernel answered with `errno`.
+fn is_errno(error: &rtnetlink::Error, errno: nix::errno::Errno) -> bool {
+    match error {
+        rtnetlink::Error::NetlinkError(message) => message.raw_code() == -(errno as i32),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    /// A host in a namespace of its own, with an uplink, as `kontiki up` makes them.
+    pub(super) struct TestHost {
+        dir: tempfile::TempDir,
+        path: PathBuf,
+    }
+
+    impl TestHost {
+        pub(super) fn new() -> Self {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("host");
+            netns::create(&path).unwrap();
+            Self { dir, path }
+        }
+
+        fn settings(&self) -> Settings {
+            Settings {
+                agent: self.dir.path().display().to_string(),
+                run_dir: self.dir.path().join("run"),
+                state_dir: self.dir.path().join("state"),
+                node_ip: "192.168.77.1".parse().unwrap(),
+            }
+        }
+
+        /// Runs a future on a thread that stands in the host's namespace.
+        pub(super) fn run<F: Future<Output = ()>>(&self, f: impl FnOnce(Settings) -> F + Send + 'static) {
+            let settings = self.settings();
+            netns::within(&self.path, move || {
+                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+                runtime.block_on(f(settings));
+                Ok(())
+            })
+            .unwrap();
+        }
+    }
+
+    impl Drop for TestHost {
+        fn drop(&mut self) {
+            netns::remove(&self.path).unwrap();
+        }
+    }
+
+    pub(crate) fn sh(script: &str) -> String {
+        let script = format!("PATH=$PATH:/usr/sbin; {script}");
+        let output = std::process::Command::new("sh").args(["-ec", &script]).output().unwrap();
+        assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    pub(super) fn inside<T: Send + 'static>(namespace: &Path, work: impl FnOnce() -> T + Send + 'static) -> T {
+        netns::within(namespace, || Ok(work())).unwrap()
+    }
+
+    pub(super) async fn uplink(address: &str) {
+        let (handle, _connection) = netlink::open().unwrap();
+        handle.link().add(rtnetlink::LinkVeth::new("up0", "up1").build()).execute().await.unwrap();
+        netlink::set_up(&handle, "up1").await.unwrap();
+        let index = netlink::set_up(&handle, "up0").await.unwrap();
+        netlink::set_up(&handle, "lo").await.unwrap();
+        handle.address().add(index, address.parse().unwrap(), 24).execute().await.unwrap();
+    }
+
+    fn listen(namespace: &Path) -> std::net::TcpListener {
+        netns::within(namespace, || std::net::TcpListener::bind("0.0.0.0:80")).unwrap()
+    }
+
+    #[test]
+    fn host_and_pods_reach_each_other_until_detached() {
+        let host = TestHost::new();
+        host.run(|settings| async move {
+            uplink("192.168.77.1").await;
+            let network = PodNetwork::open(settings).await.unwrap();
+            network.set_pod_cidrs(vec!["10.244.1.0/24".parse().unwrap()]).await.unwrap();
+            let a = network.attach("pod-a").await.unwrap();
+            let b = network.attach("pod-b").await.unwrap();
+            assert_eq!(network.attach("pod-a").await.unwrap(), a, "attach is idempotent");
+
+            let listener = listen(&a.namespace);
+            let target = std::net::SocketAddr::new(a.addresses[0], 80);
+            let own = std::net::TcpStream::connect(target).unwrap();
+            assert_eq!(own.local_addr().unwrap().ip().to_string(), "192.168.77.1");
+            let from_pod = netns::within(&b.namespace, move || std::net::TcpStream::connect(target)).unwrap();
+            assert_eq!(from_pod.local_addr().unwrap().ip(), b.addresses[0]);
+            drop(listener);
+
+            network.detach("pod-a").await.unwrap();
+            let error = std::net::TcpStream::connect(target).unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::HostUnreachable, "a dead pod's address fails at once");
+            network.clean_up().await.unwrap();
+            assert!(veth::links_with_prefix(&Host::open().unwrap(), &network.prefix).await.unwrap().is_empty());
+        });
+    }
+
+    #[test]
+    fn a_pod_is_attached_again_while_its_lost_namespace_lingers() {
+        let host = TestHost::new();
+        host.run(|settings| async move {
+            uplink("192.168.77.1").await;
+            let network = PodNetwork::open(settings).await.unwrap();
+            network.set_pod_cidrs(vec!["10.244.1.0/24".parse().unwrap()]).await.unwrap();
+            let pod = network.attach("pod").await.unwrap();
+            let _lingering = listen(&pod.namespace);
+            netns::remove(&pod.namespace).unwrap();
+            assert_eq!(network.attach("pod").await.unwrap(), pod);
+            let _listener = listen(&pod.namespace);
+            std::net::TcpStream::connect((pod.addresses[0], 80)).unwrap();
+            network.clean_up().await.unwrap();
+        });
+    }
+
+    #[test]
+    fn a_restart_removes_what_belongs_to_no_pod() {
+        let host = TestHost::new();
+        host.run(|settings| async move {
+            uplink("192.168.77.1").await;
+            let network = PodNetwork::open(settings.clone()).await.unwrap();
+            network.set_pod_cidrs(vec!["10.244.1.0/24".parse().unwrap()]).await.unwrap();
+            let kept = network.attach("kept").await.unwrap();
+            let stale = network.attach("stale").await.unwrap();
+            drop(network);
+
+            let network = PodNetwork::open(settings).await.unwrap();
+            network.retain(&BTreeSet::from(["kept".to_owned()])).await.unwrap();
+            assert!(!stale.namespace.exists());
+            assert_eq!(network.addresses("kept"), Some(kept.addresses));
+            assert_eq!(network.addresses("stale"), None);
+            network.clean_up().await.unwrap();
+        });
+    }
+
+    #[test]
+    fn many_lists_at_a_time_are_answered() {
+        let host = TestHost::new();
+        host.run(|settings| async move {
+            uplink("192.168.77.1").await;
+            let network = PodNetwork::open(settings).await.unwrap();
+            let network = std::sync::Arc::new(network);
+            let mut lists = tokio::task::JoinSet::new();
+            for _ in 0..50 {
+                let network = network.clone();
+                lists.spawn(async move {
+                    routes::Table::read(&network.host).await?;
+                    network.retain(&BTreeSet::new()).await
+                });
+                // The next request comes while the answer to this one is still in the kernel.
+                tokio::task::yield_now().await;
+            }
+            for listed in lists.join_all().await {
+                listed.unwrap();
+            }
+        });
+    }
+}

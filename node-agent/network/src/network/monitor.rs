@@ -1,0 +1,252 @@
+//! Probes the pod network regularly, and reports lasting failures in the Node's `PodNetworkDegraded` condition and in Events.
+//!
+//! The condition has no effect on `Ready`, taints or scheduling: from one node, a dead peer and a broken path look the same.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::routing::get;
+use axum::{Json, Router};
+use client::EventRecorder;
+use client::event_recorder::{Note, Severity, node_reference};
+use futures_util::future::BoxFuture;
+use http::StatusCode;
+
+use super::diagnosis::Diagnosis;
+use super::reconcile::{Path, Peer};
+use super::{PodNetwork, ipv4};
+use crate::services::Services;
+
+/// The type of the Node's condition, and the reason of the Event.
+pub const CONDITION: &str = "PodNetworkDegraded";
+const INTERVAL: Duration = Duration::from_secs(5);
+/// A round probes so many peers in turn, and at most as many that failed before.
+const PEERS_MAX: usize = 32;
+/// A message names so many nodes for one problem, and so many problems with peers.
+const NAMES_MAX: usize = 5;
+const PROBLEMS_MAX: usize = 3;
+
+/// What the monitor needs.
+pub struct Inputs {
+    /// The network to probe.
+    pub network: Arc<PodNetwork>,
+    /// Where the DNS Service is found.
+    pub services: Services,
+    /// The domain of cluster DNS names.
+    pub cluster_domain: String,
+    /// The Node that Events are about.
+    pub node_name: String,
+    /// Takes the Events.
+    pub recorder: EventRecorder,
+}
+
+/// What the probes have shown.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum Health {
+    /// Nothing yet.
+    #[default]
+    Unknown,
+    /// All probes succeed.
+    Healthy,
+    /// What fails, and how to fix it.
+    Degraded(String),
+}
+
+/// `GET /network` of the kubelet API, which probes all peers at once.
+pub fn router<S: Clone + Send + Sync + 'static>(inputs: Arc<Inputs>) -> Router<S> {
+    Router::new().route("/network", get(serve)).with_state(inputs)
+}
+
+async fn serve(State(inputs): State<Arc<Inputs>>) -> Result<Json<Diagnosis>, (StatusCode, String)> {
+    let unavailable = |why: String| (StatusCode::SERVICE_UNAVAILABLE, why);
+    let peers =
+        inputs.network.probed_peers().ok_or_else(|| unavailable("the pod network is not set up yet".to_owned()))?;
+    diagnose(&inputs, &peers).await.map(Json).map_err(unavailable)
+}
+
+async fn diagnose(inputs: &Inputs, peers: &[Peer]) -> Result<Diagnosis, String> {
+    let name = format!("kubernetes.default.svc.{}.", inputs.cluster_domain.trim_end_matches('.'));
+    let server = inputs.services.dns_servers().into_iter().find_map(ipv4);
+    match inputs.network.diagnose(peers, server.map(|server| (server, name))).await {
+        Ok(diagnosis) => diagnosis.ok_or_else(|| "the node has no IPv4 pod CIDR to probe from".to_owned()),
+        Err(error) => Err(format!("cannot probe the pod network: {error}")),
+    }
+}
+
+/// Runs until it is dropped.
+pub fn run(inputs: Arc<Inputs>) -> BoxFuture<'static, ()> {
+    Box::pin(probe_regularly(inputs))
+}
+
+async fn probe_regularly(inputs: Arc<Inputs>) {
+    let mut failures = Failures::default();
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let Some(peers) = inputs.network.probed_peers() else { continue };
+        // The probes are IPv4 packets. That a node cannot send them is no fault of its network.
+        if inputs.network.pool.lock().cidrs().iter().all(|cidr| cidr.network().is_ipv6()) {
+            continue;
+        }
+        let chosen = failures.choose(&peers);
+        failures.take(diagnose(&inputs, &chosen).await);
+        let Some(health) = failures.health() else { continue };
+        let before = inputs.network.health.borrow().clone();
+        if health != before {
+            inputs.network.health.send_replace(health.clone());
+            announce(&inputs, &before, health);
+        }
+    }
+}
+
+fn announce(inputs: &Inputs, before: &Health, now: Health) {
+    let (severity, reason, message) = match (before, now) {
+        (_, Health::Degraded(message)) => {
+            tracing::warn!(problem = message, "the pod network is degraded");
+            (Severity::Warning, CONDITION, message)
+        }
+        (Health::Degraded(_), _) => {
+            tracing::info!("the pod network works again");
+            (Severity::Normal, "PodNetworkRecovered", "all probes of the pod network succeed again".to_owned())
+        }
+        _ => return,
+    };
+    let about = node_reference(&inputs.node_name);
+    inputs.recorder.record(Note { about, severity, reason: reason.to_owned(), message });
+}
+
+/// What a probe is about.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    Probing,
+    Local,
+    Dns,
+    Peer(String),
+}
+
+#[derive(Debug)]
+struct Failure {
+    problem: String,
+    /// The peer's name, address and path.
+    peer: Option<String>,
+    /// It failed in the round before too. A node that joins or restarts fails once.
+    is_lasting: bool,
+}
+
+/// The probes that failed when they were last made.
+#[derive(Debug, Default)]
+struct Failures {
+    by_subject: BTreeMap<Subject, Failure>,
+    rounds: usize,
+}
+
+impl Failures {
+    /// The peers for the next round. Forgets nodes that are gone.
+    fn choose(&mut self, peers: &[Peer]) -> Vec<Peer> {
+        let names: BTreeSet<&String> = peers.iter().map(|peer| &peer.node).collect();
+        self.by_subject.retain(|subject, _| !matches!(subject, Subject::Peer(node) if !names.contains(node)));
+        let (failed, others): (Vec<&Peer>, Vec<&Peer>) =
+            peers.iter().partition(|peer| self.by_subject.contains_key(&Subject::Peer(peer.node.clone())));
+        self.rounds += 1;
+        let mut chosen = Vec::new();
+        for group in [failed, others] {
+            let turn = group.chunks(PEERS_MAX).nth(self.rounds % group.len().div_ceil(PEERS_MAX).max(1));
+            chosen.extend(turn.into_iter().flatten().map(|peer| (*peer).clone()));
+        }
+        chosen
+    }
+
+    fn take(&mut self, round: Result<Diagnosis, String>) {
+        self.note(Subject::Probing, None, round.as_ref().err().cloned());
+        let Ok(diagnosis) = round else { return };
+        self.note(Subject::Local, None, diagnosis.local.problem);
+        self.note(Subject::Dns, None, diagnosis.dns.and_then(|dns| dns.problem));
+        for peer in diagnosis.peers {
+            let path = if peer.path == Path::Vxlan { "VXLAN" } else { "direct route" };
+            let label = format!("{} ({path} to {})", peer.node, peer.address);
+            self.note(Subject::Peer(peer.node), Some(label), peer.check.problem);
+        }
+    }
+
+    fn note(&mut self, subject: Subject, peer: Option<String>, problem: Option<String>) {
+        let is_lasting = self.by_subject.remove(&subject).is_some();
+        if let Some(problem) = problem {
+            self.by_subject.insert(subject, Failure { problem, peer, is_lasting });
+        }
+    }
+
+    /// `None` while there are failures, but none has lasted.
+    fn health(&self) -> Option<Health> {
+        if self.by_subject.is_empty() {
+            return Some(Health::Healthy);
+        }
+        let mut parts = Vec::new();
+        let mut nodes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for failure in self.by_subject.values().filter(|failure| failure.is_lasting) {
+            match &failure.peer {
+                Some(peer) => nodes.entry(&failure.problem).or_default().push(peer),
+                None => parts.push(failure.problem.clone()),
+            }
+        }
+        for (problem, mut names) in nodes.into_iter().take(PROBLEMS_MAX) {
+            let more = match names.split_off(NAMES_MAX.min(names.len())).len() {
+                0 => String::new(),
+                count => format!(" and {count} more"),
+            };
+            parts.push(format!("cannot reach the pods of {}{more}: {problem}", names.join(", ")));
+        }
+        (!parts.is_empty()).then(|| Health::Degraded(parts.join("; ")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::network::diagnosis::PeerCheck;
+
+    fn peers(count: u8) -> Vec<Peer> {
+        let peer = |number: u8| Peer {
+            node: format!("n{number:03}"),
+            address: [10, 0, 0, number].into(),
+            cidr: format!("10.244.{number}.0/24").parse().unwrap(),
+            path: Path::Vxlan,
+            refused: None,
+        };
+        (0..count).map(peer).collect()
+    }
+
+    fn round(failures: &mut Failures, peers: &[Peer], fails: impl Fn(&str) -> bool) -> Option<Health> {
+        let chosen = failures.choose(peers);
+        assert!(chosen.len() <= 2 * PEERS_MAX);
+        let check = |peer: Peer| PeerCheck {
+            check: fails(&peer.node).then(|| "no response".to_owned()).into(),
+            node: peer.node,
+            address: peer.address,
+            path: peer.path,
+        };
+        let peers = chosen.into_iter().map(check).collect();
+        failures.take(Ok(Diagnosis { mtu: 1450, local: None.into(), dns: None, peers }));
+        failures.health()
+    }
+
+    #[test]
+    fn a_failure_is_reported_from_its_second_round_until_the_node_is_deleted() {
+        let (mut failures, peers) = (Failures::default(), peers(2));
+        let fails = |node: &str| node == "n001";
+        assert_eq!(round(&mut failures, &peers, fails), None);
+        assert_eq!(round(&mut failures, &peers, |_| false), Some(Health::Healthy));
+        assert_eq!(round(&mut failures, &peers, fails), None);
+        let message = "cannot reach the pods of n001 (VXLAN to 10.0.0.1): no response".to_owned();
+        assert_eq!(round(&mut failures, &peers, fails), Some(Health::Degraded(message)));
+        assert_eq!(round(&mut failures, &peers[..1], fails), Some(Health::Healthy));
+    }
+
+    #[test]
+    fn a_large_cluster_is_probed_in_turns_and_gets_a_short_message() {
+        let (mut failures, peers) = (Failures::default(), peers(200));
+        let last = (0..20).map(|_| round(&mut failures, &peers, |_| true)).collect::<Vec<_>>().pop().flatten();
+        let Some(Health::Degraded(message)) = last else { panic!("{last:?}") };
+        assert!(message.ends_with("n004 (VXLAN to 10.0.0.4) and 195 more: no response"), "{message}");
+    }
+}

@@ -1,0 +1,74 @@
+//! The node's second address, which it has when its pods have an IP family that its primary address does not.
+
+use std::io;
+use std::net::IpAddr;
+
+use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope};
+
+use super::cidr::Cidr;
+use super::{NetworkError, PodNetwork, own_addresses, veth};
+
+impl PodNetwork {
+    /// Sets the second address that `--node-address` names. Without one, it is looked for on the primary address's link.
+    pub async fn with_second_address(mut self, given: Option<IpAddr>) -> Result<Self, NetworkError> {
+        let primary = self.settings.node_ip;
+        let refuse =
+            |why: String| Err(io::Error::new(io::ErrorKind::InvalidInput, format!("--node-address: {why}")).into());
+        match given {
+            Some(second) if second.is_ipv4() == primary.is_ipv4() => {
+                return refuse(format!("{primary} and {second} are of one family: name one IPv4 and one IPv6 address"));
+            }
+            Some(second) if !own_addresses().contains(&second) => {
+                return refuse(format!("this machine does not have {second}: choose one of `ip address`"));
+            }
+            Some(_) | None => self.second_address = given,
+        }
+        // The last agent's routes tell its pod CIDRs, so the address does not vanish until the API has responded.
+        let table = super::routes::Table::read(&self.host).await?;
+        self.update_node_addresses(&table.own_cidrs()).await?;
+        Ok(self)
+    }
+
+    /// Brings [`Self::node_addresses`] up to date for these pod CIDRs.
+    pub(super) async fn update_node_addresses(&self, own: &[Cidr]) -> Result<(), NetworkError> {
+        let primary = self.settings.node_ip;
+        let is_needed = own.iter().any(|cidr| cidr.network().is_ipv4() != primary.is_ipv4());
+        let second = match self.second_address {
+            None if is_needed => self.find_second_address().await?,
+            given => given,
+        };
+        let now: Vec<IpAddr> = [primary].into_iter().chain(second).collect();
+        self.node_ips.send_if_modified(|addresses| std::mem::replace(addresses, now) != *addresses);
+        Ok(())
+    }
+
+    async fn find_second_address(&self) -> Result<Option<IpAddr>, NetworkError> {
+        let Some(uplink) = &self.uplink else { return Ok(None) };
+        let Some(index) = veth::index_of(self.host.handle(), uplink).await? else { return Ok(None) };
+        let all = self.host.list(|handle| handle.address().get().set_link_index_filter(index).execute()).await?;
+        let present = self.node_addresses().get(1).copied();
+        let usable =
+            all.iter().filter_map(lasting).filter(|(address, _)| address.is_ipv4() != self.settings.node_ip.is_ipv4());
+        // The present one stays. An address without a network is often a virtual one, which may move to another machine.
+        let best = usable.min_by_key(|(address, is_alone)| (Some(*address) != present, *is_alone, *address));
+        Ok(best.map(|(address, _)| address))
+    }
+}
+
+/// An address that is usable now and not temporary, and whether its prefix holds nothing else.
+fn lasting(message: &AddressMessage) -> Option<(IpAddr, bool)> {
+    let header = &message.header;
+    // For IPv6, the flag of secondary addresses marks temporary ones.
+    let unfit = AddressHeaderFlags::Secondary | AddressHeaderFlags::Tentative | AddressHeaderFlags::Deprecated;
+    if header.scope != AddressScope::Universe || header.flags.intersects(unfit) {
+        return None;
+    }
+    // A point-to-point link has the peer's address in `Address`, and its own in `Local`.
+    let addresses = message.attributes.iter().filter_map(|attribute| match attribute {
+        AddressAttribute::Local(address) => Some((true, *address)),
+        AddressAttribute::Address(address) => Some((false, *address)),
+        _ => None,
+    });
+    let (_, address) = addresses.max()?;
+    Some((address, header.prefix_len == veth::host_prefix(address)))
+}

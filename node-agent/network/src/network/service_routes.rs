@@ -1,0 +1,86 @@
+//! Routes to the Service ranges, on a node that has no default route of their family.
+//!
+//! The kernel looks for a route before the service proxy sees a packet of the node's own, and fails the connection if there is none.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use k8s_openapi::api::networking::v1::ServiceCIDR;
+use kube::Api;
+
+use super::cidr::Cidr;
+use super::routes::Table;
+use super::{NetworkError, PodNetwork, veth};
+
+/// The ranges are read this often, since a second one may be added.
+const REFRESH: Duration = Duration::from_secs(60);
+const RETRY: Duration = Duration::from_secs(5);
+
+/// Reads the Service ranges while this node needs them. Runs until it is dropped.
+pub fn run(network: Arc<PodNetwork>, client: kube::Client) -> BoxFuture<'static, ()> {
+    Box::pin(read_ranges(network, Api::all(client)))
+}
+
+async fn read_ranges(network: Arc<PodNetwork>, api: Api<ServiceCIDR>) {
+    let mut is_needed = network.lacks_default_route.subscribe();
+    while is_needed.wait_for(|is_needed| *is_needed).await.is_ok() {
+        let pause = match api.get("kubernetes").await {
+            Ok(object) => {
+                let ranges = object.spec.and_then(|spec| spec.cidrs).unwrap_or_default();
+                *network.service_ranges.lock() = ranges.iter().filter_map(|text| text.parse().ok()).collect();
+                REFRESH
+            }
+            Err(error) => {
+                tracing::debug!(%error, "cannot read the Service ranges");
+                RETRY
+            }
+        };
+        tokio::time::sleep(pause).await;
+    }
+}
+
+impl PodNetwork {
+    /// One pass, for a node with these pod CIDRs.
+    pub(super) async fn route_services(&self, table: &Table, own: &[Cidr]) -> Result<(), NetworkError> {
+        let Some(uplink) = self.uplink.as_ref().filter(|_| self.source.is_some()) else { return Ok(()) };
+        let lacks_default = |cidr: &Cidr| !table.has_default_route(cidr.network());
+        let is_needed = own.iter().any(lacks_default);
+        self.lacks_default_route.send_if_modified(|known| std::mem::replace(known, is_needed) != is_needed);
+        table.remove_needless_service_routes(&self.host).await?;
+        let ranges = self.service_ranges.lock().clone();
+        let is_used = |range: &Cidr| own.iter().any(|own| own.network().is_ipv4() == range.network().is_ipv4());
+        for range in
+            ranges.into_iter().filter(|range| is_used(range) && lacks_default(range) && !table.has_service_route(range))
+        {
+            if let Some(index) = veth::index_of(self.host.handle(), uplink).await? {
+                super::routes::add_service_route(&self.host, range, index).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::network::reconcile::Topology;
+    use crate::network::tests::{TestHost, sh, uplink};
+
+    #[test]
+    fn the_route_exists_while_there_is_no_default_route() {
+        TestHost::new().run(|settings| async move {
+            uplink("192.168.77.1").await;
+            let network = PodNetwork::open(settings).await.unwrap();
+            let topology = Topology { own: vec!["10.244.1.0/24".parse().unwrap()], ..Topology::default() };
+            *network.service_ranges.lock() = vec!["10.96.0.0/16".parse().unwrap()];
+            for (change, is_needed) in [("true", true), ("ip route add default via 192.168.77.2", false)] {
+                sh(change);
+                network.reconcile(&topology).await.unwrap();
+                assert_eq!(*network.lacks_default_route.borrow(), is_needed);
+                assert_eq!(sh("ip route").contains("10.96.0.0/16 dev up0"), is_needed);
+            }
+            network.clean_up().await.unwrap();
+        });
+    }
+}

@@ -1,0 +1,353 @@
+//! The service proxy: implements Services with nftables, in place of kube-proxy.
+//!
+//! A connection to a Service is translated to one of its endpoints, whether it comes from a local pod, the node, or
+//! (for node ports and external IPs) elsewhere. Without a ready endpoint it is refused immediately. The agent owns one
+//! nftables table for each IP version, and each update is one atomic transaction of a few elements. Established
+//! connections survive updates and agent restarts.
+
+mod claims;
+mod frontends;
+mod health_checks;
+mod kernel;
+mod loopback;
+mod observed;
+mod ruleset;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::changes::Change;
+use futures_util::future::BoxFuture;
+use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use sha2::{Digest, Sha256};
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::dns::Zone;
+use crate::load_balancer::Balancers;
+use crate::network::PodNetwork;
+use crate::services::Services;
+use claims::{Claims, Update};
+use frontends::{Place, Proxied};
+use health_checks::HealthChecks;
+use kernel::Kernel;
+use loopback::Loopback;
+pub use observed::{Destinations, observe_services};
+
+/// A table that someone removed or emptied is made again after this time.
+const RESYNC: Duration = Duration::from_secs(2);
+/// The longest pause after a failure.
+const RETRY_MAX: Duration = Duration::from_secs(30);
+/// What failed is tried again after this time at first; each time it waits twice as long, up to [`RETRY_MAX`].
+const RETRY: Duration = Duration::from_millis(100);
+/// The label with the name of a slice's Service.
+const SERVICE_NAME: &str = "kubernetes.io/service-name";
+/// The label with a node's zone.
+const ZONE: &str = "topology.kubernetes.io/zone";
+
+/// Namespace and name.
+type Key = (String, String);
+
+/// What the proxy needs besides the changes of Services and EndpointSlices.
+pub struct Inputs {
+    /// The node's addresses and links.
+    pub network: Arc<PodNetwork>,
+    /// The name of this node.
+    pub node_name: String,
+    /// This node's own object, for its zone.
+    pub node: watch::Receiver<Option<Node>>,
+    /// The port of the kubelet API, which no Service may take.
+    pub kubelet_port: u16,
+    /// The port at which this agent answers DNS queries.
+    pub dns_port: u16,
+    /// Receives the names of Services.
+    pub zone: Zone,
+    /// Receives all Services.
+    pub services: Services,
+    /// Says where the Services of type LoadBalancer are open.
+    pub balancers: Balancers,
+}
+
+/// Follows Services and their slices until `shutdown`.
+pub fn run(
+    inputs: Inputs,
+    services: mpsc::Receiver<Change<Service>>,
+    slices: mpsc::Receiver<Change<EndpointSlice>>,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    Box::pin(program(inputs, services, slices, shutdown))
+}
+
+async fn program(
+    inputs: Inputs,
+    services: mpsc::Receiver<Change<Service>>,
+    slices: mpsc::Receiver<Change<EndpointSlice>>,
+    shutdown: CancellationToken,
+) {
+    let (sender, places) = watch::channel(place(&inputs));
+    let kernel = Kernel::new(&table(inputs.network.agent()), inputs.network.pod_link_prefix());
+    let filter = Loopback::new(HealthChecks::new(kernel));
+    let known =
+        Known { zone: Some(inputs.zone.clone()), balancers: inputs.balancers.clone(), ..Known::new(place(&inputs)) };
+    tokio::select! {
+        () = follow(filter, known, &inputs.services, (services, slices, places), shutdown) => {}
+        () = follow_place(&inputs, sender) => {}
+    }
+}
+
+fn place(inputs: &Inputs) -> Place {
+    let zone = inputs.node.borrow().as_ref().and_then(|node| node.metadata.labels.as_ref()?.get(ZONE).cloned());
+    Place {
+        node: inputs.node_name.clone(),
+        addresses: inputs.network.node_addresses(),
+        zone,
+        silent_nodes: inputs.network.silent_nodes.borrow().clone(),
+        kubelet_port: inputs.kubelet_port,
+        dns_port: Some(inputs.dns_port),
+    }
+}
+
+/// Keeps `sender` up to date until it is dropped.
+async fn follow_place(inputs: &Inputs, sender: watch::Sender<Place>) {
+    let mut node = inputs.node.clone();
+    let (mut addresses, mut silent) = (inputs.network.node_ips.subscribe(), inputs.network.silent_nodes.subscribe());
+    loop {
+        let now = place(inputs);
+        sender.send_if_modified(|place| std::mem::replace(place, now) != *place);
+        tokio::select! {
+            Ok(()) = node.changed() => {}
+            _ = addresses.changed() => {}
+            _ = silent.changed() => {}
+        }
+    }
+}
+
+/// What the proxy programs.
+trait Filter {
+    /// Brings it to what is known, of which `update` is new. With `check`, looks whether it is still whole.
+    fn sync(&mut self, known: &Known, update: Update, check: bool) -> impl Future<Output = io::Result<()>> + Send;
+}
+
+/// What the proxy follows.
+type Changes = (mpsc::Receiver<Change<Service>>, mpsc::Receiver<Change<EndpointSlice>>, watch::Receiver<Place>);
+
+/// Programs a filter with what the API says, change after change. All Services are kept in `all`.
+async fn follow(
+    mut filter: impl Filter,
+    mut known: Known,
+    all: &Services,
+    (mut services, mut slices, mut places): Changes,
+    shutdown: CancellationToken,
+) {
+    let mut retry = RETRY;
+    let mut next = Instant::now();
+    loop {
+        tokio::select! {
+            change = services.recv() => match change {
+                Some(change) => known.take_service(change, all),
+                None => return,
+            },
+            change = slices.recv() => match change {
+                Some(change) => known.take_slice(change),
+                None => return,
+            },
+            keys = known.balancers.changed() => known.changed.extend(keys),
+            Ok(()) = places.changed() => known.take_place(places.borrow_and_update().clone()),
+            () = tokio::time::sleep_until(next), if known.is_whole() => {}
+            () = shutdown.cancelled() => return,
+        }
+        // What came meanwhile goes into the same transaction.
+        while let Ok(change) = services.try_recv() {
+            known.take_service(change, all);
+        }
+        while let Ok(change) = slices.try_recv() {
+            known.take_slice(change);
+        }
+        if !known.is_whole() {
+            continue;
+        }
+        let update = known.refresh(all);
+        let is_due = Instant::now() >= next;
+        let pause = match filter.sync(&known, update, is_due).await {
+            Ok(()) => {
+                retry = RETRY;
+                // Changes come often, and must not put the check off.
+                if !is_due {
+                    continue;
+                }
+                RESYNC
+            }
+            Err(error) => {
+                tracing::warn!(%error, "services cannot be programmed");
+                let pause = retry;
+                retry = (retry * 2).min(RETRY_MAX);
+                pause
+            }
+        };
+        next = Instant::now() + pause;
+    }
+}
+
+/// Takes everything of this agent out of the packet filter. `agent` is [`crate::network::Settings::agent`].
+pub async fn clean_up(agent: &str) -> io::Result<()> {
+    let table = table(agent);
+    tokio::task::spawn_blocking(move || kernel::remove(&table)).await.map_err(io::Error::other)?
+}
+
+/// The name of this agent's table: several agents may stand in one network namespace.
+fn table(agent: &str) -> String {
+    let identity = Sha256::digest(agent.as_bytes());
+    let suffix: String = identity.iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+    format!("kontiki-services-{suffix}")
+}
+
+/// What the API says.
+struct Known {
+    place: Place,
+    /// Where their names are written, if anybody asks for them.
+    zone: Option<Zone>,
+    services_listed: bool,
+    slices_listed: bool,
+    slices: BTreeMap<Key, EndpointSlice>,
+    /// The slices of each Service, by name; all are in its namespace.
+    by_service: BTreeMap<Key, BTreeSet<String>>,
+    /// Services to read again.
+    changed: BTreeSet<Key>,
+    proxied: BTreeMap<Key, Proxied>,
+    claims: Claims,
+    balancers: Balancers,
+}
+
+impl Known {
+    fn new(place: Place) -> Self {
+        Self {
+            place,
+            zone: None,
+            services_listed: false,
+            slices_listed: false,
+            slices: BTreeMap::new(),
+            by_service: BTreeMap::new(),
+            changed: BTreeSet::new(),
+            proxied: BTreeMap::new(),
+            claims: Claims::default(),
+            balancers: Balancers::default(),
+        }
+    }
+
+    /// Half of the truth would take Services away that are there.
+    fn is_whole(&self) -> bool {
+        self.services_listed && self.slices_listed
+    }
+
+    fn take_service(&mut self, change: Change<Service>, services: &Services) {
+        match &change {
+            Change::Reset(all) => {
+                self.services_listed = true;
+                self.changed.extend(self.proxied.keys().cloned());
+                self.changed.extend(all.iter().map(|service| key(&service.metadata)));
+            }
+            Change::Applied(service) | Change::Deleted(service) => {
+                self.changed.insert(key(&service.metadata));
+            }
+        }
+        services.apply(change);
+    }
+
+    fn take_slice(&mut self, change: Change<EndpointSlice>) {
+        match change {
+            Change::Reset(all) => {
+                self.slices_listed = true;
+                self.changed.extend(std::mem::take(&mut self.by_service).into_keys());
+                self.slices.clear();
+                all.into_iter().for_each(|slice| self.put_slice(slice));
+            }
+            Change::Applied(slice) => {
+                // Its label may have led to another Service before.
+                self.remove_slice(&key(&slice.metadata));
+                self.put_slice(slice);
+            }
+            Change::Deleted(slice) => self.remove_slice(&key(&slice.metadata)),
+        }
+    }
+
+    fn put_slice(&mut self, mut slice: EndpointSlice) {
+        let Some(service) = service_of(&slice) else { return };
+        // Every node holds all slices of the cluster, and this is the half of a small one.
+        slice.metadata.managed_fields = None;
+        let key = key(&slice.metadata);
+        self.changed.insert(service.clone());
+        self.by_service.entry(service).or_default().insert(key.1.clone());
+        self.slices.insert(key, slice);
+    }
+
+    fn remove_slice(&mut self, key: &Key) {
+        let Some(service) = self.slices.remove(key).as_ref().and_then(service_of) else { return };
+        if let Some(names) = self.by_service.get_mut(&service) {
+            names.remove(&key.1);
+            if names.is_empty() {
+                self.by_service.remove(&service);
+            }
+        }
+        self.changed.insert(service);
+    }
+
+    fn take_place(&mut self, place: Place) {
+        let before = std::mem::replace(&mut self.place, place);
+        if (&before.addresses, &before.zone) != (&self.place.addresses, &self.place.zone) {
+            self.changed.extend(self.proxied.keys().cloned());
+        }
+        let nodes: BTreeSet<&String> = before.silent_nodes.symmetric_difference(&self.place.silent_nodes).collect();
+        let is_affected = |slice: &&EndpointSlice| {
+            let endpoints = slice.endpoints.iter().flatten();
+            endpoints.filter_map(|endpoint| endpoint.node_name.as_ref()).any(|node| nodes.contains(node))
+        };
+        self.changed.extend(self.slices.values().filter(is_affected).filter_map(service_of));
+    }
+
+    /// Reads what has changed.
+    fn refresh(&mut self, services: &Services) -> Update {
+        for key in std::mem::take(&mut self.changed) {
+            if let Some(before) = self.proxied.remove(&key) {
+                self.claims.remove(&key, &before);
+            }
+            let Some(service) = services.get(&key) else {
+                self.zone.iter().for_each(|zone| zone.remove(&key));
+                self.balancers.forget(&key);
+                continue;
+            };
+            let names = self.by_service.get(&key).into_iter().flatten();
+            let slices = names.filter_map(|name| self.slices.get(&(key.0.clone(), name.clone())));
+            if let Some(zone) = &self.zone {
+                zone.set(&key, &service, slices.clone());
+            }
+            let exposure = self.balancers.observe(&key, &service, slices.clone());
+            let proxied = frontends::of(&service, slices, &exposure, &self.place);
+            self.claims.add(&key, &proxied);
+            self.proxied.insert(key, proxied);
+        }
+        self.zone.iter().for_each(Zone::complete);
+        self.balancers.complete();
+        let api = self.proxied.get(&("default".to_owned(), "kubernetes".to_owned()));
+        let masters = api.into_iter().flat_map(|api| api.frontends.values()).flat_map(|api| &api.endpoints).copied();
+        let kubelet = self.place.addresses.iter().map(|address| (*address, self.place.kubelet_port));
+        self.claims.reserve(masters.chain(kubelet).collect());
+        self.claims.take_update()
+    }
+}
+
+fn key(metadata: &ObjectMeta) -> Key {
+    (metadata.namespace.clone().unwrap_or_default(), metadata.name.clone().unwrap_or_default())
+}
+
+fn service_of(slice: &EndpointSlice) -> Option<Key> {
+    let name = slice.metadata.labels.as_ref()?.get(SERVICE_NAME)?;
+    Some((slice.metadata.namespace.clone().unwrap_or_default(), name.clone()))
+}
+
+#[cfg(test)]
+mod tests;

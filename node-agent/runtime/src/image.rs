@@ -1,0 +1,419 @@
+//! Images: references, the on-disk store, pulls and imports.
+//!
+//! An image is named by its reference (`docker.io/library/nginx:1.27`) and identified by its config digest. An image
+//! returned by [`Images`] is complete, verified and unpacked, and stays so until [`Images::collect`] is called without
+//! it. After a crash, partial images are removed and completed ones remain. Nothing is mounted here: the runtime stacks
+//! [`Image::layers`] itself.
+//!
+//! Images come from the program itself (the demo and its own executable), archives in a directory (`docker save` or OCI
+//! layout; plain, gzip or zstd), and registries. Layers are verified while they are unpacked, and the compressed form
+//! is not kept.
+
+mod archive;
+mod attributes;
+mod client;
+mod config;
+mod demo;
+mod digest;
+mod error;
+mod importer;
+mod index;
+mod inventory;
+mod keyring;
+mod manifest;
+pub mod program;
+mod reference;
+mod registries;
+mod registry;
+mod stack;
+mod store;
+mod tar_reader;
+mod tls;
+mod unpack;
+pub mod volumes;
+
+use std::{
+    collections::{HashMap, HashSet},
+    path::{Path, PathBuf},
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+use futures_util::{
+    FutureExt,
+    future::{BoxFuture, WeakShared},
+};
+use parking_lot::Mutex;
+use tokio::{sync::Semaphore, time::Instant};
+
+pub use error::Error;
+use importer::Importer;
+pub use inventory::{Inventory, Listed};
+pub use keyring::PullSecret;
+use reference::Reference;
+use registries::Registries;
+pub use registries::decode_auth;
+use store::Store;
+
+/// An image that is ready to run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Image {
+    /// The normalized reference it was asked for by.
+    pub reference: String,
+    /// Digest of its configuration (`sha256:...`).
+    pub id: String,
+    /// `repository@sha256:...` of its manifest, when it came from a registry.
+    pub repo_digest: Option<String>,
+    /// Bytes of its unpacked files.
+    pub size: u64,
+    /// How its author meant it to run.
+    pub config: ImageConfig,
+    /// Directories of its unpacked layers, lowest first.
+    pub layers: Vec<PathBuf>,
+}
+
+/// The part of an image's configuration that matters at start.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ImageConfig {
+    /// Program and first arguments.
+    pub entrypoint: Vec<String>,
+    /// Default arguments, or program and arguments when there is no entrypoint.
+    pub cmd: Vec<String>,
+    /// `NAME=value` lines.
+    pub env: Vec<String>,
+    /// Working directory; empty is `/`.
+    pub working_dir: String,
+    /// `user[:group]`, names or numbers; empty is root.
+    pub user: String,
+    /// Signal that asks it to stop, for example `SIGQUIT`; `None` is `SIGTERM`.
+    pub stop_signal: Option<String>,
+}
+
+/// When to look for an image outside the node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PullPolicy {
+    /// Each time.
+    Always,
+    /// Only when the node does not have it.
+    IfNotPresent,
+    /// Never.
+    Never,
+}
+
+/// A name and password for one registry, from a pull secret.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub struct Credential {
+    /// Registry host, with port if any (`registry.example:5000`, `https://index.docker.io/v1/`).
+    pub registry: String,
+    /// User name.
+    pub username: String,
+    /// Password or token.
+    pub password: String,
+}
+
+impl std::fmt::Debug for Credential {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Credential")
+            .field("registry", &self.registry)
+            .field("username", &self.username)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Where images are kept and come from.
+#[derive(Debug, Clone)]
+pub struct Config {
+    /// The store's directory.
+    pub dir: PathBuf,
+    /// A directory with archives to import.
+    pub archives: Option<PathBuf>,
+    /// Registries (`host[:port]`) that are asked over plain HTTP. Registries on this node always are.
+    pub insecure_registries: Vec<String>,
+    /// How many images are pulled from one registry at the same time.
+    pub parallel_pulls: usize,
+}
+
+/// An image that was asked for.
+#[derive(Debug, Clone)]
+pub struct Ensured {
+    /// The image.
+    pub image: Arc<Image>,
+    /// How long the pull took, if there was one.
+    pub pulled: Option<Duration>,
+}
+
+/// How registries are asked. Start from [`Settings::default`] and change fields: later releases add more.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Settings {
+    /// A file in the form of k3s' `registries.yaml`; it is read at every pull.
+    pub registries_file: Option<PathBuf>,
+    /// Whether it is an error that the file is missing.
+    pub registries_file_required: bool,
+    /// Whether a registry itself is asked when its mirrors fail.
+    pub default_endpoint: bool,
+    /// How long a registry may stall before the pull fails.
+    pub progress_deadline: Duration,
+    /// Whether an image that was pulled with a secret is only for those who have one that gives access.
+    pub verify_credentials: bool,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            registries_file: None,
+            registries_file_required: false,
+            default_endpoint: true,
+            progress_deadline: Duration::from_secs(30),
+            verify_credentials: true,
+        }
+    }
+}
+
+impl Settings {
+    fn registries(&self) -> Result<Registries, String> {
+        let read = |path: &PathBuf| Registries::read(path, self.registries_file_required);
+        self.registries_file.as_ref().map_or_else(|| Ok(Registries::default()), read)
+    }
+}
+
+/// An image that was asked for so recently is not collected, as its container may not be there yet.
+const MIN_AGE: Duration = Duration::from_secs(120);
+
+/// A pull ends when nobody waits for it any more.
+type Pull = WeakShared<BoxFuture<'static, Result<Arc<Image>, Error>>>;
+
+/// The images of this node; clones are the same store.
+#[derive(Debug, Clone)]
+pub struct Images {
+    inner: Arc<Inner>,
+}
+
+#[derive(Debug)]
+struct Inner {
+    config: Config,
+    settings: Settings,
+    store: Arc<Store>,
+    importer: Importer,
+    program: program::Program,
+    /// By registry, so that one that stalls holds up no other.
+    permits: Mutex<HashMap<String, Weak<Semaphore>>>,
+    /// Pulls under way: whoever wants the same image with the same credentials waits for the same one.
+    pulls: Mutex<HashMap<(String, Vec<PullSecret>), Pull>>,
+    /// When an image (by id) was last asked for.
+    asked: Mutex<HashMap<String, Instant>>,
+    /// One import at a time.
+    imports: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Images {
+    /// Opens the store, removes leftovers, adds the demo image and imports archives. An archive that cannot be imported
+    /// is reported in the log and left.
+    pub async fn open(config: Config) -> Result<Self, Error> {
+        Self::open_with(config, Settings::default()).await
+    }
+
+    /// As [`Images::open`], with other settings than the default ones. A faulty registry configuration is an error.
+    pub async fn open_with(config: Config, settings: Settings) -> Result<Self, Error> {
+        let open = move || {
+            let checked = settings.registries().and_then(|registries| registries.check_files());
+            checked.map_err(|message| Error::Store { what: "registries".to_owned(), message })?;
+            let store = Store::open(&config.dir)?;
+            demo::add(&store)?;
+            let archives = config.archives.as_ref().and_then(|path| std::path::absolute(path).ok());
+            if let Err(error) = store.change(|index| index.archive_directory.clone_from(&archives)) {
+                tracing::warn!(%error, "cannot record the directory of archives");
+            }
+            let importer = Importer::new(archives);
+            importer.update(&store, None)?;
+            let (program, permits, pulls, asked, imports) = Default::default();
+            Ok(Inner { config, settings, store, importer, program, permits, pulls, asked, imports })
+        };
+        Ok(Self { inner: Arc::new(blocking(open).await?) })
+    }
+
+    /// Gets the image onto this node as the policy says.
+    pub async fn ensure(&self, name: &str, policy: PullPolicy, credentials: &[Credential]) -> Result<Ensured, Error> {
+        let secrets: Vec<_> = credentials.iter().map(|one| PullSecret { uid: None, credential: one.clone() }).collect();
+        match self.usable(name, policy, &secrets).await? {
+            Some(image) => Ok(Ensured { image, pulled: None }),
+            None => self.pull(name, &secrets).await,
+        }
+    }
+
+    /// The image, if the policy and the secrets allow its use without asking a registry. `None` means: pull it.
+    pub async fn usable(
+        &self,
+        name: &str,
+        policy: PullPolicy,
+        secrets: &[PullSecret],
+    ) -> Result<Option<Arc<Image>>, Error> {
+        let reference = Reference::parse(name)?;
+        let image = self.get(name).await?;
+        let index = self.inner.store.index();
+        let is_usable = |image: &Arc<Image>| match (&image.repo_digest, policy) {
+            (Some(_), PullPolicy::Always) => false,
+            // Always is the API's default for `latest`, so there it does not say that the user wants a registry.
+            (None, PullPolicy::Always) => {
+                let is_archived = index.archives.values().any(|archive| archive.references.contains(&image.reference));
+                is_built_in(&image.reference) || (reference.is_latest() && is_archived)
+            }
+            (None, _) => true,
+            (Some(repo_digest), _) => {
+                let secrets = keyring::matching(&reference, secrets);
+                let fingerprints: Vec<_> = secrets.iter().flat_map(|secret| secret.fingerprints(repo_digest)).collect();
+                !self.inner.settings.verify_credentials || index.admits(repo_digest, &fingerprints)
+            }
+        };
+        match image.filter(is_usable) {
+            None if policy == PullPolicy::Never => Err(Error::NeverPull(name.to_owned())),
+            image => Ok(image),
+        }
+    }
+
+    /// Asks the registry which image the name stands for, and downloads what the node lacks of it.
+    pub async fn pull(&self, name: &str, secrets: &[PullSecret]) -> Result<Ensured, Error> {
+        let (reference, begin) = (Reference::parse(name)?, Instant::now());
+        let key = (reference.to_string(), keyring::matching(&reference, secrets));
+        let pull = {
+            let mut pulls = self.inner.pulls.lock();
+            pulls.retain(|_, pull| pull.upgrade().is_some_and(|pull| pull.peek().is_none()));
+            pulls.get(&key).and_then(WeakShared::upgrade).unwrap_or_else(|| {
+                let (inner, secrets) = (Arc::clone(&self.inner), key.1.clone());
+                let pull = async move { inner.pull(&reference, &secrets).await }.boxed().shared();
+                pulls.extend(pull.downgrade().map(|weak| (key, weak)));
+                pull
+            })
+        };
+        Ok(Ensured { image: self.asked(pull.await?), pulled: Some(begin.elapsed()) })
+    }
+
+    /// The image, if it is on this node or in the directory of archives.
+    pub async fn get(&self, name: &str) -> Result<Option<Arc<Image>>, Error> {
+        let reference = Reference::parse(name)?.to_string();
+        let (inner, wanted) = (Arc::clone(&self.inner), reference.clone());
+        let current = blocking(move || {
+            if wanted == program::REFERENCE {
+                return Ok(inner.program.current(&inner.store)?.map(Some));
+            }
+            let is_behind = !demo::is_demo(&wanted) && inner.importer.is_behind(&inner.store, &wanted);
+            if is_behind { Ok(None) } else { inner.store.get(&wanted).map(Some) }
+        });
+        let image = match current.await? {
+            Some(image) => image,
+            None if reference == program::REFERENCE => self.importing(|inner| inner.program.add(&inner.store)).await?,
+            None => {
+                self.importing(move |inner| {
+                    inner.importer.update(&inner.store, Some(&reference))?;
+                    inner.store.get(&reference)
+                })
+                .await?
+            }
+        };
+        Ok(image.map(|image| self.asked(Arc::new(image))))
+    }
+
+    /// The paths of the `VOLUME`s of the image with this id, in either of its forms.
+    pub async fn declared_volumes(&self, id: &str) -> Result<Vec<String>, Error> {
+        let (store, id) = (Arc::clone(&self.inner.store), id.to_owned());
+        blocking(move || {
+            let index = store.index();
+            let entry = index.entries().find(|entry| entry.is_known_as(|name| name == id));
+            let entry = entry.ok_or_else(|| Error::broken(&id, "it disappeared from the node"))?;
+            Ok(store.configuration(&id, &entry.id)?.volumes)
+        })
+        .await
+    }
+
+    /// Why an archive in the directory was not imported, if one was not.
+    pub fn import_failure(&self) -> Option<Error> {
+        self.inner.importer.failure()
+    }
+
+    fn asked(&self, image: Arc<Image>) -> Arc<Image> {
+        self.inner.asked.lock().insert(image.id.clone(), Instant::now());
+        image
+    }
+
+    /// All images, one per reference.
+    pub fn list(&self) -> Vec<Arc<Image>> {
+        let store = &self.inner.store;
+        // One that is removed meanwhile, or cannot be read, is not there.
+        store.index().images.keys().filter_map(|reference| store.get(reference).ok().flatten()).map(Arc::new).collect()
+    }
+
+    /// Imports an archive, whichever directory it lies in.
+    pub async fn import(&self, archive: &Path) -> Result<Vec<Arc<Image>>, Error> {
+        let path = archive.to_owned();
+        self.importing(move |inner| {
+            let references = archive::import(&inner.store, &path, None)?;
+            let images = references.iter().filter_map(|reference| inner.store.get(reference).transpose());
+            images.map(|image| image.map(Arc::new)).collect()
+        })
+        .await
+    }
+
+    /// Runs `work` while no other import runs, also if the caller stops waiting for it.
+    async fn importing<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Inner) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let (inner, turn) = (Arc::clone(&self.inner), Arc::clone(&self.inner.imports).lock_owned().await);
+        blocking(move || {
+            let _turn = turn;
+            work(&inner)
+        })
+        .await
+    }
+
+    /// Removes images that are not in use, by id or by `repository@digest`, and what only they needed. Returns the
+    /// bytes freed.
+    pub async fn collect(&self, in_use: &HashSet<String>) -> Result<u64, Error> {
+        self.collect_except(in_use, demo::is_demo).await
+    }
+
+    /// As [`Images::collect`], but only images whose reference went to another image. Archives that found no room are
+    /// tried again afterwards.
+    pub async fn collect_replaced(&self, in_use: &HashSet<String>) -> Result<u64, Error> {
+        self.inner.importer.retry();
+        self.collect_except(in_use, |_| true).await
+    }
+
+    async fn collect_except(&self, in_use: &HashSet<String>, stays: fn(&str) -> bool) -> Result<u64, Error> {
+        let (inner, in_use) = (Arc::clone(&self.inner), in_use.clone());
+        blocking(move || {
+            inner.asked.lock().retain(|_, at| at.elapsed() < MIN_AGE);
+            let is_used = |name: &str| in_use.contains(name) || inner.asked.lock().contains_key(name);
+            inner.store.collect(|reference, entry| reference.is_some_and(stays) || entry.is_known_as(is_used))
+        })
+        .await
+    }
+}
+
+impl Inner {
+    async fn pull(&self, reference: &Reference, secrets: &[PullSecret]) -> Result<Arc<Image>, Error> {
+        let registry = reference.registry();
+        let permits = {
+            let mut all = self.permits.lock();
+            all.retain(|_, permits| permits.strong_count() > 0);
+            all.get(registry).and_then(Weak::upgrade).unwrap_or_else(|| {
+                let permits = Arc::new(Semaphore::new(self.config.parallel_pulls.max(1)));
+                all.insert(registry.to_owned(), Arc::downgrade(&permits));
+                permits
+            })
+        };
+        let plain = self.config.insecure_registries.iter().any(|name| name == registry);
+        let (store, settings) = (&self.store, &self.settings);
+        registry::Pull { store, settings, reference, secrets, permits: &permits, plain }.run().await.map(Arc::new)
+    }
+}
+
+/// Whether the agent makes this image itself.
+fn is_built_in(reference: &str) -> bool {
+    demo::is_demo(reference) || reference == program::REFERENCE
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, Error> + Send + 'static) -> Result<T, Error> {
+    let failed = |error: tokio::task::JoinError| Error::Store { what: "a task".to_owned(), message: error.to_string() };
+    tokio::task::spawn_blocking(work).await.map_err(failed)?
+}

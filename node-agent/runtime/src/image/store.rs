@@ -1,0 +1,414 @@
+//! The image store on disk.
+//!
+//! ```text
+//! <dir>/index.json             which references there are, and what they consist of: the truth
+//! <dir>/blobs/sha256/<hex>     image configurations
+//! <dir>/snapshots/<chain>/fs   one unpacked layer, named by the chain of the layers up to it
+//! <dir>/tmp/                   work in progress; emptied at start
+//! ```
+//! Everything is made in `tmp`, then renamed. The index is written last, after what it names is on disk; whatever it does
+//! not name is removed at start. All functions here block.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    io::Write,
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+use node_agent_host::files;
+use parking_lot::Mutex;
+
+use super::{
+    Error, Image,
+    config::Configuration,
+    digest::Digest,
+    index::{self, Entry, Grant, Index},
+    unpack,
+};
+
+const BLOBS: &str = "blobs/sha256";
+const SNAPSHOTS: &str = "snapshots";
+const SIZE_FILE: &str = "size";
+
+/// The store.
+#[derive(Debug)]
+pub(super) struct Store {
+    dir: PathBuf,
+    /// Readers never wait for the disk: a change replaces the whole.
+    index: Mutex<Arc<Index>>,
+    /// Held while the index is changed and written.
+    writing: Mutex<()>,
+    /// Blobs and snapshots that an unfinished image relies on, with the number of such images.
+    pinned: Mutex<BTreeMap<String, usize>>,
+    serial: AtomicU64,
+}
+
+/// Keeps the parts of an image from being collected while it is being put together.
+pub(super) struct Pins {
+    store: Arc<Store>,
+    names: Vec<String>,
+}
+
+impl Drop for Pins {
+    fn drop(&mut self) {
+        let mut pinned = self.store.pinned.lock();
+        for name in &self.names {
+            if let Some(count) = pinned.get_mut(name) {
+                *count -= 1;
+                if *count == 0 {
+                    pinned.remove(name);
+                }
+            }
+        }
+    }
+}
+
+/// A path for work in progress; whatever is there when this is dropped is removed.
+pub(super) struct Temporary(pub(super) PathBuf);
+
+impl Temporary {
+    pub(super) fn path(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        if let Err(error) = files::remove_all(&self.0) {
+            tracing::warn!(path = %self.0.display(), %error, "cannot remove a temporary file");
+        }
+    }
+}
+
+impl Store {
+    pub(super) fn open(dir: &Path) -> Result<Arc<Self>, Error> {
+        let failed = |error| Error::store(dir.display().to_string())(error);
+        files::remove_all(&dir.join("tmp")).map_err(failed)?;
+        for name in [BLOBS, SNAPSHOTS, "tmp"] {
+            fs::create_dir_all(dir.join(name)).map_err(failed)?;
+        }
+        let store = Self {
+            dir: dir.to_owned(),
+            index: Mutex::default(),
+            writing: Mutex::default(),
+            pinned: Mutex::default(),
+            serial: AtomicU64::new(0),
+        };
+        let mut index = Index::read(dir)?;
+        index.retain(|reference, entry| {
+            let whole = store.is_whole(entry);
+            if !whole {
+                tracing::warn!(image = reference, "parts of the image are missing: removed from the index");
+            }
+            whole
+        });
+        *store.index.lock() = Arc::new(index);
+        store.sweep()?;
+        Ok(Arc::new(store))
+    }
+
+    /// The index as it is now.
+    pub(super) fn index(&self) -> Arc<Index> {
+        Arc::clone(&self.index.lock())
+    }
+
+    fn is_whole(&self, entry: &Entry) -> bool {
+        self.blob(&entry.id).is_file() && chains(&entry.layers).iter().all(|chain| self.has(chain))
+    }
+
+    fn blob(&self, digest: &Digest) -> PathBuf {
+        self.dir.join(BLOBS).join(digest.hex())
+    }
+
+    fn snapshot(&self, chain: &Digest) -> PathBuf {
+        self.dir.join(SNAPSHOTS).join(chain.hex())
+    }
+
+    /// The directories of these layers, lowest first.
+    fn directories(&self, layers: &[Digest]) -> Vec<PathBuf> {
+        chains(layers).iter().map(|chain| self.snapshot(chain).join("fs")).collect()
+    }
+
+    /// Whether the layer on top of this chain is unpacked.
+    pub(super) fn has(&self, chain: &Digest) -> bool {
+        self.snapshot(chain).join(SIZE_FILE).is_file()
+    }
+
+    pub(super) fn temporary(&self) -> Temporary {
+        Temporary(self.dir.join("tmp").join(self.serial.fetch_add(1, Ordering::Relaxed).to_string()))
+    }
+
+    /// Keeps a configuration and its layers until the result is dropped.
+    pub(super) fn pin(self: &Arc<Self>, configuration: &Configuration) -> Pins {
+        let names = parts(&configuration.id, &configuration.layers);
+        let mut pinned = self.pinned.lock();
+        for name in &names {
+            *pinned.entry(name.clone()).or_default() += 1;
+        }
+        Pins { store: Arc::clone(self), names }
+    }
+
+    /// The image that was pulled as `repository@digest`, if all of it is still here.
+    pub(super) fn pin_pulled(self: &Arc<Self>, repo_digest: &str) -> Result<Option<(Configuration, Pins)>, Error> {
+        let index = self.index();
+        let Some(entry) = index.find(repo_digest) else { return Ok(None) };
+        let configuration = self.configuration(repo_digest, &entry.id)?;
+        let pins = self.pin(&configuration);
+        Ok(self.is_whole(entry).then_some((configuration, pins)))
+    }
+
+    /// Unpacks the last of `layers`, unless it is there. The others must be unpacked and pinned.
+    pub(super) fn unpack(&self, packed: impl io::Read, layers: &[Digest]) -> io::Result<()> {
+        let (Some((diff, lower)), Some(chain)) = (layers.split_last(), chains(layers).pop()) else { return Ok(()) };
+        self.fill(&chain, |to| unpack::layer(packed, to, &self.directories(lower), diff))
+    }
+
+    /// Makes the layer on top of this chain, unless it is there. `write` fills a directory and returns its size.
+    pub(super) fn fill(&self, chain: &Digest, write: impl FnOnce(&Path) -> io::Result<u64>) -> io::Result<()> {
+        if self.has(chain) {
+            return Ok(());
+        }
+        let work = self.temporary();
+        fs::create_dir_all(work.path().join("fs"))?;
+        let size = write(&work.path().join("fs"))?;
+        fs::write(work.path().join(SIZE_FILE), size.to_string())?;
+        match fs::rename(work.path(), self.snapshot(chain)) {
+            // Another image with the same layer was faster.
+            Err(_) if self.has(chain) => Ok(()),
+            result => result,
+        }
+    }
+
+    /// Makes an image known by a reference, once all its layers are unpacked. A pulled image comes with its
+    /// `repository@digest`, and with who may use it.
+    pub(super) fn commit(
+        &self,
+        reference: &str,
+        configuration: &Configuration,
+        pulled: Option<(String, Grant)>,
+    ) -> Result<(), Error> {
+        let failed = |error| Error::store(format!("adding {reference}"))(error);
+        let blob = self.blob(&configuration.id);
+        if !blob.is_file() {
+            let work = self.temporary();
+            fs::write(work.path(), &configuration.bytes)
+                .and_then(|()| fs::rename(work.path(), &blob))
+                .map_err(failed)?;
+        }
+        let repo_digest = pulled.as_ref().map(|(repo_digest, _)| repo_digest.clone());
+        let entry = Entry { id: configuration.id.clone(), layers: configuration.layers.clone(), repo_digest };
+        if !self.is_whole(&entry) {
+            return Err(Error::broken(reference, "a layer disappeared while the image was added"));
+        }
+        if self.index().entries().all(|known| known.id != entry.id) {
+            // One sync for all of the image's files is far cheaper than one per file.
+            let dir = fs::File::open(&self.dir).map_err(failed)?;
+            rustix::fs::syncfs(&dir).map_err(|error| failed(error.into()))?;
+        }
+        self.change(|index| {
+            index.insert(reference, entry);
+            if let Some((repo_digest, grant)) = pulled {
+                index.grant(repo_digest, grant);
+            }
+        })
+    }
+
+    /// Changes the index, first on disk and then in memory.
+    pub(super) fn change(&self, change: impl FnOnce(&mut Index)) -> Result<(), Error> {
+        let _writing = self.writing.lock();
+        let current = self.index();
+        let mut next = Index::clone(&current);
+        change(&mut next);
+        if next != *current {
+            self.write(&next)?;
+            *self.index.lock() = Arc::new(next);
+        }
+        Ok(())
+    }
+
+    fn write(&self, index: &Index) -> Result<(), Error> {
+        let write = || {
+            let work = self.temporary();
+            // It holds hashes of passwords.
+            let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(work.path())?;
+            file.write_all(&serde_json::to_vec(index)?)?;
+            file.sync_all()?;
+            fs::rename(work.path(), self.dir.join(index::FILE))?;
+            fs::File::open(&self.dir)?.sync_all()
+        };
+        write().map_err(Error::store(index::FILE))
+    }
+
+    /// The configuration with this digest; `image` names it in errors.
+    pub(super) fn configuration(&self, image: &str, id: &Digest) -> Result<Configuration, Error> {
+        Configuration::parse(image, fs::read(self.blob(id)).map_err(Error::store(image))?)
+    }
+
+    /// The image with this reference.
+    pub(super) fn get(&self, reference: &str) -> Result<Option<Image>, Error> {
+        let index = self.index();
+        let Some(entry) = index.find(reference) else { return Ok(None) };
+        Ok(Some(Image {
+            reference: reference.to_owned(),
+            id: entry.id.to_string(),
+            repo_digest: entry.repo_digest.clone(),
+            size: unpacked_size(&self.dir, entry),
+            config: self.configuration(reference, &entry.id)?.config,
+            layers: self.directories(&entry.layers),
+        }))
+    }
+
+    /// Forgets the images that `keep` rejects, and removes what no image needs. Returns the bytes freed.
+    pub(super) fn collect(&self, keep: impl Fn(Option<&str>, &Entry) -> bool) -> Result<u64, Error> {
+        // The index is written last, since a full disk has no room for it before. After a crash in between, the
+        // images whose parts are missing are forgotten.
+        let changed = {
+            let _writing = self.writing.lock();
+            let mut index = self.index.lock();
+            let before = index.entries().count();
+            Arc::make_mut(&mut index).retain(keep);
+            index.entries().count() != before
+        };
+        let freed = self.sweep()?;
+        if changed {
+            let _writing = self.writing.lock();
+            self.write(&self.index())?;
+        }
+        Ok(freed)
+    }
+
+    fn sweep(&self) -> Result<u64, Error> {
+        let failed = |error| Error::store("removing what is not used")(error);
+        let mut unused = Vec::new();
+        {
+            // An image is pinned until it is in the index, so with this lock held it is seen in one of the two.
+            let pinned = self.pinned.lock();
+            let used: BTreeSet<_> = self.index().entries().flat_map(|entry| parts(&entry.id, &entry.layers)).collect();
+            for directory in [BLOBS, SNAPSHOTS] {
+                for found in fs::read_dir(self.dir.join(directory)).map_err(failed)? {
+                    let found = found.map_err(failed)?;
+                    let name = found.file_name().to_string_lossy().into_owned();
+                    if !used.contains(&name) && !pinned.contains_key(&name) {
+                        // Out of the way first: half a snapshot must never be found under its name.
+                        let work = self.temporary();
+                        fs::rename(found.path(), work.path()).map_err(failed)?;
+                        unused.push(work);
+                    }
+                }
+            }
+        }
+        Ok(unused.iter().map(|work| size_of(work.path())).sum())
+    }
+}
+
+/// The names of an image's blob and snapshots.
+fn parts(id: &Digest, layers: &[Digest]) -> Vec<String> {
+    chains(layers).iter().chain([id]).map(|digest| digest.hex().to_owned()).collect()
+}
+
+/// Bytes of an image's files in the store in `dir`.
+pub(super) fn unpacked_size(dir: &Path, entry: &Entry) -> u64 {
+    chains(&entry.layers).iter().map(|chain| size_of(&dir.join(SNAPSHOTS).join(chain.hex()))).sum()
+}
+
+fn size_of(snapshot: &Path) -> u64 {
+    fs::read_to_string(snapshot.join(SIZE_FILE)).ok().and_then(|text| text.parse().ok()).unwrap_or_default()
+}
+
+/// The chain at each layer, lowest first.
+pub(super) fn chains(layers: &[Digest]) -> Vec<Digest> {
+    let mut chains: Vec<Digest> = Vec::with_capacity(layers.len());
+    for layer in layers {
+        chains.push(Digest::chain(chains.last(), layer));
+    }
+    chains
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// An image of one layer without files, and that layer.
+    fn image(padding: usize) -> (Configuration, Vec<u8>) {
+        let layer = vec![0; 1024 + padding];
+        let diff = Digest::of(&layer);
+        let bytes = format!(r#"{{"os":"linux","rootfs":{{"type":"layers","diff_ids":["{diff}"]}}}}"#).into_bytes();
+        (Configuration::parse("a", bytes).unwrap(), layer)
+    }
+
+    #[test]
+    fn leftovers_go_and_committed_images_stay() {
+        let dir = tempfile::tempdir().unwrap();
+        let (configuration, layer) = image(0);
+        let diff = &configuration.layers[0];
+        let store = Store::open(dir.path()).unwrap();
+        assert!(store.commit("a:1", &configuration, None).is_err(), "its layer is missing");
+        let pins = store.pin(&configuration);
+        store.unpack(layer.as_slice(), &configuration.layers).unwrap();
+        assert_eq!(store.collect(|_, _| false).unwrap(), 0);
+        assert!(store.has(diff), "pinned");
+        store.commit("a:1", &configuration, None).unwrap();
+        drop(pins);
+        fs::create_dir_all(dir.path().join("snapshots/half")).unwrap();
+        fs::write(dir.path().join("tmp/x"), "x").unwrap();
+        drop(store);
+
+        let store = Store::open(dir.path()).unwrap();
+        assert_eq!(store.get("a:1").unwrap().unwrap().layers.len(), 1);
+        assert!(!dir.path().join("snapshots/half").exists() && !dir.path().join("tmp/x").exists());
+        store.collect(|_, _| false).unwrap();
+        assert!(store.get("a:1").unwrap().is_none() && !store.has(diff));
+        assert_eq!(fs::read_dir(dir.path().join("blobs/sha256")).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn an_image_that_lost_its_tag_survives_a_restart_until_it_is_collected() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path()).unwrap();
+        let versions = [image(0), image(512)];
+        for (configuration, layer) in &versions {
+            store.unpack(layer.as_slice(), &configuration.layers).unwrap();
+            store.commit("a:1", configuration, None).unwrap();
+        }
+        let store = Store::open(dir.path()).unwrap();
+        let present = || versions.each_ref().map(|(configuration, _)| store.has(&configuration.layers[0]));
+        assert_eq!(present(), [true, true]);
+        store.collect(|reference, _| reference.is_some()).unwrap();
+        assert_eq!(present(), [false, true]);
+    }
+
+    #[test]
+    fn a_store_of_version_1_opens_whole() {
+        let dir = tempfile::tempdir().unwrap();
+        let (configuration, _) = image(0);
+        let (id, diff) = (&configuration.id, &configuration.layers[0]);
+        let index = format!(
+            r#"{{"version":1,"images":{{"r.test/a:1":{{"id":"{id}","layers":["{diff}"],"repo_digest":"r.test/a@{id}"}}}},
+            "archives":{{"/a.tar":{{"length":10240,"modified_nanos":1790000000000000000,"references":["b:1"]}}}}}}"#
+        );
+        let snapshot = dir.path().join("snapshots").join(diff.hex());
+        fs::create_dir_all(snapshot.join("fs")).unwrap();
+        fs::write(snapshot.join("size"), "7").unwrap();
+        fs::create_dir_all(dir.path().join("blobs/sha256")).unwrap();
+        fs::write(dir.path().join("blobs/sha256").join(id.hex()), &configuration.bytes).unwrap();
+        fs::write(dir.path().join("index.json"), index).unwrap();
+        let store = Store::open(dir.path()).unwrap();
+        let image = store.get("r.test/a:1").unwrap().unwrap();
+        assert_eq!((image.size, image.layers), (7, vec![snapshot.join("fs")]));
+        assert!(store.index().admits(&image.repo_digest.unwrap(), &[]), "it counts as preloaded");
+        assert_eq!(store.index().archives[Path::new("/a.tar")].references, ["b:1"]);
+    }
+
+    #[test]
+    fn an_index_of_the_future_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join(index::FILE), r#"{"version":3,"images":{},"archives":{}}"#).unwrap();
+        assert!(Store::open(dir.path()).unwrap_err().to_string().contains("version 3"));
+    }
+}

@@ -1,0 +1,114 @@
+//! AppArmor: whether the node has it, which profiles are loaded, and the runtime's default profile.
+
+use std::{fs, io, path::Path, process::Stdio, time::Duration};
+
+use tokio::io::AsyncWriteExt;
+
+use super::{AppArmor, Error, Runtime, StartError, StartReason};
+
+const ENABLED: &str = "/sys/module/apparmor/parameters/enabled";
+const PROFILES: &str = "/sys/kernel/security/apparmor/profiles";
+const PARSERS: [&str; 2] = ["/sbin/apparmor_parser", "/usr/sbin/apparmor_parser"];
+const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
+const DEFAULT_NAME: &str = "kontiki-default";
+/// Forbids mounts, the kernel's own settings, and signalling or tracing processes under another profile.
+const DEFAULT_PROFILE: &str = "
+profile kontiki-default flags=(attach_disconnected, mediate_deleted) {
+  capability,
+  file,
+  network,
+  umount,
+  signal (receive),
+  signal (send) peer=kontiki-default,
+  ptrace (readby, tracedby),
+  ptrace (read, trace) peer=kontiki-default,
+
+  deny mount,
+  deny /proc/{kcore,sysrq-trigger} rwklx,
+  deny /proc/sys/{abi,debug,dev,vm}/** wkl,
+  deny /proc/sys/fs/binfmt_misc/** wkl,
+  deny /proc/sys/kernel/[^s]** wkl,
+  deny /proc/sys/kernel/s[^h]** wkl,
+  deny /sys/[^f]*/** wklx,
+  deny /sys/fs/[^c]*/** wklx,
+  deny /sys/{firmware,kernel/security,devices/virtual/powercap}/** rwklx,
+}
+";
+
+/// Whether the kernel enforces AppArmor profiles.
+pub fn is_enabled() -> bool {
+    fs::read_to_string(ENABLED).is_ok_and(|text| text.starts_with('Y')) && Path::new(PROFILES).exists()
+}
+
+/// Whether the kernel has a profile of this name.
+pub fn is_loaded(name: &str) -> bool {
+    lists(&fs::read_to_string(PROFILES).unwrap_or_default(), name)
+}
+
+/// Each line is a name and a mode in parentheses.
+fn lists(profiles: &str, name: &str) -> bool {
+    profiles.lines().filter_map(|line| line.rsplit_once(" (")).any(|(listed, _)| listed == name)
+}
+
+impl Runtime {
+    /// The name of the profile to apply. The default one is loaded at its first use.
+    pub(super) async fn apparmor_profile(&self, wanted: &AppArmor, privileged: bool) -> Result<Option<String>, Error> {
+        let failed = |message| Error::from(StartError { reason: StartReason::Create, message });
+        match wanted {
+            AppArmor::Localhost(name) if is_loaded(name) => Ok(Some(name.clone())),
+            AppArmor::Localhost(name) => Err(failed(format!("AppArmor profile {name:?} is not loaded on this node"))),
+            AppArmor::Unconfined => Ok(None),
+            AppArmor::DefaultIfAvailable | AppArmor::RuntimeDefault if privileged => Ok(None),
+            AppArmor::DefaultIfAvailable | AppArmor::RuntimeDefault => {
+                match self.inner.default_apparmor.get_or_init(load_default).await {
+                    Ok(()) => Ok(Some(DEFAULT_NAME.to_owned())),
+                    Err(_) if *wanted == AppArmor::DefaultIfAvailable => Ok(None),
+                    Err(why) => Err(failed(format!("cannot apply the default AppArmor profile: {why}"))),
+                }
+            }
+        }
+    }
+}
+
+async fn load_default() -> Result<(), String> {
+    if !is_enabled() {
+        return Err("AppArmor is not enabled on the host".to_owned());
+    }
+    let loaded = tokio::time::timeout(LOAD_TIMEOUT, run_parser()).await.unwrap_or_else(|late| Err(late.into()));
+    loaded.map_err(|error| {
+        tracing::warn!(%error, "containers run without the default AppArmor profile");
+        error.to_string()
+    })
+}
+
+async fn run_parser() -> io::Result<()> {
+    let parser = PARSERS.into_iter().find(|path| Path::new(path).exists());
+    let missing = || io::Error::other("apparmor_parser is missing: install it and restart the agent");
+    let mut child = tokio::process::Command::new(parser.ok_or_else(missing)?)
+        .args(["--replace", "--skip-cache"])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()?;
+    if let Some(mut stdin) = child.stdin.take() {
+        stdin.write_all(DEFAULT_PROFILE.as_bytes()).await?;
+    }
+    let output = child.wait_with_output().await?;
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(io::Error::other(format!("apparmor_parser: {}", String::from_utf8_lossy(&output.stderr).trim())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn profiles_are_found_by_their_whole_name() {
+        let profiles = "web (enforce)\nwith (odd) name (complain)\n";
+        assert!(lists(profiles, "web") && lists(profiles, "with (odd) name"));
+        assert!(!lists(profiles, "we") && !lists(profiles, "with") && !lists(profiles, ""));
+    }
+}

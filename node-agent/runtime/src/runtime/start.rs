@@ -1,0 +1,231 @@
+//! Creates and removes containers.
+
+use std::{
+    fs,
+    os::unix::fs::{DirBuilderExt, PermissionsExt},
+    sync::Arc,
+};
+
+use node_agent_host::files;
+use ring::digest;
+
+use super::{
+    AppArmor, ContainerOptions, ContainerSpec, ContainerState, ContainerStatus, Error, Runtime, StartError,
+    StartReason, User, blocking,
+    pod::Pod,
+    programs::sealed_file,
+    protocol::{Failure, Reply, Request, SPEC_MAX},
+    record::{self, ContainerRecord, timestamp},
+    setup::{self, Node, Places},
+    signals,
+};
+use crate::cgroup::DeviceAccess;
+
+impl Runtime {
+    /// Starts a container; returns when its program is executed. A failed start leaves nothing behind. The same start
+    /// (pod, name, attempt) again returns the container as it is.
+    pub async fn start_container(&self, pod_uid: &str, spec: ContainerSpec) -> Result<ContainerStatus, Error> {
+        self.start_container_with(pod_uid, spec, ContainerOptions::default()).await
+    }
+
+    /// As [`Runtime::start_container`], with further settings.
+    pub async fn start_container_with(
+        &self,
+        pod_uid: &str,
+        spec: ContainerSpec,
+        options: ContainerOptions,
+    ) -> Result<ContainerStatus, Error> {
+        let pod = self.find(pod_uid)?;
+        let _changes = pod.changes.lock().await;
+        check_name(&spec.name)?;
+        check_shim(&pod, &options)?;
+        let record = self.record(&pod, &spec, &options)?;
+        let id = record.id.clone();
+        if let Some(status) = pod.container(&id) {
+            return Ok(status);
+        }
+        pod.add(record.clone(), ContainerState::Created);
+        let result = self.create(&pod, &spec, &options, record).await;
+        if let Err(error) = result {
+            pod.drop_container(&id);
+            if let Err(cleanup) = self.delete(&pod, &id).await {
+                tracing::warn!(pod = pod.uid(), container = id, error = %cleanup, "leftovers of a failed start");
+            }
+            return Err(error);
+        }
+        pod.container(&id).ok_or(Error::ContainerNotFound(id))
+    }
+
+    /// The user that a container's first process started as; known only to the runtime that started it.
+    pub fn container_user(&self, pod_uid: &str, id: &str) -> Option<User> {
+        self.find(pod_uid).ok()?.user(id)
+    }
+
+    fn record(&self, pod: &Pod, spec: &ContainerSpec, options: &ContainerOptions) -> Result<ContainerRecord, Error> {
+        Ok(ContainerRecord {
+            id: container_id(pod.uid(), &spec.name, spec.attempt),
+            name: spec.name.clone(),
+            attempt: spec.attempt,
+            image: spec.image.reference.clone(),
+            image_id: spec.image.id.clone(),
+            log_path: spec.log_path.clone(),
+            stop_signal: signals::stop_signal(
+                options.stop_signal.as_deref(),
+                spec.image.config.stop_signal.as_deref(),
+            )?,
+            resources: spec.resources.clone(),
+            labels: spec.labels.clone(),
+            shares_pid: !setup::has_private_pid(&pod.record, options),
+        })
+    }
+
+    async fn create(
+        &self,
+        pod: &Pod,
+        spec: &ContainerSpec,
+        options: &ContainerOptions,
+        record: ContainerRecord,
+    ) -> Result<(), Error> {
+        let (id, layer) = (record.id.clone(), self.layer_dir(&record.id));
+        let folder = record::folder(&pod.dir, &id);
+        let places = Places {
+            upper: self.writable_layer(&id),
+            work: layer.join("work"),
+            attach_at: folder.join("root"),
+            shm: super::sandbox::shm(&pod.dir, &pod.record.spec),
+        };
+        let group = pod.group.join(&id);
+        let placement = self.inner.cgroups.placement(&group, &spec.resources);
+        let views = self.inner.cgroups.views();
+        let apparmor = self.apparmor_profile(&options.apparmor, spec.security.privileged).await?;
+        let node = Node { capabilities: self.inner.capabilities, cgroup_views: &views, apparmor };
+        let setup = setup::container(&pod.record, spec, options, &node, places, placement)?;
+        let (cgroups, resources) = (Arc::clone(&self.inner.cgroups), spec.resources.clone());
+        let all_devices = setup::has_all_devices(&pod.record, spec);
+        let volumes = options.block_devices.clone();
+        let owner = pod.record.first_id;
+        let pod_dir = pod.dir.clone();
+        let file = blocking(move || {
+            let io = |error| Error::io("creating the container's directories")(error);
+            fs::create_dir_all(&setup.attach_at).map_err(io)?;
+            fs::DirBuilder::new().recursive(true).mode(0o700).create(&layer).map_err(io)?;
+            for dir in [&setup.upper, &setup.work] {
+                fs::create_dir(dir).map_err(io)?;
+                // The upper directory's permissions are those of the container's root directory.
+                fs::set_permissions(dir, fs::Permissions::from_mode(0o755)).map_err(io)?;
+            }
+            if owner.is_some() {
+                std::os::unix::fs::chown(&setup.upper, owner, owner).map_err(io)?;
+            }
+            record.write(&pod_dir).map_err(io)?;
+            let devices = if all_devices { DeviceAccess::Inherited } else { DeviceAccess::Container(&volumes) };
+            cgroups.create_container(&group, &resources, devices)?;
+            let text = serde_json::to_vec(&setup).map_err(|error| io(error.into()))?;
+            if text.len() > SPEC_MAX {
+                return Err(Error::Invalid(format!("arguments and environment exceed {SPEC_MAX} bytes")));
+            }
+            sealed_file("container", &text).map_err(io)
+        })
+        .await?;
+        match pod.call(Request::Start { id: id.clone() }, Some(file)).await? {
+            Reply::Started { pid, started_nanos, user } => {
+                pod.set_user(&id, user.map(|user| User { uid: user.uid, gid: user.gid, groups: user.groups }));
+                pod.started(&id, pid, timestamp(started_nanos));
+                Ok(())
+            }
+            Reply::Failed { failure, message } => Err(StartError { reason: reason(failure), message }.into()),
+            Reply::Done | Reply::Attached { .. } | Reply::State { .. } => {
+                Err(Error::Invalid("unexpected response from the shim to a start".to_owned()))
+            }
+        }
+    }
+
+    /// Removes an ended container; its log stays. Removing twice is fine.
+    pub async fn remove_container(&self, pod_uid: &str, id: &str) -> Result<(), Error> {
+        let pod = self.find(pod_uid)?;
+        let _changes = pod.changes.lock().await;
+        match pod.container(id) {
+            None => return Ok(()),
+            Some(status) if !matches!(status.state, ContainerState::Exited(_)) => {
+                return Err(Error::Running(id.to_owned()));
+            }
+            Some(_) => {}
+        }
+        match pod.command(id, Request::Forget { id: id.to_owned() }).await {
+            Ok(()) | Err(Error::ContainerNotFound(_) | Error::ShimLost(_)) => {}
+            Err(error) => return Err(error),
+        }
+        self.delete(&pod, id).await?;
+        pod.drop_container(id);
+        Ok(())
+    }
+
+    /// Takes away what a container has on the node.
+    pub(super) async fn delete(&self, pod: &Pod, id: &str) -> Result<(), Error> {
+        let group = pod.group.join(id);
+        self.inner.cgroups.kill(&group)?;
+        self.inner.cgroups.remove(&group).await?;
+        let (layer, folder) = (self.layer_dir(id), record::folder(&pod.dir, id));
+        blocking(move || {
+            for dir in [layer, folder] {
+                files::remove_all(&dir).map_err(Error::io(dir.display().to_string()))?;
+            }
+            Ok(())
+        })
+        .await
+    }
+}
+
+pub(super) fn reason(failure: Failure) -> StartReason {
+    match failure {
+        Failure::Config => StartReason::Config,
+        Failure::Run => StartReason::Run,
+        Failure::Create | Failure::NotFound | Failure::Refused => StartReason::Create,
+    }
+}
+
+fn check_name(name: &str) -> Result<(), Error> {
+    let plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'.' || byte == b'_';
+    if !name.is_empty() && name.len() <= 253 && name.bytes().all(plain) {
+        return Ok(());
+    }
+    Err(Error::Invalid(format!("{name:?} is not a valid container name")))
+}
+
+/// The same start has the same id, so that an agent that crashed in the middle of one finds it again.
+fn container_id(pod_uid: &str, name: &str, attempt: u32) -> String {
+    let hash = digest::digest(&digest::SHA256, format!("{pod_uid}/{name}/{attempt}").as_bytes());
+    hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// A shim of version 2 would ignore these settings.
+fn check_shim(pod: &Pod, options: &ContainerOptions) -> Result<(), Error> {
+    let names_profile = matches!(options.apparmor, AppArmor::RuntimeDefault | AppArmor::Localhost(_));
+    let is_new = names_profile || options.pid_namespace_of.is_some() || !options.mount_options.is_empty();
+    if pod.record.version >= 3 || !is_new {
+        return Ok(());
+    }
+    let message = "the pod was started by an older release, without AppArmor, target containers and bind mount options: \
+                   recreate the pod";
+    Err(StartError { reason: StartReason::Create, message: message.to_owned() }.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_are_stable_and_distinct() {
+        assert_eq!(container_id("u", "c", 1), container_id("u", "c", 1));
+        assert_ne!(container_id("u", "c", 1), container_id("u", "c", 2));
+        assert_eq!(container_id("u", "c", 1).len(), 64);
+    }
+
+    #[test]
+    fn names_that_could_be_paths_are_refused() {
+        assert!(check_name("web-1").is_ok());
+        for name in ["", "a/b", "a b"] {
+            assert!(check_name(name).is_err(), "{name:?}");
+        }
+    }
+}

@@ -1,0 +1,22 @@
+//! Reads cgroup statistics for monitoring. These functions block on the cgroup file system.
+
+use std::path::Path;
+
+use super::Runtime;
+use crate::cgroup::Statistics;
+
+impl Runtime {
+    /// Of the whole machine, or only of this agent's root cgroup.
+    pub fn node_statistics(&self, whole_machine: bool) -> Statistics {
+        let cgroups = &self.inner.cgroups;
+        let statistics = cgroups.statistics(if whole_machine { Path::new("") } else { cgroups.root() });
+        Statistics { id: "/".to_owned(), ..statistics }
+    }
+
+    /// Of a pod or, given its ID, of one of its containers. `None` if the pod is gone.
+    pub fn statistics(&self, pod_uid: &str, container_id: Option<&str>) -> Option<Statistics> {
+        let pod = self.find(pod_uid).ok()?;
+        let group = container_id.map_or_else(|| pod.group.clone(), |id| pod.group.join(id));
+        Some(self.inner.cgroups.statistics(&group))
+    }
+}

@@ -1,0 +1,88 @@
+//! The runtime's self-test: a container must run successfully before the node becomes Ready.
+
+use std::path::Path;
+use std::time::Duration;
+
+use node_agent_host::files::remove_all;
+
+use crate::image::{self, Images, PullPolicy};
+use crate::runtime::{self, AppArmor, ContainerOptions, ContainerSpec, ContainerState, Runtime, SandboxSpec, Security};
+
+/// On every node, without a registry.
+const IMAGE: &str = "kontiki.io/demo:1";
+const UID: &str = "kontiki-readiness-probe";
+/// A node that needs longer than this for one container is not ready.
+const LIMIT: Duration = Duration::from_secs(20);
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// Runs one container and removes it. Its log goes to `run_dir`.
+pub async fn once(runtime: &Runtime, images: &Images, run_dir: &Path) -> Result<(), String> {
+    let test = async {
+        // What an earlier try has left would be in the way.
+        remove(runtime).await?;
+        let result = start_and_stop(runtime, images, run_dir).await;
+        remove(runtime).await?;
+        result
+    };
+    let tried = tokio::time::timeout(LIMIT, test).await;
+    tried.unwrap_or_else(|_| Err(format!("the probe container took longer than {LIMIT:?}")))
+}
+
+/// Runs the container that an agent runs before its node becomes Ready, without an agent or a cluster.
+///
+/// `dir` and `cgroup_root` must not be in use; both are removed afterwards.
+pub async fn test_runtime(dir: &Path, cgroup_root: &str) -> Result<(), String> {
+    let result = test_runtime_in(dir, cgroup_root).await;
+    result.and(remove_all(dir).map_err(|error| format!("cannot remove {}: {error}", dir.display())))
+}
+
+async fn test_runtime_in(dir: &Path, cgroup_root: &str) -> Result<(), String> {
+    let images =
+        image::Config { dir: dir.join("images"), archives: None, insecure_registries: Vec::new(), parallel_pulls: 1 };
+    let images = Images::open(images).await.map_err(|error| format!("cannot open an image store: {error}"))?;
+    let (run_dir, state_dir) = (dir.join("run"), dir.join("state"));
+    let runtime = Runtime::open(runtime::Config { run_dir, state_dir, cgroup_root: cgroup_root.to_owned() }).await;
+    let runtime = runtime.map_err(|error| format!("cannot prepare to run containers: {error}"))?;
+    let result = once(&runtime, &images, dir).await;
+    // A test that timed out has left its sandbox.
+    let removed = remove(&runtime).await;
+    result.and(removed).and(runtime.shutdown(true).await.map_err(|error| format!("cannot remove cgroups: {error}")))
+}
+
+async fn remove(runtime: &Runtime) -> Result<(), String> {
+    runtime.remove_pod_sandbox(UID).await.map_err(|error| format!("cannot remove the probe: {error}"))
+}
+
+async fn start_and_stop(runtime: &Runtime, images: &Images, run_dir: &Path) -> Result<(), String> {
+    let image = images
+        .ensure(IMAGE, PullPolicy::Never, &[])
+        .await
+        .map_err(|error| format!("no image for the probe container: {error}"))?
+        .image;
+    let sandbox = SandboxSpec {
+        uid: UID.to_owned(),
+        namespace: "kube-system".to_owned(),
+        name: UID.to_owned(),
+        ..SandboxSpec::default()
+    };
+    runtime.run_pod_sandbox(sandbox).await.map_err(|error| format!("cannot create a sandbox: {error}"))?;
+    let log = run_dir.join("readiness-probe.log");
+    let spec = ContainerSpec {
+        args: vec!["exit".to_owned(), "0".to_owned()],
+        security: Security { run_as_user: Some(65534), allow_privilege_escalation: false, ..Security::default() },
+        ..ContainerSpec::new("probe", 0, image, log)
+    };
+    // This also loads the default AppArmor profile, before any pod has to wait for that.
+    let options = ContainerOptions { apparmor: AppArmor::DefaultIfAvailable, ..ContainerOptions::default() };
+    let started = runtime.start_container_with(UID, spec, options).await;
+    started.map_err(|error| format!("cannot start a container: {error}"))?;
+    loop {
+        let sandbox = runtime.pod(UID).ok_or("the probe's sandbox vanished")?;
+        match sandbox.containers.first().map(|container| &container.state) {
+            Some(ContainerState::Exited(exit)) if exit.code == 0 => return Ok(()),
+            Some(ContainerState::Exited(exit)) => return Err(format!("the probe container exited with {}", exit.code)),
+            Some(ContainerState::Created | ContainerState::Running { .. }) => tokio::time::sleep(PAUSE).await,
+            None => return Err("the probe container vanished".to_owned()),
+        }
+    }
+}

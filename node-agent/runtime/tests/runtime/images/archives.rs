@@ -1,0 +1,79 @@
+//! Archives that change while the agent runs, and what `kontiki image` does with them.
+
+use std::{collections::HashSet, fs};
+
+use node_agent_runtime::image::{
+    Inventory,
+    PullPolicy::{Always, IfNotPresent, Never},
+};
+
+use super::{
+    archive,
+    model::{Model, directory, mark, open},
+};
+
+#[tokio::test]
+async fn a_replaced_archive_wins_and_latest_needs_no_registry() {
+    let Some(dir) = directory() else { return };
+    let (model, images) = (Model::start().await, open(dir.path(), |_| {}).await.unwrap());
+    model.push("latest", "registry", "linux");
+    model.push("1", "registry", "linux");
+    let (latest, tagged) = (format!("{}/app", model.host), format!("{}/app:1", model.host));
+    let archives = dir.path().join("archives");
+    fs::create_dir(&archives).unwrap();
+    for version in ["one", "two"] {
+        // The same length and the same time, as a reproducible build gives.
+        let work = archives.join("work");
+        fs::write(&work, archive(b"tool", version, &latest)).unwrap();
+        fs::File::open(&work).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        fs::rename(work, archives.join("latest.tar")).unwrap();
+        fs::write(archives.join(format!("{version}.tar")), archive(b"tool", version, &tagged)).unwrap();
+        assert_eq!(mark(images.ensure(&latest, Always, &[]).await), version);
+        assert_eq!(mark(images.ensure(&tagged, IfNotPresent, &[]).await), version);
+    }
+    assert!(model.requests().is_empty());
+    // What was collected comes back from the newest archive that has it, and only when it is asked for.
+    let images = open(dir.path(), |_| {}).await.unwrap();
+    images.collect(&HashSet::new()).await.unwrap();
+    assert_eq!(mark(images.ensure(&tagged, Never, &[]).await), "two");
+    assert_eq!(images.list().len(), 3, "with the two demo images");
+    assert_eq!(mark(images.ensure(&tagged, Always, &[]).await), "registry");
+    assert_eq!(mark(images.ensure(&latest, Always, &[]).await), "two");
+    fs::remove_file(archives.join("latest.tar")).unwrap();
+    assert_eq!(mark(images.ensure(&latest, Always, &[]).await), "registry");
+}
+
+#[tokio::test]
+async fn what_another_process_adds_is_listed_and_usable_at_once() {
+    let Some(dir) = directory() else { return };
+    let images = open(dir.path(), |_| {}).await.unwrap();
+    let inventory = || Inventory::read(&dir.path().join("images"), &dir.path().join("unused")).unwrap();
+    for version in ["one", "two"] {
+        let packed = zstd::bulk::compress(&archive(b"tool", version, "app:dev"), 1).unwrap();
+        let added = inventory().add(packed.as_slice(), "app.tar.zst").unwrap();
+        assert_eq!(inventory().list().0[0], added[0]);
+        let ensured = images.ensure("app:dev", Never, &[]).await;
+        let (listed, image) = (inventory().list().0.remove(0), ensured.clone().unwrap().image);
+        assert_eq!((listed.id, listed.size), (Some(image.id.clone()), Some(image.size)));
+        assert_eq!(mark(ensured), version);
+    }
+    inventory().add(archive(b"tool", "other", "other:1").as_slice(), "other.tar").unwrap();
+    assert_eq!(mark(images.ensure("app:dev", Never, &[]).await), "two");
+    assert_eq!(images.list().len(), 3, "nobody waits for the import of another image");
+    let whole = archive(b"tool", "three", "app:dev");
+    let mut damaged = whole.clone();
+    damaged[1024] ^= 1;
+    for (bytes, expected) in [
+        (&[][..], "neither manifest.json"),
+        (&b"no archive"[..], "tar archive"),
+        (&whole[..1000], "truncated"),
+        (&damaged, "the content is"),
+        (&archive(b"tool", "x", "kontiki.io/demo:1"), "built in"),
+        (&archive(b"tool", "x", "Upper"), "invalid image name"),
+    ] {
+        let error = inventory().add(bytes, "bad.tar").unwrap_err().to_string();
+        assert!(error.contains("bad.tar") && error.contains(expected), "{error}");
+    }
+    assert_eq!(fs::read_dir(dir.path().join("archives")).unwrap().count(), 2);
+    assert_eq!(mark(images.ensure("app:dev", Never, &[]).await), "two");
+}

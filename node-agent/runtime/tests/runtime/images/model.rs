@@ -1,0 +1,164 @@
+//! A mock registry that behaves like Docker Hub (tokens, an index, blobs behind two redirects), records requests and
+//! can inject errors.
+
+use std::{collections::HashMap, path::Path, sync::Arc};
+
+use axum::{
+    body::Body,
+    extract::{Request, State},
+    http::{StatusCode, header},
+    response::{IntoResponse, Redirect, Response},
+};
+use futures_util::{StreamExt, stream};
+use node_agent_runtime::image::{self, Credential, Images, Settings};
+use parking_lot::Mutex;
+use serde_json::json;
+use tokio::{net::TcpListener, task::JoinSet};
+
+use super::{hex, image};
+
+/// `tester:made-up`.
+const BASIC: &str = "Basic dGVzdGVyOm1hZGUtdXA=";
+
+pub(super) struct Model {
+    pub(super) host: String,
+    state: Arc<Mutex<Contents>>,
+    _servers: JoinSet<()>,
+}
+
+#[derive(Default)]
+struct Contents {
+    host: String,
+    cdn: String,
+    /// By tag or digest; every repository has all of them.
+    files: HashMap<String, Vec<u8>>,
+    requests: Vec<String>,
+}
+
+impl Model {
+    /// Repositories behave as their names say: `private`, `limited`, `stalls`, `corrupt`, `absent`.
+    pub(super) async fn start() -> Self {
+        let (registry, cdn) = (TcpListener::bind("127.0.0.1:0").await, TcpListener::bind("127.0.0.1:0").await);
+        let listeners = [registry.unwrap(), cdn.unwrap()];
+        let [host, cdn] = listeners.each_ref().map(|listener| listener.local_addr().unwrap().to_string());
+        let state = Arc::new(Mutex::new(Contents { host: host.clone(), cdn, ..Contents::default() }));
+        let mut servers = JoinSet::new();
+        for listener in listeners {
+            let router = axum::Router::new().fallback(respond).with_state(Arc::clone(&state));
+            servers.spawn(async move { axum::serve(listener, router).await.unwrap() });
+        }
+        Self { host, state, _servers: servers }
+    }
+
+    /// Tags an image whose file `mark` holds `mark`; returns the digest of its index.
+    pub(super) fn push(&self, tag: &str, mark: &str, os: &str) -> String {
+        let files = &mut self.state.lock().files;
+        let mut add = |bytes: Vec<u8>| {
+            let descriptor = json!({"digest": format!("sha256:{}", hex(&bytes)), "size": bytes.len()});
+            files.insert(descriptor["digest"].as_str().unwrap().to_owned(), bytes);
+            descriptor
+        };
+        let (layers, config) = image(b"tool", mark);
+        let layers: Vec<_> = layers.into_iter().map(&mut add).collect();
+        let manifest = json!({"schemaVersion": 2, "config": add(config), "layers": layers});
+        let mut entry = add(manifest.to_string().into_bytes());
+        entry["platform"] =
+            json!({"os": os, "architecture": if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" }});
+        let index = json!({"schemaVersion": 2, "manifests": [entry]}).to_string().into_bytes();
+        let digest = add(index.clone())["digest"].as_str().unwrap().to_owned();
+        files.insert(tag.to_owned(), index);
+        digest
+    }
+
+    /// A repository on another host, which redirects to the repository `app` of this one.
+    pub(super) fn vanity(&self) -> String {
+        format!("{}/vanity", self.state.lock().cdn)
+    }
+
+    /// The authorized requests since the last call.
+    pub(super) fn requests(&self) -> Vec<String> {
+        std::mem::take(&mut self.state.lock().requests)
+    }
+
+    pub(super) fn credential(&self, password: &str) -> Credential {
+        Credential { registry: self.host.clone(), username: "tester".to_owned(), password: password.to_owned() }
+    }
+}
+
+async fn respond(State(state): State<Arc<Mutex<Contents>>>, request: Request) -> Response {
+    let mut state = state.lock();
+    let authorization = request.headers().get(header::AUTHORIZATION).map(|value| value.to_str().unwrap());
+    let path = request.uri().path();
+    let name = path.rsplit('/').next().unwrap();
+    if path == "/token" {
+        return match authorization {
+            None => json!({"token": "anonymous"}).to_string().into_response(),
+            Some(BASIC) => json!({"access_token": "tester"}).to_string().into_response(),
+            Some(_) => StatusCode::UNAUTHORIZED.into_response(),
+        };
+    }
+    if let Some(rest) = path.strip_prefix("/edge/") {
+        return Redirect::temporary(&format!("/cdn/{rest}")).into_response();
+    }
+    if path.contains("/vanity/") {
+        return Redirect::temporary(&format!("http://{}{}", state.host, path.replace("vanity", "app"))).into_response();
+    }
+    if path.starts_with("/cdn/") {
+        let mut bytes = state.files[name].clone();
+        let is_layer = bytes[0] != b'{';
+        return match authorization {
+            Some(_) => StatusCode::BAD_REQUEST.into_response(),
+            None if is_layer && path.contains("/stalls/") => {
+                let start = stream::iter([Ok::<_, std::io::Error>(bytes[..100].to_vec())]);
+                Body::from_stream(start.chain(stream::pending())).into_response()
+            }
+            None => {
+                bytes[0] ^= u8::from(is_layer && path.contains("/corrupt/"));
+                bytes.into_response()
+            }
+        };
+    }
+    if authorization.is_none() || (path.contains("/private/") && authorization != Some("Bearer tester")) {
+        let challenge = format!(r#"Bearer realm="http://{}/token",service="model""#, state.host);
+        return (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, challenge)]).into_response();
+    }
+    state.requests.push(format!("{} {}", request.method(), request.uri()));
+    match state.files.get(name).filter(|_| !path.contains("/absent/")) {
+        _ if path.contains("/limited/") => {
+            (StatusCode::TOO_MANY_REQUESTS, [(header::RETRY_AFTER, "60")]).into_response()
+        }
+        None => StatusCode::NOT_FOUND.into_response(),
+        Some(_) if path.contains("/blobs/") => {
+            Redirect::temporary(&format!("http://{}/edge{path}", state.cdn)).into_response()
+        }
+        Some(bytes) => ([("docker-content-digest", format!("sha256:{}", hex(bytes)))], bytes.clone()).into_response(),
+    }
+}
+
+/// A store in `dir/images`, with archives in `dir/archives` and registries in `dir/registries.yaml`.
+pub(super) async fn open(dir: &Path, change: impl FnOnce(&mut Settings)) -> Result<Images, image::Error> {
+    let mut settings = Settings::default();
+    settings.registries_file = Some(dir.join("registries.yaml"));
+    change(&mut settings);
+    let config = image::Config {
+        dir: dir.join("images"),
+        archives: Some(dir.join("archives")),
+        insecure_registries: Vec::new(),
+        parallel_pulls: 1,
+    };
+    Images::open_with(config, settings).await
+}
+
+/// The content of the image's file `mark`.
+pub(super) fn mark(ensured: Result<image::Ensured, image::Error>) -> String {
+    std::fs::read_to_string(ensured.unwrap().image.layers[1].join("mark")).unwrap()
+}
+
+/// A directory, or `None`, with a message, where layers cannot be unpacked.
+pub(super) fn directory() -> Option<tempfile::TempDir> {
+    let is_root = nix::unistd::geteuid().is_root();
+    if !is_root {
+        eprintln!("skipped: needs root");
+    }
+    is_root.then(|| tempfile::tempdir().unwrap())
+}

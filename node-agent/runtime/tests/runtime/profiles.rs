@@ -1,0 +1,85 @@
+//! Seccomp and AppArmor profiles, and the stop signal.
+
+use std::{fs, path::Path};
+
+use node_agent_runtime::runtime::{AppArmor, ContainerOptions, SeccompProfile};
+
+use crate::harness::{PATIENCE, node};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_seccomp_profile_binds_the_program_and_not_the_runtime() {
+    let Some(node) = node().await else { return };
+    node.pod("p").await;
+    let profile = br#"{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [
+        {"names": ["setgroups", "setresuid", "capset"], "action": "SCMP_ACT_KILL_PROCESS"},
+        {"names": ["exit_group"], "action": "SCMP_ACT_KILL_PROCESS", "args": [{"index": 0, "value": 5, "op": "SCMP_CMP_GT"}]},
+        {"names": ["getcwd"], "action": "SCMP_ACT_ERRNO", "errnoRet": 28}]}"#;
+    let mut options = ContainerOptions::default();
+    options.seccomp_profile = Some(SeccompProfile::parse(profile).unwrap());
+    let (exit, text) = node.run_with("p", &node.spec("errno", &["env"]).await, &options).await;
+    assert!(exit.code == 1 && text.contains("No space left"), "{text}");
+    for (code, expected) in [("5", 5), ("6", 128 + 31)] {
+        assert_eq!(node.run_with("p", &node.spec(code, &["exit", code]).await, &options).await.0.code, expected);
+    }
+    node.finish().await;
+}
+
+/// `tools/vm-test` runs this on a kernel with AppArmor, where it has loaded the profile `kontiki-test`.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_apparmor_profile_is_applied_or_the_container_does_not_start() {
+    let Some(node) = node().await else { return };
+    node.pod("p").await;
+    let with = |apparmor| {
+        let mut options = ContainerOptions::default();
+        options.apparmor = apparmor;
+        options
+    };
+    let absent = with(AppArmor::Localhost("no-such-profile".to_owned()));
+    let error = node.runtime.start_container_with("p", node.spec("absent", &["id"]).await, absent).await.unwrap_err();
+    assert!(error.reason() == "CreateContainerError" && error.to_string().contains("not loaded"), "{error}");
+
+    let spec = node.spec("default", &["sleep", "600"]).await;
+    let started = node.runtime.start_container_with("p", spec, with(AppArmor::RuntimeDefault)).await;
+    let loaded = fs::read_to_string("/sys/kernel/security/apparmor/profiles");
+    let Some(loaded) = loaded.ok().filter(|_| Path::new("/sbin/apparmor_parser").exists()) else {
+        assert!(started.unwrap_err().to_string().contains("default AppArmor profile"));
+        let optional = with(AppArmor::DefaultIfAvailable);
+        assert_eq!(node.run_with("p", &node.spec("optional", &["exit", "0"]).await, &optional).await.0.code, 0);
+        return node.finish().await;
+    };
+    let args = ["/demo", "cat", "/proc/self/attr/current", "/proc/1/attr/current"].map(str::to_owned).into();
+    let ran = node.runtime.exec_sync("p", &started.unwrap().id, args, PATIENCE).await.unwrap();
+    assert_eq!(ran.output, "kontiki-default (enforce)\n".repeat(2));
+    if loaded.contains("kontiki-test (enforce)") {
+        let mut spec = node.spec("local", &["write", "/tmp/denied", "x"]).await;
+        spec.security.allow_privilege_escalation = false;
+        let (exit, text) = node.run_with("p", &spec, &with(AppArmor::Localhost("kontiki-test".to_owned()))).await;
+        assert!(exit.code == 1 && text.contains("Permission denied"), "{text}");
+    }
+    node.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_pods_stop_signal_replaces_the_images() {
+    let Some(node) = node().await else { return };
+    node.pod("p").await;
+    let mut options = ContainerOptions::default();
+    options.stop_signal = Some("SIGKILL".to_owned());
+    let spec = node.spec("main", &["sleep", "600"]).await;
+    let id = node.runtime.start_container_with("p", spec.clone(), options).await.unwrap().id;
+    node.wrote(&spec, "waiting").await;
+    // The program answers SIGTERM with exit code 0.
+    assert_eq!(node.runtime.stop_container("p", &id, PATIENCE).await.unwrap().signal, Some(9));
+    node.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unfinished_last_line_is_logged_as_partial() {
+    let Some(node) = node().await else { return };
+    node.pod("p").await;
+    let mut options = ContainerOptions::default();
+    options.partial_last_line = true;
+    let spec = node.spec("main", &["write", "/dev/stdout", "one\nno end"]).await;
+    assert_eq!(node.run_with("p", &spec, &options).await.1, "one\nno end");
+    node.finish().await;
+}

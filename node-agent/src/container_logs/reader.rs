@@ -1,0 +1,202 @@
+//! Reads a log file in chunks: backwards to find the tail, then forwards, following growth and rotation.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use super::format::{Formatter, Selection};
+use super::rotated_logs;
+
+const BLOCK: usize = 64 * 1024;
+/// Longer lines than a log writer makes (16 KiB pieces) are garbage; they are cut.
+const LINE_MAX: usize = 1024 * 1024;
+
+/// A position in a log.
+pub(crate) struct LogReader {
+    path: PathBuf,
+    file: File,
+    /// The beginning of a line whose end is not read yet.
+    pending: Vec<u8>,
+    formatter: Formatter,
+    /// Whether to go on with the next file after a rotation.
+    follows: bool,
+}
+
+impl LogReader {
+    /// Opens the log at its last `tail` lines, or at its beginning.
+    pub(crate) fn open(path: &Path, tail: Option<u64>, formatter: Formatter) -> io::Result<Self> {
+        // In the middle of a rotation the log has only its new name.
+        let renamed = |error| rotated_logs(path).last().map_or(Err(error), File::open);
+        let mut file = File::open(path).or_else(renamed)?;
+        if let Some(lines) = tail {
+            let start = tail_start(&mut file, lines)?;
+            file.seek(SeekFrom::Start(start))?;
+        }
+        Ok(Self { path: path.to_owned(), file, pending: Vec::new(), formatter, follows: false })
+    }
+
+    /// Makes the reader go on across rotations.
+    pub(crate) fn following(self, follows: bool) -> Self {
+        Self { follows, ..self }
+    }
+
+    /// The next piece of output. `None` at the present end of the log.
+    pub(crate) fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
+        let mut block = vec![0; BLOCK];
+        let mut read = self.file.read(&mut block)?;
+        while read == 0 && self.follows {
+            let Some(next) = self.next_file()? else { break };
+            // The writer may have added to the old file since it was last read.
+            read = self.file.read(&mut block)?;
+            if read == 0 {
+                self.file = next;
+                read = self.file.read(&mut block)?;
+            }
+        }
+        if read == 0 {
+            return Ok(None);
+        }
+        self.pending.extend_from_slice(&block[..read]);
+        let mut out = Vec::with_capacity(read);
+        let mut start = 0;
+        while let Some(length) = self.pending[start..].iter().position(|byte| *byte == b'\n') {
+            self.formatter.push(&self.pending[start..start + length], &mut out);
+            start += length + 1;
+        }
+        self.pending.drain(..start);
+        if self.pending.len() > LINE_MAX {
+            self.pending.clear();
+        }
+        Ok(Some(out))
+    }
+
+    /// Whether no further output can come whatever is written.
+    pub(crate) fn is_full(&self) -> bool {
+        self.formatter.is_full()
+    }
+
+    /// The file that was written after the open one, once the writer has moved on.
+    fn next_file(&self) -> io::Result<Option<File>> {
+        let inode = self.file.metadata()?.ino();
+        let is_open = |path: &Path| std::fs::metadata(path).map(|found| found.ino() == inode);
+        if is_open(&self.path).unwrap_or(true) {
+            return Ok(None);
+        }
+        // Old files are removed first: if the open one is gone, all that are left came after it.
+        let rotated = rotated_logs(&self.path);
+        let next = rotated.iter().position(|path| is_open(path).unwrap_or(false)).map_or(0, |at| at + 1);
+        Ok(File::open(rotated.get(next).unwrap_or(&self.path)).ok())
+    }
+}
+
+/// The end of a log as text, in at most 80 lines and `limit` bytes: the last words of a container that left none.
+pub(crate) fn last_lines(path: &Path, limit: usize) -> io::Result<String> {
+    const LINES: u64 = 80;
+    let mut reader = LogReader::open(path, Some(LINES), Formatter::new(Selection::default()))?;
+    let mut all = Vec::new();
+    while let Some(piece) = reader.next()? {
+        all.extend(piece);
+    }
+    let start = all.len().saturating_sub(limit);
+    Ok(String::from_utf8_lossy(&all[start..]).into_owned())
+}
+
+/// The offset at which the last `lines` lines begin.
+fn tail_start(file: &mut File, lines: u64) -> io::Result<u64> {
+    let mut end = file.seek(SeekFrom::End(0))?;
+    if lines == 0 {
+        return Ok(end);
+    }
+    let mut seen = 0;
+    let mut is_last_byte = true;
+    let mut block = vec![0; BLOCK];
+    while end > 0 {
+        let length = usize::try_from(end).unwrap_or(BLOCK).min(BLOCK);
+        let start = end - length as u64;
+        file.seek(SeekFrom::Start(start))?;
+        file.read_exact(&mut block[..length])?;
+        for at in (0..length).rev() {
+            // The line feed that ends the file begins no line.
+            if block[at] == b'\n' && !is_last_byte {
+                seen += 1;
+                if seen == lines {
+                    return Ok(start + at as u64 + 1);
+                }
+            }
+            is_last_byte = false;
+        }
+        end = start;
+    }
+    Ok(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Write;
+
+    fn log(lines: usize) -> tempfile::NamedTempFile {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        for number in 0..lines {
+            writeln!(file, "2026-11-23T04:00:00Z stdout F line {number}").unwrap();
+        }
+        file
+    }
+
+    fn drain(reader: &mut LogReader) -> String {
+        let mut all = Vec::new();
+        while let Some(piece) = reader.next().unwrap() {
+            all.extend(piece);
+        }
+        String::from_utf8(all).unwrap()
+    }
+
+    fn open(path: &Path, tail: Option<u64>) -> LogReader {
+        LogReader::open(path, tail, Formatter::new(Selection::default())).unwrap().following(true)
+    }
+
+    #[test]
+    fn tails_across_blocks() {
+        let file = log(5000);
+        for (tail, lines) in [(None, 5000), (Some(0), 0), (Some(1), 1), (Some(3000), 3000), (Some(9999), 5000)] {
+            let text = drain(&mut open(file.path(), tail));
+            assert_eq!(text.lines().count(), lines, "tail {tail:?}");
+            assert!(lines == 0 || text.ends_with("line 4999\n"));
+        }
+    }
+
+    #[test]
+    fn goes_on_with_what_is_appended_and_with_a_new_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("0.log");
+        std::fs::write(&path, "2026-11-23T04:00:00Z stdout F one\n2026-11-23T04:00:00Z std").unwrap();
+        let mut reader = open(&path, None);
+        assert_eq!(drain(&mut reader), "one\n");
+        let mut file = std::fs::OpenOptions::new().append(true).open(&path).unwrap();
+        writeln!(file, "out F two").unwrap();
+        assert_eq!(drain(&mut reader), "two\n");
+        std::fs::rename(&path, dir.path().join("0.log.1")).unwrap();
+        std::fs::write(&path, "2026-11-23T04:00:01Z stdout F three\n").unwrap();
+        assert_eq!(drain(&mut reader), "three\n");
+    }
+
+    #[test]
+    fn a_slow_reader_misses_no_rotated_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("0.log");
+        let write = |text: &str| std::fs::write(&path, format!("2026-11-23T04:00:00Z stdout F {text}\n")).unwrap();
+        let rotate = |suffix: &str| std::fs::rename(&path, path.with_added_extension(suffix)).unwrap();
+        write("before");
+        rotate("0");
+        write("one");
+        let (mut follower, mut plain) = (open(&path, None), open(&path, None).following(false));
+        rotate("1");
+        assert_eq!(drain(&mut open(&path, None)), "one\n", "in the middle of a rotation");
+        write("two");
+        rotate("2");
+        write("three");
+        assert_eq!(drain(&mut follower), "one\ntwo\nthree\n");
+        assert_eq!(drain(&mut plain), "one\n");
+    }
+}

@@ -1,0 +1,170 @@
+//! What pods request and what they use.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use apimachinery::quantity::Quantity;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
+use node_agent_host::disk_usage::{self, DiskUsage};
+use node_agent_runtime::runtime::{ContainerState, ContainerStatus, Runtime};
+
+use super::pressure::Signal;
+use crate::config::Config;
+use crate::pod::resources::amount;
+use crate::pod::table::PodTable;
+use crate::{pod, volumes};
+
+/// Pods of this priority and above (`system-cluster-critical`, `system-node-critical`) are never evicted.
+const CRITICAL_PRIORITY: i32 = 2_000_000_000;
+
+/// How much of one resource a pod uses.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Usage {
+    pub(super) total: i64,
+    /// By name, for running containers.
+    pub(super) containers: BTreeMap<String, i64>,
+    /// By name, for `emptyDir` volumes on disk.
+    pub(super) volumes: BTreeMap<String, i64>,
+}
+
+/// What a pod has on disk, in bytes or in inodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct PodDiskUsage {
+    /// When the scan began.
+    pub(crate) time: Timestamp,
+    pub(crate) total: i64,
+    /// By name, for running containers.
+    pub(crate) containers: BTreeMap<String, ContainerDiskUsage>,
+    /// By name, for `emptyDir` volumes on disk.
+    pub(crate) volumes: BTreeMap<String, i64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ContainerDiskUsage {
+    /// The writable layer and the image's volumes.
+    pub(crate) written: i64,
+    pub(crate) logs: i64,
+}
+
+impl From<PodDiskUsage> for Usage {
+    fn from(disk: PodDiskUsage) -> Self {
+        let containers = disk.containers.into_iter().map(|(name, used)| (name, used.written + used.logs)).collect();
+        Self { total: disk.total, containers, volumes: disk.volumes }
+    }
+}
+
+pub(super) fn priority(pod: &Pod) -> i32 {
+    pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0)
+}
+
+pub(super) fn is_critical(pod: &Pod) -> bool {
+    priority(pod) >= CRITICAL_PRIORITY
+}
+
+/// The pods that may be evicted.
+pub(super) fn evictable(table: &PodTable) -> Vec<Arc<Pod>> {
+    let active = table.all().into_iter().filter(|entry| !entry.is_finished());
+    active.map(|entry| entry.pod).filter(|pod| !is_critical(pod)).collect()
+}
+
+pub(super) fn request(resources: Option<&ResourceRequirements>, name: &str) -> Option<Quantity> {
+    amount(resources?.requests.as_ref(), name)
+}
+
+pub(super) fn limit(resources: Option<&ResourceRequirements>, name: &str) -> Option<Quantity> {
+    amount(resources?.limits.as_ref(), name).filter(|limit| !limit.is_zero())
+}
+
+/// The pod's own [`request`] or [`limit`], or else the most that its containers need at one time; with its overhead.
+pub(super) fn of_pod(
+    pod: &Pod,
+    name: &str,
+    pick: fn(Option<&ResourceRequirements>, &str) -> Option<Quantity>,
+) -> Option<Quantity> {
+    let spec = pod.spec.as_ref()?;
+    let own = |container: &Container| pick(container.resources.as_ref(), name);
+    let of_containers = || {
+        apimachinery::pod_resources::at_most(
+            pod::init_containers(pod).iter().map(|container| (pod::is_sidecar(container), own(container))),
+            spec.containers.iter().map(own),
+            |sum, one| *sum = sum.iter().chain(one).copied().reduce(|a, b| a + b),
+            |most, one| *most = (*most).max(*one),
+        )
+    };
+    let total = pick(spec.resources.as_ref(), name).or_else(of_containers)?;
+    Some(amount(spec.overhead.as_ref(), name).map_or(total, |overhead| total + overhead))
+}
+
+/// Measures the pod's use of the resource behind `signal`.
+pub(super) async fn measure(config: &Config, runtime: &Runtime, pod: &Pod, signal: Signal) -> Usage {
+    let running = running_containers(runtime, pod);
+    match signal {
+        Signal::Disk => on_disk(config, runtime, pod, &running, |usage| usage.bytes).await.into(),
+        Signal::Inodes => on_disk(config, runtime, pod, &running, |usage| usage.inodes).await.into(),
+        Signal::Pids => {
+            let stats = runtime.pod_stats(pod::uid(pod)).await.unwrap_or_default();
+            Usage { total: stats.pids.cast_signed(), ..Usage::default() }
+        }
+        Signal::Memory | Signal::PodsMemory => {
+            let stats = runtime.pod_stats(pod::uid(pod)).await.unwrap_or_default();
+            let mut usage = Usage { total: stats.memory_working_set.cast_signed(), ..Usage::default() };
+            for container in running {
+                let stats = runtime.container_stats(pod::uid(pod), &container.id).await.unwrap_or_default();
+                usage.containers.insert(container.name, stats.memory_working_set.cast_signed());
+            }
+            usage
+        }
+    }
+}
+
+/// Scans the pod's directories, and counts bytes.
+pub(crate) async fn pod_disk_usage(config: &Config, runtime: &Runtime, pod: &Pod) -> PodDiskUsage {
+    on_disk(config, runtime, pod, &running_containers(runtime, pod), |usage| usage.bytes).await
+}
+
+fn running_containers(runtime: &Runtime, pod: &Pod) -> Vec<ContainerStatus> {
+    let mut containers = runtime.pod(pod::uid(pod)).map(|sandbox| sandbox.containers).unwrap_or_default();
+    containers.retain(|container| matches!(container.state, ContainerState::Running { .. }));
+    containers
+}
+
+/// A container uses its writable layer, its image's volumes and its logs; a pod also its `emptyDir` volumes on disk.
+async fn on_disk(
+    config: &Config,
+    runtime: &Runtime,
+    pod: &Pod,
+    running: &[ContainerStatus],
+    pick: fn(DiskUsage) -> i64,
+) -> PodDiskUsage {
+    let pod_dir = config.pod_dir(pod::uid(pod));
+    let log_dir = config.pod_log_dir(pod::namespace(pod), pod::name(pod), pod::uid(pod));
+    let containers = Vec::from_iter(running.iter().map(|container| {
+        let own = [runtime.writable_layer(&container.id), pod_dir.join("container-volumes").join(&container.name)];
+        (container.name.clone(), own)
+    }));
+    let is_on_disk = |medium: &Option<String>| medium.as_deref().unwrap_or_default().is_empty();
+    let empty_dirs: Vec<(String, PathBuf)> = volumes::declared(pod)
+        .iter()
+        .filter(|volume| volume.empty_dir.as_ref().is_some_and(|source| is_on_disk(&source.medium)))
+        .map(|volume| (volume.name.clone(), volumes::empty_dir_path(&pod_dir, &volume.name)))
+        .collect();
+    let scan = move || {
+        let time = apimachinery::clock::now();
+        let mut usage = PodDiskUsage { time, total: pick(disk_usage::of_tree(&log_dir)), ..PodDiskUsage::default() };
+        for (name, own) in containers {
+            let written = pick(own.iter().map(|path| disk_usage::of_tree(path)).sum());
+            usage.total += written;
+            let logs = pick(disk_usage::of_tree(&log_dir.join(&name)));
+            usage.containers.insert(name, ContainerDiskUsage { written, logs });
+        }
+        for (name, path) in empty_dirs {
+            let used = pick(disk_usage::of_tree(&path));
+            usage.total += used;
+            usage.volumes.insert(name, used);
+        }
+        usage
+    };
+    tokio::task::spawn_blocking(scan).await.unwrap_or_default()
+}

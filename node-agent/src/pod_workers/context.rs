@@ -1,0 +1,66 @@
+//! The node services that all pod workers share.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use client::EventRecorder;
+use k8s_openapi::api::core::v1::Node;
+use node_agent_host::capacity::Amounts;
+use node_agent_network::network::PodNetwork;
+use node_agent_network::network_policy::NetworkPolicies;
+use node_agent_network::services::Services;
+use node_agent_runtime::image::Images;
+use node_agent_runtime::runtime::Runtime;
+use tokio::sync::watch;
+
+use crate::config::Config;
+use crate::eviction::EvictionManager;
+use crate::fence::Fences;
+use crate::options::Options;
+use crate::pod::admission::Admission;
+use crate::pod::field_ref::Facts;
+use crate::pod::host_files::ClusterDns;
+use crate::pod::resources::amount;
+use crate::pod::table::PodTable;
+use crate::volumes::{VolumeManager, Volumes};
+
+/// The node, as a worker sees it.
+pub(crate) struct Context {
+    pub(crate) config: Arc<Config>,
+    pub(crate) admission: Admission,
+    pub(crate) fences: Arc<Fences>,
+    /// This node's own object, as the watch has brought it.
+    pub(crate) node: watch::Receiver<Option<Node>>,
+    pub(crate) options: Options,
+    pub(crate) eviction: Arc<EvictionManager>,
+    pub(crate) runtime: Runtime,
+    pub(crate) images: Images,
+    pub(crate) network: Arc<PodNetwork>,
+    pub(crate) policies: NetworkPolicies,
+    pub(crate) volumes: Volumes,
+    pub(crate) volume_manager: Arc<VolumeManager>,
+    pub(crate) recorder: EventRecorder,
+    pub(crate) services: Services,
+    pub(crate) table: PodTable,
+    pub(crate) amounts: Amounts,
+}
+
+impl Context {
+    /// What pods may learn through the downward API.
+    pub(crate) fn facts(&self, pod_ips: &[IpAddr]) -> Facts {
+        let node = self.node.borrow();
+        let allocatable = node.as_ref().and_then(|node| node.status.as_ref()?.allocatable.as_ref());
+        Facts {
+            pod_ips: pod_ips.iter().map(ToString::to_string).collect(),
+            host_ips: self.network.node_addresses().iter().map(ToString::to_string).collect(),
+            node_cpu_milli: amount(allocatable, "cpu").map_or(self.amounts.cpus * 1000, |cpu| cpu.milli_value()),
+            node_memory: amount(allocatable, "memory").map_or(self.amounts.memory, |memory| memory.value()),
+            node_storage: amount(allocatable, "ephemeral-storage").map_or(0, |storage| storage.value()),
+        }
+    }
+
+    /// How pods find names: by the Service for it, wherever that leads.
+    pub(crate) fn cluster_dns(&self) -> ClusterDns {
+        ClusterDns { domain: self.config.cluster_domain.clone(), servers: self.services.dns_servers() }
+    }
+}

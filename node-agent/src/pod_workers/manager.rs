@@ -1,0 +1,223 @@
+//! The pod manager: runs a worker for every pod known to the API or the runtime, until the pod is gone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use client::changes::Change;
+use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use node_agent_network::network_policy::PodChange;
+use node_agent_runtime::runtime::{Event, SandboxStatus};
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::{Notify, broadcast, mpsc, watch};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use super::context::Context;
+use super::worker::{self, Desired};
+use crate::pod::resize::Sizes;
+use crate::pod::table::Eviction;
+
+/// The workers of this node.
+pub(crate) struct Manager {
+    context: Arc<Context>,
+    workers: BTreeMap<String, Handle>,
+    /// Pods whose worker has ended and whose object has not been seen to go yet.
+    over: BTreeSet<String>,
+    tasks: JoinSet<String>,
+    shutdown: CancellationToken,
+    /// What an earlier agent left is known only once the API has listed its pods.
+    has_list: bool,
+}
+
+struct Handle {
+    desired: watch::Sender<Desired>,
+    wake: Arc<Notify>,
+}
+
+impl Manager {
+    pub(crate) fn new(context: Arc<Context>, shutdown: CancellationToken) -> Self {
+        Self {
+            context,
+            workers: BTreeMap::new(),
+            over: BTreeSet::new(),
+            tasks: JoinSet::new(),
+            shutdown,
+            has_list: false,
+        }
+    }
+
+    /// Serves until the shutdown; then waits for the workers, whose pods go on.
+    pub(crate) async fn run(
+        mut self,
+        mut changes: mpsc::Receiver<Change<Pod>>,
+        mut events: broadcast::Receiver<Event>,
+    ) {
+        loop {
+            tokio::select! {
+                change = changes.recv() => match change {
+                    Some(change) => {
+                        // Workers first: one that attaches its pod meanwhile then sees this version itself.
+                        let for_policies = PodChange::of(&change);
+                        self.apply(change).await;
+                        self.context.policies.observe(for_policies).await;
+                    }
+                    None => break,
+                },
+                event = events.recv() => match event {
+                    Ok(Event::ContainerExited { pod_uid, .. } | Event::SandboxLost { pod_uid }) => self.wake(&pod_uid),
+                    Err(RecvError::Lagged(_)) => self.workers.values().for_each(|handle| handle.wake.notify_one()),
+                    Err(RecvError::Closed) => break,
+                },
+                evictions = self.context.table.evictions() => {
+                    evictions.into_iter().for_each(|(uid, eviction)| self.evict(&uid, eviction));
+                }
+                Some(ended) = self.tasks.join_next() => self.ended(ended),
+                () = self.shutdown.cancelled() => break,
+            }
+        }
+        while self.tasks.join_next().await.is_some() {}
+    }
+
+    fn wake(&self, uid: &str) {
+        if let Some(handle) = self.workers.get(uid) {
+            handle.wake.notify_one();
+        }
+    }
+
+    /// The first eviction of a pod counts.
+    fn evict(&self, uid: &str, eviction: Eviction) {
+        if let Some(handle) = self.workers.get(uid).filter(|handle| handle.desired.borrow().eviction.is_none()) {
+            handle.desired.send_modify(|desired| desired.eviction = Some(eviction));
+        }
+    }
+
+    fn ended(&mut self, ended: Result<String, tokio::task::JoinError>) {
+        match ended {
+            Ok(uid) => {
+                self.workers.remove(&uid);
+                self.over.insert(uid);
+            }
+            // Without its worker a pod would be left alone: better to end, be restarted and find everything again.
+            Err(error) => {
+                tracing::error!(%error, "a pod's worker has failed");
+                self.shutdown.cancel();
+            }
+        }
+    }
+
+    async fn apply(&mut self, change: Change<Pod>) {
+        match change {
+            Change::Reset(mut pods) => {
+                let present: BTreeSet<String> = pods.iter().map(|pod| crate::pod::uid(pod).to_owned()).collect();
+                self.over.retain(|uid| present.contains(uid));
+                for (uid, handle) in self.workers.iter().filter(|(uid, _)| !present.contains(*uid)) {
+                    self.context.admission.release(uid);
+                    handle.desired.send_modify(|desired| desired.gone = true);
+                }
+                if !self.has_list {
+                    self.has_list = true;
+                    self.adopt(&present).await;
+                    // What runs already counts before any new pod is judged.
+                    for pod in pods.iter().filter(|pod| worker::was_admitted(&self.context, pod)) {
+                        self.context.admission.keep(&Sizes::reported(pod).applied_to(pod));
+                    }
+                }
+                pods.sort_by_key(|pod| pod.metadata.creation_timestamp.clone());
+                // A pod without a spec is a placeholder for one that cannot be read: it is left as it is.
+                for pod in pods.into_iter().filter(|pod| pod.spec.is_some()) {
+                    self.want(pod, false);
+                }
+            }
+            Change::Applied(pod) => self.want(pod, false),
+            Change::Deleted(pod) if pod.spec.is_none() => self.stop_unreadable(crate::pod::uid(&pod)),
+            Change::Deleted(pod) => {
+                let uid = crate::pod::uid(&pod).to_owned();
+                if !self.over.remove(&uid) && self.workers.contains_key(&uid) {
+                    self.want(pod, true);
+                }
+            }
+        }
+    }
+
+    /// Stops a deleted pod whose last state cannot be read, by what is known of it here.
+    fn stop_unreadable(&mut self, uid: &str) {
+        self.context.admission.release(uid);
+        if self.over.remove(uid) {
+            return;
+        }
+        if let Some(handle) = self.workers.get(uid) {
+            handle.desired.send_modify(|desired| desired.gone = true);
+        } else if let Some(sandbox) = self.context.runtime.pods().into_iter().find(|sandbox| sandbox.spec.uid == uid) {
+            self.want(stand_in(&sandbox), true);
+        }
+    }
+
+    fn want(&mut self, pod: Pod, gone: bool) {
+        let uid = crate::pod::uid(&pod).to_owned();
+        // The scheduler gives such a pod's share to the next one, which comes later in the same watch.
+        if gone || pod.status.as_ref().is_some_and(crate::pod::status::is_final) {
+            self.context.admission.release(&uid);
+        }
+        if self.over.contains(&uid) {
+            return;
+        }
+        let pod = Arc::new(pod);
+        if let Some(handle) = self.workers.get(&uid) {
+            handle.desired.send_modify(|desired| (desired.pod, desired.gone) = (pod, gone));
+            return;
+        }
+        let (sender, receiver) = watch::channel(Desired { pod, gone, eviction: None });
+        let wake = Arc::new(Notify::new());
+        let worker = worker::run(self.context.clone(), receiver, wake.clone(), self.shutdown.clone());
+        self.workers.insert(uid.clone(), Handle { desired: sender, wake });
+        self.tasks.spawn(async move {
+            worker.await;
+            uid
+        });
+    }
+
+    /// Ends what belongs to no pod of the API: pods that were deleted while no agent ran, and leftovers of a crash.
+    async fn adopt(&mut self, present: &BTreeSet<String>) {
+        let mut alive = present.clone();
+        for sandbox in self.context.runtime.pods() {
+            let uid = sandbox.spec.uid.clone();
+            if alive.insert(uid) {
+                self.want(stand_in(&sandbox), true);
+            }
+        }
+        self.context.volume_manager.retain(&alive);
+        if let Err(error) = self.context.network.retain(&alive).await {
+            tracing::warn!(%error, "cannot remove stale pod networks");
+        }
+        let Ok(folders) = std::fs::read_dir(self.context.config.pods_dir()) else { return };
+        for folder in folders.flatten() {
+            let uid = folder.file_name().to_string_lossy().into_owned();
+            if !alive.contains(&uid)
+                && let Err(error) = self.context.volumes.tear_down(&uid, &folder.path()).await
+            {
+                tracing::warn!(%error, uid, "cannot remove the files of a pod that is gone");
+            }
+        }
+    }
+}
+
+/// A pod object for a sandbox whose object is gone: enough to stop it in good order.
+fn stand_in(sandbox: &SandboxStatus) -> Pod {
+    let names: BTreeSet<&str> = sandbox.containers.iter().map(|record| record.name.as_str()).collect();
+    let containers = names.into_iter().map(|name| Container { name: name.to_owned(), ..Container::default() });
+    Pod {
+        metadata: ObjectMeta {
+            name: Some(sandbox.spec.name.clone()),
+            namespace: Some(sandbox.spec.namespace.clone()),
+            uid: Some(sandbox.spec.uid.clone()),
+            ..ObjectMeta::default()
+        },
+        spec: Some(PodSpec {
+            containers: containers.collect(),
+            host_network: Some(sandbox.spec.netns.is_none()),
+            ..PodSpec::default()
+        }),
+        status: None,
+    }
+}

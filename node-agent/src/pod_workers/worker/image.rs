@@ -1,0 +1,226 @@
+//! The images that a container needs: its own, and those that it mounts.
+
+use std::cell::Cell;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use jiff::SignedDuration;
+use k8s_openapi::api::core::v1::{Container, ImageVolumeSource, Pod, VolumeMount};
+use node_agent_runtime::image::{Ensured, Error, Image, PullPolicy, volumes};
+use node_agent_runtime::runtime::{ContainerSpec, Mount};
+
+use super::Worker;
+use super::sandbox::chain;
+use crate::pod::any_container;
+use crate::pod::environment::expand;
+use crate::pod::worker_state::Failure;
+
+/// Between two tries that ask no registry.
+const LOCAL_RETRY: SignedDuration = SignedDuration::from_secs(10);
+
+impl Worker {
+    /// The unpacked image, with the `imageID` of the pod's status as its id. `None` when the pod was told to stop
+    /// meanwhile, or the container was given another image.
+    pub(super) async fn image(&mut self, pod: &Pod, container: &Container) -> Option<Result<Arc<Image>, Failure>> {
+        let reference = container.image.as_deref().unwrap_or_default();
+        let policy = pull_policy(container.image_pull_policy.as_deref(), reference);
+        self.obtain(pod, &container.name, reference, policy).await
+    }
+
+    /// An image for the container `name`, with the Events about it.
+    async fn obtain(
+        &mut self,
+        pod: &Pod,
+        name: &str,
+        reference: &str,
+        policy: PullPolicy,
+    ) -> Option<Result<Arc<Image>, Failure>> {
+        let mut desired = self.desired.clone();
+        let image_of = |pod: &Pod| any_container(pod, name).and_then(|container| container.image);
+        let image = image_of(pod);
+        let stop = desired.wait_for(|desired| desired.is_stopping() || image_of(&desired.pod) != image);
+        let result = tokio::select! {
+            result = self.ensure(pod, name, reference, policy) => result,
+            _ = stop => return None,
+        };
+        let Ensured { image, pulled } = match result {
+            Ok(ensured) => ensured,
+            Err(error) => return Some(Err(self.image_failed(name, reference, &error))),
+        };
+        self.memory.pulls.reset(reference);
+        let message = match pulled {
+            None => format!("Container image \"{reference}\" already present on machine"),
+            Some(time) => {
+                format!("Successfully pulled image \"{reference}\" in {time:.3?}. Image size: {} bytes.", image.size)
+            }
+        };
+        self.events.tell_of(name, "Pulled", message);
+        Some(Ok(match image.repo_digest.clone() {
+            Some(id) => Arc::new(Image { id, ..Image::clone(&image) }),
+            None => image,
+        }))
+    }
+
+    async fn ensure(&self, pod: &Pod, name: &str, reference: &str, policy: PullPolicy) -> Result<Ensured, Error> {
+        let images = &self.context.images;
+        let secrets = self.pull_secrets(pod).await;
+        // Containers restart also while no master answers: the pod has shown its secrets for this image before.
+        if secrets.api_failed
+            && policy != PullPolicy::Always
+            && let Some(image) = images.get(reference).await?.filter(|image| self.has_run(image))
+        {
+            return Ok(Ensured { image, pulled: None });
+        }
+        if let Some(image) = images.usable(reference, policy, &secrets.found).await? {
+            return Ok(Ensured { image, pulled: None });
+        }
+        self.events.tell_of(name, "Pulling", format!("Pulling image \"{reference}\""));
+        images.pull(reference, &secrets.found).await
+    }
+
+    fn has_run(&self, image: &Image) -> bool {
+        let mut records = self.context.runtime.pod(&self.uid).into_iter().flat_map(|sandbox| sandbox.containers);
+        records.any(|record| Some(&record.image_id) == image.repo_digest.as_ref())
+    }
+
+    fn image_failed(&mut self, name: &str, reference: &str, error: &Error) -> Failure {
+        let (event, mut message) = match error {
+            Error::InvalidName { .. } => ("InspectFailed", chain(error)),
+            Error::NeverPull(_) => (
+                "ErrImageNeverPull",
+                format!("Container image \"{reference}\" is not present with pull policy of Never"),
+            ),
+            _ => ("Failed", chain(error)),
+        };
+        if let Some(archive) = self.context.images.import_failure().filter(|_| event != "InspectFailed") {
+            message = format!("{message}; an archive on this node was not imported: {archive}");
+        }
+        let failure = if event == "Failed" {
+            self.events.warn_of(name, event, format!("Failed to pull image \"{reference}\": {message}"));
+            let waiting = ("ImagePullBackOff".to_owned(), format!("Back-off pulling image \"{reference}\": {message}"));
+            let delay = self.memory.pulls.fail(reference);
+            Failure { waiting: Some(waiting), ..self.retry(error.reason(), message, delay) }
+        } else {
+            self.events.warn_of(name, event, message.clone());
+            self.retry(error.reason(), message, LOCAL_RETRY)
+        };
+        self.events.warn_of(name, "Failed", format!("Error: {}", error.reason()));
+        failure
+    }
+
+    /// The mounts that `spec` needs besides its own: volumes of type `image`, and the image's `VOLUME`s.
+    pub(super) async fn image_mounts(
+        &mut self,
+        pod: &Pod,
+        container: &Container,
+        spec: &ContainerSpec,
+    ) -> Result<Vec<Mount>, Failure> {
+        let (name, mut mounts) = (&container.name, Vec::new());
+        for mount in container.volume_mounts.iter().flatten() {
+            let mut all = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+            let volume = all.find(|volume| volume.name == mount.name);
+            let Some(source) = volume.and_then(|volume| volume.image.as_ref()) else { continue };
+            let tree = self.image_volume(pod, name, &mount.name, source).await?;
+            let source = mounted_part(&tree, mount, &spec.env)
+                .map_err(|why| self.mount_failed(name, format!("cannot mount image volume {:?}: {why}", mount.name)))?;
+            mounts.push(Mount::new(source, volumes::absolute(Path::new(&mount.mount_path)), true));
+        }
+        let declared = self.context.images.declared_volumes(&spec.image.id).await;
+        let declared = declared.map_err(|error| self.mount_failed(name, chain(&error)))?;
+        if !declared.is_empty() {
+            let mounted: Vec<_> = spec.mounts.iter().chain(&mounts).map(|mount| mount.target.clone()).collect();
+            let dir = self.context.config.pod_dir(&self.uid).join(volumes::DECLARED_DIR).join(name);
+            let image = Arc::clone(&spec.image);
+            let copies = blocking(move || volumes::copy_declared(&image.layers, &declared, &mounted, &dir)).await;
+            let copies =
+                copies.map_err(|error| self.mount_failed(name, format!("cannot copy from the image: {error}")))?;
+            mounts.extend(copies.into_iter().map(|(source, target)| Mount::new(source, target, false)));
+        }
+        Ok(mounts)
+    }
+
+    /// The directory of an `image` volume. It is made once, so that it stays the same for all of the pod's life.
+    async fn image_volume(
+        &mut self,
+        pod: &Pod,
+        container: &str,
+        volume: &str,
+        source: &ImageVolumeSource,
+    ) -> Result<PathBuf, Failure> {
+        let tree = volumes::tree_path(&self.context.config.pod_dir(&self.uid), volume);
+        if tree.is_dir() {
+            return Ok(tree);
+        }
+        let reference = source.reference.as_deref().unwrap_or_default();
+        let policy = pull_policy(source.pull_policy.as_deref(), reference);
+        let Some(image) = self.obtain(pod, container, reference, policy).await else {
+            return Err(self.retry("ContainerCreating", String::new(), SignedDuration::ZERO));
+        };
+        let (image, to) = (image?, tree.clone());
+        let linked = blocking(move || volumes::link_tree(&image, &to)).await;
+        linked
+            .map_err(|error| self.mount_failed(container, format!("cannot create image volume {volume:?}: {error}")))?;
+        Ok(tree)
+    }
+
+    fn mount_failed(&self, container: &str, message: String) -> Failure {
+        self.events.warn_of(container, "Failed", format!("Error: {message}"));
+        self.retry("CreateContainerError", message, LOCAL_RETRY)
+    }
+}
+
+/// What a mount's `subPath` or `subPathExpr` selects of an image volume.
+fn mounted_part(tree: &Path, mount: &VolumeMount, variables: &[(String, String)]) -> Result<PathBuf, String> {
+    let mut part = mount.sub_path.clone().unwrap_or_default();
+    if let Some(expression) = mount.sub_path_expr.as_deref().filter(|expression| !expression.is_empty()) {
+        let missing = Cell::new(None);
+        part = expand(expression, |name| {
+            let value = variables.iter().rfind(|(key, _)| key == name).map(|(_, value)| value);
+            if value.is_none_or(String::is_empty) {
+                missing.set(Some(name.to_owned()));
+            }
+            value
+        });
+        if let Some(name) = missing.take() {
+            return Err(format!("subPathExpr: missing value for {name}"));
+        }
+    }
+    volumes::sub_path(tree, &part).map_err(|error| format!("subPath {part:?}: {error}"))
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+}
+
+/// The API fills the policy in; for objects that passed it by, the rule is the same: `latest` is always looked up.
+fn pull_policy(given: Option<&str>, reference: &str) -> PullPolicy {
+    let tag = reference.rsplit('/').next().and_then(|last| last.split_once(':')).map(|(_, tag)| tag);
+    let is_latest = !reference.contains('@') && tag.is_none_or(|tag| tag == "latest");
+    match given {
+        Some("Always") => PullPolicy::Always,
+        Some("Never") => PullPolicy::Never,
+        Some("IfNotPresent") => PullPolicy::IfNotPresent,
+        _ if is_latest => PullPolicy::Always,
+        _ => PullPolicy::IfNotPresent,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn policy_follows_the_tag_when_none_is_given() {
+        for (given, image, expected) in [
+            (None, "nginx", PullPolicy::Always),
+            (None, "nginx:latest", PullPolicy::Always),
+            (None, "registry:5000/nginx", PullPolicy::Always),
+            (None, "registry:5000/nginx:1.27", PullPolicy::IfNotPresent),
+            (None, "nginx@sha256:00", PullPolicy::IfNotPresent),
+            (Some("Never"), "nginx", PullPolicy::Never),
+        ] {
+            assert_eq!(pull_policy(given, image), expected, "{given:?} {image}");
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! Creates and tears down a pod's network, volumes and sandbox.
+
+use jiff::SignedDuration;
+use k8s_openapi::api::core::v1::Pod;
+
+use super::Worker;
+use crate::pod::admission::{self, fields};
+use crate::pod::worker_state::Failure;
+
+/// Between two tries to make a sandbox or mount a volume.
+const RETRY: SignedDuration = SignedDuration::from_secs(2);
+/// Between two looks at a pod that asks for what the node does not have.
+const RETRY_REFUSED: SignedDuration = SignedDuration::from_secs(15);
+
+impl Worker {
+    /// Makes everything containers need, or remembers why that is not possible now.
+    pub(super) async fn create_sandbox(&mut self, pod: &Pod) {
+        // The node's rules may have changed since the pod was admitted.
+        if let Some(rejection) = self.context.admission.forbidden(&self.context.runtime, pod) {
+            return self.reject(rejection);
+        }
+        let findings = fields::check(pod);
+        self.memory.refusal = match findings.refusal() {
+            None => admission::unknown_handler(&self.context.config.client, pod).await,
+            refusal => refusal,
+        };
+        if self.memory.refusal.is_none() && !self.wait_for_managed_volumes(pod).await {
+            // The next round waits again, unless the pod is to stop.
+            return;
+        }
+        if let Some(message) = findings.warning().filter(|_| self.memory.sandbox_failure.is_none()) {
+            self.events.warn("NotEnforced", message);
+        }
+        let result = match &self.memory.refusal {
+            Some(refusal) => Err((refusal.message.clone(), RETRY_REFUSED)),
+            None => self.try_create_sandbox(pod).await.map_err(|message| (message, RETRY)),
+        };
+        let now = self.clock.now();
+        self.memory.sandbox_failure = result.err().map(|(message, pause)| {
+            let reason = "FailedCreatePodSandBox".to_owned();
+            self.events.warn(&reason, format!("Failed to create pod sandbox: {message}"));
+            Failure { reason, message, waiting: None, at: now, retry_at: now + pause }
+        });
+    }
+
+    async fn try_create_sandbox(&mut self, pod: &Pod) -> Result<(), String> {
+        self.prepare_isolation(pod).await?;
+        let (netns, addresses) = self.attach_network(pod).await?;
+        if !self.set_up_volumes(pod).await {
+            return Err("its volumes are not ready".to_owned());
+        }
+        self.write_host_files(pod, &addresses).map_err(|error| format!("cannot write the pod's files: {error}"))?;
+        self.run_sandbox(pod, netns).await
+    }
+
+    pub(super) async fn remove_sandbox(&mut self) -> bool {
+        self.events.tell("SandboxChanged", "Pod sandbox changed, it will be killed and re-created.".to_owned());
+        self.memory.failed_starts.clear();
+        match self.context.runtime.remove_pod_sandbox(&self.uid).await {
+            Ok(()) => true,
+            Err(error) => {
+                tracing::warn!(%error, pod = self.uid, "cannot remove a lost sandbox");
+                false
+            }
+        }
+    }
+
+    /// Removes everything of the pod but its logs; returns whether all of that is gone.
+    pub(super) async fn tear_down(&mut self, pod: &Pod) -> bool {
+        match self.try_tear_down(pod).await {
+            Ok(()) => {
+                self.memory.torn_down = true;
+                true
+            }
+            Err(message) => {
+                tracing::warn!(pod = self.uid, message, "cannot clean up after a pod");
+                false
+            }
+        }
+    }
+
+    async fn try_tear_down(&mut self, pod: &Pod) -> Result<(), String> {
+        let context = self.context.clone();
+        context.runtime.remove_pod_sandbox(&self.uid).await.map_err(|error| chain(&error))?;
+        self.memory.failed_starts.clear();
+        self.volumes = Default::default();
+        // Before the network, whose records need room on a disk that the volumes may have filled.
+        let pod_dir = context.config.pod_dir(&self.uid);
+        let volumes = context.volumes.tear_down(&self.uid, &pod_dir).await;
+        self.detach_network(pod).await?;
+        self.release_isolation().await?;
+        let is_released = context.volume_manager.release(&self.uid, &self.events).await;
+        volumes.map_err(|error| chain(&error))?;
+        is_released.then_some(()).ok_or_else(|| "its volumes are not unmounted yet: see its Events".to_owned())
+    }
+}
+
+/// An error with its causes, in one line.
+pub(super) fn chain(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut cause = error.source();
+    while let Some(error) = cause {
+        let more = error.to_string();
+        // Some errors repeat their cause in their own text.
+        if !text.ends_with(&more) {
+            text.push_str(&format!(": {more}"));
+        }
+        cause = error.source();
+    }
+    text
+}

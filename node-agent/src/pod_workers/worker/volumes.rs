@@ -1,0 +1,166 @@
+//! A pod's volumes: set up before its sandbox, refreshed while it runs, and mounted into its containers.
+
+use std::collections::BTreeSet;
+use std::os::fd::OwnedFd;
+
+use futures_util::future::join_all;
+use k8s_openapi::api::core::v1::{Container, Pod, Volume};
+use node_agent_runtime::runtime::{BlockDevice, Mount};
+
+use super::sandbox::chain;
+use super::{Desired, Worker};
+use crate::pod::{ConfigError, is_host_network};
+use crate::volumes::{self, Directories, container_mounts, mount_target};
+
+/// What a worker knows of its pod's volumes.
+#[derive(Debug, Default)]
+pub(super) struct VolumeState {
+    /// The volumes that can be mounted.
+    directories: Directories,
+    /// The open `subPath` sources of the container that was started last.
+    handles: Vec<OwnedFd>,
+    /// That container's block volumes.
+    pub(super) devices: Vec<BlockDevice>,
+    /// The volumes that are read-only whatever a container asks for.
+    read_only: BTreeSet<String>,
+}
+
+impl Worker {
+    /// The volumes of a pod that an earlier agent has started are measured and expanded again.
+    pub(super) fn adopt_volumes(&self, pod: &Pod) {
+        if !self.desired.borrow().is_stopping() && !crate::pod::status::is_final(&self.status) {
+            self.context.volume_manager.want(pod, &self.events);
+        }
+    }
+
+    /// Waits a moment for the volumes that the volume manager mounts, and returns whether all are ready.
+    pub(super) async fn wait_for_managed_volumes(&mut self, pod: &Pod) -> bool {
+        let (manager, mut desired) = (self.context.volume_manager.clone(), self.desired.clone());
+        manager.want(pod, &self.events);
+        tokio::select! {
+            biased;
+            ready = manager.wait(&self.uid) => ready,
+            Ok(()) = desired.changed() => false,
+        }
+    }
+
+    /// The volume manager reports its own failures.
+    async fn take_managed(&mut self, pod: &Pod, due: Vec<&Volume>) -> bool {
+        let manager = self.context.volume_manager.clone();
+        if !due.is_empty() {
+            manager.want(pod, &self.events);
+            manager.wait(&self.uid).await;
+        }
+        let mut all_ready = true;
+        for volume in due {
+            let ready = manager.ready(pod, volume);
+            all_ready &= ready.is_some();
+            if let Some(ready) = ready {
+                self.volumes.read_only.extend(ready.read_only.then(|| volume.name.clone()));
+                self.volumes.directories.insert(volume.name.clone(), ready.path);
+            }
+        }
+        all_ready
+    }
+
+    /// Makes or refreshes each volume by itself, and returns whether all of them can be mounted.
+    pub(super) async fn set_up_volumes(&mut self, pod: &Pod) -> bool {
+        self.volumes.handles.clear();
+        let known = &self.volumes.directories;
+        let due =
+            volumes::in_use(pod).filter(|volume| volumes::is_api_data(volume) || !known.contains_key(&volume.name));
+        let due = due.collect();
+        self.set_up_each(pod, due).await
+    }
+
+    async fn set_up_each(&mut self, pod: &Pod, due: Vec<&Volume>) -> bool {
+        let (managed, due): (Vec<&Volume>, Vec<&Volume>) = due.into_iter().partition(|it| volumes::is_managed(it));
+        let mut all_ready = self.take_managed(pod, managed).await;
+        let addresses = match is_host_network(pod) {
+            true => self.context.network.node_addresses(),
+            false => self.context.network.addresses(&self.uid).unwrap_or_default(),
+        };
+        let facts = self.context.facts(&addresses).within(pod);
+        let pod_dir = self.context.config.pod_dir(&self.uid);
+        let mut tasks = Vec::new();
+        for volume in &due {
+            tasks.push(self.context.volumes.set_up(pod, volume, &pod_dir, &facts));
+        }
+        let results = join_all(tasks).await;
+        for (volume, result) in due.into_iter().zip(results) {
+            let name = &volume.name;
+            // A volume that cannot be refreshed keeps its content, and containers can still be restarted with it.
+            let directory = result.map(Some).unwrap_or_else(|error| {
+                let message = format!("MountVolume.SetUp failed for volume {name:?} : {}", chain(&error));
+                self.events.warn("FailedMount", message);
+                volumes::written_earlier(&pod_dir, volume)
+            });
+            all_ready &= directory.is_some();
+            self.volumes.directories.extend(directory.map(|directory| (name.clone(), directory)));
+        }
+        all_ready
+    }
+
+    /// The container's `volumeDevices` and `volumeMounts`, except those of `image` volumes.
+    /// They are valid until the next call of this
+    /// function or of [`Self::set_up_volumes`].
+    pub(super) async fn volume_mounts(
+        &mut self,
+        pod: &Pod,
+        container: &Container,
+        variables: &[(String, String)],
+    ) -> Result<Vec<Mount>, ConfigError> {
+        let is_mounted = |name: &String| {
+            container.volume_mounts.iter().flatten().any(|mount| mount.name == *name)
+                || container.volume_devices.iter().flatten().any(|device| device.name == *name)
+        };
+        let known = &self.volumes.directories;
+        let missing =
+            volumes::in_use(pod).filter(|volume| is_mounted(&volume.name) && !known.contains_key(&volume.name));
+        let missing = missing.collect();
+        if !self.set_up_each(pod, missing).await {
+            return Err(ConfigError("the container's volumes are not ready: see the FailedMount events".to_owned()));
+        }
+        let mut container = container.clone();
+        for mount in container.volume_mounts.iter_mut().flatten() {
+            if self.volumes.read_only.contains(&mount.name) {
+                mount.read_only = Some(true);
+            }
+        }
+        let devices = self.device_mounts(&container)?;
+        // These may lie on a network file system that hangs.
+        let may_hang = volumes::in_use(pod).any(|volume| volume.host_path.is_some() || volumes::is_managed(volume));
+        let mut prepared = if may_hang {
+            let (pod, directories, variables) = (pod.clone(), self.volumes.directories.clone(), variables.to_vec());
+            let work =
+                tokio::task::spawn_blocking(move || container_mounts(&pod, &container, &directories, &variables));
+            let mut desired = self.desired.clone();
+            let is_stopping = async { desired.wait_for(Desired::is_stopping).await.is_ok() };
+            tokio::select! {
+                prepared = work => prepared.map_err(|error| ConfigError(error.to_string()))??,
+                true = is_stopping => return Err(ConfigError("the pod is stopping".to_owned())),
+            }
+        } else {
+            container_mounts(pod, &container, &self.volumes.directories, variables)?
+        };
+        self.volumes.handles = prepared.handles;
+        prepared.mounts.extend(devices);
+        Ok(prepared.mounts)
+    }
+
+    fn device_mounts(&mut self, container: &Container) -> Result<Vec<Mount>, ConfigError> {
+        let pod_dir = self.context.config.pod_dir(&self.uid);
+        let mut mounts = Vec::new();
+        self.volumes.devices.clear();
+        for device in container.volume_devices.iter().flatten() {
+            let name = &device.name;
+            let failed = |problem: String| ConfigError(format!("cannot use volume {name:?} as a device: {problem}"));
+            let source = self.volumes.directories.get(name).ok_or_else(|| failed("it is not ready".to_owned()))?;
+            let made = volumes::make_device(&pod_dir, name, source, self.volumes.read_only.contains(name));
+            let (file, access) = made.map_err(|error| failed(error.to_string()))?;
+            self.volumes.devices.push(access);
+            mounts.push(Mount::new(file, mount_target(&device.device_path), false));
+        }
+        Ok(mounts)
+    }
+}

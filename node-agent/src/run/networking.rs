@@ -1,0 +1,159 @@
+//! Gives each of the node's network services its inputs, and starts it.
+
+use std::io;
+use std::sync::Arc;
+
+use client::HttpSource;
+use client::built_in::Component;
+use client::changes::follow;
+use k8s_openapi::api::core::v1::{Node, Pod};
+use node_agent_network::load_balancer::{self, Balancers};
+use node_agent_network::network::{monitor, node_routes, service_routes};
+use node_agent_network::{dns, network_policy, service_proxy};
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::CHANGES_MAX;
+use super::tasks::Tasks;
+use crate::fence::Fences;
+use crate::node_status::Readiness;
+use crate::pod::table::PodTable;
+use crate::pod_workers::Context;
+
+/// The running DNS server.
+pub(super) struct Names {
+    zone: dns::Zone,
+    port: u16,
+}
+
+/// Starts cluster DNS, which needs no master.
+pub(super) async fn serve_names(tasks: &mut Tasks, context: &Context) -> io::Result<Names> {
+    let server = dns::Server::bind(context.config.node_ip).await?;
+    let names = Names { zone: dns::Zone::new(&context.config.cluster_domain), port: server.port() };
+    let resolver_file = context.options.network.resolver_file().to_owned();
+    let inputs = dns::Inputs { network: context.network.clone(), resolver_file };
+    tasks.spawn("names", server.run(inputs, names.zone.clone(), tasks.stop_token()));
+    Ok(names)
+}
+
+/// Starts the other services. `own` receives this node's object. Returns what the kubelet API needs to probe the network.
+pub(super) fn start(
+    tasks: &mut Tasks,
+    context: &Context,
+    names: Names,
+    own: watch::Sender<Option<Node>>,
+    readiness: &Arc<watch::Sender<Readiness>>,
+) -> Arc<monitor::Inputs> {
+    let Context { config, network, recorder, .. } = context;
+    start_routes(tasks, context, own, readiness.clone());
+    let policies = network_policy::Inputs {
+        network: network.clone(),
+        dns_port: names.port,
+        node_name: config.node_name.clone(),
+        recorder: recorder.clone(),
+    };
+    tasks.spawn_until_stop("network policies", context.policies.run(policies));
+    let balancers = start_load_balancer(tasks, context, readiness.subscribe());
+    start_service_proxy(tasks, context, names, balancers);
+    let monitor = Arc::new(monitor::Inputs {
+        network: network.clone(),
+        services: context.services.clone(),
+        cluster_domain: config.cluster_domain.clone(),
+        node_name: config.node_name.clone(),
+        recorder: recorder.clone(),
+    });
+    tasks.spawn_until_stop("network monitor", monitor::run(monitor.clone()));
+    monitor
+}
+
+fn start_routes(
+    tasks: &mut Tasks,
+    context: &Context,
+    own: watch::Sender<Option<Node>>,
+    readiness: Arc<watch::Sender<Readiness>>,
+) {
+    let client = &context.config.client;
+    let report = move |network: Result<(), String>| {
+        readiness.send_if_modified(|readiness| std::mem::replace(&mut readiness.network, network) != readiness.network);
+    };
+    let inputs = node_routes::Inputs {
+        network: context.network.clone(),
+        node_name: context.config.node_name.clone(),
+        non_masquerade_cidrs: context.options.network.non_masquerade_cidrs.clone(),
+        own,
+        report: Box::new(report),
+    };
+    let (sender, nodes) = mpsc::channel(CHANGES_MAX);
+    tasks.spawn_until_stop("watch nodes", follow(node_routes::source(client.clone()), sender));
+    tasks.spawn("nodes", node_routes::run(inputs, nodes, tasks.stop_token()));
+    tasks.spawn_until_stop("service routes", service_routes::run(context.network.clone(), client.clone()));
+}
+
+fn start_load_balancer(tasks: &mut Tasks, context: &Context, readiness: watch::Receiver<Readiness>) -> Balancers {
+    let config = &context.config;
+    let is_disabled = context.options.disabled.contains(Component::LoadBalancer);
+    let balancers = Balancers::new(&config.node_name, config.node_ip, is_disabled);
+    let state = Kubelet {
+        readiness,
+        fences: context.fences.clone(),
+        machine_shutdown: context.options.service.machine_shutdown.clone(),
+        table: context.table.clone(),
+    };
+    let inputs = load_balancer::Inputs {
+        balancers: balancers.clone(),
+        is_disabled,
+        network: context.network.clone(),
+        node_name: config.node_name.clone(),
+        node_ip: config.node_ip,
+        node: context.node.clone(),
+        state: Box::new(state),
+        recorder: context.recorder.clone(),
+    };
+    tasks.spawn_until_stop("load balancer", load_balancer::run(inputs));
+    balancers
+}
+
+fn start_service_proxy(tasks: &mut Tasks, context: &Context, names: Names, balancers: Balancers) {
+    let inputs = service_proxy::Inputs {
+        network: context.network.clone(),
+        node_name: context.config.node_name.clone(),
+        node: context.node.clone(),
+        kubelet_port: context.config.listen.port(),
+        dns_port: names.port,
+        zone: names.zone,
+        services: context.services.clone(),
+        balancers,
+    };
+    let source = HttpSource::new(context.config.client.clone());
+    let (sender, services) = mpsc::channel(CHANGES_MAX);
+    tasks.spawn_until_stop("watch services", follow(source.clone(), sender));
+    let (sender, slices) = mpsc::channel(CHANGES_MAX);
+    tasks.spawn_until_stop("watch endpoint slices", follow(source, sender));
+    tasks.spawn("services", service_proxy::run(inputs, services, slices, tasks.stop_token()));
+}
+
+/// What the load balancer may ask the kubelet.
+struct Kubelet {
+    readiness: watch::Receiver<Readiness>,
+    fences: Arc<Fences>,
+    machine_shutdown: CancellationToken,
+    table: PodTable,
+}
+
+impl load_balancer::NodeState for Kubelet {
+    fn is_network_ready(&self) -> bool {
+        self.readiness.borrow().network.is_ok()
+    }
+
+    fn is_in_contact(&self) -> bool {
+        self.fences.deadline().is_some()
+    }
+
+    fn is_shutting_down(&self) -> bool {
+        self.machine_shutdown.is_cancelled()
+    }
+
+    fn pods(&self) -> Vec<Arc<Pod>> {
+        self.table.all().into_iter().map(|entry| entry.pod).collect()
+    }
+}
