@@ -1,5 +1,7 @@
 //! Builds TLS configurations from PEM. `ring` is selected explicitly, so nothing depends on a process-wide default.
 
+mod unverified;
+
 use std::sync::Arc;
 
 use parking_lot::RwLock;
@@ -9,6 +11,8 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::time_provider::TimeProvider;
 use rustls::{ClientConfig, RootCertStore};
+
+pub use unverified::unverified_client_config;
 
 /// Why a TLS configuration could not be built.
 #[derive(Debug, thiserror::Error)]

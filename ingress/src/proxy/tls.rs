@@ -4,10 +4,9 @@ use std::{collections::BTreeMap, error::Error, fmt, sync::Arc};
 
 use parking_lot::Mutex;
 use rustls::{
-    ClientConfig, DigitallySignedStruct, ServerConfig, SignatureScheme,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    ServerConfig,
     crypto::{self, CryptoProvider},
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject as _},
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
     server::{ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
 };
@@ -34,12 +33,9 @@ pub(super) struct Tls {
 impl Tls {
     pub(super) fn new() -> Result<Self, Failure> {
         let provider = Arc::new(crypto::ring::default_provider());
+        // An Ingress names no CA for its endpoints.
         let connector = |protocol: &[u8]| {
-            let mut config = ClientConfig::builder_with_provider(Arc::clone(&provider))
-                .with_safe_default_protocol_versions()?
-                .dangerous()
-                .with_custom_certificate_verifier(Arc::new(AnyCertificate(Arc::clone(&provider))))
-                .with_no_client_auth();
+            let mut config = client::tls::unverified_client_config()?;
             config.alpn_protocols = vec![protocol.to_vec()];
             Ok::<_, Failure>(TlsConnector::from(Arc::new(config)))
         };
@@ -115,45 +111,5 @@ impl ResolvesServerCert for Resolver {
         let name = routes.listener(self.port)?.certificates.matching(server_name).next();
         let key = name.and_then(|name| tls.loaded.lock().get(name)?.1.clone());
         Some(key.unwrap_or_else(|| Arc::clone(&tls.self_signed)))
-    }
-}
-
-/// Accepts every endpoint's certificate: an Ingress names no CA for them.
-#[derive(Debug)]
-struct AnyCertificate(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for AnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _leaf: &CertificateDer<'_>,
-        _chain: &[CertificateDer<'_>],
-        _name: &ServerName<'_>,
-        _ocsp: &[u8],
-        _now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    // A signature by an unverified key proves nothing, and checking it would refuse X.509 v1 certificates.
-    fn verify_tls12_signature(
-        &self,
-        _message: &[u8],
-        _leaf: &CertificateDer<'_>,
-        _signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        _message: &[u8],
-        _leaf: &CertificateDer<'_>,
-        _signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Ok(HandshakeSignatureValid::assertion())
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
     }
 }
