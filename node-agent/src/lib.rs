@@ -12,6 +12,7 @@ mod container_logs;
 mod diagnosis;
 mod eviction;
 mod fence;
+mod grpc;
 mod image_gc;
 mod lease;
 mod node_status;

@@ -16,6 +16,7 @@ use k8s_openapi::api::storage::v1::{CSIDriver, CSIDriverSpec, VolumeAttachment};
 use kube::Api;
 use parking_lot::Mutex;
 use prost::Message;
+use tonic::{Code, Status};
 
 use super::plugin::{Amounts, Call, Needs, Plugin, Published, Staged, Statistics, VolumeSpec, sha256};
 use super::{KubeletDir, VolumeError, fs_group};
@@ -47,7 +48,11 @@ impl Driver {
         self.can(capability::STAGE) && spec.inline_in.is_none()
     }
 
-    async fn call<R: Message + Default>(&self, method: &str, request: &impl Message) -> Result<R, VolumeError> {
+    async fn call<R: Message + Default + 'static>(
+        &self,
+        method: &str,
+        request: &(impl Message + Clone + 'static),
+    ) -> Result<R, VolumeError> {
         let path = format!("/csi.v1.Node/{method}");
         grpc::call(&self.endpoint, &path, request, CALL_TIMEOUT).await.map_err(|status| self.error(method, &status))
     }
@@ -56,12 +61,13 @@ impl Driver {
     async fn undo(&self, method: &str, request: &messages::Undo) -> Result<(), VolumeError> {
         match grpc::call(&self.endpoint, &format!("/csi.v1.Node/{method}"), request, CALL_TIMEOUT).await {
             Ok(Empty {}) => Ok(()),
-            Err(status) if [grpc::NOT_FOUND, grpc::INVALID_ARGUMENT].contains(&status.code) => Ok(()),
+            Err(status) if matches!(status.code(), Code::NotFound | Code::InvalidArgument) => Ok(()),
             Err(status) => Err(self.error(method, &status)),
         }
     }
 
-    fn error(&self, method: &str, status: &grpc::Status) -> VolumeError {
+    fn error(&self, method: &str, status: &Status) -> VolumeError {
+        let status = grpc::describe(status);
         VolumeError::Unmet(format!("{method} of the CSI driver {}: {status}; see the driver's log", self.name))
     }
 }

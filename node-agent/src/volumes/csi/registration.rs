@@ -133,7 +133,7 @@ impl Csi {
         let status = RegistrationStatus { is_registered: result.is_ok(), error };
         let method = "/pluginregistration.Registration/NotifyRegistrationStatus";
         let notified = grpc::call::<Empty>(socket, method, &status, TIMEOUT).await;
-        result.and_then(|driver| notified.map(|_| driver).map_err(|status| status.to_string()))
+        result.and_then(|driver| notified.map(|_| driver).map_err(|status| grpc::describe(&status)))
     }
 
     async fn install(&self, socket: &Path, info: PluginInfo) -> Result<Driver, VolumeError> {
@@ -167,5 +167,5 @@ impl Csi {
 
 async fn get_info(socket: &Path) -> Result<PluginInfo, String> {
     let info = grpc::call(socket, "/pluginregistration.Registration/GetInfo", &Empty {}, TIMEOUT).await;
-    info.map_err(|status| status.to_string())
+    info.map_err(|status| grpc::describe(&status))
 }
