@@ -50,7 +50,7 @@ pub use error::Error;
 use importer::Importer;
 pub use inventory::{Inventory, Listed};
 pub use keyring::PullSecret;
-use reference::Reference;
+pub use reference::Reference;
 use registries::Registries;
 pub use registries::decode_auth;
 use store::Store;

@@ -1,46 +1,86 @@
 //! Image references: `nginx`, `registry.example:5000/team/app:1.2`, `docker.io/library/nginx@sha256:...`.
 
 use std::fmt;
+use std::sync::LazyLock;
+
+use regex::Regex;
 
 use super::Error;
 
 const LATEST: &str = "latest";
+const DOCKER_HUB: &str = "docker.io";
+const PATH_MAX: usize = 255;
+
+/// The grammar of the OCI distribution specification, with the name, the tag and the digest as groups.
+static GRAMMAR: LazyLock<Regex> = LazyLock::new(|| {
+    let label = "[a-zA-Z0-9](?:[a-zA-Z0-9-]*[a-zA-Z0-9])?";
+    let host = format!(r"{label}(?:\.{label})*(?::[0-9]+)?");
+    let component = "[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*";
+    let (tag, digest) = ("[a-zA-Z0-9_][a-zA-Z0-9_.-]{0,127}", "[a-z0-9]+:[a-fA-F0-9]+");
+    let whole = format!("^((?:{host}/)?{component}(?:/{component})*)(?::({tag}))?(?:@({digest}))?$");
+    Regex::new(&whole).expect("the grammar is a valid expression")
+});
 
 /// A normalized reference: with a registry, and with a tag or a digest.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Reference(oci_client::Reference);
+pub struct Reference {
+    registry: String,
+    path: String,
+    tag: Option<String>,
+    digest: Option<String>,
+}
 
 impl Reference {
-    pub(crate) fn parse(name: &str) -> Result<Self, Error> {
-        let invalid = |message: String| Error::InvalidName { name: name.to_owned(), message };
+    /// Completes a name as Docker does: `nginx` is `docker.io/library/nginx:latest`.
+    pub fn parse(name: &str) -> Result<Self, Error> {
+        let invalid = |message: &str| Error::InvalidName { name: name.to_owned(), message: message.to_owned() };
         if name.len() > 1024 {
-            return Err(invalid("longer than 1024 characters".to_owned()));
+            return Err(invalid("longer than 1024 characters"));
         }
-        name.parse().map(Self).map_err(|error: oci_client::ParseError| invalid(error.to_string()))
+        let groups = GRAMMAR.captures(name).ok_or_else(|| invalid("invalid reference format"))?;
+        let [tag, digest] = [2, 3].map(|group| groups.get(group).map(|found| found.as_str().to_owned()));
+        match digest.as_deref().and_then(|digest| digest.split_once(':')).map(|(hash, hex)| (hash, hex.len())) {
+            None | Some(("sha256", 64) | ("sha384", 96) | ("sha512", 128)) => {}
+            Some(("sha256" | "sha384" | "sha512", _)) => return Err(invalid("invalid checksum digest length")),
+            Some(_) => return Err(invalid("unsupported digest algorithm")),
+        }
+        let (registry, path) = match groups[1].split_once('/') {
+            Some(("index.docker.io", path)) => (DOCKER_HUB, path),
+            Some((host, path)) if host == "localhost" || host.contains(['.', ':']) => (host, path),
+            _ => (DOCKER_HUB, &groups[1]),
+        };
+        let is_official = registry == DOCKER_HUB && !path.contains('/');
+        let path = if is_official { format!("library/{path}") } else { path.to_owned() };
+        if path.len() > PATH_MAX {
+            return Err(invalid("repository name must not be more than 255 characters"));
+        }
+        let tag = tag.or_else(|| digest.is_none().then(|| LATEST.to_owned()));
+        Ok(Self { registry: registry.to_owned(), path, tag, digest })
     }
 
     /// `host[:port]`.
     pub(crate) fn registry(&self) -> &str {
-        self.0.registry()
+        &self.registry
     }
 
     /// Name with registry, without tag and digest.
     pub(crate) fn repository(&self) -> String {
-        format!("{}/{}", self.0.registry(), self.0.repository())
+        format!("{}/{}", self.registry, self.path)
     }
 
-    pub(crate) fn digest(&self) -> Option<&str> {
-        self.0.digest()
+    /// `sha256:...`, if the name has one.
+    pub fn digest(&self) -> Option<&str> {
+        self.digest.as_deref()
     }
 
     /// The repository without its registry.
     pub(crate) fn path(&self) -> &str {
-        self.0.repository()
+        &self.path
     }
 
     /// What the registry knows the manifest by.
     pub(crate) fn tag_or_digest(&self) -> &str {
-        self.0.digest().or(self.0.tag()).unwrap_or(LATEST)
+        self.digest().or(self.tag.as_deref()).unwrap_or(LATEST)
     }
 
     pub(crate) fn is_latest(&self) -> bool {
@@ -68,7 +108,7 @@ pub(super) fn canonical_registry(registry: &str) -> &str {
 impl fmt::Display for Reference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.repository())?;
-        match (self.0.digest(), self.0.tag()) {
+        match (&self.digest, &self.tag) {
             (Some(digest), _) => write!(f, "@{digest}"),
             (None, Some(tag)) => write!(f, ":{tag}"),
             (None, None) => Ok(()),
@@ -94,6 +134,34 @@ mod tests {
         ] {
             assert_eq!(Reference::parse(given).unwrap().to_string(), expect, "{given}");
         }
+    }
+
+    /// The image index holds names as that library normalizes them.
+    #[test]
+    fn names_are_read_as_by_oci_client() {
+        let hosts = ["", "localhost/", "a.b/", "A-b.c:50/", "Up/", "a:1/", "-a.b/", "a_b.c/", "index.docker.io/", "/"];
+        let (longest, long) = ("a".repeat(247), "a".repeat(256));
+        let paths = ["", "a", "a/b", "a__b", "a___b", "a--b.c", "a..b", "a-", "a//b", "aB", &longest, &long];
+        let (longest, long) = (format!(":{}", "t".repeat(128)), format!(":{}", "t".repeat(129)));
+        let tags = ["", ":", ":1.2-A_b", ":_", ":.a", ":a/b", ":a\n", &longest, &long];
+        let hashes = [("sha256", 64), ("sha256", 63), ("sha384", 96), ("sha512", 128), ("md5", 32), ("SHA256", 64)];
+        let digests = hashes.map(|(hash, length)| format!("@{hash}:{}", "f".repeat(length)));
+        let mut accepted = 0;
+        for name in hosts.iter().flat_map(|host| paths.map(|path| format!("{host}{path}"))) {
+            for name in tags.map(|tag| format!("{name}{tag}")) {
+                for name in digests.iter().map(|digest| format!("{name}{digest}")).chain([name.clone()]) {
+                    let expected = name.parse::<oci_client::Reference>().ok().map(|it| Reference {
+                        registry: it.registry().to_owned(),
+                        path: it.repository().to_owned(),
+                        tag: it.tag().map(str::to_owned),
+                        digest: it.digest().map(str::to_owned),
+                    });
+                    accepted += usize::from(expected.is_some());
+                    assert_eq!(Reference::parse(&name).ok(), expected, "{name}");
+                }
+            }
+        }
+        assert!(accepted > 500, "{accepted}");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Container, ContainerRestartRule};
+use node_agent_runtime::image::Reference;
 use node_agent_runtime::runtime::{ContainerState, ContainerStatus};
 
 use super::{Action, Plan, View, stop};
@@ -28,8 +29,8 @@ pub(crate) fn is_outdated(record: &ContainerStatus, container: &Container) -> bo
     match record.labels.get(IMAGE) {
         Some(started) => started != image || record.labels.get(AMOUNTS) != Some(&restarting_amounts(container)),
         // A record of format 1 has no labels, only the image's normalized name.
-        None => image.parse::<oci_client::Reference>().is_ok_and(|wanted| {
-            let started = record.image.parse::<oci_client::Reference>();
+        None => Reference::parse(image).is_ok_and(|wanted| {
+            let started = Reference::parse(&record.image);
             started.is_ok_and(|started| match wanted.digest() {
                 Some(digest) => started.digest() != Some(digest),
                 None => started != wanted,
