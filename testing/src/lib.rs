@@ -21,6 +21,12 @@ const PAUSE: Duration = Duration::from_millis(5);
 /// Ports that the kernel gives to no outgoing connection.
 const PORTS: std::ops::Range<u32> = 10_000..30_000;
 
+/// Fails a test that needs root and does not have it, so that it cannot pass without having run.
+#[track_caller]
+pub fn require_root() {
+    assert!(nix::unistd::geteuid().is_root(), "this test needs root: run `make test`, or see CONTRIBUTING.md");
+}
+
 /// An address of this machine on which nobody listens, another one at every call. While a server that had it is away, no
 /// outgoing connection takes it.
 pub fn free_address() -> SocketAddr {

@@ -143,19 +143,12 @@ fn ask_by_datagram(socket: &UdpSocket) -> String {
     String::from_utf8_lossy(&answer[..length]).into_owned()
 }
 
-/// The packet filter as people see it; `None` without the tool.
-fn listed() -> Option<String> {
-    match Command::new("nft").args(["list", "ruleset"]).output() {
-        Ok(output) => {
-            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-            Some(String::from_utf8_lossy(&output.stdout).into_owned())
-        }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            eprintln!("skipped: nft is not installed");
-            None
-        }
-        Err(error) => panic!("{error}"),
-    }
+/// The packet filter as people see it.
+fn listed() -> String {
+    let output = Command::new("nft").args(["list", "ruleset"]).output();
+    let output = output.expect("nft runs: `tools/bootstrap test` installs it");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 fn refused(outcome: io::Result<(String, String)>) -> bool {
@@ -350,7 +343,7 @@ fn people_can_list_what_is_programmed() {
             proxy.serve(more, &[&a, &b]).await;
             // Somebody is remembered, if clients are.
             ask(Some(&a), "10.96.0.7:80").unwrap();
-            let Some(listed) = listed() else { break };
+            let listed = listed();
             for line in [
                 format!("10.96.0.7 . tcp . 80 : goto {chain}"),
                 format!("fd43::7 . tcp . 80 : goto {chain}"),

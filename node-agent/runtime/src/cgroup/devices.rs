@@ -190,10 +190,11 @@ mod tests {
 
     #[test]
     fn the_kernel_takes_the_program_and_obeys_it() {
-        let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
-        let unified = mounts.lines().find(|line| line.contains(" - cgroup2 ")).and_then(|line| line.split(' ').nth(4));
-        let Some(unified) = unified.filter(|_| rustix::process::geteuid().is_root()) else { return };
-        let group = Path::new(unified).join(format!("kontiki-test-devices-{}", std::process::id()));
+        testing::require_root();
+        let mounts = node_agent_host::mountinfo::read().unwrap();
+        let unified =
+            mounts.iter().find(|mount| mount.file_system == "cgroup2").expect("this test needs a cgroup2 mount");
+        let group = unified.point.join(format!("kontiki-test-devices-{}", std::process::id()));
         fs::create_dir(&group).unwrap();
         limit(&group, DeviceAccess::Container(&[]), Version::V2).unwrap();
         let script = "echo $$ > \"$0/cgroup.procs\"; : < /dev/zero || exit 1; if (: < /dev/kmsg); then exit 2; fi";

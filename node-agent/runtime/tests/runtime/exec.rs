@@ -39,7 +39,7 @@ impl Node {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_program_is_within_the_bounds_of_its_container() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("pod").await;
     let mut spec = node.spec("a", &["sleep", "60"]).await;
     spec.env = vec![("COLOR".to_owned(), "blue".to_owned())];
@@ -78,7 +78,7 @@ async fn a_program_is_within_the_bounds_of_its_container() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn programs_end_as_they_end() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("pod").await;
     let spec = node.spec("a", &["sleep", "60"]).await;
     let id = node.start("pod", &spec).await.id;
@@ -103,7 +103,7 @@ async fn programs_end_as_they_end() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bytes_pass_and_a_client_that_leaves_hangs_up() {
-    let Some(mut node) = node().await else { return };
+    let mut node = node().await;
     node.pod("pod").await;
     let spec = node.spec("a", &["sleep", "60"]).await;
     let id = node.start("pod", &spec).await.id;
@@ -130,7 +130,7 @@ async fn bytes_pass_and_a_client_that_leaves_hangs_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_terminal_echoes_has_a_size_and_hangs_up() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("pod").await;
     let spec = node.spec("a", &["sleep", "60"]).await;
     let id = node.start("pod", &spec).await.id;
@@ -158,7 +158,7 @@ async fn a_terminal_echoes_has_a_size_and_hangs_up() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_attach_to_the_containers_own_streams() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("pod").await;
     let mut spec = node.spec("a", &["cat"]).await;
     spec.stdin = true;
@@ -196,7 +196,7 @@ async fn clients_attach_to_the_containers_own_streams() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_may_have_a_terminal_of_its_own() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("pod").await;
     let mut spec = node.spec("a", &["cat"]).await;
     (spec.stdin, spec.terminal) = (true, true);

@@ -39,7 +39,7 @@ fn signal(pid: u32, signal: Signal) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fence_kills_its_pod_without_an_agent_and_past_a_stopped_shim() {
-    let Some(mut node) = node().await else { return };
+    let mut node = node().await;
     let [extended, disarmed, plain] =
         [start(&node, "extended").await, start(&node, "disarmed").await, start(&node, "plain").await];
     let [fenced, stopped] = [start(&node, "fenced").await, start(&node, "stopped").await];
@@ -79,7 +79,7 @@ async fn a_fence_kills_its_pod_without_an_agent_and_past_a_stopped_shim() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pod_does_not_outlive_its_watchdog() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let container = start(&node, "a").await;
     node.runtime.arm_fence("a", Deadline::after(LATE)).await.unwrap();
     let pids = fs::read_dir("/proc").unwrap().flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
@@ -93,7 +93,7 @@ async fn a_pod_does_not_outlive_its_watchdog() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shim_of_an_older_release_is_sent_no_fence() {
-    let Some(mut node) = node().await else { return };
+    let mut node = node().await;
     let container = start(&node, "old").await;
     let path = node.dir.path().join("run/pods/old/sandbox.json");
     let mut record: serde_json::Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();

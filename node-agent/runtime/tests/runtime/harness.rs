@@ -25,17 +25,14 @@ pub(crate) struct Node {
     pub(crate) group: String,
 }
 
-/// `None`, with a message, where the tests cannot run.
-pub(crate) async fn node() -> Option<Node> {
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("skipped: needs root");
-        return None;
-    }
+/// A fresh node.
+pub(crate) async fn node() -> Node {
+    testing::require_root();
     let dir = tempfile::tempdir().unwrap();
     let group = format!("kontiki-test-{}-{}", std::process::id(), SERIAL.fetch_add(1, Ordering::Relaxed));
     let runtime = Runtime::open(config(&dir, &group)).await.unwrap();
     let images = Images::open(image_config(&dir)).await.unwrap();
-    Some(Node { runtime, images, dir, group })
+    Node { runtime, images, dir, group }
 }
 
 fn config(dir: &tempfile::TempDir, group: &str) -> runtime::Config {

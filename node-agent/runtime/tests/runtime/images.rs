@@ -55,7 +55,7 @@ fn archive(program: &[u8], mark: &str, name: &str) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_archive_that_appears_is_found_run_and_collected() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let demo = node.images.get(DEMO).await.unwrap().unwrap();
     let program = fs::read(demo.layers[0].join("demo")).unwrap();
     let error = node.images.ensure("local/tool:1", PullPolicy::Never, &[]).await.unwrap_err();
@@ -85,7 +85,7 @@ struct Registry {
 }
 
 impl Registry {
-    fn start(dir: &Path) -> Option<Self> {
+    fn start(dir: &Path) -> Self {
         let port = testing::free_address().port();
         let config = format!(
             "version: 0.1\nstorage:\n  filesystem:\n    rootdirectory: {}\nhttp:\n  addr: 127.0.0.1:{port}\n",
@@ -95,14 +95,7 @@ impl Registry {
         fs::write(&file, config).unwrap();
         let command =
             Command::new("docker-registry").arg("serve").arg(file).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-        match command {
-            Ok(child) => Some(Self { child, port }),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                eprintln!("skipped: docker-registry is not installed");
-                None
-            }
-            Err(error) => panic!("{error}"),
-        }
+        Self { child: command.expect("docker-registry starts: `tools/bootstrap test` installs it"), port }
     }
 
     async fn push(&self, name: &str, program: &[u8], mark: &str) {
@@ -135,8 +128,8 @@ impl Drop for Registry {
 #[tokio::test(flavor = "multi_thread")]
 async fn images_come_from_a_registry_and_refusals_say_why() {
     rustls::crypto::ring::default_provider().install_default().ok();
-    let Some(node) = node().await else { return };
-    let Some(registry) = Registry::start(node.dir.path()) else { return node.finish().await };
+    let node = node().await;
+    let registry = Registry::start(node.dir.path());
     let program = fs::read(node.images.get(DEMO).await.unwrap().unwrap().layers[0].join("demo")).unwrap();
     registry.push("team/tool:1", &program, "from a registry").await;
     let name = format!("127.0.0.1:{}/team/tool:1", registry.port);

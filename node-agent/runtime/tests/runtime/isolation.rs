@@ -10,7 +10,7 @@ const DEFAULT_CAPABILITIES: &str = "00000000a80425fb";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_of_the_node_or_of_other_pods_is_visible() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("one").await;
     node.pod("two").await;
     let other = node.spec("other", &["sleep", "600"]).await;
@@ -50,7 +50,7 @@ async fn nothing_of_the_node_or_of_other_pods_is_visible() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn namespaces_are_the_pods_own_and_shared_in_it() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("ns").await;
     let (a, b) = (node.spec("a", &["sleep", "600"]).await, node.spec("b", &["sleep", "600"]).await);
     let mut pids = Vec::new();
@@ -78,7 +78,7 @@ async fn namespaces_are_the_pods_own_and_shared_in_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn privileges_are_what_the_pod_asks_for() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("caps").await;
     let run = async |name: &str, security: Security| {
         let spec = node_agent_runtime::runtime::ContainerSpec { security, ..node.spec(name, &["id"]).await };
@@ -120,7 +120,7 @@ async fn privileges_are_what_the_pod_asks_for() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn root_file_systems_and_volumes_are_writable_where_they_should_be() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("files").await;
     let volume = node.dir.path().join("volume");
     fs::create_dir(&volume).unwrap();
@@ -151,7 +151,7 @@ async fn root_file_systems_and_volumes_are_writable_where_they_should_be() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_link_in_the_image_does_not_lead_a_mount_out() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("links").await;
     let outside = node.dir.path().join("outside");
     let volume = node.dir.path().join("volume");

@@ -8,7 +8,7 @@ use crate::harness::{PATIENCE, node, text};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_runs_writes_its_log_and_ends_with_its_code() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let mut events = node.runtime.events();
     node.pod("life").await;
     let mut spec = node.spec("main", &["env"]).await;
@@ -35,7 +35,7 @@ async fn a_container_runs_writes_its_log_and_ends_with_its_code() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stopping_asks_first_and_kills_after_the_grace() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("stop").await;
     let polite = node.spec("polite", &["sleep", "600"]).await;
     let stubborn = node.spec("stubborn", &["ignore-term"]).await;
@@ -59,7 +59,7 @@ async fn stopping_asks_first_and_kills_after_the_grace() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_that_fails_says_why_and_leaves_nothing() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("bad").await;
     let base = node.spec("bad", &[]).await;
     let with = |command: &[&str], security: Security| ContainerSpec {
@@ -97,7 +97,7 @@ async fn a_start_that_fails_says_why_and_leaves_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn logs_keep_every_byte_and_follow_a_rotation() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("logs").await;
     let (exit, output) = node.run("logs", &node.spec("much", &["spew", "1000000"]).await).await;
     assert_eq!(exit.code, 0);
@@ -115,7 +115,7 @@ async fn logs_keep_every_byte_and_follow_a_rotation() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_same_start_twice_is_one_container() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("twice").await;
     let spec = node.spec("main", &["sleep", "600"]).await;
     let first = node.start("twice", &spec).await;

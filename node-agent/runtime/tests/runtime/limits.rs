@@ -6,7 +6,7 @@ use crate::harness::{PATIENCE, node};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn too_much_memory_ends_with_an_oom_kill() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("oom").await;
     let mut spec = node.spec("hungry", &["alloc", "256"]).await;
     spec.resources = Resources { memory_limit: Some(32 << 20), ..Resources::default() };
@@ -21,7 +21,7 @@ async fn too_much_memory_ends_with_an_oom_kill() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn too_many_processes_are_refused() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("pids").await;
     let mut spec = node.spec("many", &["fork", "20"]).await;
     spec.resources = Resources { pids_limit: Some(6), ..Resources::default() };
@@ -33,7 +33,7 @@ async fn too_many_processes_are_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn use_is_measured_per_container_and_pod() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("stats").await;
     let mut spec = node.spec("busy", &["spin", "600"]).await;
     spec.resources = Resources { cpu_limit: Some(200), cpu_request: Some(100), ..Resources::default() };
@@ -51,7 +51,7 @@ async fn use_is_measured_per_container_and_pod() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn devices_of_the_node_cannot_be_opened_even_when_made() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("devices").await;
     // The device group decides, whatever capabilities there are; /dev/zero shows that harmless ones work.
     let security = Security { add_capabilities: vec!["SYS_ADMIN".to_owned()], ..node.spec("x", &[]).await.security };

@@ -47,7 +47,7 @@ fn visible(pid: u32) -> Vec<u32> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shared_pid_namespace_has_a_confined_pid_1_that_reaps() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let mut options = SandboxOptions::default();
     options.share_pid = true;
     node.runtime.run_pod_sandbox_with(sandbox("p", &[]), options).await.unwrap();
@@ -90,7 +90,7 @@ async fn a_shared_pid_namespace_has_a_confined_pid_1_that_reaps() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_joins_the_pid_namespace_of_its_target() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("p").await;
     let spec = node.spec("target", &["sleep", "600"]).await;
     let target = node.start("p", &spec).await;
@@ -110,7 +110,7 @@ async fn a_container_joins_the_pid_namespace_of_its_target() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_namespace_maps_root_the_image_and_volumes_across_a_restart() {
-    let Some(mut node) = node().await else { return };
+    let mut node = node().await;
     let (first_id, one) = mapped_pod(&node, sandbox("p", &[]), false).await;
     let volume = node.dir.path().join("volume");
     fs::create_dir(&volume).unwrap();
@@ -157,7 +157,7 @@ async fn a_user_namespace_maps_root_the_image_and_volumes_across_a_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_volume_in_memory_is_idmapped_or_refused_with_the_kernel_that_it_needs() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let (first_id, netns) = mapped_pod(&node, sandbox("p", &[]), false).await;
     let volume = Mounted(node.dir.path().join("memory"));
     fs::create_dir(&volume.0).unwrap();
@@ -178,7 +178,7 @@ async fn a_volume_in_memory_is_idmapped_or_refused_with_the_kernel_that_it_needs
 
 #[tokio::test(flavor = "multi_thread")]
 async fn root_of_a_user_namespace_owns_the_pods_sysctls_and_not_the_nodes() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let sysctls =
         [("net/ipv4/ip_unprivileged_port_start", "7"), ("net.ipv4.ping_group_range", "0 100"), ("kernel.shmmni", "99")];
     let (_, netns) = mapped_pod(&node, sandbox("p", &sysctls), false).await;
@@ -202,7 +202,7 @@ async fn root_of_a_user_namespace_owns_the_pods_sysctls_and_not_the_nodes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sysctl_that_is_not_the_pods_own_is_never_written() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     for (name, host_ipc, word) in [
         ("vm/swappiness", false, "not namespaced"),
         ("net/../vm/swappiness", false, "not a valid name"),

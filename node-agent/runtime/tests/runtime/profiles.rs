@@ -8,7 +8,7 @@ use crate::harness::{PATIENCE, node};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_seccomp_profile_binds_the_program_and_not_the_runtime() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("p").await;
     let profile = br#"{"defaultAction": "SCMP_ACT_ALLOW", "syscalls": [
         {"names": ["setgroups", "setresuid", "capset"], "action": "SCMP_ACT_KILL_PROCESS"},
@@ -27,7 +27,7 @@ async fn a_seccomp_profile_binds_the_program_and_not_the_runtime() {
 /// `tools/vm-test` runs this on a kernel with AppArmor, where it has loaded the profile `kontiki-test`.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_apparmor_profile_is_applied_or_the_container_does_not_start() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("p").await;
     let with = |apparmor| {
         let mut options = ContainerOptions::default();
@@ -61,7 +61,7 @@ async fn an_apparmor_profile_is_applied_or_the_container_does_not_start() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_pods_stop_signal_replaces_the_images() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("p").await;
     let mut options = ContainerOptions::default();
     options.stop_signal = Some("SIGKILL".to_owned());
@@ -75,7 +75,7 @@ async fn the_pods_stop_signal_replaces_the_images() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unfinished_last_line_is_logged_as_partial() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("p").await;
     let mut options = ContainerOptions::default();
     options.partial_last_line = true;

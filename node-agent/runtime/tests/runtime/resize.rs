@@ -42,7 +42,7 @@ async fn resize(node: &Node, wanted: &Resources) -> Result<(), String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn limits_grow_shrink_and_go_while_the_container_runs() {
-    let Some(mut node) = node().await else { return };
+    let mut node = node().await;
     let first = resources(Some(64), Some(500));
     pod(&node, "p", QosClass::Guaranteed, first.clone()).await;
     let mut init = node.spec("init", &["exit", "0"]).await;
@@ -64,7 +64,7 @@ async fn limits_grow_shrink_and_go_while_the_container_runs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_memory_limit_below_the_usage_is_an_error_and_changes_nothing() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     pod(&node, "p", QosClass::Guaranteed, resources(Some(64), None)).await;
     let spec = node.spec("main", &["sleep", "600"]).await;
     let started = node.start("p", &spec).await;
@@ -80,7 +80,7 @@ async fn a_memory_limit_below_the_usage_is_an_error_and_changes_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reaching_the_limit_of_the_pod_or_of_all_pods_ends_the_container_alone() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.runtime.limit_pods(&resources(Some(48), None)).await.unwrap();
     assert_eq!(limits(&node, ""), (Some(48), None));
     for (uid, limit) in [("limited", Some(24)), ("unlimited", None)] {
@@ -101,7 +101,7 @@ async fn reaching_the_limit_of_the_pod_or_of_all_pods_ends_the_container_alone()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_burstable_class_weighs_as_much_as_its_pods_request() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     let check = |v1: u64, v2: u64| {
         assert_eq!(setting(&node, "burstable", "cpu.shares", "cpu.weight"), Some(if is_v2() { v2 } else { v1 }));
     };

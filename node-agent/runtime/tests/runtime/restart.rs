@@ -8,7 +8,7 @@ use crate::harness::{PATIENCE, node};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn containers_outlive_the_agent_and_their_ends_are_not_missed() {
-    let Some(mut node) = node().await else { return };
+    let mut node = node().await;
     node.pod("keep").await;
     let mut spec = node.spec("stays", &["sleep", "600"]).await;
     spec.labels.insert("mark".to_owned(), "7".to_owned());
@@ -32,7 +32,7 @@ async fn containers_outlive_the_agent_and_their_ends_are_not_missed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_shim_takes_its_pod_with_it() {
-    let Some(mut node) = node().await else { return };
+    let mut node = node().await;
     node.pod("lost").await;
     let spec = node.spec("main", &["sleep", "600"]).await;
     let pid = match node.start("lost", &spec).await.state {
@@ -62,7 +62,7 @@ async fn a_lost_shim_takes_its_pod_with_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn half_made_things_are_cleared_at_start() {
-    let Some(mut node) = node().await else { return };
+    let mut node = node().await;
     fs::create_dir_all(node.dir.path().join("run/pods/half/shm")).unwrap();
     fs::create_dir_all(node.dir.path().join("state/containers/orphan/upper")).unwrap();
     node.restart().await;
@@ -72,7 +72,7 @@ async fn half_made_things_are_cleared_at_start() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn after_sigterm_a_shim_stays_until_its_containers_have_exited() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("term").await;
     let spec = node.spec("main", &["sleep", "600"]).await;
     let started = node.start("term", &spec).await;

@@ -16,7 +16,7 @@ async fn as_user(node: &Node, name: &str, words: &[&str]) -> ContainerSpec {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_the_runtime_creates_is_usable_by_any_user() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("p").await;
     let (volume, file) = (node.dir.path().join("volume"), node.dir.path().join("file"));
     fs::create_dir(&volume).unwrap();
@@ -41,7 +41,7 @@ async fn what_the_runtime_creates_is_usable_by_any_user() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_of_the_image_that_a_volume_hides_does_not_block_a_mount_below_it() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("p").await;
     let [outer, inner] = ["outer", "inner"].map(|name| node.dir.path().join(name));
     fs::create_dir(&outer).unwrap();
@@ -54,7 +54,7 @@ async fn a_file_of_the_image_that_a_volume_hides_does_not_block_a_mount_below_it
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_capability_is_granted_within_the_pods_capabilities_and_no_other() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("p").await;
     let program = node.dir.path().join("program");
     fs::copy(node.spec("x", &[]).await.image.layers[0].join("demo"), &program).unwrap();
@@ -82,7 +82,7 @@ async fn a_file_capability_is_granted_within_the_pods_capabilities_and_no_other(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_primary_group_and_mount_options_are_applied() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("p").await;
     let mut spec = as_user(&node, "main", &["cat", "/proc/self/status", "/proc/self/mounts"]).await;
     spec.security.supplemental_groups = vec![2000];
@@ -98,7 +98,7 @@ async fn the_primary_group_and_mount_options_are_applied() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_image_may_have_many_layers_and_one_of_them_twice() {
-    let Some(node) = node().await else { return };
+    let node = node().await;
     node.pod("p").await;
     let mut spec = as_user(&node, "main", &["cat", "/0", "/126", "/last"]).await;
     let mut image = (*spec.image).clone();

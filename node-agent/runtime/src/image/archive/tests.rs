@@ -48,15 +48,9 @@ fn docker_archive() -> Vec<u8> {
     tar_of(&files, &[("old/layer.tar", "../l.tar")])
 }
 
-fn is_root() -> bool {
-    rustix::process::geteuid().is_root()
-}
-
 #[test]
 fn docker_archives_give_all_their_names_packed_or_not() {
-    if !is_root() {
-        return;
-    }
+    testing::require_root();
     let names = ["docker.io/test/a:1", "docker.io/library/b:latest"];
     let plain = docker_archive();
     assert_eq!(check(&plain).unwrap(), names);
@@ -68,9 +62,7 @@ fn docker_archives_give_all_their_names_packed_or_not() {
 
 #[test]
 fn oci_layouts_give_the_image_of_this_platform() {
-    if !is_root() {
-        return;
-    }
+    testing::require_root();
     let layer = tar_of(&[("hello", b"world")], &[]);
     let config = config_of(&layer);
     let blob = |bytes: &[u8]| format!("blobs/sha256/{}", Digest::of(bytes).hex());

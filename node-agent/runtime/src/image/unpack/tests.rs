@@ -43,15 +43,9 @@ fn unpack(bytes: &[u8]) -> (tempfile::TempDir, io::Result<u64>) {
     (dir, result)
 }
 
-fn is_root() -> bool {
-    rustix::process::geteuid().is_root()
-}
-
 #[test]
 fn files_keep_what_the_archive_says_of_them() {
-    if !is_root() {
-        return;
-    }
+    testing::require_root();
     let (dir, size) = unpack(&archive(&[
         ("./", EntryType::Directory, 0o700, ""),
         ("./bin/", EntryType::Directory, 0o755, ""),
@@ -78,9 +72,7 @@ fn files_keep_what_the_archive_says_of_them() {
 
 #[test]
 fn whiteouts_become_what_overlayfs_reads() {
-    if !is_root() {
-        return;
-    }
+    testing::require_root();
     let (dir, result) = unpack(&archive(&[
         ("etc/.wh.passwd", EntryType::Regular, 0o644, ""),
         ("var/.wh..wh..opq", EntryType::Regular, 0o644, ""),
@@ -112,9 +104,7 @@ fn nothing_is_written_outside_the_layer() {
 
 #[test]
 fn any_packing_is_understood_and_the_content_verified() {
-    if !is_root() {
-        return;
-    }
+    testing::require_root();
     let plain = archive(&[("f", EntryType::Regular, 0o644, "hello")]);
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(&plain).unwrap();
@@ -153,9 +143,7 @@ fn xattr(path: &Path, name: &str) -> Option<Vec<u8>> {
 
 #[test]
 fn implied_parents_are_as_the_lower_layers_have_them() {
-    if !is_root() {
-        return;
-    }
+    testing::require_root();
     let dir = tempfile::tempdir().unwrap();
     let lowest = archive(&[
         ("tmp/", EntryType::Directory, 0o1777, ""),
@@ -179,9 +167,7 @@ fn implied_parents_are_as_the_lower_layers_have_them() {
 
 #[test]
 fn pax_records_go_by_their_length() {
-    if !is_root() {
-        return;
-    }
+    testing::require_root();
     // cap_dac_override and cap_fowner, which together are a line feed.
     let capability = [&[1, 0, 0, 2, b'\n'][..], &[0; 15]].concat();
     let records: [(&str, &[u8]); 5] = [
@@ -205,9 +191,7 @@ fn pax_records_go_by_their_length() {
 
 #[test]
 fn hard_links_reach_lower_layers_and_leave_them_alone() {
-    if !is_root() {
-        return;
-    }
+    testing::require_root();
     let dir = tempfile::tempdir().unwrap();
     let lower = archive(&[("bin/a", EntryType::Regular, 0o644, "content")]);
     let layers = stack(dir.path(), &[lower, archive(&[("b", EntryType::Link, 0o755, "/bin/a")])]);
@@ -219,9 +203,7 @@ fn hard_links_reach_lower_layers_and_leave_them_alone() {
 
 #[test]
 fn later_entries_replace_earlier_ones_without_touching_what_links_point_to() {
-    if !is_root() {
-        return;
-    }
+    testing::require_root();
     let outside = tempfile::tempdir().unwrap();
     fs::create_dir(outside.path().join("sub")).unwrap();
     let (dir, result) = unpack(&archive(&[
@@ -239,9 +221,7 @@ fn later_entries_replace_earlier_ones_without_touching_what_links_point_to() {
 
 #[test]
 fn a_layer_may_end_without_padding_but_not_within_a_file() {
-    if !is_root() {
-        return;
-    }
+    testing::require_root();
     let whole = archive(&[("f", EntryType::Regular, 0o644, "hello")]);
     assert_eq!(unpack(&whole[..517]).1.unwrap(), 5);
     assert!(unpack(&whole[..515]).1.unwrap_err().to_string().contains("ends within a file"));
@@ -250,9 +230,7 @@ fn a_layer_may_end_without_padding_but_not_within_a_file() {
 
 #[test]
 fn gnu_tars_long_names_and_sparse_files_are_read_in_all_formats() {
-    if !is_root() {
-        return;
-    }
+    testing::require_root();
     let source = tempfile::tempdir().unwrap();
     let name = "n".repeat(150);
     let file = fs::File::create(source.path().join(&name)).unwrap();
@@ -274,9 +252,7 @@ fn gnu_tars_long_names_and_sparse_files_are_read_in_all_formats() {
 #[test]
 fn volumes_get_the_merged_content_with_its_owners() {
     use crate::image::volumes::{copy_declared, sub_path};
-    if !is_root() {
-        return;
-    }
+    testing::require_root();
     let dir = tempfile::tempdir().unwrap();
     let file = |path| (path, EntryType::Regular, 0o600, "x");
     let lower = archive(&[

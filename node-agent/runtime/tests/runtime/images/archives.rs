@@ -14,7 +14,7 @@ use super::{
 
 #[tokio::test]
 async fn a_replaced_archive_wins_and_latest_needs_no_registry() {
-    let Some(dir) = directory() else { return };
+    let dir = directory();
     let (model, images) = (Model::start().await, open(dir.path(), |_| {}).await.unwrap());
     model.push("latest", "registry", "linux");
     model.push("1", "registry", "linux");
@@ -45,7 +45,7 @@ async fn a_replaced_archive_wins_and_latest_needs_no_registry() {
 
 #[tokio::test]
 async fn what_another_process_adds_is_listed_and_usable_at_once() {
-    let Some(dir) = directory() else { return };
+    let dir = directory();
     let images = open(dir.path(), |_| {}).await.unwrap();
     let inventory = || Inventory::read(&dir.path().join("images"), &dir.path().join("unused")).unwrap();
     for version in ["one", "two"] {

@@ -154,11 +154,8 @@ pub(super) fn mark(ensured: Result<image::Ensured, image::Error>) -> String {
     std::fs::read_to_string(ensured.unwrap().image.layers[1].join("mark")).unwrap()
 }
 
-/// A directory, or `None`, with a message, where layers cannot be unpacked.
-pub(super) fn directory() -> Option<tempfile::TempDir> {
-    let is_root = nix::unistd::geteuid().is_root();
-    if !is_root {
-        eprintln!("skipped: needs root");
-    }
-    is_root.then(|| tempfile::tempdir().unwrap())
+/// A directory to unpack layers in, which needs root.
+pub(super) fn directory() -> tempfile::TempDir {
+    testing::require_root();
+    tempfile::tempdir().unwrap()
 }

@@ -22,7 +22,7 @@ use crate::harness::PATIENCE;
 
 #[tokio::test]
 async fn a_cached_image_costs_one_head_and_is_found_by_digest() {
-    let Some(dir) = directory() else { return };
+    let dir = directory();
     let (model, images) = (Model::start().await, open(dir.path(), |_| {}).await.unwrap());
     let digest = model.push("1", "first", "linux");
     let (name, pinned) = (format!("{}/app:1", model.host), format!("{}/app@{digest}", model.host));
@@ -41,7 +41,7 @@ async fn a_cached_image_costs_one_head_and_is_found_by_digest() {
 
 #[tokio::test]
 async fn a_registry_may_redirect_to_another_one() {
-    let Some(dir) = directory() else { return };
+    let dir = directory();
     let (model, images) = (Model::start().await, open(dir.path(), |_| {}).await.unwrap());
     model.push("1", "moved", "linux");
     assert_eq!(mark(images.ensure(&format!("{}:1", model.vanity()), Always, &[]).await), "moved");
@@ -49,7 +49,7 @@ async fn a_registry_may_redirect_to_another_one() {
 
 #[tokio::test]
 async fn a_cached_private_image_needs_a_secret_that_gives_access() {
-    let Some(dir) = directory() else { return };
+    let dir = directory();
     let (model, images) = (Model::start().await, open(dir.path(), |_| {}).await.unwrap());
     let digest = model.push("1", "secret", "linux");
     let (name, pinned) = (format!("{}/private:1", model.host), format!("{}/private@{digest}", model.host));
@@ -80,7 +80,7 @@ async fn a_cached_private_image_needs_a_secret_that_gives_access() {
 
 #[tokio::test]
 async fn mirrors_are_tried_in_order_and_the_file_is_read_at_every_pull() {
-    let Some(dir) = directory() else { return };
+    let dir = directory();
     let (mirror, origin) = (Model::start().await, Model::start().await);
     let images = open(dir.path(), |_| {}).await.unwrap();
     mirror.push("1", "mirror", "linux");
@@ -117,7 +117,7 @@ configs:
 
 #[tokio::test]
 async fn failures_say_why_and_leave_nothing_behind() {
-    let Some(dir) = directory() else { return };
+    let dir = directory();
     let images = open(dir.path(), |settings| settings.progress_deadline = Duration::from_secs(3)).await.unwrap();
     let model = Model::start().await;
     model.push("1", "fine", "linux");
@@ -139,7 +139,7 @@ async fn failures_say_why_and_leave_nothing_behind() {
 
 #[tokio::test]
 async fn a_stalled_pull_holds_up_no_other_registry_and_ends_with_its_pod() {
-    let Some(dir) = directory() else { return };
+    let dir = directory();
     let images = open(dir.path(), |settings| settings.progress_deadline = Duration::from_secs(3600)).await.unwrap();
     let (slow, other) = (Model::start().await, Model::start().await);
     slow.push("1", "slow", "linux");
@@ -170,7 +170,7 @@ impl Drop for Tmpfs {
 
 #[tokio::test]
 async fn a_full_disk_is_named_and_collection_makes_room() {
-    let Some(dir) = directory() else { return };
+    let dir = directory();
     mount(Some("tmpfs"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some("size=16m")).unwrap();
     let _mounted = Tmpfs(dir.path().to_owned());
     let model = Model::start().await;
@@ -218,8 +218,8 @@ fn secure_registry(dir: &Path) -> Registry {
 #[tokio::test]
 async fn a_private_ca_a_client_certificate_and_a_password_reach_a_real_registry() {
     rustls::crypto::ring::default_provider().install_default().ok();
-    let Some(dir) = directory() else { return };
-    let Some(plain) = Registry::start(dir.path()) else { return };
+    let dir = directory();
+    let plain = Registry::start(dir.path());
     plain.push("team/tool:1", b"tool", "secure").await;
     let registry = secure_registry(dir.path());
     let host = format!("127.0.0.1:{}", registry.port);
