@@ -1,52 +1,41 @@
 //! The command line: flags and dispatch. This is the only module that prints.
 
-use std::{
-    net::{IpAddr, SocketAddr},
-    path::PathBuf,
-    process::ExitCode,
-    time::Duration,
-};
+use std::{path::PathBuf, process::ExitCode};
 
 use anyhow::Result;
-use clap::{Args, Parser, Subcommand};
-use client::built_in::Disabled;
-
-use crate::{
-    agent, clock_offset,
-    commands::{
-        credential, doctor, image, ingress_proxy, kubeconfig, leave, proxy, recover, revoke, rotate, snapshot, status,
-        store_status, token,
-    },
-    scheduler_config::SchedulerConfig,
-    server, up,
+use clap::{Parser, Subcommand};
+use kontiki_access::cluster::FolderArgs;
+use kontiki_admin::{
+    doctor, image,
+    kubeconfig::{self, KubeconfigArgs},
+    leave,
+    recover::{self, RecoverArgs},
+    revoke::{self, RevokeArgs},
+    rotate::{self, RotateArgs},
+    snapshot,
+    status::{self, StatusArgs},
+    store_status,
+    token::{self, TokenArgs},
+};
+use kontiki_agent::AgentArgs;
+use kontiki_chaos::ChaosArgs;
+use kontiki_host::runtime::block_on;
+use kontiki_inspect::{
+    args::ObjectArgs,
+    history::{self, args::HistoryArgs},
+    ui::{self, UiArgs},
+    why,
+};
+use kontiki_local_cluster::up;
+use kontiki_master::ServerArgs;
+use kontiki_proxy::{
+    credential, ingress_proxy,
+    proxy::{self, CredentialArgs, ProxyArgs},
 };
 
-mod access;
-mod chaos;
-pub(crate) mod config;
-mod credentials;
-mod inspect;
-mod install;
+use crate::install::args::{InstallArgs, UninstallArgs};
+
 mod manual;
-mod store;
-mod teams;
-mod values;
-
-const API_PORT: u16 = 6443;
-const CLIENT_PORT: u16 = 2379;
-const PEER_PORT: u16 = 2380;
-pub(crate) const SERVICE_CIDR: &str = "10.96.0.0/16";
-pub(crate) const CLUSTER_CIDR: &str = "10.244.0.0/16";
-pub(crate) const CLUSTER_DOMAIN: &str = "cluster.local";
-
-pub(crate) use access::{CredentialArgs, KubeconfigArgs, Output, StatusArgs};
-pub(crate) use chaos::{ChaosArgs, ChaosCommand, RunArgs, VictimArgs};
-pub(crate) use credentials::{
-    RetireArgs, RevokeArgs, RevokeCommand, RotateArgs, RotateCommand, TokenArgs, TokenCommand,
-};
-pub(crate) use inspect::{Format, HistoryArgs, ObjectArgs, UiArgs};
-pub(crate) use install::{InstallArgs, UninstallArgs};
-pub(crate) use store::{BackupArgs, RecoverArgs, RestoreArgs, SaveArgs, SnapshotCommand, TargetArgs};
 
 /// Kubernetes with high availability built in.
 #[derive(Parser)]
@@ -91,15 +80,15 @@ enum Command {
     /// Replace a key of the running cluster; run it on a master
     Rotate(RotateArgs),
     /// Save, verify and restore snapshots of the store
-    Snapshot(store::SnapshotArgs),
+    Snapshot(snapshot::SnapshotArgs),
     /// Inspect the store
-    Store(store::StoreArgs),
+    Store(store_status::StoreArgs),
     /// Form a new cluster from one surviving master after permanent quorum loss
     Recover(RecoverArgs),
     /// Inject faults into the local cluster and check its guarantees
     Chaos(ChaosArgs),
     /// Add simulated nodes to any cluster, to try it at a large size, or remove them
-    Simulate(crate::simulate::SimulateArgs),
+    Simulate(kontiki_simulate::SimulateArgs),
     /// Remove this master from its cluster and stop it
     Leave {
         /// The master's directory
@@ -132,205 +121,10 @@ enum Command {
     },
 }
 
-/// The cluster directory.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct FolderArgs {
-    /// The cluster directory
-    #[arg(long, default_value = ".kontiki", env = "KONTIKI_DIR")]
-    pub(crate) dir: PathBuf,
-}
-
-/// Flags of `kontiki server`.
-#[derive(Args, Clone, Debug)]
-#[command(mut_args = config::with_variable)]
-pub(crate) struct ServerArgs {
-    /// The configuration file, whose keys are these flags [default: /etc/kontiki/config.yaml, if it exists]
-    #[arg(long, value_name = "FILE", env = config::VARIABLE)]
-    pub(crate) config: Option<PathBuf>,
-    /// The directory for this master's data, keys and certificates
-    #[arg(long, default_value = "/var/lib/kontiki/server", env = "KONTIKI_SERVER_DIR")]
-    pub(crate) dir: PathBuf,
-    /// Create a cluster, unless the directory holds a master already
-    #[arg(long, conflicts_with = "join")]
-    pub(crate) init: bool,
-    /// Join the cluster of this master, https://<address>:6443
-    #[arg(long, requires = "token", env = "KONTIKI_JOIN")]
-    pub(crate) join: Option<String>,
-    /// The join token, or @FILE to read it from a file
-    #[arg(long, env = "KONTIKI_TOKEN", hide_env_values = true)]
-    pub(crate) token: Option<String>,
-    #[command(flatten)]
-    pub(crate) master: MasterArgs,
-    /// A further DNS name or IP address for the API's certificate, such as that of a load balancer; repeatable
-    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = values::tls_san)]
-    pub(crate) tls_san: Vec<String>,
-    /// A free address on the masters' link, which the leader holds for the API; give every master the same
-    #[arg(long, value_name = "ADDRESS")]
-    pub(crate) api_vip: Option<IpAddr>,
-    /// Another master's name and new address, if all masters have moved; repeatable
-    #[arg(long = "peer", value_name = "NAME=ADDRESS", value_delimiter = ',', value_parser = peer)]
-    pub(crate) peers: Vec<(String, SocketAddr)>,
-    #[command(flatten)]
-    pub(crate) backups: BackupArgs,
-    /// The range of Service addresses, or an IPv4 and an IPv6 range; only a second range can be added after --init
-    #[arg(long, default_value = SERVICE_CIDR)]
-    pub(crate) service_cidr: String,
-    /// The range from which nodes get their pod CIDRs, or an IPv4 and an IPv6 range; as --service-cidr
-    #[arg(long, default_value = CLUSTER_CIDR)]
-    pub(crate) cluster_cidr: String,
-    /// The cluster's DNS domain; used only with --init
-    #[arg(long, default_value = CLUSTER_DOMAIN)]
-    pub(crate) cluster_domain: String,
-    /// Free addresses in the nodes' subnet for Services of type LoadBalancer, as FIRST-LAST or CIDR; give every master the same
-    #[arg(long, value_name = "RANGE,...")]
-    pub(crate) load_balancer_pool: Vec<controllers::load_balancer::Pool>,
-    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage; give every machine the same
-    #[arg(long, value_name = "NAME,...")]
-    pub(crate) disable: Vec<Disabled>,
-    /// Enable or disable API versions, as with kube-apiserver: api/beta=true, batch/v1/cronjobs=false
-    #[arg(long, value_name = "API=BOOL", value_delimiter = ',', env = "KONTIKI_RUNTIME_CONFIG")]
-    pub(crate) runtime_config: Vec<String>,
-    /// A KubeSchedulerConfiguration with the scheduler's profiles; give every master the same
-    #[arg(long, value_name = "FILE", env = "KONTIKI_SCHEDULER_CONFIG", value_parser = SchedulerConfig::read)]
-    pub(crate) scheduler_config: Option<SchedulerConfig>,
-    /// How many terminated pods are kept before the oldest are deleted; 0 keeps all
-    #[arg(long, value_name = "COUNT", env = "KONTIKI_TERMINATED_POD_GC_THRESHOLD")]
-    #[arg(default_value_t = controllers::pod_gc::terminated::DEFAULT_THRESHOLD, allow_negative_numbers = true)]
-    pub(crate) terminated_pod_gc_threshold: i32,
-    /// The maximum size of the in-memory store, including old versions
-    #[arg(long, value_name = "BYTES", env = "KONTIKI_QUOTA_BACKEND_BYTES", value_parser = clap::value_parser!(u64).range(16 << 20..))]
-    #[arg(default_value_t = ::store::Limits::default().quota_bytes)]
-    pub(crate) quota_backend_bytes: u64,
-    /// How long old revisions are kept before compaction; at most 500,000 are kept
-    #[arg(long, value_name = "DURATION", env = "KONTIKI_AUTO_COMPACTION_RETENTION", default_value = "5m", value_parser = chaos::duration)]
-    pub(crate) auto_compaction_retention: Duration,
-    /// For fault tests: a file with this process's clock offset in milliseconds
-    #[arg(long, value_name = "FILE", env = clock_offset::VARIABLE, hide = true)]
-    pub(crate) clock_ahead: Option<PathBuf>,
-    /// The longest lifetime of a certificate for a CertificateSigningRequest
-    #[arg(long, value_name = "DURATION", default_value = "365d", value_parser = access::duration)]
-    pub(crate) cluster_signing_duration: Duration,
-    #[command(flatten)]
-    pub(crate) authentication: teams::AuthenticationArgs,
-    #[command(flatten)]
-    pub(crate) audit: teams::AuditArgs,
-}
-
-impl ServerArgs {
-    /// The DNS names and IP addresses that the API's certificate has beyond the usual ones.
-    pub(crate) fn extra_names(&self) -> Vec<String> {
-        self.tls_san.iter().cloned().chain(self.api_vip.map(|address| address.to_string())).collect()
-    }
-}
-
-/// A master's name, address and ports; stored when it is created.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct MasterArgs {
-    /// This master's name; defaults to the host name
-    #[arg(long, env = "KONTIKI_NAME")]
-    pub(crate) name: Option<String>,
-    /// The address where others reach this master
-    #[arg(long, env = "KONTIKI_ADVERTISE_ADDRESS")]
-    pub(crate) advertise_address: Option<IpAddr>,
-    /// Port of the Kubernetes API
-    #[arg(long, default_value_t = API_PORT, value_parser = clap::value_parser!(u16).range(1..))]
-    pub(crate) api_port: u16,
-    /// Port of the etcd API
-    #[arg(long, default_value_t = CLIENT_PORT, value_parser = clap::value_parser!(u16).range(1..))]
-    pub(crate) client_port: u16,
-    /// Port for Raft traffic between masters
-    #[arg(long, default_value_t = PEER_PORT, value_parser = clap::value_parser!(u16).range(1..))]
-    pub(crate) peer_port: u16,
-}
-
-impl Default for MasterArgs {
-    fn default() -> Self {
-        Self { name: None, advertise_address: None, api_port: API_PORT, client_port: CLIENT_PORT, peer_port: PEER_PORT }
-    }
-}
-
-/// Flags of `kontiki agent`.
-#[derive(Args, Clone, Debug)]
-#[command(mut_args = config::with_variable)]
-pub(crate) struct AgentArgs {
-    /// The configuration file, whose keys are these flags [default: /etc/kontiki/config.yaml, if it exists]
-    #[arg(long, value_name = "FILE", env = config::VARIABLE)]
-    pub(crate) config: Option<PathBuf>,
-    /// The directory for this node's certificates, images, volumes and logs
-    #[arg(long, default_value = crate::agent::DEFAULT_DIR, env = "KONTIKI_AGENT_DIR")]
-    pub(crate) dir: PathBuf,
-    /// Join the cluster of this master, https://<address>:6443
-    #[arg(long, requires = "token", env = "KONTIKI_JOIN")]
-    pub(crate) join: Option<String>,
-    /// The join token, or @FILE to read it from a file
-    #[arg(long, env = "KONTIKI_TOKEN", hide_env_values = true)]
-    pub(crate) token: Option<String>,
-    /// The directory of a master on this machine: join its cluster without a token, with its name and address
-    #[arg(long, value_name = "DIR")]
-    pub(crate) server_dir: Option<PathBuf>,
-    /// The node's name; defaults to the host name
-    #[arg(long, env = "KONTIKI_NAME")]
-    pub(crate) name: Option<String>,
-    /// The node's address, and optionally one of the other IP family; a new one at a later start moves the node
-    #[arg(long, value_name = "ADDRESS", value_delimiter = ',', env = "KONTIKI_NODE_ADDRESS")]
-    pub(crate) node_address: Vec<IpAddr>,
-    /// A label of the Node, set at every start; repeatable
-    #[arg(long = "node-label", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = values::label)]
-    pub(crate) node_labels: Vec<(String, String)>,
-    /// A taint of the Node, set when it registers; repeatable
-    #[arg(long = "node-taint", value_name = "KEY[=VALUE]:EFFECT", value_delimiter = ',', value_parser = values::taint)]
-    pub(crate) node_taints: Vec<k8s_openapi::api::core::v1::Taint>,
-    /// The maximum number of pods on this node, at most 250
-    #[arg(long, value_name = "N", default_value_t = 110, value_parser = clap::value_parser!(u32).range(1..=250))]
-    pub(crate) max_pods: u32,
-    /// The masters' new addresses, if all of them have moved; remembered for later starts
-    #[arg(long = "master", value_name = "ADDRESS", value_delimiter = ',', value_parser = api_address)]
-    pub(crate) masters: Vec<SocketAddr>,
-    /// The directory of image archives to import; defaults to <dir>/images
-    #[arg(long)]
-    pub(crate) images: Option<PathBuf>,
-    /// The parent cgroup of this node's pods
-    #[arg(long, default_value = "kontiki")]
-    pub(crate) cgroup_root: String,
-    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage; give every machine the same
-    #[arg(long, value_name = "NAME,...")]
-    pub(crate) disable: Vec<Disabled>,
-    #[command(flatten)]
-    pub(crate) options: node_agent::Options,
-    /// For fault tests: a file with this process's clock offset in milliseconds
-    #[arg(long, value_name = "FILE", env = clock_offset::VARIABLE, hide = true)]
-    pub(crate) clock_ahead: Option<PathBuf>,
-}
-
-/// Flags of `kontiki proxy`.
-#[derive(Args, Clone, Debug)]
-pub(crate) struct ProxyArgs {
-    #[command(flatten)]
-    pub(crate) source: CredentialArgs,
-    /// Exit after this many minutes without a connection; 0 means never
-    #[arg(long, default_value_t = 10)]
-    pub(crate) idle_minutes: u32,
-}
-
-fn peer(text: &str) -> Result<(String, SocketAddr), String> {
-    let (name, address) = text.split_once('=').ok_or("write it like m2=10.0.0.2")?;
-    Ok((name.to_owned(), with_port(address, PEER_PORT)?))
-}
-
-fn api_address(text: &str) -> Result<SocketAddr, String> {
-    with_port(text, API_PORT)
-}
-
-/// An address, with this port where it names none.
-fn with_port(text: &str, port: u16) -> Result<SocketAddr, String> {
-    let alone = text.parse::<IpAddr>().map(|address| SocketAddr::new(address, port));
-    alone.or_else(|_| text.parse()).map_err(|_| format!("{text} is not an address"))
-}
-
 /// Runs the command line; returns the process's exit code.
 pub fn main() -> ExitCode {
     node_agent::use_builtin_name_services();
-    let cli = match config::complete(std::env::args_os().collect()) {
+    let cli = match kontiki_config::complete(std::env::args_os().collect()) {
         Ok(line) => Cli::parse_from(line),
         Err(error) => {
             say_error(&error);
@@ -346,7 +140,7 @@ pub fn main() -> ExitCode {
         Err(error) => {
             say_error(&error);
             // As clap's own refusals.
-            if error.is::<crate::chaos::Usage>() { ExitCode::from(2) } else { ExitCode::FAILURE }
+            if error.is::<kontiki_chaos::Usage>() { ExitCode::from(2) } else { ExitCode::FAILURE }
         }
     }
 }
@@ -354,68 +148,60 @@ pub fn main() -> ExitCode {
 /// Does it; false when it was done and showed that a promise is broken.
 fn run(command: Command) -> Result<bool> {
     let done = match command {
-        Command::Chaos(args) => return in_runtime(crate::chaos::command(args, &mut say)),
-        Command::Doctor(args) => return in_runtime(doctor::run(args, &mut say)),
-        Command::Why(args) => return in_runtime(crate::why::run(&args, &mut say)),
-        Command::History(args) => in_runtime(crate::history::run(&args, &mut say)),
-        Command::Ui(args) => in_runtime(crate::ui::run(&args, &mut say)),
-        Command::Up(args) => in_runtime(up::run(args, &mut say)),
-        Command::Simulate(args) => crate::simulate::run(args, &mut say),
+        Command::Chaos(args) => return kontiki_chaos::command(args, &mut say),
+        Command::Doctor(args) => return block_on(doctor::run(args, &mut say)),
+        Command::Why(args) => return block_on(why::run(&args, &mut say)),
+        Command::History(args) => block_on(history::run(&args, &mut say)),
+        Command::Ui(args) => block_on(ui::run(&args, &mut say)),
+        Command::Up(args) => up::run(args, kontiki_chaos::heal_leftovers, &mut say),
+        Command::Simulate(args) => kontiki_simulate::run(args, &mut say),
         Command::Down(args) => up::down(&args.dir, &mut say),
-        Command::Status(args) => in_runtime(status::show(&args, &mut say)),
-        Command::Install(args) => in_runtime(crate::install::run(args, &mut say)),
-        Command::Uninstall(args) => in_runtime(crate::install::uninstall::run(args, &mut say)),
+        Command::Status(args) => block_on(status::show(&args, &mut say)),
+        Command::Install(args) => block_on(crate::install::run(args, &mut say)),
+        Command::Uninstall(args) => block_on(crate::install::uninstall::run(args, &mut say)),
         Command::Server(args) => {
             log_to_stderr();
-            in_runtime(server::run(*args))
+            kontiki_master::run(*args)
         }
         Command::Image(args) => image::run(&args, &mut say),
-        Command::Agent(mut args) => {
-            args.options.images.default_private_registry = Some(args.dir.join("registries.yaml"));
+        Command::Agent(args) => {
             log_to_stderr();
-            in_runtime(agent::run(*args))
+            kontiki_agent::run(*args)
         }
-        Command::Token(args) => in_runtime(token::run(args)).map(|text| say(&text)),
-        Command::Kubeconfig(args) => in_runtime(kubeconfig::run(args)).map(|text| say(text.trim_end())),
-        Command::Revoke(args) => in_runtime(revoke::run(args)).map(|text| say(&text)),
-        Command::Rotate(args) => in_runtime(rotate::run(args, &mut say)),
-        Command::Snapshot(args) => in_runtime(snapshot::run(args.command, &mut say)),
-        Command::Store(store::StoreArgs { command: store::StoreCommand::Status { target, output } }) => {
-            say(&in_runtime(store_status::table(&target, output))?);
-            Ok(())
-        }
+        Command::Token(args) => block_on(token::run(args)).map(|text| say(&text)),
+        Command::Kubeconfig(args) => block_on(kubeconfig::run(args)).map(|text| say(text.trim_end())),
+        Command::Revoke(args) => block_on(revoke::run(args)).map(|text| say(&text)),
+        Command::Rotate(args) => block_on(rotate::run(args, &mut say)),
+        Command::Snapshot(args) => block_on(snapshot::run(args, &mut say)),
+        Command::Store(args) => block_on(store_status::run(args)).map(|text| say(&text)),
         Command::Completions { shell } => {
             say(&manual::completions(shell));
             Ok(())
         }
         Command::ManPages { dir } => manual::write_pages(&dir),
-        Command::Recover(args) => in_runtime(recover::run(&args, &mut say)),
+        Command::Recover(args) => block_on(recover::run(&args, &mut say)),
         Command::Leave { dir } => {
-            say(&in_runtime(leave::run(&dir))?);
+            say(&block_on(leave::run(&dir))?);
             Ok(())
         }
         Command::RenewAuthorities { dir } => {
-            say(&server::renew_authorities(&dir)?);
+            say(&kontiki_master::renew_authorities(&dir)?);
             Ok(())
         }
         Command::Proxy(args) => {
             log_to_stderr();
-            in_runtime(proxy::run(args))
+            proxy::run(args)
         }
         Command::IngressProxy(args) => {
             log_to_stderr();
             ingress_proxy::run(&args)
         }
         Command::Credential(args) => {
-            say(&in_runtime(credential::exec_credential(&args))?);
+            say(&credential::exec_credential(&args)?);
             Ok(())
         }
     };
     done.map(|()| true)
-}
-
-fn in_runtime<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build()?.block_on(work)
 }
 
 /// Text on a terminal, JSON otherwise; `RUST_LOG` filters.
@@ -450,24 +236,6 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn an_address_may_name_its_port() {
-        assert_eq!(peer("m2=10.0.0.2").unwrap(), ("m2".to_owned(), "10.0.0.2:2380".parse().unwrap()));
-        assert_eq!(peer("m2=[fd00::2]:9").unwrap().1, "[fd00::2]:9".parse().unwrap());
-        assert_eq!(api_address("fd00::2").unwrap(), "[fd00::2]:6443".parse().unwrap());
-        assert!(["10.0.0.2", "m2=m2.example", "m2="].iter().all(|text| peer(text).is_err()));
-    }
-
-    #[test]
-    fn token_commands_take_their_directory_anywhere_and_ids_that_begin_with_a_hyphen() {
-        for line in ["create --dir d --role master --hours 1 --uses 2", "--dir d list", "delete -aB_c123 --dir d"] {
-            let Command::Token(args) = Cli::parse_from(format!("kontiki token {line}").split(' ')).command else {
-                panic!("{line}");
-            };
-            assert_eq!(args.target.dir, Some("d".into()), "{line}");
-        }
     }
 
     #[test]

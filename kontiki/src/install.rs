@@ -6,21 +6,20 @@
 use std::{ffi::OsString, fs, path::Path};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use kontiki_agent::AgentArgs;
+use kontiki_config::Service;
+use kontiki_host::{files, shutdown};
+use kontiki_master::ServerArgs;
+use kontiki_pki::{
+    identity::{Master, Node},
+    join,
+};
 use nix::fcntl::{Flock, FlockArg};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::{
-    agent,
-    cli::{
-        AgentArgs, InstallArgs, ServerArgs,
-        config::{self, Service},
-    },
-    files, join,
-    pki::identity::{Master, Node},
-    server, shutdown,
-    up::preflight,
-};
+use self::args::InstallArgs;
 
+pub(crate) mod args;
 mod checks;
 mod output;
 mod plan;
@@ -44,7 +43,7 @@ pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<
     let manager = Manager::of_this_machine()?;
     let mut plan = Plan::new(args)?;
     checks::run(&mut plan, &manager, say).await?;
-    let modules = if plan.agent.is_some() { preflight::load_modules()? } else { Vec::new() };
+    let modules = if plan.agent.is_some() { kontiki_preflight::load_modules()? } else { Vec::new() };
     let (stop, mut hangup) = (shutdown::on_signal(), signal(SignalKind::hangup())?);
     let mut installation = Installation {
         is_new_master: plan.server.as_ref().is_some_and(|args| !args.dir.join("master.json").exists()),
@@ -128,7 +127,7 @@ impl Installation<'_> {
         if self.is_new_master {
             files::private_folder(&args.dir)?;
             let _lock = files::lock(&args.dir)?;
-            server::own_master(args).await?;
+            kontiki_master::own_master(args).await?;
         }
         let master = Master::load(&args.dir)?.context("the master's identity is gone")?;
         let verb = self.start(Service::Server, &args.dir, &[], say).await?;
@@ -138,7 +137,7 @@ impl Installation<'_> {
     }
 
     async fn node(&mut self, args: &AgentArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
-        let node = agent::own_node(args).await?;
+        let node = kontiki_agent::own_node(args).await?;
         let verb = self.start(Service::Agent, &args.dir, &["node.json", "pki/client.crt"], say).await?;
         if !self.modules.is_empty() {
             write(MODULES, &format!("{}\n", self.modules.join("\n")), 0o644)?;
@@ -157,8 +156,8 @@ impl Installation<'_> {
         identity: &[&str],
         say: &mut dyn FnMut(&str),
     ) -> Result<&'static str> {
-        if fs::read_to_string(config::PATH).ok().as_ref() != Some(&self.plan.text) {
-            write(config::PATH, &self.plan.text, 0o600)?;
+        if fs::read_to_string(kontiki_config::PATH).ok().as_ref() != Some(&self.plan.text) {
+            write(kontiki_config::PATH, &self.plan.text, 0o600)?;
         }
         let mut inputs = self.plan.config.flags_of(service);
         inputs.push(self.manager.program_identity()?);
@@ -191,8 +190,8 @@ impl Installation<'_> {
             return Ok("The services stay installed and keep trying.".to_owned());
         }
         match &plan.former_text {
-            Some(text) => write(config::PATH, text, 0o600)?,
-            None => files::remove_durably(Path::new(config::PATH))?,
+            Some(text) => write(kontiki_config::PATH, text, 0o600)?,
+            None => files::remove_durably(Path::new(kontiki_config::PATH))?,
         }
         let mut outcome = "Nothing was installed or changed.".to_owned();
         let mut has_left = false;

@@ -3,11 +3,11 @@
 use std::{fs, path::Path};
 
 use anyhow::Result;
+use kontiki_access::cluster::Cluster;
+use kontiki_pki::identity::Node;
 use serde::Serialize;
 use serde_json::Value;
 use testing::fixtures::released;
-
-use crate::{pki::identity::Node, up::cluster::Cluster};
 
 fn assert_read_whole<T: Serialize>(name: &str, load: fn(&Path) -> Result<Option<T>>) {
     let mut written: Value = serde_json::from_slice(&fs::read(released().join(name)).unwrap()).unwrap();

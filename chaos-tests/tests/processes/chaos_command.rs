@@ -44,7 +44,7 @@ fn a_run_of_several_faults_keeps_every_promise_and_says_so() {
     assert!(verdict.starts_with("0 of "), "{verdict}");
     assert!(verdict.contains(" acknowledged writes lost; longest write gap "), "{verdict}");
     assert!(verdict.contains(" watches resumed, 0 events lost; "), "{verdict}");
-    assert!(verdict.ends_with(" faults, all bit"), "{verdict}");
+    assert!(verdict.ends_with(" faults, all took effect"), "{verdict}");
     assert!(said.out.contains("--seed 4 --faults kill-leader,partition-leader,pause,agent-kill,flap --for 22s"));
     let junit = fs::read_to_string(junit).expect("the JUnit file");
     assert!(junit.contains("failures=\"0\"") && junit.contains("name=\"no acknowledged write is lost\""), "{junit}");

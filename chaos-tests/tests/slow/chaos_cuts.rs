@@ -65,7 +65,7 @@ fn an_eviction_and_a_cut_that_is_not_in_place_break_the_verdict() {
     let flush = format!("ip netns exec {} nft flush chain inet kontiki_chaos out", netns(&cluster, "w1"));
     let leak = during_the_cut(&format!("until {flush}; do sleep 0.05; done"));
     let said = once(&cluster, "3s", &["--faults", "split-nodes-clients", "--workload", &leak]);
-    assert_broken(&said, &["every fault bit"]);
+    assert_broken(&said, &["every fault took effect"]);
     assert!(said.out.contains("packets from w1 still reach the clients"), "{}", said.all());
 }
 

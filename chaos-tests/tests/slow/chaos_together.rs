@@ -23,7 +23,11 @@ fn two_faults_at_once_keep_every_promise_and_the_report_shows_them_together() {
     eprintln!("{}", said.out);
     assert!(said.success, "{}", said.all());
     assert!(said.out.contains(" --at-once 2 "), "it can be repeated:\n{}", said.all());
-    assert!(said.out.lines().last().unwrap_or_default().contains(" times two at once), all bit"), "{}", said.all());
+    assert!(
+        said.out.lines().last().unwrap_or_default().contains(" times two at once), all took effect"),
+        "{}",
+        said.all()
+    );
     let [junit, summary, report] = [junit, summary, report].map(|file| fs::read_to_string(file).expect("a file"));
     assert!(junit.contains("failures=\"0\"") && junit.contains(" beside "), "{junit}");
     assert!(summary.contains(" times two at once") && summary.contains(" + "), "{summary}");

@@ -12,7 +12,7 @@ fn requests_from_outside_survive_power_cuts_a_rollout_and_route_changes() {
 
     eprintln!("{}", said.out);
     assert!(said.success, "{}", said.all());
-    assert!(said.out.lines().last().unwrap_or_default().ends_with("4 faults, all bit"), "{}", said.all());
+    assert!(said.out.lines().last().unwrap_or_default().ends_with("4 faults, all took effect"), "{}", said.all());
     assert!(said.out.contains("\nLoadBalancer: ") && said.out.contains("; Ingress: "), "{}", said.all());
     is_whole(&cluster);
 }

@@ -7,19 +7,19 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
+use kontiki_agent::AgentArgs;
+use kontiki_config::Service;
+use kontiki_host::{files, machine};
+use kontiki_master::{ServerArgs, leaving};
+use kontiki_pki::{
+    identity::{Master, Node},
+    join::{
+        self,
+        token::{self, Token},
+    },
+};
 
 use super::{Manager, Plan, plan::lasting_only};
-use crate::{
-    agent,
-    cli::{AgentArgs, ServerArgs, config::Service},
-    commands::leave,
-    files,
-    join::{self, token::Token},
-    machine,
-    pki::identity::{Master, Node},
-    server,
-    up::preflight,
-};
 
 /// What a new master's directory may hold, from a refused start or a new file system.
 const OF_NEW_MASTER: &[&str] = &["lock", "lost+found"];
@@ -30,11 +30,12 @@ const OTHER_CLUSTER: &str = "`kontiki uninstall --purge` deletes its data, so th
 
 /// Checks the plan against this machine and the master that it names, and fills in a new machine's address.
 pub(super) async fn run(plan: &mut Plan, manager: &Manager, say: &mut dyn FnMut(&str)) -> Result<()> {
-    let mut needs = preflight::Plan { master: plan.server.is_some(), pods: plan.agent.is_some(), ..Default::default() };
+    let mut needs =
+        kontiki_preflight::Plan { master: plan.server.is_some(), pods: plan.agent.is_some(), ..Default::default() };
     let mut token = None;
     if let Some(args) = &mut plan.server {
         manager.check(Service::Server)?;
-        token = args.token.as_deref().map(machine::token).transpose()?;
+        token = args.token.as_deref().map(token::from_flag).transpose()?;
         master(args, token.as_ref(), manager, &mut needs).await?;
     } else {
         let own: ServerArgs = lasting_only(plan.config.clone()).args_of(Service::Server)?;
@@ -42,12 +43,12 @@ pub(super) async fn run(plan: &mut Plan, manager: &Manager, say: &mut dyn FnMut(
     }
     if let Some(args) = &mut plan.agent {
         manager.check(Service::Agent)?;
-        token = token.or(args.token.as_deref().map(machine::token).transpose()?);
+        token = token.or(args.token.as_deref().map(token::from_flag).transpose()?);
         node(args, plan.server.as_ref(), token.as_ref(), manager).await?;
         needs.dirs.push(args.dir.clone());
-        needs.ports.extend(preflight::node_ports());
+        needs.ports.extend(kontiki_preflight::node_ports());
     }
-    let findings = preflight::machine(&needs);
+    let findings = kontiki_preflight::machine(&needs);
     let warnings = findings.problems();
     findings.into_result()?;
     if !warnings.is_empty() {
@@ -60,9 +61,9 @@ async fn master(
     args: &mut ServerArgs,
     token: Option<&Token>,
     manager: &Manager,
-    needs: &mut preflight::Plan,
+    needs: &mut kontiki_preflight::Plan,
 ) -> Result<()> {
-    server::check_flags(args)?;
+    kontiki_master::check_flags(args)?;
     needs.dirs.push(args.dir.clone());
     let given = args.master.advertise_address;
     if let Some(address) = given {
@@ -78,16 +79,19 @@ async fn master(
         let toward_master = reach(args.join.as_deref(), token).await?;
         args.master.advertise_address = Some(given.or(toward_master).map_or_else(machine::address, Ok)?);
         let ports = &args.master;
-        needs.ports.extend(preflight::master_ports(ports.api_port, ports.client_port, ports.peer_port));
+        needs.ports.extend(kontiki_preflight::master_ports(ports.api_port, ports.client_port, ports.peer_port));
         return Ok(());
     };
-    server::check_unchanged(args, &master)?;
-    ensure!(!leave::is_meant(&args.dir), "this master has left its cluster: run `kontiki uninstall --purge` first");
+    kontiki_master::check_unchanged(args, &master)?;
+    ensure!(
+        !leaving::is_requested(&args.dir),
+        "this master has left its cluster: run `kontiki uninstall --purge` first"
+    );
     ensure!(is_of(token, &args.dir), "this machine is a master of another cluster than the token's: {OTHER_CLUSTER}");
     if !manager.state(Service::Server)?.is_running() {
         refuse_foreign_master(&args.dir).await?;
     }
-    needs.ports.extend(preflight::master_ports(master.ports.api, master.ports.client, master.ports.peer));
+    needs.ports.extend(kontiki_preflight::master_ports(master.ports.api, master.ports.client, master.ports.peer));
     Ok(())
 }
 
@@ -116,7 +120,8 @@ async fn node(
     };
     let founds_cluster = master.is_some_and(|master| master.init && !master.dir.join("master.json").exists());
     // A node whose certificates are of a retired CA joins again with a new token, which names the new CA.
-    let is_stranger = !is_of(token, &args.dir) && (master.is_some() || agent::is_accepted(&args.dir, &node).await);
+    let is_stranger =
+        !is_of(token, &args.dir) && (master.is_some() || kontiki_agent::is_accepted(&args.dir, &node).await);
     ensure!(!founds_cluster && !is_stranger, "this machine is a node of another cluster: {OTHER_CLUSTER}");
     ensure!(
         args.name.as_ref().is_none_or(|name| *name == node.name),
@@ -159,16 +164,16 @@ fn check_empty(dir: &Path, allowed: &[&str], flag: &str) -> Result<()> {
 
 /// Refuses a master that runs in this directory without being the installed service.
 pub(super) async fn refuse_foreign_master(dir: &Path) -> Result<()> {
-    files::lock_patiently(dir).await.map(drop).context("stop the `kontiki server` that was started by other means")
+    files::lock_with_timeout(dir).await.map(drop).context("stop the `kontiki server` that was started by other means")
 }
 
 /// The same for an agent.
 pub(super) fn refuse_foreign_agent(node: &Node) -> Result<()> {
-    let bound = TcpListener::bind((node.address, agent::KUBELET_PORT));
+    let bound = TcpListener::bind((node.address, kontiki_agent::KUBELET_PORT));
     ensure!(
         !bound.is_err_and(|error| error.kind() == std::io::ErrorKind::AddrInUse),
         "port {} is in use: stop the `kontiki agent` that was started by other means, or the program that `ss -tlnp` shows",
-        agent::KUBELET_PORT
+        kontiki_agent::KUBELET_PORT
     );
     Ok(())
 }

@@ -3,6 +3,15 @@
 use std::{fs, os::unix::fs::MetadataExt as _, path::Path};
 
 use anyhow::{Context as _, Result};
+use kontiki_access::admin::Admin;
+use kontiki_config::Service;
+use kontiki_host::files;
+use kontiki_master::ServerArgs;
+use kontiki_pki::{
+    identity::{Master, Node},
+    join::token::{Record, Role, Token},
+    records::TOKENS,
+};
 use kube::api::{Patch, PatchParams};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -11,16 +20,6 @@ use super::{
     Manager, Plan,
     readiness::{Connection, REQUEST_TIMEOUT},
     services::LOG_DIR,
-};
-use crate::{
-    cli::{ServerArgs, config::Service},
-    commands::admin::Admin,
-    files,
-    join::token::{Record, Role, Token},
-    pki::{
-        identity::{Master, Node},
-        records::TOKENS,
-    },
 };
 
 const KUBECONFIG: &str = "/etc/kontiki/kubeconfig";
@@ -122,7 +121,7 @@ async fn join_lines(args: &ServerArgs, master: &Master) -> String {
 /// A token that the cluster was created with, while it is valid.
 async fn first_token(dir: &Path, file: &str, role: Role) -> Option<Token> {
     let token: Token = fs::read_to_string(dir.join("tokens").join(file)).ok()?.parse().ok()?;
-    let row = Admin::connect(Some(dir)).await.ok()?.get(&format!("{TOKENS}{}", token.id)).await.ok()??;
+    let row = Admin::connect(&[dir]).await.ok()?.get(&format!("{TOKENS}{}", token.id)).await.ok()??;
     let record: Record = serde_json::from_slice(&row.value).ok()?;
     token.check(&record, role, api::clock::since_epoch().as_secs()).is_ok().then_some(token)
 }

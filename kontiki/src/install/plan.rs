@@ -3,11 +3,11 @@
 use std::{io::Read as _, path::Path};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use kontiki_agent::AgentArgs;
+use kontiki_config::{Config, Service};
+use kontiki_master::ServerArgs;
 
-use crate::cli::{
-    AgentArgs, InstallArgs, ServerArgs,
-    config::{self, Config, Service},
-};
+use crate::install::args::InstallArgs;
 
 /// Settings that are needed once. Stored, they would let a removed machine join again, or one that lost its disk found a new cluster.
 const NOT_STORED: [&str; 3] = ["init", "join", "token"];
@@ -35,7 +35,7 @@ impl Plan {
             ensure!(!token.trim().is_empty(), "--token -: the standard input is empty; pipe the token into it");
             args.given.0.insert("token".to_owned(), vec![token.trim().to_owned()]);
         }
-        Self::with(args, Config::read(Path::new(config::PATH))?)
+        Self::with(args, Config::read(Path::new(kontiki_config::PATH))?)
     }
 
     fn with(InstallArgs { service, given }: InstallArgs, file: Option<(String, Config)>) -> Result<Self> {
@@ -58,7 +58,7 @@ impl Plan {
                 "--dir and --agent-dir must be separate directories"
             );
             server = Some(args);
-            if config.get(config::DISABLE_AGENT) == Some("true") {
+            if config.get(kontiki_config::DISABLE_AGENT) == Some("true") {
                 refuse_agent_flags(&given)?;
                 disabled_agent = Some(own);
             } else {
@@ -102,7 +102,8 @@ pub(super) fn lasting_only(mut config: Config) -> Config {
 
 fn refuse_agent_flags(given: &Config) -> Result<()> {
     let of_server = Service::Server.flags();
-    let is_agents = |key: &&String| *key != config::DISABLE_AGENT && of_server.iter().all(|(own, _)| own != *key);
+    let is_agents =
+        |key: &&String| *key != kontiki_config::DISABLE_AGENT && of_server.iter().all(|(own, _)| own != *key);
     match given.0.keys().find(is_agents) {
         Some(key) => {
             bail!("--{key} is a flag of the agent, which is disabled: add --disable-agent=false, or leave it out")

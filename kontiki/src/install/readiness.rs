@@ -5,6 +5,13 @@ use std::{fs, net::SocketAddr, path::Path, time::Duration};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use client::{Balancer, Masters, masters::Health};
 use k8s_openapi::api::core::v1;
+use kontiki_agent::{AgentArgs, known_masters};
+use kontiki_config::Service;
+use kontiki_master::ServerArgs;
+use kontiki_pki::{
+    Pair,
+    identity::{Master, Node},
+};
 use kube::Api;
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -14,14 +21,6 @@ use tokio::{
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::services::{Manager, State};
-use crate::{
-    agent,
-    cli::{AgentArgs, ServerArgs, config::Service},
-    pki::{
-        Pair,
-        identity::{Master, Node},
-    },
-};
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 /// When the user is told what is being waited for.
@@ -56,7 +55,7 @@ impl Connection {
 
     /// As the administrator, through the master of this directory or those that it knows.
     pub(super) fn as_admin(dir: &Path, master: &Master) -> Result<Self> {
-        let mut addresses = crate::server::other_apis(dir);
+        let mut addresses = kontiki_master::other_apis(dir);
         addresses.push(SocketAddr::new(master.address, master.ports.api));
         Self::open(dir, "admin", addresses)
     }
@@ -92,12 +91,13 @@ pub(super) async fn master(
 }
 
 pub(super) async fn node(manager: &Manager, args: &AgentArgs, node: &Node, say: &mut dyn FnMut(&str)) -> Result<()> {
-    let masters =
-        if args.masters.is_empty() { agent::known_masters::all(&args.dir, node)? } else { args.masters.clone() };
+    let masters = if args.masters.is_empty() { known_masters::all(&args.dir, node)? } else { args.masters.clone() };
     let connection = Connection::open(&args.dir, "client", masters)?;
     let nodes = connection.nodes();
     let check = async || {
-        accepts(SocketAddr::new(node.address, agent::KUBELET_PORT)).await.context("it has not registered its Node")?;
+        accepts(SocketAddr::new(node.address, kontiki_agent::KUBELET_PORT))
+            .await
+            .context("it has not registered its Node")?;
         let found = nodes.get_opt(&node.name).await.context("the masters do not serve its Node")?;
         let status = found.context("its Node is not registered")?.status.unwrap_or_default();
         let ready = status.conditions.into_iter().flatten().find(|condition| condition.type_ == "Ready");

@@ -12,10 +12,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
+use kontiki_config::Service;
+use kontiki_host::{files, process::Process};
 use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};
-
-use crate::{cli::config::Service, files, up::process::Process};
 
 const SERVER_UNIT: &str = include_str!("../../../packaging/systemd/kontiki-server.service");
 const AGENT_UNIT: &str = include_str!("../../../packaging/systemd/kontiki-agent.service");

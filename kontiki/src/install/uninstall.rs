@@ -3,6 +3,14 @@
 use std::{ffi::OsString, fs, path::Path};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use kontiki_access::admin::MasterDir;
+use kontiki_admin::leave;
+use kontiki_agent::AgentArgs;
+use kontiki_config::{Config, Service};
+use kontiki_host::files;
+use kontiki_local_cluster::down;
+use kontiki_master::{ServerArgs, leaving};
+use kontiki_pki::identity::Node;
 use kube::api::DeleteParams;
 use tokio::time::timeout;
 
@@ -14,30 +22,20 @@ use super::{
     readiness::{Connection, REQUEST_TIMEOUT},
     services::{LOG_DIR, RUN_DIR},
 };
-use crate::{
-    agent,
-    cli::{
-        AgentArgs, ServerArgs, UninstallArgs,
-        config::{self, Config, Service},
-    },
-    commands::{self, admin::MasterDir},
-    files,
-    pki::identity::Node,
-    server,
-    up::down,
-};
+use crate::install::args::UninstallArgs;
 
 /// Removes whatever is installed; with nothing installed, it succeeds too.
 pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let _lock = super::lock()?;
     let manager = Manager::of_this_machine()?;
-    let config = lasting_only(Config::read(Path::new(config::PATH))?.map(|(_, config)| config).unwrap_or_default());
+    let config =
+        lasting_only(Config::read(Path::new(kontiki_config::PATH))?.map(|(_, config)| config).unwrap_or_default());
     let server: ServerArgs = config.args_of(Service::Server)?;
     let agent: AgentArgs = config.args_of(Service::Agent)?;
     let (is_master, node) = (server.dir.join("master.json").exists(), Node::load(&agent.dir)?);
     remove_node(&manager, &agent).await?;
     let mut has_left = false;
-    if args.purge && is_master && !commands::leave::is_meant(&server.dir) {
+    if args.purge && is_master && !leaving::is_requested(&server.dir) {
         match leave(&server.dir, Some(&agent)).await {
             Ok(()) => has_left = true,
             Err(error) => say(&format!(
@@ -54,7 +52,7 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
             }
         }
         remove_data(Path::new(LOG_DIR), &[])?;
-        files::remove_durably(Path::new(config::PATH))?;
+        files::remove_durably(Path::new(kontiki_config::PATH))?;
     }
     remove_empty_dirs();
     let service = if is_master { Service::Server } else { Service::Agent };
@@ -78,7 +76,7 @@ pub(super) async fn remove_node(manager: &Manager, args: &AgentArgs) -> Result<(
     manager.remove(Service::Agent).await?;
     if let Some(node) = Node::load(&args.dir)? {
         checks::refuse_foreign_agent(&node)?;
-        agent::clean_up(args, &node).await?;
+        kontiki_agent::clean_up(args, &node).await?;
     }
     files::remove_durably(Path::new(MODULES))?;
     files::remove_durably(&args.dir.join(STAMP))
@@ -97,7 +95,7 @@ pub(super) async fn remove_master(manager: &Manager, args: &ServerArgs) -> Resul
 pub(super) async fn leave(dir: &Path, agent: Option<&AgentArgs>) -> Result<()> {
     let own = MasterDir::load(dir)?.context("there is no master")?;
     let (access, own_url) = (own.etcd_access()?, own.master.url(own.master.ports.client));
-    let others = server::other_stores(dir, &own.master);
+    let others = kontiki_master::other_stores(dir, &own.master);
     let mut found = None;
     for url in [&own_url].into_iter().chain(&others) {
         if let Ok(members) = access.members(url, true).await {
@@ -120,7 +118,7 @@ pub(super) async fn leave(dir: &Path, agent: Option<&AgentArgs>) -> Result<()> {
         }
     }
     if *url == own_url {
-        commands::leave::run(dir).await?;
+        leave::run(dir).await?;
     } else if members.iter().any(|member| member.id == own.master.member_id) {
         access.remove_member(url, own.master.member_id).await?;
     }

@@ -1,0 +1,177 @@
+//! Addresses and credentials for the API of a cluster, and clients made from them.
+
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use bytes::Bytes;
+use client::{Balancer, Masters, masters::SERVER_NAME};
+use futures_util::future::join_all;
+use http::{HeaderValue, Request, Response, StatusCode, Uri, header};
+use http_body_util::{BodyExt as _, Empty, Limited};
+use hyper::body::Incoming;
+use hyper_util::rt::TokioIo;
+use kontiki_host::text::printable;
+use kontiki_pki::{Pair, Signed};
+use serde::de::DeserializeOwned;
+use tokio::{net::TcpStream, time::timeout};
+use tokio_rustls::TlsConnector;
+use tokio_util::sync::CancellationToken;
+use tower::ServiceExt as _;
+
+/// For TCP and TLS together: the kernel of a paused master still accepts connections.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+const JSON_BYTES_MAX: usize = 1 << 20;
+
+/// How to reach the API of one cluster.
+#[derive(Clone)]
+pub struct ApiAccess {
+    /// `https://host:port` of each known master, or of an address in front of them.
+    pub servers: Vec<String>,
+    /// The cluster's CAs, PEM.
+    pub authority: String,
+    /// The client certificate.
+    pub identity: Option<Pair>,
+    /// A bearer token.
+    pub token: Option<String>,
+}
+
+/// A master's response with a status other than 2xx.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct Refusal {
+    /// The HTTP status of the response.
+    pub code: StatusCode,
+    message: String,
+}
+
+impl ApiAccess {
+    /// Fails if the client certificate has expired: a master would only break off the handshake.
+    pub fn check_expiry(&self) -> Result<()> {
+        let Some(pair) = &self.identity else { return Ok(()) };
+        if let Ok(Signed { validity, .. }) = Signed::read(&pair.cert, &self.authority) {
+            ensure!(
+                api::clock::now() <= validity.until,
+                "the client certificate expired at {}: get a new one with `kontiki kubeconfig` on a master",
+                validity.until
+            );
+        }
+        Ok(())
+    }
+
+    /// The TLS configuration, with the client certificate if there is one.
+    pub fn tls(&self) -> Result<Arc<rustls::ClientConfig>> {
+        let identity = self.identity.as_ref().map(|pair| (pair.cert.as_bytes(), pair.key.as_bytes()));
+        Ok(client::tls::client_config(self.authority.as_bytes(), identity)?)
+    }
+
+    /// The addresses of the servers. One whose name does not resolve is left out, unless none does.
+    pub async fn addresses(&self) -> Result<Vec<SocketAddr>> {
+        let resolved = join_all(self.servers.iter().map(|server| resolve(server))).await;
+        let addresses: BTreeSet<SocketAddr> = resolved.iter().flatten().flatten().copied().collect();
+        if addresses.is_empty() {
+            let error = resolved.into_iter().find_map(Result::err);
+            return Err(error.unwrap_or_else(|| anyhow!("the kubeconfig names no master")));
+        }
+        Ok(addresses.into_iter().collect())
+    }
+
+    /// A client that fails over between the masters until `stop`. `component` becomes the User-Agent.
+    pub async fn client(&self, component: &'static str, stop: CancellationToken) -> Result<kube::Client> {
+        let balancer = Balancer::new(Masters::start(self.addresses().await?, self.tls()?, stop));
+        let bearer = self.bearer()?;
+        let service = balancer.map_request(move |mut request: Request<kube::client::Body>| {
+            if let Some(bearer) = &bearer {
+                request.headers_mut().insert(header::AUTHORIZATION, bearer.clone());
+            }
+            request
+        });
+        Ok(client::kube_client::over(service, component))
+    }
+
+    /// The `Authorization` header, if there is a token.
+    pub fn bearer(&self) -> Result<Option<HeaderValue>> {
+        let Some(token) = &self.token else { return Ok(None) };
+        let mut value = HeaderValue::try_from(format!("Bearer {token}")).context("the token is malformed")?;
+        value.set_sensitive(true);
+        Ok(Some(value))
+    }
+
+    /// A successful response of one master. Any other is a [`Refusal`].
+    pub async fn get(&self, address: SocketAddr, path: &str) -> Result<Response<Incoming>> {
+        let connector = TlsConnector::from(self.tls()?);
+        let name = rustls::pki_types::ServerName::try_from(SERVER_NAME)?;
+        let connect = async { connector.connect(name, TcpStream::connect(address).await?).await };
+        let stream = timeout(CONNECT_TIMEOUT, connect).await.map_err(|_| anyhow!("no response"))?.map_err(explain)?;
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        // It ends when the response has been read or dropped.
+        drop(tokio::spawn(connection));
+        let mut request = Request::get(path).header(header::HOST, SERVER_NAME).header(header::USER_AGENT, "kontiki");
+        if let Some(bearer) = self.bearer()? {
+            request = request.header(header::AUTHORIZATION, bearer);
+        }
+        let sent = sender.send_request(request.body(Empty::<Bytes>::new())?);
+        let response = timeout(RESPONSE_TIMEOUT, sent).await.map_err(|_| anyhow!("no response"))??;
+        let code = response.status();
+        if code.is_success() {
+            return Ok(response);
+        }
+        let status: serde_json::Value = json(response).await.unwrap_or_default();
+        let message = status["message"].as_str().map_or_else(|| code.to_string(), printable);
+        Err(Refusal { code, message }.into())
+    }
+
+    /// The same, decoded.
+    pub async fn get_json<T: DeserializeOwned>(&self, address: SocketAddr, path: &str) -> Result<T> {
+        json(self.get(address, path).await?).await
+    }
+}
+
+fn explain(error: std::io::Error) -> anyhow::Error {
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+        Some(rustls::Error::InvalidCertificate(_)) => {
+            anyhow!("{error}; if the cluster or its CA was replaced, get a new file with `kontiki kubeconfig`")
+        }
+        _ => error.into(),
+    }
+}
+
+async fn json<T: DeserializeOwned>(response: Response<Incoming>) -> Result<T> {
+    let body = timeout(RESPONSE_TIMEOUT, Limited::new(response.into_body(), JSON_BYTES_MAX).collect()).await?;
+    let body = body.map_err(|error| anyhow!("cannot read the response: {error}"))?.to_bytes();
+    serde_json::from_slice(&body).context("the response is not understood: upgrade this kontiki")
+}
+
+/// The host, without brackets, and the port of `https://host[:port]`.
+pub fn host_and_port(url: &str) -> Result<(String, Option<u16>)> {
+    let parsed = url.parse::<Uri>().ok().filter(|uri| uri.scheme_str() == Some("https"));
+    let parsed = parsed.filter(|uri| uri.path() == "/" && uri.query().is_none());
+    let parts = parsed.as_ref().and_then(|uri| {
+        let (host, port) = (uri.host().filter(|host| !host.is_empty())?, uri.port_u16().filter(|port| *port > 0));
+        // Anything else in the authority, such as a user or a port out of range, would be dropped unnoticed.
+        let whole = port.map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
+        (uri.authority()?.as_str() == whole).then(|| (host.trim_matches(['[', ']']).to_owned(), port))
+    });
+    let Some(parts) = parts else { bail!("{url:?} is not like https://host:6443") };
+    Ok(parts)
+}
+
+async fn resolve(url: &str) -> Result<Vec<SocketAddr>> {
+    let (host, port) = host_and_port(url)?;
+    let found = tokio::net::lookup_host((host.as_str(), port.unwrap_or(443))).await;
+    Ok(found.with_context(|| format!("cannot resolve {host}"))?.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_is_a_host_and_perhaps_a_port() {
+        assert_eq!(host_and_port("https://[fd00::1]:6443").unwrap(), ("fd00::1".to_owned(), Some(6443)));
+        assert_eq!(host_and_port("https://api.example/").unwrap(), ("api.example".to_owned(), None));
+        for bad in ["http://a", "a", "https://a/b", "https://a:0", "https://a:99999", "https://u@a", "https://:1"] {
+            assert!(host_and_port(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,12 @@
+//! How a process reaches a cluster: through the etcd port, with a master's keys, or with a kubeconfig.
+
+pub mod admin;
+pub mod api_access;
+pub mod cluster;
+pub mod etcd;
+pub mod kubeconfig;
+pub mod objects;
+pub mod routes;
+pub mod store_report;
+pub mod target;
+pub mod vip_record;

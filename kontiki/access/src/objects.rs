@@ -1,0 +1,136 @@
+//! Reads the node and pod fields that commands display, through the Kubernetes API.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, Result};
+use serde_json::Value;
+
+/// A node, as `kontiki status` shows it.
+pub struct Node {
+    /// The Node's name.
+    pub name: String,
+    /// Whether its Ready condition is true.
+    pub ready: bool,
+    /// Since when that is so.
+    pub since: String,
+    /// Why it is not Ready, in its own words.
+    pub reason: String,
+    /// The node's IP address.
+    pub address: String,
+    /// The range of its pods' addresses.
+    pub pod_cidr: String,
+    /// The agent's version.
+    pub version: String,
+}
+
+/// A pod, as `kontiki status` shows it.
+pub struct Pod {
+    /// The name of the node that it is bound to.
+    pub node: String,
+    /// Whether it is running.
+    pub running: bool,
+}
+
+/// All nodes.
+pub async fn nodes(kube: &kube::Client) -> Result<Vec<Node>> {
+    Ok(list(kube, "/api/v1/nodes").await?.iter().map(node).collect())
+}
+
+/// All pods.
+pub async fn pods(kube: &kube::Client) -> Result<Vec<Pod>> {
+    Ok(list(kube, "/api/v1/pods").await?.iter().map(pod).collect())
+}
+
+/// The nodes and pods that some master last knew of. This needs no quorum.
+pub async fn last_known(kube: &kube::Client) -> Result<(Vec<Node>, Vec<Pod>)> {
+    let nodes = list(kube, "/api/v1/nodes?resourceVersion=0").await?.iter().map(node).collect();
+    Ok((nodes, list(kube, "/api/v1/pods?resourceVersion=0").await?.iter().map(pod).collect()))
+}
+
+fn pod(pod: &Value) -> Pod {
+    Pod {
+        node: pod["spec"]["nodeName"].as_str().unwrap_or_default().to_owned(),
+        running: pod["status"]["phase"] == "Running",
+    }
+}
+
+/// When each node last renewed its lease, as the lease says it.
+pub async fn renewals(kube: &kube::Client) -> Result<BTreeMap<String, String>> {
+    let leases = list(kube, "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases").await?;
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    Ok(leases.iter().map(|lease| (text(&lease["metadata"]["name"]), text(&lease["spec"]["renewTime"]))).collect())
+}
+
+/// The containers of a pod.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Containers {
+    /// Where they run.
+    pub node: String,
+    /// Each one's name, id and restarts.
+    pub which: String,
+    /// Whether every one that is to run for ever runs.
+    pub run: bool,
+}
+
+/// The containers of every pod, by its namespace, name and uid.
+pub async fn containers(kube: &kube::Client) -> Result<BTreeMap<String, Containers>> {
+    Ok(list(kube, "/api/v1/pods").await?.iter().map(containers_of).collect())
+}
+
+fn containers_of(pod: &Value) -> (String, Containers) {
+    let (meta, spec) = (&pod["metadata"], &pod["spec"]);
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let statuses = pod["status"]["containerStatuses"].as_array().cloned().unwrap_or_default();
+    let one = |status: &Value| {
+        format!("{} {} restarts={}", text(&status["name"]), text(&status["containerID"]), status["restartCount"])
+    };
+    let pod = format!("{}/{} {}", text(&meta["namespace"]), text(&meta["name"]), text(&meta["uid"]));
+    let containers = Containers {
+        node: text(&spec["nodeName"]),
+        which: statuses.iter().map(one).collect::<Vec<_>>().join(", "),
+        run: spec["restartPolicy"] != "Always" || statuses.iter().all(|status| !status["state"]["running"].is_null()),
+    };
+    (pod, containers)
+}
+
+async fn list(kube: &kube::Client, path: &str) -> Result<Vec<Value>> {
+    let request = http::Request::get(path).body(Vec::new())?;
+    let mut found: Value = kube.request(request).await.with_context(|| format!("cannot list {path}"))?;
+    match found["items"].take() {
+        Value::Array(items) => Ok(items),
+        Value::Null => Ok(Vec::new()),
+        other => anyhow::bail!("the items of {path} are not a list: {other}"),
+    }
+}
+
+fn node(node: &Value) -> Node {
+    let entries = |value: &Value| value.as_array().cloned().unwrap_or_default();
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let ready = entries(&node["status"]["conditions"]).into_iter().find(|condition| condition["type"] == "Ready");
+    let address = entries(&node["status"]["addresses"]).into_iter().find(|address| address["type"] == "InternalIP");
+    Node {
+        name: text(&node["metadata"]["name"]),
+        ready: ready.as_ref().is_some_and(|condition| condition["status"] == "True"),
+        since: ready.as_ref().map_or(String::new(), |condition| text(&condition["lastTransitionTime"])),
+        reason: ready.map_or("it has not reported".into(), |condition| text(&condition["message"])),
+        address: address.map_or(String::new(), |address| text(&address["address"])),
+        pod_cidr: text(&node["spec"]["podCIDR"]),
+        version: text(&node["status"]["nodeInfo"]["kubeletVersion"]),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_node_is_ready_only_when_it_says_so() {
+        let with = |conditions: Value| node(&json!({"metadata": {"name": "w1"}, "status": {"conditions": conditions}}));
+        assert!(with(json!([{"type": "Ready", "status": "True"}])).ready);
+        assert!(!with(json!([{"type": "Ready", "status": "Unknown"}])).ready);
+        assert!(!with(json!([])).ready);
+        assert_eq!(with(json!([{"type": "Ready", "status": "False", "message": "no routes"}])).reason, "no routes");
+    }
+}

@@ -1,0 +1,233 @@
+//! Finds the cluster that a command is about: in a local cluster's directory, in a master's, or in a kubeconfig.
+
+use std::{
+    net::SocketAddr,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Args;
+use futures_util::future::join_all;
+use http::StatusCode;
+use kontiki_access::{
+    api_access::{ApiAccess, Refusal},
+    cluster::Cluster,
+    etcd,
+    kubeconfig::{self, Merged},
+    routes::STATUS_PATH,
+    store_report::{MemberReport, Role, StoreReport},
+    target::Target,
+};
+use kontiki_master::Peers;
+use kontiki_pki::{Pair, identity::Master};
+use kontiki_proxy::proxy::portable;
+
+use crate::master_dir;
+
+const NOT_KONTIKI: &str = "the context is not for a Kontiki cluster: choose another with --context or --kubeconfig, or \
+                           start a cluster with `kontiki up`";
+const LOCAL_DIR: &str = ".kontiki";
+
+/// Which cluster a command talks to.
+#[derive(Args, Clone, Debug, Default)]
+pub struct TargetArgs {
+    /// A local cluster's or a master's directory [default: $KUBECONFIG, .kontiki, /var/lib/kontiki/server or ~/.kube/config]
+    #[arg(long, env = "KONTIKI_DIR")]
+    pub dir: Option<PathBuf>,
+    /// Reach the cluster through this kubeconfig
+    #[arg(long, value_name = "FILE")]
+    pub kubeconfig: Option<PathBuf>,
+    /// The kubeconfig's context [default: the current one]
+    #[arg(long, value_name = "NAME")]
+    pub context: Option<String>,
+}
+
+/// Neither the flags nor the defaults lead to a Kontiki cluster.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct NoCluster(String);
+
+/// One cluster, and the credentials for it.
+pub enum Connection {
+    /// A cluster of `kontiki up`.
+    Local(Box<Cluster>, Target),
+    /// The master in this directory.
+    Master(PathBuf, Box<Master>, Target),
+    /// Only the API.
+    Remote(ApiAccess),
+}
+
+impl Connection {
+    /// Tries, in this order: the flags, `KUBECONFIG`, `.kontiki`, this machine's master, `~/.kube/config`. Of the defaults, one that
+    /// is for another kind of cluster or cannot be read gives way to the next.
+    pub fn find(args: &TargetArgs) -> Result<Self> {
+        if args.kubeconfig.is_some() || args.context.is_some() {
+            let is_flag = |dir: &PathBuf| std::env::var_os("KONTIKI_DIR").is_none_or(|it| it != dir.as_os_str());
+            ensure!(!args.dir.as_ref().is_some_and(is_flag), "give either --dir, or --kubeconfig and --context");
+            let files = args.kubeconfig.clone().map(|path| vec![path]).or_else(kubeconfig::from_environment);
+            let files = files.unwrap_or_else(|| kubeconfig::in_home().into_iter().collect());
+            return Self::of_kubeconfig(&files, args.context.as_deref());
+        }
+        if let Some(dir) = &args.dir {
+            return Self::of_directory(dir)?.with_context(|| not_found(&dir.display().to_string()));
+        }
+        let mut first_error = None;
+        if let Some(files) = kubeconfig::from_environment() {
+            // The directory of a local cluster knows more than its kubeconfig, even when no master runs.
+            if let [file] = &files[..]
+                && file.ends_with("kubeconfig")
+                && Merged::read(&files).is_ok_and(|merged| merged.is_of_local_cluster())
+                && let Some(Ok(Some(local @ Self::Local(..)))) = file.parent().map(Self::of_directory)
+            {
+                return Ok(local);
+            }
+            match Self::of_kubeconfig(&files, None) {
+                Err(error) if !Merged::read(&files).and_then(|it| it.is_kontiki(None)).unwrap_or(false) => {
+                    first_error = Some(error);
+                }
+                found => return found,
+            }
+        }
+        let has_variable = first_error.is_some();
+        let server = master_dir::server_dir();
+        for dir in [Path::new(LOCAL_DIR), &server] {
+            match Self::of_directory(dir) {
+                Ok(Some(found)) => return Ok(found),
+                Ok(None) => {}
+                Err(error) => {
+                    first_error = first_error.or(Some(error.context("run this as root, or give --kubeconfig")))
+                }
+            }
+        }
+        match kubeconfig::in_home().filter(|_| !has_variable).map(|file| Self::of_kubeconfig(&[file], None)) {
+            Some(found) => found.map_err(|error| first_error.unwrap_or(error)),
+            None => Err(first_error
+                .unwrap_or_else(|| NoCluster(not_found(&format!("{LOCAL_DIR} or {}", server.display()))).into())),
+        }
+    }
+
+    fn of_directory(dir: &Path) -> Result<Option<Self>> {
+        if let Some(cluster) = Cluster::load(dir)? {
+            let masters = cluster.masters().map(|host| (host.name.clone(), format!("https://{}:2379", host.address)));
+            let target = Target { access: etcd::Access::load(&dir.join("etcd"))?, masters: masters.collect() };
+            return Ok(Some(Self::Local(Box::new(cluster), target)));
+        }
+        let Some(master) = Master::load(dir)? else { return Ok(None) };
+        let target = Target::of_master(dir, &master)?;
+        Ok(Some(Self::Master(dir.to_owned(), Box::new(master), target)))
+    }
+
+    fn of_kubeconfig(files: &[PathBuf], context: Option<&str>) -> Result<Self> {
+        ensure!(!files.is_empty(), "no kubeconfig was found: check KUBECONFIG, or name a file with --kubeconfig");
+        let merged = Merged::read(files)?;
+        let access = || {
+            ensure!(merged.is_kontiki(context)?, NoCluster(NOT_KONTIKI.to_owned()));
+            let mut access = merged.access(context)?;
+            access.check_expiry()?;
+            let discovered = merged.id(context).map(portable::discovered_masters).unwrap_or_default();
+            access.servers.extend(discovered.iter().map(|address| format!("https://{address}")));
+            anyhow::Ok(access)
+        };
+        let names: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
+        access().map(Self::Remote).with_context(|| format!("cannot use the kubeconfig {}", names.join(":")))
+    }
+
+    /// Access to the API.
+    pub fn api(&self) -> Result<ApiAccess> {
+        match self {
+            Self::Local(cluster, _) => Merged::read(&[cluster.dir.join("kubeconfig")])?.access(Some("kontiki")),
+            Self::Master(dir, master, _) => Ok(ApiAccess {
+                servers: [vec![master.url(master.ports.api)], Peers::load(dir).apis].concat(),
+                authority: Pair::load(&dir.join("pki"), "cluster-ca")?.cert,
+                identity: Some(Pair::load(&dir.join("pki"), "admin")?),
+                token: None,
+            }),
+            Self::Remote(access) => Ok(access.clone()),
+        }
+    }
+
+    /// The state of every member. This needs no quorum.
+    pub(crate) async fn store_report(&self) -> Result<StoreReport> {
+        let access = match self {
+            Self::Local(_, target) => return StoreReport::gather(target).await,
+            Self::Master(dir, _, own) => {
+                // This master may be the one that is down.
+                let others = Peers::load(dir).stores.into_iter().map(|url| ("another master".to_owned(), url));
+                let masters = own.masters.iter().cloned().chain(others).collect();
+                return StoreReport::gather(&Target { access: own.access.clone(), masters }).await;
+            }
+            Self::Remote(access) => access,
+        };
+        let replies = ask_masters(access).await?;
+        // A master that is cut off from the others sees the least.
+        let responding = |report: &&StoreReport| report.members.iter().filter(|member| member.state.is_some()).count();
+        if let Some(best) = replies.iter().filter_map(|(_, reply)| reply.as_ref().ok()).max_by_key(responding) {
+            return Ok(StoreReport { reporter_applied: None, ..best.clone() });
+        }
+        let mut failures: Vec<_> =
+            replies.into_iter().filter_map(|(address, reply)| Some((address, reply.err()?))).collect();
+        if let Some(at) = failures.iter().position(|(_, error)| is_denied(error)) {
+            return Err(failures.swap_remove(at).1);
+        }
+        if !failures.iter().any(|(_, error)| is_too_old(error)) {
+            let each: Vec<_> = failures.iter().map(|(address, error)| format!("{address}: {error:#}")).collect();
+            bail!("no master responds: {}", each.join("; "));
+        }
+        Ok(versions_only(access, failures.iter().map(|(address, _)| *address).collect()).await)
+    }
+}
+
+fn not_found(dirs: &str) -> String {
+    format!(
+        "there is no cluster and no master in {dirs}: start one with `kontiki up`, name its directory with --dir, or give \
+         --kubeconfig"
+    )
+}
+
+/// The report of each master.
+pub(crate) async fn ask_masters(access: &ApiAccess) -> Result<Vec<(SocketAddr, Result<StoreReport>)>> {
+    let ask = |address| async move { (address, access.get_json::<StoreReport>(address, STATUS_PATH).await) };
+    Ok(join_all(access.addresses().await?.into_iter().map(ask)).await)
+}
+
+/// Whether the master lacks the route.
+fn is_too_old(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<Refusal>().is_some_and(|refusal| refusal.code == StatusCode::NOT_FOUND)
+}
+
+/// Whether a master refused the credentials, as every other would.
+pub(crate) fn is_denied(error: &anyhow::Error) -> bool {
+    let code = error.downcast_ref::<Refusal>().map(|refusal| refusal.code);
+    matches!(code, Some(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN))
+}
+
+/// The failure of one master, as text.
+pub(crate) fn describe_failure(error: &anyhow::Error) -> String {
+    match is_too_old(error) {
+        true => "too old for this; upgrade it, or run the command on that master".to_owned(),
+        false => format!("{error:#}"),
+    }
+}
+
+/// What can be known through the API if no master has the status route yet.
+async fn versions_only(access: &ApiAccess, addresses: Vec<SocketAddr>) -> StoreReport {
+    let ask = |address: SocketAddr| async move {
+        let reply = access.get_json::<serde_json::Value>(address, "/version").await.ok();
+        MemberReport {
+            name: address.to_string(),
+            address: address.ip().to_string(),
+            voter: true,
+            role: if reply.is_some() { Role::Unknown } else { Role::Silent },
+            version: reply.and_then(|it| Some(kontiki_version(it["gitVersion"].as_str()?).to_owned())),
+            ..MemberReport::default()
+        }
+    };
+    let warning = "These masters are too old to report their roles through the API: run this command on one of them.";
+    let members = join_all(addresses.into_iter().map(ask)).await;
+    StoreReport { members, warnings: vec![warning.to_owned()], ..StoreReport::default() }
+}
+
+/// `0.1.0` of `v1.37.0+kontiki.0.1.0`; any other version as it is.
+pub(crate) fn kontiki_version(version: &str) -> &str {
+    version.split_once("+kontiki.").map_or(version, |(_, own)| own)
+}

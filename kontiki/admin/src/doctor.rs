@@ -1,0 +1,196 @@
+//! `kontiki doctor`: checks a machine before Kontiki is installed on it, and a cluster afterwards.
+
+mod hosts;
+mod machine;
+mod masters;
+mod matrix;
+mod nodes;
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, ensure};
+use clap::{Args, ValueEnum};
+use kontiki_preflight::{Finding, Findings, Level};
+use serde::Serialize;
+use tokio_util::sync::CancellationToken;
+
+use self::matrix::Matrix;
+use crate::{
+    connection::{Connection, NoCluster, TargetArgs},
+    output::Output,
+};
+
+/// Each of them probes all nodes, so the matrix of a larger cluster has only some rows.
+const ROWS_MAX: usize = 64;
+/// How many names a message lists.
+const NAMES_MAX: usize = 8;
+
+/// Flags of `kontiki doctor`.
+#[derive(Args, Clone, Debug)]
+pub struct DoctorArgs {
+    /// Check only this machine, for this role; --dir is then the role's data directory
+    #[arg(long, value_enum, conflicts_with_all = ["kubeconfig", "context", "nodes"])]
+    role: Option<Role>,
+    #[command(flatten)]
+    target: TargetArgs,
+    /// Probe pod traffic only from this node; repeatable
+    #[arg(long = "node", value_name = "NAME")]
+    nodes: Vec<String>,
+    /// The output format
+    #[arg(short, long, value_enum, default_value_t)]
+    output: Output,
+}
+
+/// What a machine is for.
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    /// A master that runs pods too
+    Server,
+    /// A master without pods
+    ServerOnly,
+    /// A node that only runs pods
+    Agent,
+}
+
+/// The output of `-o json`.
+#[derive(Default, Serialize)]
+struct Report {
+    /// No check failed.
+    ok: bool,
+    machine: Findings,
+    cluster: Findings,
+    matrix: Matrix,
+}
+
+/// Runs the checks and prints the report. Returns whether no check failed.
+pub async fn run(args: DoctorArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
+    let mut report = Report::default();
+    let dir = args.target.dir.as_deref();
+    match args.role {
+        Some(role) => report.machine = machine::check(role, dir).await,
+        None => match Connection::find(&args.target) {
+            Ok(connection) => {
+                if let Connection::Master(dir, ..) = &connection {
+                    let role = if machine::has_agent(None) { Role::Server } else { Role::ServerOnly };
+                    report.machine = machine::check(role, Some(dir)).await;
+                }
+                check_cluster(&connection, &args.nodes, &mut report).await?;
+            }
+            Err(error) => without_cluster(&args, error, &mut report).await?,
+        },
+    }
+    report.ok = !report.machine.failed() && !report.cluster.failed();
+    say(&match args.output {
+        Output::Json => serde_json::to_string_pretty(&report)?,
+        Output::Table => report.text(),
+    });
+    Ok(report.ok)
+}
+
+/// Checks the machine instead, unless the user named a cluster or has one that cannot be used.
+async fn without_cluster(args: &DoctorArgs, error: anyhow::Error, report: &mut Report) -> Result<()> {
+    let TargetArgs { dir, kubeconfig, context } = &args.target;
+    let is_agent = machine::has_agent(dir.as_deref());
+    let is_named = kubeconfig.is_some() || context.is_some() || !args.nodes.is_empty();
+    let is_absent = if dir.is_some() { is_agent } else { error.is::<NoCluster>() };
+    ensure!(is_absent && !is_named, "{error:#}. To check only this machine, give --role");
+    report.machine = machine::check(if is_agent { Role::Agent } else { Role::Server }, dir.as_deref()).await;
+    let advice = "none found; to check one, run this on a master or give --kubeconfig";
+    report.cluster.0.push(Finding::skipped("cluster", advice));
+    Ok(())
+}
+
+async fn check_cluster(connection: &Connection, chosen: &[String], report: &mut Report) -> Result<()> {
+    let (access, findings) = (connection.api()?, &mut report.cluster.0);
+    let store = match connection.store_report().await {
+        Ok(store) => store,
+        Err(error) => {
+            findings.push(masters::unreachable(&error));
+            return Ok(());
+        }
+    };
+    let (has_quorum, of_store) = masters::judge(&store);
+    findings.extend(of_store);
+    let (mut hosts, of_api) = masters::ask(&access, &store).await?;
+    findings.extend(of_api);
+    if has_quorum {
+        let stop = CancellationToken::new();
+        let _stop_probing = stop.clone().drop_guard();
+        let kube = access.client("kontiki-doctor", stop).await?;
+        hosts.extend(check_nodes(&kube, chosen, report).await?);
+    } else {
+        findings.push(Finding::skipped("nodes", "without a quorum, nodes and pod traffic cannot be checked"));
+    }
+    let authority = hosts::expiry_of_pem(access.authority.as_bytes());
+    let own = access.identity.as_ref().and_then(|pair| hosts::expiry_of_pem(pair.cert.as_bytes()));
+    report.cluster.0.extend(hosts::certificates(&hosts, authority, own, api::clock::now()));
+    report.cluster.0.extend(hosts::clocks(&hosts));
+    report.cluster.0.push(hosts::versions(&hosts));
+    Ok(())
+}
+
+async fn check_nodes(kube: &kube::Client, chosen: &[String], report: &mut Report) -> Result<Vec<hosts::Host>> {
+    let findings = &mut report.cluster.0;
+    let all = match nodes::list(kube).await {
+        Ok(all) => all,
+        Err(error) => {
+            let fix = "use an admin's kubeconfig, and check that the masters' API ports are open";
+            findings.push(Finding::failed("nodes", format!("cannot list nodes: {}", nodes::refusal(&error).1), fix));
+            return Ok(Vec::new());
+        }
+    };
+    for name in chosen {
+        ensure!(all.iter().any(|node| node.name == *name), "there is no node {name:?}: see `kontiki status`");
+    }
+    findings.extend(nodes::conditions(&all));
+    let nodes::Agents { hosts, mut responding, unreachable, findings: of_agents } = nodes::ask_agents(kube, &all).await;
+    findings.extend(of_agents);
+    responding.retain(|name| chosen.is_empty() || chosen.contains(name));
+    if responding.len() > ROWS_MAX {
+        let message = format!("probing from {ROWS_MAX} of {} nodes; choose others with --node", responding.len());
+        findings.push(Finding::skipped("traffic", message));
+        responding.truncate(ROWS_MAX);
+    } else if responding.is_empty() {
+        findings.push(Finding::skipped("traffic", "no node can probe pod traffic and DNS"));
+    }
+    let ready = all.iter().filter(|node| node.ready && !unreachable.contains(&node.name));
+    let ready: BTreeSet<&str> = ready.map(|node| node.name.as_str()).collect();
+    let (matrix, of_matrix) = matrix::measure(kube, &responding, &ready).await;
+    findings.extend(of_matrix);
+    report.matrix = matrix;
+    Ok(hosts)
+}
+
+impl Report {
+    fn text(&self) -> String {
+        let sections = [
+            ("This machine", self.machine.text(|_| true)),
+            ("The cluster", self.cluster.text(|_| true)),
+            ("Pod traffic", self.matrix.text()),
+        ];
+        let sections = sections.iter().filter(|(_, text)| !text.is_empty());
+        let sections: Vec<String> = sections.map(|(title, text)| format!("{title}\n{}", text.trim_end())).collect();
+        let count = |level: Level| self.machine.0.iter().chain(&self.cluster.0).filter(|it| it.status == level).count();
+        format!("{}\n\nFailures: {}. Warnings: {}.", sections.join("\n\n"), count(Level::Failed), count(Level::Warning))
+    }
+}
+
+/// The first names, and how many more there are.
+fn listed(names: &[impl AsRef<str>]) -> String {
+    let shown: Vec<&str> = names.iter().take(NAMES_MAX).map(AsRef::as_ref).collect();
+    match names.len() - shown.len() {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_list_is_cut() {
+        assert_eq!(listed(&["a", "b"]), "a, b");
+        assert_eq!(listed(&["n"; 11]), "n, n, n, n, n, n, n, n and 3 more");
+    }
+}

@@ -1,0 +1,228 @@
+//! Checks of the masters: the store's quorum and members, and each master's API port.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result};
+use bytes::Bytes;
+use client::masters::SERVER_NAME;
+use futures_util::future::join_all;
+use http::{Request, header};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper_util::rt::TokioIo;
+use jiff::{SignedDuration, Timestamp};
+use kontiki_access::{
+    api_access::{ApiAccess, Refusal},
+    store_report::{MemberReport, Role, StoreReport},
+};
+use kontiki_preflight::Finding;
+use serde_json::{Value, json};
+use tokio::{net::TcpStream, time::timeout};
+use tokio_rustls::{TlsConnector, client::TlsStream};
+
+use super::hosts::{self, Host};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+const FSYNC_P99_ADVISED_MICROS: f64 = 100_000.0;
+const START: &str = "`systemctl start kontiki-server`, or `kontiki up`";
+
+/// The finding when there is no report of the store at all.
+pub(super) fn unreachable(error: &anyhow::Error) -> Finding {
+    let fix = match error.is::<Refusal>() {
+        true => "use an admin's kubeconfig, from `kontiki kubeconfig` on a master".to_owned(),
+        false => format!("start the masters ({START}), and open their ports to this machine"),
+    };
+    Finding::failed("masters", format!("{error:#}"), fix)
+}
+
+/// Whether a quorum may be there, and the findings.
+pub(super) fn judge(store: &StoreReport) -> (bool, Vec<Finding>) {
+    if store.members.iter().any(|member| member.role == Role::Unknown) {
+        return (true, vec![Finding::skipped("quorum", "these masters are too old to report it: run this on one")]);
+    }
+    let in_contact = |member: &&MemberReport| member.voter && matches!(member.role, Role::Leader | Role::Follower);
+    let (voters, up) = (store.voters(), store.members.iter().filter(in_contact).count());
+    let responding = store.members.iter().filter(|member| member.voter && member.role != Role::Silent).count();
+    let needed = voters / 2 + 1;
+    let state = format!("{up} of {voters} voting masters are up");
+    let quorum = match up.checked_sub(needed) {
+        None if responding >= needed => Finding::failed(
+            "quorum",
+            format!("{responding} of {voters} voting masters respond, but only {up} have a leader"),
+            "let the masters reach each other's Raft port in both directions",
+        ),
+        None => Finding::failed(
+            "quorum",
+            format!("{responding} of {voters} voting masters respond, and {needed} are needed"),
+            format!("start the others ({START}); if they are lost for good, see `kontiki recover --help`"),
+        ),
+        Some(0) => Finding::warning(
+            "quorum",
+            format!("{state}; one more failure stops the cluster"),
+            if up < voters { "bring the other masters back" } else { "add masters until there are three" },
+        ),
+        Some(margin) if voters.is_multiple_of(2) => Finding::warning(
+            "quorum",
+            format!("{state}; {margin} more may fail, no more than with {} masters", voters - 1),
+            "add or remove a master, so that their number is odd",
+        ),
+        Some(margin) => Finding::ok("quorum", format!("{state}; {margin} more may fail")),
+    };
+    // Without a quorum, having no leader is no fault of a member's own.
+    let members = store.members.iter().filter(|member| up >= needed || member.role != Role::NoLeader);
+    let mut problems: Vec<Finding> = members.filter_map(member).collect();
+    // The check of certificates reports the CA's expiry.
+    for warning in store.warnings.iter().filter(|warning| !warning.contains("renew-authorities")) {
+        let (message, fix) = warning.rsplit_once(". ").unwrap_or((warning.as_str(), "see `kontiki status`"));
+        problems.push(Finding::warning("masters", message, fix));
+    }
+    if up >= needed {
+        problems = hosts::or_ok(problems, "masters", "all respond, have caught up and have no alarm".to_owned());
+    }
+    (up >= needed, [vec![quorum], problems].concat())
+}
+
+fn member(member: &MemberReport) -> Option<Finding> {
+    let name = &member.name;
+    if let Some(problem) = member.problem() {
+        let fix = match &member.state {
+            None => format!("start it ({START}) and open its ports; if it is gone, use `etcdctl member remove`"),
+            Some(_) if member.role == Role::NoLeader => "let the masters reach each other's Raft port".to_owned(),
+            Some(state) if !state.alarms.is_empty() => {
+                format!("for NOSPACE, free disk space or raise --quota-backend-bytes; otherwise read the log of {name}")
+            }
+            Some(_) => format!("wait for it to catch up; if it does not, check the disk and the network of {name}"),
+        };
+        return Some(Finding::failed("masters", format!("master {problem}"), fix));
+    }
+    if !member.voter {
+        let fix = "wait for it to be promoted; if it stays a learner, read its log";
+        return Some(Finding::warning("masters", format!("master {name} does not vote yet"), fix));
+    }
+    let micros = member.state.as_ref()?.fsync_p99_micros.filter(|micros| *micros > FSYNC_P99_ADVISED_MICROS)?;
+    let message = format!("the fsync p99 of master {name} is {:.0} ms", micros / 1000.0);
+    Some(Finding::warning("masters", message, "put its directory on an SSD that nothing else keeps busy"))
+}
+
+/// Reads the certificate and the clock of each master that is up, at its API port.
+pub(super) async fn ask(access: &ApiAccess, store: &StoreReport) -> Result<(Vec<Host>, Vec<Finding>)> {
+    let known = access.addresses().await?;
+    let port = known.first().context("no master's address is known")?.port();
+    let mut requests = Vec::new();
+    for member in store.members.iter().filter(|member| member.role != Role::Silent) {
+        let Ok(ip) = member.address.parse::<IpAddr>() else { continue };
+        let address = known.iter().copied().find(|it| it.ip() == ip).unwrap_or(SocketAddr::new(ip, port));
+        requests.push(ask_one(access, member, address));
+    }
+    let (hosts, findings): (Vec<Host>, Vec<Option<Finding>>) = join_all(requests).await.into_iter().unzip();
+    Ok((hosts, findings.into_iter().flatten().collect()))
+}
+
+async fn ask_one(access: &ApiAccess, member: &MemberReport, address: SocketAddr) -> (Host, Option<Finding>) {
+    let version = member.version.clone().filter(|version| version != "-");
+    let mut host = Host { name: format!("master {}", member.name), version, ..Host::default() };
+    let stream = match timeout(TIMEOUT, connect(access, address)).await.context("no response").flatten() {
+        Ok(stream) => stream,
+        Err(error) => {
+            let message = format!("cannot connect to the API of {} at {address}: {error:#}", host.name);
+            let fix = "clients here cannot fail over to it: open that port to this machine, and check both clocks";
+            return (host, Some(Finding::warning("masters", message, fix)));
+        }
+    };
+    host.certificate_expires = stream.get_ref().1.peer_certificates().and_then(|chain| hosts::expiry(chain.first()?));
+    host.offset = timeout(TIMEOUT, clock_offset(access, stream)).await.ok().and_then(Result::ok);
+    (host, None)
+}
+
+async fn connect(access: &ApiAccess, address: SocketAddr) -> Result<TlsStream<TcpStream>> {
+    let name = rustls::pki_types::ServerName::try_from(SERVER_NAME)?;
+    Ok(TlsConnector::from(access.tls()?).connect(name, TcpStream::connect(address).await?).await?)
+}
+
+/// A SelfSubjectReview needs no permission, stores nothing, and comes back with the master's time.
+async fn clock_offset(access: &ApiAccess, stream: TlsStream<TcpStream>) -> Result<SignedDuration> {
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    // It ends when the sender and the response are dropped.
+    drop(tokio::spawn(connection));
+    let mut request = Request::post("/apis/authentication.k8s.io/v1/selfsubjectreviews")
+        .header(header::HOST, SERVER_NAME)
+        .header(header::CONTENT_TYPE, "application/json");
+    if let Some(token) = &access.token {
+        request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+    }
+    let review = json!({ "apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview" });
+    let sent = api::clock::now();
+    let response = sender.send_request(request.body(Full::new(Bytes::from(review.to_string())))?).await?;
+    let (received, (head, body)) = (api::clock::now(), response.into_parts());
+    let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(anyhow::Error::from_boxed)?;
+    let review: Value = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
+    let time: Timestamp = match review["metadata"]["creationTimestamp"].as_str() {
+        Some(time) => time.parse()?,
+        // Older masters tell their time only here.
+        None => {
+            let date = head.headers.get(header::DATE).context("the response has no date")?;
+            jiff::fmt::rfc2822::parse(date.to_str()?)?.timestamp()
+        }
+    };
+    Ok(hosts::offset(time, sent, received))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kontiki_access::store_report::MemberState;
+    use kontiki_preflight::Level;
+
+    fn store(up: usize, down: usize) -> StoreReport {
+        let member = |number: usize| MemberReport {
+            name: format!("m{number}"),
+            voter: true,
+            role: if number <= up { Role::Follower } else { Role::Silent },
+            state: (number <= up).then(MemberState::default),
+            ..MemberReport::default()
+        };
+        StoreReport { members: (1..=up + down).map(member).collect(), ..StoreReport::default() }
+    }
+
+    #[test]
+    fn the_margin_is_how_many_more_masters_may_fail() {
+        let of = |up, down| judge(&store(up, down));
+        of(5, 0).1[0].assert(Level::Ok, &["2 more may fail"]);
+        of(4, 1).1[0].assert(Level::Ok, &["4 of 5", "1 more may fail"]);
+        of(4, 0).1[0].assert(Level::Warning, &["odd"]);
+        of(2, 1).1[0].assert(Level::Warning, &["one more failure", "back"]);
+        of(2, 1).1[1].assert(Level::Failed, &["master m3 does not respond", "systemctl start"]);
+        of(1, 0).1[0].assert(Level::Warning, &["three"]);
+        of(1, 2).1[0].assert(Level::Failed, &["2 are needed", "kontiki recover"]);
+        assert!(of(2, 1).0 && !of(2, 2).0);
+    }
+
+    #[test]
+    fn masters_without_a_leader_are_told_apart_from_dead_ones() {
+        let of = |up, down| {
+            let mut store = store(up, down);
+            store.members.iter_mut().take(up).for_each(|member| member.role = Role::NoLeader);
+            judge(&store).1
+        };
+        of(3, 0)[0].assert(Level::Failed, &["3 of 3 voting masters respond", "Raft port"]);
+        of(1, 2)[0].assert(Level::Failed, &["1 of 3 voting masters respond", "start the others"]);
+        assert_eq!((of(3, 0).len(), of(1, 2).len()), (1, 3));
+    }
+
+    #[test]
+    fn a_member_in_trouble_is_named() {
+        let with = |state: MemberState| {
+            let mut store = store(3, 0);
+            store.members[1].state = Some(state);
+            judge(&store).1.remove(1)
+        };
+        let well = MemberState::default;
+        with(well()).assert(Level::Ok, &[]);
+        with(MemberState { lag: 50_000, ..well() }).assert(Level::Failed, &["m2 is 50000 entries behind", "catch up"]);
+        with(MemberState { alarms: vec!["alarm:NOSPACE".into()], ..well() }).assert(Level::Failed, &["free disk"]);
+        with(MemberState { fsync_p99_micros: Some(3e5), ..well() }).assert(Level::Warning, &["m2 is 300 ms", "SSD"]);
+    }
+}

@@ -1,0 +1,176 @@
+//! The matrix of pod traffic. Each agent probes from a pod's network namespace to one on every node, and to cluster DNS.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use kontiki_host::text::align;
+use kontiki_preflight::Finding;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    hosts::or_ok,
+    listed,
+    nodes::{get, refusal},
+};
+
+/// A wider table is not printed; the findings and the JSON output have its content.
+const COLUMNS_MAX: usize = 24;
+/// Between a problem and its fix in an agent's report.
+const SEPARATORS: [&str; 2] = [": ", "; "];
+
+/// The response of an agent's `GET /network`.
+#[derive(Deserialize, Serialize)]
+struct Row {
+    #[serde(default)]
+    node: String,
+    mtu: u32,
+    local: Check,
+    /// Absent without the DNS Service.
+    dns: Option<Check>,
+    peers: Vec<Peer>,
+}
+
+#[derive(Deserialize, Serialize)]
+struct Check {
+    ok: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    problem: Option<String>,
+}
+
+#[derive(Deserialize, Serialize)]
+struct Peer {
+    node: String,
+    /// `direct` or `vxlan`.
+    path: String,
+    #[serde(flatten)]
+    check: Check,
+}
+
+impl Check {
+    fn failure(&self) -> Option<&str> {
+        (!self.ok).then(|| self.problem.as_deref().unwrap_or("the probe failed"))
+    }
+
+    fn cell(&self) -> &'static str {
+        if self.ok { "ok" } else { "FAILED" }
+    }
+}
+
+/// One row for each node that could probe.
+#[derive(Default, Serialize)]
+pub(super) struct Matrix(Vec<Row>);
+
+/// Probes from each of `from`. Paths to other nodes than the `ready` ones are left out: those nodes have failed already.
+pub(super) async fn measure(kube: &kube::Client, from: &[String], ready: &BTreeSet<&str>) -> (Matrix, Vec<Finding>) {
+    let requests: Vec<_> =
+        from.iter().map(|node| get::<Row>(kube, format!("/api/v1/nodes/{node}/proxy/network"))).collect();
+    let (mut matrix, mut findings) = (Matrix::default(), Vec::new());
+    for (node, row) in from.iter().zip(join_all(requests).await) {
+        match row {
+            Ok(mut row) => {
+                row.node.clone_from(node);
+                row.peers.retain(|peer| ready.contains(peer.node.as_str()));
+                matrix.0.push(row);
+            }
+            Err(error) => findings.push(Finding::failed(
+                "traffic",
+                format!("node {node} cannot probe the pod network: {}", refusal(&error).1),
+                format!("run `sudo kontiki doctor --role agent` on {node}, and read its agent's log"),
+            )),
+        }
+    }
+    findings.extend(matrix.findings());
+    (matrix, findings)
+}
+
+/// A failure at `places`, from an agent's text, which says what happens and then what to do.
+fn failure(check: &'static str, places: &[String], problem: &str) -> Finding {
+    let split = SEPARATORS.iter().filter_map(|it| problem.split_once(*it)).min_by_key(|(what, _)| what.len());
+    let (what, fix) = split.unwrap_or((problem, "fix that node's other failures, and read its agent's log"));
+    Finding::failed(check, format!("{}: {what}", listed(places)), fix)
+}
+
+impl Matrix {
+    fn findings(&self) -> Vec<Finding> {
+        let Some(mtu) = self.0.iter().map(|row| row.mtu).min() else { return Vec::new() };
+        let (mut lost, mut unresolved) = (BTreeMap::<&str, Vec<String>>::new(), BTreeMap::<&str, Vec<String>>::new());
+        let mut paths = 0;
+        for row in &self.0 {
+            let peers = row.peers.iter().map(|peer| (&peer.node, &peer.check));
+            for (to, check) in [(&row.node, &row.local)].into_iter().chain(peers) {
+                paths += 1;
+                if let Some(problem) = check.failure() {
+                    lost.entry(problem).or_default().push(format!("{} -> {to}", row.node));
+                }
+            }
+            let absent = "the Service kube-system/kube-dns is missing: restart a master, which creates it";
+            if let Some(problem) = row.dns.as_ref().map_or(Some(absent), Check::failure) {
+                unresolved.entry(problem).or_default().push(row.node.clone());
+            }
+        }
+        let lost = lost.iter().map(|(problem, paths)| failure("traffic", paths, problem)).collect();
+        let unresolved = unresolved.iter().map(|(problem, nodes)| failure("dns", nodes, problem)).collect();
+        let passes = format!("packets of up to {mtu} bytes pass on {paths} of {paths} paths between pods");
+        let resolves = "pods resolve cluster names through the DNS Service".to_owned();
+        [or_ok(lost, "traffic", passes), or_ok(unresolved, "dns", resolves)].concat()
+    }
+
+    /// The table; empty if nothing was measured or it would be too wide.
+    pub(super) fn text(&self) -> String {
+        let peers = self.0.iter().flat_map(|row| &row.peers).map(|peer| &peer.node);
+        let columns: BTreeSet<&String> = self.0.iter().map(|row| &row.node).chain(peers).collect();
+        if columns.is_empty() || columns.len() > COLUMNS_MAX {
+            return String::new();
+        }
+        let names = columns.iter().map(|name| (*name).clone());
+        let mut rows: Vec<Vec<String>> = vec![["FROM \\ TO".to_owned()].into_iter().chain(names).collect()];
+        rows[0].extend(["DNS".to_owned(), "MTU".to_owned()]);
+        for row in &self.0 {
+            let mut cells = vec![row.node.clone()];
+            cells.extend(columns.iter().map(|to| match row.peers.iter().find(|peer| peer.node == **to) {
+                _ if **to == row.node => row.local.cell().to_owned(),
+                Some(peer) => format!("{} ({})", peer.check.cell(), peer.path),
+                None => "-".to_owned(),
+            }));
+            cells.extend([row.dns.as_ref().map_or("FAILED", Check::cell).to_owned(), row.mtu.to_string()]);
+            rows.push(cells);
+        }
+        align(&rows)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use kontiki_preflight::Level;
+
+    /// Two nodes; `a` reports these problems with `b` and with DNS.
+    fn matrix(to_b: Option<&str>, dns: Option<&str>) -> Matrix {
+        let row = |node: &str, peer: &str, lost: Option<&str>, dns: Option<&str>| -> Value {
+            let peer = json!({"node": peer, "path": "vxlan", "ok": lost.is_none(), "problem": lost});
+            let dns = json!({"ok": dns.is_none(), "problem": dns});
+            json!({"node": node, "mtu": 1450, "local": {"ok": true}, "dns": dns, "peers": [peer]})
+        };
+        Matrix(serde_json::from_value(json!([row("a", "b", to_b, dns), row("b", "a", None, None)])).unwrap())
+    }
+
+    #[test]
+    fn a_failure_names_its_path_and_the_agents_fix() {
+        matrix(None, None).findings()[0].assert(Level::Ok, &["1450 bytes", "4 of 4"]);
+        let broken = matrix(Some("no response; allow UDP port 8472: now"), Some("queries are lost: open the firewall"));
+        broken.findings()[0].assert(Level::Failed, &["a -> b: no response\n", "fix: allow UDP port 8472: now"]);
+        broken.findings()[1].assert(Level::Failed, &["a: queries are lost\n", "fix: open the firewall"]);
+        let lines: Vec<String> =
+            broken.text().lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
+        assert_eq!(lines, ["FROM \\ TO a b DNS MTU", "a ok FAILED (vxlan) FAILED 1450", "b ok (vxlan) ok ok 1450"]);
+    }
+
+    #[test]
+    fn a_missing_dns_service_fails() {
+        let mut matrix = matrix(None, None);
+        matrix.0[1].dns = None;
+        matrix.findings()[1].assert(Level::Failed, &["b: the Service kube-system/kube-dns is missing"]);
+    }
+}

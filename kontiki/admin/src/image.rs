@@ -1,0 +1,118 @@
+//! `kontiki image`: imports and lists the images of an agent, or of all nodes of a cluster made by `kontiki up`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::File,
+    io::{self, IsTerminal as _},
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result, bail};
+use clap::{Args, Subcommand};
+use kontiki_access::cluster::Cluster;
+use kontiki_host::text::align;
+use kontiki_pki::identity::Node;
+use node_agent::image::{Inventory, Listed};
+
+/// Where to look without `--dir`.
+const DEFAULTS: [&str; 2] = [".kontiki", "/var/lib/kontiki/agent"];
+
+/// Flags of `kontiki image`.
+#[derive(Args, Clone, Debug)]
+pub struct ImageArgs {
+    /// The directory of a local cluster or of an agent; by default .kontiki, then /var/lib/kontiki/agent
+    #[arg(long, global = true, env = "KONTIKI_DIR")]
+    dir: Option<PathBuf>,
+    #[command(subcommand)]
+    command: ImageCommand,
+}
+
+#[derive(Subcommand, Clone, Debug)]
+enum ImageCommand {
+    /// Import image archives from `docker save` or in OCI layout; containers that start afterwards use them
+    Import {
+        /// Tar files, plain or compressed with gzip or zstd; - or no file reads standard input
+        #[arg(value_name = "FILE", default_value = "-")]
+        files: Vec<PathBuf>,
+    },
+    /// Show the images that each node can run without a registry
+    #[command(visible_alias = "ls")]
+    List,
+}
+
+/// Runs the subcommand.
+pub fn run(args: &ImageArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+    let nodes = nodes(args.dir.as_deref())?;
+    match &args.command {
+        ImageCommand::Import { files } => {
+            // The nodes of a local cluster share one directory of archives.
+            let (_, inventory) = nodes.first().context("this cluster has no workers, so it keeps no images")?;
+            for file in files {
+                for image in import(inventory, file)? {
+                    say(&format!("imported {} {}", image.reference, image.id.unwrap_or_default()));
+                }
+            }
+        }
+        ImageCommand::List => say(table(&nodes).trim_end()),
+    }
+    Ok(())
+}
+
+fn import(inventory: &Inventory, file: &Path) -> Result<Vec<Listed>> {
+    if file != Path::new("-") {
+        let archive = File::open(file).with_context(|| format!("cannot open {}", file.display()))?;
+        if archive.metadata()?.is_dir() {
+            bail!("{0} is a directory; for an OCI layout: tar -C {0} -c . | kontiki image import", file.display());
+        }
+        return Ok(inventory.add(archive, &file.display().to_string())?);
+    }
+    if io::stdin().is_terminal() {
+        bail!("name an archive, or pipe one in: docker save NAME:TAG | kontiki image import");
+    }
+    Ok(inventory.add(io::stdin().lock(), "standard input")?)
+}
+
+/// The nodes in the given or the default directory, by name.
+fn nodes(given: Option<&Path>) -> Result<Vec<(String, Inventory)>> {
+    let agent = std::env::var_os("KONTIKI_AGENT_DIR").map_or_else(|| DEFAULTS[1].into(), PathBuf::from);
+    let candidates = given.map_or_else(|| vec![DEFAULTS[0].into(), agent], |dir| vec![dir.to_owned()]);
+    let read = |agent: &Path, archives: &Path| {
+        Inventory::read(&agent.join("state/images"), &archives.join("images"))
+            .context("cannot read the node's images (this needs root)")
+    };
+    for dir in &candidates {
+        if let Some(cluster) = Cluster::load(dir)? {
+            let names = cluster.workers().map(|host| host.name.clone());
+            return names
+                .map(|name| read(&cluster.host_dir(&name).join("agent"), dir).map(|one| (name, one)))
+                .collect();
+        }
+        if let Some(node) = Node::load(dir)? {
+            return Ok(vec![(node.name, read(dir, dir)?)]);
+        }
+    }
+    let names: Vec<_> = candidates.iter().map(|dir| dir.display().to_string()).collect();
+    bail!("there is no cluster and no agent in {}: name its directory with --dir", names.join(" or "))
+}
+
+/// One row for each image, with the nodes that have it; then the archives that cannot be read.
+fn table(nodes: &[(String, Inventory)]) -> String {
+    let mut images: BTreeMap<_, (Option<u64>, Vec<&str>)> = BTreeMap::new();
+    let mut warnings = BTreeSet::new();
+    for (node, inventory) in nodes {
+        let (listed, errors) = inventory.list();
+        warnings.extend(errors.iter().map(|error| format!("warning: {error}\n")));
+        for image in listed {
+            let (size, nodes) = images.entry((image.reference, image.id, image.source)).or_default();
+            *size = image.size.or(*size);
+            nodes.push(node);
+        }
+    }
+    let mut rows = vec![["IMAGE", "ID", "SIZE", "SOURCE", "NODES"].map(str::to_owned).to_vec()];
+    for ((reference, id, source), (size, nodes)) in images {
+        let id = id.map_or_else(|| "-".to_owned(), |id| format!("{:.12}", id.trim_start_matches("sha256:")));
+        let size = size.map_or_else(|| "-".to_owned(), |bytes| format!("{:.1}MiB", bytes as f64 / 1_048_576.0));
+        rows.push(vec![reference, id, size, source.to_owned(), nodes.join(",")]);
+    }
+    align(&rows) + &String::from_iter(warnings)
+}

@@ -1,0 +1,17 @@
+//! The commands that an administrator runs against a cluster or a master's directory.
+
+pub mod connection;
+pub mod doctor;
+pub mod image;
+pub mod kubeconfig;
+pub mod leave;
+pub mod local_credentials;
+mod master_dir;
+pub mod output;
+pub mod recover;
+pub mod revoke;
+pub mod rotate;
+pub mod snapshot;
+pub mod status;
+pub mod store_status;
+pub mod token;

@@ -1,0 +1,141 @@
+//! The user's credentials in a local cluster's directory: the kubeconfig, and the certificate and environment for etcdctl.
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use client::{Kubeconfig, kubeconfig::Parts};
+use kontiki_access::{
+    admin::{Admin, MasterDir},
+    cluster::Cluster,
+    etcd,
+};
+use kontiki_host::files;
+use kontiki_pki::{Authority, Leaf, Pair, identity, keys::Keys};
+
+/// The first name of the kubeconfig's clusters, contexts and users.
+const NAME: &str = "kontiki";
+
+/// It lasts as long as its CA: nothing runs that could renew it, and whoever called `sudo` may have others signed anyway.
+fn administrator() -> Leaf {
+    Leaf { lasting: true, ..identity::administrator() }
+}
+
+/// Writes `kubeconfig`, `etcdctl.env` and the etcd client's files where they are missing or out of date: after a rotation of the CAs,
+/// after a recovery, or before they expire. Needs no running master.
+pub fn refresh(cluster: &Cluster) -> Result<()> {
+    let Some(master) = MasterDir::all_of(cluster).into_iter().next() else { return Ok(()) };
+    let signers = master.keys.for_clients();
+    let is_current =
+        |pair: &Pair, signer: &Pair| pair.validity(&signer.cert).is_ok_and(|it| !it.is_due(api::clock::now()));
+    let admin = match read_admin(cluster).filter(|pair| is_current(pair, &signers.cluster)) {
+        Some(pair) => pair,
+        None => Authority::from_pair(signers.cluster.clone())?.issue(&administrator())?,
+    };
+    write_kubeconfig(cluster, &master.keys, &admin)?;
+
+    let uris = identity::etcd_client(master.master.settings.cluster_id, "admin").uris;
+    let present = etcd::Access::load(&cluster.dir.join("etcd")).ok().filter(|access| {
+        let signed = kontiki_pki::Signed::read(&access.identity.cert, &signers.store.cert);
+        is_current(&access.identity, &signers.store) && signed.is_ok_and(|signed| signed.uris == uris)
+    });
+    let authority = master.keys.store_bundle();
+    match present {
+        Some(access) if access.authority == authority && cluster.dir.join("etcdctl.env").exists() => Ok(()),
+        Some(access) => write_etcd(cluster, &etcd::Access { authority, ..access }),
+        None => write_etcd(cluster, &master.etcd_access()?),
+    }
+}
+
+/// In a cluster of `kontiki up`, replaces those of these certificates that are revoked, and returns where.
+pub async fn replace_revoked(admin: &Admin) -> Result<Vec<PathBuf>> {
+    let (Some(cluster), mut replaced) = (&admin.cluster, Vec::new()) else { return Ok(Vec::new()) };
+    if let Some(pair) = read_admin(cluster)
+        && admin.is_revoked(&kontiki_pki::certificate(&pair.cert)?).await?
+    {
+        write_kubeconfig(cluster, admin.keys(), &admin.issue(&administrator()).await?)?;
+        replaced.push(cluster.dir.join("kubeconfig"));
+    }
+    if let Ok(access) = etcd::Access::load(&cluster.dir.join("etcd"))
+        && let [by_key, _] = kontiki_pki::certificate(&access.identity.cert)?.rows()
+        && admin.get(by_key).await?.is_some()
+    {
+        write_etcd(cluster, &admin.via.etcd_access()?)?;
+        replaced.push(cluster.dir.join("etcd"));
+    }
+    Ok(replaced)
+}
+
+fn read_admin(cluster: &Cluster) -> Option<Pair> {
+    let kubeconfig = Kubeconfig::read(&cluster.dir.join("kubeconfig")).ok()?;
+    let user = &kubeconfig.users.iter().find(|user| user.name == format!("{NAME}-admin-certificate"))?.user;
+    let text = |data: &Option<String>| String::from_utf8(STANDARD.decode(data.as_ref()?).ok()?).ok();
+    Some(Pair { cert: text(&user.client_certificate_data)?, key: text(&user.client_key_data)? })
+}
+
+/// Of a file that is there, only the CAs and the administrator's certificate change: its user may have added contexts.
+fn write_kubeconfig(cluster: &Cluster, keys: &Keys, admin: &Pair) -> Result<()> {
+    let masters: Vec<(String, String)> =
+        cluster.masters().map(|host| (host.name.clone(), format!("https://{}:6443", host.address))).collect();
+    let program = std::env::current_exe()?.to_string_lossy().into_owned();
+    let arguments = ["credential".to_owned(), format!("--dir={}", cluster.dir.display())];
+    let mut wanted = Kubeconfig::for_cluster(&Parts {
+        name: NAME,
+        authority_pem: keys.cluster_bundle().as_bytes(),
+        certificate_pem: admin.cert.as_bytes(),
+        key_pem: admin.key.as_bytes(),
+        proxy_port: cluster.proxy_port,
+        credential: (&program, &arguments),
+        masters: &masters,
+    });
+    let path = cluster.dir.join("kubeconfig");
+    if let Ok(present) = Kubeconfig::read(&path) {
+        let own = std::mem::replace(&mut wanted, present.clone());
+        for entry in &mut wanted.clusters {
+            if let Some(own) = own.clusters.iter().find(|own| own.name == entry.name) {
+                entry.cluster.certificate_authority_data.clone_from(&own.cluster.certificate_authority_data);
+            }
+        }
+        for entry in &mut wanted.users {
+            if let Some(own) = own.users.iter().find(|own| own.name == entry.name && own.user.exec.is_none()) {
+                entry.clone_from(own);
+            }
+        }
+        if wanted == present {
+            return Ok(());
+        }
+    }
+    wanted.write(&path)?;
+    hand_over(cluster)
+}
+
+fn write_etcd(cluster: &Cluster, access: &etcd::Access) -> Result<()> {
+    let folder = cluster.dir.join("etcd");
+    access.save(&folder)?;
+    let endpoints: Vec<String> = cluster.masters().map(|host| format!("https://{}:2379", host.address)).collect();
+    let variables = format!(
+        "export ETCDCTL_API=3\nexport ETCDCTL_ENDPOINTS={}\nexport ETCDCTL_CACERT={1}/ca.crt\n\
+         export ETCDCTL_CERT={1}/client.crt\nexport ETCDCTL_KEY={1}/client.key\n",
+        endpoints.join(","),
+        folder.display(),
+    );
+    files::write_durably(&cluster.dir.join("etcdctl.env"), variables.as_bytes(), 0o600)?;
+    hand_over(cluster)
+}
+
+/// Gives the files that are for the user to whoever called `sudo`: kubectl and etcdctl need no root. The hosts'
+/// directories stay root's own.
+pub fn hand_over(cluster: &Cluster) -> Result<()> {
+    let id = |name: &str| std::env::var(name).ok()?.parse::<u32>().ok();
+    let (Some(user), Some(group)) = (id("SUDO_UID"), id("SUDO_GID")) else { return Ok(()) };
+    let mut paths = vec![cluster.dir.clone()];
+    for folder in [cluster.dir.clone(), cluster.dir.join("etcd")].into_iter().filter(|dir| dir.exists()) {
+        let entries = std::fs::read_dir(&folder)?.collect::<std::io::Result<Vec<_>>>()?;
+        paths.extend(entries.into_iter().map(|entry| entry.path()).filter(|path| !path.ends_with("hosts")));
+    }
+    for path in paths {
+        let done = std::os::unix::fs::lchown(&path, Some(user), Some(group));
+        done.with_context(|| format!("cannot change the owner of {} to the user", path.display()))?;
+    }
+    Ok(())
+}

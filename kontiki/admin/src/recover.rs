@@ -1,0 +1,233 @@
+//! `kontiki recover`: forms a new Raft group from one surviving master after permanent quorum loss.
+//!
+//! Writes that only the lost masters had are lost. The command therefore refuses while a quorum could still form, shows
+//! a dry run first, and keeps the survivor's whole log. The new group has the same CAs, keys and objects, but a new
+//! cluster ID. A lost master that returns sees that ID in the survivor's certificate, and stops.
+//!
+//! ```text
+//! <dir>/data.recovered          the new group's data, whole
+//! <dir>/master.json.recovered   the master's new identity: from here on the recovery is finished after any crash
+//! <dir>/data.before-recovery    the data as it was
+//! ```
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Args;
+use kontiki_access::{cluster::Cluster, target::Target};
+use kontiki_host::files;
+use kontiki_master::recovery::{BEFORE, IDENTITY, RECOVERED, finish};
+use kontiki_pki::{identity::Master, random};
+use store::{
+    Member, Owner, View,
+    restore::{self, Contents, LeftOut, Stopped},
+    state_machine::Position,
+};
+
+use crate::{local_credentials, snapshot};
+
+/// Flags of `kontiki recover`.
+#[derive(Args, Clone, Debug)]
+pub struct RecoverArgs {
+    /// The surviving master's directory; the master must be stopped
+    #[arg(long, default_value = "/var/lib/kontiki/server", env = "KONTIKI_SERVER_DIR")]
+    pub(crate) dir: PathBuf,
+    /// Perform the recovery; without this, only show what would happen
+    #[arg(long)]
+    pub(crate) yes: bool,
+}
+
+/// Shows what a recovery would do, and does it with `--yes`.
+pub async fn run(args: &RecoverArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+    let dir = &args.dir;
+    let _lock = files::lock(dir).context("stop the master before a recovery")?;
+    finish(dir)?;
+    let master = Master::load(dir)?.with_context(|| format!("{} holds no master", dir.display()))?;
+    let owner = Owner { cluster_id: master.settings.cluster_id, member_id: master.member_id };
+    let stopped = restore::of_stopped_member(&dir.join("data"), owner).await?;
+    let survey = Survey::make(dir, &master, &stopped).await?;
+    say(&survey.text());
+    survey.check()?;
+    if !args.yes {
+        say("Nothing was changed. To do this, run the same command with --yes.");
+        return Ok(());
+    }
+    prepare(dir, &master, stopped.view).await?;
+    finish(dir)?;
+    if let Some(cluster) = Cluster::around(dir) {
+        local_credentials::refresh(&cluster)?;
+        say(&format!(
+            "Recovered. `kontiki up --dir {}` starts this master and joins the others to it. The data of this master as it was is \
+             in {}.",
+            cluster.dir.display(),
+            dir.join(BEFORE).display()
+        ));
+        return Ok(());
+    }
+    say(&format!(
+        "Recovered. Start this master with `kontiki server --dir {}`, and the others with --join and --token: one that still has \
+         its data sets that aside. The data of this master as it was is in {}.",
+        dir.display(),
+        dir.join(BEFORE).display()
+    ));
+    Ok(())
+}
+
+/// What is known of the group.
+struct Survey<'a> {
+    master: &'a Master,
+    contents: &'a Contents,
+    /// Why some of this master's log is missing, if so: it does not start as it is.
+    damage: Option<&'a str>,
+    /// What can be read of the log, and is of no use without what cannot.
+    left_out: Option<LeftOut>,
+    others: Vec<Other<'a>>,
+}
+
+/// Another member, and what it answers.
+struct Other<'a> {
+    member: &'a Member,
+    /// `None` when it does not answer.
+    log_end: Option<Position>,
+    /// It gave an answer that only a quorum can give.
+    has_quorum: bool,
+}
+
+impl<'a> Survey<'a> {
+    async fn make(dir: &Path, master: &'a Master, stopped: &'a Stopped) -> Result<Self> {
+        let contents = &stopped.contents;
+        let access = &Target::of_master(dir, master)?.access;
+        let others = contents.members.iter().filter(|member| member.id != master.member_id);
+        let asked = others.map(|member| async move {
+            let Some(url) = member.client_urls.first() else {
+                return Other { member, log_end: None, has_quorum: false };
+            };
+            let (log_end, members) = tokio::join!(access.log_end(url), access.members(url, true));
+            Other { member, log_end: log_end.ok(), has_quorum: members.is_ok() }
+        });
+        let others = futures_util::future::join_all(asked).await;
+        Ok(Self { master, contents, damage: stopped.damage.as_deref(), left_out: stopped.left_out, others })
+    }
+
+    fn text(&self) -> String {
+        let Contents { position, revision, keys, .. } = self.contents;
+        let mut text = format!(
+            "{} has everything up to term {}, index {}: {keys} keys at revision {revision}.\n",
+            self.master.name, position.term, position.index
+        );
+        if let Some(damage) = self.damage {
+            text.push_str(&format!("Writes after that may be missing: {damage}.\n"));
+        }
+        if let Some(left) = self.left_out {
+            text.push_str(&left_out(self.contents, left));
+        }
+        for Other { member, log_end, has_quorum } in &self.others {
+            let role = if member.learner { "learner" } else { "voter" };
+            let state = match log_end {
+                None => "does not respond".to_owned(),
+                Some(Position { term, index }) => {
+                    let with = if *has_quorum { "with" } else { "without" };
+                    format!("responds {with} a quorum, at term {term}, index {index}")
+                }
+            };
+            text.push_str(&format!("{} ({role}, {}) {state}.\n", member.name, member.client_urls.join(", ")));
+        }
+        text.push_str(&format!(
+            "A recovery makes {} the only master of a new group. Writes that it does not have are lost \
+             permanently; the other masters are refused, and must rejoin with a token.",
+            self.master.name
+        ));
+        text
+    }
+
+    /// Refuses what would lose more than is lost already.
+    fn check(&self) -> Result<()> {
+        let contents = self.contents;
+        if let Some(Other { member, .. }) = self.others.iter().find(|other| other.has_quorum) {
+            bail!("{} answers with a quorum: start this master, there is nothing to recover", member.name);
+        }
+        let voters = contents.members.iter().filter(|member| !member.learner).count();
+        let votes = |member: &Member| member.id == self.master.member_id && !member.learner;
+        let own = self.damage.is_none() && contents.members.iter().any(votes);
+        let answering = self.others.iter().filter(|other| !other.member.learner && other.log_end.is_some()).count();
+        let reachable = answering + usize::from(own);
+        ensure!(
+            reachable < voters / 2 + 1,
+            "{reachable} of {voters} voters are reachable, which is a quorum: start this master instead"
+        );
+        // As in an election: a longer log of an earlier term ends with entries that were never committed.
+        let has_more = |other: &&Other<'_>| other.log_end > Some(contents.position);
+        if let Some(Other { member, .. }) = self.others.iter().find(has_more) {
+            bail!("{} has more of the log than this master: stop it, and recover there", member.name);
+        }
+        Ok(())
+    }
+}
+
+/// Nobody knows what an entry would have done to a state without those before it, but each makes one revision at most.
+fn left_out(contents: &Contents, LeftOut { entries, first, last }: LeftOut) -> String {
+    let (index, revision) = (contents.position.index, contents.revision);
+    let newest = revision.saturating_add_unsigned(last.saturating_sub(index));
+    format!(
+        "Left out: {entries} entries that can be read, from index {first} to {last}. The entries between index \
+         {index} and them are unreadable, and no entry may be skipped. With all of them the revision would be \
+         {newest} at most: if another master has more than index {index}, recover there.\n"
+    )
+}
+
+/// Makes the new group's data and the master's new identity, beside what there is.
+async fn prepare(dir: &Path, master: &Master, view: View) -> Result<()> {
+    let settings = master.settings.succeeded(random::random_id()?);
+    let new = Master::new(settings, random::random_id()?, master.name.clone(), master.address, master.ports, true);
+    let (data, heir) = (dir.join(RECOVERED), snapshot::heir(&new));
+    if data.exists() {
+        fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;
+    }
+    let skip = restore::revisions_to_skip(view.revision(), api::clock::system_time());
+    tokio::task::spawn_blocking(move || restore::plant(&data, &view, &heir, skip)).await??;
+    new.save_as(&dir.join(IDENTITY))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn contents() -> Contents {
+        Contents {
+            owner: Owner { cluster_id: 1, member_id: 2 },
+            position: Position { term: 3, index: 40 },
+            revision: 25,
+            compacted: 0,
+            keys: 9,
+            past: 0,
+            leases: 0,
+            bytes: 0,
+            hash: 0,
+            members: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn the_survivor_with_the_later_term_has_more_however_long_the_logs_are() {
+        let master = Master::sample();
+        let member = |id| Member { id, name: format!("m{id}"), peer_urls: vec![], client_urls: vec![], learner: false };
+        let contents = Contents { members: (1..=5).map(member).collect(), ..contents() };
+        for (term, index, has_more) in [(3, 40, false), (3, 41, true), (4, 30, true), (2, 50, false)] {
+            let other =
+                Other { member: &contents.members[4], log_end: Some(Position { term, index }), has_quorum: false };
+            let survey =
+                Survey { master: &master, contents: &contents, damage: None, left_out: None, others: vec![other] };
+            assert_eq!(survey.check().is_err(), has_more, "term {term}, index {index}");
+        }
+    }
+
+    #[test]
+    fn what_is_left_out_of_a_damaged_log_is_said_in_numbers() {
+        let text = left_out(&contents(), LeftOut { entries: 12, first: 42, last: 53 });
+        assert!(text.starts_with("Left out: 12 entries that can be read, from index 42 to 53."), "{text}");
+        assert!(text.contains("the revision would be 38 at most"), "{text}");
+    }
+}

@@ -1,0 +1,182 @@
+//! `kontiki revoke`: revokes certificates on every master, and lists revocations.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use apiserver::{
+    NODE_PREFIX,
+    revocation::{self, Record},
+};
+use clap::{Args, Subcommand};
+use client::Kubeconfig;
+use kontiki_access::admin::Admin;
+use kontiki_host::{machine, text::align};
+use kontiki_pki::{
+    Signed,
+    records::{self, MASTER_STATUS, MasterStatus, NODE_OBJECTS},
+};
+use proto::etcdserverpb::RequestOp;
+
+use crate::{local_credentials, master_dir::AdminArgs};
+
+/// Flags of `kontiki revoke`.
+#[derive(Args, Clone, Debug)]
+pub struct RevokeArgs {
+    #[command(flatten)]
+    pub(crate) target: AdminArgs,
+    #[command(subcommand)]
+    pub(crate) command: RevokeCommand,
+}
+
+/// What can be revoked.
+#[derive(Subcommand, Clone, Debug)]
+pub(crate) enum RevokeCommand {
+    /// All certificates of a node; its Node object stays
+    Node {
+        /// The node's name
+        name: String,
+    },
+    /// All certificates issued to a user of the API so far
+    User {
+        /// The common name; kubernetes-admin is the administrator
+        name: String,
+    },
+    /// One client certificate of the API or of etcd's API, and its renewals
+    Certificate {
+        /// A PEM file, or a kubeconfig
+        file: PathBuf,
+    },
+    /// A master's client certificates: admin, kubelet-client and etcd-client
+    Master {
+        /// The master's name
+        name: String,
+    },
+    /// List what is revoked
+    List,
+}
+
+/// Runs one of the commands, and returns what to print.
+pub async fn run(args: RevokeArgs) -> Result<String> {
+    let admin = args.target.connect().await?;
+    let done = match args.command {
+        RevokeCommand::List => return list(&admin).await,
+        RevokeCommand::Node { name } => node(&admin, &name).await?,
+        RevokeCommand::User { name } => user(&admin, &name).await?,
+        RevokeCommand::Certificate { file } => certificate(&admin, &file).await?,
+        RevokeCommand::Master { name } => master(&admin, &name).await?,
+    };
+    let replaced = local_credentials::replace_revoked(&admin).await?;
+    let replaced = replaced.iter().map(|path| format!("\n{} has a new certificate.", path.display()));
+    Ok(done + &replaced.collect::<String>())
+}
+
+fn revoke(key: &str, name: &str) -> RequestOp {
+    let mut record = Record::default();
+    record.revoked_at = Some(api::clock::now().as_second());
+    name.clone_into(&mut record.name);
+    records::put(key, record.encode())
+}
+
+fn revoke_key(id: &str, name: &str) -> RequestOp {
+    revoke(&format!("{}{id}", revocation::KEYS), name)
+}
+
+/// Revokes all certificates of a node, and returns what to print.
+pub async fn node(admin: &Admin, name: &str) -> Result<String> {
+    machine::check_name(name)?;
+    admin.write(vec![revoke(&format!("{}{name}", revocation::NODES), "")]).await?;
+    let object = match admin.get(&format!("{NODE_OBJECTS}{name}")).await? {
+        Some(_) => "Its Node object stays.",
+        None => "There is no Node of that name.",
+    };
+    Ok(format!("The certificates of node {name} are revoked. {object} A machine with a token may now join as {name}."))
+}
+
+async fn user(admin: &Admin, name: &str) -> Result<String> {
+    if let Some(name) = name.strip_prefix(NODE_PREFIX) {
+        return node(admin, name).await;
+    }
+    ensure!((1..=1024).contains(&name.len()), "a user's name has 1 to 1024 bytes");
+    ensure!(
+        !name.starts_with("system:serviceaccount:"),
+        "a service account has tokens, not certificates: delete the ServiceAccount to end them"
+    );
+    admin.write(vec![revoke(&revocation::name_row(name), "")]).await?;
+    Ok(format!("All certificates issued to {name:?} so far are revoked. `kontiki kubeconfig` issues a new one."))
+}
+
+async fn certificate(admin: &Admin, file: &Path) -> Result<String> {
+    let shown = file.display();
+    let pem = read_certificate(file)?;
+    let trusted = admin.keys().cluster_bundle() + &admin.keys().store_bundle();
+    let signed =
+        Signed::read(&pem, &trusted).with_context(|| format!("{shown} is not a certificate of this cluster"))?;
+    let certificate = kontiki_pki::certificate(&pem)?;
+    ensure!(
+        signed.is_client || certificate.node().is_some(),
+        "{shown} is a CA or a master's serving certificate, which only `kontiki rotate ca` ends"
+    );
+    let mut changes = vec![revoke_key(&certificate.key, &certificate.name)];
+    // A node without its key has to join again, so its name is released too; unless it has done so already.
+    if certificate.node().is_some() && !admin.is_revoked(&certificate).await? {
+        changes.push(revoke(&revocation::name_row(&certificate.name), ""));
+    }
+    admin.write(changes).await?;
+    Ok(format!("The certificates of {:?} for the key {} are revoked.", certificate.name, certificate.key))
+}
+
+/// A PEM file, or the one client certificate in a kubeconfig.
+fn read_certificate(file: &Path) -> Result<String> {
+    let shown = file.display();
+    let text = fs::read_to_string(file).with_context(|| format!("cannot read {shown}"))?;
+    if let Some(block) = kontiki_pki::pem_blocks(&text).into_iter().find(|block| block.contains("BEGIN CERTIFICATE-")) {
+        return Ok(block);
+    }
+    // The parser's error would quote the file, which may be a private key.
+    let kubeconfig = Kubeconfig::read(file).ok();
+    let accesses =
+        kubeconfig.with_context(|| format!("{shown} is neither a PEM certificate nor a kubeconfig"))?.masters();
+    let mut found: Vec<Vec<u8>> = accesses.into_iter().filter_map(|access| Some(access.identity?.0)).collect();
+    found.dedup();
+    ensure!(found.len() == 1, "{shown} must hold exactly one inline client certificate: name a PEM file instead");
+    Ok(String::from_utf8(found.concat())?)
+}
+
+async fn master(admin: &Admin, name: &str) -> Result<String> {
+    let rows = admin.range(records::all(MASTER_STATUS)).await?;
+    let statuses = rows.iter().filter_map(|row| serde_json::from_slice::<MasterStatus>(&row.value).ok());
+    let keys: std::collections::BTreeMap<_, _> =
+        statuses.filter(|status| status.name == name).flat_map(|status| status.client_keys).collect();
+    ensure!(
+        !keys.is_empty(),
+        "no master named {name:?} has reported its certificates: see `kontiki store status` for the names, or revoke each file with \
+         `kontiki revoke certificate`"
+    );
+    admin.write(keys.iter().map(|(id, user)| revoke_key(id, &format!("{user} of master {name}"))).collect()).await?;
+    Ok(format!(
+        "The client certificates of master {name} are revoked; while it is a member, it issues itself new ones. If its CA keys were \
+         copied too, run `kontiki rotate ca`."
+    ))
+}
+
+async fn list(admin: &Admin) -> Result<String> {
+    let mut rows = vec![["KIND", "NAME", "REVOKED", "KEY"].map(str::to_owned).to_vec()];
+    for (kind, prefix) in [("node", revocation::NODES), ("user", revocation::USERS), ("certificate", revocation::KEYS)]
+    {
+        for row in admin.range(records::all(prefix)).await? {
+            let (record, name) = (records::revocation(&row)?, records::name_of(&row, prefix));
+            let when = match record.revoked_at.map(jiff::Timestamp::from_second) {
+                Some(time) => time?.to_string(),
+                None if record.keys.is_empty() => "Node deleted".to_owned(),
+                // A node that has joined.
+                None => continue,
+            };
+            let (name, key) = if prefix == revocation::KEYS { (record.name, name) } else { (name, "all".to_owned()) };
+            rows.push(vec![kind.to_owned(), name, when, key]);
+        }
+    }
+    Ok(align(&rows).trim_end().to_owned())
+}

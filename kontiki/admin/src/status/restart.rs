@@ -1,0 +1,105 @@
+//! Whether a master can be restarted now without interrupting the API.
+
+use kontiki_access::store_report::{MemberReport, Role, StoreReport};
+use serde::Serialize;
+
+/// The verdict for the cluster.
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct Restart {
+    /// Any one master can be restarted, and the others keep a quorum.
+    pub(super) safe: bool,
+    /// Every member responds and has caught up: waiting improves nothing.
+    pub(super) settled: bool,
+    /// The master to upgrade next, if it is time and one is older than another or than this program.
+    pub(super) next: Option<String>,
+    pub(super) message: String,
+}
+
+impl Restart {
+    /// `own_version` is that of this program.
+    pub(super) fn of(report: &StoreReport, own_version: &str) -> Self {
+        let members = || report.members.iter().filter(|member| !member.id.is_empty() || member.voter);
+        let mut problems: Vec<String> = members().filter_map(MemberReport::problem).collect();
+        if problems.is_empty() && members().filter(|member| member.role == Role::Leader).count() != 1 {
+            problems.push("an election is in progress".to_owned());
+        }
+        if !problems.is_empty() {
+            return Self { safe: false, settled: false, next: None, message: format!("wait; {}", problems.join(", ")) };
+        }
+        let version = |member: &MemberReport| order(member.version.as_deref().unwrap_or_default());
+        let newest = members().map(version).fold(order(own_version), Ord::max);
+        // The leader goes last, so that leadership moves only once.
+        let older = members().filter(|member| version(member) < newest);
+        let next = older.min_by_key(|member| member.role == Role::Leader).map(|member| member.name.clone());
+        let (voters, safe) = (report.voters(), report.voters() >= 3);
+        let mut message = match safe {
+            true => "safe, one master at a time".to_owned(),
+            false => format!("interrupts the API; avoiding that takes 3 voters, and the cluster has {voters}"),
+        };
+        if let Some(next) = &next {
+            message.push_str(&format!("; next to upgrade: {next}"));
+        }
+        Self { safe, settled: true, next, message }
+    }
+}
+
+/// Whether every other member is healthy, and they have a quorum without this one.
+pub(super) fn may_restart(report: &StoreReport, member: &MemberReport) -> bool {
+    let others = || report.members.iter().filter(|other| other.voter && !std::ptr::eq(*other, member));
+    others().all(|other| other.problem().is_none()) && others().count() > report.voters() / 2
+}
+
+/// The numbers of a version, and whether it is a release: `0.2.0-rc1` comes before `0.2.0`.
+fn order(version: &str) -> (Vec<u64>, bool) {
+    let version = version.split('+').next().unwrap_or_default();
+    let numbers = version.split('-').next().unwrap_or_default().split('.');
+    (numbers.map(|number| number.parse().unwrap_or(0)).collect(), !version.contains('-'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use kontiki_access::store_report::MemberState;
+
+    fn report(members: &[(Role, &str)]) -> StoreReport {
+        let member = |(at, (role, version)): (usize, &(Role, &str))| MemberReport {
+            id: at.to_string(),
+            name: format!("m{}", at + 1),
+            voter: *role != Role::Learner,
+            role: *role,
+            version: Some((*version).to_owned()),
+            state: (*role != Role::Silent).then(MemberState::default),
+            ..MemberReport::default()
+        };
+        StoreReport { members: members.iter().enumerate().map(member).collect(), ..StoreReport::default() }
+    }
+
+    fn check(members: &[(Role, &str)], message: &str, allowed: &[bool]) {
+        let report = report(members);
+        assert_eq!(Restart::of(&report, "0.9.0").message, message);
+        assert_eq!(report.members.iter().map(|member| may_restart(&report, member)).collect::<Vec<_>>(), allowed);
+    }
+
+    #[test]
+    fn a_restart_is_safe_only_with_three_healthy_voters() {
+        let [leader, follower, learner, silent] =
+            [Role::Leader, Role::Follower, Role::Learner, Role::Silent].map(|role| (role, "0.9.0"));
+        check(&[leader, follower, follower], "safe, one master at a time", &[true; 3]);
+        check(&[leader, silent, follower], "wait; m2 does not respond", &[false, true, false]);
+        let alone = "interrupts the API; avoiding that takes 3 voters, and the cluster has 1";
+        check(&[leader, learner], alone, &[false, true]);
+        assert!(!Restart::of(&report(&[follower; 3]), "0.9.0").settled);
+    }
+
+    #[test]
+    fn the_leader_is_upgraded_last() {
+        let next = |versions: [&str; 3]| {
+            let members = [(Role::Leader, versions[0]), (Role::Follower, versions[1]), (Role::Follower, versions[2])];
+            Restart::of(&report(&members), "0.9.0").next
+        };
+        assert_eq!(next(["0.8.0", "0.8.0", "0.8.0"]).as_deref(), Some("m2"));
+        assert_eq!(next(["0.9.0", "0.10.0", "0.9.0"]).as_deref(), Some("m3"));
+        assert_eq!(next(["0.10.0-rc1", "0.10.0", "0.10.0"]).as_deref(), Some("m1"));
+        assert_eq!(next(["0.10.0"; 3]), None);
+    }
+}

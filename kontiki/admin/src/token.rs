@@ -1,0 +1,108 @@
+//! `kontiki token`: creates, lists and deletes join tokens.
+
+use anyhow::{Context as _, Result};
+use clap::{Args, Subcommand};
+use kontiki_access::admin::Admin;
+use kontiki_host::text::align;
+use kontiki_pki::{
+    join::token::{self, Record, Role},
+    records::{self, TOKENS},
+};
+
+use crate::master_dir::AdminArgs;
+
+/// Flags of `kontiki token`.
+#[derive(Args, Clone, Debug)]
+pub struct TokenArgs {
+    #[command(flatten)]
+    pub(crate) target: AdminArgs,
+    #[command(subcommand)]
+    pub(crate) command: TokenCommand,
+}
+
+/// Subcommands of `kontiki token`.
+#[derive(Subcommand, Clone, Debug)]
+pub(crate) enum TokenCommand {
+    /// Create a token; run it on a master
+    Create {
+        /// The role of the machines that may join with it
+        #[arg(long, value_enum, default_value_t = Role::Node)]
+        role: Role,
+        /// Hours until it expires
+        #[arg(long, default_value_t = 24)]
+        hours: u32,
+        /// How many machines may join with it
+        #[arg(long, default_value_t = 1)]
+        uses: u32,
+    },
+    /// List the tokens, without their secrets
+    List,
+    /// Delete a token, so that nothing more joins with it
+    Delete {
+        /// Its ID, the whole token, or @FILE that holds it
+        #[arg(allow_hyphen_values = true)]
+        token: String,
+    },
+}
+
+/// Runs one of the commands, and returns what to print.
+pub async fn run(args: TokenArgs) -> Result<String> {
+    let admin = args.target.connect().await?;
+    match args.command {
+        TokenCommand::Create { role, hours, uses } => Ok(admin.create_token(role, hours, uses).await?.to_string()),
+        TokenCommand::List => list(&admin).await,
+        TokenCommand::Delete { token } => delete(&admin, &token).await,
+    }
+}
+
+async fn list(admin: &Admin) -> Result<String> {
+    let now = api::clock::since_epoch().as_secs();
+    let mut rows = vec![["ID", "ROLE", "STATUS", "USES LEFT", "EXPIRES"].map(str::to_owned).to_vec()];
+    for row in admin.range(records::all(TOKENS)).await? {
+        let mut cells = vec![records::name_of(&row, TOKENS)];
+        match serde_json::from_slice::<Record>(&row.value) {
+            Ok(record) => cells.extend(describe(&record, now)),
+            Err(_) => cells.extend(["-", "damaged", "-", "-"].map(str::to_owned)),
+        }
+        rows.push(cells);
+    }
+    Ok(align(&rows).trim_end().to_owned())
+}
+
+fn describe(record: &Record, now: u64) -> [String; 4] {
+    let status = match (record.expires <= now, record.uses_left) {
+        (true, _) => "expired",
+        (false, 0) => "used up",
+        (false, _) => "valid",
+    };
+    let role = format!("{:?}", record.role).to_lowercase();
+    let expires = i64::try_from(record.expires).ok().and_then(|seconds| jiff::Timestamp::from_second(seconds).ok());
+    let expires = expires.map_or_else(|| "never".to_owned(), |time| time.to_string());
+    [role, status.to_owned(), record.uses_left.to_string(), expires]
+}
+
+/// `given` is an ID, a whole token, or `@FILE` with one.
+async fn delete(admin: &Admin, given: &str) -> Result<String> {
+    let id = if given.contains(['.', '@']) { token::from_flag(given)?.id } else { given.to_owned() };
+    let key = format!("{TOKENS}{id}");
+    admin.get(&key).await?.with_context(|| format!("there is no token {id:?}: `kontiki token list` shows the IDs"))?;
+    admin.write(vec![records::delete(records::one(&key))]).await?;
+    Ok(format!("Token {} is deleted. Machines that joined with it stay in the cluster.", id.escape_debug()))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::FromArgMatches as _;
+
+    use super::*;
+
+    #[test]
+    fn token_commands_take_their_directory_anywhere_and_ids_that_begin_with_a_hyphen() {
+        let command = TokenArgs::augment_args(clap::Command::new("token"));
+        for line in ["create --dir d --role master --hours 1 --uses 2", "--dir d list", "delete -aB_c123 --dir d"] {
+            let matches = command.clone().try_get_matches_from(format!("token {line}").split(' ')).unwrap();
+            let args = TokenArgs::from_arg_matches(&matches).unwrap();
+            assert_eq!(args.target.dir, Some("d".into()), "{line}");
+        }
+    }
+}

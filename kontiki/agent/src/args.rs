@@ -1,0 +1,87 @@
+//! The flags of `kontiki agent`.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+};
+
+use anyhow::Result;
+use clap::Args;
+use client::built_in::Disabled;
+use kontiki_host::{
+    clock_offset,
+    flags::{self, API_PORT, with_port},
+};
+
+mod values;
+
+/// The default of `--dir`.
+pub(crate) const DEFAULT_DIR: &str = "/var/lib/kontiki/agent";
+
+/// Flags of `kontiki agent`.
+#[derive(Args, Clone, Debug)]
+#[command(mut_args = flags::with_variable)]
+pub struct AgentArgs {
+    /// The configuration file, whose keys are these flags [default: /etc/kontiki/config.yaml, if it exists]
+    #[arg(long, value_name = "FILE", env = flags::CONFIG_VARIABLE)]
+    pub config: Option<PathBuf>,
+    /// The directory for this node's certificates, images, volumes and logs
+    #[arg(long, default_value = DEFAULT_DIR, env = "KONTIKI_AGENT_DIR")]
+    pub dir: PathBuf,
+    /// Join the cluster of this master, https://<address>:6443
+    #[arg(long, requires = "token", env = "KONTIKI_JOIN")]
+    pub join: Option<String>,
+    /// The join token, or @FILE to read it from a file
+    #[arg(long, env = "KONTIKI_TOKEN", hide_env_values = true)]
+    pub token: Option<String>,
+    /// The directory of a master on this machine: join its cluster without a token, with its name and address
+    #[arg(long, value_name = "DIR")]
+    pub server_dir: Option<PathBuf>,
+    /// The node's name; defaults to the host name
+    #[arg(long, env = "KONTIKI_NAME")]
+    pub name: Option<String>,
+    /// The node's address, and optionally one of the other IP family; a new one at a later start moves the node
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',', env = "KONTIKI_NODE_ADDRESS")]
+    pub node_address: Vec<IpAddr>,
+    /// A label of the Node, set at every start; repeatable
+    #[arg(long = "node-label", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = values::label)]
+    pub node_labels: Vec<(String, String)>,
+    /// A taint of the Node, set when it registers; repeatable
+    #[arg(long = "node-taint", value_name = "KEY[=VALUE]:EFFECT", value_delimiter = ',', value_parser = values::taint)]
+    pub(crate) node_taints: Vec<k8s_openapi::api::core::v1::Taint>,
+    /// The maximum number of pods on this node, at most 250
+    #[arg(long, value_name = "N", default_value_t = 110, value_parser = clap::value_parser!(u32).range(1..=250))]
+    pub max_pods: u32,
+    /// The masters' new addresses, if all of them have moved; remembered for later starts
+    #[arg(long = "master", value_name = "ADDRESS", value_delimiter = ',', value_parser = api_address)]
+    pub masters: Vec<SocketAddr>,
+    /// The directory of image archives to import; defaults to <dir>/images
+    #[arg(long)]
+    pub(crate) images: Option<PathBuf>,
+    /// The parent cgroup of this node's pods
+    #[arg(long, default_value = "kontiki")]
+    pub cgroup_root: String,
+    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage; give every machine the same
+    #[arg(long, value_name = "NAME,...")]
+    pub disable: Vec<Disabled>,
+    /// The flags that the node agent defines.
+    #[command(flatten)]
+    pub options: node_agent::Options,
+    /// For fault tests: a file with this process's clock offset in milliseconds
+    #[arg(long, value_name = "FILE", env = clock_offset::VARIABLE, hide = true)]
+    pub(crate) clock_ahead: Option<PathBuf>,
+}
+
+fn api_address(text: &str) -> Result<SocketAddr, String> {
+    with_port(text, API_PORT)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_master_has_the_default_port() {
+        assert_eq!(api_address("fd00::2").unwrap(), "[fd00::2]:6443".parse().unwrap());
+    }
+}

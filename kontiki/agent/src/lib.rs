@@ -1,0 +1,12 @@
+//! `kontiki agent`: joins a node to a cluster, keeps its certificates current, and runs the node agent.
+
+mod args;
+mod certificates;
+mod joining;
+pub mod known_masters;
+mod run;
+mod systemd;
+
+pub use args::AgentArgs;
+pub use joining::own_node;
+pub use run::{KUBELET_PORT, clean_up, is_accepted, run};

@@ -1,0 +1,105 @@
+//! `kontiki agent`: joins once with a token, and then starts from its directory alone.
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use anyhow::{Context as _, Result};
+use client::{Balancer, Masters, tls::ServerCertificate};
+use kontiki_host::{clock_offset, machine, runtime::block_on, shutdown};
+use kontiki_pki::{Authority, Leaf, identity::Node};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    args::{AgentArgs, DEFAULT_DIR},
+    certificates::{Certificates, Link, Standing},
+    joining::own_node,
+    known_masters, systemd,
+};
+
+/// Where masters reach a node's logs.
+pub const KUBELET_PORT: u16 = 10250;
+/// The limit of open files that containers inherit, as under k3s. Some programs allocate by it, so it is not the hard limit.
+const OPEN_FILES: u64 = 1 << 20;
+/// A node says this often that it lives, and is taken for dead after the duration.
+const LEASE_RENEWAL: Duration = Duration::from_secs(3);
+const LEASE_DURATION: Duration = Duration::from_secs(10);
+
+/// Runs until told to end; pods stay.
+pub fn run(mut args: AgentArgs) -> Result<()> {
+    args.options.images.default_private_registry = Some(args.dir.join("registries.yaml"));
+    block_on(serve(args))
+}
+
+async fn serve(args: AgentArgs) -> Result<()> {
+    machine::use_descriptors(OPEN_FILES);
+    let _moved = clock_offset::follow(args.clock_ahead.clone());
+    let stop = shutdown::on_signal();
+    // Whoever waits to be admitted can be told to end, too.
+    let Some(node) = stop.run_until_cancelled(own_node(&args)).await else { return Ok(()) };
+    let mut node = node?;
+    if !args.masters.is_empty() {
+        node.masters = args.masters.iter().map(ToString::to_string).collect();
+        node.save(&args.dir)?;
+    }
+    let certificates = Certificates::load(&args.dir)?;
+    // The link outlasts the signal: the agent reports while it terminates its pods.
+    let link_stop = tokio_util::sync::CancellationToken::new();
+    let _link_guard = link_stop.clone().drop_guard();
+    let link = Link::start(known_masters::all(&args.dir, &node)?, &certificates, link_stop)?;
+    let (serving, verifier) = (certificates.server()?, certificates.verifier()?);
+    let client_ca = certificates.trust.authorities.clone().into_bytes();
+    let config = config(&args, &node, link.client(), node_agent::ServerTls { certificate: serving.clone(), client_ca });
+    let mut renewal = JoinSet::new();
+    let mut options = args.options;
+    options.disabled = client::built_in::Disabled::union(&args.disable);
+    options.network.second_node_ip = args.node_address.get(1).copied();
+    // An agent with another directory may share the machine with other nodes.
+    options.kubelet_dir = (args.dir == Path::new(DEFAULT_DIR)).then(|| node_agent::KUBELET_DIR.into());
+    options.register_with_taints = args.node_taints;
+    options.client_verifier = Some(verifier.clone());
+    renewal.spawn(known_masters::keep(args.dir.clone(), link.masters.clone()));
+    renewal.spawn(certificates.keep(link, serving, verifier));
+    let stop = systemd::supervise_agent(&mut options.service, stop);
+    node_agent::run_with(config, options, stop).await.context("the agent stopped")
+}
+
+/// Whether the masters that the node knows accept its certificate.
+pub async fn is_accepted(dir: &Path, node: &Node) -> bool {
+    let standing = async { Certificates::load(dir)?.standing(known_masters::all(dir, node)?).await };
+    matches!(standing.await, Ok(Standing::Accepted))
+}
+
+/// Removes the pods of a stopped agent, with their mounts, cgroups, links and rules.
+pub async fn clean_up(args: &AgentArgs, node: &Node) -> Result<()> {
+    // Nothing is served and no master is asked, so the node's own certificates may be damaged.
+    let authority = Authority::generate("unused")?;
+    let pair = authority.issue(&Leaf { common_name: node.name.clone(), server: true, ..Leaf::default() })?;
+    let certificate = Arc::new(ServerCertificate::new(pair.cert.as_bytes(), pair.key.as_bytes())?);
+    let (client_ca, stopped) = (authority.cert().as_bytes().to_vec(), CancellationToken::new());
+    stopped.cancel();
+    let masters = Masters::start(node.master_addresses()?, client::tls::client_config(&client_ca, None)?, stopped);
+    let client = client::kube_client::over_balancer(Balancer::new(masters), "kontiki-agent");
+    let config = config(args, node, client, node_agent::ServerTls { certificate, client_ca });
+    node_agent::clean_up(&config).await.context("cannot remove this node's pods and network")
+}
+
+fn config(args: &AgentArgs, node: &Node, client: kube::Client, tls: node_agent::ServerTls) -> node_agent::Config {
+    node_agent::Config {
+        node_name: node.name.clone(),
+        node_ip: node.address,
+        listen: (node.address, KUBELET_PORT).into(),
+        dir: args.dir.join("state"),
+        run_dir: args.dir.join("run"),
+        log_dir: args.dir.join("log"),
+        images_dir: args.images.clone().unwrap_or_else(|| args.dir.join("images")),
+        cgroup_root: args.cgroup_root.clone(),
+        client,
+        tls,
+        cluster_domain: node.cluster_domain.clone(),
+        labels: args.node_labels.iter().cloned().collect(),
+        insecure_registries: Vec::new(),
+        max_pods: args.max_pods,
+        lease_renewal: LEASE_RENEWAL,
+        lease_duration: LEASE_DURATION,
+    }
+}

@@ -1,0 +1,94 @@
+//! Flags of `kontiki chaos`.
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::{Args, Subcommand};
+use kontiki_access::cluster::FolderArgs;
+use kontiki_host::flags::duration;
+
+use crate::faults;
+
+/// Flags of `kontiki chaos`.
+#[derive(Args, Clone, Debug)]
+pub struct ChaosArgs {
+    #[command(subcommand)]
+    pub(crate) command: ChaosCommand,
+}
+
+/// Subcommands of `kontiki chaos`.
+#[derive(Subcommand, Clone, Debug)]
+pub(crate) enum ChaosCommand {
+    /// Inject faults under writers and watchers, heal them, and check the cluster's guarantees
+    Run(Box<RunArgs>),
+    /// List the faults, one line each
+    List,
+    /// Kill a master's server or a worker's agent (SIGKILL); `heal` restarts it
+    Kill(VictimArgs),
+    /// Pause a host's process (SIGSTOP); `heal` resumes it
+    Pause(VictimArgs),
+    /// Disconnect a host from the network; `heal` reconnects it
+    Cut(VictimArgs),
+    /// Undo all faults from the commands above and from killed runs
+    Heal(FolderArgs),
+    /// Heal when standard input is closed
+    #[command(hide = true)]
+    Guard(FolderArgs),
+}
+
+/// The victim of a manual fault.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct VictimArgs {
+    /// `leader`, `follower`, or a host like m1 or w2
+    pub(crate) victim: String,
+    #[command(flatten)]
+    pub(crate) folder: FolderArgs,
+}
+
+/// Flags of `kontiki chaos run`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct RunArgs {
+    /// Which faults, by name (`kontiki chaos list`), `cuts` for all cuts between clients, nodes and masters, `traffic` for those under load from outside, or `all` for the others that this cluster can take
+    #[arg(long, value_delimiter = ',', default_value = faults::DEFAULT)]
+    pub(crate) faults: Vec<String>,
+    /// The duration of the run
+    #[arg(long = "for", value_name = "DURATION", default_value = "60s", value_parser = duration)]
+    pub(crate) length: Duration,
+    /// The longest pause before each fault
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration)]
+    pub(crate) interval: Duration,
+    /// How many faults overlap, of different kinds and on different hosts: 1 or 2
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=2))]
+    pub(crate) at_once: u8,
+    /// Repeat the schedule of this seed; by default a random seed is chosen and printed
+    #[arg(long)]
+    pub(crate) seed: Option<u64>,
+    /// For the cuts of one master: hit only `leader`, `follower` or a master like m2, not each in turn
+    #[arg(long, value_name = "MASTER")]
+    pub(crate) victim: Option<String>,
+    /// The binary that rolling-upgrade upgrades to; defaults to this one
+    #[arg(long, value_name = "FILE")]
+    pub(crate) upgrade_to: Option<PathBuf>,
+    /// Check this every 200 ms: name=http://..., name=COMMAND, or name@HOST=... from a host's network; repeatable
+    #[arg(long, value_name = "NAME=WHAT")]
+    pub(crate) probe: Vec<String>,
+    /// Run this shell command during the faults; it must not fail
+    #[arg(long, value_name = "COMMAND")]
+    pub(crate) workload: Option<String>,
+    /// The longest time that a writer may wait for an acknowledgement
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration)]
+    pub(crate) max_gap: Duration,
+    /// The longest time that a probe may fail continuously
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
+    pub(crate) max_outage: Duration,
+    /// Write a JUnit XML report
+    #[arg(long, value_name = "FILE")]
+    pub(crate) junit: Option<PathBuf>,
+    /// Write a Markdown summary, for CI systems
+    #[arg(long, value_name = "FILE")]
+    pub(crate) summary: Option<PathBuf>,
+    /// Write a self-contained HTML report
+    #[arg(long, value_name = "FILE")]
+    pub(crate) report: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) folder: FolderArgs,
+}

@@ -1,0 +1,11 @@
+//! The clients that use the cluster during a run and record what they see.
+
+pub(crate) mod probes;
+pub(crate) mod registers;
+pub(crate) mod service;
+pub(crate) mod session;
+pub(crate) mod traffic;
+pub(crate) mod user;
+pub(crate) mod watchers;
+pub(crate) mod workload;
+pub(crate) mod writer;

@@ -1,0 +1,299 @@
+//! Steady HTTP load from this machine through a LoadBalancer and an Ingress, and the changes that it has to survive.
+//!
+//! A request starts every 20 ms on a new connection, whether or not earlier ones have ended.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use client::built_in::Component;
+use http::Method;
+use kontiki_access::cluster::Cluster;
+use kontiki_local_cluster::up::Settings;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+    task::JoinSet,
+    time::{MissedTickBehavior, sleep, timeout},
+};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+
+use super::{
+    probes::{Probed, Sample},
+    session::{NAMESPACE, Session},
+};
+use crate::{
+    api::Api,
+    faults::{link, traffic::Entry},
+};
+
+/// The name of the Deployment, the Service and the Ingress.
+const NAME: &str = "traffic";
+const HOST: &str = "traffic.chaos.test";
+const PERIOD: Duration = Duration::from_millis(20);
+/// A request that takes longer has failed.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_BYTES_MAX: u64 = 1 << 16;
+/// So many requests in a row show that every pod on the way serves.
+const STEADY: usize = 50;
+const ROUTE_CHANGES: usize = 1000;
+/// A pod that was restarted several times waits out its back-off.
+const TIMEOUT: Duration = Duration::from_secs(120);
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The load through one entry.
+struct Load {
+    entry: Entry,
+    address: IpAddr,
+    samples: Arc<Mutex<Vec<Sample>>>,
+    stop: CancellationToken,
+    task: AbortOnDropHandle<()>,
+}
+
+/// The running load.
+pub(crate) struct Traffic {
+    replicas: usize,
+    loads: Vec<Load>,
+}
+
+/// Whether a pod, named `<namespace>/<name> ...`, may go during a run: [`Traffic::roll`] replaces the backend, and the
+/// Ingress proxies are removed soon after an earlier run's Ingress.
+pub(crate) fn is_transient(pod: &str) -> bool {
+    (pod.starts_with(NAMESPACE) && pod.contains(&format!("/{NAME}-")))
+        || pod.starts_with("kube-system/kontiki-ingress-")
+}
+
+impl Traffic {
+    /// Creates the objects in the run's namespace, and starts the load once it is served.
+    pub(crate) async fn start(session: &Session, cluster: &Cluster) -> Result<Self> {
+        let replicas = cluster.workers().count().clamp(2, 4);
+        session.ask(Method::POST, &collection(session, "deployments"), deployment(replicas).to_string()).await?;
+        let mut objects = vec![(Entry::LoadBalancer, "services", service())];
+        if !Settings::load(&cluster.dir)?.disables(Component::Ingress) {
+            objects.push((Entry::Ingress, "ingresses", ingress(&[HOST])));
+        }
+        let mut loads = Vec::new();
+        for (entry, plural, object) in objects {
+            session.ask(Method::POST, &collection(session, plural), object.to_string()).await?;
+            let address = until(async || {
+                let object = read(session, &path(session, plural)).await?;
+                let address = object["status"]["loadBalancer"]["ingress"][0]["ip"].as_str();
+                Ok(address
+                    .with_context(|| format!("the {} has no address: {}", entry.name(), object["status"]))?
+                    .parse::<IpAddr>()?)
+            });
+            loads.push(Load::start(entry, address.await?));
+        }
+        let traffic = Self { replicas, loads };
+        until(async || traffic.is_rolled_out(session).await).await?;
+        traffic.settle(session, &[], jiff::Timestamp::MIN).await?;
+        let began = Instant::now();
+        traffic.loads.iter().for_each(|load| load.samples.lock().retain(|sample| sample.began >= began));
+        Ok(traffic)
+    }
+
+    /// The host that this machine sends an entry's traffic to.
+    pub(crate) fn holder(&self, cluster: &Cluster, entry: Entry) -> Option<String> {
+        let load = self.loads.iter().find(|load| load.entry == entry)?;
+        link::neighbour(cluster, load.address).inspect_err(|error| tracing::warn!(%error, "no holder is known")).ok()?
+    }
+
+    /// Waits until the run's pods and those of kube-system are ready, those on the `rebooted` hosts have started after `cut`, and
+    /// requests succeed steadily.
+    pub(crate) async fn settle(&self, session: &Session, rebooted: &[String], cut: jiff::Timestamp) -> Result<()> {
+        for namespace in [session.place.namespace.as_str(), "kube-system"] {
+            until(async || {
+                let pods = read(session, &format!("/api/v1/namespaces/{namespace}/pods")).await?;
+                match pods["items"].as_array().into_iter().flatten().find(|pod| !is_back(pod, rebooted, cut)) {
+                    Some(pod) => Err(anyhow!("the pod {} is not ready", pod["metadata"]["name"])),
+                    None => Ok(()),
+                }
+            })
+            .await?;
+        }
+        let since = Instant::now();
+        for load in &self.loads {
+            until(async || load.is_steady(since)).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes a rolling update of the backend, and waits for its end.
+    pub(crate) async fn roll(&self, session: &Session) -> Result<String> {
+        let annotations = json!({ "kubectl.kubernetes.io/restartedAt": jiff::Timestamp::now().to_string() });
+        let patch = json!({ "spec": { "template": { "metadata": { "annotations": annotations } } } });
+        session.ask(Method::PATCH, &path(session, "deployments"), patch.to_string()).await?;
+        until(async || self.is_rolled_out(session).await).await?;
+        Ok(format!("{} pods were replaced", self.replicas))
+    }
+
+    /// Replaces the Ingress' second rule again and again, and waits until the last one serves.
+    pub(crate) async fn change_routes(&self, session: &Session) -> Result<String> {
+        let load = self.loads.iter().find(|load| load.entry == Entry::Ingress).context("there is no Ingress")?;
+        let (mut api, path) = (Api::of_kubeconfig(&session.kubeconfig)?, path(session, "ingresses"));
+        let round = jiff::Timestamp::now().as_millisecond();
+        let host = |change: usize| format!("change-{round}-{change}.chaos.test");
+        for change in 1..=ROUTE_CHANGES {
+            let patch = ingress(&[HOST, &host(change)]).to_string();
+            let (status, response) = timeout(TIMEOUT, api.ask(Method::PATCH, &path, patch.into())).await??;
+            ensure!(status.is_success(), "change {change}: {status}: {}", String::from_utf8_lossy(&response));
+        }
+        until(async || get(load.address, &host(ROUTE_CHANGES)).await).await?;
+        Ok(format!("the last of {ROUTE_CHANGES} routes serves"))
+    }
+
+    /// Ends the load, and gives each entry's requests in the order in which they began.
+    pub(crate) async fn finish(self) -> Result<Vec<Probed>> {
+        self.loads.iter().for_each(|load| load.stop.cancel());
+        let mut all = Vec::new();
+        for Load { entry, samples, task, .. } in self.loads {
+            task.await?;
+            let mut samples = std::mem::take(&mut *samples.lock());
+            samples.sort_by_key(|sample| sample.began);
+            all.push(Probed { name: entry.name().to_owned(), samples });
+        }
+        Ok(all)
+    }
+
+    async fn is_rolled_out(&self, session: &Session) -> Result<()> {
+        let deployment = read(session, &path(session, "deployments")).await?;
+        let (status, namespace) = (&deployment["status"], &session.place.namespace);
+        let is_current = status["observedGeneration"] == deployment["metadata"]["generation"];
+        let is_whole = ["updatedReplicas", "readyReplicas"].iter().all(|count| status[*count] == json!(self.replicas));
+        let pods =
+            read(session, &format!("/api/v1/namespaces/{namespace}/pods?labelSelector=kontiki-chaos%3D{NAME}")).await?;
+        let has_no_others = pods["items"].as_array().is_some_and(|pods| pods.len() == self.replicas);
+        ensure!(is_current && is_whole && has_no_others, "the backend's rollout has not ended: {status}");
+        Ok(())
+    }
+}
+
+impl Load {
+    fn start(entry: Entry, address: IpAddr) -> Self {
+        let (samples, stop) = (Arc::new(Mutex::new(Vec::new())), CancellationToken::new());
+        let task = AbortOnDropHandle::new(tokio::spawn(send(address, samples.clone(), stop.clone())));
+        Self { entry, address, samples, stop, task }
+    }
+
+    fn is_steady(&self, since: Instant) -> Result<()> {
+        let samples = self.samples.lock();
+        let last: Vec<&Sample> = samples.iter().rev().take(STEADY).filter(|sample| sample.began >= since).collect();
+        let failure = last.iter().find_map(|sample| sample.failure.as_deref());
+        let why = failure.unwrap_or("too few requests have ended");
+        ensure!(
+            failure.is_none() && last.len() == STEADY,
+            "the {} at {} does not serve: {why}",
+            self.entry.name(),
+            self.address
+        );
+        Ok(())
+    }
+}
+
+async fn send(address: IpAddr, samples: Arc<Mutex<Vec<Sample>>>, stop: CancellationToken) {
+    let (mut requests, mut ticks) = (JoinSet::new(), tokio::time::interval(PERIOD));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    while stop.run_until_cancelled(ticks.tick()).await.is_some() {
+        let samples = samples.clone();
+        requests.spawn(async move {
+            let began = Instant::now();
+            let failure = get(address, HOST).await.err().map(|error| format!("{error:#}"));
+            samples.lock().push(Sample { began, took: began.elapsed(), failure });
+        });
+        while requests.try_join_next().is_some() {}
+    }
+    while requests.join_next().await.is_some() {}
+}
+
+/// A GET that a pod of the demo image has to answer in full.
+async fn get(address: IpAddr, host: &str) -> Result<()> {
+    let exchange = async {
+        let mut stream = TcpStream::connect(SocketAddr::new(address, 80)).await?;
+        stream.write_all(format!("GET / HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n").as_bytes()).await?;
+        let mut response = String::new();
+        stream.take(RESPONSE_BYTES_MAX).read_to_string(&mut response).await?;
+        Ok::<_, std::io::Error>(response)
+    };
+    let response = timeout(REQUEST_TIMEOUT, exchange).await.context("no response")??;
+    let status = response.lines().next().unwrap_or("an empty response");
+    ensure!(status.starts_with("HTTP/1.1 200") && response.contains("\nclient: "), "{status}");
+    Ok(())
+}
+
+fn is_back(pod: &Value, rebooted: &[String], cut: jiff::Timestamp) -> bool {
+    let was_hit = rebooted.iter().any(|host| pod["spec"]["nodeName"] == *host);
+    let has_ended = ["Succeeded", "Failed"].iter().any(|phase| pod["status"]["phase"] == *phase);
+    let serves = |container: &Value| {
+        let started =
+            container["state"]["running"]["startedAt"].as_str().and_then(|at| at.parse::<jiff::Timestamp>().ok());
+        container["ready"] == true && (!was_hit || started.is_some_and(|started| started > cut))
+    };
+    has_ended || pod["status"]["containerStatuses"].as_array().is_some_and(|all| all.iter().all(serves))
+}
+
+async fn until<T>(mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        match attempt().await {
+            Err(_) if Instant::now() < deadline => sleep(PAUSE).await,
+            outcome => return outcome.with_context(|| format!("not within {} s", TIMEOUT.as_secs())),
+        }
+    }
+}
+
+async fn read(session: &Session, path: &str) -> Result<Value> {
+    Ok(serde_json::from_slice(&session.ask(Method::GET, path, String::new()).await?.1)?)
+}
+
+fn collection(session: &Session, plural: &str) -> String {
+    let api = match plural {
+        "deployments" => "apis/apps/v1",
+        "ingresses" => "apis/networking.k8s.io/v1",
+        _ => "api/v1",
+    };
+    format!("/{api}/namespaces/{}/{plural}", session.place.namespace)
+}
+
+fn path(session: &Session, plural: &str) -> String {
+    format!("{}/{NAME}", collection(session, plural))
+}
+
+fn deployment(replicas: usize) -> Value {
+    let labels = json!({ "kontiki-chaos": NAME });
+    let spread = json!({
+        "maxSkew": 1, "topologyKey": "kubernetes.io/hostname", "whenUnsatisfiable": "DoNotSchedule",
+        "labelSelector": { "matchLabels": labels }, "matchLabelKeys": ["pod-template-hash"], "nodeTaintsPolicy": "Honor",
+    });
+    let container = json!({
+        "name": "demo", "image": "kontiki.io/demo:1", "resources": { "requests": { "cpu": "100m" } },
+        "readinessProbe": { "httpGet": { "path": "/", "port": 8080 }, "periodSeconds": 1 },
+        "lifecycle": { "preStop": { "sleep": { "seconds": 2 } } },
+    });
+    let pod =
+        json!({ "terminationGracePeriodSeconds": 5, "topologySpreadConstraints": [spread], "containers": [container] });
+    json!({
+        "apiVersion": "apps/v1", "kind": "Deployment", "metadata": { "name": NAME },
+        "spec": {
+            "replicas": replicas, "selector": { "matchLabels": labels },
+            "template": { "metadata": { "labels": labels }, "spec": pod },
+        },
+    })
+}
+
+fn service() -> Value {
+    let ports = json!([{ "port": 80, "targetPort": 8080 }]);
+    let spec = json!({ "type": "LoadBalancer", "selector": { "kontiki-chaos": NAME }, "ports": ports });
+    json!({ "apiVersion": "v1", "kind": "Service", "metadata": { "name": NAME }, "spec": spec })
+}
+
+fn ingress(hosts: &[&str]) -> Value {
+    let backend = json!({ "service": { "name": NAME, "port": { "number": 80 } } });
+    let paths = json!([{ "path": "/", "pathType": "Prefix", "backend": backend }]);
+    let rules: Vec<Value> = hosts.iter().map(|host| json!({ "host": host, "http": { "paths": paths } })).collect();
+    json!({ "apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": { "name": NAME }, "spec": { "rules": rules } })
+}

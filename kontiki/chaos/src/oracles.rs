@@ -1,0 +1,85 @@
+//! The oracles: invariants of a run, one per file, checked from the evidence alone.
+
+use self::evidence::Evidence;
+
+mod acknowledged_writes;
+mod bounded_outages;
+mod equal_state;
+pub(crate) mod evidence;
+pub(crate) mod faults_took_effect;
+mod kubectl_responds;
+mod linearizable_registers;
+mod live_endpoints;
+mod monotonic_revisions;
+mod new_service_works;
+mod no_evictions;
+mod nodes_stay_ready;
+mod one_leader;
+mod outside_traffic;
+mod pods_untouched;
+mod recovery;
+mod run_completed;
+mod users_workload;
+pub(crate) mod watches;
+
+/// What an oracle found.
+#[derive(Clone, Debug)]
+pub(crate) struct Finding {
+    /// The promise, as a sentence.
+    pub(crate) promise: &'static str,
+    /// What shows that it was kept, or how it was broken.
+    pub(crate) outcome: Result<String, String>,
+}
+
+/// The promise whose figures the terminal shows even when it is kept.
+pub(crate) const OUTSIDE_TRAFFIC: &str = "requests from outside succeed, within 1 s of a power cut too";
+
+type Check = fn(&Evidence) -> Result<String, String>;
+
+/// All oracles, in the order in which they are reported.
+const ALL: &[(&str, Check)] = &[
+    ("no acknowledged write is lost", acknowledged_writes::check),
+    ("watches miss no event, see none twice, and keep the order", watches::check),
+    ("revisions rise across all masters", monotonic_revisions::check),
+    ("reads and swaps are linearizable", linearizable_registers::check),
+    ("all members hold the same state", equal_state::check),
+    ("no term has two leaders", one_leader::check),
+    ("only the loss of a node restarts its containers", pods_untouched::check),
+    ("every node stays Ready", nodes_stay_ready::check),
+    ("no pod is evicted", no_evictions::check),
+    ("kubectl works during a cut", kubectl_responds::check),
+    ("a Service created during a cut works", new_service_works::check),
+    ("a Service leads to pods that live", live_endpoints::check),
+    (OUTSIDE_TRAFFIC, outside_traffic::check),
+    ("writes and probes go on soon", bounded_outages::check),
+    ("the user's workload runs on", users_workload::check),
+    ("every fault took effect", faults_took_effect::check),
+    ("the cluster recovers from every fault", recovery::check),
+    ("the run was made to its end", run_completed::check),
+];
+
+/// Asks all of them.
+pub(crate) fn judge(evidence: &Evidence) -> Vec<Finding> {
+    ALL.iter().map(|(promise, check)| Finding { promise, outcome: check(evidence) }).collect()
+}
+
+/// Some of many, for a message that stays short.
+fn some(all: &[String]) -> String {
+    const SHOWN: usize = 5;
+    let more = all.len().saturating_sub(SHOWN);
+    let listed = all.iter().take(SHOWN).cloned().collect::<Vec<_>>().join("; ");
+    if more > 0 { format!("{listed}; and {more} more") } else { listed }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::oracles::evidence::sample::evidence;
+
+    #[test]
+    fn a_sound_run_passes_every_oracle() {
+        for finding in judge(&evidence()) {
+            assert!(finding.outcome.is_ok(), "{}: {:?}", finding.promise, finding.outcome);
+        }
+    }
+}

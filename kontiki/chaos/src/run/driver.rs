@@ -1,0 +1,286 @@
+//! Injects a schedule in rounds of one or two faults. Each round is healed before the next.
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    process::Child,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, bail};
+use futures_util::future::{OptionFuture, join_all};
+use kontiki_access::cluster::Cluster;
+use parking_lot::Mutex;
+use tokio::time::{sleep, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    clients::{session::Session, traffic::Traffic, user::User},
+    faults::{
+        Action, Fault, Target, injection::Injection, record, schedule::Planned, upgrade::Upgrade, victims::victims,
+    },
+    observer::Observer,
+    oracles::evidence::Injected,
+};
+
+/// How long another master may take to lead, beyond the time that the fault is left to work.
+const UNSEAT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a fault may wait for somebody whom it can hit: beside another fault, for the next leader.
+const VICTIM_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the cluster may take to be whole again after a fault is healed.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// The injection of a schedule into a cluster.
+pub(crate) struct Driver<'a> {
+    pub(crate) cluster: &'a Cluster,
+    pub(crate) session: &'a Session,
+    pub(crate) observer: &'a Observer,
+    /// When the run began.
+    pub(crate) epoch: Instant,
+    /// Cancelled by Ctrl-C and SIGTERM.
+    pub(crate) stop: CancellationToken,
+    /// What a rolling upgrade starts.
+    pub(crate) program: PathBuf,
+    /// The one master that cuts hit, if the user named one.
+    pub(crate) victim: Option<&'a str>,
+    /// The load from outside, if a fault needs it.
+    pub(crate) traffic: Option<&'a Traffic>,
+    pub(crate) done: Mutex<Done>,
+}
+
+/// What came of it so far.
+#[derive(Default)]
+pub(crate) struct Done {
+    pub(crate) injected: Vec<Injected>,
+    /// Processes that were started again; they outlive the run.
+    started: Vec<Child>,
+    /// Hosts that are hit at this moment.
+    taken: BTreeSet<String>,
+    /// By fault, the masters that have had their turn.
+    turns: BTreeMap<&'static str, BTreeSet<String>>,
+}
+
+/// Who is told what happens.
+type Say<'a> = RefCell<&'a mut dyn FnMut(&str)>;
+
+impl Driver<'_> {
+    /// Injects all of it. However it ends, everything is healed.
+    pub(crate) async fn run(&self, schedule: &[Planned], say: &mut dyn FnMut(&str)) -> Result<()> {
+        let ended = self.inject_all(schedule, &RefCell::new(say)).await;
+        // Each fault was healed on its own; this is for one whose injection or healing failed.
+        let healed = record::heal(self.cluster).map(|(_, started)| self.keep(started));
+        ended.and(healed)
+    }
+
+    async fn inject_all(&self, schedule: &[Planned], say: &Say<'_>) -> Result<()> {
+        for round in schedule.chunk_by(|_, next| next.beside) {
+            let made: Vec<Option<Injected>> = join_all(round.iter().map(|planned| self.inject(*planned, say)))
+                .await
+                .into_iter()
+                .collect::<Result<_>>()?;
+            let mut made: Vec<Injected> = made.into_iter().flatten().collect();
+            let recovered = if self.serves_again(&made, say).await { self.recovered().await } else { None };
+            for one in &mut made {
+                one.recovered = recovered;
+                let told = outcome(&one.proof, recovered.map(|at| at.saturating_duration_since(one.healed)));
+                let which = if round.len() > 1 { format!("{}: ", one.planned.fault.name) } else { String::new() };
+                say.borrow_mut()(&format!("          {which}{told}"));
+            }
+            self.done.lock().injected.extend(made);
+            if self.stop.is_cancelled() {
+                bail!("it was interrupted");
+            }
+            if recovered.is_none() {
+                // More faults would only hide what this one has broken.
+                return Ok(());
+            }
+        }
+        Ok(())
+    }
+
+    /// Injects one fault when it is due, and heals it; nothing, when the run is told to end before that.
+    async fn inject(&self, planned: Planned, say: &Say<'_>) -> Result<Option<Injected>> {
+        let Planned { fault, lasts, pick, at, .. } = planned;
+        let due = tokio::time::Instant::from_std(self.epoch + at);
+        tokio::select! { () = sleep_until(due) => {}, () = self.stop.cancelled() => return Ok(None) }
+        let Some((hosts, leader, term)) = self.choose(fault, pick).await? else { return Ok(None) };
+        let mut injection = Injection::prepare(self.cluster, fault, hosts.clone(), lasts, pick).await?;
+        let role = if fault.target == Target::EachMaster && hosts.contains(&leader) { ", the leader" } else { "" };
+        let line =
+            format!("{:>6.1} s  {} of {}{role}", self.epoch.elapsed().as_secs_f64(), fault.name, hosts.join(", "));
+        say.borrow_mut()(&line);
+        let began = Instant::now();
+        let made = injection.inject(self.cluster, &self.session.access).await;
+        made.with_context(|| format!("{} failed", fault.name))?;
+        let user = fault.cut().map(|_| User::start(self.session, self.cluster, self.done.lock().injected.len()));
+        let proof = self.observe(&mut injection, began, (&leader, term), lasts).await;
+        let proof = proof.map_err(|why| format!("{why:#}"));
+        let now_leads = self.observer.leader().map(|(leader, _)| leader);
+        self.keep(injection.heal(self.cluster)?);
+        self.done.lock().taken.retain(|host| !hosts.contains(host));
+        let (healed, leaders) = (Instant::now(), (leader, now_leads));
+        let user = OptionFuture::from(user.map(User::finish)).await.transpose()?;
+        let proof = match &user {
+            Some(user) => proof.map(|proof| format!("{proof}; {}", user.summary())),
+            None => proof,
+        };
+        Ok(Some(Injected { planned, hosts, began, healed, recovered: None, proof, leaders, user }))
+    }
+
+    /// Whom it hits, who leads, and in which term; beside another fault, that may have to be waited for. Nothing, when the run is
+    /// told to end.
+    async fn choose(&self, fault: &Fault, pick: u64) -> Result<Option<(Vec<String>, String, u64)>> {
+        let choice = async {
+            loop {
+                match self.take(fault, pick) {
+                    Some(chosen) => return chosen,
+                    None => sleep(PAUSE).await,
+                }
+            }
+        };
+        tokio::select! {
+            chosen = timeout(VICTIM_TIMEOUT, choice) => {
+                let none = || format!("there is no victim for {}: {}", fault.name, fault.about);
+                chosen.map(Some).with_context(none)
+            }
+            () = self.stop.cancelled() => Ok(None),
+        }
+    }
+
+    /// No host is hit by two faults, but by one that is on every host.
+    fn take(&self, fault: &Fault, pick: u64) -> Option<(Vec<String>, String, u64)> {
+        let (leader, term) = self.observer.leader().unzip();
+        let mut done = self.done.lock();
+        let of = |target, taken: &BTreeSet<String>| victims(self.cluster, target, leader.as_deref(), pick, taken);
+        let hosts = match (fault.target, self.victim) {
+            (Target::EachMaster, Some("leader")) => of(Target::Leader, &done.taken)?,
+            (Target::EachMaster, Some("follower")) => of(Target::Follower, &done.taken)?,
+            (Target::EachMaster, Some(master)) => vec![master.to_owned()],
+            (Target::EachMaster, None) => {
+                let turns = done.turns.entry(fault.name).or_default();
+                if turns.len() == self.cluster.masters().count() {
+                    turns.clear();
+                }
+                let hosts = of(Target::EachMaster, turns)?;
+                turns.extend(hosts.iter().cloned());
+                hosts
+            }
+            (Target::Holder(entry), _) => vec![self.traffic?.holder(self.cluster, entry)?],
+            (target, _) => of(target, &done.taken)?,
+        };
+        if fault.target != Target::Every {
+            done.taken.extend(hosts.iter().cloned());
+        }
+        Some((hosts, leader.unwrap_or_else(|| "nobody".into()), term.unwrap_or_default()))
+    }
+
+    /// Lets the fault work, and gives what shows that it took effect.
+    async fn observe(
+        &self,
+        injection: &mut Injection,
+        began: Instant,
+        (leader, term): (&str, u64),
+        lasts: Duration,
+    ) -> Result<String> {
+        let until = tokio::time::Instant::from_std(began + lasts);
+        let work = async {
+            match (injection.fault.action, self.traffic) {
+                (Action::Upgrade, _) => self.upgrade(&injection.hosts).await.map(Some),
+                (Action::RollBackend, Some(traffic)) => traffic.roll(self.session).await.map(Some),
+                (Action::ChangeRoutes, Some(traffic)) => traffic.change_routes(self.session).await.map(Some),
+                _ => injection.work(self.cluster, &self.session.kube, until).await.map(|()| None),
+            }
+        };
+        let told = tokio::select! { told = work => told?, () = self.stop.cancelled() => None };
+        let unseated = self.unseated(injection.fault, began, leader, term).await?;
+        let proof = told.map_or_else(|| injection.proof(self.cluster), Ok)?;
+        Ok(match unseated {
+            Some((other, after)) => format!("{proof}; {other} leads after {:.2} s", after.as_secs_f64()),
+            None => proof,
+        })
+    }
+
+    async fn upgrade(&self, hosts: &[String]) -> Result<String> {
+        let upgrade = Upgrade {
+            cluster: self.cluster,
+            observer: self.observer,
+            kube: &self.session.kube,
+            program: &self.program,
+        };
+        let mut started = Vec::new();
+        let told = upgrade.run(hosts, &mut started).await;
+        self.keep(started);
+        told
+    }
+
+    /// Waits until another master leads, where the fault has to bring that about; says which, and how soon.
+    async fn unseated(
+        &self,
+        fault: &Fault,
+        began: Instant,
+        leader: &str,
+        term: u64,
+    ) -> Result<Option<(String, Duration)>> {
+        if !fault.unseats {
+            return Ok(None);
+        }
+        let another = async {
+            loop {
+                let (looks, _) = self.observer.story();
+                let mut later = looks.into_iter().filter(|look| look.at >= began && look.term > term);
+                if let Some((at, other)) =
+                    later.find_map(|look| Some((look.at, look.leader.filter(|other| other != leader)?)))
+                {
+                    return (other, at.duration_since(began));
+                }
+                sleep(PAUSE).await;
+            }
+        };
+        let found = timeout(UNSEAT_TIMEOUT, another).await;
+        found.map(Some).map_err(|_| anyhow::anyhow!("{leader} is still the most recent leader"))
+    }
+
+    fn keep(&self, started: Vec<Child>) {
+        let mut done = self.done.lock();
+        done.started.extend(started);
+        // Those that were killed again are not left as zombies.
+        done.started.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
+    }
+
+    /// Waits for the pods of a worker that lost power: the next power cut would otherwise hit the only ones that serve.
+    async fn serves_again(&self, made: &[Injected], say: &Say<'_>) -> bool {
+        let cut = made.iter().find(|one| one.planned.fault.action == Action::PowerOff);
+        let Some((traffic, cut)) = self.traffic.zip(cut) else { return true };
+        let at = jiff::Timestamp::now().checked_sub(cut.began.elapsed()).unwrap_or_default();
+        let Some(Err(why)) = self.stop.run_until_cancelled(traffic.settle(self.session, &cut.hosts, at)).await else {
+            return true;
+        };
+        say.borrow_mut()(&format!("          {why:#}"));
+        false
+    }
+
+    /// When all masters follow one leader and all processes run; none when that takes too long.
+    async fn recovered(&self) -> Option<Instant> {
+        let masters: Vec<String> = self.cluster.masters().map(|host| host.name.clone()).collect();
+        let all: usize = self.cluster.hosts.iter().map(|h| usize::from(h.master) + usize::from(h.worker)).sum();
+        let whole = async {
+            while self.observer.problem(&masters).is_some() || self.cluster.running().len() < all {
+                sleep(PAUSE).await;
+            }
+        };
+        timeout(RECOVERY_TIMEOUT, whole).await.ok().map(|()| Instant::now())
+    }
+}
+
+fn outcome(proof: &Result<String, String>, recovery: Option<Duration>) -> String {
+    let proof = match proof {
+        Ok(proof) => proof.clone(),
+        Err(why) => format!("DID NOT BITE: {why}"),
+    };
+    match recovery {
+        Some(took) => format!("{proof}; recovered {:.2} s after healing", took.as_secs_f64()),
+        None => format!("{proof}; NOT RECOVERED within {} s of healing", RECOVERY_TIMEOUT.as_secs()),
+    }
+}

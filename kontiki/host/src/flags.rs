@@ -1,0 +1,72 @@
+//! Value parsers and conventions that the flags of several commands share.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    time::Duration,
+};
+
+use anyhow::Result;
+use clap::Arg;
+
+/// The default port of the Kubernetes API.
+pub const API_PORT: u16 = 6443;
+
+/// The variable that names the configuration file.
+pub const CONFIG_VARIABLE: &str = "KONTIKI_CONFIG";
+/// As long as a CA.
+const LIFETIME_DAYS_MAX: u64 = 3650;
+
+/// Gives `--some-flag` the variable `KONTIKI_SOME_FLAG`, unless it has one.
+pub fn with_variable(flag: Arg) -> Arg {
+    let Some(long) = flag.get_long().filter(|_| flag.get_env().is_none()) else { return flag };
+    // clap keeps names for the life of the process.
+    let name: &'static str = format!("KONTIKI_{}", long.to_uppercase().replace('-', "_")).leak();
+    flag.env(name)
+}
+
+/// A duration like 90s, 8h or 30d, of at most ten years.
+pub fn long_duration(text: &str) -> Result<Duration, String> {
+    let syntax = || "write it like 90s, 8h or 30d".to_owned();
+    let span: jiff::Span = text.parse().map_err(|_| syntax())?;
+    let signed = span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).map_err(|_| syntax())?;
+    let allowed = Duration::from_secs(1)..=Duration::from_secs(LIFETIME_DAYS_MAX * 24 * 3600);
+    let duration = Duration::try_from(signed).ok().filter(|duration| allowed.contains(duration));
+    duration.ok_or_else(|| format!("it must be between 1s and {LIFETIME_DAYS_MAX}d"))
+}
+
+/// A duration like 500ms, 90s or 2m; not zero.
+pub fn duration(given: &str) -> Result<Duration, String> {
+    let parsed: jiff::SignedDuration = given.parse().map_err(|_| "write it like 500ms, 90s or 2m".to_owned())?;
+    match Duration::try_from(parsed) {
+        Ok(duration) if !duration.is_zero() => Ok(duration),
+        _ => Err("it must be greater than zero".to_owned()),
+    }
+}
+
+/// An address, with this port where it names none.
+pub fn with_port(text: &str, port: u16) -> Result<SocketAddr, String> {
+    let alone = text.parse::<IpAddr>().map(|address| SocketAddr::new(address, port));
+    alone.or_else(|_| text.parse()).map_err(|_| format!("{text} is not an address"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_duration_may_have_days_and_is_bounded() {
+        assert_eq!(long_duration("30d"), Ok(Duration::from_secs(30 * 24 * 3600)));
+        assert_eq!(long_duration("1h30m"), Ok(Duration::from_secs(5400)));
+        for bad in ["", "60", "0s", "-1h", "1y", "3651d", "soon"] {
+            assert!(long_duration(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn durations_are_read() {
+        assert_eq!(duration("90s"), Ok(Duration::from_secs(90)));
+        assert_eq!(duration("500ms"), Ok(Duration::from_millis(500)));
+        assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
+        assert!(["soon", "0s", "-1s", "60"].iter().all(|given| duration(given).is_err()));
+    }
+}

@@ -1,0 +1,11 @@
+//! What every command needs from the machine: durable files, names and addresses, processes, signals and systemd.
+
+pub mod clock_offset;
+pub mod files;
+pub mod flags;
+pub mod machine;
+pub mod process;
+pub mod runtime;
+pub mod shutdown;
+pub mod systemd;
+pub mod text;

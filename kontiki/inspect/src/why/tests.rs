@@ -1,0 +1,195 @@
+//! The table of broken clusters in `tests/clusters.txt`: objects, a question, and the expected output.
+
+use std::collections::BTreeSet;
+
+use serde_json::json;
+
+use super::*;
+use crate::any_kind::{Catalog, Type, name, namespace};
+
+const TABLE: &str = include_str!("tests/clusters.txt");
+const GUIDE: &str = include_str!("../../../../docs/how-to/why.md");
+const NOW: &str = "2030-01-01T12:00:00Z";
+
+struct Case {
+    title: &'static str,
+    /// `kind/name`.
+    question: &'static str,
+    /// Each has `kind/name` as its UID. Those of the kinds `log` and `forbidden` describe responses.
+    objects: Vec<Value>,
+    expected: &'static str,
+}
+
+fn types() -> Vec<Type> {
+    use world::*;
+    let known = [
+        &PODS,
+        &NODES,
+        &NAMESPACES,
+        &EVENTS,
+        &SERVICES,
+        &SECRETS,
+        &CONFIG_MAPS,
+        &CLAIMS,
+        &DEPLOYMENTS,
+        &REPLICA_SETS,
+        &STATEFUL_SETS,
+        &DAEMON_SETS,
+        &JOBS,
+        &CRON_JOBS,
+        &SLICES,
+        &INGRESSES,
+        &INGRESS_CLASSES,
+        &POLICIES,
+        &STORAGE_CLASSES,
+        &API_SERVICES,
+    ];
+    known.into_iter().cloned().chain([Type::new("example.com/v1", "Widget", "widgets", true)]).collect()
+}
+
+fn type_of(kind: &str) -> Option<Type> {
+    types().into_iter().find(|it| it.kind.eq_ignore_ascii_case(kind))
+}
+
+/// Completes a line like `pod/web of replicaset/web: {spec: ...}`.
+fn object(line: &str) -> Value {
+    let (head, body) = line.split_once(": ").unwrap();
+    let mut object: Value = serde_saphyr::from_str(body).unwrap_or_else(|error| panic!("{line}: {error}"));
+    let (own, owner) = head.split_once(" of ").unwrap_or((head, ""));
+    let (kind, own_name) = own.split_once('/').unwrap();
+    (object["kind"], object["metadata"]["name"], object["metadata"]["uid"]) =
+        (kind.into(), own_name.into(), own.into());
+    let mut default = |field: &str, value: &str| {
+        object["metadata"].as_object_mut().unwrap().entry(field).or_insert(value.into());
+    };
+    default("creationTimestamp", "2030-01-01T11:00:00Z");
+    if type_of(kind).is_some_and(|it| it.namespaced) {
+        default("namespace", "shop");
+    }
+    match type_of(owner.split('/').next().unwrap()) {
+        Some(_) if kind == "event" => {
+            object["involvedObject"] = json!({"uid": owner, "fieldPath": "spec.containers{app}"})
+        }
+        Some(it) => {
+            object["metadata"]["ownerReferences"] =
+                json!([{"uid": owner, "kind": it.kind, "apiVersion": it.api_version, "controller": true}]);
+        }
+        None => {}
+    }
+    object
+}
+
+fn cases() -> Vec<Case> {
+    let case = |text: &'static str| {
+        let (title, rest) = text.split_once('\n').unwrap();
+        let (objects, rest) = rest.split_once("$ kontiki why ").unwrap();
+        let (question, expected) = rest.split_once('\n').unwrap();
+        let mut objects: Vec<Value> = objects.replace("\n  ", " ").lines().map(object).collect();
+        if !objects.iter().any(|it| it["kind"] == "node") {
+            objects.push(object("node/w1: {status: {conditions: [{type: Ready, status: 'True'}]}}"));
+        }
+        Case { title, question, objects, expected: expected.trim_end() }
+    };
+    TABLE.split("\n== ").skip(1).map(case).collect()
+}
+
+/// Responds as the API would.
+fn respond(objects: &[Value], query: &Query) -> Reply {
+    let select = |r#type: &Type, keep: &dyn Fn(&Value) -> bool| {
+        if objects.iter().any(|it| it["kind"] == "forbidden" && name(it) == r#type.resource) {
+            return Reply::Forbidden;
+        }
+        let found = objects.iter().filter(|it| r#type.kind.eq_ignore_ascii_case(text(&it["kind"])) && keep(it));
+        Reply::objects(found.map(|it| world::trim(it.clone(), r#type.kind == "Pod")).collect())
+    };
+    match query {
+        Query::Get(it) => select(&it.r#type, &|object| name(object) == it.name && namespace(object) == it.namespace),
+        Query::List(r#type, within, selector) => select(r#type, &|object| {
+            let field = selector.split_once('=').filter(|(field, _)| !field.contains('.'));
+            (within.is_empty() || namespace(object) == within)
+                && field.is_none_or(|(field, value)| object[field] == value)
+        }),
+        Query::Log(path) => {
+            let log = objects.iter().find(|it| it["kind"] == "log" && path.contains(text(&it["query"])));
+            Reply::Log(log.map_or("", |log| text(&log["text"])).to_owned())
+        }
+        Query::Types => {
+            let group = |it: Type| {
+                let resources =
+                    json!([{"resource": it.resource, "responseKind": {"kind": it.kind}, "scope": "Namespaced"}]);
+                json!({"metadata": {"name": it.group()}, "versions": [{"version": "v1", "resources": resources}]})
+            };
+            let mut catalog = Catalog::default();
+            catalog.add(&json!({"items": types().into_iter().map(group).collect::<Vec<_>>()}));
+            Reply::Types(catalog)
+        }
+    }
+}
+
+fn solved<T>(objects: &[Value], is_thorough: bool, analyse: impl Fn(&World) -> T) -> T {
+    let mut world = World::new(NOW.parse().unwrap(), is_thorough);
+    for _ in 0..ROUNDS_MAX {
+        let result = analyse(&world);
+        let lacking = world.take_lacking();
+        if lacking.is_empty() {
+            return result;
+        }
+        for query in lacking {
+            let reply = respond(objects, &query);
+            world.insert(query, reply);
+        }
+    }
+    panic!("the analysis keeps asking");
+}
+
+fn explained(case: &Case) -> Explanation {
+    let object = case.objects.iter().find(|it| it["metadata"]["uid"] == case.question).unwrap();
+    let subject = world::subject(&type_of(text(&object["kind"])).unwrap(), object);
+    solved(&case.objects, true, |world| Explanation::of(world, &subject, object))
+}
+
+fn causes(finding: &Finding) -> Vec<&'static str> {
+    [finding.cause.id()].into_iter().chain(finding.causes.iter().flat_map(causes)).collect()
+}
+
+#[test]
+fn every_broken_cluster_is_explained_as_the_table_says() {
+    let mut wrong = Vec::new();
+    for case in cases() {
+        let explanation = explained(&case);
+        let cause = case.title.split(':').next().unwrap();
+        if explanation.render() != case.expected || !causes(&explanation.root).contains(&cause) {
+            wrong.push(format!("== {}\n{}\n{:?}", case.title, explanation.render(), causes(&explanation.root)));
+        }
+    }
+    assert!(wrong.is_empty(), "these differ:\n{}", wrong.join("\n"));
+}
+
+#[test]
+fn every_cause_has_a_cluster_and_is_documented() {
+    let tested: BTreeSet<&str> = cases().iter().filter_map(|case| case.title.split(':').next()).collect();
+    assert_eq!(tested, Cause::ALL.iter().map(|cause| cause.id()).collect());
+    for cause in tested {
+        assert!(GUIDE.contains(&format!("`{cause}`")), "{cause} is not in docs/how-to/why.md");
+    }
+}
+
+#[test]
+fn the_overview_shows_each_problem_once_and_at_its_top() {
+    let shown = |title: &str| {
+        let case = cases().into_iter().find(|case| case.title == title).unwrap();
+        let found = solved(&case.objects, false, |world| overview::problems(world, ""));
+        found.problems.iter().map(|finding| finding.object.label()).collect::<Vec<_>>().join(" ")
+    };
+    assert_eq!(shown("dependent: from an Ingress down to a Secret"), "deployment/web");
+    assert_eq!(shown("node-not-ready: under a pod"), "node/w1 pod/web");
+    assert_eq!(shown("selector: a typo"), "service/web");
+    assert_eq!(shown("in-progress: a new pod"), "");
+    assert_eq!(shown("no-consumer: a claim without a pod"), "");
+}
+
+#[test]
+fn json_has_no_control_characters_either() {
+    let text = terminal_json(&json!(["\x1b[2J\u{9b}\x7f"])).unwrap();
+    assert_eq!(text, "[\n  \"\\u001b[2J\\u009b\\u007f\"\n]");
+}

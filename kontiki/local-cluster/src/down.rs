@@ -1,0 +1,190 @@
+//! `kontiki down`: leaves no process, namespace, mount, cgroup, firewall rule or file behind.
+//!
+//! [`power_off`] does the same for one host, to simulate a power loss.
+//!
+//! It relies only on `cluster.json`: processes are found by network namespace and cgroup, and mounts by path. It is
+//! therefore idempotent, and works after any crash.
+
+use std::{
+    collections::BTreeSet,
+    ffi::OsString,
+    fs,
+    os::unix::fs::MetadataExt as _,
+    path::{Path, PathBuf},
+    time::Instant,
+};
+
+use anyhow::{Context as _, Result, bail};
+use kontiki_access::cluster::Cluster;
+use kontiki_host::process::Process;
+use nix::mount::{MntFlags, umount2};
+
+use crate::{
+    gateway,
+    kill::{KILL_DEADLINE, kill_all, pause},
+    network::{self, FABRIC},
+};
+
+/// Ends the cluster and removes every trace of it, and its directory except for the entries named in `kept`.
+pub(crate) fn remove_except(cluster: &Cluster, kept: &[OsString]) -> Result<()> {
+    let cgroups = cgroups(&cluster.cgroup_root());
+    let hosts = cluster.hosts.iter().map(|host| host.name.as_str()).chain([FABRIC]);
+    let namespaces = namespaces(hosts.map(|host| cluster.netns_path(host)), &cluster.dir);
+    kill_all(|| {
+        let mut found: Vec<Process> = in_cgroups(&cgroups);
+        found.extend(in_namespaces(&namespaces));
+        found.extend(cluster.running().into_iter().map(|(_, _, process)| process));
+        found.extend(Process::load(&cluster.dir.join("proxy.pid")).filter(Process::is_alive));
+        found
+    })?;
+    unmount_all(&cluster.dir)?;
+    // The files behind a mount may be those of a persistent volume.
+    let real = fs::canonicalize(&cluster.dir).unwrap_or_else(|_| cluster.dir.clone());
+    unmount_all(&real)?;
+    if let Some((mount, _)) = mounts_below(&real).first() {
+        bail!("{} is still mounted, so no file was deleted: unmount it, and repeat this", mount.display());
+    }
+    remove_cgroups(&cgroups)?;
+    gateway::close(cluster)?;
+    network::remove(cluster)?;
+    remove_files(&cluster.dir, kept).with_context(|| format!("cannot remove {}", cluster.dir.display()))
+}
+
+fn remove_files(dir: &Path, kept: &[OsString]) -> std::io::Result<()> {
+    if kept.is_empty() {
+        return fs::remove_dir_all(dir);
+    }
+    for entry in fs::read_dir(dir)?.flatten().filter(|entry| !kept.contains(&entry.file_name())) {
+        if entry.file_type()?.is_dir() { fs::remove_dir_all(entry.path()) } else { fs::remove_file(entry.path()) }?;
+    }
+    Ok(())
+}
+
+/// Ends everything on a host as a power cut does: its processes at once, and with them what only the kernel knew, mounts, cgroups
+/// and the links of pods. What is on its disk stays. How many processes there were.
+pub fn power_off(cluster: &Cluster, host: &str) -> Result<usize> {
+    let ended = kill_all(|| found_on(cluster, host))?;
+    unmount_all(&cluster.host_dir(host))?;
+    remove_cgroups(&cgroups_of(cluster, host))?;
+    Ok(ended)
+}
+
+/// How many processes a host has, those of its pods included.
+pub fn processes_on(cluster: &Cluster, host: &str) -> usize {
+    found_on(cluster, host).iter().map(Process::pid).collect::<BTreeSet<_>>().len()
+}
+
+fn found_on(cluster: &Cluster, host: &str) -> Vec<Process> {
+    let mut found: Vec<Process> = in_cgroups(&cgroups_of(cluster, host));
+    let own = [cluster.netns_path(host)];
+    found.extend(in_namespaces(&namespaces(own.into_iter(), &cluster.host_dir(host))));
+    let running = cluster.running().into_iter().filter(|(name, ..)| name == host);
+    found.extend(running.map(|(_, _, process)| process));
+    found
+}
+
+fn cgroups_of(cluster: &Cluster, host: &str) -> Vec<PathBuf> {
+    cgroups(&format!("{}/{host}", cluster.cgroup_root()))
+}
+
+/// The inodes of these network namespaces and of every namespace mounted below a directory.
+fn namespaces(paths: impl Iterator<Item = PathBuf>, dir: &Path) -> BTreeSet<u64> {
+    let mut paths: Vec<PathBuf> = paths.collect();
+    paths.extend(mounts_below(dir).into_iter().filter(|(_, kind)| kind == "nsfs").map(|(path, _)| path));
+    paths.iter().filter_map(|path| Some(fs::metadata(path).ok()?.ino())).collect()
+}
+
+fn in_namespaces(namespaces: &BTreeSet<u64>) -> Vec<Process> {
+    let inside = |pid: &i32| {
+        let namespace = fs::metadata(format!("/proc/{pid}/ns/net"));
+        namespace.is_ok_and(|n| namespaces.contains(&n.ino()))
+    };
+    let Ok(entries) = fs::read_dir("/proc") else { return Vec::new() };
+    let pids = entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    pids.filter(inside).filter_map(Process::find).collect()
+}
+
+/// The roots of this cluster in every mounted hierarchy.
+fn cgroups(name: &str) -> Vec<PathBuf> {
+    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    let is_cgroup = |line: &str| line.split_once(" - ").is_some_and(|(_, right)| right.starts_with("cgroup"));
+    let points = mounts.lines().filter(|line| is_cgroup(line)).filter_map(|line| line.split(' ').nth(4));
+    points.map(|point| Path::new(point).join(name)).filter(|root| root.is_dir()).collect()
+}
+
+fn in_cgroups(roots: &[PathBuf]) -> Vec<Process> {
+    let mut found = Vec::new();
+    let mut folders = roots.to_vec();
+    while let Some(folder) = folders.pop() {
+        let listed = fs::read_to_string(folder.join("cgroup.procs")).unwrap_or_default();
+        found.extend(listed.lines().filter_map(|pid| Process::find(pid.parse().ok()?)));
+        folders.extend(subfolders(&folder));
+    }
+    found
+}
+
+fn subfolders(folder: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = fs::read_dir(folder) else { return Vec::new() };
+    entries.flatten().filter(|entry| entry.file_type().is_ok_and(|t| t.is_dir())).map(|entry| entry.path()).collect()
+}
+
+fn remove_cgroups(roots: &[PathBuf]) -> Result<()> {
+    for root in roots {
+        remove_cgroup(root).with_context(|| format!("cannot remove the cgroup {}", root.display()))?;
+    }
+    Ok(())
+}
+
+/// Removes a cgroup and all below it; the kernel holds one for a moment after its last process.
+pub fn remove_cgroup(folder: &Path) -> Result<()> {
+    for below in subfolders(folder) {
+        remove_cgroup(&below)?;
+    }
+    let start = Instant::now();
+    loop {
+        match fs::remove_dir(folder) {
+            Ok(()) => return Ok(()),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+            Err(error) if start.elapsed() > KILL_DEADLINE => return Err(error.into()),
+            Err(_) => pause(),
+        }
+    }
+}
+
+/// Mount points below a directory with their filesystem types, the deepest and latest first.
+pub fn mounts_below(dir: &Path) -> Vec<(PathBuf, String)> {
+    let text = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    let parse = |line: &str| {
+        let (left, right) = line.split_once(" - ")?;
+        Some((PathBuf::from(unescape(left.split(' ').nth(4)?)), right.split(' ').next()?.to_owned()))
+    };
+    text.lines().rev().filter_map(parse).filter(|(path, _)| path.starts_with(dir)).collect()
+}
+
+/// proc(5) writes space, tab, newline and backslash in a path as `\` and three octal digits.
+fn unescape(text: &str) -> String {
+    [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")]
+        .iter()
+        .fold(text.to_owned(), |text, (escaped, plain)| text.replace(escaped, plain))
+}
+
+/// Also detaches the loop devices of block volumes, which no mount holds.
+fn unmount_all(dir: &Path) -> Result<()> {
+    for (path, _) in mounts_below(dir) {
+        match umount2(&path, MntFlags::MNT_DETACH) {
+            Ok(()) | Err(nix::errno::Errno::EINVAL | nix::errno::Errno::ENOENT) => {}
+            Err(error) => return Err(error).with_context(|| format!("cannot unmount {}", path.display())),
+        }
+    }
+    node_agent::detach_loop_devices(dir).context("cannot detach the loop devices of local volumes")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn escaped_mount_points_are_read() {
+        assert_eq!(unescape("/a\\040b\\134c"), "/a b\\c");
+    }
+}

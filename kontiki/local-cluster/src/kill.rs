@@ -1,0 +1,41 @@
+//! Kills processes, and waits until they are gone.
+
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Result, bail};
+use kontiki_host::process::Process;
+use nix::sys::signal::Signal;
+
+/// How long killed processes may take to be gone.
+pub(crate) const KILL_DEADLINE: Duration = Duration::from_secs(10);
+/// The pause between two looks.
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// Kills until a whole look finds no process: one may be born while another is being killed. How many there were.
+pub(crate) fn kill_all(find: impl Fn() -> Vec<Process>) -> Result<usize> {
+    let start = Instant::now();
+    let mut killed = BTreeSet::new();
+    loop {
+        let found = find();
+        if found.is_empty() {
+            return Ok(killed.len());
+        }
+        killed.extend(found.iter().map(Process::pid));
+        for process in &found {
+            process.signal(Signal::SIGKILL)?;
+        }
+        if start.elapsed() > KILL_DEADLINE {
+            let ids: Vec<String> = found.iter().map(|p| p.pid().to_string()).collect();
+            bail!("processes {} do not exit: they may hang in the kernel; try again later", ids.join(", "));
+        }
+        pause();
+    }
+}
+
+#[allow(clippy::disallowed_methods, reason = "the pause between two looks at a condition that has a deadline")]
+pub(crate) fn pause() {
+    std::thread::sleep(PAUSE);
+}

@@ -1,0 +1,7 @@
+//! `kontiki up` and `kontiki down`: a cluster on one machine, with a network namespace for each host.
+
+pub mod down;
+mod gateway;
+mod kill;
+pub mod network;
+pub mod up;

@@ -1,0 +1,393 @@
+//! `kontiki up`: runs a local cluster, in which each host is a network namespace with real processes.
+//!
+//! Hosts join with tokens, exactly like real machines. Everything created outside the cluster directory carries that
+//! directory's tag, and `cluster.json` is written first, so that [`down`] finds everything after any crash.
+
+use std::{
+    collections::BTreeMap,
+    ffi::OsString,
+    fs::{self, File},
+    path::{Path, PathBuf},
+    process::Child,
+};
+
+use anyhow::{Context as _, Result, bail};
+use kontiki_access::cluster::{Cluster, Host};
+use kontiki_admin::{
+    local_credentials,
+    snapshot::{self, RestoreArgs},
+};
+use kontiki_host::{files, process::Process, runtime::block_on};
+use kontiki_master::MasterArgs;
+use kontiki_proxy::credential;
+use nix::fcntl::{Flock, FlockArg};
+use tokio::time::Instant;
+
+use crate::{down, gateway, kill, network};
+
+mod args;
+mod readiness;
+mod rejoin;
+mod scheduler_config;
+mod settings;
+pub mod start;
+mod summary;
+
+pub use args::UpArgs;
+use readiness::Watcher;
+pub use settings::Settings;
+
+/// Held while a free subnet is chosen and taken.
+const LOCK: &str = "/run/lock/kontiki-up.lock";
+
+/// Undoes the faults that a killed `kontiki chaos` left in a cluster.
+pub type Heal = fn(&Cluster, &mut dyn FnMut(&str)) -> Result<()>;
+
+/// Starts a cluster, or says that it runs.
+pub fn run(args: UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> Result<()> {
+    block_on(start_cluster(args, heal, say))
+}
+
+async fn start_cluster(args: UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> Result<()> {
+    if args.run_gateway {
+        return gateway::run(&args.folder.dir, say).await;
+    }
+    let start = Instant::now();
+    apiserver::RuntimeConfig::parse(&args.runtime_config).context("--runtime-config")?;
+    kontiki_preflight::check(args.single || args.workers > 0)?;
+    let dir = absolute(&args.folder.dir)?;
+    let known = Cluster::load(&dir)?;
+    if args.dual_stack {
+        network::check_dual_stack(known.as_ref())?;
+    }
+    let former = Settings::load(&dir)?;
+    let settings = former.with(&args)?;
+    if let Some(cluster) = &known {
+        // What a killed `kontiki chaos` left would keep the cluster from coming up.
+        heal(cluster, say)?;
+        local_credentials::refresh(cluster)?;
+        rejoin::forget(cluster)?;
+    }
+    if known.is_some() && args.restore.is_some() {
+        bail!("there is a cluster in {}: restore into another directory with --dir", dir.display());
+    }
+    if let Some(cluster) = &known {
+        settings.save(&dir)?;
+        stop_for_changes(cluster, &former, &settings, say)?;
+        scheduler_config::change(cluster, args.scheduler_config.as_ref(), say)?;
+        let expected: usize = cluster.hosts.iter().map(|h| usize::from(h.master) + usize::from(h.worker)).sum();
+        if cluster.running().len() == expected && !rejoin::is_needed(cluster).await? {
+            connect(cluster, &settings, say)?;
+            say(&format!("The cluster in {} is running already; `kontiki status` shows it.", dir.display()));
+            return Ok(());
+        }
+    }
+    let fresh = known.is_none();
+    let prepared = if fresh { prepared_files(&dir)? } else { Vec::new() };
+    let cluster = match known {
+        Some(mut cluster) => {
+            say("Restarting stopped processes");
+            if !args.runtime_config.is_empty() {
+                cluster.runtime_config.clone_from(&args.runtime_config);
+                cluster.save()?;
+            }
+            network::create(&cluster)?;
+            cluster
+        }
+        None => plan(&args, dir, &settings, &prepared)?,
+    };
+    let restore = args.restore.zip(args.keys_from).map(|(file, keys_from)| Restore { file, keys_from });
+    let held_back = if fresh { Vec::new() } else { rejoin::without_identity(&cluster) };
+    let mut up = Up { cluster, settings, children: BTreeMap::new(), held_back, start };
+    match up.bring_up(fresh, restore, say).await {
+        Ok(()) => Ok(()),
+        Err(error) => {
+            let mut error = up.explain(error);
+            if fresh {
+                match summary::keep_logs(&up.cluster) {
+                    Ok(Some(dir)) => error = anyhow::anyhow!("{error:#}\nThe logs are kept in {}", dir.display()),
+                    Ok(None) => {}
+                    Err(why) => error = anyhow::anyhow!("{error:#}\nThe logs could not be kept: {why:#}"),
+                }
+                let removed = down::remove_except(&up.cluster, &prepared);
+                removed.context(format!("{error:#}; and what was started could not be removed"))?;
+            }
+            Err(error)
+        }
+    }
+}
+
+/// Stops the processes whose flags have changed.
+fn stop_for_changes(
+    cluster: &Cluster,
+    former: &Settings,
+    settings: &Settings,
+    say: &mut dyn FnMut(&str),
+) -> Result<()> {
+    if settings.disabled != former.disabled {
+        say("Stopping masters and agents to change --disable; pods keep running");
+        kill::kill_all(|| cluster.running().into_iter().map(|(.., process)| process).collect())?;
+    } else if settings.agent_args != former.agent_args {
+        say("Stopping the agents to change their flags; pods keep running");
+        let agents = || cluster.running().into_iter().filter(|(_, role, _)| *role == "agent");
+        kill::kill_all(|| agents().map(|(.., process)| process).collect())?;
+    }
+    let is_pool = settings.load_balancer_pool != former.load_balancer_pool;
+    if is_pool || settings.server_args != former.server_args {
+        let what = if is_pool { "the load balancer's pool" } else { "their flags" };
+        say(&format!("Stopping the masters to change {what}; pods keep running"));
+        let masters = || cluster.running().into_iter().filter(|(_, role, _)| *role == "server");
+        kill::kill_all(|| masters().map(|(.., process)| process).collect())?;
+    }
+    Ok(())
+}
+
+/// Ends the cluster of a directory.
+pub fn down(dir: &Path, say: &mut dyn FnMut(&str)) -> Result<()> {
+    anyhow::ensure!(
+        nix::unistd::geteuid().is_root(),
+        "kontiki down removes network namespaces, which needs root: use `sudo`"
+    );
+    let dir = absolute(dir)?;
+    match Cluster::load(&dir)? {
+        Some(cluster) => {
+            down::remove_except(&cluster, &[])?;
+            say(&format!(
+                "The cluster in {} is gone: no process, namespace, mount, cgroup or file is left.",
+                dir.display()
+            ));
+        }
+        None => say(&format!("There is no cluster in {}.", dir.display())),
+    }
+    Ok(())
+}
+
+fn connect(cluster: &Cluster, settings: &Settings, say: &mut dyn FnMut(&str)) -> Result<()> {
+    if settings.offline { gateway::close(cluster) } else { gateway::open(cluster, say) }
+}
+
+/// What the user put into the directory of a new cluster: `images`, and `registries.yaml` with its certificates. Anything
+/// else is refused, because `kontiki down` deletes the directory.
+fn prepared_files(dir: &Path) -> Result<Vec<OsString>> {
+    let names: Vec<OsString> = dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.file_name()).collect();
+    let has_registries = names.iter().any(|name| name == start::REGISTRIES);
+    let is_certificate = |name: &OsString| {
+        Path::new(name)
+            .extension()
+            .is_some_and(|extension| ["crt", "cert", "pem", "key"].iter().any(|e| extension == *e))
+    };
+    let is_expected = |name: &OsString| match name.to_str() {
+        Some(start::REGISTRIES) => true,
+        Some("images") => holds_only_archives(&dir.join(name)),
+        _ => has_registries && is_certificate(name),
+    };
+    if !names.iter().all(is_expected) {
+        bail!("{} is not empty and holds no cluster: name another directory with --dir, or empty it", dir.display());
+    }
+    Ok(names)
+}
+
+fn holds_only_archives(dir: &Path) -> bool {
+    let is_archive = |name: &str| name.contains(".tar") || name.ends_with(".tgz");
+    dir.read_dir().is_ok_and(|entries| entries.flatten().all(|entry| is_archive(&entry.file_name().to_string_lossy())))
+}
+
+/// Chooses names and addresses, writes them down, and builds the network.
+fn plan(args: &UpArgs, dir: PathBuf, settings: &Settings, prepared: &[OsString]) -> Result<Cluster> {
+    files::private_folder(&dir)?;
+    let lock = File::create(LOCK).with_context(|| format!("cannot write {LOCK}"))?;
+    let lock = Flock::lock(lock, FlockArg::LockExclusive).map_err(|(_, error)| error).context("cannot lock")?;
+    let (masters, workers) = if args.single { (1, 0) } else { (args.masters, args.workers) };
+    let mut cluster = Cluster::plan(dir, 0, kontiki_preflight::free_port()?, masters, workers, args.single);
+    // Clusters of one machine begin to look at different places, so that their networks rarely move.
+    let first = u8::from_str_radix(&cluster.tag[..2], 16).unwrap_or(0);
+    cluster =
+        Cluster::plan(cluster.dir, network::free_subnet(first)?, cluster.proxy_port, masters, workers, args.single);
+    if args.dual_stack {
+        cluster.make_dual_stack();
+    }
+    cluster.runtime_config.clone_from(&args.runtime_config);
+    cluster.save()?;
+    let built = settings
+        .save(&cluster.dir)
+        .and_then(|()| scheduler_config::save(&cluster.dir, args.scheduler_config.as_ref()))
+        .and_then(|_| network::create(&cluster));
+    drop(lock);
+    if let Err(error) = built {
+        let removed = down::remove_except(&cluster, prepared);
+        removed.context(format!("{error:#}; and the partly created network could not be removed"))?;
+        return Err(error);
+    }
+    Ok(cluster)
+}
+
+fn absolute(dir: &Path) -> Result<PathBuf> {
+    let dir = std::path::absolute(dir)?;
+    match fs::canonicalize(&dir) {
+        Ok(real) => Ok(real),
+        Err(_) => Ok(dir),
+    }
+}
+
+/// A cluster being brought up.
+struct Up {
+    cluster: Cluster,
+    settings: Settings,
+    /// The processes that this command started, by host and role.
+    children: BTreeMap<(String, &'static str), Child>,
+    /// The processes that are not started before there is a token for them.
+    held_back: Vec<(String, &'static str)>,
+    start: Instant,
+}
+
+impl Up {
+    async fn bring_up(&mut self, fresh: bool, restore: Option<Restore>, say: &mut dyn FnMut(&str)) -> Result<()> {
+        let has_history = !fresh || restore.is_some();
+        if restore.is_some() {
+            // The backup has Nodes of their names.
+            self.held_back = self.cluster.workers().map(|host| (host.name.clone(), "agent")).collect();
+        }
+        let first = &self.cluster.hosts.first().context("a cluster has at least one master")?.clone();
+        files::private_folder(&self.cluster.dir.join("images"))?;
+        connect(&self.cluster, &self.settings, say)?;
+        if self.is_missing(first, "server") {
+            if fresh && let Some(restore) = restore {
+                let args = restore.for_host(first, self.cluster.host_dir(&first.name).join("server"));
+                files::private_folder(&self.cluster.host_dir(&first.name))?;
+                snapshot::restore(&args, say).await?;
+            }
+            self.start(first, "server", fresh)?;
+        }
+        if fresh {
+            readiness::first_master(self).await?;
+            local_credentials::refresh(&self.cluster)?;
+            say(&format!("first master serves ({})", self.elapsed()));
+        }
+        self.start_missing()?;
+        if has_history {
+            rejoin::run(self, say).await?;
+        }
+        let watcher = Watcher::new(&self.cluster)?;
+        watcher.masters(self).await?;
+        let (masters, nodes) = (self.cluster.masters().count(), self.cluster.workers().count());
+        say(&format!("{masters} of {masters} masters serve ({})", self.elapsed()));
+        if nodes > 0 {
+            watcher.nodes(self).await?;
+            say(&format!("{nodes} of {nodes} nodes are Ready ({})", self.elapsed()));
+        }
+        rejoin::forget(&self.cluster)?;
+        let address = ([127, 0, 0, 1], self.cluster.proxy_port).into();
+        credential::ensure_proxy(&self.cluster.dir, address).await?;
+        local_credentials::hand_over(&self.cluster)?;
+        say(&summary::greeting(&self.cluster, self.start.elapsed()));
+        Ok(())
+    }
+
+    /// Starts every process that should run and does not. One that was killed a moment ago may still be on its way out, so
+    /// that a single look is not enough.
+    fn start_missing(&mut self) -> Result<()> {
+        for host in self.cluster.hosts.clone() {
+            if host.master && self.is_missing(&host, "server") {
+                self.start(&host, "server", false)?;
+            }
+            if host.worker && self.is_missing(&host, "agent") {
+                self.start(&host, "agent", false)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails when a process that this command started has ended: starting it again would not help.
+    fn find_ended(&mut self) -> Result<()> {
+        for ((host, role), child) in &mut self.children {
+            if let Some(status) = child.try_wait()? {
+                bail!("{role} on {host} exited ({status})");
+            }
+        }
+        Ok(())
+    }
+
+    /// Both, while a cluster is waited for.
+    fn tend(&mut self) -> Result<()> {
+        self.find_ended()?;
+        self.start_missing()
+    }
+
+    fn is_missing(&self, host: &Host, role: &'static str) -> bool {
+        let process = (host.name.clone(), role);
+        !self.children.contains_key(&process) && !self.held_back.contains(&process) && !self.runs(host, role)
+    }
+
+    fn elapsed(&self) -> String {
+        format!("{:.1} s", self.start.elapsed().as_secs_f64())
+    }
+
+    fn runs(&self, host: &Host, role: &str) -> bool {
+        let dir = self.cluster.host_dir(&host.name).join(role);
+        // A master that was started by hand holds its directory's lock.
+        Process::load(&self.cluster.process_file(&host.name, role)).is_some_and(|process| process.is_alive())
+            || dir.join("master.json").exists() && files::lock(&dir).is_err()
+    }
+
+    fn start(&mut self, host: &Host, role: &'static str, fresh: bool) -> Result<()> {
+        let child = start::start(&self.cluster, host, role, fresh)?;
+        self.children.insert((host.name.clone(), role), child);
+        Ok(())
+    }
+
+    /// Adds what the hosts' logs say last, where a process has ended.
+    fn explain(&mut self, error: anyhow::Error) -> anyhow::Error {
+        let mut text = format!("{error:#}");
+        for ((host, role), child) in &mut self.children {
+            let Ok(Some(status)) = child.try_wait() else { continue };
+            let log = self.cluster.host_dir(host).join(format!("{role}.log"));
+            let tail = fs::read_to_string(&log).unwrap_or_default();
+            let tail: Vec<&str> = tail.lines().rev().take(5).collect();
+            let tail: Vec<&str> = tail.into_iter().rev().collect();
+            text.push_str(&format!("\n{role} on {host} exited ({status}); its last output:\n  {}", tail.join("\n  ")));
+        }
+        anyhow::anyhow!(text)
+    }
+}
+
+/// What a new cluster begins with.
+struct Restore {
+    file: PathBuf,
+    keys_from: PathBuf,
+}
+
+impl Restore {
+    fn for_host(self, host: &Host, dir: PathBuf) -> RestoreArgs {
+        RestoreArgs {
+            file: self.file,
+            dir,
+            keys_from: self.keys_from,
+            skip_revisions: None,
+            master: MasterArgs {
+                name: Some(host.name.clone()),
+                advertise_address: Some(host.address.into()),
+                ..MasterArgs::default()
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_clusters_directory_may_hold_images_and_registry_settings_only() {
+        for (files, accepted) in [
+            (&["registries.yaml", "ca.crt", "images/web.tar"][..], true),
+            (&["ca.crt", "ca.key"], false),
+            (&["images/holiday.jpg"], false),
+            (&["registries.yaml", "notes.txt"], false),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            fs::create_dir(dir.path().join("images")).unwrap();
+            files.iter().for_each(|file| fs::write(dir.path().join(file), "").unwrap());
+            assert_eq!(prepared_files(dir.path()).is_ok(), accepted, "{files:?}");
+        }
+    }
+}

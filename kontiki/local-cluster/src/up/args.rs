@@ -1,0 +1,57 @@
+//! The flags of `kontiki up`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use kontiki_access::cluster::FolderArgs;
+use kontiki_master::SchedulerConfig;
+
+/// Flags of `kontiki up`.
+#[derive(Args, Clone, Debug)]
+pub struct UpArgs {
+    #[command(flatten)]
+    pub(crate) folder: FolderArgs,
+    /// The number of masters
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
+    pub(crate) masters: u8,
+    /// The number of workers; 0 starts only the control plane
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(0..=100))]
+    pub(crate) workers: u8,
+    /// One master that also runs pods
+    #[arg(long, conflicts_with_all = ["masters", "workers"])]
+    pub(crate) single: bool,
+    /// Give hosts, pods and Services IPv6 addresses too; only for a new cluster
+    #[arg(long)]
+    pub(crate) dual_stack: bool,
+    /// Start from this snapshot; see `kontiki snapshot`
+    #[arg(long, requires = "keys_from")]
+    pub(crate) restore: Option<PathBuf>,
+    /// With --restore: a master directory of the saved cluster, for its keys
+    #[arg(long, requires = "restore")]
+    pub(crate) keys_from: Option<PathBuf>,
+    /// Enable or disable API versions, as with kube-apiserver: api/beta=true, batch/v1/cronjobs=false
+    #[arg(long, value_name = "API=BOOL", value_delimiter = ',')]
+    pub(crate) runtime_config: Vec<String>,
+    /// A KubeSchedulerConfiguration for every master. Kept until another is given; an empty name clears it
+    #[arg(long, value_name = "FILE", value_parser = SchedulerConfig::read)]
+    pub(crate) scheduler_config: Option<SchedulerConfig>,
+    /// Addresses for Services of type LoadBalancer; `auto` takes some of the hosts' network, `none` uses the nodes' own. Remembered
+    #[arg(long, value_name = "RANGE,...")]
+    pub(crate) load_balancer_pool: Option<String>,
+    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage. Remembered until --disable=
+    #[arg(long, value_name = "NAME,...")]
+    pub(crate) disable: Vec<client::built_in::Disabled>,
+    /// A flag for every `kontiki agent`; repeatable. Remembered until others are given; an empty one clears them
+    #[arg(long = "agent-arg", value_name = "--FLAG=VALUE", allow_hyphen_values = true)]
+    pub(crate) agent_args: Vec<String>,
+    /// A flag for every `kontiki server`, such as --audit-policy-file; repeatable. Remembered as --agent-arg is
+    #[arg(long = "server-arg", value_name = "--FLAG=VALUE", allow_hyphen_values = true)]
+    pub(crate) server_args: Vec<String>,
+    /// Keep the hosts off other networks, and leave this machine's firewall alone. Remembered until --offline=false
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(env = "KONTIKI_OFFLINE", value_parser = clap::builder::BoolishValueParser::new())]
+    pub(crate) offline: Option<bool>,
+    /// Run the hosts' DNS relay; `kontiki up` starts it
+    #[arg(long, hide = true)]
+    pub(crate) run_gateway: bool,
+}

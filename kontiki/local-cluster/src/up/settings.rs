@@ -1,0 +1,229 @@
+//! The flags of `kontiki up` that stay in force for later commands, kept in `settings.json` of the cluster's directory.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use clap::Args as _;
+use kontiki_access::cluster::{PODS_V6, SERVICES_V6};
+use kontiki_agent::AgentArgs;
+use kontiki_config::{Config, Service};
+use kontiki_host::files;
+use serde::{Deserialize, Serialize};
+
+use super::args::UpArgs;
+
+const FILE: &str = "settings.json";
+const FORMAT: u32 = 1;
+/// Flags that `kontiki up` itself gives to every agent.
+const OWN_FLAGS: [&str; 8] =
+    ["--shared-machine", "--dir", "--images", "--cgroup-root", "--name", "--node-address", "--join", "--token"];
+/// The same for masters, and flags that cannot be the same for all of them.
+const OWN_SERVER_FLAGS: [&str; 20] = [
+    "dir",
+    "server-dir",
+    "config",
+    "init",
+    "join",
+    "token",
+    "name",
+    "advertise-address",
+    "api-port",
+    "client-port",
+    "peer-port",
+    "peer",
+    "service-cidr",
+    "cluster-cidr",
+    "load-balancer-pool",
+    "disable",
+    "runtime-config",
+    "scheduler-config",
+    "audit-log-path",
+    "clock-ahead",
+];
+
+/// A directory without the file has the default ones.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settings {
+    format: u32,
+    /// The hosts reach this machine and each other, and nothing else.
+    pub(crate) offline: bool,
+    /// Further flags of every agent.
+    pub(crate) agent_args: Vec<String>,
+    /// Where `agent_args` were given: their relative paths start there.
+    pub(crate) agent_working_dir: Option<PathBuf>,
+    /// The value of `--disable` for every master and agent.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) disabled: String,
+    /// The value of `--load-balancer-pool` for every master; `None` is the cluster's own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load_balancer_pool: Option<String>,
+    /// Further flags of every master, with absolute paths.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) server_args: Vec<String>,
+}
+
+impl Settings {
+    /// The settings in a cluster's directory, or the defaults if it has none.
+    pub fn load(dir: &Path) -> Result<Self> {
+        let path = dir.join(FILE);
+        let settings: Self = match fs::read(&path) {
+            Ok(text) => serde_json::from_slice(&text).with_context(|| format!("{} is damaged", path.display()))?,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Self {
+                format: FORMAT,
+                offline: false,
+                agent_args: Vec::new(),
+                agent_working_dir: None,
+                disabled: String::new(),
+                load_balancer_pool: None,
+                server_args: Vec::new(),
+            },
+            Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
+        };
+        ensure!(
+            settings.format == FORMAT,
+            "{} has format {}: use the kontiki that created it",
+            path.display(),
+            settings.format
+        );
+        Ok(settings)
+    }
+
+    /// Whether `--disable` names this component.
+    pub fn disables(&self, component: client::built_in::Component) -> bool {
+        self.disabled.parse::<client::built_in::Disabled>().is_ok_and(|disabled| disabled.contains(component))
+    }
+
+    pub(super) fn save(&self, dir: &Path) -> Result<()> {
+        files::write_durably(&dir.join(FILE), &serde_json::to_vec_pretty(self)?, 0o600)
+    }
+
+    /// These settings, changed by the flags that were given.
+    pub(super) fn with(&self, args: &UpArgs) -> Result<Self> {
+        let mut settings = Self { offline: args.offline.unwrap_or(self.offline), ..self.clone() };
+        match args.load_balancer_pool.as_deref() {
+            None => {}
+            Some("auto") => settings.load_balancer_pool = None,
+            Some("none") => settings.load_balancer_pool = Some(String::new()),
+            Some(text) => settings.load_balancer_pool = Some(checked_pool(text)?),
+        }
+        if !args.disable.is_empty() {
+            settings.disabled = client::built_in::Disabled::union(&args.disable).to_string();
+        }
+        if !args.agent_args.is_empty() {
+            settings.agent_args = agent_flags(&args.agent_args)?;
+            if settings.agent_args != self.agent_args {
+                settings.agent_working_dir = std::env::current_dir().ok();
+            }
+        }
+        if !args.server_args.is_empty() {
+            settings.server_args = server_flags(&args.server_args).context("--server-arg")?;
+        }
+        Ok(settings)
+    }
+}
+
+/// Whole flags with absolute paths, checked with their files.
+fn server_flags(given: &[String]) -> Result<Vec<String>> {
+    let (known, mut config) = (Service::Server.flags(), Config::default());
+    for flag in given.iter().map(|flag| flag.trim_start_matches('-')).filter(|flag| !flag.is_empty()) {
+        let (name, value) = flag.split_once('=').unwrap_or((flag, "true"));
+        ensure!(!OWN_SERVER_FLAGS.contains(&name), "`kontiki up` sets --{name} itself, or has its own flag for it");
+        let (_, known) = known.iter().find(|(key, _)| key == name).with_context(|| {
+            format!(
+                "unknown flag --{name}: write each as --server-arg=--FLAG=VALUE, with a flag of `kontiki server --help`"
+            )
+        })?;
+        let is_switch = !known.get_action().takes_values();
+        ensure!(
+            if is_switch { ["true", "false"].contains(&value) } else { flag.contains('=') },
+            "write --{name}=VALUE"
+        );
+        let is_file = known.get_value_names().unwrap_or_default().iter().any(|name| name.as_str() == "FILE");
+        let value = if is_file { std::path::absolute(value)?.to_string_lossy().into_owned() } else { value.to_owned() };
+        config.0.entry(name.to_owned()).or_default().push(value);
+    }
+    kontiki_master::check_access_flags(&config.args_of::<kontiki_master::ServerArgs>(Service::Server)?)?;
+    Ok(config.flags_of(Service::Server))
+}
+
+/// A pool, checked as the masters will check it.
+fn checked_pool(text: &str) -> Result<String> {
+    let pool =
+        text.parse::<controllers::load_balancer::Pool>().map_err(|why| anyhow!("--load-balancer-pool: {why}"))?;
+    let (v4, v6) = ([kontiki_master::SERVICE_CIDR, kontiki_master::CLUSTER_CIDR], [SERVICES_V6, PODS_V6]);
+    kontiki_master::check_pool(&pool, &[v4, v6].concat())?;
+    Ok(pool.to_string())
+}
+
+/// Whole flags, checked as the agent will check them. As in k3s, the dashes may be left out.
+fn agent_flags(given: &[String]) -> Result<Vec<String>> {
+    let flags = given.iter().filter(|flag| !flag.is_empty()).map(|flag| format!("--{}", flag.trim_start_matches('-')));
+    let flags: Vec<String> = flags.collect();
+    for name in flags.iter().filter_map(|flag| flag.split('=').next()) {
+        ensure!(!OWN_FLAGS.contains(&name), "--agent-arg: `kontiki up` sets {name} itself; leave it out");
+    }
+    let agent = AgentArgs::augment_args(clap::Command::new("agent")).no_binary_name(true).disable_help_flag(true);
+    agent.try_get_matches_from(&flags).map_err(|error| {
+        let text = error.to_string();
+        let reason = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
+        anyhow!("--agent-arg: {reason}; write each as --agent-arg=--FLAG=VALUE, with a flag of `kontiki agent --help`")
+    })?;
+    Ok(flags)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pool_among_the_addresses_of_services_or_pods_is_refused() {
+        assert_eq!(checked_pool("10.1.0.8/31").unwrap(), "10.1.0.8-10.1.0.9");
+        for pool in ["10.1.0.8,10.96.0.7", "10.0.0.0/8", "fd00:10:244::9"] {
+            assert!(checked_pool(pool).unwrap_err().to_string().contains("overlaps"), "{pool}");
+        }
+    }
+
+    #[test]
+    fn server_flags_are_checked_with_their_files() {
+        let flags = |given: &str| server_flags(&given.split(' ').map(str::to_owned).collect::<Vec<_>>());
+        let oidc = "--oidc-issuer-url=https://a.invalid --oidc-client-id=k";
+        assert_eq!(flags(&oidc.replace("--", "")).unwrap().join(" "), oidc);
+        assert!(flags("").unwrap().is_empty());
+        let symmetric = format!("{oidc} --oidc-signing-algs=HS256");
+        let missing = std::path::absolute("missing.yaml").unwrap();
+        for (given, complaint) in [
+            ("--no-such-flag=1", "unknown flag"),
+            ("--audit-log-path=a", "sets --audit-log-path itself"),
+            ("--oidc-client-id", "write --oidc-client-id=VALUE"),
+            ("--oidc-client-id=k", "need --oidc-issuer-url"),
+            ("--oidc-issuer-url=https://a.invalid", "must be given together"),
+            (symmetric.as_str(), "not supported"),
+            ("--audit-log-compress", "need --audit-policy-file"),
+            ("--audit-policy-file=missing.yaml", missing.to_str().unwrap()),
+            ("--authentication-config=/dev/null", "kind: AuthenticationConfiguration"),
+        ] {
+            let error = flags(given).unwrap_err().to_string();
+            assert!(error.contains(complaint), "{given}: {error}");
+        }
+    }
+
+    #[test]
+    fn agent_flags_are_completed_and_checked() {
+        let flags = |given: &[&str]| agent_flags(&given.iter().map(ToString::to_string).collect::<Vec<_>>());
+        let both = flags(&["resolv-conf=/dev/null", "--non-masquerade-cidrs=10.0.0.0/8"]).unwrap();
+        assert_eq!(both, ["--resolv-conf=/dev/null", "--non-masquerade-cidrs=10.0.0.0/8"]);
+        assert!(flags(&[""]).unwrap().is_empty());
+        for (flag, complaint) in [
+            ("--no-such-flag", "unexpected argument"),
+            ("--dir=/x", "sets --dir itself"),
+            ("--non-masquerade-cidrs=10.0.0.1/8", "is not a CIDR"),
+            ("--resolv-conf=/no/such/file", "/dev/null for none"),
+        ] {
+            let error = flags(&[flag]).unwrap_err().to_string();
+            assert!(error.contains(complaint), "{error}");
+        }
+    }
+}

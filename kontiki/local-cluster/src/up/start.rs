@@ -1,0 +1,148 @@
+//! Starts a host's server or agent: with a token the first time, and from its directory afterwards.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::{Child, Command},
+};
+
+use anyhow::{Context as _, Result};
+use kontiki_access::cluster::{Cluster, Host, PODS_V6, SERVICES_V6};
+use kontiki_host::{
+    clock_offset, files, flags,
+    process::{self, Process},
+};
+
+use super::{rejoin, settings::Settings};
+
+/// The file of the cluster's directory that tells every agent about mirrors and private registries.
+pub(super) const REGISTRIES: &str = "registries.yaml";
+
+/// Starts the process of this role on a host with this program's own file and records it. `creates` makes the server the first
+/// of a new cluster.
+pub(crate) fn start(cluster: &Cluster, host: &Host, role: &str, creates: bool) -> Result<Child> {
+    let program = own_file()?;
+    let child = spawn(cluster, host, role, creates, &program)?;
+    keep(cluster, &host.name, role, &program)?;
+    Ok(child)
+}
+
+/// Starts it again with the file that it was last started with.
+pub fn again(cluster: &Cluster, host: &Host, role: &str) -> Result<Child> {
+    let last = fs::read_to_string(program_file(cluster, &host.name, role)).map(PathBuf::from);
+    match last.ok().filter(|file| file.exists()) {
+        Some(file) => spawn(cluster, host, role, false, &file),
+        None => start(cluster, host, role, false),
+    }
+}
+
+/// Starts it with another file, once.
+pub fn with(cluster: &Cluster, host: &Host, role: &str, program: &Path) -> Result<Child> {
+    spawn(cluster, host, role, false, program)
+}
+
+/// From now on it is started again with this file.
+pub fn keep(cluster: &Cluster, host: &str, role: &str, program: &Path) -> Result<()> {
+    files::write_durably(&program_file(cluster, host, role), program.as_os_str().as_encoded_bytes(), 0o600)
+}
+
+fn program_file(cluster: &Cluster, host: &str, role: &str) -> PathBuf {
+    cluster.host_dir(host).join(format!("{role}.program"))
+}
+
+fn own_file() -> Result<PathBuf> {
+    std::env::current_exe().context("cannot find this program's executable")
+}
+
+fn spawn(cluster: &Cluster, host: &Host, role: &str, creates: bool, program: &Path) -> Result<Child> {
+    let folder = cluster.host_dir(&host.name);
+    let dir = folder.join(role);
+    files::private_folder(&folder)?;
+    let mut command = Command::new(std::path::absolute(program)?);
+    command.env(clock_offset::VARIABLE, cluster.clock_file(&host.name));
+    // The settings of a Kontiki that is installed on this machine are not those of its local clusters.
+    command.env(flags::CONFIG_VARIABLE, "/dev/null").env_remove("KONTIKI_SERVER_DIR");
+    let settings = Settings::load(&cluster.dir)?;
+    // A variable, not a flag: `program` may be an earlier release, which does not know the flag.
+    command.env("KONTIKI_DISABLE", &settings.disabled);
+    if role == "server" {
+        let pool = settings.load_balancer_pool.unwrap_or_else(|| cluster.load_balancer_pool());
+        command.env("KONTIKI_LOAD_BALANCER_POOL", pool);
+        command.args(server_arguments(cluster, host, &dir, creates)).args(settings.server_args);
+    } else {
+        command.args(agent_arguments(cluster, host, &dir)).args(settings.agent_args);
+        if let Some(working_dir) = settings.agent_working_dir.filter(|working_dir| working_dir.is_dir()) {
+            command.current_dir(working_dir);
+        }
+        link_registries(cluster, &dir)?;
+    }
+    let (netns, log) = (cluster.netns_path(&host.name), folder.join(format!("{role}.log")));
+    let child = process::spawn_in_netns(&netns, command, &log)?;
+    if let Some(process) = i32::try_from(child.id()).ok().and_then(Process::find) {
+        process.save(&cluster.process_file(&host.name, role))?;
+    }
+    Ok(child)
+}
+
+/// The cluster's file need not exist yet: agents read it at every pull.
+fn link_registries(cluster: &Cluster, agent_dir: &Path) -> Result<()> {
+    fs::create_dir_all(agent_dir)?;
+    match std::os::unix::fs::symlink(cluster.dir.join(REGISTRIES), agent_dir.join(REGISTRIES)) {
+        Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
+            Err(error).with_context(|| format!("cannot link {REGISTRIES} into {}", agent_dir.display()))
+        }
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+fn server_arguments(cluster: &Cluster, host: &Host, dir: &Path, creates: bool) -> Vec<String> {
+    let mut arguments = vec!["server".to_owned(), format!("--dir={}", dir.display())];
+    let scheduler_config = super::scheduler_config::path(&cluster.dir);
+    if scheduler_config.exists() {
+        arguments.push(format!("--scheduler-config={}", scheduler_config.display()));
+    }
+    if !cluster.runtime_config.is_empty() {
+        arguments.push(format!("--runtime-config={}", cluster.runtime_config.join(",")));
+    }
+    let again = rejoin::arguments(cluster, host, "server");
+    // A restart reads everything from the directory.
+    if !dir.join("master.json").exists() {
+        arguments.push(format!("--name={}", host.name));
+        arguments.push(format!("--advertise-address={}", host.address));
+        if creates {
+            arguments.push("--init".into());
+            if cluster.is_dual_stack() {
+                arguments.push(format!("--cluster-cidr={},{PODS_V6}", kontiki_master::CLUSTER_CIDR));
+                arguments.push(format!("--service-cidr={},{SERVICES_V6}", kontiki_master::SERVICE_CIDR));
+            }
+        } else if again.is_none() {
+            arguments.extend(join_arguments(cluster, "master"));
+        }
+    }
+    arguments.extend(again.into_iter().flatten());
+    arguments
+}
+
+fn agent_arguments(cluster: &Cluster, host: &Host, dir: &Path) -> Vec<String> {
+    let mut arguments = vec![
+        "agent".to_owned(),
+        format!("--dir={}", dir.display()),
+        format!("--images={}", cluster.dir.join("images").display()),
+        format!("--cgroup-root={}/{}", cluster.cgroup_root(), host.name),
+        "--shared-machine".to_owned(),
+    ];
+    let again = rejoin::arguments(cluster, host, "agent");
+    if again.is_some() || !dir.join("node.json").exists() {
+        arguments.push(format!("--name={}", host.name));
+        arguments.push(format!("--node-address={}", host.address));
+        arguments.extend(again.unwrap_or_else(|| join_arguments(cluster, "node")));
+    }
+    arguments
+}
+
+/// The first master's address and the token for a role, as someone would carry them to another machine.
+fn join_arguments(cluster: &Cluster, role: &str) -> [String; 2] {
+    let first = &cluster.hosts[0];
+    let token = cluster.host_dir(&first.name).join("server/tokens").join(role);
+    [format!("--join=https://{}:6443", first.address), format!("--token=@{}", token.display())]
+}

@@ -1,0 +1,225 @@
+//! The flags of `kontiki server`.
+
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, ensure};
+use api::names;
+use clap::Args;
+use client::built_in::Disabled;
+use kontiki_host::{
+    clock_offset,
+    flags::{self, API_PORT, with_port},
+};
+
+use self::auth_and_audit::{AuditArgs, AuthenticationArgs};
+use crate::{scheduler_config::SchedulerConfig, snapshot_schedule::Schedule};
+
+mod auth_and_audit;
+
+const CLIENT_PORT: u16 = 2379;
+const PEER_PORT: u16 = 2380;
+/// The default of `--service-cidr`.
+pub const SERVICE_CIDR: &str = "10.96.0.0/16";
+/// The default of `--cluster-cidr`.
+pub const CLUSTER_CIDR: &str = "10.244.0.0/16";
+pub(crate) const CLUSTER_DOMAIN: &str = "cluster.local";
+
+/// More often, backups would keep the disk busy.
+const INTERVAL_MIN: Duration = Duration::from_secs(10);
+
+/// Flags of `kontiki server`.
+#[derive(Args, Clone, Debug)]
+#[command(mut_args = flags::with_variable)]
+pub struct ServerArgs {
+    /// The configuration file, whose keys are these flags [default: /etc/kontiki/config.yaml, if it exists]
+    #[arg(long, value_name = "FILE", env = flags::CONFIG_VARIABLE)]
+    pub config: Option<PathBuf>,
+    /// The directory for this master's data, keys and certificates
+    #[arg(long, default_value = "/var/lib/kontiki/server", env = "KONTIKI_SERVER_DIR")]
+    pub dir: PathBuf,
+    /// Create a cluster, unless the directory holds a master already
+    #[arg(long, conflicts_with = "join")]
+    pub init: bool,
+    /// Join the cluster of this master, https://<address>:6443
+    #[arg(long, requires = "token", env = "KONTIKI_JOIN")]
+    pub join: Option<String>,
+    /// The join token, or @FILE to read it from a file
+    #[arg(long, env = "KONTIKI_TOKEN", hide_env_values = true)]
+    pub token: Option<String>,
+    /// This master's name, address and ports.
+    #[command(flatten)]
+    pub master: MasterArgs,
+    /// A further DNS name or IP address for the API's certificate, such as that of a load balancer; repeatable
+    #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = tls_san)]
+    pub tls_san: Vec<String>,
+    /// A free address on the masters' link, which the leader holds for the API; give every master the same
+    #[arg(long, value_name = "ADDRESS")]
+    pub api_vip: Option<IpAddr>,
+    /// Another master's name and new address, if all masters have moved; repeatable
+    #[arg(long = "peer", value_name = "NAME=ADDRESS", value_delimiter = ',', value_parser = peer)]
+    pub(crate) peers: Vec<(String, SocketAddr)>,
+    #[command(flatten)]
+    pub(crate) backups: BackupArgs,
+    /// The range of Service addresses, or an IPv4 and an IPv6 range; only a second range can be added after --init
+    #[arg(long, default_value = SERVICE_CIDR)]
+    pub(crate) service_cidr: String,
+    /// The range from which nodes get their pod CIDRs, or an IPv4 and an IPv6 range; as --service-cidr
+    #[arg(long, default_value = CLUSTER_CIDR)]
+    pub(crate) cluster_cidr: String,
+    /// The cluster's DNS domain; used only with --init
+    #[arg(long, default_value = CLUSTER_DOMAIN)]
+    pub(crate) cluster_domain: String,
+    /// Free addresses in the nodes' subnet for Services of type LoadBalancer, as FIRST-LAST or CIDR; give every master the same
+    #[arg(long, value_name = "RANGE,...")]
+    pub load_balancer_pool: Vec<controllers::load_balancer::Pool>,
+    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage; give every machine the same
+    #[arg(long, value_name = "NAME,...")]
+    pub disable: Vec<Disabled>,
+    /// Enable or disable API versions, as with kube-apiserver: api/beta=true, batch/v1/cronjobs=false
+    #[arg(long, value_name = "API=BOOL", value_delimiter = ',', env = "KONTIKI_RUNTIME_CONFIG")]
+    pub(crate) runtime_config: Vec<String>,
+    /// A KubeSchedulerConfiguration with the scheduler's profiles; give every master the same
+    #[arg(long, value_name = "FILE", env = "KONTIKI_SCHEDULER_CONFIG", value_parser = SchedulerConfig::read)]
+    pub(crate) scheduler_config: Option<SchedulerConfig>,
+    /// How many terminated pods are kept before the oldest are deleted; 0 keeps all
+    #[arg(long, value_name = "COUNT", env = "KONTIKI_TERMINATED_POD_GC_THRESHOLD")]
+    #[arg(default_value_t = controllers::pod_gc::terminated::DEFAULT_THRESHOLD, allow_negative_numbers = true)]
+    pub(crate) terminated_pod_gc_threshold: i32,
+    /// The maximum size of the in-memory store, including old versions
+    #[arg(long, value_name = "BYTES", env = "KONTIKI_QUOTA_BACKEND_BYTES", value_parser = clap::value_parser!(u64).range(16 << 20..))]
+    #[arg(default_value_t = store::Limits::default().quota_bytes)]
+    pub(crate) quota_backend_bytes: u64,
+    /// How long old revisions are kept before compaction; at most 500,000 are kept
+    #[arg(long, value_name = "DURATION", env = "KONTIKI_AUTO_COMPACTION_RETENTION", default_value = "5m", value_parser = flags::duration)]
+    pub(crate) auto_compaction_retention: Duration,
+    /// For fault tests: a file with this process's clock offset in milliseconds
+    #[arg(long, value_name = "FILE", env = clock_offset::VARIABLE, hide = true)]
+    pub(crate) clock_ahead: Option<PathBuf>,
+    /// The longest lifetime of a certificate for a CertificateSigningRequest
+    #[arg(long, value_name = "DURATION", default_value = "365d", value_parser = flags::long_duration)]
+    pub(crate) cluster_signing_duration: Duration,
+    #[command(flatten)]
+    pub(crate) authentication: AuthenticationArgs,
+    #[command(flatten)]
+    pub(crate) audit: AuditArgs,
+}
+
+impl ServerArgs {
+    /// The DNS names and IP addresses that the API's certificate has beyond the usual ones.
+    pub fn extra_names(&self) -> Vec<String> {
+        self.tls_san.iter().cloned().chain(self.api_vip.map(|address| address.to_string())).collect()
+    }
+}
+
+/// A master's name, address and ports; stored when it is created.
+#[derive(Args, Clone, Debug)]
+pub struct MasterArgs {
+    /// This master's name; defaults to the host name
+    #[arg(long, env = "KONTIKI_NAME")]
+    pub name: Option<String>,
+    /// The address where others reach this master
+    #[arg(long, env = "KONTIKI_ADVERTISE_ADDRESS")]
+    pub advertise_address: Option<IpAddr>,
+    /// Port of the Kubernetes API
+    #[arg(long, default_value_t = API_PORT, value_parser = clap::value_parser!(u16).range(1..))]
+    pub api_port: u16,
+    /// Port of the etcd API
+    #[arg(long, default_value_t = CLIENT_PORT, value_parser = clap::value_parser!(u16).range(1..))]
+    pub client_port: u16,
+    /// Port for Raft traffic between masters
+    #[arg(long, default_value_t = PEER_PORT, value_parser = clap::value_parser!(u16).range(1..))]
+    pub peer_port: u16,
+}
+
+impl Default for MasterArgs {
+    fn default() -> Self {
+        Self { name: None, advertise_address: None, api_port: API_PORT, client_port: CLIENT_PORT, peer_port: PEER_PORT }
+    }
+}
+
+/// Scheduled snapshots.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct BackupArgs {
+    /// Save a snapshot at this interval, such as 6h or 30m
+    #[arg(long, env = "KONTIKI_SNAPSHOT_EVERY")]
+    pub(crate) snapshot_every: Option<String>,
+    /// The directory for scheduled snapshots; defaults to <dir>/snapshots
+    #[arg(long, env = "KONTIKI_SNAPSHOT_DIR", requires = "snapshot_every")]
+    pub(crate) snapshot_dir: Option<PathBuf>,
+    /// How many scheduled snapshots to keep
+    #[arg(long, env = "KONTIKI_SNAPSHOT_KEEP", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) snapshot_keep: u32,
+}
+
+impl BackupArgs {
+    /// What the flags ask for, if anything.
+    pub(crate) fn schedule(&self, dir: &Path) -> Result<Option<Schedule>> {
+        let Some(every) = &self.snapshot_every else { return Ok(None) };
+        let parsed: jiff::SignedDuration = every
+            .parse()
+            .with_context(|| format!("--snapshot-every {every} is not a duration: write it like 6h or 30m"))?;
+        let every: Duration = parsed.try_into().with_context(|| format!("--snapshot-every {every} is negative"))?;
+        ensure!(every >= INTERVAL_MIN, "--snapshot-every must be at least {} s", INTERVAL_MIN.as_secs());
+        let dir = self.snapshot_dir.clone().unwrap_or_else(|| dir.join("snapshots"));
+        Ok(Some(Schedule { every, keep: self.snapshot_keep as usize, dir }))
+    }
+}
+
+fn peer(text: &str) -> Result<(String, SocketAddr), String> {
+    let (name, address) = text.split_once('=').ok_or("write it like m2=10.0.0.2")?;
+    Ok((name.to_owned(), with_port(address, PEER_PORT)?))
+}
+
+/// An IP address or a DNS name, in canonical form.
+fn tls_san(text: &str) -> Result<String, String> {
+    if let Ok(address) = text.parse::<IpAddr>() {
+        return Ok(address.to_string());
+    }
+    let name = text.trim_end_matches('.').to_ascii_lowercase();
+    let is_numeric = name.rsplit('.').next().is_some_and(|label| label.bytes().all(|byte| byte.is_ascii_digit()));
+    if is_numeric || !names::dns1123_subdomain(name.strip_prefix("*.").unwrap_or(&name)).is_empty() {
+        return Err("write a DNS name or an IP address, without scheme or port".to_owned());
+    }
+    Ok(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interval_is_a_duration_of_some_length() {
+        let args = |every: Option<&str>| BackupArgs {
+            snapshot_every: every.map(str::to_owned),
+            snapshot_dir: None,
+            snapshot_keep: 3,
+        };
+        let dir = Path::new("/master");
+        assert!(args(None).schedule(dir).unwrap().is_none());
+        let schedule = args(Some("1h 30m")).schedule(dir).unwrap().unwrap();
+        assert_eq!((schedule.every, schedule.keep), (Duration::from_secs(5400), 3));
+        assert_eq!(schedule.dir, Path::new("/master/snapshots"));
+        for bad in ["soon", "-1h", "1s", ""] {
+            assert!(args(Some(bad)).schedule(dir).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn an_address_may_name_its_port() {
+        assert_eq!(peer("m2=10.0.0.2").unwrap(), ("m2".to_owned(), "10.0.0.2:2380".parse().unwrap()));
+        assert_eq!(peer("m2=[fd00::2]:9").unwrap().1, "[fd00::2]:9".parse().unwrap());
+        assert!(["10.0.0.2", "m2=m2.example", "m2="].iter().all(|text| peer(text).is_err()));
+    }
+
+    #[test]
+    fn certificate_names_are_checked() {
+        assert_eq!(tls_san("API.Example.com.").unwrap(), "api.example.com");
+        assert_eq!(tls_san("FD00:0::1").unwrap(), "fd00::1");
+        assert!(tls_san("*.example.com").is_ok());
+        assert!(["", "https://a", "a:6443", "10.0.0.256", "a.*.b"].iter().all(|text| tls_san(text).is_err()));
+    }
+}

@@ -1,0 +1,46 @@
+//! Checks of a master's flags, before anything is written or joined.
+
+use anyhow::{Context as _, Result, bail};
+use apiserver::RuntimeConfig;
+use controllers::load_balancer::Pool;
+use kontiki_pki::identity::Master;
+
+use crate::{api_vip, args::ServerArgs};
+
+/// Finds mistakes before anything is written or joined.
+pub fn check_flags(args: &ServerArgs) -> Result<()> {
+    RuntimeConfig::parse(&args.runtime_config).context("--runtime-config")?;
+    args.backups.schedule(&args.dir)?;
+    check_access_flags(args)?;
+    args.api_vip.map_or(Ok(()), |address| api_vip::check(address, args.master.advertise_address))?;
+    if let Some(address) = args.api_vip.filter(|it| args.load_balancer_pool.iter().any(|pool| pool.contains(*it))) {
+        bail!("--load-balancer-pool contains {address}, which is the --api-vip: leave it out of the pool");
+    }
+    let pool = Pool::union(&args.load_balancer_pool);
+    // A master that joins learns the ranges later, and is checked when it starts.
+    match Master::load(&args.dir) {
+        Ok(Some(Master { settings, .. })) => check_pool(&pool, &[&settings.service_cidr, &settings.cluster_cidr])?,
+        Ok(None) if args.init => check_pool(&pool, &[&args.service_cidr, &args.cluster_cidr])?,
+        Ok(None) | Err(_) => {}
+    }
+    let ports = [args.master.api_port, args.master.client_port, args.master.peer_port];
+    if ports[0] == ports[1] || ports[0] == ports[2] || ports[1] == ports[2] {
+        bail!("--api-port, --client-port and --peer-port must differ");
+    }
+    Ok(())
+}
+
+/// Reads the files that the flags for OIDC and the audit log name.
+pub fn check_access_flags(args: &ServerArgs) -> Result<()> {
+    args.authentication.options()?.map_or(Ok(()), |options| options.check())?;
+    Ok(args.audit.options(&args.dir)?.map_or(Ok(()), |options| options.check())?)
+}
+
+/// Refuses a pool that shares addresses with these lists of Service and pod ranges.
+pub fn check_pool(pool: &Pool, ranges: &[&str]) -> Result<()> {
+    let fix = "choose free addresses in the nodes' subnet";
+    match ranges.iter().flat_map(|list| list.split(',')).find(|range| pool.overlaps(range)) {
+        Some(range) => bail!("--load-balancer-pool overlaps {range}, which is for Services or pods: {fix}"),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,209 @@
+//! Assembles a master: the API server on the store, and controllers and scheduler on the API server.
+//!
+//! Controllers and scheduler call the API in process, as users with their own roles. Every write is fenced by this
+//! master's term as leader, and the store rejects it in any other term.
+
+use std::{net::IpAddr, sync::Arc};
+
+use anyhow::{Context as _, Result};
+use api::{env::Surroundings, stored::StoredObject};
+use apiserver::{ApiServer, Cidr, DirectDialer, Fence, RuntimeConfig, UserInfo};
+use axum::body::Body;
+use client::{Identity, Selection, Source, SourceEvent, readable};
+use futures_util::{
+    StreamExt as _,
+    stream::{self, BoxStream},
+};
+use kontiki_pki::{
+    identity::{Master, Settings},
+    keys::Keys,
+};
+use store::Store;
+use tokio::{sync::watch, task::JoinSet};
+use tokio_util::sync::CancellationToken;
+use tower::ServiceExt as _;
+
+use crate::args::ServerArgs;
+
+/// The API server of a master, not listening yet.
+pub(crate) fn api_server(
+    store: &Store,
+    master: &Master,
+    keys: &Keys,
+    dialer: DirectDialer,
+    master_key: [u8; 32],
+    args: &ServerArgs,
+) -> Result<ApiServer> {
+    let settings = &master.settings;
+    let config = apiserver::Config {
+        member_id: master.member_id,
+        name: master.name.clone(),
+        advertise_address: master.address,
+        port: master.ports.api,
+        service_cidrs: kontiki_pki::ranges::services(settings)?,
+        resolvers: resolvers(),
+        node_ports: apiserver::Config::NODE_PORTS,
+        issuer: format!("https://kubernetes.default.svc.{}", settings.cluster_domain),
+        token_keys: keys.token_keys()?,
+        master_key,
+        cluster_ca: keys.cluster_bundle(),
+        unreachable_toleration_seconds: apiserver::Config::UNREACHABLE_TOLERATION_SECONDS,
+        retention: args.auto_compaction_retention,
+        runtime_config: RuntimeConfig::parse(&args.runtime_config)?,
+        surroundings: Surroundings::real(),
+        dialer: Arc::new(dialer),
+    };
+    let api = apiserver::router(store.clone(), config).context("the API server did not start")?;
+    args.audit.options(&args.dir)?.map_or(Ok(()), |options| api.enable_audit_log(&options))?;
+    args.authentication.options()?.map_or(Ok(()), |options| api.set_authentication(&options))?;
+    api.start_storage_version_migrator();
+    Ok(api)
+}
+
+/// The name servers of this machine.
+fn resolvers() -> Vec<IpAddr> {
+    // Without the file there are none.
+    let file = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+    file.split_whitespace().filter_map(|word| word.parse().ok()).collect()
+}
+
+/// Starts controllers and scheduler; they act whenever this master leads.
+pub(crate) fn spawn(
+    tasks: &mut JoinSet<Result<()>>,
+    api: &ApiServer,
+    store: &Store,
+    master: &Master,
+    mut keys: watch::Receiver<Arc<Keys>>,
+    args: &ServerArgs,
+    stop: &CancellationToken,
+) -> Result<()> {
+    let (term, acting) = watch::channel(None);
+    tasks.spawn(tell_the_acting_term(store.leadership(), term, stop.clone()));
+    let source: Arc<dyn Source> = Arc::new(LocalSource(api.clone()));
+    let shared = (api.clone(), source.clone(), acting.clone(), master.name.clone(), cluster_cidrs(&master.settings)?);
+    let controllers = move |root_ca_pem| {
+        let (api, source, leadership, host, cluster_cidrs) = shared.clone();
+        controllers::Config {
+            source,
+            reader: in_process(&api, &controllers::IDENTITY, None),
+            client_for: client_factory(&api, &controllers::IDENTITY),
+            leadership,
+            host,
+            settings: controllers::Settings { cluster_cidrs, root_ca_pem, ..controllers::Settings::default() },
+            surroundings: Surroundings::real(),
+        }
+    };
+    let scheduler = scheduler::Config {
+        source,
+        client_for: client_factory(api, &scheduler::IDENTITY),
+        leadership: acting,
+        host: master.name.clone(),
+        surroundings: Surroundings::real(),
+    };
+    let profiles = args.scheduler_config.clone().unwrap_or_default().parsed;
+    let (stop_controllers, stop_scheduler) = (stop.clone(), stop.clone());
+    let mut options = controllers::Options::default();
+    options.quorum = Some(store.quorum());
+    options.terminated_pod_gc_threshold = Some(args.terminated_pod_gc_threshold);
+    options.disabled = client::built_in::Disabled::union(&args.disable);
+    options.load_balancer = load_balancer(master, args)?;
+    api.add_metrics(controllers::register_metrics);
+    api.add_metrics(scheduler::register_metrics);
+    api.add_counter(readable::METRIC, readable::METRIC_HELP, readable::METRIC_LABEL, readable::counts);
+    tasks.spawn(async move {
+        // They publish the CAs, so they start again when those change, as they do after a change of leader.
+        while !stop_controllers.is_cancelled() {
+            let (bundle, stop) = (keys.borrow().cluster_bundle(), stop_controllers.child_token());
+            let restart = async {
+                let changed = keys.wait_for(|keys| keys.cluster_bundle() != bundle);
+                if stop.run_until_cancelled(changed).await.is_some_and(|changed| changed.is_ok()) {
+                    stop.cancel();
+                }
+            };
+            tokio::join!(controllers::run_with(controllers(bundle.clone()), options.clone(), stop.clone()), restart);
+        }
+        Ok(())
+    });
+    tasks.spawn(async move {
+        scheduler::run_with(scheduler, profiles, stop_scheduler).await;
+        Ok(())
+    });
+    Ok(())
+}
+
+fn load_balancer(master: &Master, args: &ServerArgs) -> Result<controllers::load_balancer::Options> {
+    let mut options = controllers::load_balancer::Options::default();
+    options.pool = controllers::load_balancer::Pool::union(&args.load_balancer_pool);
+    options.master_ports = vec![master.ports.api, master.ports.client, master.ports.peer];
+    crate::checks::check_pool(&options.pool, &[&master.settings.service_cidr, &master.settings.cluster_cidr])?;
+    Ok(options)
+}
+
+fn client_factory(api: &ApiServer, identity: &'static Identity) -> Arc<dyn Fn(u64) -> kube::Client + Send + Sync> {
+    let api = api.clone();
+    Arc::new(move |term| in_process(&api, identity, Some(Fence { term })))
+}
+
+/// A client whose requests are function calls, made as `identity` and fenced.
+pub(crate) fn in_process(api: &ApiServer, identity: &Identity, fence: Option<Fence>) -> kube::Client {
+    let user = UserInfo::new(identity.user, Vec::<String>::new());
+    let service = api.router().map_request(move |request: http::Request<kube::client::Body>| {
+        let mut request = request.map(Body::new);
+        request.extensions_mut().insert(user.clone());
+        if let Some(fence) = fence {
+            request.extensions_mut().insert(fence);
+        }
+        request
+    });
+    client::kube_client::over(service, identity.component)
+}
+
+/// Turns "who leads" into "the term this master acts under".
+async fn tell_the_acting_term(
+    mut leadership: watch::Receiver<store::Leadership>,
+    term: watch::Sender<Option<u64>>,
+    stop: CancellationToken,
+) -> Result<()> {
+    loop {
+        let now = {
+            let leadership = leadership.borrow_and_update();
+            leadership.acting.then_some(leadership.term)
+        };
+        term.send_if_modified(|known| std::mem::replace(known, now) != now);
+        tokio::select! {
+            changed = leadership.changed() => changed.context("the store has stopped")?,
+            () = stop.cancelled() => return Ok(()),
+        }
+    }
+}
+
+fn cluster_cidrs(settings: &Settings) -> Result<Vec<(controllers::cidr::Cidr, u8)>> {
+    let convert = |(range, prefix): (Cidr, u8)| {
+        (controllers::cidr::Cidr { address: range.address(), prefix: range.prefix() }, prefix)
+    };
+    Ok(kontiki_pki::ranges::pods(settings)?.into_iter().map(convert).collect())
+}
+
+/// The local replica as a source of caches: the very objects that the API server holds, no codec between.
+struct LocalSource(ApiServer);
+
+impl Source for LocalSource {
+    fn list_and_watch(&self, selection: Selection) -> BoxStream<'static, SourceEvent> {
+        self.relist_and_watch(selection, Vec::new())
+    }
+
+    fn relist_and_watch(&self, selection: Selection, known: Vec<Arc<StoredObject>>) -> BoxStream<'static, SourceEvent> {
+        let resource = &selection.resource;
+        let Some(events) = self.0.local_source_with(&resource.group, &resource.version, &resource.plural, known) else {
+            tracing::warn!(%resource, "no such resource to watch");
+            return stream::pending().boxed();
+        };
+        let events = events.map(|event| match event {
+            apiserver::SourceEvent::Reset(objects, revision) => SourceEvent::Reset(objects, revision),
+            apiserver::SourceEvent::Applied(object) => SourceEvent::Applied(object),
+            apiserver::SourceEvent::Deleted(object, revision) => SourceEvent::Deleted(object, revision),
+        });
+        // A source never ends; this one does only when the store stops.
+        events.chain(stream::pending()).boxed()
+    }
+}

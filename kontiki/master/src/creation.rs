@@ -1,0 +1,194 @@
+//! Initialises a master's directory, by creating or joining a cluster.
+
+use std::{net::IpAddr, path::Path};
+
+use anyhow::{Result, ensure};
+use kontiki_host::{files, machine};
+use kontiki_pki::{
+    Authorities,
+    identity::{self, Master, Ports, Settings},
+    join::{
+        self, FOLLOWS_ROTATIONS, MASTER_PATH, MasterRequest, MasterResponse,
+        token::{self, Token},
+    },
+    keys::Keys,
+    random, ranges,
+};
+use store::command::{FEATURE_LEVEL, FIRST_FEATURE_LEVEL};
+
+use crate::{
+    args::{self, MasterArgs, ServerArgs},
+    certificates::issue_all,
+};
+
+/// A new cluster, of this master alone.
+pub(crate) fn create(args: &ServerArgs) -> Result<Master> {
+    ensure_empty(&args.dir)?;
+    let settings = Settings {
+        cluster_id: random::random_id()?,
+        service_cidr: args.service_cidr.clone(),
+        cluster_cidr: args.cluster_cidr.clone(),
+        cluster_domain: args.cluster_domain.clone(),
+        predecessors: Vec::new(),
+    };
+    let master = describe(&args.master, settings, random::random_id()?, true)?;
+    check_settings(&master.settings, master.address)?;
+    let authorities = Authorities::generate(master.settings.cluster_id)?;
+    let keys = Keys::new(authorities.pairs(), identity::service_account_key()?);
+    save(&args.dir, &master, &keys, &identity::master_key()?)?;
+    tracing::info!(name = master.name, cluster = format!("{:016x}", master.settings.cluster_id), "cluster created");
+    Ok(master)
+}
+
+/// Nothing but a second range can be changed later.
+fn check_settings(settings: &Settings, address: IpAddr) -> Result<()> {
+    ranges::check(settings, address)?;
+    let problems = api::names::dns1123_subdomain(&settings.cluster_domain);
+    ensure!(problems.is_empty(), "--cluster-domain {:?}: {}", settings.cluster_domain, problems.join("; "));
+    Ok(())
+}
+
+/// Refuses flags that ask an existing master for something that was fixed when it was created.
+pub fn check_unchanged(args: &ServerArgs, master: &Master) -> Result<()> {
+    let (given, default, settings) = (&args.master, MasterArgs::default(), &master.settings);
+    let text = |given: &str, default: &str| (given != default).then(|| given.to_owned());
+    let port = |given: u16, default: u16| (given != default).then(|| given.to_string());
+    let range = |given: &str, default: &str, stored: &str| {
+        text(given, default).filter(|given| !ranges::agrees(given, stored) && !ranges::extends(given, stored))
+    };
+    for (flag, asked, stored) in [
+        ("name", given.name.clone(), master.name.clone()),
+        ("api-port", port(given.api_port, default.api_port), master.ports.api.to_string()),
+        ("client-port", port(given.client_port, default.client_port), master.ports.client.to_string()),
+        ("peer-port", port(given.peer_port, default.peer_port), master.ports.peer.to_string()),
+        (
+            "service-cidr",
+            range(&args.service_cidr, args::SERVICE_CIDR, &settings.service_cidr),
+            settings.service_cidr.clone(),
+        ),
+        (
+            "cluster-cidr",
+            range(&args.cluster_cidr, args::CLUSTER_CIDR, &settings.cluster_cidr),
+            settings.cluster_cidr.clone(),
+        ),
+        ("cluster-domain", text(&args.cluster_domain, args::CLUSTER_DOMAIN), settings.cluster_domain.clone()),
+    ] {
+        ensure!(
+            asked.is_none_or(|asked| asked == stored),
+            "{} holds a master with --{flag} {stored}, which cannot change: leave the flag out, or use an empty --dir",
+            args.dir.display()
+        );
+    }
+    extended(args, master).map(drop)
+}
+
+/// The settings with the second ranges that the flags add, if they add any.
+fn extended(args: &ServerArgs, master: &Master) -> Result<Option<Settings>> {
+    let mut settings = master.settings.clone();
+    for (given, stored) in
+        [(&args.service_cidr, &mut settings.service_cidr), (&args.cluster_cidr, &mut settings.cluster_cidr)]
+    {
+        if ranges::extends(given, stored) {
+            stored.clone_from(given);
+        }
+    }
+    if settings == master.settings {
+        return Ok(None);
+    }
+    ranges::check(&settings, master.address)?;
+    Ok(Some(settings))
+}
+
+/// The master, made dual-stack for good if the flags add second ranges.
+pub(crate) fn with_second_ranges(args: &ServerArgs, mut master: Master) -> Result<Master> {
+    if let Some(settings) = extended(args, &master)? {
+        master.settings = settings;
+        master.save(&args.dir)?;
+        tracing::info!("this master is dual-stack now; a Node that exists keeps its one pod CIDR until it is deleted");
+    }
+    Ok(master)
+}
+
+/// A further master of an existing cluster.
+pub(crate) async fn join(args: &ServerArgs, url: &str) -> Result<Master> {
+    ensure_empty(&args.dir)?;
+    let token = token::from_flag(args.token.as_deref().unwrap_or_default())?;
+    let unknown = Settings {
+        cluster_id: 0,
+        service_cidr: String::new(),
+        cluster_cidr: String::new(),
+        cluster_domain: String::new(),
+        predecessors: Vec::new(),
+    };
+    let master = describe(&args.master, unknown, random::random_id()?, false)?;
+    let admission = ask_admission(&master, url, &token, None).await?;
+    accept(&args.dir, master, admission)
+}
+
+/// Asks to be admitted; changes nothing here.
+pub(crate) async fn ask_admission(
+    master: &Master,
+    url: &str,
+    token: &Token,
+    replaces: Option<u64>,
+) -> Result<MasterResponse> {
+    let request = MasterRequest {
+        token: token.to_string(),
+        name: master.name.clone(),
+        member_id: master.member_id,
+        peer_url: master.url(master.ports.peer),
+        client_url: master.url(master.ports.client),
+        replaces,
+        feature_level: Some(FEATURE_LEVEL).filter(|level| *level > FIRST_FEATURE_LEVEL),
+    };
+    join::client::post(url, &format!("{MASTER_PATH}?{FOLLOWS_ROTATIONS}"), token, &request).await
+}
+
+/// Writes down what the answer makes of this master.
+pub(crate) fn accept(dir: &Path, mut master: Master, admission: MasterResponse) -> Result<Master> {
+    master.settings = admission.settings;
+    master.introduced = admission.members;
+    let keys = Keys { rotation: admission.rotation, ..Keys::new(admission.authorities, admission.service_account_key) };
+    save(dir, &master, &keys, &admission.master_key)?;
+    tracing::info!(name = master.name, member = format!("{:016x}", master.member_id), "joined");
+    Ok(master)
+}
+
+/// The master, at the address that was given to this start: others are told, and its certificates name it.
+pub(crate) fn at_address(args: &ServerArgs, mut master: Master) -> Result<Master> {
+    let Some(address) = args.master.advertise_address.filter(|address| *address != master.address) else {
+        return Ok(master);
+    };
+    tracing::info!(former = %master.address, now = %address, "this master's address has changed");
+    master.address = address;
+    let pki = args.dir.join("pki");
+    issue_all(&master, &Keys::open(&pki)?, &pki)?;
+    master.save(&args.dir)?;
+    Ok(master)
+}
+
+/// A master as the flags and this machine say.
+pub fn describe(args: &MasterArgs, settings: Settings, member_id: u64, first: bool) -> Result<Master> {
+    let name = machine::name(args.name.as_deref())?;
+    let address = args.advertise_address.map_or_else(machine::address, Ok)?;
+    let ports = Ports { api: args.api_port, client: args.client_port, peer: args.peer_port };
+    Ok(Master::new(settings, member_id, name, address, ports, first))
+}
+
+/// Writes everything a master is; its identity comes last.
+pub fn save(dir: &Path, master: &Master, keys: &Keys, master_key: &[u8; 32]) -> Result<()> {
+    let pki = dir.join("pki");
+    files::private_folder(dir)?;
+    files::private_folder(&pki)?;
+    keys.save(&pki)?;
+    issue_all(master, keys, &pki)?;
+    files::write_durably(&dir.join("master.key"), master_key, 0o600)?;
+    master.save(dir)
+}
+
+/// Refuses a directory that holds a master, or a part of one.
+pub fn ensure_empty(dir: &Path) -> Result<()> {
+    let in_use = dir.join("data").exists() || dir.join("master.json").exists();
+    ensure!(!in_use, "{} is in use: name an empty directory with --dir", dir.display());
+    Ok(())
+}

@@ -1,0 +1,27 @@
+//! `kontiki server`: creates or joins a cluster, and runs the store, API server, controllers and scheduler as one master.
+
+mod admin_routes;
+mod api_vip;
+mod args;
+mod certificates;
+mod checks;
+mod components;
+mod creation;
+mod credentials;
+mod first_tokens;
+pub mod leaving;
+pub mod recovery;
+mod rejoin;
+mod scheduler_config;
+mod server;
+mod signer;
+mod snapshot_schedule;
+mod systemd;
+
+pub use args::{CLUSTER_CIDR, MasterArgs, SERVICE_CIDR, ServerArgs};
+pub use certificates::renew_authorities;
+pub use checks::{check_access_flags, check_flags, check_pool};
+pub use creation::{check_unchanged, describe, ensure_empty, save};
+pub use rejoin::{Peers, other_apis, other_stores};
+pub use scheduler_config::SchedulerConfig;
+pub use server::{own_master, run};

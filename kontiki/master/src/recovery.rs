@@ -1,0 +1,45 @@
+//! The last steps of `kontiki recover`, which a master also takes at its start in case they were interrupted.
+
+use std::{fs, path::Path};
+
+use anyhow::{Context as _, Result};
+use kontiki_pki::{identity::Master, keys::Keys};
+
+use crate::{certificates, rejoin};
+
+/// The file with the master's new identity; once it exists, the recovery is finished after any crash.
+pub const IDENTITY: &str = "master.json.recovered";
+/// The directory with the new group's data.
+pub const RECOVERED: &str = "data.recovered";
+/// The directory that keeps the data from before the recovery.
+pub const BEFORE: &str = "data.before-recovery";
+
+/// Carries a prepared recovery out; nothing to do where there is none. Each step may be cut short and done again.
+pub fn finish(dir: &Path) -> Result<()> {
+    let path = dir.join(IDENTITY);
+    let Some(master) = Master::load_file(&path)? else { return Ok(()) };
+    rejoin::give_up(dir)?;
+    let (data, recovered, before) = (dir.join("data"), dir.join(RECOVERED), dir.join(BEFORE));
+    let moved = || -> std::io::Result<()> {
+        if !recovered.exists() {
+            return Ok(());
+        }
+        if data.exists() {
+            if before.exists() {
+                fs::remove_dir_all(&before)?;
+            }
+            fs::rename(&data, &before)?;
+        }
+        fs::rename(&recovered, &data)?;
+        fs::File::open(dir)?.sync_all()
+    };
+    moved().context("the recovered data cannot be put in place")?;
+    let pki = dir.join("pki");
+    certificates::issue_all(&master, &Keys::open(&pki)?, &pki)?;
+    let tokens = dir.join("tokens");
+    if tokens.exists() {
+        fs::remove_dir_all(&tokens).context("the old tokens cannot be removed")?;
+    }
+    master.save(dir)?;
+    fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))
+}

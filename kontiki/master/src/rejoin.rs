@@ -1,0 +1,483 @@
+//! Rejoins a master as a new member after it was removed or its data was corrupted.
+//!
+//! A member that was removed, or has lost acknowledged data, must not continue under its old ID. It joins as a new
+//! member and copies the state from the others. After corruption it does so automatically, with its existing
+//! certificates; after a removal, only if it was started with a token.
+//!
+//! Its data may be the best remaining copy, so it is left untouched until a quorum has admitted the new member, however
+//! long that takes.
+//!
+//! ```text
+//! <dir>/started         the member whose data was here once: where it is missing, it is lost
+//! <dir>/peers.json      where the other masters were last
+//! <dir>/rejoining.json  the member that this master wants to be, and, once it is admitted, all that it needs to be it
+//! <dir>/data.set-aside  the data of the member before; one is kept
+//! ```
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, bail};
+use kontiki_access::etcd;
+use kontiki_host::files;
+use kontiki_pki::{
+    Pair,
+    identity::Master,
+    join::{
+        MasterResponse,
+        service::JoinService,
+        token::{self, Role, Token},
+    },
+    keys::Keys,
+    random, records,
+};
+use serde::{Deserialize, Serialize};
+use store::{Departure, world::RealDisk};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::{args::ServerArgs, creation};
+
+const REJOINING: &str = "rejoining.json";
+const SET_ASIDE: &str = "data.set-aside";
+const PEERS: &str = "peers.json";
+const STARTED: &str = "started";
+/// How often the addresses of the other masters are looked at.
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// Between the first two attempts to be admitted; the pause doubles with each that fails.
+const PAUSE: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// How often a master that waits says so.
+const SAY_EVERY: Duration = Duration::from_secs(60);
+
+/// What a master lost.
+#[derive(Debug)]
+pub(crate) enum Loss {
+    /// Somebody removed it.
+    Removed,
+    /// Its cluster was replaced by another one.
+    Succeeded(u64),
+    /// Its state differs from the leader's.
+    Differs,
+    /// Its data cannot be read.
+    Damaged(anyhow::Error),
+}
+
+impl From<Departure> for Loss {
+    fn from(departure: Departure) -> Self {
+        match departure {
+            Departure::Removed => Self::Removed,
+            Departure::Succeeded(by) => Self::Succeeded(by),
+            Departure::Corrupt => Self::Differs,
+        }
+    }
+}
+
+/// Where the other masters were last.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Peers {
+    /// URLs of their etcd ports.
+    pub stores: Vec<String>,
+    /// URLs of their API servers.
+    pub apis: Vec<String>,
+}
+
+impl Peers {
+    /// Reads them from a master's directory; empty if the file is missing or damaged.
+    pub fn load(dir: &Path) -> Self {
+        // Without the file there is nobody to ask, and that is said where somebody would be asked.
+        fs::read(dir.join(PEERS)).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
+    }
+}
+
+/// The URLs of the other masters' etcd ports, as last known. Before its first start, a master knows only their hosts.
+pub fn other_stores(dir: &Path, master: &Master) -> Vec<String> {
+    let known = Peers::load(dir).stores;
+    if !known.is_empty() {
+        return known;
+    }
+    let hosts = master.introduced.values().filter_map(|url| Some(url.rsplit_once(':')?.0));
+    hosts.map(|host| format!("{host}:{}", master.ports.client)).collect()
+}
+
+/// The addresses of the other masters' API servers, as last known.
+pub fn other_apis(dir: &Path) -> Vec<std::net::SocketAddr> {
+    Peers::load(dir).apis.iter().filter_map(|url| url.strip_prefix("https://")?.parse().ok()).collect()
+}
+
+/// Notes that this member's data is there from now on.
+pub(crate) fn remember_start(dir: &Path, master: &Master) -> Result<()> {
+    let (path, id) = (dir.join(STARTED), started(master));
+    if fs::read_to_string(&path).is_ok_and(|known| known == id) {
+        return Ok(());
+    }
+    files::write_durably(&path, id.as_bytes(), 0o600)
+}
+
+/// What is known to be lost before the store starts.
+pub(crate) fn known_loss(dir: &Path, master: &Master) -> Result<Option<Loss>> {
+    let differs = Rejoining::load(dir)?.is_some_and(|begun| begun.differs && begun.former == master.member_id);
+    if differs { Ok(Some(Loss::Differs)) } else { data_is_gone(dir, master) }
+}
+
+/// That the data is missing which this member once had. With an empty log in its place it would vote again where it has voted,
+/// and deny what it has acknowledged.
+fn data_is_gone(dir: &Path, master: &Master) -> Result<Option<Loss>> {
+    let was_there = fs::read_to_string(dir.join(STARTED)).is_ok_and(|known| known == started(master));
+    let data = dir.join("data");
+    let log = data.join("wal");
+    let has_log =
+        store::has_log(&RealDisk, &data).with_context(|| format!("cannot read the directory {}", log.display()))?;
+    let loss = || Loss::Damaged(anyhow::anyhow!("{} is gone", if data.exists() { log } else { data }.display()));
+    Ok((was_there && !has_log).then(loss))
+}
+
+fn started(master: &Master) -> String {
+    format!("{:016x}\n", master.member_id)
+}
+
+/// Keeps `peers.json` true until told to end: it is outside the data, so that it is there when the data is not.
+pub(crate) async fn remember_peers(dir: PathBuf, service: Arc<JoinService>, stop: CancellationToken) -> Result<()> {
+    // Without a leader each look takes seconds, and nobody who ends waits for that.
+    stop.run_until_cancelled(keep_peers(&dir, &service)).await.unwrap_or(Ok(()))
+}
+
+async fn keep_peers(dir: &Path, service: &JoinService) -> Result<()> {
+    let mut known = Peers::load(dir);
+    let mut ticks = tokio::time::interval(LOOK_EVERY);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let own = service.store.status().member_id;
+        let members = service.store.members();
+        let others = members.into_iter().filter(|member| member.id != own);
+        let stores: Vec<String> = others.flat_map(|member| member.client_urls).collect();
+        // Nobody is heard of where no quorum is: what was known is the better answer then.
+        let Ok(masters) = service.masters().await else { continue };
+        let own = service.api_address.to_string();
+        let apis = masters.into_iter().filter(|api| *api != own).map(|api| format!("https://{api}")).collect();
+        let found = Peers { stores, apis };
+        // Half of it is known while this master starts.
+        let whole = !found.stores.is_empty() && !found.apis.is_empty();
+        if whole && found != known {
+            match files::write_durably(&dir.join(PEERS), &serde_json::to_vec_pretty(&found)?, 0o600) {
+                Ok(()) => known = found,
+                Err(error) => tracing::warn!(error = format!("{error:#}"), "cannot save the other masters' addresses"),
+            }
+        }
+    }
+}
+
+/// A rejoining that is under way.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Rejoining {
+    /// The member that this master was.
+    former: u64,
+    /// Whether the former member's state can be read, and is wrong: no start goes on with it then. Damaged data is tried again
+    /// at each start, since another version of the program may read it.
+    differs: bool,
+    /// The new member. Its id is drawn once, so that the same one is admitted again when the answer was lost.
+    member: Master,
+    /// The answer that admitted it: from here on the rejoining is finished after any crash.
+    admission: Option<MasterResponse>,
+}
+
+impl Rejoining {
+    fn load(dir: &Path) -> Result<Option<Self>> {
+        let path = dir.join(REJOINING);
+        match fs::read(&path) {
+            Ok(text) => serde_json::from_slice(&text)
+                .map(Some)
+                .with_context(|| format!("{} is damaged: remove it", path.display())),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
+        }
+    }
+
+    fn save(&self, dir: &Path) -> Result<()> {
+        files::write_durably(&dir.join(REJOINING), &serde_json::to_vec_pretty(self)?, 0o600)
+    }
+
+    /// Begins, or goes on with the member that was asked for before.
+    fn begin(dir: &Path, former: &Master, differs: bool) -> Result<Self> {
+        // At another address the group would take it for another member with the same id.
+        let same = |begun: &Self| begun.former == former.member_id && begun.member.address == former.address;
+        let member_id = match Self::load(dir)?.filter(same) {
+            Some(begun) => begun.member.member_id,
+            None => random::random_id()?,
+        };
+        let Master { settings, name, address, ports, .. } = former.clone();
+        let member = Master::new(settings, member_id, name, address, ports, false);
+        let begun = Self { former: former.member_id, differs, member, admission: None };
+        begun.save(dir)?;
+        Ok(begun)
+    }
+
+    /// Asks until the cluster admits the new member; only once where somebody removed the old one, who can give another token.
+    async fn until_admitted(&self, args: &ServerArgs, by_itself: bool) -> Result<MasterResponse> {
+        let mut pause = PAUSE;
+        let mut said: Option<Instant> = None;
+        loop {
+            let error = match self.ask(args, by_itself).await {
+                Ok(admission) => return Ok(admission),
+                Err(error) if !by_itself => {
+                    return Err(error).context("this master was not admitted; its data is unchanged");
+                }
+                Err(error) => error,
+            };
+            if said.is_none_or(|at| at.elapsed() >= SAY_EVERY) {
+                said = Some(Instant::now());
+                let dir = args.dir.display();
+                tracing::error!(
+                    error = format!("{error:#}"),
+                    "this master waits until a majority of the others admits it as a new member; its data is \
+                     unchanged. Start the others; if too many are permanently lost or damaged as well, stop this \
+                     one and inspect its data with `kontiki recover --dir {dir}`"
+                );
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    /// Asks with a token that the others' stores take from this master, then with the one that was given.
+    async fn ask(&self, args: &ServerArgs, by_itself: bool) -> Result<MasterResponse> {
+        let mut failures = Vec::new();
+        let peers = if by_itself { Peers::load(&args.dir) } else { Peers::default() };
+        for store in &peers.stores {
+            let asked = match token_through(&args.dir, store).await {
+                Ok(token) => self.ask_with(&reachable(&peers.apis).await, &token).await,
+                Err(error) => Err(error),
+            };
+            match asked {
+                Ok(admission) => return Ok(admission),
+                Err(error) => failures.push(format!("{error:#}")),
+            }
+        }
+        if let (Some(url), Some(token)) = (&args.join, &args.token) {
+            match self.ask_with(url, &token::from_flag(token)?).await {
+                Ok(admission) => return Ok(admission),
+                Err(error) => failures.push(format!("{error:#}")),
+            }
+        }
+        bail!("{}", failures.join("; "))
+    }
+
+    async fn ask_with(&self, url: &str, token: &Token) -> Result<MasterResponse> {
+        creation::ask_admission(&self.member, url, token, Some(self.former)).await
+    }
+}
+
+/// A token for one master, stored with this directory's certificate through another master's etcd port.
+async fn token_through(dir: &Path, url: &str) -> Result<Token> {
+    let pki = dir.join("pki");
+    let keys = Keys::load(&pki)?;
+    let (token, put) = Token::create(&keys, Role::Master, 1, 1)?;
+    let access = etcd::Access { authority: keys.store_bundle(), identity: Pair::load(&pki, "etcd-client")? };
+    let stored = access.kv(url)?.txn(records::txn(Vec::new(), vec![put])).await;
+    stored.with_context(|| format!("the master does not respond at {url}: is it running?"))?;
+    Ok(token)
+}
+
+/// Joins as a new member, where this master may, and sets the data aside; says what to do where it may not.
+pub(crate) async fn rejoin(args: &ServerArgs, master: &Master, loss: Loss) -> Result<Master> {
+    let (by_itself, differs) = (matches!(loss, Loss::Differs | Loss::Damaged(_)), matches!(loss, Loss::Differs));
+    match &loss {
+        Loss::Removed => tracing::error!("this master was removed from its cluster"),
+        Loss::Succeeded(by) => {
+            tracing::error!(by = format!("{by:016x}"), "this master's cluster was replaced by a restore or a recovery");
+        }
+        Loss::Differs => tracing::error!("this master's state differs from the leader's"),
+        Loss::Damaged(error) => tracing::error!(error = format!("{error:#}"), "this master's data is damaged"),
+    }
+    let has_token = args.join.is_some() && args.token.is_some();
+    let has_peers = by_itself && !Peers::load(&args.dir).apis.is_empty();
+    if !has_token && !has_peers {
+        return Err(what_to_do(&args.dir, loss));
+    }
+    let mut rejoining = Rejoining::begin(&args.dir, master, differs)?;
+    rejoining.admission = Some(rejoining.until_admitted(args, by_itself).await?);
+    rejoining.save(&args.dir)?;
+    finish(&args.dir)?;
+    Master::load(&args.dir)?.context("the new member's master.json is gone")
+}
+
+/// Why a master that knows nobody to ask has stopped.
+fn what_to_do(dir: &Path, loss: Loss) -> anyhow::Error {
+    let dir = dir.display();
+    match loss {
+        Loss::Damaged(error) => error.context(format!(
+            "the store did not start, and no other master is known. Keep {dir}: `kontiki recover --dir {dir}` \
+             shows what can be read of it and starts a new cluster from that. If other masters have the data, \
+             start this one with --join and --token"
+        )),
+        Loss::Differs => anyhow::anyhow!(
+            "this master's state differs from the leader's: to come back as a new member, start it with --join and --token"
+        ),
+        Loss::Removed => anyhow::anyhow!(
+            "this master was removed from its cluster and has stopped; to come back as a new member, start it with --join and \
+             --token"
+        ),
+        Loss::Succeeded(by) => anyhow::anyhow!(
+            "this master's cluster was replaced by cluster {by:016x}; to become a member of that, start it with --join and --token"
+        ),
+    }
+}
+
+/// Carries out a rejoining that was admitted; nothing to do where there is none. Each step may be cut short and done again.
+pub(crate) fn finish(dir: &Path) -> Result<()> {
+    let Some(Rejoining { former, member, admission: Some(admission), .. }) = Rejoining::load(dir)? else {
+        return Ok(());
+    };
+    // Once the new member has its name here, the data is its own.
+    if Master::load(dir)?.is_none_or(|named| named.member_id != member.member_id) {
+        set_data_aside(dir)?;
+    }
+    let master = creation::accept(dir, member, admission)?;
+    give_up(dir)?;
+    tracing::info!(
+        name = master.name,
+        former = format!("{former:016x}"),
+        member = format!("{:016x}", master.member_id),
+        "rejoined as a new member; the old data is set aside"
+    );
+    Ok(())
+}
+
+/// Forgets a rejoining: it is done, or this master begins again with the data it has.
+pub(crate) fn give_up(dir: &Path) -> Result<()> {
+    let path = dir.join(REJOINING);
+    if !path.exists() {
+        return Ok(());
+    }
+    let removed = fs::remove_file(&path).and_then(|()| fs::File::open(dir)?.sync_all());
+    removed.with_context(|| format!("cannot remove {}", path.display()))
+}
+
+/// The data of the former member goes out of the way; of those that were set aside earlier nothing is kept.
+fn set_data_aside(dir: &Path) -> Result<()> {
+    let (data, aside) = (dir.join("data"), dir.join(SET_ASIDE));
+    if !data.exists() {
+        return Ok(());
+    }
+    let moved = || -> std::io::Result<()> {
+        if aside.exists() {
+            fs::remove_dir_all(&aside)?;
+        }
+        fs::rename(&data, &aside)?;
+        fs::File::open(dir)?.sync_all()
+    };
+    moved().with_context(|| format!("cannot move {} to {}", data.display(), aside.display()))
+}
+
+/// The first API server that takes a connection; joining itself retries the others.
+async fn reachable(apis: &[String]) -> String {
+    for api in apis {
+        let address = api.trim_start_matches("https://");
+        let connected = tokio::time::timeout(Duration::from_secs(1), tokio::net::TcpStream::connect(address)).await;
+        if matches!(connected, Ok(Ok(_))) {
+            return api.clone();
+        }
+    }
+    apis.first().cloned().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use kontiki_pki::Authorities;
+
+    /// A master's directory with data, and a rejoining that has begun.
+    fn begun() -> (tempfile::TempDir, Rejoining) {
+        let dir = tempfile::tempdir().unwrap();
+        Master::sample().save(dir.path()).unwrap();
+        fs::create_dir(dir.path().join("data")).unwrap();
+        fs::write(dir.path().join("data/of"), "the former member").unwrap();
+        let begun = Rejoining::begin(dir.path(), &Master::sample(), false).unwrap();
+        (dir, begun)
+    }
+
+    fn admission() -> MasterResponse {
+        MasterResponse {
+            settings: Master::sample().settings,
+            authorities: Authorities::generate(1).unwrap().pairs(),
+            service_account_key: kontiki_pki::identity::service_account_key().unwrap(),
+            master_key: [7; 32],
+            members: BTreeMap::from([(3, "https://10.0.0.3:2380".to_owned())]),
+            rotation: kontiki_pki::keys::Rotation::default(),
+        }
+    }
+
+    #[test]
+    fn nothing_is_touched_before_the_admission_and_the_same_member_is_asked_for_again() {
+        let (dir, first) = begun();
+        finish(dir.path()).unwrap();
+        assert_eq!(Master::load(dir.path()).unwrap().unwrap().member_id, 2);
+        assert!(dir.path().join("data/of").exists() && !dir.path().join(SET_ASIDE).exists());
+        let again = Rejoining::begin(dir.path(), &Master::sample(), false).unwrap();
+        assert_eq!(again.member.member_id, first.member.member_id);
+        let mut moved = Master::sample();
+        moved.address = [10, 0, 0, 9].into();
+        let elsewhere = Rejoining::begin(dir.path(), &moved, false).unwrap();
+        assert_ne!(elsewhere.member.member_id, first.member.member_id);
+    }
+
+    #[test]
+    fn a_state_known_to_be_wrong_is_not_started_again() {
+        let (dir, _) = begun();
+        assert!(known_loss(dir.path(), &Master::sample()).unwrap().is_none(), "damaged data is tried again");
+        Rejoining::begin(dir.path(), &Master::sample(), true).unwrap();
+        assert!(matches!(known_loss(dir.path(), &Master::sample()).unwrap(), Some(Loss::Differs)));
+        give_up(dir.path()).unwrap();
+        assert!(known_loss(dir.path(), &Master::sample()).unwrap().is_none());
+    }
+
+    #[test]
+    fn a_log_that_is_gone_is_lost_and_one_that_cannot_be_looked_at_is_not() {
+        let (dir, master) = (tempfile::tempdir().unwrap(), Master::sample());
+        let (dir, log) = (dir.path(), dir.path().join("data/wal"));
+        fs::create_dir_all(&log).unwrap();
+        assert!(known_loss(dir, &master).unwrap().is_none(), "nothing was there");
+        remember_start(dir, &master).unwrap();
+        assert!(matches!(known_loss(dir, &master).unwrap(), Some(Loss::Damaged(_))), "an empty folder is no log");
+        fs::write(log.join("1.wal"), "").unwrap();
+        assert!(known_loss(dir, &master).unwrap().is_none());
+        fs::remove_dir_all(&log).unwrap();
+        assert!(matches!(known_loss(dir, &master).unwrap(), Some(Loss::Damaged(_))));
+        std::os::unix::fs::symlink("wal", &log).unwrap();
+        assert!(known_loss(dir, &master).unwrap_err().to_string().contains("data/wal"));
+    }
+
+    #[test]
+    fn an_admission_is_carried_out_wherever_it_was_cut_short() {
+        for steps in 0..3 {
+            let (dir, mut rejoining) = begun();
+            let dir = dir.path();
+            let id = rejoining.member.member_id;
+            rejoining.admission = Some(admission());
+            rejoining.save(dir).unwrap();
+            if steps > 0 {
+                set_data_aside(dir).unwrap();
+            }
+            if steps > 1 {
+                creation::accept(dir, rejoining.member.clone(), admission()).unwrap();
+                // The removal of the file was lost with the power, and the new member has data by now.
+                fs::create_dir(dir.join("data")).unwrap();
+            }
+            finish(dir).unwrap();
+            let master = Master::load(dir).unwrap().unwrap();
+            assert_eq!((master.member_id, master.first, master.introduced.len()), (id, false, 1));
+            assert_eq!(fs::read_to_string(dir.join(SET_ASIDE).join("of")).unwrap(), "the former member");
+            assert_eq!(dir.join("data").exists(), steps > 1);
+            assert!(!dir.join(REJOINING).exists());
+        }
+    }
+}

@@ -1,0 +1,332 @@
+//! `kontiki server`: runs a master, with store, API server, controllers and scheduler.
+//!
+//! The first start creates a cluster (`--init`) or joins one (`--join`). Later starts need only the directory:
+//!
+//! ```text
+//! <dir>/master.json   who this master is (written last: a directory with it is complete)
+//! <dir>/pki/          the CAs, and this master's own certificates
+//! <dir>/master.key    wraps the keys that encrypt Secrets; never in the store
+//! <dir>/tokens/       on the first master: a token for masters and one for nodes
+//! <dir>/data/         the store's
+//! ```
+
+use std::{convert::Infallible, net::IpAddr, path::Path, sync::Arc, time::Duration};
+
+use anyhow::{Context as _, Result, bail};
+use apiserver::{ApiServer, DirectDialer};
+use kontiki_host::{clock_offset, files, machine, runtime::block_on, shutdown};
+use kontiki_pki::{
+    Pair, Validity,
+    identity::Master,
+    join::{self, service::JoinService},
+    keys::Keys,
+    master_key,
+    tls::{self, ClientVerifier},
+};
+use store::Store;
+use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::sleep};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    admin_routes, api_vip,
+    args::ServerArgs,
+    certificates::{self, store_tls},
+    checks::check_flags,
+    components,
+    creation::{self, check_unchanged},
+    credentials::CredentialManager,
+    first_tokens::first_tokens,
+    leaving, recovery,
+    rejoin::{self, Loss},
+    signer,
+    snapshot_schedule::{self, Schedule},
+    systemd,
+};
+
+/// How long `/readyz` says that a master ends before it does: several probes of our own clients, and one of a load balancer that
+/// looks often.
+const NOTICE: Duration = Duration::from_secs(1);
+
+/// How one run of a master ended.
+enum End {
+    /// It was told to.
+    Stopped,
+    /// Its place in the cluster is gone, or its data is.
+    Lost(Loss),
+}
+
+/// Runs until told to end; hands leadership over first. A master that lost its place or its data comes back as a new member
+/// where it may.
+pub fn run(args: ServerArgs) -> Result<()> {
+    block_on(serve_and_rejoin(args))
+}
+
+async fn serve_and_rejoin(args: ServerArgs) -> Result<()> {
+    machine::use_all_descriptors();
+    check_flags(&args)?;
+    let _moved = clock_offset::follow(args.clock_ahead.clone());
+    let stop = shutdown::on_signal();
+    if !args.dir.exists() && !args.init && args.join.is_none() {
+        return Err(no_master(&args.dir));
+    }
+    files::private_folder(&args.dir)?;
+    let _lock = files::lock_with_timeout(&args.dir).await?;
+    recovery::finish(&args.dir)?;
+    rejoin::finish(&args.dir)?;
+    let schedule = args.backups.schedule(&args.dir)?;
+    // Whoever waits to be admitted can be told to end, too.
+    let Some(found) = stop.run_until_cancelled(own_master(&args)).await else { return Ok(()) };
+    let mut master = found?;
+    let was_to_leave = leaving::is_requested(&args.dir);
+    loop {
+        master.extra_names = args.extra_names();
+        match serve(&args, &master, schedule.clone(), stop.child_token()).await? {
+            End::Stopped => return Ok(()),
+            End::Lost(loss) if leaving::is_requested(&args.dir) => return end_for_good(&args.dir, loss, was_to_leave),
+            End::Lost(loss) => match stop.run_until_cancelled(rejoin::rejoin(&args, &master, loss)).await {
+                Some(rejoined) => master = rejoined?,
+                None => return Ok(()),
+            },
+        }
+    }
+}
+
+/// The end of a master that was told to leave: whatever it lost, it does not come back by itself.
+fn end_for_good(dir: &Path, loss: Loss, was_to_leave: bool) -> Result<()> {
+    let dir = dir.display();
+    match loss {
+        Loss::Removed if was_to_leave => bail!("the master in {dir} has left its cluster: to join again, empty {dir}"),
+        Loss::Removed => {
+            tracing::info!("this master has left its cluster");
+            Ok(())
+        }
+        // Whether it has left nobody can say now, and damaged data may still be the best there is.
+        Loss::Damaged(error) => Err(error.context(format!(
+            "the store did not start, and this master was told to leave its cluster: if it is to stay, remove {dir}/left"
+        ))),
+        Loss::Succeeded(_) | Loss::Differs => {
+            bail!("the master in {dir} was told to leave its cluster, and is no longer a member: to join again, empty {dir}")
+        }
+    }
+}
+
+fn no_master(dir: &Path) -> anyhow::Error {
+    anyhow::anyhow!(
+        "{} holds no master: create a cluster with --init, or join one with --join https://<master>:6443 --token <token>",
+        dir.display()
+    )
+}
+
+/// The master that the directory holds, or that this one becomes now.
+pub async fn own_master(args: &ServerArgs) -> Result<Master> {
+    match (Master::load(&args.dir)?, args.init, &args.join) {
+        (Some(master), init, _) => {
+            match check_unchanged(args, &master) {
+                Err(error) if init => return Err(error),
+                Err(error) => tracing::warn!("{error}"),
+                Ok(()) => {}
+            }
+            creation::at_address(args, creation::with_second_ranges(args, master)?)
+        }
+        (None, true, _) => creation::create(args),
+        (None, false, Some(url)) => creation::join(args, url).await,
+        (None, false, None) => Err(no_master(&args.dir)),
+    }
+}
+
+/// One run, from the store's start to its end.
+async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, stop: CancellationToken) -> Result<End> {
+    let dir = &args.dir;
+    let pki = dir.join("pki");
+    let keys = Arc::new(Keys::open(&pki)?);
+    let valid = certificates::renew(master, &keys, &pki).unwrap_or_else(|error| {
+        tracing::warn!(error = format!("{error:#}"), "this master's certificates cannot be renewed");
+        Validity::NEVER
+    });
+    let listener = listen(master).await?;
+    let store = match start_store(args, master, &keys).await? {
+        Ok(store) => store,
+        Err(loss) => return Ok(End::Lost(loss)),
+    };
+    let (master_key, bundle) = (master_key::read(dir)?, keys.cluster_bundle());
+    let dialer = DirectDialer::new(tls::kubelet_client(&bundle, &pki, &store)?);
+    let api = components::api_server(&store, master, &keys, dialer.clone(), master_key, args)?;
+    api.set_keys_pending(true);
+    let verifier = ClientVerifier::new(&bundle)?;
+    let signer = &keys.for_masters().cluster.cert;
+    let (serving, certificate) = tls::server_config_with(verifier.clone(), signer, &Pair::load(&pki, "apiserver")?)?;
+    let join_service = Arc::new(JoinService {
+        store: store.clone(),
+        api_address: (master.address, master.ports.api).into(),
+        api: api.clone(),
+        keys: watch::Sender::new(keys),
+        settings: master.settings.clone(),
+        master_key,
+    });
+    let routes = admin_routes::routes(dir.clone(), master.clone(), join_service.clone());
+    let router = api.router().merge(api.audited(routes.merge(join::service::routes(join_service.clone()))));
+    let mut tasks = JoinSet::new();
+    // The parts are told to end only after leadership is handed over.
+    let parts = CancellationToken::new();
+    tasks.spawn({
+        let stop = parts.clone();
+        async move { apiserver::serve(listener, serving, router, stop).await.map_err(anyhow::Error::from) }
+    });
+    components::spawn(&mut tasks, &api, &store, master, join_service.keys.subscribe(), args, &parts)?;
+    let service = join_service.clone();
+    let credentials =
+        CredentialManager { dir: dir.clone(), master: master.clone(), service, certificate, verifier, dialer };
+    tasks.spawn(credentials.run(valid, parts.clone()));
+    tasks.spawn(signer::run(join_service.clone(), args.cluster_signing_duration, parts.clone()));
+    tasks.spawn(master_key::check(store.clone(), dir.clone(), master_key, parts.clone()));
+    tasks.spawn(rejoin::remember_peers(dir.to_path_buf(), join_service.clone(), parts.clone()));
+    tasks.spawn(systemd::report_master(api.clone(), stop.clone(), parts.clone()));
+    tasks.spawn(api_vip::run(store.clone(), args.api_vip, master.address, parts.clone()));
+    if let Some(schedule) = schedule {
+        tasks.spawn(snapshot_schedule::run(store.clone(), schedule, parts.clone()));
+    }
+    tracing::info!(name = master.name, url = master.url(master.ports.api), "serving");
+    let ended = tokio::select! {
+        never = initialize(dir, &api, &join_service), if master.first => match never {},
+        () = stop.cancelled() => Ok(()),
+        () = store.stopped() => Err(anyhow::anyhow!("the store has stopped: its log says why")),
+        Some(ended) = tasks.join_next() => ended.map_err(anyhow::Error::from).flatten(),
+    };
+    step_aside(&store, &api).await;
+    parts.cancel();
+    finish(tasks, &api).await;
+    store.shutdown().await;
+    match store.departure() {
+        Some(departure) => Ok(End::Lost(departure.into())),
+        None => ended.map(|()| End::Stopped),
+    }
+}
+
+/// Waits for the components, and for the audit events of their last requests.
+async fn finish(mut tasks: JoinSet<Result<()>>, api: &ApiServer) {
+    while let Some(task) = tasks.join_next().await {
+        if let Ok(Err(error)) = task {
+            tracing::warn!(error = format!("{error:#}"), "a component of the master did not shut down cleanly");
+        }
+    }
+    api.flush_audit_log().await;
+}
+
+/// The store, or what is lost of it.
+async fn start_store(args: &ServerArgs, master: &Master, keys: &Keys) -> Result<Result<Store, Loss>> {
+    let dir = &args.dir;
+    if let Some(loss) = rejoin::known_loss(dir, master)? {
+        return Ok(Err(loss));
+    }
+    let store = match Store::start(store_config(args, master, keys)?).await {
+        Ok(store) => store,
+        Err(error) if error.is_damage() => return Ok(Err(Loss::Damaged(error.into()))),
+        Err(error) => return Err(error).context("the store did not start"),
+    };
+    store.look_for(args.peers.iter().map(|(name, address)| (name.clone(), format!("https://{address}"))).collect());
+    if let Err(error) = rejoin::remember_start(dir, master) {
+        // On a full disk, say: deleting must be possible then. The next start notes it.
+        tracing::warn!(error = format!("{error:#}"), "cannot record that this master has data");
+    }
+    Ok(Ok(store))
+}
+
+/// Sends away everybody who can go elsewhere, while everything is still served.
+async fn step_aside(store: &Store, api: &ApiServer) {
+    // Whoever takes over acts at once, while connections here end in their own time.
+    store.resign().await;
+    api.announce_shutdown();
+    tokio::select! {
+        () = sleep(NOTICE) => {}
+        () = store.stopped() => {}
+    }
+    // A watch would otherwise be waited for, and none ends by itself.
+    api.begin_shutdown();
+}
+
+async fn listen(master: &Master) -> Result<TcpListener> {
+    let port = master.ports.api;
+    let listener = TcpListener::bind((listen_address(master.address), port)).await;
+    listener.with_context(|| format!("port {port} is taken: choose another with --api-port"))
+}
+
+/// All addresses of the family that others reach this master at.
+fn listen_address(advertised: IpAddr) -> IpAddr {
+    match advertised {
+        IpAddr::V4(_) => IpAddr::from([0; 4]),
+        IpAddr::V6(_) => IpAddr::from([0_u16; 8]),
+    }
+}
+
+fn store_config(args: &ServerArgs, master: &Master, keys: &Keys) -> Result<store::Config> {
+    let dir = &args.dir;
+    let data = dir.join("data");
+    let start = match (data.exists(), master.first) {
+        (true, _) => store::Start::Restart,
+        (false, true) => store::Start::Init,
+        (false, false) => store::Start::Join,
+    };
+    let listen = listen_address(master.address);
+    Ok(store::Config {
+        dir: data,
+        cluster_id: master.settings.cluster_id,
+        member_id: master.member_id,
+        name: master.name.clone(),
+        peer_listen: (listen, master.ports.peer).into(),
+        client_listen: (listen, master.ports.client).into(),
+        peer_url: master.url(master.ports.peer),
+        client_url: master.url(master.ports.client),
+        tls: store_tls(keys, &dir.join("pki"))?,
+        start,
+        introduced: master.introduced.clone(),
+        timing: store::Timing::default(),
+        limits: store::Limits { quota_bytes: args.quota_backend_bytes, ..store::Limits::default() },
+    })
+}
+
+/// What only the first master writes. It keeps trying, since the others may need its vote before a write can succeed.
+async fn initialize(dir: &Path, api: &ApiServer, service: &JoinService) -> Infallible {
+    while !dir.join("tokens/node").exists() {
+        let attempt = async {
+            // A later master might have a wrong master.key, and shut all others out if it was the one to make this.
+            api.make_data_key().await.context("cannot create the encryption key for Secrets")?;
+            first_tokens(dir, service).await
+        };
+        if let Err(error) = attempt.await {
+            tracing::warn!(error = format!("{error:#}"), "the join tokens are not written yet");
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+    std::future::pending().await
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args as _, Command, FromArgMatches as _};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn init_can_be_repeated_but_not_with_other_settings() {
+        let dir = tempfile::tempdir().unwrap();
+        let start = async |key: &str, value: &str| {
+            let own = dir.path().to_str().unwrap();
+            let flag = format!("--{key}={value}");
+            let line = ["server", "--dir", own, "--init", "--name=m1", "--advertise-address=10.0.0.1", flag.as_str()];
+            let command = ServerArgs::augment_args(Command::new("server")).mut_args(|flag| flag.env(None::<&str>));
+            let args = ServerArgs::from_arg_matches(&command.try_get_matches_from(line).unwrap()).unwrap();
+            own_master(&args).await.map(|master| master.member_id).map_err(|error| format!("{error:#}"))
+        };
+        for (key, value) in [
+            ("cluster-cidr", "pods"),
+            ("cluster-cidr", "10.0.0.0/8"),
+            ("cluster-cidr", "10.1.0.0/28"),
+            ("cluster-domain", "Not A Domain"),
+        ] {
+            assert!(start(key, value).await.unwrap_err().contains(key), "{value}");
+        }
+        let first = start("cluster-domain", "example.test").await.unwrap();
+        assert_eq!(start("cluster-domain", "example.test").await, Ok(first));
+        assert!(start("cluster-domain", "other.test").await.unwrap_err().contains("example.test, which cannot change"));
+    }
+}

@@ -1,0 +1,187 @@
+//! The built-in signers and the approver of CertificateSigningRequests. They run on the leader, here because they need the CA's key.
+
+use std::{collections::BTreeMap, pin::pin, sync::Arc, time::Duration};
+
+use anyhow::{Context as _, Result};
+use api::stored::StoredObject;
+use apiserver::{Fence, SourceEvent};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use client::Identity;
+use futures_util::StreamExt as _;
+use http::{Method, header};
+use kontiki_pki::{Requested, join::service::JoinService};
+use serde_json::{Value, json};
+use tokio::time::{Instant, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use crate::components;
+
+mod issue;
+mod rules;
+
+use issue::Refusal;
+use rules::Signer;
+
+const GROUP: &str = "certificates.k8s.io";
+const PLURAL: &str = "certificatesigningrequests";
+/// The account that kube-controller-manager's signers have.
+const IDENTITY: Identity =
+    Identity { user: "system:serviceaccount:kube-system:certificate-controller", component: "certificate-controller" };
+const FIRST_PAUSE: Duration = Duration::from_millis(200);
+const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+
+/// Signs whenever this master leads. No certificate is valid for longer than `longest`.
+pub(crate) async fn run(service: Arc<JoinService>, longest: Duration, stop: CancellationToken) -> Result<()> {
+    let mut leadership = service.store.leadership();
+    loop {
+        let now = *leadership.borrow_and_update();
+        let lead = async {
+            if now.acting {
+                let client = components::in_process(&service.api, &IDENTITY, Some(Fence { term: now.term }));
+                Signers { service: &service, client, longest }.keep().await;
+            }
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            () = stop.cancelled() => return Ok(()),
+            changed = leadership.changed() => changed.context("the store has stopped")?,
+            () = lead => {}
+        }
+    }
+}
+
+struct Signers<'a> {
+    service: &'a JoinService,
+    client: kube::Client,
+    longest: Duration,
+}
+
+/// A request that has to be looked at.
+struct Due {
+    object: Arc<StoredObject>,
+    at: Instant,
+    pause: Duration,
+}
+
+impl Signers<'_> {
+    async fn keep(&self) {
+        let Some(events) = self.service.api.local_source(GROUP, "v1", PLURAL) else { return };
+        let (mut events, mut queue) = (pin!(events), BTreeMap::<String, Due>::new());
+        let due = |object: Arc<StoredObject>| {
+            (object.header().name.to_string(), Due { object, at: Instant::now(), pause: FIRST_PAUSE })
+        };
+        loop {
+            let next = queue.values().map(|due| due.at).min().unwrap_or_else(|| Instant::now() + LONGEST_PAUSE);
+            match timeout_at(next, events.next()).await {
+                Ok(None) => return,
+                Ok(Some(SourceEvent::Reset(objects, _))) => queue = objects.into_iter().map(due).collect(),
+                Ok(Some(SourceEvent::Applied(object))) => queue.extend([due(object)]),
+                Ok(Some(SourceEvent::Deleted(object, _))) => drop(queue.remove(&*object.header().name)),
+                Err(_) => {}
+            }
+            let now = Instant::now();
+            let names: Vec<String> =
+                queue.iter().filter(|(_, due)| due.at <= now).map(|(name, _)| name.clone()).collect();
+            for name in names {
+                let Some(Due { object, pause, .. }) = queue.remove(&name) else { continue };
+                let is_done = self.handle(&object).await.unwrap_or_else(|error| {
+                    // The first attempts may meet a change of leader, or roles that are not written yet.
+                    if pause > 16 * FIRST_PAUSE {
+                        tracing::warn!(name, error = format!("{error:#}"), "cannot handle a signing request yet");
+                    }
+                    false
+                });
+                if !is_done {
+                    queue.insert(name, Due { object, at: Instant::now() + pause, pause: LONGEST_PAUSE.min(2 * pause) });
+                }
+                tokio::task::coop::consume_budget().await;
+            }
+        }
+    }
+
+    /// False if the request has to be looked at again, even without a change.
+    async fn handle(&self, object: &StoredObject) -> Result<bool> {
+        let mut csr: Value = serde_json::from_slice(&object.json_with_revision())?;
+        let Some(signer) = Signer::named(csr["spec"]["signerName"].as_str().unwrap_or_default()) else {
+            return Ok(true);
+        };
+        let is_issued = csr["status"]["certificate"].as_str().is_some_and(|pem| !pem.is_empty());
+        if is_issued || has_condition(&csr, "Denied") || has_condition(&csr, "Failed") {
+            return Ok(true);
+        }
+        if !has_condition(&csr, "Approved") {
+            return if signer == Signer::KubeletClient { self.approve(csr).await } else { Ok(true) };
+        }
+        let (name, issued) = (&*object.header().name, issue::issue(self.service, signer, &csr, self.longest).await);
+        match issued {
+            Ok(pem) => csr["status"]["certificate"] = STANDARD.encode(pem).into(),
+            Err(Refusal::Invalid(message)) => add_condition(&mut csr, "Failed", "SignerValidationFailure", &message),
+            Err(Refusal::Retry(error)) => return Err(error),
+        }
+        self.send(Method::PUT, &format!("/apis/{GROUP}/v1/{PLURAL}/{}/status", escape(name)), &csr).await?;
+        let (requester, issued) = (csr["spec"]["username"].as_str(), !has_condition(&csr, "Failed"));
+        tracing::info!(name, requester, issued, "handled a signing request");
+        Ok(true)
+    }
+
+    /// Approves a kubelet's client certificate if RBAC says so. No role says so by default.
+    async fn approve(&self, mut csr: Value) -> Result<bool> {
+        let valid = parse(&csr).ok().filter(|request| Signer::KubeletClient.check(request, &usages(&csr)).is_ok());
+        let Some(request) = valid else { return Ok(true) };
+        let spec = csr["spec"].clone();
+        let is_own = spec["username"] == request.common_name.as_str();
+        for (subresource, whose) in [("selfnodeclient", "self kubelet"), ("nodeclient", "kubelet")] {
+            if subresource == "selfnodeclient" && !is_own {
+                continue;
+            }
+            let review = json!({ "spec": {
+                "user": spec["username"], "uid": spec["uid"], "groups": spec["groups"], "extra": spec["extra"],
+                "resourceAttributes": { "verb": "create", "group": GROUP, "resource": PLURAL, "subresource": subresource },
+            }});
+            let review = self.send(Method::POST, "/apis/authorization.k8s.io/v1/subjectaccessreviews", &review).await?;
+            if review["status"]["allowed"].as_bool() == Some(true) {
+                let message = format!("Auto approving {whose} client certificate after SubjectAccessReview.");
+                add_condition(&mut csr, "Approved", "AutoApproved", &message);
+                let name = escape(csr["metadata"]["name"].as_str().unwrap_or_default());
+                self.send(Method::PUT, &format!("/apis/{GROUP}/v1/{PLURAL}/{name}/approval"), &csr).await?;
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn send(&self, method: Method, path: &str, body: &Value) -> Result<Value> {
+        let request =
+            http::Request::builder().method(method).uri(path).header(header::CONTENT_TYPE, "application/json");
+        let request = request.body(serde_json::to_vec(body)?)?;
+        Ok(serde_json::from_str(&self.client.request_text(request).await?)?)
+    }
+}
+
+/// A request's name may have almost any character.
+fn escape(name: &str) -> String {
+    let escape = |byte: u8| match byte.is_ascii_alphanumeric() || byte == b'-' {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    name.bytes().map(escape).collect()
+}
+
+fn parse(csr: &Value) -> Result<Requested, String> {
+    let pem = STANDARD.decode(csr["spec"]["request"].as_str().unwrap_or_default()).unwrap_or_default();
+    Requested::read(&pem).map_err(|error| format!("{error:.512}"))
+}
+
+fn usages(csr: &Value) -> Vec<&str> {
+    csr["spec"]["usages"].as_array().into_iter().flatten().filter_map(Value::as_str).collect()
+}
+
+fn has_condition(csr: &Value, kind: &str) -> bool {
+    csr["status"]["conditions"].as_array().into_iter().flatten().any(|condition| condition["type"] == kind)
+}
+
+fn add_condition(csr: &mut Value, kind: &str, reason: &str, message: &str) {
+    let mut conditions = csr["status"]["conditions"].as_array().cloned().unwrap_or_default();
+    conditions.push(json!({ "type": kind, "status": "True", "reason": reason, "message": message }));
+    csr["status"]["conditions"] = conditions.into();
+}

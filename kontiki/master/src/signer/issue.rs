@@ -1,0 +1,161 @@
+//! Issues the certificate of one approved request, by the cluster's present keys, masters, nodes and revocations.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use apiserver::{NODE_PREFIX, revocation};
+use jiff::{SignedDuration, Timestamp};
+use kontiki_pki::{
+    Authority, Requested, Signed, Validity,
+    join::{
+        service::JoinService,
+        serving_names::{self, Reserved},
+    },
+    records::{self, NODE_OBJECTS},
+};
+use serde_json::Value;
+use store::{Proposal, View};
+
+use super::{
+    parse,
+    rules::{self, NodeState, Signer},
+    usages,
+};
+
+const REQUESTS: &str = "/registry/certificates.k8s.io/certificatesigningrequests/";
+/// As in Kubernetes, a certificate is valid from this long ago. Unless it is short-lived, that counts towards its lifetime.
+const BACKDATE: SignedDuration = SignedDuration::from_mins(5);
+const SHORT: SignedDuration = SignedDuration::from_hours(8);
+/// Each is a write to the store.
+const NAMES_MAX: usize = 100;
+
+/// Why there is no certificate.
+pub(super) enum Refusal {
+    /// The request fails with this message.
+    Invalid(String),
+    /// It may work later.
+    Retry(anyhow::Error),
+}
+
+impl From<String> for Refusal {
+    fn from(message: String) -> Self {
+        Self::Invalid(message)
+    }
+}
+
+impl From<anyhow::Error> for Refusal {
+    fn from(error: anyhow::Error) -> Self {
+        Self::Retry(error)
+    }
+}
+
+/// The certificate, PEM.
+pub(super) async fn issue(
+    service: &JoinService,
+    signer: Signer,
+    csr: &Value,
+    longest: Duration,
+) -> Result<String, Refusal> {
+    let (request, usages) = (parse(csr)?, usages(csr));
+    signer.check(&request, &usages)?;
+    service.store.read_index().await.context("no quorum")?;
+    let view = service.store.view();
+    if view.get(format!("{}{}", revocation::KEYS, request.key_id).as_bytes()).is_some() {
+        return Err("the request's key is revoked: make a new key".to_owned().into());
+    }
+    check_names(service, &view, &request)?;
+    let authority = Authority::from_pair(service.keys().for_clients().cluster.clone())?;
+    let asked = csr["spec"]["expirationSeconds"].as_u64().map_or(longest, Duration::from_secs);
+    let mut validity = validity(&authority, asked.min(longest))?;
+    let key = revocation::name_row(&request.common_name);
+    let row = view.get(key.as_bytes());
+    let record = row.as_ref().map(records::revocation).transpose()?;
+    let mut txn = records::txn(vec![records::unchanged(&key, row.as_ref())], Vec::new());
+    if let Some((revoked_at, row)) = record.as_ref().and_then(|record| record.revoked_at).zip(row.as_ref()) {
+        check_made_after(csr, &view, revoked_at, row.mod_revision)?;
+        if signer == Signer::Client {
+            // Revocation goes by this time. Exempting the key instead would bring back its revoked certificates.
+            validity.from = validity.from.max(after(revoked_at)?);
+        }
+    }
+    if let Some(name) = request.common_name.strip_prefix(NODE_PREFIX) {
+        if signer == Signer::KubeletClient {
+            kontiki_host::machine::check_name(name).map_err(|error| format!("{error:.512}"))?;
+        }
+        let object = format!("{NODE_OBJECTS}{name}");
+        let node = view.get(object.as_bytes());
+        let is_requester = csr["spec"]["username"] == request.common_name.as_str();
+        let state = NodeState { record, has_object: node.is_some(), is_requester };
+        txn.compare.extend(node.is_none().then(|| records::unchanged(&object, None)));
+        txn.success
+            .extend(rules::node_row(signer, name, &request.key_id, state)?.map(|it| records::put(&key, it.encode())));
+        let issuer = kontiki_pki::certificate(authority.cert())?.key;
+        let names = request.dns_names.iter().map(|name| serving_names::canonical(name));
+        let addresses = request.addresses.iter().map(|address| address.to_canonical().to_string());
+        for given in names.chain(addresses).collect::<std::collections::BTreeSet<String>>() {
+            txn.success.push(serving_names::record(&given, name, &issuer)?);
+        }
+    }
+    drop(view);
+    if !service.store.txn(txn, Proposal::default()).await.context("the store refused a write")?.succeeded {
+        return Err(anyhow::anyhow!("{} has changed meanwhile", request.common_name).into());
+    }
+    Ok(authority.sign_requested(&request, &usages, validity)?)
+}
+
+fn validity(authority: &Authority, lifetime: Duration) -> anyhow::Result<Validity> {
+    let (now, lifetime) = (api::clock::now(), SignedDuration::try_from(lifetime)?);
+    let end = Signed::read(authority.cert(), authority.cert())?.validity.until;
+    ensure!(now < end, "the cluster's CA has expired");
+    let from = now.checked_sub(BACKDATE)?;
+    let until = if lifetime < SHORT { now } else { from }.checked_add(lifetime).unwrap_or(end);
+    Ok(Validity { from, until: until.min(end) })
+}
+
+/// The second after a revocation, once it has begun.
+fn after(revoked_at: i64) -> anyhow::Result<Timestamp> {
+    let time = Timestamp::from_second(revoked_at.saturating_add(1))?;
+    ensure!(time <= api::clock::now(), "the user was revoked just now");
+    Ok(time)
+}
+
+/// A request that was pending at a revocation may be the thief's.
+fn check_made_after(csr: &Value, view: &View, revoked_at: i64, revision: i64) -> Result<(), String> {
+    let metadata = &csr["metadata"];
+    let created = metadata["creationTimestamp"].as_str().and_then(api::time::parse);
+    let row = view.get(format!("{REQUESTS}{}", metadata["name"].as_str().unwrap_or_default()).as_bytes());
+    if created.is_some_and(|time| time.as_second() > revoked_at)
+        || row.is_some_and(|row| row.create_revision > revision)
+    {
+        return Ok(());
+    }
+    Err("the subject was revoked after this request was made: make a new key and a new request".to_owned())
+}
+
+/// Clients trust the CA for masters and nodes, so a certificate has no name of a master or of another node.
+fn check_names(service: &JoinService, view: &View, request: &Requested) -> Result<(), Refusal> {
+    if request.dns_names.len() + request.addresses.len() > NAMES_MAX {
+        return Err(format!("a certificate has at most {NAMES_MAX} DNS names and IP addresses").into());
+    }
+    let reserved = Reserved::of(service)?;
+    let passes_for = |name: &str, whom: &str| format!("the subjectAltName {name} would pass for {whom}: leave it out");
+    if let Some(address) = request.addresses.iter().find(|address| reserved.has_address(**address)) {
+        return Err(passes_for(&address.to_string(), "a master").into());
+    }
+    let rows = view.prefix(NODE_OBJECTS.as_bytes(), b"", usize::MAX, 0).context("cannot list the nodes")?.kvs;
+    let nodes: Vec<String> = rows.iter().map(|row| records::name_of(row, NODE_OBJECTS)).collect();
+    let own = request.common_name.strip_prefix(NODE_PREFIX);
+    for given in &request.dns_names {
+        let name = serving_names::canonical(given);
+        if !api::names::search_domain(name.strip_prefix("*.").unwrap_or(&name)).is_empty() {
+            return Err(format!("the subjectAltName {given:.256} is not a DNS name").into());
+        }
+        if reserved.is_covered_by(&name) {
+            return Err(passes_for(given, "a master").into());
+        }
+        if let Some(node) = nodes.iter().find(|node| Some(node.as_str()) != own && serving_names::covers(&name, node)) {
+            return Err(passes_for(given, &format!("node {node}")).into());
+        }
+    }
+    Ok(())
+}

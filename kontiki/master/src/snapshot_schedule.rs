@@ -1,0 +1,223 @@
+//! Scheduled snapshots, with a retention count.
+//!
+//! Each master saves its own state, without needing a quorum. The interval is measured from the newest existing
+//! snapshot, so that a crash-looping master does not replace days of snapshots with minutes. A failure is logged and
+//! retried at the next interval, and older snapshots are kept.
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result};
+use jiff::{Timestamp, civil::DateTime, tz::TimeZone};
+use kontiki_host::files;
+use store::Store;
+use tokio_util::sync::CancellationToken;
+
+/// Backups are called after their time, in UTC; other files of the directory are somebody else's.
+const NAME: &str = "%Y-%m-%dT%H-%M-%SZ.snapshot";
+/// Until there is something to save, it is looked for this often.
+const SOON: Duration = Duration::from_secs(1);
+
+/// When, where and how many.
+#[derive(Clone, Debug)]
+pub(crate) struct Schedule {
+    pub(crate) every: Duration,
+    pub(crate) keep: usize,
+    pub(crate) dir: PathBuf,
+}
+
+/// Saves until told to end.
+pub(crate) async fn run(store: Store, schedule: Schedule, stop: CancellationToken) -> Result<()> {
+    files::private_folder(&schedule.dir)?;
+    let first = tokio::time::Instant::now() + due_in(&schedule, api::clock::now());
+    let mut ticks = tokio::time::interval_at(first, schedule.every);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            () = stop.cancelled() => return Ok(()),
+            _ = ticks.tick() => {}
+        }
+        // The cluster is being joined, or after a restart no quorum has confirmed yet what the log holds.
+        if store.view().keys() == 0 {
+            ticks.reset_after(SOON);
+            continue;
+        }
+        let (store, schedule) = (store.clone(), schedule.clone());
+        match tokio::task::spawn_blocking(move || save(&store, &schedule)).await? {
+            Ok(file) => tracing::info!(file = %file.display(), "saved a backup"),
+            Err(error) => {
+                tracing::error!(error = format!("{error:#}"), "a backup failed; retrying at the next interval")
+            }
+        }
+    }
+}
+
+/// How long the newest backup is still new enough. Where the directory cannot be read, the first turn says so.
+fn due_in(schedule: &Schedule, now: Timestamp) -> Duration {
+    let backups = newest_first(&schedule.dir, now).unwrap_or_default();
+    let newest = backups.first().filter(|newest| newest.made <= now);
+    let age = newest.map(|newest| now.duration_since(newest.made).unsigned_abs());
+    age.map_or(Duration::ZERO, |age| schedule.every.saturating_sub(age))
+}
+
+fn save(store: &Store, schedule: &Schedule) -> Result<PathBuf> {
+    rotate(schedule, api::clock::now(), |file| store.save_snapshot(file).map(drop))
+}
+
+/// Writes the next backup, and removes those that are too many. Where the disk is full, one makes room: only one at a turn,
+/// because what fills the disk may be something else.
+fn rotate(schedule: &Schedule, now: Timestamp, mut write: impl FnMut(&Path) -> io::Result<()>) -> Result<PathBuf> {
+    let Schedule { dir, keep, every } = schedule;
+    if let Err(error) = remove_unfinished(dir) {
+        tracing::warn!(error = format!("{error:#}"), "cannot remove an unfinished backup");
+    }
+    let file = dir.join(now.strftime(NAME).to_string());
+    let mut written = write(&file);
+    if written.as_ref().is_err_and(is_full)
+        && let Some(spare) = take_least_needed(&mut newest_first(dir, now)?, *every)
+    {
+        tracing::warn!(file = %spare.display(), "no disk space for a backup: removing an old one");
+        remove(&spare)?;
+        written = write(&file);
+    }
+    written.with_context(|| format!("cannot write {}", file.display()))?;
+    let mut backups = newest_first(dir, now)?;
+    while backups.len() > *keep
+        && let Some(spare) = take_least_needed(&mut backups, *every)
+    {
+        remove(&spare)?;
+    }
+    Ok(file)
+}
+
+fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+struct Backup {
+    file: PathBuf,
+    made: Timestamp,
+}
+
+/// The backups in the order in which they are worth keeping. One of a later time than now comes from a clock that was wrong, and
+/// was made before all the same.
+fn newest_first(dir: &Path, now: Timestamp) -> Result<Vec<Backup>> {
+    let made = |file: &Path| {
+        let time = DateTime::strptime(NAME, file.file_name()?.to_str()?).ok()?;
+        Some(time.to_zoned(TimeZone::UTC).ok()?.timestamp())
+    };
+    let files = files_ending(dir, ".snapshot")?.into_iter();
+    let mut backups: Vec<_> = files.filter_map(|file| Some(Backup { made: made(&file)?, file })).collect();
+    backups.sort_by_key(|backup| (backup.made > now, std::cmp::Reverse(backup.made)));
+    Ok(backups)
+}
+
+/// The one that is missed least: one that was made much sooner after another than the schedule has it now, or else the oldest.
+/// Never the newest.
+fn take_least_needed(backups: &mut Vec<Backup>, every: Duration) -> Option<PathBuf> {
+    let is_close = |pair: &[Backup]| {
+        let between = pair[0].made.duration_since(pair[1].made);
+        Duration::try_from(between).is_ok_and(|between| between < every / 2)
+    };
+    let close = backups.windows(2).skip(1).position(is_close).map(|at| at + 1);
+    let at = close.or(backups.len().checked_sub(1)).filter(|at| *at > 0)?;
+    Some(backups.remove(at).file)
+}
+
+/// Removes what a crash left behind.
+fn remove_unfinished(dir: &Path) -> Result<()> {
+    files_ending(dir, ".unfinished")?.iter().try_for_each(|file| remove(file))
+}
+
+fn files_ending(dir: &Path, suffix: &str) -> Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(dir).with_context(|| format!("cannot read {}", dir.display()))? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().ends_with(suffix) {
+            found.push(entry.path());
+        }
+    }
+    Ok(found)
+}
+
+fn remove(file: &Path) -> Result<()> {
+    fs::remove_file(file).with_context(|| format!("cannot remove {}", file.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::SignedDuration;
+
+    use super::*;
+
+    const ROOMY: usize = usize::MAX;
+
+    fn hour(hour: i64) -> Timestamp {
+        Timestamp::UNIX_EPOCH + SignedDuration::from_hours(hour)
+    }
+
+    fn each_ten_hours(dir: &Path, keep: usize) -> Schedule {
+        Schedule { every: Duration::from_secs(10 * 3600), keep, dir: dir.to_path_buf() }
+    }
+
+    /// Makes backups at these hours on a disk with room for so many, and says which are there at the end.
+    fn after(hours: &[i64], keep: usize, room: usize) -> Vec<i64> {
+        let dir = tempfile::tempdir().unwrap();
+        let schedule = each_ten_hours(dir.path(), keep);
+        let others = ["notes.txt", "before-upgrade.snapshot"];
+        for name in others.iter().chain(&["1970-01-06T00-00-00Z.unfinished"]) {
+            fs::write(dir.path().join(name), "").unwrap();
+        }
+        let there = |now| newest_first(dir.path(), now).unwrap();
+        for now in hours.iter().copied().map(hour) {
+            let write = |file: &Path| match there(now).len() {
+                there if there < room => fs::write(file, ""),
+                _ => Err(io::ErrorKind::StorageFull.into()),
+            };
+            drop(rotate(&schedule, now, write));
+        }
+        let mut left: Vec<_> = there(Timestamp::MAX).iter().map(|left| left.made.as_duration().as_hours()).collect();
+        left.reverse();
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), left.len() + others.len());
+        left
+    }
+
+    #[test]
+    fn the_newest_are_kept_and_nobody_elses_files_are_touched() {
+        assert_eq!(after(&[10, 20, 30, 40, 50], 2, ROOMY), [40, 50]);
+    }
+
+    #[test]
+    fn those_made_in_a_hurry_go_before_older_ones() {
+        assert_eq!(after(&[10, 20, 21, 22, 23, 33, 43], 4, ROOMY), [10, 20, 33, 43]);
+    }
+
+    #[test]
+    fn the_last_one_is_kept_whatever_the_clock_said() {
+        assert_eq!(after(&[300, 310, 20], 2, ROOMY), [20, 310]);
+        assert_eq!(after(&[300, 310, 20, 30], 2, ROOMY), [20, 30]);
+        // And one that was behind.
+        assert_eq!(after(&[100, 110, 10], 2, ROOMY), [10, 110]);
+    }
+
+    #[test]
+    fn on_a_full_disk_the_oldest_makes_room_and_the_last_one_stays() {
+        assert_eq!(after(&[10, 20, 30, 40], 8, 2), [30, 40]);
+        assert_eq!(after(&[10, 20, 30, 40], 8, 1), [10]);
+    }
+
+    #[test]
+    fn a_start_goes_on_with_the_schedule() {
+        let dir = tempfile::tempdir().unwrap();
+        let schedule = each_ten_hours(dir.path(), 8);
+        assert_eq!(due_in(&schedule, hour(100)), Duration::ZERO, "there is none yet");
+        rotate(&schedule, hour(100), |file| fs::write(file, "")).unwrap();
+        assert_eq!(due_in(&schedule, hour(103)), Duration::from_secs(7 * 3600));
+        assert_eq!(due_in(&schedule, hour(120)), Duration::ZERO);
+        // The clock was ahead when that one was made: how old it is nobody knows.
+        assert_eq!(due_in(&schedule, hour(99)), Duration::ZERO);
+    }
+}

@@ -1,0 +1,122 @@
+//! Client certificates for users of the API, with any number of groups and a chosen lifetime.
+//!
+//! Each group is an organization in the subject. rcgen keeps one value for each type of attribute, so the subject is encoded here
+//! and replaces the one that rcgen wrote.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use rcgen::{
+    CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, PublicKeyData, SigningKey as _,
+};
+
+use super::{Authority, Pair, params};
+
+const BIT_STRING: u8 = 0x03;
+const OBJECT_IDENTIFIER: u8 = 0x06;
+const UTF8_STRING: u8 = 0x0c;
+const SEQUENCE: u8 = 0x30;
+const SET: u8 = 0x31;
+/// 2.5.4.3 and 2.5.4.10.
+const COMMON_NAME: [u8; 3] = [0x55, 4, 3];
+const ORGANIZATION: [u8; 3] = [0x55, 4, 10];
+/// The subject's position among the fields of a TBSCertificate (RFC 5280, section 4.1).
+const SUBJECT: usize = 5;
+
+impl Authority {
+    /// Makes a key and signs a client certificate for it.
+    pub fn issue_user(&self, name: &str, groups: &[String], lifetime: Duration) -> Result<Pair> {
+        let (key, mut params) = (KeyPair::generate()?, params(Vec::new(), lifetime)?);
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        params.use_authority_key_identifier_extension = true;
+        Ok(Pair { cert: self.sign_with_subject(&params, &key, &subject(name, groups))?, key: key.serialize_pem() })
+    }
+
+    /// A certificate (PEM) with this subject (DER).
+    pub(super) fn sign_with_subject(
+        &self,
+        params: &CertificateParams,
+        key: &impl PublicKeyData,
+        subject: &[u8],
+    ) -> Result<String> {
+        let draft = params.signed_by(key, &self.issuer)?;
+        let malformed = "the new certificate is malformed";
+        let parts = children(draft.der()).filter(|parts| parts.len() == 3).context(malformed)?;
+        let mut fields = children(parts[0]).context(malformed)?;
+        *fields.get_mut(SUBJECT).context(malformed)? = subject;
+        let signed = encode(SEQUENCE, &fields.concat());
+        // A bit string begins with the number of unused bits.
+        let signature = [vec![0], KeyPair::from_pem(&self.pair.key)?.sign(&signed)?].concat();
+        let der = encode(SEQUENCE, &[signed, parts[1].to_vec(), encode(BIT_STRING, &signature)].concat());
+        let lines: Vec<String> = der.chunks(48).map(|line| STANDARD.encode(line)).collect();
+        Ok(format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n")))
+    }
+}
+
+fn subject(name: &str, groups: &[String]) -> Vec<u8> {
+    let attributes = groups.iter().map(|group| (ORGANIZATION, group.as_str())).chain([(COMMON_NAME, name)]);
+    let encoded = attributes.flat_map(|(kind, value)| {
+        let pair = [encode(OBJECT_IDENTIFIER, &kind), encode(UTF8_STRING, value.as_bytes())].concat();
+        encode(SET, &encode(SEQUENCE, &pair))
+    });
+    encode(SEQUENCE, &encoded.collect::<Vec<u8>>())
+}
+
+/// One DER element.
+fn encode(tag: u8, content: &[u8]) -> Vec<u8> {
+    let mut element = vec![tag];
+    match u8::try_from(content.len()) {
+        Ok(short @ ..0x80) => element.push(short),
+        _ => {
+            let length: Vec<u8> = content.len().to_be_bytes().into_iter().skip_while(|byte| *byte == 0).collect();
+            element.push(length.iter().fold(0x80, |count, _| count + 1));
+            element.extend(length);
+        }
+    }
+    element.extend(content);
+    element
+}
+
+/// The length of the first element's header, and of its content.
+fn lengths(der: &[u8]) -> Option<(usize, usize)> {
+    let first = usize::from(*der.get(1)?);
+    let Some(count) = first.checked_sub(0x80) else { return Some((2, first)) };
+    Some((2 + count, der.get(2..2 + count)?.iter().fold(0, |length, byte| (length << 8) | usize::from(*byte))))
+}
+
+/// The elements of a sequence, each with its header.
+fn children(sequence: &[u8]) -> Option<Vec<&[u8]>> {
+    let (mut rest, mut found) = (sequence.get(lengths(sequence)?.0..)?, Vec::new());
+    while !rest.is_empty() {
+        let (header, content) = lengths(rest)?;
+        let (element, after) = rest.split_at_checked(header + content)?;
+        found.push(element);
+        rest = after;
+    }
+    Some(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use x509_parser::pem::parse_x509_pem;
+
+    use super::*;
+
+    #[test]
+    fn a_certificate_has_every_group_and_its_lifetime() {
+        let authority = Authority::generate("ca").unwrap();
+        for groups in [vec![], vec!["dev".to_owned()], vec!["a".to_owned(), "é".repeat(100), "c".repeat(256)]] {
+            let pair = authority.issue_user("alice", &groups, Duration::from_secs(3600)).unwrap();
+            let left = pair.validity(authority.cert()).unwrap().until.duration_since(api::clock::now());
+            assert!((3000..=3600).contains(&left.as_secs()), "{left}");
+            let (_, pem) = parse_x509_pem(pair.cert.as_bytes()).unwrap();
+            let certificate = pem.parse_x509().unwrap();
+            let found: Vec<_> = certificate.subject().iter_organization().map(|it| it.as_str().unwrap()).collect();
+            assert_eq!(found, groups);
+            assert_eq!(crate::certificates::certificate(&pair.cert).unwrap().name, "alice");
+        }
+    }
+}

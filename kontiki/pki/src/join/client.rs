@@ -1,0 +1,220 @@
+//! The join client: one POST to a master whose certificate chain matches the token.
+
+use std::{net::IpAddr, sync::Arc, time::Duration};
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::{Request, body::Bytes};
+use hyper_util::rt::TokioIo;
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    client::{
+        WebPkiServerVerifier,
+        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    },
+    crypto::CryptoProvider,
+    pki_types::{CertificateDer, ServerName, UnixTime},
+};
+use serde::{Serialize, de::DeserializeOwned};
+use tokio::{net::TcpStream, task::JoinSet, time::Instant};
+use tokio_rustls::client::TlsStream;
+
+use super::token::{Token, authority_hash};
+
+/// How long one attempt may take.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The largest answer that is read.
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
+
+const UNREACHABLE: &str = "check the address and the port (6443 by default), that the master runs, and its firewall";
+
+/// How long a joining machine retries: masters may be starting.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// The pause between two attempts.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Posts `request` to `path` on the master at `url` until a master answers. A refusal comes back at once, with the
+/// master's own words; only silence is tried again.
+pub async fn post<T: DeserializeOwned>(url: &str, path: &str, token: &Token, request: &impl Serialize) -> Result<T> {
+    authority(url)?;
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        let error = match attempt(url, path, token, request).await {
+            Ok(Answer::Admitted(response)) => return Ok(response),
+            Ok(Answer::Refused(reason)) => return Err(Refused { url: url.to_owned(), reason }.into()),
+            Err(error) => error,
+        };
+        if Instant::now() > deadline {
+            return Err(error);
+        }
+        tracing::debug!(error = format!("{error:#}"), "retrying the join");
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// A master has not admitted this machine.
+#[derive(Debug, thiserror::Error)]
+#[error("{url} refused: {reason}")]
+pub struct Refused {
+    url: String,
+    /// The master's explanation.
+    pub reason: String,
+}
+
+enum Answer<T> {
+    Admitted(T),
+    Refused(String),
+}
+
+async fn attempt<T: DeserializeOwned>(
+    url: &str,
+    path: &str,
+    token: &Token,
+    request: &impl Serialize,
+) -> Result<Answer<T>> {
+    let attempt = async {
+        let (host, stream) = connect(url, token).await?;
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        let body = Full::new(Bytes::from(serde_json::to_vec(request)?));
+        let request = Request::post(path).header("host", host).header("content-type", "application/json").body(body)?;
+        let answer = async {
+            let (head, body) = sender.send_request(request).await?.into_parts();
+            let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
+            anyhow::Ok((head.status, body.map_err(|e| anyhow::anyhow!(e))?.to_bytes()))
+        };
+        // Polled beside the request, and ended with it; its own end says nothing that the answer does not say.
+        let mut driver = JoinSet::new();
+        driver.spawn(connection);
+        let (status, body) = answer.await?;
+        let text = || String::from_utf8_lossy(&body).trim().replace(char::is_control, " ");
+        if status.is_client_error() {
+            return Ok(Answer::Refused(text()));
+        }
+        ensure!(status.is_success(), "{url} answers {status}: {}", text());
+        let response = serde_json::from_slice(&body)
+            .context("the master's response is not understood: does it run another version?");
+        Ok(Answer::Admitted(response?))
+    };
+    tokio::time::timeout(ATTEMPT_TIMEOUT, attempt)
+        .await
+        .with_context(|| format!("{url} did not respond within {ATTEMPT_TIMEOUT:?}"))?
+}
+
+/// Checks that a master of the token's cluster responds at `url`, and returns the address from which this machine reaches it.
+pub async fn probe(url: &str, token: &Token) -> Result<IpAddr> {
+    let connected = tokio::time::timeout(ATTEMPT_TIMEOUT, connect(url, token)).await;
+    let (_, stream) =
+        connected.map_err(|_| anyhow!("{url} did not respond within {ATTEMPT_TIMEOUT:?}: {UNREACHABLE}"))??;
+    Ok(stream.get_ref().0.local_addr()?.ip())
+}
+
+/// The URL's host, and a verified connection to it.
+async fn connect(url: &str, token: &Token) -> Result<(String, TlsStream<TcpStream>)> {
+    let (host, address) = authority(url)?;
+    let tcp = TcpStream::connect(&address).await;
+    let tcp = tcp.map_err(|error| anyhow!("no master responds at {address} ({error}): {UNREACHABLE}"))?;
+    tcp.set_nodelay(true)?;
+    let connector = tokio_rustls::TlsConnector::from(Arc::new(tls(token)?));
+    let name = ServerName::try_from(host.clone()).with_context(|| format!("{host} is not a host name"))?;
+    let stream = connector.connect(name, tcp).await.map_err(|error| {
+        let advice = match error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) {
+            Some(Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })) => {
+                format!("the master's certificate lacks {host}: join by its own address, or start it with --tls-san {host}")
+            }
+            Some(Error::InvalidCertificate(
+                CertificateError::NotValidYetContext { .. } | CertificateError::ExpiredContext { .. },
+            )) => "the master's certificate is not valid now: check the clocks of both machines".to_owned(),
+            _ => format!(
+                "{url} is not a master of the token's cluster: check the address, the port (6443 by default), and that the token \
+                 is from this cluster"
+            ),
+        };
+        anyhow::Error::from(error).context(advice)
+    })?;
+    Ok((host, stream))
+}
+
+/// Host and address of an `https` URL.
+fn authority(url: &str) -> Result<(String, String)> {
+    let uri: http::Uri =
+        url.parse().with_context(|| format!("{url} is not a URL: the format is https://<master>:6443"))?;
+    let host = uri.host().filter(|_| uri.scheme_str() == Some("https"));
+    let host = host.with_context(|| format!("{url} is not an https URL: the format is https://<master>:6443"))?;
+    Ok((host.trim_matches(['[', ']']).to_owned(), format!("{host}:{}", uri.port_u16().unwrap_or(6443))))
+}
+
+fn tls(token: &Token) -> Result<ClientConfig> {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let verifier = Arc::new(Pinned { authority_hash: token.authority_hash.clone(), provider: provider.clone() });
+    let mut config = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(verifier)
+        .with_no_client_auth();
+    config.time_provider = Arc::new(client::tls::ProcessClock);
+    Ok(config)
+}
+
+/// Accepts a chain that contains, and leads to, the authority whose key has this hash.
+#[derive(Debug)]
+struct Pinned {
+    authority_hash: String,
+    provider: Arc<CryptoProvider>,
+}
+
+impl ServerCertVerifier for Pinned {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let pinned = chain.iter().find(|cert| authority_hash(cert).is_ok_and(|hash| hash == self.authority_hash));
+        let authority = pinned.ok_or(Error::InvalidCertificate(CertificateError::UnknownIssuer))?;
+        let mut roots = RootCertStore::empty();
+        roots.add(authority.clone().into_owned())?;
+        WebPkiServerVerifier::builder_with_provider(Arc::new(roots), self.provider.clone())
+            .build()
+            .map_err(|error| Error::General(error.to_string()))?
+            .verify_server_cert(leaf, &[], name, ocsp, now)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        rustls::crypto::verify_tls12_signature(message, cert, signed, &self.provider.signature_verification_algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        rustls::crypto::verify_tls13_signature(message, cert, signed, &self.provider.signature_verification_algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.provider.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_https_urls_name_a_master() {
+        assert_eq!(authority("https://10.0.0.1:6443").unwrap(), ("10.0.0.1".into(), "10.0.0.1:6443".into()));
+        assert_eq!(authority("https://m1").unwrap(), ("m1".into(), "m1:6443".into()));
+        assert_eq!(authority("https://[::1]:7").unwrap(), ("::1".into(), "[::1]:7".into()));
+        for url in ["http://10.0.0.1:6443", "10.0.0.1", ""] {
+            assert!(authority(url).is_err(), "{url}");
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! Certificates for nodes: at joining, for a token, and at renewal, for the present ones.
+//!
+//! A node is its two keys, which a row of the store ties to its name (see [`apiserver::revocation`]). A token gives a name that is
+//! free or revoked, and never that of an existing Node.
+
+use std::net::IpAddr;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use apiserver::{
+    NODE_PREFIX, NODES,
+    revocation::{self, Certificate, Record},
+};
+use kontiki_host::machine;
+use store::Proposal;
+
+use super::{
+    NodeRequest, NodeResponse, RenewalRequest, RenewalResponse, Trust, TrustRequest,
+    service::{JoinService, RACES_MAX},
+    serving_names::{self, Reserved},
+    token::{Role, Token},
+};
+use crate::{
+    certificates::{self, Authority, Leaf, Signed, Validity},
+    keys::Keys,
+    records::{self, MOVED_NODES, NODE_OBJECTS},
+};
+
+/// In every node's serving certificate, and asked for by no client (RFC 2606). Without any DNS name some would match the common name.
+const SERVING_NAME: &str = "node.kontiki.invalid";
+
+impl JoinService {
+    pub(super) async fn admit_node(&self, request: NodeRequest) -> Result<NodeResponse> {
+        let name = &request.name;
+        machine::check_name(name)?;
+        let (keys, token): (_, Token) = (self.keys(), request.token.parse()?);
+        let mut claim = Record::default();
+        claim.keys = vec![
+            certificates::requested_key(&request.client_request)?,
+            certificates::requested_key(&request.serving_request)?,
+        ];
+        // With the address, so that a token that is used up gives no certificate for another.
+        claim.token = format!("{} {}", token.id, request.address);
+        let former = request.former_cert.as_deref().and_then(|pem| Signed::read(pem, &keys.cluster_bundle()).ok());
+        let is_former = |it: Signed| it.common_name == format!("{NODE_PREFIX}{name}") && it.key_id() == claim.keys[0];
+        self.claim_name(name, &token, &claim, former.is_some_and(is_former)).await?;
+        tracing::info!(name, address = %request.address, "node admitted");
+        let signed = self
+            .sign(&keys, name, [&request.client_request, &request.serving_request], vec![request.address], None)
+            .await?;
+        // An agent of release ed5e685 checks its own certificates against the first CA only.
+        let signer = &keys.for_clients().cluster.cert;
+        Ok(NodeResponse {
+            cluster_authority: format!("{signer}{}", keys.cluster_bundle().replace(signer, "")),
+            client_cert: signed.client_cert,
+            serving_cert: signed.serving_cert,
+            cluster_domain: self.settings.cluster_domain.clone(),
+            masters: self.masters().await?,
+        })
+    }
+
+    /// Ties the name to the claim's keys and takes one use from the token, both or neither. `was_node`: the machine has shown an
+    /// earlier certificate for this name and key.
+    async fn claim_name(&self, name: &str, token: &Token, claim: &Record, was_node: bool) -> Result<()> {
+        let key = format!("{}{name}", revocation::NODES);
+        for _ in 0..RACES_MAX {
+            self.store.read_index().await?;
+            let view = self.store.view();
+            let row = view.get(key.as_bytes());
+            let present = row.as_ref().map(records::revocation).transpose()?;
+            // The response to this very join was lost: the token has paid for it already.
+            let is_repeated = present.as_ref() == Some(claim);
+            let mut txn = token.spend(&view, Role::Node, u32::from(!is_repeated))?;
+            let is_revoked = |id: &String| view.get(format!("{}{id}", revocation::KEYS).as_bytes()).is_some();
+            ensure!(
+                !claim.keys.iter().any(is_revoked),
+                "this machine's key is revoked: remove the directory pki of its agent, and join again"
+            );
+            let object = format!("{NODE_OBJECTS}{name}");
+            let node = view.get(object.as_bytes());
+            let may_have_it = present.map_or(was_node, |present| present.keys.is_empty() || present.keys == claim.keys);
+            ensure!(
+                node.is_none() || may_have_it,
+                "a Node named {name} exists already. Join under another --name or, if this machine replaces that node, first run \
+                 `kubectl delete node {name}` or `kontiki revoke node {name}`"
+            );
+            txn.compare.extend([records::unchanged(&key, row.as_ref()), records::unchanged(&object, node.as_ref())]);
+            txn.success.push(records::put(&key, claim.encode()));
+            if self.store.txn(txn, Proposal::default()).await?.succeeded {
+                return Ok(());
+            }
+        }
+        bail!("many machines join with this token at once: try again")
+    }
+
+    /// New certificates for the keys that the node has, and for no others: revoking a key must end all that follows from it.
+    pub(super) async fn renew_node(&self, caller: &Certificate, request: RenewalRequest) -> Result<RenewalResponse> {
+        let keys = self.keys();
+        let (name, serving) = check_renewal(&keys, caller, &request)?;
+        self.store.read_index().await?;
+        let (view, key) = (self.store.view(), revocation::name_row(&caller.name));
+        let mut own = Record::default();
+        own.keys = vec![caller.key.clone(), serving.key_id()];
+        if let Some(refusal) = caller.refusal_in(&view) {
+            bail!(refusal);
+        }
+        if let Some(row) = view.get(key.as_bytes()) {
+            ensure!(records::revocation(&row)?.keys == own.keys, "the serving certificate is that of a former {name}");
+        } else {
+            // The node joined before names were tied to keys.
+            let exists = view.get(format!("{NODE_OBJECTS}{name}").as_bytes()).is_some();
+            ensure!(exists, "there is no Node named {name}: restart its agent with --join and --token");
+            let txn = records::txn(vec![records::unchanged(&key, None)], vec![records::put(&key, own.encode())]);
+            ensure!(self.store.txn(txn, Proposal::default()).await?.succeeded, "node {name} has changed: try again");
+        }
+        tracing::info!(name, "renewed a node's certificates");
+        self.sign(
+            &keys,
+            name,
+            [&request.client_request, &request.serving_request],
+            serving.addresses,
+            Some(serving.validity),
+        )
+        .await
+    }
+
+    /// The serving certificate gets the node's name and addresses, except those that belong to the masters.
+    async fn sign(
+        &self,
+        keys: &Keys,
+        name: &str,
+        [client_request, serving_request]: [&str; 2],
+        addresses: Vec<IpAddr>,
+        former: Option<Validity>,
+    ) -> Result<RenewalResponse> {
+        let authority = Authority::from_pair(keys.for_clients().cluster.clone())?;
+        let (reserved, [client, mut serving]) = (Reserved::of(self)?, node_certificates(name, former));
+        let own_name = (!reserved.has_name(name)).then(|| name.to_owned());
+        serving.dns_names.extend(own_name.clone());
+        serving.addresses = addresses.into_iter().filter(|address| !reserved.has_address(*address)).collect();
+        let issuer = certificates::certificate(authority.cert())?.key;
+        let given = own_name.into_iter().chain(serving.addresses.iter().map(|it| it.to_canonical().to_string()));
+        let puts = given.map(|given| serving_names::record(&given, name, &issuer)).collect::<Result<_>>()?;
+        self.store.txn(records::txn(Vec::new(), puts), Proposal::default()).await?;
+        Ok(RenewalResponse {
+            client_cert: authority.sign_request(&client, client_request)?,
+            serving_cert: authority.sign_request(&serving, serving_request)?,
+        })
+    }
+
+    /// Whom a node is to trust; `None` if it knows that already. Notes when it has moved to the new CA of a rotation.
+    pub(super) async fn trust(&self, caller: &Certificate, request: TrustRequest) -> Result<Option<Trust>> {
+        let name = caller.node().context("only a node may ask this")?;
+        let (keys, view) = (self.keys(), self.store.view());
+        if let Some(rotation) = &keys.rotation.authorities {
+            let key = format!("{MOVED_NODES}{name}");
+            let is_noted = view.get(key.as_bytes()).is_some_and(|row| row.value == request.issuer);
+            if !is_noted && certificates::certificate(&rotation.next.cluster.cert)?.key == request.issuer {
+                let txn = records::txn(Vec::new(), vec![records::put(&key, request.issuer)]);
+                self.store.txn(txn, Proposal::default()).await?;
+            }
+        }
+        let mut trust = Trust {
+            epoch: keys.rotation.epoch,
+            authorities: keys.cluster_bundle(),
+            signer: certificates::certificate(&keys.for_clients().cluster.cert)?.key,
+            ..Trust::default()
+        };
+        for prefix in [revocation::KEYS, revocation::USERS] {
+            let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+            let rows = view.prefix(prefix.as_bytes(), b"", usize::MAX, 0)?.kvs;
+            trust.revocations.extend(rows.iter().map(|row| (text(&row.key), text(&row.value))));
+        }
+        Ok((trust.version()? != request.version).then_some(trust))
+    }
+}
+
+/// The node's name and its present serving certificate.
+fn check_renewal<'a>(keys: &Keys, caller: &'a Certificate, request: &RenewalRequest) -> Result<(&'a str, Signed)> {
+    let name = caller.node().context("renewing a node's certificates requires its current certificate")?;
+    let serving = Signed::read(&request.serving_cert, &keys.cluster_bundle())?;
+    ensure!(serving.common_name == caller.name, "the serving certificate is not that of {name}");
+    let requested =
+        [certificates::requested_key(&request.client_request)?, certificates::requested_key(&request.serving_request)?];
+    ensure!(
+        requested == [caller.key.clone(), serving.key_id()],
+        "a renewal keeps the node's keys: for new ones, run `kontiki revoke node {name}` and join again"
+    );
+    Ok((name, serving))
+}
+
+/// What a node shows to the API server, and what it serves with. Masters verify the latter by its common name.
+fn node_certificates(name: &str, former: Option<Validity>) -> [Leaf; 2] {
+    let client = Leaf {
+        common_name: format!("{NODE_PREFIX}{name}"),
+        organizations: vec![NODES.into()],
+        client: true,
+        former,
+        ..Leaf::default()
+    };
+    let dns_names = vec![SERVING_NAME.to_owned()];
+    let serving = Leaf { dns_names, server: true, client: false, ..client.clone() };
+    [client, serving]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::certificates::Pair;
+
+    #[test]
+    fn only_a_node_renews_and_only_for_its_own_keys() {
+        let keys = Keys::sample(None);
+        let authority = Authority::from_pair(keys.authorities.cluster.clone()).unwrap();
+        let issue = |by: &Authority, name| node_certificates(name, None).map(|leaf| by.issue(&leaf).unwrap());
+        let check = |caller: &Pair, client: &Pair, serving: &Pair, shown: &Pair| {
+            let request = RenewalRequest {
+                client_request: client.signing_request().unwrap(),
+                serving_request: serving.signing_request().unwrap(),
+                serving_cert: shown.cert.clone(),
+            };
+            check_renewal(&keys, &certificates::certificate(&caller.cert).unwrap(), &request).is_ok()
+        };
+        let ([client, serving], [w2, _]) = (issue(&authority, "w1"), issue(&authority, "w2"));
+        let user = authority.issue(&Leaf { common_name: "w1".into(), ..Leaf::default() }).unwrap();
+        let [_, forged] = issue(&Authority::generate("cluster").unwrap(), "w1");
+        assert!(check(&client, &client, &serving, &serving));
+        assert!(!check(&w2, &w2, &serving, &serving), "another node");
+        assert!(!check(&user, &user, &serving, &serving), "no node");
+        assert!(!check(&client, &client, &forged, &forged), "another CA");
+        assert!(!check(&client, &w2, &serving, &serving), "another client key");
+        assert!(!check(&client, &client, &w2, &serving), "another serving key");
+    }
+}

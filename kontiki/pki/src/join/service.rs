@@ -1,0 +1,208 @@
+//! The join server: checks a token against its record in the store, consumes one use, and returns the credentials for
+//! the role.
+
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+};
+
+use anyhow::{Context as _, Result};
+use api::status::{Reason, Status};
+use apiserver::{ApiServer, UserInfo, revocation::Certificate};
+use axum::{
+    Json, Router,
+    body::Bytes,
+    extract::{DefaultBodyLimit, State},
+    http::{Extensions, StatusCode, Uri, header},
+    response::{IntoResponse, Response},
+    routing::post,
+};
+use kontiki_host::machine;
+use serde::{Deserialize, de::DeserializeOwned};
+use store::{JoinOptions, Member, Proposal, Store, mvccpb::KeyValue};
+use tokio::sync::watch;
+
+use super::{
+    FOLLOWS_ROTATIONS, MASTER_PATH, MasterRequest, MasterResponse, NODE_PATH, RENEWAL_PATH, TRUST_PATH,
+    token::{Role, Token},
+};
+use crate::{
+    identity::Settings,
+    keys::Keys,
+    records::{self, MasterStatus},
+};
+
+/// The largest request that is read.
+const REQUEST_BYTES_MAX: usize = 64 << 10;
+/// How often a use of a token is tried again when another machine used it at the same moment.
+pub(super) const RACES_MAX: usize = 32;
+/// The directory of the masters' API addresses in the store.
+pub const MASTERS: &str = "/kontiki/masters/";
+
+/// Of what a master says about itself in the store, the part that nodes need.
+#[derive(Deserialize)]
+struct MasterRecord {
+    address: IpAddr,
+    port: u16,
+}
+
+/// What a master admits others with.
+pub struct JoinService {
+    /// This master's store.
+    pub store: Store,
+    /// Where this master's API server is reached.
+    pub api_address: SocketAddr,
+    /// This master's API server.
+    pub api: ApiServer,
+    /// The shared keys as they are now.
+    pub keys: watch::Sender<Arc<Keys>>,
+    /// The settings that a joining master receives.
+    pub settings: Settings,
+    /// The key that wraps the encryption keys of Secrets.
+    pub master_key: [u8; 32],
+}
+
+/// The routes that a machine without a certificate may use, and those of nodes that have one.
+pub fn routes(service: Arc<JoinService>) -> Router {
+    Router::new()
+        .route(MASTER_PATH, post(master))
+        .route(NODE_PATH, post(node))
+        .route(RENEWAL_PATH, post(renewal))
+        .route(TRUST_PATH, post(trust))
+        .layer(DefaultBodyLimit::max(REQUEST_BYTES_MAX))
+        .with_state(service)
+}
+
+async fn master(State(service): State<Arc<JoinService>>, uri: Uri, body: Bytes) -> Response {
+    answer(service.admit_master(&body, uri.query() == Some(FOLLOWS_ROTATIONS)).await)
+}
+
+async fn node(State(service): State<Arc<JoinService>>, body: Bytes) -> Response {
+    match async { service.admit_node(decode(&body)?).await }.await {
+        // The machine repeats the request, which costs no further use of its token.
+        Err(error) if error.is::<store::Error>() => {
+            (StatusCode::SERVICE_UNAVAILABLE, format!("{error:#}\n")).into_response()
+        }
+        admitted => answer(admitted),
+    }
+}
+
+async fn renewal(State(service): State<Arc<JoinService>>, request: Extensions, body: Bytes) -> Response {
+    match service.calling_node(&request) {
+        Ok(caller) => answer(async { service.renew_node(caller, decode(&body)?).await }.await),
+        Err(status) => refuse(&status),
+    }
+}
+
+async fn trust(State(service): State<Arc<JoinService>>, request: Extensions, body: Bytes) -> Response {
+    match service.calling_node(&request) {
+        Ok(caller) => answer(async { service.trust(caller, decode(&body)?).await }.await),
+        Err(status) => refuse(&status),
+    }
+}
+
+fn refuse(status: &Status) -> Response {
+    let code = StatusCode::from_u16(status.http_code()).unwrap_or(StatusCode::FORBIDDEN);
+    (code, [(header::CONTENT_TYPE, "application/json")], status.to_json()).into_response()
+}
+
+fn answer<T: serde::Serialize>(result: Result<T>) -> Response {
+    match result {
+        Ok(response) => Json(response).into_response(),
+        Err(error) => {
+            tracing::warn!(error = format!("{error:#}"), "a machine was not admitted");
+            (StatusCode::FORBIDDEN, format!("{error:#}\n")).into_response()
+        }
+    }
+}
+
+fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
+    serde_json::from_slice(body)
+        .context("the request is not understood: use the same version of kontiki on both machines")
+}
+
+impl JoinService {
+    /// The current shared keys.
+    pub fn keys(&self) -> Arc<Keys> {
+        self.keys.borrow().clone()
+    }
+
+    /// The certificate of the node that makes a request, or the refusal.
+    fn calling_node<'a>(&self, request: &'a Extensions) -> Result<&'a Certificate, Box<Status>> {
+        let certificate =
+            self.api.client_certificate(request).map_err(|why| Status::failure(Reason::Unauthorized, why))?;
+        let is_node = request.get::<Arc<UserInfo>>().is_some_and(|user| user.node_name().is_some());
+        let no_node =
+            || Status::failure(Reason::Forbidden, "only a node that presents its certificate may ask this").into();
+        certificate.filter(|_| is_node).ok_or_else(no_node)
+    }
+
+    async fn admit_master(&self, body: &[u8], follows_rotations: bool) -> Result<MasterResponse> {
+        let request: MasterRequest = decode(body)?;
+        machine::check_name(&request.name)?;
+        self.use_token(&request.token, Role::Master).await?;
+        if follows_rotations {
+            // Before it is a member: one without this row is taken for a master of release ed5e685.
+            let key = MasterStatus::row(request.member_id);
+            let status = serde_json::to_vec(&MasterStatus { name: request.name.clone(), ..MasterStatus::default() })?;
+            let txn = records::txn(vec![records::unchanged(&key, None)], vec![records::put(&key, status)]);
+            self.store.txn(txn, Proposal::default()).await?;
+        }
+        // Whoever comes with a token from where a silent member was takes that one's place.
+        let members = self.store.members();
+        let namesake = members.iter().find(|member| member.peer_urls.contains(&request.peer_url));
+        let replaces = request.replaces.or(namesake.map(|member| member.id));
+        let member = Member {
+            id: request.member_id,
+            name: request.name.clone(),
+            peer_urls: vec![request.peer_url],
+            client_urls: vec![request.client_url],
+            learner: true,
+        };
+        let others = members.into_iter().filter(|member| Some(member.id) != replaces);
+        let others = others.filter_map(|member| Some((member.id, member.peer_urls.into_iter().next()?))).collect();
+        let mut options = JoinOptions::default();
+        (options.replaces, options.feature_level) = (replaces, request.feature_level);
+        let added = self.store.member_join_with(member, options).await;
+        added.context("the store did not accept the new member")?;
+        tracing::info!(name = request.name, member = format!("{:016x}", request.member_id), "master admitted");
+        let Keys { rotation, authorities, service_account_key } = Keys::clone(&self.keys());
+        Ok(MasterResponse {
+            settings: self.settings.clone(),
+            authorities,
+            service_account_key,
+            rotation,
+            master_key: self.master_key,
+            members: others,
+        })
+    }
+
+    /// The API addresses of all masters that say where they are, and of this one.
+    pub async fn masters(&self) -> Result<Vec<String>> {
+        api_addresses(&self.store.range(records::all(MASTERS)).await?.kvs, self.api_address)
+    }
+
+    /// Takes one use from a token: compare-and-swap, so that two machines never share one.
+    async fn use_token(&self, text: &str, role: Role) -> Result<()> {
+        let token: Token = text.parse()?;
+        for _ in 0..RACES_MAX {
+            self.store.read_index().await?;
+            let txn = token.spend(&self.store.view(), role, 1)?;
+            if self.store.txn(txn, Proposal::default()).await?.succeeded {
+                return Ok(());
+            }
+        }
+        anyhow::bail!("many machines join with this token at once: try again")
+    }
+}
+
+/// The addresses in the rows below [`MASTERS`], and `own`, as `host:port`.
+pub fn api_addresses(rows: &[KeyValue], own: SocketAddr) -> Result<Vec<String>> {
+    let mut masters = BTreeSet::from([own]);
+    for row in rows {
+        let record: MasterRecord = serde_json::from_slice(&row.value).context("a master's record is damaged")?;
+        masters.insert((record.address, record.port).into());
+    }
+    Ok(masters.iter().map(SocketAddr::to_string).collect())
+}

@@ -1,0 +1,215 @@
+//! Join tokens: `kontiki1.<hash of the cluster CA>.<id>.<secret>`.
+//!
+//! The hash lets a joining machine authenticate the cluster, and the ID finds the token's record in the store, which
+//! holds only a hash of the secret. A token has a role, an expiry time and a number of uses.
+
+use std::{fmt, str::FromStr};
+
+use anyhow::{Context as _, Result, ensure};
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use ring::{
+    digest::{SHA256, digest},
+    rand::{SecureRandom, SystemRandom},
+};
+use serde::{Deserialize, Serialize};
+use store::{
+    View,
+    etcdserverpb::{RequestOp, TxnRequest},
+};
+use x509_parser::{
+    parse_x509_certificate,
+    pem::{Pem, parse_x509_pem},
+};
+
+use crate::{
+    keys::Keys,
+    records::{self, TOKENS},
+};
+
+/// Prefix and version of the format.
+const PREFIX: &str = "kontiki1";
+
+/// The role that a join token grants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum Role {
+    /// A master: receives the CA keys.
+    Master,
+    /// A node: receives a certificate for `system:node:<name>`.
+    Node,
+}
+
+/// A token as its holder has it. Its text is a secret.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Token {
+    /// See [`authority_hash`].
+    pub(crate) authority_hash: String,
+    /// Names the record.
+    pub id: String,
+    secret: String,
+}
+
+/// A token as the store keeps it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Record {
+    /// SHA-256 of the secret, base64url.
+    pub(crate) secret_hash: String,
+    /// What it is good for.
+    pub role: Role,
+    /// Unix seconds after which it is refused.
+    pub expires: u64,
+    /// How many more machines may join with it.
+    pub uses_left: u32,
+}
+
+impl Token {
+    /// A new token for the cluster with this authority, and its record.
+    pub fn generate(authority_pem: &str, role: Role, expires: u64, uses: u32) -> Result<(Self, Record)> {
+        let (_, pem) = parse_x509_pem(authority_pem.as_bytes()).context("the CA certificate is not PEM")?;
+        let authority_hash = authority_hash(&pem.contents)?;
+        let token = Self { authority_hash, id: random_text(6)?, secret: random_text(24)? };
+        let record = Record { secret_hash: hash(token.secret.as_bytes()), role, expires, uses_left: uses };
+        Ok((token, record))
+    }
+
+    /// A new token that expires in `hours`, and the write that stores its record.
+    pub fn create(keys: &Keys, role: Role, hours: u32, uses: u32) -> Result<(Self, RequestOp)> {
+        let expires = api::clock::since_epoch().as_secs() + u64::from(hours) * 3600;
+        let (token, record) = Self::generate(&keys.for_masters().cluster.cert, role, expires, uses)?;
+        let put = records::put(&format!("{TOKENS}{}", token.id), serde_json::to_vec(&record)?);
+        Ok((token, put))
+    }
+
+    /// Whether it names one of these CAs (PEM).
+    pub fn pins_one_of(&self, bundle: &str) -> bool {
+        let mut authorities = Pem::iter_from_buffer(bundle.as_bytes()).map_while(Result::ok);
+        authorities.any(|it| authority_hash(&it.contents).is_ok_and(|hash| hash == self.authority_hash))
+    }
+
+    /// Checks it against its record, and returns the compare-and-swap that takes `uses` (0 or 1) from it.
+    pub(crate) fn spend(&self, view: &View, role: Role, uses: u32) -> Result<TxnRequest> {
+        let key = format!("{TOKENS}{}", self.id);
+        let unknown = "the token is not known here: create a new one with `kontiki token create` on a master";
+        let row = view.get(key.as_bytes()).context(unknown)?;
+        let mut record: Record = serde_json::from_slice(&row.value).context("the token's record is damaged")?;
+        let uses_left = if uses == 0 { 1 } else { record.uses_left };
+        self.check(&Record { uses_left, ..record.clone() }, role, api::clock::since_epoch().as_secs())?;
+        record.uses_left -= uses;
+        Ok(records::txn(
+            vec![records::unchanged(&key, Some(&row))],
+            vec![records::put(&key, serde_json::to_vec(&record)?)],
+        ))
+    }
+
+    /// Whether this token is the record's, at this time and for this role; the error is what the joining machine is told.
+    pub fn check(&self, record: &Record, role: Role, now: u64) -> Result<()> {
+        // Hashes are compared, so how long it takes tells nothing about the secret.
+        let same = hash(self.secret.as_bytes()) == record.secret_hash;
+        ensure!(same, "the token is not known here: create a new one with `kontiki token create` on a master");
+        ensure!(record.role == role, "the token is for a {:?}, not for a {role:?}", record.role);
+        ensure!(
+            now < record.expires,
+            "the token has expired: create a new one with `kontiki token create` on a master"
+        );
+        ensure!(record.uses_left > 0, "the token is used up: create a new one with `kontiki token create` on a master");
+        Ok(())
+    }
+}
+
+impl fmt::Display for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{PREFIX}.{}.{}.{}", self.authority_hash, self.id, self.secret)
+    }
+}
+
+impl fmt::Debug for Token {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{PREFIX}.{}.{}.<secret>", self.authority_hash, self.id)
+    }
+}
+
+impl FromStr for Token {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let parts: Vec<&str> = text.trim().split('.').collect();
+        let [PREFIX, authority_hash, id, secret] = parts[..] else {
+            anyhow::bail!(
+                "not a join token: the format is {PREFIX}.<hash>.<id>.<secret>, as `kontiki token create` prints it"
+            );
+        };
+        let well_formed =
+            |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b));
+        ensure!(
+            [authority_hash, id, secret].iter().all(|p| well_formed(p)),
+            "the join token is damaged: copy all of it again"
+        );
+        Ok(Self { authority_hash: authority_hash.into(), id: id.into(), secret: secret.into() })
+    }
+}
+
+/// SHA-256 of an authority's public key (DER), base64url: it stays when the certificate is renewed.
+pub(crate) fn authority_hash(certificate: &[u8]) -> Result<String> {
+    let (_, certificate) = parse_x509_certificate(certificate).context("the CA certificate is corrupt")?;
+    Ok(hash(certificate.public_key().raw))
+}
+
+/// SHA-256, in URL-safe base64.
+pub fn hash(bytes: &[u8]) -> String {
+    URL_SAFE_NO_PAD.encode(digest(&SHA256, bytes))
+}
+
+fn random_text(bytes: usize) -> Result<String> {
+    let mut random = vec![0; bytes];
+    SystemRandom::new().fill(&mut random).map_err(|_| anyhow::anyhow!("the system's random source failed"))?;
+    Ok(URL_SAFE_NO_PAD.encode(random))
+}
+
+/// A token given as text, or as `@FILE`.
+pub fn from_flag(given: &str) -> Result<Token> {
+    match given.strip_prefix('@') {
+        Some(path) => {
+            std::fs::read_to_string(path).with_context(|| format!("cannot read the token file {path}"))?.parse()
+        }
+        None => given.parse(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::certificates::Authority;
+
+    #[test]
+    fn a_token_is_good_for_its_role_its_time_and_its_uses() {
+        let authority = Authority::generate("test").unwrap();
+        let (token, mut record) = Token::generate(authority.cert(), Role::Node, 100, 1).unwrap();
+        let read: Token = token.to_string().parse().unwrap();
+        assert_eq!(read, token);
+        assert!(read.check(&record, Role::Node, 99).is_ok());
+        assert!(read.check(&record, Role::Master, 99).is_err());
+        assert!(read.check(&record, Role::Node, 100).is_err());
+        let (other, _) = Token::generate(authority.cert(), Role::Node, 100, 1).unwrap();
+        assert!(other.check(&record, Role::Node, 99).is_err());
+        record.uses_left = 0;
+        assert!(read.check(&record, Role::Node, 99).is_err());
+    }
+
+    #[test]
+    fn a_token_outlives_the_certificate_of_its_authority() {
+        let authority = Authority::generate("test").unwrap();
+        let hash =
+            |authority: &Authority| Token::generate(authority.cert(), Role::Node, 100, 1).unwrap().0.authority_hash;
+        assert_eq!(hash(&authority.renewed().unwrap()), hash(&authority));
+        assert_ne!(hash(&Authority::generate("test").unwrap()), hash(&authority));
+    }
+
+    #[test]
+    fn damaged_tokens_are_refused_and_debug_hides_the_secret() {
+        for text in ["", "kontiki1.a.b", "kontiki2.a.b.c", "kontiki1.a..c", "kontiki1.a.b.c d"] {
+            assert!(text.parse::<Token>().is_err(), "{text}");
+        }
+        let token: Token = "kontiki1.hash.id.topsecret".parse().unwrap();
+        assert!(!format!("{token:?}").contains("topsecret"));
+    }
+}

@@ -1,0 +1,16 @@
+//! The cluster's CAs, keys and identities, and the protocol by which machines join.
+
+mod certificates;
+pub mod identity;
+pub mod join;
+pub mod keys;
+pub mod master_key;
+pub mod random;
+pub mod ranges;
+pub mod records;
+pub mod tls;
+
+pub use certificates::{
+    Authorities, Authority, AuthorityPairs, Leaf, Pair, Signed, Validity, authority_ends, certificate, member_uri,
+    pem_blocks, request_for, requested::Requested, signing_request, successor_uri,
+};

@@ -1,0 +1,157 @@
+//! Finds firewalls and Docker, and names the rules that Kontiki needs from them.
+
+use std::fs;
+
+use crate::{findings::Finding, host::Host, plan::Plan, ports::Port};
+
+/// The default cluster CIDR; a machine does not know its cluster's before it joins.
+const PODS: &str = "10.244.0.0/16";
+
+pub(crate) fn check(host: &Host, plan: &Plan) -> Vec<Finding> {
+    let processes = host.processes();
+    // A program in a container does not filter this machine's packets.
+    let namespace = |process: &str| fs::read_link(host.path(&format!("/proc/{process}/ns/net"))).ok();
+    let is_here = |id: &u32| namespace(&id.to_string()).is_none_or(|other| Some(other) == namespace("self"));
+    let runs = |program: &str| processes.iter().any(|(id, name)| name == program && is_here(id));
+    let ports: Vec<Port> = plan.ports.iter().copied().filter(Port::is_remote).collect();
+    let mut findings = vec![if runs("firewalld") {
+        firewalld(host, &ports, plan.pods)
+    } else if host.read("/etc/ufw/ufw.conf").lines().any(|line| line.trim() == "ENABLED=yes") {
+        ufw(host, &ports)
+    } else {
+        policies(host, &ports, plan.pods)
+    }];
+    if plan.pods && runs("dockerd") {
+        findings.push(Finding::ok("docker", "Docker runs; the agent exempts pods from its FORWARD policy"));
+    }
+    findings
+}
+
+/// A warning and not a failure, because a broader rule than those that are looked for may admit the traffic.
+fn missing(firewall: &str, commands: &[String]) -> Finding {
+    if commands.is_empty() {
+        return Finding::ok("firewall", format!("{firewall} is active and has the rules that Kontiki needs"));
+    }
+    let message = format!("{firewall} is active and may block Kontiki's traffic");
+    Finding::warning("firewall", message, format!("run `{}`", commands.join(" && ")))
+}
+
+/// The agent adds the rules for pods and for VXLAN, the only UDP port, to iptables.
+fn ufw(host: &Host, ports: &[Port]) -> Finding {
+    // After the prefix: action, protocol, destination ports, destination, source ports, source, direction.
+    let file = host.read("/etc/ufw/user.rules");
+    let rules = file.lines().filter_map(|line| line.strip_prefix("### tuple ### allow "));
+    let rules: Vec<Vec<&str>> = rules.map(|rule| rule.split(' ').collect()).collect();
+    let allows = |port: &Port| {
+        rules.iter().any(|rule| {
+            let mut numbers = rule.get(1).into_iter().flat_map(|list| list.split(','));
+            ["any", port.protocol].contains(&rule[0]) && numbers.any(|it| it.parse() == Ok(port.number))
+        })
+    };
+    let closed = ports.iter().filter(|port| port.protocol == "tcp" && !allows(port));
+    let commands: Vec<String> = closed.map(|port| format!("ufw allow {port}")).collect();
+    missing("ufw", &commands)
+}
+
+fn firewalld(host: &Host, ports: &[Port], pods: bool) -> Finding {
+    let has = |arguments: &[&str]| (host.run)("firewall-cmd", arguments).is_ok();
+    let closed = ports.iter().filter(|port| !has(&[&format!("--query-port={port}")]));
+    let options: Vec<String> = closed.map(|port| format!("--add-port={port}")).collect();
+    let mut commands = Vec::new();
+    if !options.is_empty() {
+        commands.push(format!("firewall-cmd --permanent {}", options.join(" ")));
+    }
+    if pods && !has(&["--zone=trusted", &format!("--query-source={PODS}")]) {
+        commands.push(format!("firewall-cmd --permanent --zone=trusted --add-source={PODS}"));
+    }
+    if !commands.is_empty() {
+        commands.push("firewall-cmd --reload".to_owned());
+    }
+    missing("firewalld", &commands)
+}
+
+/// Looks for base chains that drop by default. The agent itself adds the rules for pods and VXLAN to iptables' chains.
+fn policies(host: &Host, ports: &[Port], pods: bool) -> Finding {
+    if !host.is_root {
+        return Finding::skipped("firewall", "only root can read the packet filter's rules");
+    }
+    let chains = (host.run)("nft", &["list", "chains"]).unwrap_or_default();
+    let (mut chain, mut input, mut forward) = ("", false, false);
+    for line in chains.lines().map(str::trim) {
+        chain = line.strip_prefix("chain ").unwrap_or(chain);
+        input |= line.contains("hook input") && line.contains("policy drop") && !chain.starts_with("INPUT");
+        forward |= line.contains("hook forward") && line.contains("policy drop") && !chain.starts_with("FORWARD");
+    }
+    // iptables-legacy would load its modules and create the table if it were asked without one.
+    let mut programs = vec!["iptables-nft"];
+    programs.extend(host.read("/proc/net/ip_tables_names").contains("filter").then_some("iptables-legacy"));
+    let iptables =
+        programs.iter().any(|it| (host.run)(it, &["-S", "INPUT"]).is_ok_and(|it| it.contains("-P INPUT DROP")));
+    let mut needs = Vec::new();
+    if input || iptables {
+        let ports: Vec<String> = ports.iter().filter(|it| input || it.protocol == "tcp").map(Port::to_string).collect();
+        needs.push(format!("the input chain accepts {} from the cluster's machines", ports.join(", ")));
+        needs.extend((input && pods).then(|| format!("the input chain accepts packets from {PODS}")));
+    }
+    needs.extend((forward && pods).then(|| format!("the forward chain accepts packets from and to {PODS}")));
+    if needs.is_empty() {
+        return Finding::ok("firewall", "found no firewall that drops Kontiki's traffic by default");
+    }
+    Finding::warning("firewall", "the packet filter drops by default", format!("make sure that {}", needs.join("; ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        findings::Level,
+        host::fake,
+        ports::{master_ports, node_ports},
+    };
+
+    fn plan() -> Plan {
+        Plan { pods: true, ports: [master_ports(6443, 2379, 2380), node_ports()].concat(), ..Plan::default() }
+    }
+
+    #[test]
+    fn ufw_is_told_only_the_missing_rules() {
+        let of = |enabled: &str, rules: &str| {
+            let (host, _dir) = fake(&[("/etc/ufw/ufw.conf", enabled), ("/etc/ufw/user.rules", rules)]);
+            check(&host, &plan()).remove(0)
+        };
+        let some = "### tuple ### allow tcp 2379,2380 0.0.0.0/0 any 0.0.0.0/0 in\n";
+        of("ENABLED=no\n", "").assert(Level::Ok, &["no firewall"]);
+        of("ENABLED=yes\n", some).assert(Level::Warning, &["`ufw allow 6443/tcp && ufw allow 10250/tcp`"]);
+        let rest = "### tuple ### allow any 6443,10250 0.0.0.0/0 any 10.0.0.0/24 in\n";
+        of("ENABLED=yes\n", &[some, rest].concat()).assert(Level::Ok, &["ufw"]);
+    }
+
+    #[test]
+    fn firewalld_is_asked_for_each_rule() {
+        let (mut host, _dir) = fake(&[("/proc/9/comm", "firewalld\n"), ("/proc/10/comm", "dockerd\n")]);
+        host.run = |_, arguments| if arguments[0].ends_with("/tcp") { Ok("yes".into()) } else { Err("no".into()) };
+        let findings = check(&host, &plan());
+        findings[0].assert(Level::Warning, &["--permanent --add-port=8472/udp &&", "--add-source=", "--reload"]);
+        findings[1].assert(Level::Ok, &["Docker"]);
+        host.run = |_, _| Ok("yes".into());
+        check(&host, &plan())[0].assert(Level::Ok, &["firewalld"]);
+    }
+
+    #[test]
+    fn a_firewall_in_another_network_namespace_does_not_count() {
+        let (host, _dir) = fake(&[("/proc/9/comm", "firewalld\n"), ("/proc/9/ns/pid", "")]);
+        std::os::unix::fs::symlink("net:[7]", host.path("/proc/9/ns/net")).unwrap();
+        check(&host, &plan())[0].assert(Level::Ok, &["no firewall"]);
+    }
+
+    #[test]
+    fn a_dropping_policy_is_found_unless_the_agent_handles_it() {
+        let (mut host, _dir) = fake(&[]);
+        host.run = |_, _| Ok("chain FORWARD {\ntype filter hook forward priority filter; policy drop;\n".into());
+        check(&host, &plan())[0].assert(Level::Ok, &[]);
+        host.run = |_, _| Ok("chain forward {\ntype filter hook forward priority filter; policy drop;\n".into());
+        check(&host, &plan())[0].assert(Level::Warning, &["forward chain accepts"]);
+        host.run = |_, _| Ok("-P INPUT DROP\n".into());
+        check(&host, &plan())[0].assert(Level::Warning, &["input chain accepts 6443/tcp"]);
+    }
+}

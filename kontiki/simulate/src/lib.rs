@@ -1,0 +1,5 @@
+//! Simulated nodes for any Kubernetes cluster.
+
+mod simulate;
+
+pub use simulate::{SimulateArgs, run};

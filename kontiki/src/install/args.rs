@@ -1,0 +1,123 @@
+//! Flags of `kontiki install` and `kontiki uninstall`. Those of `install` are the services' own, collected as settings.
+
+use clap::{
+    Arg, ArgMatches, Args, Command, FromArgMatches, Id, ValueHint, builder::Resettable, error::ErrorKind,
+    parser::ValueSource,
+};
+use kontiki_config::{Config, Service};
+
+/// What `kontiki install` was asked for.
+#[derive(Clone)]
+pub(crate) struct InstallArgs {
+    pub(crate) service: Service,
+    /// From the command line and the environment, with absolute paths.
+    pub(crate) given: Config,
+}
+
+/// Flags of `kontiki uninstall`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct UninstallArgs {
+    /// Also delete this machine's data, local volumes, keys and configuration; a master first leaves its cluster
+    #[arg(long)]
+    pub(crate) purge: bool,
+}
+
+/// The flags of one subcommand, with their keys. A master has those of its node too.
+fn flags(service: Service) -> Vec<(String, Arg)> {
+    let mut flags = service.flags();
+    if service == Service::Server {
+        flags.push((kontiki_config::DISABLE_AGENT.to_owned(), kontiki_config::disable_agent_flag()));
+        for (key, flag) in Service::Agent.flags() {
+            if flags.iter().all(|(known, _)| *known != key) {
+                let flag = if key == "agent-dir" { flag.id("agent_dir").long("agent-dir") } else { flag };
+                flags.push((key, flag.help_heading("Options of the master's node")));
+            }
+        }
+    } else {
+        flags.retain(|(key, _)| key != "server-dir");
+    }
+    let adapt = |(key, flag): (String, Arg)| {
+        // What a flag requires may be in the file.
+        let flag = flag.requires(Resettable::<Id>::Reset);
+        let help = "The join token, @FILE, or - to read it from the standard input; it is not stored";
+        let flag = if key == "token" { flag.help(help) } else { flag };
+        (key, flag)
+    };
+    flags.into_iter().map(adapt).collect()
+}
+
+fn is_path(flag: &Arg) -> bool {
+    let names = flag.get_value_names().unwrap_or_default();
+    flag.get_value_hint() == ValueHint::AnyPath || names.iter().any(|name| name.as_str() == "FILE")
+}
+
+impl Args for InstallArgs {
+    fn augment_args(command: Command) -> Command {
+        let subcommand = |service: Service, about: &'static str| {
+            Command::new(service.name()).about(about).args(flags(service).into_iter().map(|(_, flag)| flag))
+        };
+        command
+            .subcommand_required(true)
+            .arg_required_else_help(true)
+            .subcommand(subcommand(Service::Server, "Make this machine a master that also runs pods"))
+            .subcommand(subcommand(Service::Agent, "Make this machine a node"))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for InstallArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let named = |service: Service| Some((service, matches.subcommand_matches(service.name())?));
+        let found = Service::ALL.into_iter().find_map(named);
+        let (service, matches) = found.ok_or_else(|| clap::Error::new(ErrorKind::MissingSubcommand))?;
+        let mut given = Config::default();
+        for (key, flag) in flags(service) {
+            let id = flag.get_id().as_str();
+            if !matches!(matches.value_source(id), Some(ValueSource::CommandLine | ValueSource::EnvVariable)) {
+                continue;
+            }
+            let mut values = Vec::new();
+            for value in matches.get_raw(id).into_iter().flatten() {
+                let is_path = is_path(&flag) && !value.is_empty() && value != "-";
+                let value = if is_path { std::path::absolute(value)?.into_os_string() } else { value.to_owned() };
+                values.push(value.into_string().map_err(|_| clap::Error::new(ErrorKind::InvalidUtf8))?);
+            }
+            given.0.insert(key, values);
+        }
+        Ok(Self { service, given })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn given(line: &str) -> Result<Config, clap::Error> {
+        let matches = InstallArgs::augment_args(Command::new("install")).try_get_matches_from(line.split(' '))?;
+        Ok(InstallArgs::from_arg_matches(&matches)?.given)
+    }
+
+    #[test]
+    fn only_given_flags_become_settings_and_paths_become_absolute() {
+        let line = "install server --init --dir /s --agent-dir a --node-label a=b,c=d --node-label e=f --disable-agent";
+        let settings = given(line).unwrap();
+        let keys: Vec<&str> = settings.0.keys().map(String::as_str).collect();
+        assert_eq!(keys, ["agent-dir", "disable-agent", "init", "node-label", "server-dir"]);
+        assert_eq!(settings.0["node-label"], ["a=b", "c=d", "e=f"]);
+        assert_eq!((settings.get("init"), settings.get("disable-agent")), (Some("true"), Some("true")));
+        assert_eq!(settings.get("agent-dir"), std::path::absolute("a").unwrap().to_str());
+        assert_eq!(given("install agent --dir /a --token -").unwrap().get("agent-dir"), Some("/a"));
+        for line in ["install", "install agent --init", "install server --init --join x", "install agent --max-pods 0"]
+        {
+            assert!(given(line).is_err(), "{line}");
+        }
+    }
+}
