@@ -18,6 +18,7 @@ use anyhow::{Context as _, Result, bail};
 use kontiki_access::cluster::Cluster;
 use kontiki_host::process::Process;
 use nix::mount::{MntFlags, umount2};
+use node_agent_host::mountinfo;
 
 use crate::{
     gateway,
@@ -106,10 +107,9 @@ fn in_namespaces(namespaces: &BTreeSet<u64>) -> Vec<Process> {
 
 /// The roots of this cluster in every mounted hierarchy.
 fn cgroups(name: &str) -> Vec<PathBuf> {
-    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    let is_cgroup = |line: &str| line.split_once(" - ").is_some_and(|(_, right)| right.starts_with("cgroup"));
-    let points = mounts.lines().filter(|line| is_cgroup(line)).filter_map(|line| line.split(' ').nth(4));
-    points.map(|point| Path::new(point).join(name)).filter(|root| root.is_dir()).collect()
+    let mounts = mountinfo::read().unwrap_or_default();
+    let hierarchies = mounts.iter().filter(|mount| mount.file_system.starts_with("cgroup"));
+    hierarchies.map(|mount| mount.point.join(name)).filter(|root| root.is_dir()).collect()
 }
 
 fn in_cgroups(roots: &[PathBuf]) -> Vec<Process> {
@@ -153,19 +153,8 @@ pub fn remove_cgroup(folder: &Path) -> Result<()> {
 
 /// Mount points below a directory with their filesystem types, the deepest and latest first.
 pub fn mounts_below(dir: &Path) -> Vec<(PathBuf, String)> {
-    let text = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    let parse = |line: &str| {
-        let (left, right) = line.split_once(" - ")?;
-        Some((PathBuf::from(unescape(left.split(' ').nth(4)?)), right.split(' ').next()?.to_owned()))
-    };
-    text.lines().rev().filter_map(parse).filter(|(path, _)| path.starts_with(dir)).collect()
-}
-
-/// proc(5) writes space, tab, newline and backslash in a path as `\` and three octal digits.
-fn unescape(text: &str) -> String {
-    [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")]
-        .iter()
-        .fold(text.to_owned(), |text, (escaped, plain)| text.replace(escaped, plain))
+    let mounts = mountinfo::read().unwrap_or_default().into_iter().rev();
+    mounts.filter(|mount| mount.point.starts_with(dir)).map(|mount| (mount.point, mount.file_system)).collect()
 }
 
 /// Also detaches the loop devices of block volumes, which no mount holds.
@@ -177,14 +166,4 @@ fn unmount_all(dir: &Path) -> Result<()> {
         }
     }
     node_agent::detach_loop_devices(dir).context("cannot detach the loop devices of local volumes")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn escaped_mount_points_are_read() {
-        assert_eq!(unescape("/a\\040b\\134c"), "/a b\\c");
-    }
 }

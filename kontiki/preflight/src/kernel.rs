@@ -1,5 +1,7 @@
 //! Checks of privileges and of the kernel: its version, namespaces, file systems and cgroups.
 
+use node_agent_host::mountinfo;
+
 use crate::{findings::Finding, host::Host};
 
 /// The container runtime calls mount_setattr(2).
@@ -68,19 +70,16 @@ pub(crate) fn filesystems(host: &Host) -> Finding {
 
 pub(crate) fn cgroups(host: &Host) -> Finding {
     let (mut v1, mut v2, mut read_only) = (Vec::new(), None, None);
-    let mountinfo = host.read("/proc/self/mountinfo");
-    for line in mountinfo.lines() {
-        // proc(5): mount point and its options are fields 5 and 6; after " - " come type, source and super options.
-        let Some((left, right)) = line.split_once(" - ") else { continue };
-        let (mut left, mut right) = (left.split(' '), right.split(' '));
-        let (Some(mount), Some(flags)) = (left.nth(4), left.next()) else { continue };
-        match (right.next(), right.nth(1)) {
-            (Some("cgroup"), Some(options)) => v1.extend(options.split(',')),
-            (Some("cgroup2"), _) if v2.is_none() => v2 = Some(host.read(&format!("{mount}/cgroup.controllers"))),
+    let mounts = mountinfo::parse(host.read(mountinfo::PATH).as_bytes());
+    for mount in &mounts {
+        let point = mount.point.display();
+        match mount.file_system.as_str() {
+            "cgroup" => v1.extend(mount.options.iter().map(String::as_str)),
+            "cgroup2" if v2.is_none() => v2 = Some(host.read(&format!("{point}/cgroup.controllers"))),
             _ => continue,
         }
-        if flags.split(',').any(|flag| flag == "ro") && mount.starts_with("/sys/fs/cgroup") {
-            read_only = Some(mount);
+        if mount.is_read_only && mount.point.starts_with("/sys/fs/cgroup") {
+            read_only = Some(point);
         }
     }
     let in_v2 = |name: &str| v2.as_ref().is_some_and(|all| all.split_whitespace().any(|it| it == name));

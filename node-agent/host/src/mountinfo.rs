@@ -15,6 +15,8 @@ pub struct Mount {
     pub root: PathBuf,
     /// Where it is mounted.
     pub point: PathBuf,
+    /// Whether this mount is read-only.
+    pub is_read_only: bool,
     /// Whether mounts below it propagate to its peers.
     pub is_shared: bool,
     /// The type of the file system: `ext4`, `cgroup2`.
@@ -36,11 +38,12 @@ pub fn parse(table: &[u8]) -> Vec<Mount> {
 fn parse_line(line: &[u8]) -> Option<Mount> {
     let mut fields = line.split(|byte| *byte == b' ');
     let (root, point) = (unescape(fields.nth(3)?), unescape(fields.next()?));
+    let is_read_only = fields.next()?.split(|byte| *byte == b',').any(|option| option == b"ro");
     let optional = Vec::from_iter(fields.by_ref().take_while(|field| *field != b"-"));
     let is_shared = optional.iter().any(|field| field.starts_with(b"shared:"));
     let file_system = String::from_utf8_lossy(fields.next()?).into_owned();
     let options = String::from_utf8_lossy(fields.nth(1)?).split(',').map(str::to_owned).collect();
-    Some(Mount { root, point, is_shared, file_system, options })
+    Some(Mount { root, point, is_read_only, is_shared, file_system, options })
 }
 
 /// The kernel writes white space and backslashes as a backslash and three octal digits.
@@ -64,10 +67,11 @@ mod tests {
     #[test]
     fn fields_are_found_after_any_number_of_optional_ones() {
         let table = b"30 24 0:26 / /sys/fs/cgroup/cpu rw shared:9 master:2 - cgroup cgroup rw,cpu,cpuacct\n\
-                      31 24 8:1 /data /mnt rw - ext4  rw\n\
+                      31 24 8:1 /data /mnt ro,noatime - ext4  rw\n\
                       32 24 8:1 / /cut rw\n";
         let [cgroup, bound] = parse(table).try_into().unwrap();
         assert_eq!((cgroup.file_system.as_str(), cgroup.is_shared), ("cgroup", true));
+        assert_eq!((cgroup.is_read_only, bound.is_read_only), (false, true));
         assert_eq!(cgroup.options, ["rw", "cpu", "cpuacct"]);
         assert_eq!((bound.root, bound.point, bound.is_shared), ("/data".into(), "/mnt".into(), false));
     }

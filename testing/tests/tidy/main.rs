@@ -70,7 +70,18 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     ("kontiki-agent", &["api", "apiserver", "client", "kontiki-access", "kontiki-host", "kontiki-pki", "node-agent"]),
     ("kontiki-allocator", &[]),
-    ("kontiki-chaos", &["client", "kontiki-access", "kontiki-host", "kontiki-local-cluster", "kontiki-proxy", "proto"]),
+    (
+        "kontiki-chaos",
+        &[
+            "client",
+            "kontiki-access",
+            "kontiki-host",
+            "kontiki-local-cluster",
+            "kontiki-proxy",
+            "proto",
+            "node-agent-host",
+        ],
+    ),
     ("kontiki-config", &["kontiki-agent", "kontiki-host", "kontiki-master"]),
     ("kontiki-host", &["apimachinery"]),
     ("kontiki-inspect", &["api", "client", "ingress", "kontiki-access", "kontiki-admin", "kontiki-host", "store"]),
@@ -91,6 +102,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "kontiki-preflight",
             "kontiki-proxy",
             "node-agent",
+            "node-agent-host",
         ],
     ),
     (
@@ -110,7 +122,7 @@ const EDGES: &[(&str, &[&str])] = &[
         ],
     ),
     ("kontiki-pki", &["api", "apiserver", "client", "kontiki-host", "store"]),
-    ("kontiki-preflight", &["apimachinery"]),
+    ("kontiki-preflight", &["apimachinery", "node-agent-host"]),
     ("kontiki-proxy", &["client", "ingress", "kontiki-access", "kontiki-host", "kontiki-pki"]),
     ("kontiki-simulate", &["api", "client", "kontiki-host"]),
     (

@@ -15,6 +15,7 @@ use kontiki_access::cluster::Cluster;
 use kontiki_host::process::Process;
 use kontiki_local_cluster::down;
 use nix::unistd::{AccessFlags, access};
+use node_agent_host::mountinfo::{self, Mount};
 use serde::{Deserialize, Serialize};
 
 /// A few pages: whatever a process needs next, it does not get.
@@ -65,9 +66,9 @@ impl Short {
     }
 
     fn hierarchy(self) -> Result<Hierarchy> {
-        let mounts = fs::read_to_string("/proc/self/mountinfo").context("/proc is not mounted")?;
+        let mounts = mountinfo::read().context("/proc is not mounted")?;
         let controllers = |mount: &Path| fs::read_to_string(mount.join("cgroup.controllers")).unwrap_or_default();
-        let found = parse(&mounts, self, controllers);
+        let found = find(mounts, self, controllers);
         found.with_context(|| format!("no control group limits {} on this machine", self.of()))
     }
 
@@ -89,23 +90,15 @@ impl Short {
 }
 
 /// The hierarchy of what is short, among the mounts of a machine.
-fn parse(mountinfo: &str, short: Short, controllers: impl Fn(&Path) -> String) -> Option<Hierarchy> {
-    let hierarchy = |line: &str| {
-        // proc(5): ... mount point (field 5) ... " - " type, source, super options
-        let (left, right) = line.split_once(" - ")?;
-        let mount = PathBuf::from(left.split(' ').nth(4)?);
-        let mut right = right.split(' ');
-        let (version, has) = match (right.next()?, right.nth(1)?) {
-            ("cgroup", options) => (Version::V1, options.split(',').map(str::to_owned).collect::<Vec<_>>()),
-            ("cgroup2", _) => {
-                let known = controllers(&mount);
-                (Version::V2, known.split_whitespace().map(str::to_owned).collect())
-            }
+fn find(mounts: Vec<Mount>, short: Short, controllers: impl Fn(&Path) -> String) -> Option<Hierarchy> {
+    mounts.into_iter().find_map(|Mount { point, file_system, options, .. }| {
+        let (version, has) = match file_system.as_str() {
+            "cgroup" => (Version::V1, options),
+            "cgroup2" => (Version::V2, controllers(&point).split_whitespace().map(str::to_owned).collect()),
             _ => return None,
         };
-        has.iter().any(|name| name == short.controller(version)).then_some(Hierarchy { mount, version })
-    };
-    mountinfo.lines().find_map(hierarchy)
+        has.iter().any(|name| name == short.controller(version)).then_some(Hierarchy { mount: point, version })
+    })
 }
 
 /// What this machine lacks for such a group, for any master of the cluster.
@@ -251,7 +244,8 @@ mod tests {
     #[test]
     fn the_hierarchy_is_the_one_that_has_the_controller() {
         let mount = |mounts: &str, short, controllers: &'static str| {
-            parse(mounts, short, |_| controllers.to_owned()).map(|found| found.mount.to_string_lossy().into_owned())
+            find(mountinfo::parse(mounts.as_bytes()), short, |_| controllers.to_owned())
+                .map(|found| found.mount.to_string_lossy().into_owned())
         };
         assert_eq!(mount(HYBRID, Short::Memory, "hugetlb").as_deref(), Some("/sys/fs/cgroup/memory"));
         assert_eq!(mount(HYBRID, Short::Disk, "hugetlb").as_deref(), Some("/sys/fs/cgroup/blkio"));
