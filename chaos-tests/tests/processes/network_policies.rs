@@ -131,7 +131,7 @@ fn generated_policies_match_the_model(site: &Site) {
         let [allowed, dropped] = eventually_blocking(PATIENCE, || prober.compare(&world, SILENCE));
         counts = [counts[0] + allowed, counts[1] + dropped];
     }
-    assert!(counts.iter().all(|count| *count > 20), "allowed and dropped: {counts:?}");
+    assert!(counts.iter().all(|count| *count > 100), "allowed and dropped: {counts:?}");
 }
 
 /// A server with a Service on w2, and a client on w1.
