@@ -7,8 +7,7 @@ import { eventually, object } from "./cluster.mjs";
 import { checkAccessible } from "./page.mjs";
 
 const PROMISED_MS = 2000;
-/** A busy machine may stall once, so the promise has to hold for one of so many kills. */
-const KILLS_MAX = 3;
+const KILLS = 3;
 /** Elections take longer on a slow disk. What exceeds this is not charged to the page. */
 const ELECTION_MS = 1000;
 const MAPS = "/api/v1/namespaces/writes/configmaps";
@@ -40,7 +39,7 @@ async function listIsCurrent(cluster, list) {
   });
 }
 
-/** Returns whether the page named another leader in time. */
+/** Fails unless the page names another leader in time. */
 async function killLeader(cluster, overview) {
   const masters = overview.getByRole("region", { name: "Masters" });
   await masters.getByText("1 more master may fail").waitFor();
@@ -60,20 +59,22 @@ async function killLeader(cluster, overview) {
   const times = await Promise.all([shown.then((time) => time.jsonValue()), elect()]);
   const [delay, elected] = times.map((time) => time - started);
   console.log(`   ${killed} was killed; the cluster had a new leader after ${elected} ms, and the page after ${delay} ms`);
+  assert.ok(delay <= PROMISED_MS + Math.max(0, elected - ELECTION_MS), "the page shows the new leader too late");
   await masters.getByRole("listitem", { name: `${killed}: Not responding` }).waitFor();
   await masters.getByText("No master may fail").waitFor();
-  return delay <= PROMISED_MS + Math.max(0, elected - ELECTION_MS);
 }
 
 export async function checkFailover(cluster, user, origin) {
   await cluster.create(object("v1", "Namespace", "writes"));
   const [overview, list] = [await user.open(origin), await user.open(`${origin}/resources/configmaps?namespace=writes`)];
   await list.getByRole("table").waitFor();
+  // Until a master is killed, no request may fail.
+  user.checkErrors();
   const stop = keepWriting(cluster, "first");
   try {
-    for (let kills = 1; !(await killLeader(cluster, overview)); kills++) {
-      assert.ok(kills < KILLS_MAX, "the page shows the new leader too late");
-      await cluster.run("chaos", "heal");
+    for (let kills = 0; kills < KILLS; kills++) {
+      if (kills > 0) await cluster.run("chaos", "heal");
+      await killLeader(cluster, overview);
     }
   } finally {
     await stop();
@@ -91,5 +92,5 @@ export async function checkFailover(cluster, user, origin) {
   await listIsCurrent(cluster, list);
   await overview.getByText("1 more master may fail").waitFor();
   assert.equal(await list.getByText("No quorum.").count(), 0);
-  user.checkErrors(502);
+  user.checkErrors(502, 503, 504);
 }

@@ -44,9 +44,7 @@ export async function profile(browser) {
       });
     },
     /** Fails on any error since the last call, except the responses with these codes, which Chromium logs. */
-    checkErrors(...expected) {
-      // On an overloaded machine, the masters may time a request out. That is no fault of the page.
-      const codes = [...expected, 503, 504];
+    checkErrors(...codes) {
       const isExpected = (error) => codes.some((code) => error.startsWith(`Failed to load resource: the server responded with a status of ${code}`));
       assert.deepEqual(errors.splice(0).filter((error) => !isExpected(error)), []);
     },
