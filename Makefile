@@ -3,7 +3,8 @@
 SHELL := /bin/bash
 # Where rustup puts cargo, also when it was installed a moment ago.
 export PATH := $(PATH):$(HOME)/.cargo/bin
-KONTIKI := target/release/kontiki
+# A binary, tarball or .deb of this version to use instead of compiling: make up KONTIKI=FILE
+KONTIKI :=
 # Building needs no root; network namespaces do.
 SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
 ifneq ($(SUDO),)
@@ -16,23 +17,22 @@ BUILD := release
 export KONTIKI_REQUIRE_UI := 1
 # The shim is no member of the workspace.
 SHIM := node-agent/shim/Cargo.toml
-SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 dist gate link-static make-fixtures package rustc-wrapper stock storage-test systemd-test test-images ui vm-image vm-test) \
+SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 cluster dist gate link-static make-fixtures package rustc-wrapper stock storage-test systemd-test test-images ui vm-image vm-test) \
 	$(wildcard chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run) chaos-tests/tests/vm/storage
 
 .PHONY: up down status test test-slow lint bench build dist profile chaos evidence
 
-up: build ## Start three masters and two workers on this machine.
-	@$(SUDO) $(KONTIKI) up
+up: ## Start three masters and two workers on this machine.
+	@tools/cluster up "$(KONTIKI)"
 
-down: build ## End them; nothing is left behind.
-	@$(SUDO) $(KONTIKI) down
+down: ## End them; nothing is left behind.
+	@tools/cluster down "$(KONTIKI)"
 
-status: build ## Masters, nodes and pods in one table.
-	@$(SUDO) $(KONTIKI) status
+status: ## Masters, nodes and pods in one table.
+	@tools/cluster status "$(KONTIKI)"
 
-build:
-	@tools/bootstrap build
-	cargo build --release --locked
+build: ## Only produce target/release/kontiki.
+	@tools/cluster build "$(KONTIKI)"
 
 dist: ## Build the static, fully optimised program, its tarball and its .deb in target/dist; takes over an hour.
 	@tools/bootstrap bench
