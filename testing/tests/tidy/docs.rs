@@ -8,6 +8,7 @@ use std::{
 
 use crate::{complain, root};
 
+const INDEX: &str = "docs/README.md";
 const DECISIONS: &str = "docs/decisions/";
 const DECISION_INDEX: &str = "docs/decisions/README.md";
 /// Pages that hold measurements only, and their maximum length.
@@ -155,9 +156,9 @@ fn ends_with_path(name: &str, end: &str) -> bool {
     name.strip_suffix(end).is_some_and(|start| start.is_empty() || start.ends_with('/'))
 }
 
-/// Decisions that their index does not link to, and other pages that the README does not link to.
+/// Decisions that their index does not link to, and other pages that the index of the docs does not link to.
 fn unlisted_pages(tree: &Tree) -> Vec<String> {
-    let (decisions, others) = (tree.linked_from(DECISION_INDEX), tree.linked_from("README.md"));
+    let (decisions, others) = (tree.linked_from(DECISION_INDEX), tree.linked_from(INDEX));
     let pages = tree.files("md").map(|(name, _)| name);
     let pages = pages.filter(|name| name.starts_with("docs/") && !name.ends_with("/README.md"));
     let listed = |name: &str| if name.starts_with(DECISIONS) { &decisions } else { &others }.contains(name);
@@ -199,7 +200,7 @@ fn repository_paths_exist() {
 #[test]
 fn indexes_are_complete() {
     let tree = Tree::tracked();
-    complain("add these pages to README.md or to docs/decisions/README.md", &unlisted_pages(&tree));
+    complain("add these pages to docs/README.md or to docs/decisions/README.md", &unlisted_pages(&tree));
     complain("a decision needs a unique number, and the title `# NUMBER. Title`", &misnumbered_decisions(&tree));
 }
 
@@ -244,7 +245,8 @@ fn planted_missing_paths_are_found() {
 #[test]
 fn planted_gaps_in_indexes_are_found() {
     let tree = Tree::of(&[
-        ("README.md", "[a](docs/a.md#top) [2](docs/decisions/0002-b.md)"),
+        ("README.md", "[b](docs/b.md)"),
+        (INDEX, "[a](a.md#top) [2](decisions/0002-b.md)"),
         ("docs/a.md", ""),
         ("docs/b.md", ""),
         (DECISION_INDEX, "[1](0001-a.md) [1](0001-c.md)"),
