@@ -9,6 +9,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::facts::DEFAULT_SCHEDULER;
+use crate::plugins::inter_pod_affinity::Scoring;
 use crate::plugins::node_resources_fit::Fit;
 use crate::plugins::pod_topology_spread::{HOST, ZONE};
 use crate::plugins::{Plugin, REGISTRY};
@@ -18,8 +20,6 @@ use crate::resources::Resource;
 mod arguments;
 mod plugin_sets;
 
-/// The profile of pods that name none.
-pub(crate) const DEFAULT_SCHEDULER: &str = "default-scheduler";
 const API_VERSION: &str = "kubescheduler.config.k8s.io/v1";
 const KIND: &str = "KubeSchedulerConfiguration";
 const BACK_OFF_SECONDS_MAX: i64 = 3600;
@@ -72,8 +72,7 @@ pub(crate) struct Profile {
     pub(crate) fit: Fit,
     pub(crate) balanced: Vec<Resource>,
     pub(crate) added_affinity: Option<NodeAffinity>,
-    pub(crate) hard_pod_affinity_weight: i64,
-    pub(crate) ignore_preferred_terms_of_existing_pods: bool,
+    pub(crate) pod_affinity: Scoring,
     pub(crate) default_constraints: Vec<TopologySpreadConstraint>,
     /// `defaultingType: System`.
     pub(crate) built_in_constraints: bool,
@@ -102,8 +101,7 @@ impl Default for Profile {
             fit: Fit::default(),
             balanced: vec![Resource::Cpu, Resource::Memory],
             added_affinity: None,
-            hard_pod_affinity_weight: 1,
-            ignore_preferred_terms_of_existing_pods: false,
+            pod_affinity: Scoring { hard_pod_affinity_weight: 1, ignore_preferred_terms_of_existing_pods: false },
             default_constraints: vec![constraint(HOST, 3), constraint(ZONE, 5)],
             built_in_constraints: true,
             candidate_nodes_percentage: 10,

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::config::Profile;
 use crate::facts::{AffinityTerm, PodInfo, affinity_terms};
 use crate::plugin::{Candidate, Cycle, Reason};
-use crate::plugins::pod_topology_spread::Spread;
 use crate::plugins::volume_binding::Claims;
 use crate::plugins::volume_restrictions::Restrictions;
 use crate::plugins::{Plugin, inter_pod_affinity, node_affinity};
+use crate::rejection::{self, Rejection};
 use crate::snapshot::{NodeRef, Snapshot, Tally};
+use crate::spread::Spread;
 
 mod filter;
 mod score;
@@ -42,12 +43,8 @@ pub struct Unschedulable {
 /// The sentence of the FailedScheduling Event, as upstream writes it.
 impl std::fmt::Display for Unschedulable {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        if self.nodes == 0 {
-            return formatter.write_str("no nodes available to schedule pods");
-        }
-        let mut reasons: Vec<String> = self.reasons.iter().map(|(reason, count)| format!("{count} {reason}")).collect();
-        reasons.sort();
-        write!(formatter, "0/{} nodes are available: {}.", self.nodes, reasons.join(", "))
+        let clauses = self.reasons.iter().map(|(reason, count)| format!("{count} {reason}"));
+        formatter.write_str(&rejection::message(self.nodes, clauses.collect()))
     }
 }
 
@@ -88,7 +85,7 @@ pub(crate) struct Attempt<'a> {
 pub(crate) struct Failure<'a> {
     pub(crate) why: Unschedulable,
     /// What is wrong with the pod itself, whatever the node.
-    blocked: Option<String>,
+    blocked: Option<Reason>,
     /// The nodes on which removing pods may help.
     pub(crate) resolvable: Vec<NodeRef<'a>>,
 }
@@ -96,8 +93,8 @@ pub(crate) struct Failure<'a> {
 impl Failure<'_> {
     pub(crate) fn message(&self) -> String {
         match &self.blocked {
-            Some(why) if self.why.nodes > 0 => format!("0/{} nodes are available: {why}.", self.why.nodes),
-            _ => self.why.to_string(),
+            Some(why) => rejection::message(self.why.nodes, vec![why.to_string()]),
+            None => self.why.to_string(),
         }
     }
 }
@@ -109,7 +106,9 @@ impl<'a> Attempt<'a> {
         snapshot: &'a Snapshot,
         profile: &'a Profile,
     ) -> Self {
-        let cycle = Cycle { pod: candidate, snapshot, spread: Spread::new(pod, candidate.spec, snapshot, profile) };
+        let spread =
+            Spread::new(pod, candidate.spec, snapshot, &profile.default_constraints, profile.built_in_constraints);
+        let cycle = Cycle { pod: candidate, snapshot, spread };
         let placed_terms = snapshot.terms_selecting(&pod.placed);
         let affinity = inter_pod_affinity::Required::new(pod, snapshot, &placed_terms);
         let (claims, restrictions) =
@@ -147,11 +146,10 @@ impl<'a> Attempt<'a> {
         let feasible = match node_affinity::named_nodes(self.cycle.pod.spec).filter(|_| by_affinity) {
             None => self.search(snapshot.nodes.sample(seed), &mut failure),
             Some(names) => {
-                failure.blocked = names.is_empty().then(|| "pod affinity terms conflict".to_owned());
+                failure.blocked = names.is_empty().then(|| Rejection::NodeAffinityConflict.into());
                 let named: Vec<_> = names.into_iter().filter_map(usable).collect();
                 if named.len() < all {
-                    let reason = Reason::new("node(s) didn't satisfy plugin(s) [NodeAffinity]");
-                    failure.why.reasons.insert(reason, all - named.len());
+                    failure.why.reasons.insert(Rejection::NotNamedByAffinity.into(), all - named.len());
                     failure.why.plugins.insert(Plugin::NodeAffinity.name());
                 }
                 self.search(named.into_iter(), &mut failure)

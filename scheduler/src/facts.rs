@@ -1,25 +1,29 @@
 //! Projections of the caches: what the scheduler keeps of each object.
 
 use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use apimachinery::quantity::Quantity;
 use apimachinery::stored::StoredObject;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Node, Pod, PodAffinityTerm, PodSpec, PodStatus, Service, WeightedPodAffinityTerm};
+use k8s_openapi::api::core::v1::{
+    Node, Pod, PodAffinityTerm, PodSpec, PodStatus, Service, Taint, WeightedPodAffinityTerm,
+};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::config::DEFAULT_SCHEDULER;
+use crate::placed::{HostPort, Placed, PodFacts};
 use crate::resources::{Resources, assumed_use, requests};
 use crate::selectors::{PodSelector, Selector, equals};
-use crate::snapshot::{Budget, HostPort, NodeFacts, Placed, PodFacts};
 
 pub(crate) mod storage;
 
 use storage::PodVolumes;
 
+/// The profile of pods that name none.
+pub(crate) const DEFAULT_SCHEDULER: &str = "default-scheduler";
 /// The reason of the DisruptionTarget condition on a victim of preemption.
 pub(crate) const PREEMPTION_REASON: &str = "PreemptionByScheduler";
 
@@ -97,11 +101,40 @@ pub(crate) enum TermKind {
 /// The names and sizes of a node's images.
 pub(crate) type Images = [(Box<str>, i64)];
 
+/// What is kept of a node.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct NodeFacts {
+    /// Its name.
+    pub name: Box<str>,
+    /// Its labels.
+    pub labels: BTreeMap<String, String>,
+    /// Its taints.
+    pub taints: Vec<Taint>,
+    /// `spec.unschedulable`.
+    pub unschedulable: bool,
+    /// What pods may ask for in all.
+    pub allocatable: Resources,
+    /// How many pods it takes.
+    pub pods_max: i64,
+    /// It is on its way out.
+    pub deleting: bool,
+}
+
 /// Everything that is kept of a node.
 #[derive(Debug, PartialEq)]
 pub(crate) struct NodeDetails {
     pub(crate) facts: Arc<NodeFacts>,
     pub(crate) images: Box<Images>,
+}
+
+/// What is kept of a PodDisruptionBudget.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Budget {
+    pub(crate) selector: PodSelector,
+    /// `status.disruptionsAllowed`.
+    pub(crate) allowed: i64,
+    /// The names of pods that `allowed` already accounts for.
+    pub(crate) disrupted: BTreeSet<Box<str>>,
 }
 
 fn decode<T: DeserializeOwned>(object: &StoredObject, kind: &str) -> Option<T> {

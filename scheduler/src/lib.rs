@@ -5,20 +5,24 @@
 //!
 //! Reading order: [`snapshot`] (what the cluster looks like), [`plugin`] and [`plugins`] (one rule per file), [`cycle`]
 //! (filter, score, choose), [`queue`] (what to look at next), `state` (all of these together, without I/O), [`mod@run`]
-//! (the loop around it), [`config`] (profiles).
+//! (the loop around it), [`config`] (profiles), [`rejection`] (what a waiting pod is told).
 //! It places pods one after another on a snapshot that already counts what it placed before, and binds many at a time.
 
 pub mod config;
 pub mod cycle;
 mod facts;
 mod metrics;
+mod placed;
 pub mod plugin;
 pub mod plugins;
+mod preemption;
 pub mod queue;
+pub mod rejection;
 pub mod resources;
 pub mod run;
 mod selectors;
 pub mod snapshot;
+mod spread;
 mod state;
 #[cfg(test)]
 mod testing;

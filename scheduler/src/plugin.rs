@@ -4,13 +4,14 @@ use std::fmt;
 
 use k8s_openapi::api::core::v1::PodSpec;
 
-use crate::plugins::pod_topology_spread::Spread;
-use crate::snapshot::{NodeFacts, NodeInfo, Placed, Snapshot};
+use crate::rejection::Rejection;
+use crate::snapshot::{NodeFacts, NodeInfo, NodeRef, Placed, Snapshot};
+use crate::spread::Spread;
 
 /// The best a node can score.
 pub const SCORE_MAX: i64 = 100;
 
-/// Why a node is refused: the exact text users see in Events.
+/// Why a node is refused: the exact text users see in Events, which is that of a [`Rejection`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reason(pub String);
 
@@ -18,6 +19,12 @@ impl Reason {
     /// A fixed text.
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
+    }
+}
+
+impl From<Rejection<'_>> for Reason {
+    fn from(rejection: Rejection<'_>) -> Self {
+        Self(rejection.sentence().into_owned())
     }
 }
 
@@ -36,12 +43,12 @@ pub(crate) struct Refusal {
 }
 
 impl Refusal {
-    pub(crate) fn resolvable(text: &str) -> Self {
-        Self { reasons: vec![Reason::new(text)], resolvable: true }
+    pub(crate) fn resolvable(rejection: Rejection<'_>) -> Self {
+        Self { reasons: vec![rejection.into()], resolvable: true }
     }
 
-    pub(crate) fn lasting(text: &str) -> Self {
-        Self { reasons: vec![Reason::new(text)], resolvable: false }
+    pub(crate) fn lasting(rejection: Rejection<'_>) -> Self {
+        Self { reasons: vec![rejection.into()], resolvable: false }
     }
 }
 
@@ -72,6 +79,12 @@ pub struct Target<'a> {
     pub facts: &'a NodeFacts,
     /// What is on it.
     pub info: &'a NodeInfo,
+}
+
+impl<'a> Target<'a> {
+    pub(crate) fn of(node: NodeRef<'a>) -> Self {
+        Self { facts: node.facts, info: &node.node.info }
+    }
 }
 
 /// Something that may let a waiting pod fit.

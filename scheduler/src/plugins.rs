@@ -1,9 +1,8 @@
-//! The table of scheduler plugins, one file each.
+//! The table of scheduler plugins, one file each. DefaultPreemption runs the others, so it is above them, in `preemption`.
 
 use crate::plugin::{Filter, Score};
 
 pub mod balanced_allocation;
-pub(crate) mod default_preemption;
 pub(crate) mod image_locality;
 pub(crate) mod inter_pod_affinity;
 pub mod node_affinity;

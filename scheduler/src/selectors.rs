@@ -9,7 +9,7 @@ use apimachinery::selector::{LabelSelector, Operator, Requirement};
 use client::matching::label_selector;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1 as meta;
 
-use crate::snapshot::Placed;
+use crate::placed::Placed;
 
 /// The labels of an object.
 pub(crate) type Labels = [(Box<str>, Box<str>)];

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use client::Key;
-use k8s_openapi::api::core::v1::Taint;
 
 use crate::facts::{AffinityTerm, Images, PodInfo};
 use crate::resources::Resources;
@@ -20,7 +19,6 @@ mod storage;
 mod table;
 mod topology;
 
-pub(crate) use budgets::Budget;
 use budgets::Budgets;
 pub(crate) use nodes::{NodeRef, Nodes, Slot, Symbol};
 pub(crate) use storage::{Choice, Storage};
@@ -28,71 +26,8 @@ use table::Table;
 use topology::Topology;
 pub(crate) use topology::{Counts, Query, Scope, Tally};
 
-/// What is kept of a pod: at most 500 bytes, labels aside, which the object holds anyway.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct PodFacts {
-    /// `spec.nodeName`, empty while unbound.
-    pub node: Box<str>,
-    /// What it asks for.
-    pub requests: Resources,
-    /// What it is assumed to use.
-    pub assumed_use: Resources,
-    /// What it takes of the node's ports.
-    pub host_ports: Box<[HostPort]>,
-    /// It will never run again.
-    pub finished: bool,
-    /// It is on its way out.
-    pub deleting: bool,
-    /// It asks not to be scheduled yet.
-    pub gated: bool,
-    /// It asks for `default-scheduler`.
-    pub ours: bool,
-    /// Higher ones are looked at first.
-    pub priority: i32,
-    /// The uid of its controller.
-    pub owner: Option<Box<str>>,
-}
-
-/// A port of the host that a container wants.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HostPort {
-    /// The number.
-    pub port: u16,
-    /// `TCP`, `UDP` or `SCTP`.
-    pub protocol: Box<str>,
-    /// Empty for all addresses.
-    pub address: Box<str>,
-}
-
-/// What is kept of a node.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct NodeFacts {
-    /// Its name.
-    pub name: Box<str>,
-    /// Its labels.
-    pub labels: BTreeMap<String, String>,
-    /// Its taints.
-    pub taints: Vec<Taint>,
-    /// `spec.unschedulable`.
-    pub unschedulable: bool,
-    /// What pods may ask for in all.
-    pub allocatable: Resources,
-    /// How many pods it takes.
-    pub pods_max: i64,
-    /// It is on its way out.
-    pub deleting: bool,
-}
-
-/// A pod on a node.
-#[derive(Clone, Debug)]
-pub struct Placed {
-    /// Its namespace.
-    pub namespace: Box<str>,
-    /// Its labels.
-    pub labels: Arc<[(Box<str>, Box<str>)]>,
-    /// The rest.
-    pub facts: Arc<PodFacts>,
-}
+pub use crate::facts::NodeFacts;
+pub use crate::placed::{HostPort, Placed, PodFacts};
 
 /// A node with its pods.
 #[derive(Clone, Debug, Default)]

@@ -13,9 +13,10 @@ use crate::cycle::{Attempt, Decision, Failure};
 use crate::facts::{NodeDetails, PodInfo, TermKind};
 use crate::plugin::{Candidate, Change};
 use crate::plugins::Plugin;
-use crate::plugins::default_preemption::{Preemption, Victim, preempt};
 use crate::plugins::volume_binding::Advice;
+use crate::preemption::{Preemption, Victim, preempt};
 use crate::queue::{Event, Interest, Queue};
+use crate::rejection::PREEMPTION;
 use crate::selectors::Labels;
 use crate::snapshot::{Choice, NodeFacts, Snapshot};
 
@@ -246,10 +247,10 @@ impl State {
         };
         let (message, victims) = match preemption {
             Some(Preemption::Possible { node, victims }) => (message, self.reserve(uid, pod, &node, victims, now)),
-            Some(Preemption::NotEligible(why)) => (format!("{message} preemption: {why}"), Vec::new()),
+            Some(Preemption::NotEligible(why)) => (format!("{message}{PREEMPTION}{why}"), Vec::new()),
             Some(Preemption::Impossible(why)) => {
                 self.nominate(uid, None, now);
-                (format!("{message} preemption: {why}"), Vec::new())
+                (format!("{message}{PREEMPTION}{why}"), Vec::new())
             }
             None => {
                 self.nominate(uid, None, now);

@@ -98,9 +98,11 @@ struct PodAffinityArgs {
 
 fn pod_affinity(path: &str, args: &PodAffinityArgs, profile: &mut Profile) -> Result<(), ConfigError> {
     if let Some(weight) = args.hard_pod_affinity_weight {
-        profile.hard_pod_affinity_weight = within(&format!("{path}.hardPodAffinityWeight"), weight, 0, 100)?;
+        profile.pod_affinity.hard_pod_affinity_weight =
+            within(&format!("{path}.hardPodAffinityWeight"), weight, 0, 100)?;
     }
-    profile.ignore_preferred_terms_of_existing_pods = args.ignore_preferred_terms_of_existing_pods == Some(true);
+    profile.pod_affinity.ignore_preferred_terms_of_existing_pods =
+        args.ignore_preferred_terms_of_existing_pods == Some(true);
     Ok(())
 }
 

@@ -8,13 +8,14 @@ use crate::plugins::node_name::NodeName;
 use crate::plugins::node_ports::NodePorts;
 use crate::plugins::node_unschedulable::NodeUnschedulable;
 use crate::plugins::taint_toleration::TaintToleration;
-use crate::plugins::{Plugin, inter_pod_affinity, node_volume_limits, pod_topology_spread, volume_zone};
+use crate::plugins::{Plugin, inter_pod_affinity, node_volume_limits, volume_zone};
 use crate::snapshot::{NodeInfo, NodeRef};
+use crate::spread;
 
 /// How the counts in a node's domains differ from the snapshot's.
 #[derive(Clone, Default)]
 struct Delta {
-    spread: pod_topology_spread::Delta,
+    spread: spread::Delta,
     affinity: inter_pod_affinity::Delta,
     /// Uses of the pod's `ReadWriteOncePod` claims.
     sole_claims: i64,

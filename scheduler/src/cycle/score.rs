@@ -1,7 +1,7 @@
 //! Runs a profile's scoring plugins on the feasible nodes.
 
 use super::Attempt;
-use crate::plugin::{Score, normalize};
+use crate::plugin::{Score, Target, normalize};
 use crate::plugins::taint_toleration::TaintToleration;
 use crate::plugins::{Plugin, balanced_allocation, image_locality, inter_pod_affinity, node_affinity};
 use crate::snapshot::NodeRef;
@@ -25,7 +25,7 @@ impl Attempt<'_> {
     fn score(&self, plugin: Plugin, nodes: &[NodeRef<'_>]) -> Option<Vec<i64>> {
         let Self { cycle, pod, profile, placed_terms, .. } = self;
         let (facts, spec) = (&pod.placed.facts, cycle.pod.spec);
-        let targets = nodes.iter().map(|node| node.target());
+        let targets = nodes.iter().copied().map(Target::of);
         match plugin {
             Plugin::TaintToleration => {
                 let mut scores: Vec<i64> = targets.map(|target| TaintToleration.score(cycle, target)).collect();
@@ -44,7 +44,9 @@ impl Attempt<'_> {
             Plugin::NodeResourcesBalancedAllocation => balanced_allocation::applies(&profile.balanced, facts)
                 .then(|| targets.map(|target| balanced_allocation::score(&profile.balanced, facts, target)).collect()),
             Plugin::PodTopologySpread => cycle.spread.score(nodes),
-            Plugin::InterPodAffinity => inter_pod_affinity::score(pod, cycle.snapshot, placed_terms, profile, nodes),
+            Plugin::InterPodAffinity => {
+                inter_pod_affinity::score(pod, cycle.snapshot, placed_terms, profile.pod_affinity, nodes)
+            }
             Plugin::ImageLocality => image_locality::score(spec, cycle.snapshot, nodes),
             _ => None,
         }

@@ -5,12 +5,15 @@ use std::sync::Arc;
 
 use apimachinery::stored::StoredObject;
 use client::storage::{self, Claim, CsiVolume, NO_PROVISIONER, Volume, WAIT_FOR_FIRST_CONSUMER, claim_name};
-use client::{Key, csi_translation};
+use client::{Key, Resource, csi_translation};
 use k8s_openapi::api::core::v1::{self as core, PodSpec, TopologySelectorTerm};
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
 
 use super::decode;
 use crate::selectors::Selector;
+
+pub(crate) const CLAIMS: Resource = Resource::new("", "v1", "persistentvolumeclaims");
+pub(crate) const VOLUMES: Resource = Resource::new("", "v1", "persistentvolumes");
 
 /// The volumes of a pod that outlast it or that other pods may want.
 #[derive(Clone, Debug, Default)]

@@ -2,10 +2,17 @@
 //!
 //! The terms of placed pods apply to a new pod too: their anti-affinity keeps it away, and their other terms rank nodes.
 
-use crate::config::Profile;
 use crate::facts::{AffinityTerm, PodInfo, TermKind};
 use crate::plugin::{Refusal, SCORE_MAX};
+use crate::rejection::Rejection;
 use crate::snapshot::{NodeRef, Query, Scope, Snapshot, Tally};
+
+/// The plugin's arguments.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Scoring {
+    pub(crate) hard_pod_affinity_weight: i64,
+    pub(crate) ignore_preferred_terms_of_existing_pods: bool,
+}
 
 /// The counts that decide where a pod may run.
 pub(crate) struct Required<'a> {
@@ -68,13 +75,13 @@ impl<'a> Required<'a> {
 
     pub(crate) fn filter(&self, node: NodeRef<'_>, delta: &Delta) -> Option<Refusal> {
         if !self.affinity_holds(node, delta.affinity) {
-            return Some(Refusal::lasting("node(s) didn't match pod affinity rules"));
+            return Some(Refusal::lasting(Rejection::PodAffinity));
         }
         if self.anti_affinity.iter().filter_map(|(_, tally)| tally.at(node)).sum::<i64>() + delta.anti_affinity > 0 {
-            return Some(Refusal::resolvable("node(s) didn't match pod anti-affinity rules"));
+            return Some(Refusal::resolvable(Rejection::PodAntiAffinity));
         }
         if self.repelling.iter().filter_map(|tally| tally.at(node)).sum::<i64>() + delta.repelling > 0 {
-            return Some(Refusal::resolvable("node(s) didn't satisfy existing pods anti-affinity rules"));
+            return Some(Refusal::resolvable(Rejection::ExistingAntiAffinity));
         }
         None
     }
@@ -96,7 +103,7 @@ pub(crate) fn score(
     pod: &PodInfo,
     snapshot: &Snapshot,
     placed_terms: &[(&AffinityTerm, Tally)],
-    profile: &Profile,
+    scoring: Scoring,
     nodes: &[NodeRef<'_>],
 ) -> Option<Vec<i64>> {
     let own = pod.terms.iter().filter_map(|term| match term.kind {
@@ -104,12 +111,12 @@ pub(crate) fn score(
         _ => None,
     });
     let mut weighted: Vec<(i64, Tally)> = own.collect();
-    if weighted.is_empty() && profile.ignore_preferred_terms_of_existing_pods {
+    if weighted.is_empty() && scoring.ignore_preferred_terms_of_existing_pods {
         return None;
     }
     weighted.extend(placed_terms.iter().filter_map(|(term, tally)| match term.kind {
         TermKind::Preferred(weight) => Some((weight, tally.clone())),
-        TermKind::Affinity => Some((profile.hard_pod_affinity_weight, tally.clone())),
+        TermKind::Affinity => Some((scoring.hard_pod_affinity_weight, tally.clone())),
         TermKind::AntiAffinity => None,
     }));
     if weighted.is_empty() {

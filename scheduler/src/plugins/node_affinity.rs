@@ -6,6 +6,7 @@ use client::matching::{selects_node, term_matches};
 use k8s_openapi::api::core::v1::{self as core, NodeSelectorTerm, PodSpec};
 
 use crate::plugin::{Change, Cycle, Filter, Reason, Refusal, Score, Target, normalize};
+use crate::rejection::Rejection;
 use crate::snapshot::NodeFacts;
 
 /// See the module's documentation.
@@ -20,7 +21,7 @@ impl Filter for NodeAffinity {
         if selects_node(cycle.pod.spec, &target.facts.name, &target.facts.labels) {
             return Vec::new();
         }
-        vec![Reason::new("node(s) didn't match Pod's node affinity/selector")]
+        vec![Rejection::NodeAffinity.into()]
     }
 
     fn wakes_on(&self, change: Change) -> bool {
@@ -62,7 +63,7 @@ pub(crate) fn preference(affinity: Option<&core::NodeAffinity>, node: &NodeFacts
 pub(crate) fn filter_added(added: Option<&core::NodeAffinity>, node: &NodeFacts) -> Option<Refusal> {
     let terms = &added?.required_during_scheduling_ignored_during_execution.as_ref()?.node_selector_terms;
     let matches = terms.iter().any(|term| term_matches(term, &node.name, &node.labels));
-    (!matches).then(|| Refusal::lasting("node(s) didn't match scheduler-enforced node affinity"))
+    (!matches).then(|| Refusal::lasting(Rejection::AddedNodeAffinity))
 }
 
 /// The only nodes worth checking, if every required term names its nodes, as that of a DaemonSet's pod does.

@@ -1,6 +1,7 @@
 //! NodeName: a pod that names a node can run only there.
 
 use crate::plugin::{Change, Cycle, Filter, Reason, Target};
+use crate::rejection::Rejection;
 
 /// See the module's documentation.
 pub struct NodeName;
@@ -13,7 +14,7 @@ impl Filter for NodeName {
     fn filter(&self, cycle: &Cycle<'_>, target: Target<'_>) -> Vec<Reason> {
         match cycle.pod.spec.node_name.as_deref() {
             Some(name) if !name.is_empty() && *name != *target.facts.name => {
-                vec![Reason::new("node(s) didn't match the requested node name")]
+                vec![Rejection::NodeName.into()]
             }
             _ => Vec::new(),
         }

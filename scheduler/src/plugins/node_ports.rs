@@ -1,6 +1,7 @@
 //! NodePorts: rejects nodes where a host port is already in use.
 
 use crate::plugin::{Change, Cycle, Filter, Reason, Target};
+use crate::rejection::Rejection;
 use crate::snapshot::HostPort;
 
 /// See the module's documentation.
@@ -18,7 +19,7 @@ impl Filter for NodePorts {
         }
         let mut taken = target.info.pods.values().flat_map(|pod| &pod.facts.host_ports);
         if taken.any(|taken| wanted.iter().any(|wanted| clash(wanted, taken))) {
-            return vec![Reason::new("node(s) didn't have free ports for the requested pod ports")];
+            return vec![Rejection::HostPort.into()];
         }
         Vec::new()
     }

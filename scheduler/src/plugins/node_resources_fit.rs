@@ -2,6 +2,7 @@
 
 use super::balanced_allocation::share;
 use crate::plugin::{Change, Cycle, Filter, Reason, Refusal, SCORE_MAX, Score, Target};
+use crate::rejection::Rejection;
 use crate::resources::Resource;
 use crate::snapshot::PodFacts;
 
@@ -39,11 +40,11 @@ impl Fit {
         let (wanted, all, taken) = (&pod.requests, &target.facts.allocatable, &target.info.requested);
         let mut refusal = Refusal { reasons: Vec::new(), resolvable: true };
         if i64::try_from(target.info.pods.len()).unwrap_or(i64::MAX) >= target.facts.pods_max {
-            refusal.reasons.push(Reason::new("Too many pods"));
+            refusal.reasons.push(Rejection::TooManyPods.into());
         }
         let mut compare = |name: &str, wanted: i64, all: i64, taken: i64| {
             if wanted > 0 && wanted > all.saturating_sub(taken) {
-                refusal.reasons.push(Reason::new(["Insufficient ", name].concat()));
+                refusal.reasons.push(Rejection::Insufficient { resource: name }.into());
                 refusal.resolvable &= wanted <= all;
             }
         };

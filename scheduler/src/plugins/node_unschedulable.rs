@@ -4,6 +4,7 @@ use client::matching::is_tolerated;
 use k8s_openapi::api::core::v1::Taint;
 
 use crate::plugin::{Change, Cycle, Filter, Reason, Target};
+use crate::rejection::Rejection;
 
 /// See the module's documentation.
 pub struct NodeUnschedulable;
@@ -22,7 +23,7 @@ impl Filter for NodeUnschedulable {
         if !target.facts.unschedulable || is_tolerated(cycle.pod.spec, &taint()) {
             return Vec::new();
         }
-        vec![Reason::new("node(s) were unschedulable")]
+        vec![Rejection::Cordoned.into()]
     }
 
     fn wakes_on(&self, change: Change) -> bool {

@@ -7,6 +7,7 @@ use client::storage::CsiVolume;
 
 use crate::facts::PodInfo;
 use crate::plugin::Refusal;
+use crate::rejection::Rejection;
 use crate::snapshot::{NodeInfo, Snapshot, Storage};
 
 /// A volume of a driver. One that is still to be created is known by its claim.
@@ -48,5 +49,5 @@ pub(crate) fn filter(pod: &PodInfo, snapshot: &Snapshot, node: &str, info: &Node
     let exceeds = wanted.into_iter().any(|(driver, volume)| {
         all.insert((driver, volume)) && all.iter().filter(|(other, _)| *other == driver).count() > limits[driver]
     });
-    exceeds.then(|| Refusal::resolvable("node(s) exceed max volume count"))
+    exceeds.then(|| Refusal::resolvable(Rejection::VolumeLimit))
 }

@@ -3,6 +3,7 @@
 use client::matching::is_tolerated;
 
 use crate::plugin::{Change, Cycle, Filter, Reason, Score, Target, normalize};
+use crate::rejection::Rejection;
 
 /// See the module's documentation.
 pub struct TaintToleration;
@@ -17,8 +18,7 @@ impl Filter for TaintToleration {
         if hard.all(|taint| is_tolerated(cycle.pod.spec, taint)) {
             return Vec::new();
         }
-        // As in Kubernetes the taint is not named: the pod's owner may have no right to read nodes.
-        vec![Reason::new("node(s) had untolerated taint(s)")]
+        vec![Rejection::Taint.into()]
     }
 
     fn wakes_on(&self, change: Change) -> bool {

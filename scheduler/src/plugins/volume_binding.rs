@@ -7,12 +7,8 @@ use client::storage::{Claim, Volume, size_text};
 use crate::facts::PodInfo;
 use crate::facts::storage::Class;
 use crate::plugin::{Reason, Refusal};
+use crate::rejection::{ADVICE, Rejection, escaped};
 use crate::snapshot::{Choice, NodeFacts, Storage};
-
-const UNREACHABLE: &str = "node(s) didn't match PersistentVolume's node affinity";
-const NO_VOLUME: &str = "node(s) didn't find available persistent volumes to bind";
-const NO_ROOM: &str = "node(s) did not have enough free storage";
-const VOLUME_GONE: &str = "node(s) unavailable due to one or more pvc(s) bound to non-existent pv(s)";
 
 /// A claim, and what its user can do to let its pod be scheduled.
 pub(crate) type Advice = (Arc<Claim>, String);
@@ -21,7 +17,7 @@ pub(crate) type Advice = (Arc<Claim>, String);
 pub(crate) struct Claims<'a> {
     storage: &'a Storage,
     /// Why no node will do until a claim changes.
-    pub(crate) blocked: Option<String>,
+    pub(crate) blocked: Option<Reason>,
     /// The volume of each bound claim, if it exists.
     pub(crate) bound: Vec<Option<&'a Arc<Volume>>>,
     /// The smallest request first, so that it does not take a volume that only a larger one could use.
@@ -52,28 +48,23 @@ impl<'a> Claims<'a> {
         claims
     }
 
-    fn read(&mut self, uid: &str, pod: &PodInfo) -> Result<(), String> {
+    fn read(&mut self, uid: &str, pod: &PodInfo) -> Result<(), Reason> {
         let (storage, mut has_immediate) = (self.storage, false);
         for (key, ephemeral) in &*pod.volumes.claims {
-            let name = &key.name;
+            let name = || escaped(&key.name);
             let claim = storage.claims.get(key).ok_or_else(|| match *ephemeral {
-                true => format!("waiting for ephemeral volume controller to create the persistentvolumeclaim {name:?}"),
-                false => format!("persistentvolumeclaim {name:?} not found"),
+                true => Reason::from(Rejection::EphemeralClaimMissing { claim: &name() }),
+                false => Reason::from(Rejection::ClaimMissing { claim: &name() }),
             })?;
             if claim.phase == "Lost" {
-                return Err(format!(
-                    "persistentvolumeclaim {name:?} bound to non-existent persistentvolume {:?}",
-                    claim.volume
-                ));
+                return Err(Rejection::ClaimLost { claim: &name(), volume: &escaped(&claim.volume) }.into());
             }
             if claim.deleting {
-                return Err(format!("persistentvolumeclaim {name:?} is being deleted"));
+                return Err(Rejection::ClaimDeleting { claim: &name() }.into());
             }
             if *ephemeral && claim.owner.as_deref() != Some(uid) {
-                return Err(format!(
-                    "PVC {key} was not created for pod {}/{} (pod is not owner)",
-                    key.namespace, pod.name
-                ));
+                let pod = format!("{}/{}", key.namespace, pod.name);
+                return Err(Rejection::ClaimNotOwned { claim: &key.to_string(), pod: &pod }.into());
             }
             match storage.classes.get(&claim.request.class) {
                 _ if claim.is_bound() => self.bound.push(storage.volume(&claim.volume)),
@@ -83,20 +74,22 @@ impl<'a> Claims<'a> {
                 _ => has_immediate = true,
             }
         }
-        if has_immediate { Err("pod has unbound immediate PersistentVolumeClaims".to_owned()) } else { Ok(()) }
+        if has_immediate { Err(Rejection::UnboundClaims.into()) } else { Ok(()) }
     }
 
     pub(crate) fn filter(&self, node: &NodeFacts) -> Option<Refusal> {
         let bound = self.bound.iter().find_map(|volume| match volume {
-            None => Some(VOLUME_GONE),
-            Some(volume) => (!volume.is_reachable_from(&node.name, &node.labels)).then_some(UNREACHABLE),
+            None => Some(Rejection::VolumeGone),
+            Some(volume) => {
+                (!volume.is_reachable_from(&node.name, &node.labels)).then_some(Rejection::VolumeUnreachable)
+            }
         });
-        let reasons: Vec<Reason> = bound.into_iter().chain(self.choose(node).err()).map(Reason::new).collect();
+        let reasons: Vec<Reason> = bound.into_iter().chain(self.choose(node).err()).map(Reason::from).collect();
         (!reasons.is_empty()).then_some(Refusal { reasons, resolvable: false })
     }
 
     /// How each delayed claim gets its volume if the pod goes to this node.
-    pub(crate) fn choose(&self, node: &NodeFacts) -> Result<Vec<Choice>, &'static str> {
+    pub(crate) fn choose(&self, node: &NodeFacts) -> Result<Vec<Choice>, Rejection<'static>> {
         let mut choices: Vec<Choice> = Vec::new();
         for Delayed { claim, class, source } in &self.delayed {
             let is_usable = |volume: &&Arc<Volume>| {
@@ -104,14 +97,16 @@ impl<'a> Claims<'a> {
                 volume.is_reachable_from(&node.name, &node.labels) && !chosen.any(|chosen| chosen.name == volume.name)
             };
             let volume = match source {
-                Source::Volume(volume) => Some(volume.filter(is_usable).ok_or(NO_VOLUME)?),
+                Source::Volume(volume) => Some(volume.filter(is_usable).ok_or(Rejection::NoVolume)?),
                 Source::Node(name) if **name == *node.name => None,
-                Source::Node(_) => return Err(NO_VOLUME),
+                Source::Node(_) => return Err(Rejection::NoVolume),
                 Source::Open(volumes) => match volumes.iter().copied().find(is_usable) {
                     Some(volume) => Some(volume),
-                    None if class.provisioner.is_none() || !class.allows(&node.labels) => return Err(NO_VOLUME),
+                    None if class.provisioner.is_none() || !class.allows(&node.labels) => {
+                        return Err(Rejection::NoVolume);
+                    }
                     None if self.has_room(claim, class, node) => None,
-                    None => return Err(NO_ROOM),
+                    None => return Err(Rejection::NoCapacity),
                 },
             };
             choices.push(Choice { claim: Arc::clone(claim), volume: volume.cloned() });
@@ -147,7 +142,7 @@ impl<'a> Claims<'a> {
                 ),
                 Some(_) => return None,
             };
-            Some((Arc::clone(claim), format!("Claim {:?} requests {size}, and {why}.", claim.key.name)))
+            Some((Arc::clone(claim), format!("{ADVICE}{:?} requests {size}, and {why}.", claim.key.name)))
         });
         advice.collect()
     }

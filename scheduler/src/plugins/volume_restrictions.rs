@@ -4,11 +4,8 @@ use client::Key;
 
 use crate::facts::PodInfo;
 use crate::plugin::Refusal;
+use crate::rejection::Rejection;
 use crate::snapshot::{NodeInfo, Snapshot};
-
-const DISK_CONFLICT: &str = "node(s) had no available disk";
-const CLAIM_IN_USE: &str =
-    "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod";
 
 pub(crate) struct Restrictions<'a> {
     pod: &'a PodInfo,
@@ -38,9 +35,9 @@ impl<'a> Restrictions<'a> {
         if !own.is_empty() {
             let mut taken = self.snapshot.pods_of(info).flat_map(|pod| pod.volumes.exclusive.iter());
             if taken.any(|(disk, shared)| own.iter().any(|(wanted, shares)| wanted == disk && !(*shared && *shares))) {
-                return Some(Refusal::resolvable(DISK_CONFLICT));
+                return Some(Refusal::resolvable(Rejection::DiskConflict));
             }
         }
-        (self.uses + delta > 0).then(|| Refusal::resolvable(CLAIM_IN_USE))
+        (self.uses + delta > 0).then(|| Refusal::resolvable(Rejection::ClaimInUse))
     }
 }

@@ -2,6 +2,7 @@
 
 use super::volume_binding::Claims;
 use crate::plugin::Refusal;
+use crate::rejection::Rejection;
 use crate::snapshot::NodeFacts;
 
 /// Each label of a volume, and the node label that counts where a node does not have that one.
@@ -23,5 +24,5 @@ pub(crate) fn filter(claims: &Claims<'_>, node: &NodeFacts) -> Option<Refusal> {
             volume.labels.get(*key).is_some_and(|places| !places.is_empty() && !is_among(places))
         })
     });
-    is_elsewhere.then(|| Refusal::lasting("node(s) had no available volume zone"))
+    is_elsewhere.then(|| Refusal::lasting(Rejection::VolumeZone))
 }

@@ -9,17 +9,14 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::facts::{self, NodeDetails, PodInfo};
+use crate::facts::{self, Budget, NodeDetails, PodInfo};
 use crate::selectors::PodSelector;
-use crate::snapshot::Budget;
 use crate::state::State;
 
 mod storage;
 
 use storage::StorageCaches;
 
-pub(crate) const CLAIMS: Resource = Resource::new("", "v1", "persistentvolumeclaims");
-pub(crate) const VOLUMES: Resource = Resource::new("", "v1", "persistentvolumes");
 pub(super) const PODS: Resource = Resource::new("", "v1", "pods");
 const NODES: Resource = Resource::new("", "v1", "nodes");
 const NAMESPACES: Resource = Resource::new("", "v1", "namespaces");

@@ -1,21 +1,11 @@
 //! PodDisruptionBudgets, as preemption sees them.
 
-use std::collections::BTreeSet;
-
 use client::Key;
 
 use super::Placed;
 use super::table::Table;
-use crate::selectors::{PodSelector, anchors};
-
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Budget {
-    pub(crate) selector: PodSelector,
-    /// `status.disruptionsAllowed`.
-    pub(crate) allowed: i64,
-    /// The names of pods that `allowed` already accounts for.
-    pub(crate) disrupted: BTreeSet<Box<str>>,
-}
+use crate::facts::Budget;
+use crate::selectors::anchors;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Budgets(Table<Key, Budget>);

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use super::{NodeFacts, NodeInfo};
-use crate::plugin::Target;
 use crate::selectors::stable_hash;
 
 /// Stands for a label key or value for as long as a node has it. Never reused.
@@ -31,11 +30,7 @@ pub(crate) struct NodeRef<'a> {
     pub(crate) node: &'a Node,
 }
 
-impl<'a> NodeRef<'a> {
-    pub(crate) fn target(self) -> Target<'a> {
-        Target { facts: self.facts, info: &self.node.info }
-    }
-
+impl NodeRef<'_> {
     /// The value of a label; `key` is `None` if no node has it.
     pub(crate) fn domain(self, key: Option<Symbol>) -> Option<Symbol> {
         let key = key?;

@@ -14,8 +14,10 @@ use tokio::time::Instant;
 
 use super::{State, Verdict, Waiting};
 use crate::facts::PodInfo;
+use crate::facts::storage::{CLAIMS, VOLUMES};
+use crate::plugin::Reason;
 use crate::queue::Event;
-use crate::run::changes::{CLAIMS, VOLUMES};
+use crate::rejection::{Rejection, escaped};
 use crate::snapshot::{Choice, NodeFacts, Storage};
 
 /// A merge patch that tells the binder or a provisioner what was chosen.
@@ -72,17 +74,21 @@ struct Reservation {
     deadline: Instant,
 }
 
+fn failed(problem: &str) -> Reason {
+    Rejection::BindingFailed { problem }.into()
+}
+
 impl Reservation {
     /// Whether the claim is bound and usable on the node; an error if it never will be.
-    fn is_met(&self, choice: &Choice, storage: &Storage, node: &NodeFacts) -> Result<bool, String> {
+    fn is_met(&self, choice: &Choice, storage: &Storage, node: &NodeFacts) -> Result<bool, Reason> {
         let name = &choice.claim.key.name;
         let claim =
             storage.claims.get(&choice.claim.key).filter(|claim| claim.uid == choice.claim.uid && !claim.deleting);
-        let claim = claim.ok_or_else(|| format!("persistentvolumeclaim {name:?} was deleted"))?;
+        let claim = claim.ok_or_else(|| Reason::from(Rejection::ClaimDeleted { claim: &escaped(name) }))?;
         if claim.is_bound() {
             return match storage.volume(&claim.volume) {
                 Some(volume) if !volume.is_reachable_from(&node.name, &node.labels) => {
-                    Err(format!("pv {:?} node affinity doesn't match node {:?}", volume.name, node.name))
+                    Err(failed(&format!("pv {:?} node affinity doesn't match node {:?}", volume.name, node.name)))
                 }
                 volume => Ok(volume.is_some() && claim.phase == "Bound"),
             };
@@ -96,8 +102,8 @@ impl Reservation {
         };
         match &choice.volume {
             _ if !(is_undone && self.written) => Ok(false),
-            Some(chosen) => Err(format!("ClaimRef got reset for pv {:?}", chosen.name)),
-            None => Err(format!("provisioning failed for PVC {name:?}")),
+            Some(chosen) => Err(failed(&format!("ClaimRef got reset for pv {:?}", chosen.name))),
+            None => Err(failed(&format!("provisioning failed for PVC {name:?}"))),
         }
     }
 
@@ -136,9 +142,9 @@ impl State {
     }
 
     /// Whether all claims of a held pod are bound; an error if they never will be.
-    fn progress(&self, reservation: &Reservation) -> Result<bool, String> {
+    fn progress(&self, reservation: &Reservation) -> Result<bool, Reason> {
         let node = self.snapshot.nodes.named(&reservation.node);
-        let node = node.ok_or_else(|| format!("node {:?} was deleted", reservation.node))?;
+        let node = node.ok_or_else(|| failed(&format!("node {:?} was deleted", reservation.node)))?;
         let mut choices = reservation.choices.iter();
         choices.try_fold(true, |all, choice| Ok(reservation.is_met(choice, &self.snapshot.storage, node.facts)? && all))
     }
@@ -146,7 +152,7 @@ impl State {
     /// The turn of a held pod. `None` if it is not held, or no longer, and can be bound.
     pub(super) fn resume(&mut self, uid: &str, now: Instant) -> Option<Verdict> {
         let reservation = self.claimants.reservations.get(uid)?;
-        let why = match self.progress(reservation) {
+        let Reason(message) = match self.progress(reservation) {
             Ok(true) => {
                 self.release_volumes(uid, now, false);
                 return None;
@@ -155,13 +161,12 @@ impl State {
                 self.queue.hold(uid, reservation.deadline);
                 return Some(Verdict::Reserve(Vec::new()));
             }
-            Ok(false) => "they were not bound in time; the Events of the claims say why".to_owned(),
+            Ok(false) => failed("they were not bound in time; the Events of the claims say why"),
             Err(why) => why,
         };
         self.release_volumes(uid, now, true);
         self.observe(uid, None, now);
         self.queue.retry(uid, now);
-        let message = format!("running PreBind plugin \"VolumeBinding\": binding volumes: {why}");
         Some(Verdict::Wait(Waiting { message, nominated: None, victims: Vec::new(), advice: Vec::new() }))
     }
 

@@ -9,8 +9,8 @@ use client::{Cache, Resource, Selection, Source};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::{CLAIMS, Sink, VOLUMES, after, forward};
-use crate::facts::storage::{self as facts, Attachment, Capacity, Class, Limits};
+use super::{Sink, after, forward};
+use crate::facts::storage::{self as facts, Attachment, CLAIMS, Capacity, Class, Limits, VOLUMES};
 
 #[derive(Clone)]
 pub(crate) struct StorageCaches {

@@ -9,10 +9,11 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 
-use super::Plugin;
 use crate::cycle::{Attempt, Failure, Unschedulable};
 use crate::facts::PodInfo;
-use crate::plugin::{Reason, Refusal};
+use crate::plugin::Refusal;
+use crate::plugins::Plugin;
+use crate::rejection::Rejection;
 use crate::snapshot::NodeRef;
 
 /// A pod with its uid.
@@ -74,7 +75,7 @@ pub(crate) fn preempt(
         return Preemption::Possible { node: node.facts.name.clone(), victims };
     }
     if why.nodes > nodes {
-        why.reasons.insert(Reason::new("Preemption is not helpful for scheduling"), why.nodes - nodes);
+        why.reasons.insert(Rejection::PreemptionUseless.into(), why.nodes - nodes);
     }
     Preemption::Impossible(why)
 }
@@ -90,7 +91,7 @@ fn lower_pods<'a>(attempt: &Attempt<'a>, node: NodeRef<'a>) -> impl Iterator<Ite
 fn select_victims<'a>(attempt: &Attempt<'a>, node: NodeRef<'a>) -> Result<Choice<'a>, (Plugin, Refusal)> {
     let mut lower: Vec<_> = lower_pods(attempt, node).collect();
     if lower.is_empty() {
-        return Err((Plugin::DefaultPreemption, Refusal::lasting("No preemption victims found for incoming pod")));
+        return Err((Plugin::DefaultPreemption, Refusal::lasting(Rejection::NoVictims)));
     }
     let mut trial = attempt.trial(node);
     for (uid, pod) in &lower {
