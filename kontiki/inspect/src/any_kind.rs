@@ -313,10 +313,6 @@ pub(crate) fn name(object: &Value) -> &str {
     text(&object["metadata"]["name"])
 }
 
-pub(crate) fn namespace(object: &Value) -> &str {
-    text(&object["metadata"]["namespace"])
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,19 +5,22 @@
 
 use anyhow::Result;
 use futures_util::{StreamExt as _, stream};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kontiki_host::text::printable;
-use serde::Serialize;
-use serde_json::Value;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde_json::{Value, value::RawValue};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    any_kind::{Api, Failure, JSON, Subject, items, text},
+    any_kind::{Api, Failure, JSON, Subject, Type},
     args::{Format, ObjectArgs},
 };
 
 mod cluster;
+mod fields;
 mod finding;
 mod ingress;
+mod object;
 mod overview;
 mod pod;
 mod scheduling;
@@ -29,12 +32,16 @@ mod workload;
 mod world;
 
 use finding::{Cause, Finding};
+use object::Object;
+use workload::Set;
 use world::{Found, Query, Reply, World};
 
 /// Each round goes at least one step further down the chain.
 const ROUNDS_MAX: usize = 24;
 const REQUESTS_AT_ONCE: usize = 8;
 const PAGE: usize = 500;
+/// Of the objects beside the chain that cannot be decoded.
+const UNDECODABLE_MAX: usize = 3;
 const LOG_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
 
 /// The output of `-o json`.
@@ -67,7 +74,7 @@ pub(crate) fn terminal_json(value: &impl Serialize) -> Result<String> {
 }
 
 pub(crate) async fn explain(api: &Api, subject: &Subject) -> Result<Explanation, Failure> {
-    let object = api.get(&subject.path(), JSON).await.map_err(|failure| match failure.code {
+    let object = get(api, subject).await.map_err(|failure| match failure.code {
         404 => Failure {
             message: format!("{} does not exist; `kontiki history` shows whether it was deleted", subject.describe()),
             ..failure
@@ -100,10 +107,8 @@ async fn solve<T>(api: &Api, mut world: World, analyse: impl Fn(&World) -> T) ->
 async fn fetch(api: &Api, query: Query) -> (Query, Result<Reply, Failure>) {
     let reply = match &query {
         Query::Types => api.catalog().await.map(Reply::Types),
-        Query::Get(subject) => api.get(&subject.path(), JSON).await.map(|object| Reply::objects(vec![object])),
-        Query::List(r#type, namespace, selector) => {
-            list(api, &r#type.path(namespace), selector).await.map(Reply::objects)
-        }
+        Query::Get(subject) => get(api, subject).await.map(|object| Reply::objects(vec![object])),
+        Query::List(r#type, namespace, selector) => list(api, r#type, namespace, selector).await.map(Reply::objects),
         Query::Log(path) => {
             // A node that does not respond only costs the explanation some lines.
             let log = tokio::time::timeout(LOG_TIMEOUT, api.bytes(path, "*/*")).await.ok().and_then(Result::ok);
@@ -118,16 +123,31 @@ async fn fetch(api: &Api, query: Query) -> (Query, Result<Reply, Failure>) {
     (query, reply)
 }
 
-async fn list(api: &Api, path: &str, selector: &str) -> Result<Vec<Value>, Failure> {
-    let (mut objects, mut token) = (Vec::new(), String::new());
+async fn read<T: DeserializeOwned>(api: &Api, path: &str) -> Result<T, Failure> {
+    let decoded = serde_json::from_slice(&api.bytes(path, JSON).await?);
+    decoded.map_err(|error| Failure::new(502, "BadGateway", format!("cannot decode the response to {path}: {error}")))
+}
+
+async fn get(api: &Api, subject: &Subject) -> Result<Object, Failure> {
+    let json: Box<RawValue> = read(api, &subject.path()).await?;
+    Ok(Object::decode(&subject.r#type, json.get().as_bytes()))
+}
+
+/// One response to a list request. Each item is decoded by itself, so that a bad one does not hide the others.
+#[derive(Deserialize)]
+struct Page {
+    metadata: Option<ListMeta>,
+    items: Option<Vec<Box<RawValue>>>,
+}
+
+async fn list(api: &Api, r#type: &Type, namespace: &str, selector: &str) -> Result<Vec<Object>, Failure> {
+    let (path, mut objects, mut token) = (r#type.path(namespace), Vec::new(), String::new());
     loop {
         let (selector, next) = (crate::any_kind::encode(selector), crate::any_kind::encode(&token));
-        let mut page = api.get(&format!("{path}?limit={PAGE}&fieldSelector={selector}&continue={next}"), JSON).await?;
-        token = text(&page["metadata"]["continue"]).to_owned();
-        let has_pods = page["kind"] == "PodList";
-        if let Some(items) = page.get_mut("items").and_then(Value::as_array_mut) {
-            objects.extend(items.drain(..).map(|object| world::trim(object, has_pods)));
-        }
+        let page: Page = read(api, &format!("{path}?limit={PAGE}&fieldSelector={selector}&continue={next}")).await?;
+        token = page.metadata.and_then(|metadata| metadata.continue_).unwrap_or_default();
+        let items = page.items.into_iter().flatten();
+        objects.extend(items.map(|json| world::trim(Object::decode(r#type, json.get().as_bytes()))));
         if token.is_empty() {
             return Ok(objects);
         }
@@ -135,24 +155,31 @@ async fn list(api: &Api, path: &str, selector: &str) -> Result<Vec<Value>, Failu
 }
 
 /// The finding for an object of any kind.
-fn diagnose(world: &World, subject: &Subject, object: &Value) -> Finding {
-    let is_deleted = object["metadata"]["deletionTimestamp"].is_string();
-    match (subject.r#type.group(), &*subject.r#type.kind) {
-        ("", "Pod") => pod::diagnose(world, object),
-        ("", "Namespace") => cluster::namespace(world, object),
-        ("", "PersistentVolumeClaim") => storage::claim(world, object),
-        _ if is_deleted => cluster::deletion(world, subject, object),
-        ("", "Node") => cluster::node(object),
-        ("", "Service") => service::diagnose(world, object),
-        ("networking.k8s.io", "Ingress") => ingress::diagnose(world, object),
-        ("apps", "Deployment") => workload::deployment(world, object),
-        ("apps", "ReplicaSet" | "StatefulSet" | "DaemonSet") | ("", "ReplicationController") => {
-            workload::replicas(world, subject, object)
-        }
-        ("batch", "Job") => workload::job(world, object),
-        ("batch", "CronJob") => workload::cron_job(world, object),
-        ("apiregistration.k8s.io", "APIService") => cluster::api_service(world, object),
-        _ => cluster::conditions(subject, object),
+fn diagnose(world: &World, subject: &Subject, object: &Object) -> Finding {
+    match object {
+        Object::Undecodable(_, error) => cluster::undecodable(subject, error),
+        Object::Pod(pod) => pod::diagnose(world, pod),
+        Object::Namespace(namespace) => cluster::namespace(world, namespace),
+        Object::PersistentVolumeClaim(claim) => storage::claim(world, claim),
+        _ if fields::is_deleted(object.metadata()) => cluster::deletion(world, subject, object.metadata()),
+        Object::Node(node) => cluster::node(node),
+        Object::Service(service) => service::diagnose(world, service),
+        Object::Ingress(ingress) => ingress::diagnose(world, ingress),
+        Object::Deployment(deployment) => workload::deployment(world, deployment),
+        Object::ReplicaSet(set) => workload::replicas(world, subject, &Set::replica_set(set)),
+        Object::StatefulSet(set) => workload::replicas(world, subject, &Set::stateful_set(set)),
+        Object::DaemonSet(set) => workload::replicas(world, subject, &Set::daemon_set(set)),
+        Object::ReplicationController(set) => workload::replicas(world, subject, &Set::replication_controller(set)),
+        Object::Job(job) => workload::job(world, job),
+        Object::CronJob(cron_job) => workload::cron_job(world, cron_job),
+        Object::ApiService(service) => cluster::api_service(world, service),
+        Object::Other(other) => cluster::conditions(subject, &other.status),
+        Object::Event(_)
+        | Object::Secret(_)
+        | Object::EndpointSlice(_)
+        | Object::IngressClass(_)
+        | Object::NetworkPolicy(_)
+        | Object::StorageClass(_) => cluster::conditions(subject, &Value::Null),
     }
 }
 
@@ -168,24 +195,14 @@ fn follow(world: &World, subject: &Subject, missing: impl FnOnce() -> (Cause, St
     }
 }
 
-/// A condition of an object; null if it has none of this type.
-fn condition<'a>(object: &'a Value, r#type: &str) -> &'a Value {
-    items(&object["status"]["conditions"]).iter().find(|it| it["type"] == r#type).unwrap_or(&Value::Null)
-}
-
-fn number(value: &Value) -> i64 {
-    value.as_i64().unwrap_or_default()
-}
-
-/// A map as `a=b,c=d`.
-fn pairs(map: &Value) -> String {
-    let pairs = map.as_object().into_iter().flatten().map(|(key, value)| format!("{key}={}", text(value)));
-    pairs.collect::<Vec<_>>().join(",")
-}
-
 impl Explanation {
-    fn of(world: &World, subject: &Subject, object: &Value) -> Self {
+    fn of(world: &World, subject: &Subject, object: &Object) -> Self {
         let root = diagnose(world, subject, object);
+        let mut skipped = world.undecodable();
+        skipped.retain(|it, _| root.leaves().iter().all(|leaf| leaf.object != *it));
+        let root = skipped.into_iter().take(UNDECODABLE_MAX).fold(root, |root, (it, error)| {
+            root.detail(format!("this may be incomplete: {} cannot be decoded: {error}", it.describe()))
+        });
         Self { healthy: root.is_healthy(), root, unreadable: world.unreadable() }
     }
 

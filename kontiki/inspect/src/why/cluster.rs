@@ -1,14 +1,20 @@
 //! Nodes, namespaces that do not go, and what can be said of any kind: finalizers and conditions.
 
+use k8s_openapi::{
+    api::core::v1::{Namespace, Node},
+    apimachinery::pkg::apis::meta::v1::ObjectMeta,
+    kube_aggregator::pkg::apis::apiregistration::v1::APIService,
+};
 use serde_json::Value;
 
 use super::{
-    Cause, Finding, World, condition, diagnose,
+    Cause, Finding, World, diagnose,
+    fields::{Conditions as _, OrEmpty as _, is_deleted},
     finding::count,
-    follow, pod,
-    world::{API_SERVICES, NAMESPACES, NODES, PODS, SERVICES, subject},
+    follow,
+    object::{SERVICES, subject},
 };
-use crate::any_kind::{Subject, items, name, text};
+use crate::any_kind::{Subject, items, text};
 
 /// A controller removes its finalizer well within this time.
 const FINALIZER_SECONDS: i64 = 10;
@@ -27,21 +33,21 @@ const CONDITIONS: [&str; 9] = [
     "ScalingActive",
 ];
 
-pub(super) fn node(node: &Value) -> Finding {
-    let (it, ready) = (subject(&NODES, node), condition(node, "Ready"));
-    if ready["status"] != "True" {
-        let (message, fix) = match text(&ready["status"]) {
-            "False" => ("is not ready", "run `sudo kontiki doctor` on it".to_owned()),
-            _ => (
+pub(super) fn node(node: &Node) -> Finding {
+    let (it, ready) = (subject(node), node.condition("Ready"));
+    if !ready.is_true() {
+        let (message, fix) = match ready.is_false() {
+            true => ("is not ready", "run `sudo kontiki doctor` on it".to_owned()),
+            false => (
                 "does not report to the masters",
                 format!("start it and its agent; if it is gone for good: kubectl delete node {}", it.name),
             ),
         };
-        return Finding::new(&it, Cause::NodeNotReady, message).detail(text(&ready["message"])).fix(fix);
+        return Finding::new(&it, Cause::NodeNotReady, message).detail(ready.message).fix(fix);
     }
     for (r#type, what) in [("MemoryPressure", "memory"), ("DiskPressure", "disk space"), ("PIDPressure", "process IDs")]
     {
-        if condition(node, r#type)["status"] == "True" {
+        if node.condition(r#type).is_true() {
             let finding = Finding::new(&it, Cause::NodePressure, format!("is short of {what}"));
             return finding.fix(format!("free {what} on it, or move pods away"));
         }
@@ -49,21 +55,15 @@ pub(super) fn node(node: &Value) -> Finding {
     Finding::new(
         &it,
         Cause::Healthy,
-        if node["spec"]["unschedulable"] == true { "is ready, and cordoned" } else { "is ready" },
+        if node.spec.or_empty().unschedulable == Some(true) { "is ready, and cordoned" } else { "is ready" },
     )
 }
 
 /// An object whose deletion has begun.
-pub(super) fn deletion(world: &World, it: &Subject, object: &Value) -> Finding {
-    let finalizers: Vec<&str> = items(&object["metadata"]["finalizers"]).iter().map(text).collect();
-    // A pod's timestamp is the end of its grace period.
-    let overdue = world.age(&object["metadata"]["deletionTimestamp"]);
-    let is_stopping = it.r#type == PODS && !pod::is_finished(object) && object["spec"]["nodeName"].is_string();
-    if finalizers.is_empty() && is_stopping && overdue > pod::PATIENCE_SECONDS {
-        let finding = Finding::new(it, Cause::Finalizer, "is past its grace period, and its node has not stopped it");
-        return finding.fix(format!("see the events in `kubectl describe {}`, and the agent's log", it.arguments()));
-    }
-    if finalizers.is_empty() || (is_stopping && overdue < 0) {
+pub(super) fn deletion(world: &World, it: &Subject, metadata: &ObjectMeta) -> Finding {
+    let finalizers: Vec<&str> = metadata.finalizers.or_empty().iter().map(String::as_str).collect();
+    let overdue = world.age(&metadata.deletion_timestamp);
+    if finalizers.is_empty() {
         return Finding::new(it, Cause::InProgress, "is being deleted");
     }
     // Kubernetes' own finalizers have controllers that run here.
@@ -83,16 +83,15 @@ pub(super) fn deletion(world: &World, it: &Subject, object: &Value) -> Finding {
         .fix(format!("run the controller that removes it; or, to skip its cleanup: {patch}"))
 }
 
-pub(super) fn namespace(world: &World, namespace: &Value) -> Finding {
-    let it = subject(&NAMESPACES, namespace);
-    if namespace["metadata"]["deletionTimestamp"].is_null() {
+pub(super) fn namespace(world: &World, namespace: &Namespace) -> Finding {
+    let it = subject(namespace);
+    if !is_deleted(&namespace.metadata) {
         return Finding::new(&it, Cause::Healthy, "is active");
     }
-    let said =
-        |r#type| Some(condition(namespace, r#type)).filter(|it| it["status"] == "True").map(|it| text(&it["message"]));
+    let said = |r#type| Some(namespace.condition(r#type)).filter(|it| it.is_true()).map(|it| it.message);
     let mut causes = Vec::new();
     if let Some(message) = said("NamespaceDeletionDiscoveryFailure").or(said("NamespaceDeletionContentFailure")) {
-        let services = world.list(&API_SERVICES, "").unwrap_or_default().iter();
+        let services = world.list::<APIService>("").unwrap_or_default().into_iter();
         causes.extend(services.map(|service| api_service(world, service)).filter(|finding| !finding.is_healthy()));
         if causes.is_empty() {
             let finding =
@@ -105,13 +104,12 @@ pub(super) fn namespace(world: &World, namespace: &Value) -> Finding {
             message.split_once(": ").map_or("", |(_, list)| list).split(", ").filter_map(|part| part.split(' ').next());
         let mut is_known = true;
         for r#type in types {
-            let found = world.find_type(r#type).and_then(|r#type| Some((r#type, world.list(r#type, &it.name)?)));
+            let found = world.find_type(r#type).and_then(|r#type| Some((r#type, world.objects(r#type, &it.name)?)));
             is_known &= found.is_some();
             let Some((r#type, objects)) = found else { continue };
-            let deleted =
-                objects.iter().filter(|object| object["metadata"]["deletionTimestamp"].is_string()).take(CONTENT_MAX);
+            let deleted = objects.iter().filter(|object| is_deleted(object.metadata())).take(CONTENT_MAX);
             let mut findings: Vec<Finding> =
-                deleted.map(|object| diagnose(world, &subject(r#type, object), object)).collect();
+                deleted.map(|object| diagnose(world, &object.subject(r#type), object)).collect();
             if let Some(last) = findings.pop_if(|_| objects.len() > CONTENT_MAX) {
                 findings
                     .push(last.detail(format!("the namespace has {} of this kind", count(objects.len(), "object"))));
@@ -127,37 +125,48 @@ pub(super) fn namespace(world: &World, namespace: &Value) -> Finding {
             );
         }
     }
-    let foreign: Vec<&str> =
-        items(&namespace["spec"]["finalizers"]).iter().map(text).filter(|it| *it != "kubernetes").collect();
+    let foreign: Vec<&str> = namespace
+        .spec
+        .or_empty()
+        .finalizers
+        .or_empty()
+        .iter()
+        .map(String::as_str)
+        .filter(|it| *it != "kubernetes")
+        .collect();
     if !foreign.is_empty() {
         let finding =
             Finding::new(&it, Cause::Finalizer, format!("waits for {} in spec.finalizers", foreign.join(", ")));
         causes.push(finding.fix("run the controller that removes it, or remove it through the subresource finalize"));
     }
     if causes.is_empty() {
-        deletion(world, &it, namespace)
+        deletion(world, &it, &namespace.metadata)
     } else {
         Finding::because(&it, "is deleted only when it is empty", causes)
     }
 }
 
-pub(super) fn api_service(world: &World, api_service: &Value) -> Finding {
-    let (it, available) = (subject(&API_SERVICES, api_service), condition(api_service, "Available"));
-    let service = &api_service["spec"]["service"];
-    if available["status"] == "True" || service.is_null() {
+pub(super) fn api_service(world: &World, api_service: &APIService) -> Finding {
+    let (it, available) = (subject(api_service), api_service.condition("Available"));
+    let Some(service) = api_service.spec.or_empty().service.as_ref().filter(|_| !available.is_true()) else {
         return Finding::new(&it, Cause::Healthy, "is available");
-    }
-    let service = Subject::new(&SERVICES, text(&service["namespace"]), text(&service["name"]));
+    };
+    let service = Subject::new(&SERVICES, service.namespace.or_empty(), service.name.or_empty());
     let cause = follow(world, &service, || (Cause::MissingService, "install that API server again".to_owned()));
-    let finding = Finding::new(&it, Cause::ApiUnavailable, "is not available").detail(text(&available["message"]));
-    let finding = finding
-        .fix(format!("repair its server; if that is gone for good: kubectl delete apiservice {}", name(api_service)));
+    let finding = Finding::new(&it, Cause::ApiUnavailable, "is not available").detail(available.message);
+    let finding =
+        finding.fix(format!("repair its server; if that is gone for good: kubectl delete apiservice {}", it.name));
     Finding { causes: cause.into_iter().filter(|cause| !cause.is_healthy()).collect(), ..finding }
 }
 
+/// An object that does not have the form of its kind.
+pub(super) fn undecodable(it: &Subject, error: &str) -> Finding {
+    let finding = Finding::new(it, Cause::Undecodable, "cannot be decoded").detail(error);
+    finding.fix(format!("correct that value: see `kubectl get {} -o json`", it.arguments()))
+}
+
 /// A kind of which only its conditions are understood, its own and those for each parent or listener.
-pub(super) fn conditions(it: &Subject, object: &Value) -> Finding {
-    let status = &object["status"];
+pub(super) fn conditions(it: &Subject, status: &Value) -> Finding {
     let holders = std::iter::once(status).chain(items(&status["parents"])).chain(items(&status["listeners"]));
     let is_bad = |condition: &&Value| match text(&condition["type"]) {
         "Failed" | "Degraded" | "Stalled" | "Denied" => condition["status"] == "True",

@@ -27,6 +27,7 @@ macro_rules! causes {
 
 causes! {
     Healthy "healthy" Dependent "dependent" Unknown "unknown" InProgress "in-progress" Condition "condition"
+    Undecodable "undecodable"
     SchedulingGate "scheduling-gate" NoScheduler "no-scheduler" NoNodes "no-nodes" Insufficient "insufficient-resources"
     NodeSelector "node-selector" Taint "taint" Cordoned "cordoned" HostPort "host-port" PodAffinity "pod-affinity"
     VolumePlacement "volume-placement" Unschedulable "unschedulable"

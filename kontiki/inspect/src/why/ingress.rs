@@ -4,17 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ::ingress::translate::{
     Cluster, Reference,
-    ingress::{Ingress, translate},
+    ingress::{Ingress as Routes, translate},
 };
 use bytes::Bytes;
-use serde::Deserialize as _;
-use serde_json::Value;
+use k8s_openapi::api::{
+    core::v1::{Secret, Service},
+    networking::v1::{Ingress, IngressClass},
+};
+use serde::Serialize;
 
 use super::{
-    Cause, Finding, Found, World, follow,
-    world::{INGRESS_CLASSES, INGRESSES, SECRETS, SERVICES, subject},
+    Cause, Finding, Found, World, cluster,
+    fields::{OrEmpty as _, annotation, name},
+    follow,
+    object::{Kind, Object, SECRETS, SERVICES, subject},
 };
-use crate::any_kind::{Subject, items, name, text};
+use crate::any_kind::Subject;
 
 const CONTROLLER: &str = "kontiki.io/ingress-controller";
 const DEFAULT_MARK: &str = "ingressclass.kubernetes.io/is-default-class";
@@ -25,15 +30,15 @@ const CONTROLLER_SECONDS: i64 = 60;
 struct Referenced<'a>(BTreeMap<Reference, Found<'a>>);
 
 impl Referenced<'_> {
-    fn json(&self, kind: &'static str, namespace: &str, name: &str) -> Option<Bytes> {
-        let found = self.0.get(&Reference { kind, namespace: namespace.to_owned(), name: name.to_owned() })?;
-        Some(found.object()?.to_string().into())
+    fn json<K: Kind + Serialize>(&self, namespace: &str, name: &str) -> Option<Bytes> {
+        let found = self.0.get(&Reference { kind: K::KIND, namespace: namespace.to_owned(), name: name.to_owned() })?;
+        Some(serde_json::to_vec(found.typed::<K>()?).ok()?.into())
     }
 
     /// Whether a warning is only that an object does not exist, which is reported as that object's finding or is not known.
     fn explains(&self, message: &str) -> bool {
         self.0.iter().any(|(Reference { kind, namespace, name }, found)| {
-            (*kind == "Service" || matches!(found, Found::Unknown))
+            (*kind == "Service" || matches!(found, Found::Unknown | Found::Object(Object::Undecodable(..))))
                 && message.ends_with(&format!("{kind} {namespace}/{name} does not exist"))
         })
     }
@@ -41,7 +46,7 @@ impl Referenced<'_> {
 
 impl Cluster for Referenced<'_> {
     fn service(&self, namespace: &str, name: &str) -> Option<Bytes> {
-        self.json("Service", namespace, name)
+        self.json::<Service>(namespace, name)
     }
 
     fn endpoint_slices(&self, _: &str, _: &str) -> Vec<Bytes> {
@@ -49,7 +54,7 @@ impl Cluster for Referenced<'_> {
     }
 
     fn secret(&self, namespace: &str, name: &str) -> Option<Bytes> {
-        self.json("Secret", namespace, name)
+        self.json::<Secret>(namespace, name)
     }
 
     fn namespace_labels(&self, _: &str) -> BTreeMap<String, String> {
@@ -57,26 +62,34 @@ impl Cluster for Referenced<'_> {
     }
 }
 
-pub(super) fn diagnose(world: &World, object: &Value) -> Finding {
-    let it = subject(&INGRESSES, object);
-    let Ok(ingress) = Ingress::deserialize(object) else {
-        return Finding::new(&it, Cause::Unknown, "cannot be decoded");
+/// The Ingress as the translation reads it.
+fn routes(ingress: &Ingress) -> serde_json::Result<Routes> {
+    serde_json::from_slice(&serde_json::to_vec(ingress)?)
+}
+
+pub(super) fn diagnose(world: &World, object: &Ingress) -> Finding {
+    let it = subject(object);
+    let ingress = match routes(object) {
+        Ok(routes) => routes,
+        Err(error) => return cluster::undecodable(&it, &error.to_string()),
     };
-    let classes = world.list(&INGRESS_CLASSES, "");
-    let is_wanted = |class: &&Value| match ingress.class() {
-        Some(wanted) => name(class) == wanted,
-        None => class["metadata"]["annotations"][DEFAULT_MARK] == "true",
+    let classes = world.list::<IngressClass>("");
+    let is_wanted = |class: &&IngressClass| match ingress.class() {
+        Some(wanted) => name(&class.metadata) == wanted,
+        None => annotation(&class.metadata, DEFAULT_MARK) == Some("true"),
     };
-    let class = classes.unwrap_or_default().iter().find(is_wanted);
-    let is_built_in = class
-        .map_or(classes.is_none() && ingress.class() == Some("kontiki"), |it| it["spec"]["controller"] == CONTROLLER);
-    let addresses = items(&object["status"]["loadBalancer"]["ingress"]);
+    let class = classes.iter().flatten().copied().find(is_wanted);
+    let is_built_in = match class {
+        Some(class) => class.spec.or_empty().controller.or_empty() == CONTROLLER,
+        None => classes.is_none() && ingress.class() == Some("kontiki"),
+    };
+    let addresses = object.status.or_empty().load_balancer.or_empty().ingress.or_empty();
     let mut causes = Vec::new();
     if let Some(classes) = classes.filter(|_| class.is_none() && addresses.is_empty()) {
         let message = ingress.class().map_or("has no class, and none is the default".to_owned(), |it| {
             format!("has the class {it}, which does not exist")
         });
-        let names: Vec<&str> = classes.iter().map(name).collect();
+        let names: Vec<&str> = classes.iter().map(|class| name(&class.metadata)).collect();
         let fix = if names.is_empty() {
             String::new()
         } else {
@@ -96,7 +109,7 @@ pub(super) fn diagnose(world: &World, object: &Value) -> Finding {
     if is_built_in {
         causes.extend(warnings(world, &it, object, ingress));
         let proxy = Subject::new(&SERVICES, "kube-system", "kontiki-ingress");
-        let proxy = world.get(&proxy).object().map(|service| super::service::diagnose(world, service));
+        let proxy = world.get(&proxy).typed::<Service>().map(|service| super::service::diagnose(world, service));
         causes.extend(proxy.filter(|finding| !finding.is_healthy() && finding.cause != Cause::Unknown));
     }
     match addresses.first() {
@@ -104,9 +117,9 @@ pub(super) fn diagnose(world: &World, object: &Value) -> Finding {
         Some(address) => Finding::new(
             &it,
             Cause::Healthy,
-            format!("is served at {}{}", text(&address["ip"]), text(&address["hostname"])),
+            format!("is served at {}{}", address.ip.or_empty(), address.hostname.or_empty()),
         ),
-        None if world.age(&object["metadata"]["creationTimestamp"]) < CONTROLLER_SECONDS => {
+        None if world.age(&object.metadata.creation_timestamp) < CONTROLLER_SECONDS => {
             Finding::new(&it, Cause::InProgress, "waits for its address")
         }
         None => Finding::new(&it, Cause::NoAddress, "has no address").fix(format!(
@@ -116,8 +129,12 @@ pub(super) fn diagnose(world: &World, object: &Value) -> Finding {
     }
 }
 
+fn hosts(ingress: &Ingress) -> impl Iterator<Item = &str> {
+    ingress.spec.or_empty().rules.or_empty().iter().map(|rule| rule.host.or_empty())
+}
+
 /// What the proxy's controller objects to.
-fn warnings(world: &World, it: &Subject, object: &Value, ingress: Ingress) -> Vec<Finding> {
+fn warnings(world: &World, it: &Subject, object: &Ingress, ingress: Routes) -> Vec<Finding> {
     let find = |reference: &Reference| match reference.kind {
         "Service" => world.get(&Subject::new(&SERVICES, &reference.namespace, &reference.name)),
         _ if world.is_thorough => world.get(&Subject::new(&SECRETS, &reference.namespace, &reference.name)),
@@ -125,17 +142,11 @@ fn warnings(world: &World, it: &Subject, object: &Value, ingress: Ingress) -> Ve
     };
     let referenced =
         Referenced(ingress.references().into_iter().map(|reference| (reference.clone(), find(&reference))).collect());
-    let hosts = |object: &Value| -> Vec<Value> {
-        items(&object["spec"]["rules"]).iter().map(|rule| rule["host"].clone()).collect()
-    };
-    let own_hosts = hosts(object);
-    let all = world.list(&INGRESSES, "").or_else(|| world.list(&INGRESSES, &it.namespace)).unwrap_or_default();
-    let rivals = all
-        .iter()
-        .filter(|other| hosts(other).iter().any(|host| own_hosts.contains(host)) && subject(&INGRESSES, other) != *it);
-    let rivals =
-        rivals.filter_map(|other| Ingress::deserialize(other).ok()).filter(|other| other.class() == ingress.class());
-    let mut together: Vec<Ingress> = rivals.collect();
+    let all = world.list::<Ingress>("").or_else(|| world.list(&it.namespace)).unwrap_or_default();
+    let is_rival =
+        |other: &&Ingress| hosts(other).any(|host| hosts(object).any(|own| own == host)) && subject(*other) != *it;
+    let rivals = all.into_iter().filter(is_rival).filter_map(|other| routes(other).ok());
+    let mut together: Vec<Routes> = rivals.filter(|other| other.class() == ingress.class()).collect();
     together.push(ingress);
     let (_, warnings) = translate(&together, &referenced);
     let own =

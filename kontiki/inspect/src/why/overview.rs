@@ -2,17 +2,19 @@
 
 use std::collections::BTreeSet;
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde::Serialize;
-use serde_json::Value;
 
 use super::{
-    Finding, World, diagnose, pod,
-    world::{
-        CLAIMS, CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, INGRESSES, JOBS, NAMESPACES, NODES, PODS, REPLICA_SETS, SERVICES,
-        STATEFUL_SETS, subject,
+    Finding, World, cluster, diagnose,
+    fields::{OrEmpty as _, name},
+    object::{
+        CLAIMS, CRON_JOBS, DAEMON_SETS, DEPLOYMENTS, INGRESSES, JOBS, NAMESPACES, NODES, Object, PODS, REPLICA_SETS,
+        SERVICES, STATEFUL_SETS,
     },
+    pod,
 };
-use crate::any_kind::{Subject, Type, items, name};
+use crate::any_kind::{Subject, Type};
 
 const SHOWN_MAX: usize = 50;
 /// Those that have nothing but their own problems, most fundamental first.
@@ -30,20 +32,26 @@ pub(crate) struct Problems {
 }
 
 pub(super) fn problems(world: &World, namespace: &str) -> Problems {
-    let lists: Vec<(&Type, &[Value])> = PRIMARY
+    let lists: Vec<(&Type, &[Object])> = PRIMARY
         .iter()
         .chain(&SECONDARY)
-        .map(|r#type| (*r#type, world.list(r#type, namespace).unwrap_or_default()))
+        .map(|r#type| (*r#type, world.objects(r#type, namespace).unwrap_or_default()))
         .collect();
     let (mut problems, mut total, mut shown) = (Vec::new(), 0, BTreeSet::<(Subject, &str)>::new());
     for (r#type, objects) in lists {
         for object in objects.iter().filter(|object| !is_covered_by_owner(object)) {
-            let is_elsewhere = *r#type == NAMESPACES && !namespace.is_empty() && name(object) != namespace;
-            // Suspending a Job is how a queue holds it.
-            if is_elsewhere || object["spec"]["suspend"] == true || (*r#type == PODS && pod::is_fine(world, object)) {
+            let is_skipped = match object {
+                Object::Namespace(it) => !namespace.is_empty() && name(&it.metadata) != namespace,
+                // Suspending a Job is how a queue holds it.
+                Object::Job(job) => job.spec.or_empty().suspend == Some(true),
+                Object::CronJob(cron_job) => cron_job.spec.suspend == Some(true),
+                Object::Pod(pod) => pod::is_fine(world, pod),
+                _ => false,
+            };
+            if is_skipped {
                 continue;
             }
-            let finding = diagnose(world, &subject(r#type, object), object);
+            let finding = diagnose(world, &object.subject(r#type), object);
             if !finding.needs_attention() {
                 continue;
             }
@@ -55,14 +63,20 @@ pub(super) fn problems(world: &World, namespace: &str) -> Problems {
             }
         }
     }
+    for finding in world.undecodable().iter().map(|(it, error)| cluster::undecodable(it, error)) {
+        if shown.insert((finding.object.clone(), finding.cause.id())) {
+            total += 1;
+            problems.extend((total <= SHOWN_MAX).then_some(finding));
+        }
+    }
     Problems { problems, total, unreadable: world.unreadable() }
 }
 
-fn is_covered_by_owner(object: &Value) -> bool {
-    let is_examined = |owner: &Value| {
+fn is_covered_by_owner(object: &Object) -> bool {
+    let is_examined = |owner: &OwnerReference| {
         let workloads = [&DEPLOYMENTS, &STATEFUL_SETS, &DAEMON_SETS, &REPLICA_SETS, &CRON_JOBS, &JOBS];
-        owner["controller"] == true
-            && workloads.iter().any(|it| owner["kind"] == *it.kind && owner["apiVersion"] == *it.api_version)
+        owner.controller == Some(true)
+            && workloads.iter().any(|it| owner.kind == it.kind && owner.api_version == it.api_version)
     };
-    items(&object["metadata"]["ownerReferences"]).iter().any(is_examined)
+    object.metadata().owner_references.or_empty().iter().any(is_examined)
 }

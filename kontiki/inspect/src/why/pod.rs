@@ -1,58 +1,77 @@
 //! Why a pod does not start, keeps restarting, is not ready, or does not go.
 
-use serde_json::Value;
+use k8s_openapi::{
+    api::core::v1::{Container, ContainerStatus, Event, Pod, PodStatus, Probe},
+    apimachinery::pkg::util::intstr::IntOrString,
+};
 
 use super::{
-    Cause, Finding, Found, World, cluster, condition,
+    Cause, Finding, Found, World, cluster,
+    fields::{Conditions as _, OrEmpty as _, is_deleted, namespace},
     finding::count,
-    follow, number, scheduling,
-    world::{CONFIG_MAPS, NODES, PODS, SECRETS, WARNINGS, subject},
+    follow,
+    object::{CONFIG_MAPS, NODES, SECRETS, subject},
+    scheduling,
+    world::WARNINGS,
 };
-use crate::any_kind::{Subject, items, name, namespace, text};
+use crate::any_kind::Subject;
 
 /// Starting takes this long at most before it counts as a problem.
 pub(super) const PATIENCE_SECONDS: i64 = 300;
 /// Of the pods of one owner or Service.
 const EXAMINED_MAX: usize = 12;
 
-pub(super) fn is_ready(pod: &Value) -> bool {
-    condition(pod, "Ready")["status"] == "True" && pod["metadata"]["deletionTimestamp"].is_null()
+pub(super) fn is_ready(pod: &Pod) -> bool {
+    pod.condition("Ready").is_true() && !is_deleted(&pod.metadata)
 }
 
-pub(super) fn is_finished(pod: &Value) -> bool {
-    matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed")
+pub(super) fn phase(pod: &Pod) -> &str {
+    pod.status.or_empty().phase.or_empty()
 }
 
-/// Each container with its status, init containers first.
-pub(super) fn containers(pod: &Value) -> impl Iterator<Item = (&Value, &Value)> {
-    let lists = [("initContainers", "initContainerStatuses"), ("containers", "containerStatuses")];
-    lists.into_iter().flat_map(move |(specs, statuses)| {
-        items(&pod["spec"][specs]).iter().map(move |container| {
-            let status = items(&pod["status"][statuses]).iter().find(|status| status["name"] == container["name"]);
-            (container, status.unwrap_or(&Value::Null))
-        })
+pub(super) fn is_finished(pod: &Pod) -> bool {
+    matches!(phase(pod), "Succeeded" | "Failed")
+}
+
+/// Empty if it has none yet.
+pub(super) fn node_name(pod: &Pod) -> &str {
+    pod.spec.or_empty().node_name.or_empty()
+}
+
+/// Init containers first.
+pub(super) fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
+    let spec = pod.spec.or_empty();
+    spec.init_containers.or_empty().iter().chain(&spec.containers)
+}
+
+/// Those of them that have a status.
+pub(super) fn statuses(pod: &Pod) -> impl Iterator<Item = (&Container, &ContainerStatus)> {
+    let status = pod.status.or_empty();
+    containers(pod).filter_map(move |container| {
+        let mut all = status.init_container_statuses.or_empty().iter().chain(status.container_statuses.or_empty());
+        Some((container, all.find(|status| status.name == container.name)?))
     })
 }
 
 /// A container that crashes again and again is ready in between: this run is not yet much longer than the last.
-fn keeps_restarting(world: &World, status: &Value) -> bool {
-    let last = &status["lastState"]["terminated"];
-    let lasted = world.age(&last["startedAt"]) - world.age(&last["finishedAt"]);
-    number(&status["restartCount"]) >= 2
-        && status["state"]["running"].is_object()
-        && last.is_object()
-        && world.age(&status["state"]["running"]["startedAt"]) <= (2 * lasted + 5).min(2 * PATIENCE_SECONDS)
+fn keeps_restarting(world: &World, status: &ContainerStatus) -> bool {
+    let (Some(running), Some(last)) = (&status.state.or_empty().running, &status.last_state.or_empty().terminated)
+    else {
+        return false;
+    };
+    let lasted = world.age(&last.started_at) - world.age(&last.finished_at);
+    status.restart_count >= 2 && world.age(&running.started_at) <= (2 * lasted + 5).min(2 * PATIENCE_SECONDS)
 }
 
 /// Whether there is nothing to explain. This looks at nothing but the pod.
-pub(super) fn is_fine(world: &World, pod: &Value) -> bool {
-    let is_done = pod["status"]["phase"] == "Succeeded" && pod["metadata"]["deletionTimestamp"].is_null();
-    is_done || (is_ready(pod) && !containers(pod).any(|(_, status)| keeps_restarting(world, status)))
+pub(super) fn is_fine(world: &World, pod: &Pod) -> bool {
+    let is_done = phase(pod) == "Succeeded" && !is_deleted(&pod.metadata);
+    is_done || (is_ready(pod) && !statuses(pod).any(|(_, status)| keeps_restarting(world, status)))
 }
 
 /// One finding for each distinct problem among the pods, the serious ones first.
-pub(super) fn problems<'a>(world: &World, pods: impl IntoIterator<Item = &'a Value>) -> Vec<Finding> {
-    let pods: Vec<&Value> = pods.into_iter().filter(|pod| !is_fine(world, pod)).collect();
+pub(super) fn problems<'a>(world: &World, pods: impl IntoIterator<Item = &'a Pod>) -> Vec<Finding> {
+    let pods: Vec<&Pod> = pods.into_iter().filter(|pod| !is_fine(world, pod)).collect();
     let key = |finding: &Finding| -> Vec<(Cause, Option<Subject>)> {
         let other = |leaf: &Finding| Some(leaf.object.clone()).filter(|object| *object != finding.object);
         finding.leaves().into_iter().map(|leaf| (leaf.cause, other(leaf))).collect()
@@ -74,14 +93,14 @@ pub(super) fn problems<'a>(world: &World, pods: impl IntoIterator<Item = &'a Val
     findings
 }
 
-pub(super) fn diagnose(world: &World, pod: &Value) -> Finding {
-    let (it, status) = (subject(&PODS, pod), &pod["status"]);
-    let node = text(&pod["spec"]["nodeName"]);
+pub(super) fn diagnose(world: &World, pod: &Pod) -> Finding {
+    let (it, status) = (subject(pod), pod.status.or_empty());
+    let node = node_name(pod);
     if is_fine(world, pod) {
         let message = if is_finished(pod) { "has completed".to_owned() } else { format!("is ready on node {node}") };
         return Finding::new(&it, Cause::Healthy, message);
     }
-    let is_deleted = pod["metadata"]["deletionTimestamp"].is_string();
+    let is_deleted = is_deleted(&pod.metadata);
     if !node.is_empty()
         && !is_finished(pod)
         && let Some(cause) = lost_node(world, node)
@@ -91,21 +110,34 @@ pub(super) fn diagnose(world: &World, pod: &Value) -> Finding {
         return Finding::because(&it, message, vec![cause]);
     }
     if is_deleted {
-        return cluster::deletion(world, &it, pod);
+        return deletion(world, &it, pod);
     }
-    if status["reason"] == "Unsupported" {
+    if status.reason.or_empty() == "Unsupported" {
         let finding = Finding::new(&it, Cause::Unsupported, "asks for something that its node does not implement");
-        return finding.detail(text(&status["message"])).fix("remove that field from the pod");
+        return finding.detail(status.message.or_empty()).fix("remove that field from the pod");
     }
-    if status["phase"] == "Failed" && status["reason"].is_string() {
+    if phase(pod) == "Failed" && status.reason.is_some() {
         return failed(&it, status);
     }
     if node.is_empty() {
         return scheduling::diagnose(world, pod);
     }
-    let causes: Vec<Finding> =
-        containers(pod).filter_map(|(spec, status)| container(world, pod, spec, status)).collect();
+    let causes: Vec<Finding> = statuses(pod).filter_map(|(spec, status)| container(world, pod, spec, status)).collect();
     if causes.is_empty() { not_started(world, pod) } else { Finding::because(&it, "cannot run its containers", causes) }
+}
+
+fn deletion(world: &World, it: &Subject, pod: &Pod) -> Finding {
+    // A pod's timestamp is the end of its grace period.
+    let overdue = world.age(&pod.metadata.deletion_timestamp);
+    let is_stopping = !is_finished(pod) && !node_name(pod).is_empty();
+    if is_stopping && overdue > PATIENCE_SECONDS && pod.metadata.finalizers.or_empty().is_empty() {
+        let finding = Finding::new(it, Cause::Finalizer, "is past its grace period, and its node has not stopped it");
+        return finding.fix(format!("see the events in `kubectl describe {}`, and the agent's log", it.arguments()));
+    }
+    if is_stopping && overdue < 0 {
+        return Finding::new(it, Cause::InProgress, "is being deleted");
+    }
+    cluster::deletion(world, it, &pod.metadata)
 }
 
 fn lost_node(world: &World, node: &str) -> Option<Finding> {
@@ -114,8 +146,8 @@ fn lost_node(world: &World, node: &str) -> Option<Finding> {
     finding.filter(|finding| matches!(finding.cause, Cause::NodeMissing | Cause::NodeNotReady))
 }
 
-fn failed(it: &Subject, status: &Value) -> Finding {
-    let (message, fix) = match text(&status["reason"]) {
+fn failed(it: &Subject, status: &PodStatus) -> Finding {
+    let (message, fix) = match status.reason.or_empty() {
         "Evicted" => {
             ("was evicted".to_owned(), "give it requests and limits that cover what it uses, or free the node")
         }
@@ -124,23 +156,22 @@ fn failed(it: &Subject, status: &Value) -> Finding {
         }
         reason => (format!("was refused or stopped by its node ({reason})"), "correct that, and create the pod again"),
     };
-    Finding::new(it, Cause::PodFailed, message).detail(text(&status["message"])).fix(fix)
+    Finding::new(it, Cause::PodFailed, message).detail(status.message.or_empty()).fix(fix)
 }
 
 /// No container has a problem of its own.
-fn not_started(world: &World, pod: &Value) -> Finding {
-    let it = subject(&PODS, pod);
-    let is_gate_closed = |gate: &&str| condition(pod, gate)["status"] != "True";
-    let mut gates = items(&pod["spec"]["readinessGates"]).iter().map(|gate| text(&gate["conditionType"]));
-    if let Some(gate) = gates.find(is_gate_closed).filter(|_| condition(pod, "ContainersReady")["status"] == "True") {
+fn not_started(world: &World, pod: &Pod) -> Finding {
+    let it = subject(pod);
+    let mut gates = pod.spec.or_empty().readiness_gates.or_empty().iter().map(|gate| &gate.condition_type);
+    let closed = gates.find(|gate| !pod.condition(gate).is_true());
+    if let Some(gate) = closed.filter(|_| pod.condition("ContainersReady").is_true()) {
         let finding = Finding::new(&it, Cause::ReadinessGate, format!("waits for its readiness gate {gate}"));
         return finding.fix("check the controller that sets this condition, or remove the gate");
     }
-    let running = containers(pod).find(|(_, status)| status["state"]["running"].is_object() && status["ready"] != true);
-    let has_begun = containers(pod).any(|(_, status)| !status.is_null() && status["state"]["waiting"].is_null());
-    for event in if has_begun { Vec::new() } else { world.events(pod, WARNINGS) } {
-        let message = text(&event["message"]);
-        let (cause, what, fix) = match text(&event["reason"]) {
+    let has_begun = statuses(pod).any(|(_, status)| status.state.or_empty().waiting.is_none());
+    for event in if has_begun { Vec::new() } else { world.events(&pod.metadata, WARNINGS) } {
+        let message = event.message.or_empty();
+        let (cause, what, fix) = match event.reason.or_empty() {
             "FailedMount" | "FailedMapVolume" | "FailedAttachVolume" => {
                 if let Some(missing) = missing_config(pod, message) {
                     // The event outlasts the problem.
@@ -158,11 +189,13 @@ fn not_started(world: &World, pod: &Value) -> Finding {
         };
         return Finding::new(&it, cause, what).detail(message).fix(fix);
     }
-    let doing = running
-        .map_or_else(|| "is starting".to_owned(), |(spec, _)| format!("waits for container {}", text(&spec["name"])));
-    let since = running
-        .map_or(&condition(pod, "PodScheduled")["lastTransitionTime"], |(_, it)| &it["state"]["running"]["startedAt"]);
-    match world.age(since) {
+    let mut unready = statuses(pod).filter(|(_, status)| !status.ready);
+    let (doing, age) = match unready.find_map(|(spec, status)| Some((spec, status.state.or_empty().running.as_ref()?)))
+    {
+        Some((spec, running)) => (format!("waits for container {}", spec.name), world.age(&running.started_at)),
+        None => ("is starting".to_owned(), world.age(&pod.condition("PodScheduled").since)),
+    };
+    match age {
         ..PATIENCE_SECONDS => Finding::new(&it, Cause::InProgress, doing),
         age => Finding::new(&it, Cause::SlowStart, format!("{doing}, for {} now", api::time::human_duration(age)))
             .fix(format!("see its logs, and the events in `kubectl describe {}`", it.arguments())),
@@ -170,21 +203,21 @@ fn not_started(world: &World, pod: &Value) -> Finding {
 }
 
 /// The ConfigMap or Secret of which the agent says that it is not found.
-fn missing_config(pod: &Value, message: &str) -> Option<Finding> {
+fn missing_config(pod: &Pod, message: &str) -> Option<Finding> {
     [&CONFIG_MAPS, &SECRETS].into_iter().find_map(|r#type| {
         let (_, rest) = message.split_once(&format!("{} \"", r#type.kind.to_lowercase()))?;
-        let missing = Subject::new(r#type, namespace(pod), rest.split_once("\" not found")?.0);
-        let fix = format!("create it in namespace {}, or correct its name in the pod", namespace(pod));
+        let missing = Subject::new(r#type, namespace(&pod.metadata), rest.split_once("\" not found")?.0);
+        let fix = format!("create it in namespace {}, or correct its name in the pod", namespace(&pod.metadata));
         Some(Finding::new(&missing, Cause::MissingConfig, "does not exist").fix(fix))
     })
 }
 
-fn container(world: &World, pod: &Value, spec: &Value, status: &Value) -> Option<Finding> {
-    let (it, own, state) = (subject(&PODS, pod), text(&spec["name"]), &status["state"]);
-    let message = text(&state["waiting"]["message"]);
+fn container(world: &World, pod: &Pod, spec: &Container, status: &ContainerStatus) -> Option<Finding> {
+    let (it, own, state) = (subject(pod), spec.name.as_str(), status.state.or_empty());
+    let message = state.waiting.or_empty().message.or_empty();
     let found = |cause, what: &str| Finding::new(&it, cause, format!("container {own} {what}")).detail(message);
-    let image = text(&spec["image"]);
-    Some(match text(&state["waiting"]["reason"]) {
+    let image = spec.image.or_empty();
+    Some(match state.waiting.or_empty().reason.or_empty() {
         "ErrImagePull" | "ImagePullBackOff" => {
             found(Cause::ImagePull, &format!("cannot pull the image {image}")).fix(pull_fix(message))
         }
@@ -200,18 +233,21 @@ fn container(world: &World, pod: &Value, spec: &Value, status: &Value) -> Option
         "CreateContainerError" | "RunContainerError" => found(Cause::StartError, "cannot be started").fix(START_FIX),
         "PostStartHookError" => found(Cause::Hook, "is stopped because its postStart hook fails").fix(HOOK_FIX),
         "CrashLoopBackOff" => ended(world, pod, spec, status),
-        _ if state["terminated"].is_object() => {
-            let is_init = items(&pod["spec"]["initContainers"]).contains(spec) && spec["restartPolicy"] != "Always";
-            let may_end = is_init || matches!(text(&pod["spec"]["restartPolicy"]), "Never" | "OnFailure");
-            return (!may_end || number(&state["terminated"]["exitCode"]) != 0)
-                .then(|| ended(world, pod, spec, status));
+        _ if state.terminated.is_some() => {
+            let pod_spec = pod.spec.or_empty();
+            let is_init = pod_spec.init_containers.or_empty().iter().any(|init| init.name == spec.name)
+                && spec.restart_policy.or_empty() != "Always";
+            let may_end = is_init || matches!(pod_spec.restart_policy.or_empty(), "Never" | "OnFailure");
+            return (!may_end || state.terminated.or_empty().exit_code != 0).then(|| ended(world, pod, spec, status));
         }
         _ if keeps_restarting(world, status) => ended(world, pod, spec, status),
-        _ if state["running"].is_object() && status["ready"] != true => {
-            let is_starting = status["started"] == false && spec["startupProbe"].is_object();
-            let (cause, kind) = if is_starting { (Cause::Startup, "startup") } else { (Cause::Readiness, "readiness") };
-            let failure = probe_failure(world, pod, own, kind).filter(|_| spec[format!("{kind}Probe")].is_object())?;
-            found(cause, &format!("fails its {kind} probe")).detail(failure).fix(probe_fix(spec, kind))
+        _ if state.running.is_some() && !status.ready => {
+            let (cause, kind, probe) = match &spec.startup_probe {
+                Some(probe) if status.started == Some(false) => (Cause::Startup, "startup", probe),
+                _ => (Cause::Readiness, "readiness", spec.readiness_probe.as_ref()?),
+            };
+            let failure = probe_failure(world, pod, own, kind)?;
+            found(cause, &format!("fails its {kind} probe")).detail(failure).fix(probe_fix(Some(probe), kind))
         }
         _ => return None,
     })
@@ -233,24 +269,23 @@ fn pull_fix(message: &str) -> &'static str {
 }
 
 /// Why a container's last run ended.
-fn ended(world: &World, pod: &Value, spec: &Value, status: &Value) -> Finding {
-    let (it, own) = (subject(&PODS, pod), text(&spec["name"]));
-    let is_previous = status["state"]["terminated"].is_null();
-    let last = &status[if is_previous { "lastState" } else { "state" }]["terminated"];
+fn ended(world: &World, pod: &Pod, spec: &Container, status: &ContainerStatus) -> Finding {
+    let (it, own) = (subject(pod), spec.name.as_str());
+    let is_previous = status.state.or_empty().terminated.is_none();
+    let last = if is_previous { &status.last_state } else { &status.state }.or_empty().terminated.or_empty();
     let found = |cause, what: &str| Finding::new(&it, cause, format!("container {own} {what}"));
-    let code = number(&last["exitCode"]);
-    let is_recent = |event: &&Value| world.event_age(event) <= world.age(&last["startedAt"]) + 2 * PATIENCE_SECONDS;
-    let can_be_killed = ["livenessProbe", "startupProbe", "lifecycle"].iter().any(|field| spec[field].is_object());
-    let kills = if can_be_killed { world.events(pod, "reason=Killing") } else { Vec::new() };
-    let killed = kills
-        .into_iter()
-        .filter(is_recent)
-        .find(|event| is_about(event, own))
-        .map_or("", |event| text(&event["message"]));
-    let probe = [(Cause::Liveness, "liveness"), (Cause::Startup, "startup")];
-    let finding = match text(&last["reason"]) {
+    let code = last.exit_code;
+    let is_recent = |event: &&Event| world.event_age(event) <= world.age(&last.started_at) + 2 * PATIENCE_SECONDS;
+    let can_be_killed = spec.liveness_probe.is_some() || spec.startup_probe.is_some() || spec.lifecycle.is_some();
+    let kills = if can_be_killed { world.events(&pod.metadata, "reason=Killing") } else { Vec::new() };
+    let kill = kills.into_iter().filter(is_recent).find(|event| is_about(event, own));
+    let killed = kill.map_or("", |event| event.message.or_empty());
+    let probes =
+        [(Cause::Liveness, "liveness", &spec.liveness_probe), (Cause::Startup, "startup", &spec.startup_probe)];
+    let finding = match last.reason.or_empty() {
         "OOMKilled" => {
-            let (what, fix) = match spec["resources"]["limits"]["memory"].as_str() {
+            let limits = spec.resources.or_empty().limits.as_ref();
+            let (what, fix) = match limits.and_then(|limits| Some(&limits.get("memory")?.0)) {
                 Some(limit) => (
                     format!("exceeds its memory limit of {limit}"),
                     "raise resources.limits.memory, or make it use less",
@@ -259,20 +294,21 @@ fn ended(world: &World, pod: &Value, spec: &Value, status: &Value) -> Finding {
             };
             found(Cause::OutOfMemory, &what).fix(fix)
         }
-        "StartError" => found(Cause::StartError, "cannot be started").detail(text(&last["message"])).fix(START_FIX),
+        "StartError" => found(Cause::StartError, "cannot be started").detail(last.message.or_empty()).fix(START_FIX),
         _ if killed.contains("PostStartHook") => {
-            let events = world.events(pod, WARNINGS);
-            let failure = events.iter().find(|event| event["reason"] == "FailedPostStartHook" && is_about(event, own));
+            let events = world.events(&pod.metadata, WARNINGS);
+            let failure =
+                events.iter().find(|event| event.reason.or_empty() == "FailedPostStartHook" && is_about(event, own));
             let finding = found(Cause::Hook, "is stopped because its postStart hook fails");
-            finding.detail(failure.map_or("", |event| text(&event["message"]))).fix(HOOK_FIX)
+            finding.detail(failure.map_or("", |event| event.message.or_empty())).fix(HOOK_FIX)
         }
-        _ => match probe.into_iter().find(|(_, kind)| killed.contains(&format!("failed {kind} probe"))) {
-            Some((cause, kind)) => found(cause, &format!("is killed because it fails its {kind} probe"))
+        _ => match probes.into_iter().find(|(_, kind, _)| killed.contains(&format!("failed {kind} probe"))) {
+            Some((cause, kind, probe)) => found(cause, &format!("is killed because it fails its {kind} probe"))
                 .detail(probe_failure(world, pod, own, kind).unwrap_or_default())
-                .fix(probe_fix(spec, kind)),
+                .fix(probe_fix(probe.as_ref(), kind)),
             None => {
                 let previous = if is_previous { " --previous" } else { "" };
-                let logs = format!("kubectl logs {} -c {own}{previous} -n {}", name(pod), namespace(pod));
+                let logs = format!("kubectl logs {} -c {own}{previous} -n {}", it.name, it.namespace);
                 let finding = match code {
                     0 => found(Cause::Exits, "ends successfully, and so is started again")
                         .fix("give it a command that keeps running, or run it as a Job"),
@@ -280,19 +316,19 @@ fn ended(world: &World, pod: &Value, spec: &Value, status: &Value) -> Finding {
                         .fix(format!("correct what the program reports: {logs}")),
                 };
                 let lines = world.log(pod, own, is_previous).into_iter();
-                lines.fold(finding.detail(text(&last["message"])), |finding, line| {
+                lines.fold(finding.detail(last.message.or_empty()), |finding, line| {
                     finding.detail(format!("log: {line}"))
                 })
             }
         },
     };
-    match number(&status["restartCount"]) {
+    match status.restart_count {
         0 => finding,
         restarts => finding.detail(format!("restarted {}", count(restarts, "time"))),
     }
 }
 
-fn meaning(code: i64) -> &'static str {
+fn meaning(code: i32) -> &'static str {
     match code {
         126 => " (not executable)",
         127 => " (command not found)",
@@ -304,27 +340,29 @@ fn meaning(code: i64) -> &'static str {
     }
 }
 
-fn is_about(event: &Value, container: &str) -> bool {
-    text(&event["involvedObject"]["fieldPath"]).ends_with(&format!("{{{container}}}"))
+fn is_about(event: &Event, container: &str) -> bool {
+    event.involved_object.field_path.or_empty().ends_with(&format!("{{{container}}}"))
 }
 
-fn probe_failure<'a>(world: &'a World, pod: &Value, container: &str, kind: &str) -> Option<&'a str> {
-    let events = world.events(pod, WARNINGS).into_iter().filter(|event| is_about(event, container));
+fn probe_failure<'a>(world: &'a World, pod: &Pod, container: &str, kind: &str) -> Option<&'a str> {
+    let events = world.events(&pod.metadata, WARNINGS).into_iter().filter(|event| is_about(event, container));
     events
-        .map(|event| text(&event["message"]))
+        .map(|event| event.message.or_empty())
         .find(|message| message.to_lowercase().starts_with(&format!("{kind} probe")))
 }
 
-fn probe_fix(spec: &Value, kind: &str) -> String {
-    let probe = &spec[format!("{kind}Probe")];
-    let port = |action: &str| probe[action]["port"].to_string().replace('"', "");
-    let action = ["httpGet", "tcpSocket", "grpc"].into_iter().find(|action| probe[action].is_object());
-    let expected = match action {
-        Some("httpGet") => {
-            format!("serve {} on port {}", probe["httpGet"]["path"].as_str().unwrap_or("/"), port("httpGet"))
+fn probe_fix(probe: Option<&Probe>, kind: &str) -> String {
+    let port = |port: &IntOrString| match port {
+        IntOrString::Int(number) => number.to_string(),
+        IntOrString::String(name) => name.clone(),
+    };
+    let expected = match probe {
+        Some(Probe { http_get: Some(get), .. }) => {
+            format!("serve {} on port {}", get.path.as_deref().unwrap_or("/"), port(&get.port))
         }
-        Some(action) => format!("listen on port {}", port(action)),
-        None => "pass the probe's command".to_owned(),
+        Some(Probe { tcp_socket: Some(socket), .. }) => format!("listen on port {}", port(&socket.port)),
+        Some(Probe { grpc: Some(grpc), .. }) => format!("listen on port {}", grpc.port),
+        _ => "pass the probe's command".to_owned(),
     };
     format!("make the container {expected} in time, or correct its {kind}Probe")
 }

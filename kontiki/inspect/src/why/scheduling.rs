@@ -1,91 +1,74 @@
 //! Why a pod has no node: its gates, its claims, and each reason in the scheduler's message.
 
-use k8s_openapi::api::core::v1::{PodSpec, Taint};
-use serde::Deserialize as _;
-use serde_json::Value;
+use k8s_openapi::api::core::v1::{Node, Pod, Taint};
+use scheduler::rejection::{self, Clause, Rejection};
 
 use super::{
-    Cause, Finding, World, cluster, condition, pairs, pod, storage,
-    world::{NODES, PODS, subject},
+    Cause, Finding, World, cluster,
+    fields::{Conditions as _, OrEmpty as _, pairs},
+    object::subject,
+    pod, storage,
 };
-use crate::any_kind::{Subject, items, name, text};
 
 /// A scheduler responds to a new pod well within this time.
 const SCHEDULER_SECONDS: i64 = 30;
 /// Of the nodes that are named as causes.
 const NODES_MAX: usize = 3;
 
-/// Words in the scheduler's reason, and what they mean. The first match counts.
-const REASONS: [(&[&str], Cause, &str, &str); 7] = [
-    (
-        &["no nodes available"],
-        Cause::NoNodes,
-        "has no node, because the cluster has none",
-        "join a node: see `kontiki install --help`",
-    ),
-    (
-        &["Insufficient", "Too many pods"],
-        Cause::Insufficient,
-        "fits on no node",
-        "lower its requests, stop other pods, or add a node",
-    ),
-    (
-        &["olume", "pvc", "storage", "disk"],
-        Cause::VolumePlacement,
-        "cannot have its volumes on a node where it may run",
-        "request less storage, provide a volume there, or let the pod run where its volume is",
-    ),
-    (
-        &["node affinity", "NodeAffinity", "node name"],
-        Cause::NodeSelector,
-        "selects nodes that do not exist or cannot take it",
-        "label a node with `kubectl label node`, or correct nodeSelector and affinity",
-    ),
-    (
-        &["free ports"],
-        Cause::HostPort,
-        "needs a host port that is taken",
-        "remove hostPort and use a Service, or add a node",
-    ),
-    (
-        &["affinity rules", "topology spread"],
-        Cause::PodAffinity,
-        "cannot satisfy the rules for placing it among other pods",
-        "add a node, run fewer replicas, or make the affinity or spread constraint a preference",
-    ),
-    (&[""], Cause::Unschedulable, "cannot be scheduled", "change the pod or the nodes so that this no longer holds"),
-];
+/// A cause, its message and its fix.
+type Meaning = (Cause, &'static str, &'static str);
 
-pub(super) fn diagnose(world: &World, pod: &Value) -> Finding {
+const NO_NODES: Meaning =
+    (Cause::NoNodes, "has no node, because the cluster has none", "join a node: see `kontiki install --help`");
+const INSUFFICIENT: Meaning =
+    (Cause::Insufficient, "fits on no node", "lower its requests, stop other pods, or add a node");
+const VOLUME_PLACEMENT: Meaning = (
+    Cause::VolumePlacement,
+    "cannot have its volumes on a node where it may run",
+    "request less storage, provide a volume there, or let the pod run where its volume is",
+);
+const NODE_SELECTOR: Meaning = (
+    Cause::NodeSelector,
+    "selects nodes that do not exist or cannot take it",
+    "label a node with `kubectl label node`, or correct nodeSelector and affinity",
+);
+const HOST_PORT: Meaning =
+    (Cause::HostPort, "needs a host port that is taken", "remove hostPort and use a Service, or add a node");
+const POD_AFFINITY: Meaning = (
+    Cause::PodAffinity,
+    "cannot satisfy the rules for placing it among other pods",
+    "add a node, run fewer replicas, or make the affinity or spread constraint a preference",
+);
+const OTHER: Meaning =
+    (Cause::Unschedulable, "cannot be scheduled", "change the pod or the nodes so that this no longer holds");
+
+pub(super) fn diagnose(world: &World, pod: &Pod) -> Finding {
     match storage::problems_of(world, pod) {
         claims if claims.is_empty() => placement(world, pod),
-        claims => Finding::because(&subject(&PODS, pod), "waits for its storage", claims),
+        claims => Finding::because(&subject(pod), "waits for its storage", claims),
     }
 }
 
 /// The same without a look at its claims.
-pub(super) fn placement(world: &World, pod: &Value) -> Finding {
-    let it = subject(&PODS, pod);
-    let gates: Vec<&str> = items(&pod["spec"]["schedulingGates"]).iter().map(|gate| text(&gate["name"])).collect();
+pub(super) fn placement(world: &World, pod: &Pod) -> Finding {
+    let (it, spec) = (subject(pod), pod.spec.or_empty());
+    let gates: Vec<&str> = spec.scheduling_gates.or_empty().iter().map(|gate| gate.name.as_str()).collect();
     if !gates.is_empty() {
         let finding =
             Finding::new(&it, Cause::SchedulingGate, format!("is held by the scheduling gate {}", gates.join(", ")));
         return finding.fix("check the controller that removes the gate, or remove it from spec.schedulingGates");
     }
-    let scheduled = condition(pod, "PodScheduled");
-    if scheduled["status"] != "False" {
-        let scheduler = text(&pod["spec"]["schedulerName"]);
-        if scheduler == "default-scheduler" || world.age(&pod["metadata"]["creationTimestamp"]) < SCHEDULER_SECONDS {
+    let scheduled = pod.condition("PodScheduled");
+    if !scheduled.is_false() {
+        let scheduler = spec.scheduler_name.or_empty();
+        if scheduler == "default-scheduler" || world.age(&pod.metadata.creation_timestamp) < SCHEDULER_SECONDS {
             return Finding::new(&it, Cause::InProgress, format!("waits for the scheduler {scheduler}"));
         }
         let finding = Finding::new(&it, Cause::NoScheduler, format!("gets no response from the scheduler {scheduler}"));
         return finding.fix("run that scheduler, or create the pod without schedulerName");
     }
-    let message = text(&scheduled["message"]);
-    let reasons = message.split_once("are available: ").map_or(message, |(_, reasons)| reasons);
-    let reasons = reasons.split(" preemption: ").next().unwrap_or_default().trim_end_matches('.');
     let mut causes: Vec<Finding> = Vec::new();
-    for finding in reasons.split(", ").flat_map(|reason| explain(world, pod, reason)) {
+    for finding in rejection::clauses(scheduled.message).into_iter().flat_map(|clause| explain(world, pod, clause)) {
         match causes.iter_mut().find(|known| known.object == finding.object && known.cause == finding.cause) {
             Some(known) => {
                 let new: Vec<String> = finding.details.into_iter().filter(|it| !known.details.contains(it)).collect();
@@ -97,64 +80,91 @@ pub(super) fn placement(world: &World, pod: &Value) -> Finding {
     Finding::because(&it, "cannot be scheduled on any node", causes)
 }
 
-fn explain(world: &World, pod: &Value, reason: &str) -> Vec<Finding> {
-    let it = subject(&PODS, pod);
-    let said = format!("scheduler: {reason}");
-    // Its claims have no problem of their own, so the scheduler is about to try again.
-    if reason.contains("unbound immediate") || reason.contains("persistentvolumeclaim \"") {
-        return vec![Finding::new(&it, Cause::InProgress, "waits for its claims").detail(said)];
-    }
-    if reason.contains("untolerated taint") || reason.contains("were unschedulable") {
-        let found = closed_nodes(world, pod);
-        if !found.is_empty() {
-            return found;
-        }
-    }
-    let matching = REASONS.iter().find(|(words, ..)| words.iter().any(|word| reason.contains(word)));
-    let Some(&(_, cause, message, fix)) = matching else { return Vec::new() };
-    let finding = Finding::new(&it, cause, message).detail(said).fix(fix);
-    vec![match cause {
-        Cause::Insufficient => pod::containers(pod).fold(finding, |finding, (container, _)| {
-            match pairs(&container["resources"]["requests"]) {
-                requests if requests.is_empty() => finding,
-                requests => finding.detail(format!("container {} requests {requests}", text(&container["name"]))),
-            }
-        }),
-        Cause::NodeSelector if pod["spec"]["nodeSelector"].is_object() => {
-            finding.detail(format!("nodeSelector: {}", pairs(&pod["spec"]["nodeSelector"])))
-        }
-        _ => finding,
+fn explain(world: &World, pod: &Pod, clause: Clause<'_>) -> Vec<Finding> {
+    let (it, said) = (subject(pod), format!("scheduler: {}", clause.text));
+    let found = |(cause, message, fix): Meaning| Finding::new(&it, cause, message).detail(&said).fix(fix);
+    let Some(rejection) = clause.rejection else { return vec![found(OTHER)] };
+    vec![match rejection {
+        Rejection::NoNodes => found(NO_NODES),
+        Rejection::Cordoned | Rejection::Taint => match closed_nodes(world, pod) {
+            nodes if nodes.is_empty() => found(OTHER),
+            nodes => return nodes,
+        },
+        Rejection::Insufficient { .. } | Rejection::TooManyPods => with_requests(found(INSUFFICIENT), pod),
+        Rejection::NodeName
+        | Rejection::NodeAffinity
+        | Rejection::AddedNodeAffinity
+        | Rejection::NotNamedByAffinity => match &pod.spec.or_empty().node_selector {
+            Some(selector) => found(NODE_SELECTOR).detail(format!("nodeSelector: {}", pairs(selector))),
+            None => found(NODE_SELECTOR),
+        },
+        Rejection::HostPort => found(HOST_PORT),
+        Rejection::PodAffinity
+        | Rejection::PodAntiAffinity
+        | Rejection::ExistingAntiAffinity
+        | Rejection::TopologySpread
+        | Rejection::TopologyLabel => found(POD_AFFINITY),
+        Rejection::DiskConflict
+        | Rejection::ClaimInUse
+        | Rejection::VolumeLimit
+        | Rejection::VolumeUnreachable
+        | Rejection::NoVolume
+        | Rejection::NoCapacity
+        | Rejection::VolumeGone
+        | Rejection::VolumeZone
+        | Rejection::BindingFailed { .. } => found(VOLUME_PLACEMENT),
+        // Its claims have no problem of their own, so the scheduler is about to try again.
+        Rejection::UnboundClaims
+        | Rejection::ClaimMissing { .. }
+        | Rejection::EphemeralClaimMissing { .. }
+        | Rejection::ClaimLost { .. }
+        | Rejection::ClaimDeleting { .. }
+        | Rejection::ClaimDeleted { .. } => Finding::new(&it, Cause::InProgress, "waits for its claims").detail(&said),
+        Rejection::NodeAffinityConflict
+        | Rejection::ClaimNotOwned { .. }
+        | Rejection::NoVictims
+        | Rejection::PreemptionUseless => found(OTHER),
     }]
 }
 
+fn with_requests(finding: Finding, pod: &Pod) -> Finding {
+    pod::containers(pod).fold(finding, |finding, container| {
+        let requests = container.resources.or_empty().requests.iter().flatten();
+        match pairs(requests.map(|(resource, amount)| (resource, &amount.0))) {
+            requests if requests.is_empty() => finding,
+            requests => finding.detail(format!("container {} requests {requests}", container.name)),
+        }
+    })
+}
+
 /// The nodes that the pod selects, and that keep it away by a taint.
-fn closed_nodes(world: &World, pod: &Value) -> Vec<Finding> {
-    let spec = PodSpec::deserialize(&pod["spec"]).unwrap_or_default();
-    let explain = |node: &Value| {
-        let labels = serde_json::from_value(node["metadata"]["labels"].clone()).unwrap_or_default();
-        if !client::matching::selects_node(&spec, name(node), &labels) {
+fn closed_nodes(world: &World, pod: &Pod) -> Vec<Finding> {
+    let spec = pod.spec.or_empty();
+    let explain = |node: &Node| {
+        let it = subject(node);
+        if !client::matching::selects_node(spec, &it.name, node.metadata.labels.or_empty()) {
             return None;
         }
-        let it = Subject::new(&NODES, "", name(node));
-        let taints = items(&node["spec"]["taints"]).iter().filter_map(|taint| Taint::deserialize(taint).ok());
+        let taints = node.spec.or_empty().taints.or_empty().iter();
         let mut taints =
-            taints.filter(|taint| taint.effect != "PreferNoSchedule" && !client::matching::is_tolerated(&spec, taint));
+            taints.filter(|taint| taint.effect != "PreferNoSchedule" && !client::matching::is_tolerated(spec, taint));
         let (taint, state) = (taints.next(), cluster::node(node));
         if taint.is_some() && !state.is_healthy() {
             return Some(state);
         }
-        if node["spec"]["unschedulable"] == true {
+        if node.spec.or_empty().unschedulable == Some(true) {
             return Some(
                 Finding::new(&it, Cause::Cordoned, "is cordoned").fix(format!("kubectl uncordon {}", it.name)),
             );
         }
         let Taint { key, value, effect, .. } = taint?;
-        let value = value.filter(|value| !value.is_empty()).map(|value| format!("={value}")).unwrap_or_default();
+        let value =
+            value.as_ref().filter(|value| !value.is_empty()).map(|value| format!("={value}")).unwrap_or_default();
         let finding = Finding::new(&it, Cause::Taint, format!("has the taint {key}{value}:{effect}"));
         Some(
             finding
                 .fix(format!("give the pod a toleration, or remove the taint: kubectl taint node {} {key}-", it.name)),
         )
     };
-    world.list(&NODES, "").unwrap_or_default().iter().filter_map(explain).take(NODES_MAX).collect()
+    world.list::<Node>("").unwrap_or_default().into_iter().filter_map(explain).take(NODES_MAX).collect()
 }

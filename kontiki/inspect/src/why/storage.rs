@@ -1,12 +1,18 @@
 //! Why a claim is not bound, or does not go.
 
-use serde_json::Value;
+use k8s_openapi::api::{
+    core::v1::{PersistentVolumeClaim as Claim, Pod},
+    storage::v1::StorageClass,
+};
 
 use super::{
-    Cause, Finding, Found, World, cluster, follow, pod,
-    world::{CLAIMS, PODS, STORAGE_CLASSES, subject},
+    Cause, Finding, Found, World, cluster,
+    fields::{OrEmpty as _, annotation, is_deleted, name, namespace},
+    follow,
+    object::{CLAIMS, PODS, STORAGE_CLASSES, subject},
+    pod,
 };
-use crate::any_kind::{Subject, items, name, namespace, text};
+use crate::any_kind::Subject;
 
 /// The most telling events of a claim are not warnings.
 const EVENTS: &str = "involvedObject.kind=PersistentVolumeClaim";
@@ -15,25 +21,27 @@ const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 const PROVISIONER_SECONDS: i64 = 60;
 
 /// The names of the claims that a pod mounts.
-fn claims_of(pod: &Value) -> impl Iterator<Item = String> {
-    items(&pod["spec"]["volumes"]).iter().filter_map(move |volume| match volume["ephemeral"].is_object() {
-        true => Some(format!("{}-{}", name(pod), text(&volume["name"]))),
-        false => volume["persistentVolumeClaim"]["claimName"].as_str().map(str::to_owned),
+fn claims_of(pod: &Pod) -> impl Iterator<Item = String> {
+    pod.spec.or_empty().volumes.or_empty().iter().filter_map(move |volume| match volume.ephemeral {
+        Some(_) => Some(format!("{}-{}", name(&pod.metadata), volume.name)),
+        None => Some(volume.persistent_volume_claim.as_ref()?.claim_name.clone()),
     })
 }
 
 /// Those of a pod's claims that keep it from being scheduled.
-pub(super) fn problems_of(world: &World, pod: &Value) -> Vec<Finding> {
+pub(super) fn problems_of(world: &World, pod: &Pod) -> Vec<Finding> {
     let examine = |claim: String| {
-        let it = Subject::new(&CLAIMS, namespace(pod), &claim);
+        let it = Subject::new(&CLAIMS, namespace(&pod.metadata), &claim);
         // Following such a claim would lead back to this pod.
-        if let Some(claim) = world.get(&it).object().filter(|claim| claim["metadata"]["deletionTimestamp"].is_string())
-        {
-            let finding = Finding::new(&subject(&CLAIMS, claim), Cause::MissingClaim, "is being deleted");
+        if world.get(&it).typed::<Claim>().is_some_and(|claim| is_deleted(&claim.metadata)) {
+            let finding = Finding::new(&it, Cause::MissingClaim, "is being deleted");
             return Some(finding.fix("wait until it is gone, and create it again"));
         }
         let fix = || {
-            (Cause::MissingClaim, format!("create it in namespace {}, or correct claimName in the pod", namespace(pod)))
+            (
+                Cause::MissingClaim,
+                format!("create it in namespace {}, or correct claimName in the pod", namespace(&pod.metadata)),
+            )
         };
         // A claim that waits for a pod's placement is no cause of that.
         let is_own_problem = |finding: &Finding| finding.causes.iter().all(|cause| cause.object.r#type != PODS);
@@ -43,17 +51,17 @@ pub(super) fn problems_of(world: &World, pod: &Value) -> Vec<Finding> {
 }
 
 /// The unfinished pods that mount a claim.
-fn users<'a>(world: &'a World, claim: &Value) -> Vec<&'a Value> {
-    let pods = world.list(&PODS, namespace(claim)).unwrap_or_default().iter();
-    pods.filter(|pod| !pod::is_finished(pod) && claims_of(pod).any(|it| it == name(claim))).collect()
+fn users<'a>(world: &'a World, claim: &Claim) -> Vec<&'a Pod> {
+    let pods = world.list::<Pod>(namespace(&claim.metadata)).unwrap_or_default().into_iter();
+    pods.filter(|pod| !pod::is_finished(pod) && claims_of(pod).any(|it| it == name(&claim.metadata))).collect()
 }
 
-pub(super) fn claim(world: &World, claim: &Value) -> Finding {
-    let (it, volume) = (subject(&CLAIMS, claim), text(&claim["spec"]["volumeName"]));
-    if claim["metadata"]["deletionTimestamp"].is_string() {
+pub(super) fn claim(world: &World, claim: &Claim) -> Finding {
+    let (it, volume) = (subject(claim), claim.spec.or_empty().volume_name.or_empty());
+    if is_deleted(&claim.metadata) {
         return deletion(world, claim);
     }
-    match text(&claim["status"]["phase"]) {
+    match claim.status.or_empty().phase.or_empty() {
         "Bound" => return Finding::new(&it, Cause::Healthy, format!("is bound to the volume {volume}")),
         "Lost" => {
             let finding = Finding::new(&it, Cause::ClaimLost, format!("has lost its volume {volume}"));
@@ -61,14 +69,14 @@ pub(super) fn claim(world: &World, claim: &Value) -> Finding {
         }
         _ => {}
     }
-    let events = world.events(claim, EVENTS);
+    let events = world.events(&claim.metadata, EVENTS);
     let said = |reasons: &[&str]| {
         events
             .iter()
-            .find(|event| reasons.contains(&text(&event["reason"])))
-            .map_or("", |event| text(&event["message"]))
+            .find(|event| reasons.contains(&event.reason.or_empty()))
+            .map_or("", |event| event.message.or_empty())
     };
-    let class_name = text(&claim["spec"]["storageClassName"]);
+    let class_name = claim.spec.or_empty().storage_class_name.or_empty();
     let no_volume = |message: String| {
         let finding = Finding::new(&it, Cause::NoVolume, message).detail(said(&[
             "FailedBinding",
@@ -85,21 +93,20 @@ pub(super) fn claim(world: &World, claim: &Value) -> Finding {
     }
     let class_subject = Subject::new(&STORAGE_CLASSES, "", class_name);
     let class = match world.get(&class_subject) {
-        Found::Object(class) => class,
         Found::Missing => return Finding::because(&it, "is not bound", vec![missing_class(world, &class_subject)]),
-        Found::Unknown => &Value::Null,
+        found => found.typed::<StorageClass>(),
     };
-    let waits = class["volumeBindingMode"] == "WaitForFirstConsumer"
+    let waits = class.is_some_and(|class| class.volume_binding_mode.or_empty() == "WaitForFirstConsumer")
         || !said(&["WaitForFirstConsumer", "WaitForPodScheduled"]).is_empty();
     let failure = said(&["ProvisioningFailed"]);
     // A class that did not exist at first leaves such an event too.
     let failure = if failure.starts_with("storageclass.") { "" } else { failure };
-    if waits && failure.is_empty() && claim["metadata"]["annotations"][SELECTED_NODE].is_null() {
+    if waits && failure.is_empty() && annotation(&claim.metadata, SELECTED_NODE).is_none() {
         return consumer(world, claim);
     }
-    let provisioner = class["provisioner"].as_str().unwrap_or("of its class");
-    let is_late = world.age(&claim["metadata"]["creationTimestamp"]) >= PROVISIONER_SECONDS
-        && events.first().is_none_or(|event| world.age(&event["firstTimestamp"]) >= PROVISIONER_SECONDS);
+    let provisioner = class.map_or("of its class", |class| &class.provisioner);
+    let is_late = world.age(&claim.metadata.creation_timestamp) >= PROVISIONER_SECONDS
+        && events.first().is_none_or(|event| world.age(&event.first_timestamp) >= PROVISIONER_SECONDS);
     match failure {
         _ if provisioner == "kubernetes.io/no-provisioner" => {
             no_volume(format!("finds no matching volume of class {class_name}"))
@@ -116,7 +123,8 @@ pub(super) fn claim(world: &World, claim: &Value) -> Finding {
 }
 
 fn missing_class(world: &World, class: &Subject) -> Finding {
-    let names: Vec<&str> = world.list(&STORAGE_CLASSES, "").unwrap_or_default().iter().map(name).collect();
+    let classes = world.list::<StorageClass>("").unwrap_or_default();
+    let names: Vec<&str> = classes.iter().map(|class| name(&class.metadata)).collect();
     let others = if names.is_empty() {
         String::new()
     } else {
@@ -126,27 +134,30 @@ fn missing_class(world: &World, class: &Subject) -> Finding {
 }
 
 /// The claim is bound when the scheduler places a pod that mounts it.
-fn consumer(world: &World, claim: &Value) -> Finding {
-    let it = subject(&CLAIMS, claim);
+fn consumer(world: &World, claim: &Claim) -> Finding {
+    let it = subject(claim);
     let Some(pod) = users(world, claim).into_iter().next() else {
         let finding = Finding::new(&it, Cause::NoConsumer, "is bound only when a pod uses it, and none does");
         return finding.fix("create a pod that mounts it");
     };
-    if pod["spec"]["nodeName"].is_string() {
-        let finding =
-            Finding::new(&it, Cause::NoVolume, format!("is bound by the scheduler, which pod {} bypasses", name(pod)));
+    if !pod::node_name(pod).is_empty() {
+        let finding = Finding::new(
+            &it,
+            Cause::NoVolume,
+            format!("is bound by the scheduler, which pod {} bypasses", name(&pod.metadata)),
+        );
         return finding.fix("create the pod again with nodeSelector in place of nodeName");
     }
     Finding::because(&it, "is bound when its pod is scheduled", vec![super::scheduling::placement(world, pod)])
 }
 
-fn deletion(world: &World, claim: &Value) -> Finding {
-    let it = subject(&CLAIMS, claim);
-    let Some(pod) = users(world, claim).into_iter().find(|pod| pod["spec"]["nodeName"].is_string()) else {
-        return cluster::deletion(world, &it, claim);
+fn deletion(world: &World, claim: &Claim) -> Finding {
+    let it = subject(claim);
+    let Some(pod) = users(world, claim).into_iter().find(|pod| !pod::node_name(pod).is_empty()) else {
+        return cluster::deletion(world, &it, &claim.metadata);
     };
-    let user = subject(&PODS, pod);
-    let cause = match pod["metadata"]["deletionTimestamp"].is_string() {
+    let user = subject(pod);
+    let cause = match is_deleted(&pod.metadata) {
         true => pod::diagnose(world, pod),
         false => Finding::new(&user, Cause::ClaimInUse, "mounts the claim")
             .fix(format!("kubectl delete {}, or scale its owner down", user.arguments())),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::json;
 
 use super::*;
-use crate::any_kind::{Catalog, Type, name, namespace};
+use crate::any_kind::{Catalog, Type, name, namespace, text};
 
 const TABLE: &str = include_str!("tests/clusters.txt");
 const GUIDE: &str = include_str!("../../../../docs/how-to/why.md");
@@ -21,30 +21,8 @@ struct Case {
 }
 
 fn types() -> Vec<Type> {
-    use world::*;
-    let known = [
-        &PODS,
-        &NODES,
-        &NAMESPACES,
-        &EVENTS,
-        &SERVICES,
-        &SECRETS,
-        &CONFIG_MAPS,
-        &CLAIMS,
-        &DEPLOYMENTS,
-        &REPLICA_SETS,
-        &STATEFUL_SETS,
-        &DAEMON_SETS,
-        &JOBS,
-        &CRON_JOBS,
-        &SLICES,
-        &INGRESSES,
-        &INGRESS_CLASSES,
-        &POLICIES,
-        &STORAGE_CLASSES,
-        &API_SERVICES,
-    ];
-    known.into_iter().cloned().chain([Type::new("example.com/v1", "Widget", "widgets", true)]).collect()
+    let known = object::TYPED.iter().copied().chain([&object::CONFIG_MAPS]);
+    known.cloned().chain([Type::new("example.com/v1", "Widget", "widgets", true)]).collect()
 }
 
 fn type_of(kind: &str) -> Option<Type> {
@@ -93,6 +71,12 @@ fn cases() -> Vec<Case> {
     TABLE.split("\n== ").skip(1).map(case).collect()
 }
 
+fn decoded(r#type: &Type, object: &Value) -> Object {
+    let mut object = object.clone();
+    object["kind"] = json!(r#type.kind);
+    Object::decode(r#type, object.to_string().as_bytes())
+}
+
 /// Responds as the API would.
 fn respond(objects: &[Value], query: &Query) -> Reply {
     let select = |r#type: &Type, keep: &dyn Fn(&Value) -> bool| {
@@ -100,7 +84,7 @@ fn respond(objects: &[Value], query: &Query) -> Reply {
             return Reply::Forbidden;
         }
         let found = objects.iter().filter(|it| r#type.kind.eq_ignore_ascii_case(text(&it["kind"])) && keep(it));
-        Reply::objects(found.map(|it| world::trim(it.clone(), r#type.kind == "Pod")).collect())
+        Reply::objects(found.map(|it| world::trim(decoded(r#type, it))).collect())
     };
     match query {
         Query::Get(it) => select(&it.r#type, &|object| name(object) == it.name && namespace(object) == it.namespace),
@@ -144,8 +128,15 @@ fn solved<T>(objects: &[Value], is_thorough: bool, analyse: impl Fn(&World) -> T
 
 fn explained(case: &Case) -> Explanation {
     let object = case.objects.iter().find(|it| it["metadata"]["uid"] == case.question).unwrap();
-    let subject = world::subject(&type_of(text(&object["kind"])).unwrap(), object);
-    solved(&case.objects, true, |world| Explanation::of(world, &subject, object))
+    let r#type = type_of(text(&object["kind"])).unwrap();
+    let object = decoded(&r#type, object);
+    solved(&case.objects, true, |world| Explanation::of(world, &object.subject(&r#type), &object))
+}
+
+/// The position in a decoder's error depends on how the test has written the object.
+fn without_positions(text: &str) -> String {
+    let lines = text.lines().map(|line| line.split_once(" at line 1 column ").map_or(line, |(line, _)| line));
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 fn causes(finding: &Finding) -> Vec<&'static str> {
@@ -158,7 +149,7 @@ fn every_broken_cluster_is_explained_as_the_table_says() {
     for case in cases() {
         let explanation = explained(&case);
         let cause = case.title.split(':').next().unwrap();
-        if explanation.render() != case.expected || !causes(&explanation.root).contains(&cause) {
+        if without_positions(&explanation.render()) != case.expected || !causes(&explanation.root).contains(&cause) {
             wrong.push(format!("== {}\n{}\n{:?}", case.title, explanation.render(), causes(&explanation.root)));
         }
     }
@@ -184,6 +175,8 @@ fn the_overview_shows_each_problem_once_and_at_its_top() {
     assert_eq!(shown("dependent: from an Ingress down to a Secret"), "deployment/web");
     assert_eq!(shown("node-not-ready: under a pod"), "node/w1 pod/web");
     assert_eq!(shown("selector: a typo"), "service/web");
+    assert_eq!(shown("undecodable: a pod"), "pod/web");
+    assert_eq!(shown("no-endpoints: its only slice cannot be decoded"), "service/legacy endpointslice/legacy-1");
     assert_eq!(shown("in-progress: a new pod"), "");
     assert_eq!(shown("no-consumer: a claim without a pod"), "");
 }

@@ -1,22 +1,92 @@
 //! Why a rollout is stuck, a set lacks pods, or a Job does not finish.
 
-use serde_json::Value;
+use k8s_openapi::{
+    api::{
+        apps::v1::{DaemonSet, Deployment, ReplicaSet, StatefulSet},
+        batch::v1::{CronJob, Job},
+        core::v1::{Pod, ReplicationController},
+    },
+    apimachinery::pkg::apis::meta::v1::ObjectMeta,
+};
 
 use super::{
-    Cause, Finding, World, condition,
+    Cause, Finding, World,
+    fields::{Condition, Conditions as _, OrEmpty as _, annotation, name},
     finding::count,
-    number, pod,
-    world::{CRON_JOBS, DEPLOYMENTS, JOBS, PODS, QUOTAS, REPLICA_SETS, WARNINGS, subject},
+    object::{DAEMON_SETS, QUOTAS, subject},
+    pod,
+    world::WARNINGS,
 };
-use crate::any_kind::{Subject, name, namespace, text};
+use crate::any_kind::Subject;
 
 const REVISION: &str = "deployment.kubernetes.io/revision";
 
-fn is_observed(object: &Value) -> bool {
-    number(&object["status"]["observedGeneration"]) >= number(&object["metadata"]["generation"])
+/// What the kinds that keep a number of pods have in common.
+pub(super) struct Set<'a> {
+    metadata: &'a ObjectMeta,
+    observed_generation: Option<i64>,
+    wanted: i32,
+    present: i32,
+    ready: i32,
+    /// `None` if the kind does not report a refused pod as a condition.
+    failure: Option<Condition<'a>>,
 }
 
-fn readiness(ready: i64, wanted: i64) -> String {
+impl<'a> Set<'a> {
+    pub(super) fn replica_set(set: &'a ReplicaSet) -> Self {
+        let status = set.status.or_empty();
+        Self {
+            metadata: &set.metadata,
+            observed_generation: status.observed_generation,
+            wanted: set.spec.replicas.unwrap_or(0),
+            present: status.replicas,
+            ready: status.ready_replicas.unwrap_or(0),
+            failure: Some(set.condition("ReplicaFailure")),
+        }
+    }
+
+    pub(super) fn replication_controller(set: &'a ReplicationController) -> Self {
+        let status = set.status.or_empty();
+        Self {
+            metadata: &set.metadata,
+            observed_generation: status.observed_generation,
+            wanted: set.spec.or_empty().replicas.unwrap_or(0),
+            present: status.replicas,
+            ready: status.ready_replicas.unwrap_or(0),
+            failure: Some(set.condition("ReplicaFailure")),
+        }
+    }
+
+    pub(super) fn stateful_set(set: &'a StatefulSet) -> Self {
+        let status = set.status.or_empty();
+        Self {
+            metadata: &set.metadata,
+            observed_generation: status.observed_generation,
+            wanted: set.spec.replicas.unwrap_or(0),
+            present: status.replicas,
+            ready: status.ready_replicas.unwrap_or(0),
+            failure: None,
+        }
+    }
+
+    pub(super) fn daemon_set(set: &'a DaemonSet) -> Self {
+        let status = set.status.or_empty();
+        Self {
+            metadata: &set.metadata,
+            observed_generation: status.observed_generation,
+            wanted: status.desired_number_scheduled,
+            present: status.current_number_scheduled,
+            ready: status.number_ready,
+            failure: None,
+        }
+    }
+}
+
+fn is_observed(metadata: &ObjectMeta, observed_generation: Option<i64>) -> bool {
+    observed_generation.unwrap_or(0) >= metadata.generation.unwrap_or(0)
+}
+
+fn readiness(ready: i32, wanted: i32) -> String {
     match wanted {
         0 => "is scaled to 0".to_owned(),
         _ => format!("has {ready} of {} ready", count(wanted, "pod")),
@@ -31,40 +101,45 @@ fn unexplained(it: &Subject, message: String, is_known: bool) -> Finding {
     }
 }
 
-pub(super) fn deployment(world: &World, deployment: &Value) -> Finding {
-    let (it, status) = (subject(&DEPLOYMENTS, deployment), &deployment["status"]);
-    let (wanted, updated) = (number(&deployment["spec"]["replicas"]), number(&status["updatedReplicas"]));
-    let is_rolling = number(&status["replicas"]) > updated;
-    let is_complete =
-        is_observed(deployment) && !is_rolling && updated == wanted && number(&status["availableReplicas"]) >= wanted;
-    let mut message = readiness(number(&status["readyReplicas"]), wanted);
+pub(super) fn deployment(world: &World, deployment: &Deployment) -> Finding {
+    let (it, status) = (subject(deployment), deployment.status.or_empty());
+    let (wanted, updated) = (deployment.spec.replicas.unwrap_or(0), status.updated_replicas.unwrap_or(0));
+    let is_rolling = status.replicas.unwrap_or(0) > updated;
+    let is_complete = is_observed(&deployment.metadata, status.observed_generation)
+        && !is_rolling
+        && updated == wanted
+        && status.available_replicas.unwrap_or(0) >= wanted;
+    let mut message = readiness(status.ready_replicas.unwrap_or(0), wanted);
     if is_rolling {
         message = format!("{message} in an unfinished rollout");
     }
-    let owned = world.owned_by(deployment, &REPLICA_SETS);
+    let owned = world.owned_by::<ReplicaSet>(&deployment.metadata);
     let mut sets = owned.clone().unwrap_or_default();
-    sets.sort_by_key(|set| std::cmp::Reverse(text(&set["metadata"]["annotations"][REVISION]).parse().unwrap_or(0u64)));
-    let examined = sets.iter().map(|set| replicas(world, &subject(&REPLICA_SETS, set), set));
+    let revision =
+        |set: &ReplicaSet| annotation(&set.metadata, REVISION).and_then(|it| it.parse().ok()).unwrap_or(0u64);
+    sets.sort_by_key(|set| std::cmp::Reverse(revision(set)));
+    let examined = sets.iter().map(|set| replicas(world, &subject(*set), &Set::replica_set(set)));
     let mut causes: Vec<Finding> =
         examined.filter(|it| it.needs_attention() || !(is_complete || it.is_healthy())).collect();
-    if deployment["spec"]["paused"] == true && !is_complete {
+    if deployment.spec.paused == Some(true) && !is_complete {
         let paused = Finding::new(&it, Cause::Paused, format!("is paused, and {message}"));
         causes.insert(0, paused.fix(format!("kubectl rollout resume {}", it.arguments())));
     }
     if causes.is_empty() {
-        return match condition(deployment, "Progressing") {
+        return match deployment.condition("Progressing") {
             _ if is_complete => Finding::new(&it, Cause::Healthy, message),
-            stuck if stuck["status"] == "False" && owned.is_some() => {
-                Finding::new(&it, Cause::Condition, message).detail(text(&stuck["message"]))
+            stuck if stuck.is_false() && owned.is_some() => {
+                Finding::new(&it, Cause::Condition, message).detail(stuck.message)
             }
             _ => unexplained(&it, message, owned.is_some()),
         };
     }
-    let is_newest_broken =
-        causes.iter().any(|it| it.needs_attention() && sets.first().is_some_and(|set| name(set) == it.object.name));
-    let has_working = sets.iter().skip(1).any(|set| number(&set["status"]["readyReplicas"]) > 0);
+    let is_newest_broken = causes
+        .iter()
+        .any(|it| it.needs_attention() && sets.first().is_some_and(|set| name(&set.metadata) == it.object.name));
+    let has_working = sets.iter().skip(1).any(|set| set.status.or_empty().ready_replicas.unwrap_or(0) > 0);
     let mut finding = Finding::because(&it, message, causes);
-    if condition(deployment, "Progressing")["reason"] == "ProgressDeadlineExceeded" {
+    if deployment.condition("Progressing").reason == "ProgressDeadlineExceeded" {
         finding = finding.detail("the rollout has passed its progress deadline");
     }
     if is_newest_broken && has_working {
@@ -74,46 +149,39 @@ pub(super) fn deployment(world: &World, deployment: &Value) -> Finding {
     finding
 }
 
-/// A ReplicaSet, StatefulSet, DaemonSet or ReplicationController.
-pub(super) fn replicas(world: &World, it: &Subject, set: &Value) -> Finding {
-    let status = &set["status"];
-    let [wanted, present, ready] = match &*it.r#type.kind {
-        "DaemonSet" => {
-            ["desiredNumberScheduled", "currentNumberScheduled", "numberReady"].map(|field| number(&status[field]))
-        }
-        _ => [&set["spec"]["replicas"], &status["replicas"], &status["readyReplicas"]].map(number),
-    };
-    let message = match (wanted, &*it.r#type.kind) {
-        (0, "DaemonSet") => "selects no node".to_owned(),
-        _ => readiness(ready, wanted),
-    };
-    let owned = world.owned_by(set, &PODS);
+pub(super) fn replicas(world: &World, it: &Subject, set: &Set<'_>) -> Finding {
+    let Set { wanted, present, ready, .. } = *set;
+    let message =
+        if wanted == 0 && it.r#type == DAEMON_SETS { "selects no node".to_owned() } else { readiness(ready, wanted) };
+    let owned = world.owned_by::<Pod>(set.metadata);
     let pods = || owned.iter().flatten().copied();
     let mut causes = pod::problems(world, pods().filter(|pod| !pod::is_finished(pod)));
     causes.retain(|cause| ready < wanted || cause.needs_attention());
     if present < wanted {
-        // Only these two report a refusal as a condition. The others' events outlast the problem.
-        let refusal = match condition(set, "ReplicaFailure") {
-            failure if failure["status"] == "True" => Some(text(&failure["message"])),
-            _ if it.r#type.kind.starts_with("Replica") || !causes.is_empty() => None,
-            _ => last_refusal(world, set),
+        let refusal = match &set.failure {
+            Some(failure) => failure.is_true().then_some(failure.message),
+            // The events outlast the problem.
+            None if causes.is_empty() => last_refusal(world, set.metadata),
+            None => None,
         };
         causes.extend(refusal.map(|message| refused(it, message)));
     }
     if ready < wanted && !causes.iter().any(Finding::needs_attention) {
-        let is_recent = |pod: &&Value| world.age(&pod["metadata"]["creationTimestamp"]) < pod::PATIENCE_SECONDS;
-        causes.extend(pod::problems(world, pods().filter(|pod| pod["status"]["phase"] == "Failed").filter(is_recent)));
+        let is_recent = |pod: &&Pod| world.age(&pod.metadata.creation_timestamp) < pod::PATIENCE_SECONDS;
+        causes.extend(pod::problems(world, pods().filter(|pod| pod::phase(pod) == "Failed").filter(is_recent)));
     }
     match causes.is_empty() {
         false => Finding::because(it, message, causes),
-        true if ready >= wanted && is_observed(set) => Finding::new(it, Cause::Healthy, message),
+        true if ready >= wanted && is_observed(set.metadata, set.observed_generation) => {
+            Finding::new(it, Cause::Healthy, message)
+        }
         true => unexplained(it, message, owned.is_some()),
     }
 }
 
-fn last_refusal<'a>(world: &'a World, owner: &Value) -> Option<&'a str> {
-    let event = world.events(owner, WARNINGS).into_iter().find(|event| event["reason"] == "FailedCreate");
-    event.map(|event| text(&event["message"]))
+fn last_refusal<'a>(world: &'a World, owner: &ObjectMeta) -> Option<&'a str> {
+    let event = world.events(owner, WARNINGS).into_iter().find(|event| event.reason.or_empty() == "FailedCreate");
+    event.map(|event| event.message.or_empty())
 }
 
 /// The API refuses the pods that an owner wants to create.
@@ -143,26 +211,26 @@ fn refused(it: &Subject, message: &str) -> Finding {
     Finding::new(it, Cause::CreateRefused, "may not create a pod").detail(message).fix(fix)
 }
 
-pub(super) fn job(world: &World, job: &Value) -> Finding {
-    let it = subject(&JOBS, job);
-    if condition(job, "Complete")["status"] == "True" {
+pub(super) fn job(world: &World, job: &Job) -> Finding {
+    let it = subject(job);
+    if job.condition("Complete").is_true() {
         return Finding::new(&it, Cause::Healthy, "has completed");
     }
-    if job["spec"]["suspend"] == true {
+    if job.spec.or_empty().suspend == Some(true) {
         return Finding::new(&it, Cause::Paused, "is suspended").fix("set spec.suspend to false");
     }
-    let owned = world.owned_by(job, &PODS);
+    let owned = world.owned_by::<Pod>(&job.metadata);
     let causes = pod::problems(world, owned.iter().flatten().copied());
-    let failed = condition(job, "Failed");
-    if failed["status"] == "True" {
-        let finding = Finding::new(&it, Cause::JobFailed, "has failed").detail(text(&failed["message"]));
+    let failed = job.condition("Failed");
+    if failed.is_true() {
+        let finding = Finding::new(&it, Cause::JobFailed, "has failed").detail(failed.message);
         return Finding { causes, ..finding.fix("correct the cause, then delete the Job and create it again") };
     }
     if !causes.is_empty() {
         return Finding::because(&it, "has not completed", causes);
     }
-    match number(&job["status"]["active"]) {
-        0 => match last_refusal(world, job) {
+    match job.status.or_empty().active.unwrap_or(0) {
+        0 => match last_refusal(world, &job.metadata) {
             Some(message) => refused(&it, message),
             None => Finding::new(&it, Cause::InProgress, "is about to create a pod"),
         },
@@ -170,15 +238,14 @@ pub(super) fn job(world: &World, job: &Value) -> Finding {
     }
 }
 
-pub(super) fn cron_job(world: &World, cron_job: &Value) -> Finding {
-    let it = Subject::new(&CRON_JOBS, namespace(cron_job), name(cron_job));
-    let Some(jobs) = world.owned_by(cron_job, &JOBS) else {
+pub(super) fn cron_job(world: &World, cron_job: &CronJob) -> Finding {
+    let it = subject(cron_job);
+    let Some(jobs) = world.owned_by::<Job>(&cron_job.metadata) else {
         return Finding::new(&it, Cause::Unknown, "has Jobs that you may not read");
     };
-    let latest =
-        jobs.into_iter().max_by_key(|job| text(&job["metadata"]["creationTimestamp"])).map(|latest| job(world, latest));
+    let latest = jobs.into_iter().max_by_key(|job| &job.metadata.creation_timestamp).map(|latest| job(world, latest));
     match latest {
-        _ if cron_job["spec"]["suspend"] == true => Finding::new(&it, Cause::Healthy, "is suspended"),
+        _ if cron_job.spec.suspend == Some(true) => Finding::new(&it, Cause::Healthy, "is suspended"),
         None => Finding::new(&it, Cause::Healthy, "has no Job at present"),
         Some(latest) if latest.is_healthy() => {
             Finding::new(&it, Cause::Healthy, format!("its latest Job {}", latest.message))

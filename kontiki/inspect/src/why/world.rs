@@ -3,33 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
+use k8s_openapi::{
+    api::core::v1::{Container, Event, Pod, PodCondition, PodSpec, PodStatus},
+    apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time},
+};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 
-use super::{number, pod};
-use crate::any_kind::{Catalog, Subject, Type, encode, items, name, namespace, text};
-
-pub(super) static PODS: Type = Type::new("v1", "Pod", "pods", true);
-pub(super) static NODES: Type = Type::new("v1", "Node", "nodes", false);
-pub(super) static NAMESPACES: Type = Type::new("v1", "Namespace", "namespaces", false);
-pub(super) static EVENTS: Type = Type::new("v1", "Event", "events", true);
-pub(super) static SERVICES: Type = Type::new("v1", "Service", "services", true);
-pub(super) static SECRETS: Type = Type::new("v1", "Secret", "secrets", true);
-pub(super) static CONFIG_MAPS: Type = Type::new("v1", "ConfigMap", "configmaps", true);
-pub(super) static QUOTAS: Type = Type::new("v1", "ResourceQuota", "resourcequotas", true);
-pub(super) static CLAIMS: Type = Type::new("v1", "PersistentVolumeClaim", "persistentvolumeclaims", true);
-pub(super) static DEPLOYMENTS: Type = Type::new("apps/v1", "Deployment", "deployments", true);
-pub(super) static REPLICA_SETS: Type = Type::new("apps/v1", "ReplicaSet", "replicasets", true);
-pub(super) static STATEFUL_SETS: Type = Type::new("apps/v1", "StatefulSet", "statefulsets", true);
-pub(super) static DAEMON_SETS: Type = Type::new("apps/v1", "DaemonSet", "daemonsets", true);
-pub(super) static JOBS: Type = Type::new("batch/v1", "Job", "jobs", true);
-pub(super) static CRON_JOBS: Type = Type::new("batch/v1", "CronJob", "cronjobs", true);
-pub(super) static SLICES: Type = Type::new("discovery.k8s.io/v1", "EndpointSlice", "endpointslices", true);
-pub(super) static INGRESSES: Type = Type::new("networking.k8s.io/v1", "Ingress", "ingresses", true);
-pub(super) static INGRESS_CLASSES: Type = Type::new("networking.k8s.io/v1", "IngressClass", "ingressclasses", false);
-pub(super) static POLICIES: Type = Type::new("networking.k8s.io/v1", "NetworkPolicy", "networkpolicies", true);
-pub(super) static STORAGE_CLASSES: Type = Type::new("storage.k8s.io/v1", "StorageClass", "storageclasses", false);
-pub(super) static API_SERVICES: Type = Type::new("apiregistration.k8s.io/v1", "APIService", "apiservices", false);
+use super::{
+    fields::{OrEmpty as _, name, namespace},
+    object::{Kind, Object, subject},
+    pod,
+};
+use crate::any_kind::{Catalog, Subject, Type, encode};
 
 pub(super) const WARNINGS: &str = "type=Warning";
 const LOG_LINES: usize = 5;
@@ -48,37 +33,42 @@ pub(super) enum Query {
 pub(super) enum Reply {
     Types(Catalog),
     /// Sorted by namespace and name, and their positions by the UIDs that they are about: an owner's, or an event's subject's.
-    Objects(Vec<Value>, BTreeMap<String, Vec<usize>>),
+    Objects(Vec<Object>, BTreeMap<String, Vec<usize>>),
     Log(String),
     Forbidden,
 }
 
 impl Reply {
-    pub(super) fn objects(mut objects: Vec<Value>) -> Self {
-        objects.sort_by(|a, b| (namespace(a), name(a)).cmp(&(namespace(b), name(b))));
+    pub(super) fn objects(mut objects: Vec<Object>) -> Self {
+        objects.sort_by(|a, b| key(a).cmp(&key(b)));
         let mut index: BTreeMap<String, Vec<usize>> = BTreeMap::new();
         for (at, object) in objects.iter().enumerate() {
-            let references = items(&object["metadata"]["ownerReferences"]).iter().chain(object.get("involvedObject"));
-            for reference in references {
-                index.entry(text(&reference["uid"]).to_owned()).or_default().push(at);
+            let owners = object.metadata().owner_references.or_empty().iter().map(|owner| owner.uid.as_str());
+            for uid in owners.chain(Event::of(object).map(|event| event.involved_object.uid.or_empty())) {
+                index.entry(uid.to_owned()).or_default().push(at);
             }
         }
         Self::Objects(objects, index)
     }
 }
 
+fn key(object: &Object) -> (&str, &str) {
+    (namespace(object.metadata()), name(object.metadata()))
+}
+
 /// The result of looking for one object.
 #[derive(Clone, Copy)]
 pub(super) enum Found<'a> {
-    Object(&'a Value),
+    Object(&'a Object),
     Missing,
     /// Not fetched yet, or forbidden.
     Unknown,
 }
 
 impl<'a> Found<'a> {
-    pub(super) fn object(self) -> Option<&'a Value> {
-        if let Self::Object(object) = self { Some(object) } else { None }
+    /// `None` also if it cannot be decoded.
+    pub(super) fn typed<K: Kind>(self) -> Option<&'a K> {
+        if let Self::Object(object) = self { K::of(object) } else { None }
     }
 }
 
@@ -113,9 +103,24 @@ impl World {
         names.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
+    /// The fetched objects that cannot be decoded, each with the error. Typed lookups leave them out.
+    pub(super) fn undecodable(&self) -> BTreeMap<Subject, &str> {
+        let mut found = BTreeMap::new();
+        for (query, reply) in &self.replies {
+            let (Query::Get(Subject { r#type, .. }) | Query::List(r#type, ..)) = query else { continue };
+            let Reply::Objects(objects, _) = reply else { continue };
+            for object in objects {
+                if let Object::Undecodable(_, error) = object {
+                    found.insert(object.subject(r#type), error.as_str());
+                }
+            }
+        }
+        found
+    }
+
     /// Seconds since a time; 0 if it is none.
-    pub(super) fn age(&self, time: &Value) -> i64 {
-        api::time::parse(text(time)).map_or(0, |time| self.now.as_second() - time.as_second())
+    pub(super) fn age(&self, time: &Option<Time>) -> i64 {
+        time.as_ref().map_or(0, |time| self.now.as_second() - time.0.as_second())
     }
 
     fn ask(&self, query: Query) -> Option<&Reply> {
@@ -139,35 +144,41 @@ impl World {
     }
 
     /// The objects of a namespace, or of all if that is empty. `None` if they are unknown.
-    pub(super) fn list(&self, r#type: &Type, within: &str) -> Option<&[Value]> {
+    pub(super) fn objects(&self, r#type: &Type, within: &str) -> Option<&[Object]> {
         let Reply::Objects(all, _) = self.listed(r#type, within, "")? else { return None };
         if within.is_empty() || !r#type.namespaced {
             return Some(all);
         }
-        Some(&all[all.partition_point(|it| namespace(it) < within)..all.partition_point(|it| namespace(it) <= within)])
+        Some(&all[all.partition_point(|it| key(it).0 < within)..all.partition_point(|it| key(it).0 <= within)])
     }
 
-    fn about(&self, r#type: &Type, object: &Value, selector: &'static str) -> Option<Vec<&Value>> {
-        let Reply::Objects(all, index) = self.listed(r#type, namespace(object), selector)? else { return None };
-        Some(index.get(text(&object["metadata"]["uid"])).into_iter().flatten().map(|at| &all[*at]).collect())
+    /// The same for one of the typed kinds.
+    pub(super) fn list<K: Kind>(&self, within: &str) -> Option<Vec<&K>> {
+        Some(self.objects(K::r#type(), within)?.iter().filter_map(K::of).collect())
     }
 
-    pub(super) fn owned_by(&self, owner: &Value, r#type: &Type) -> Option<Vec<&Value>> {
-        self.about(r#type, owner, "")
+    fn about<K: Kind>(&self, object: &ObjectMeta, selector: &'static str) -> Option<Vec<&K>> {
+        let Reply::Objects(all, index) = self.listed(K::r#type(), namespace(object), selector)? else { return None };
+        Some(index.get(object.uid.or_empty()).into_iter().flatten().filter_map(|at| K::of(&all[*at])).collect())
+    }
+
+    pub(super) fn owned_by<K: Kind>(&self, owner: &ObjectMeta) -> Option<Vec<&K>> {
+        self.about(owner, "")
     }
 
     /// The events of an object that a field selector admits, newest first.
-    pub(super) fn events(&self, object: &Value, selector: &'static str) -> Vec<&Value> {
-        let mut events = self.about(&EVENTS, object, selector).unwrap_or_default();
+    pub(super) fn events(&self, object: &ObjectMeta, selector: &'static str) -> Vec<&Event> {
+        let mut events = self.about::<Event>(object, selector).unwrap_or_default();
         events.reverse();
         events.sort_by_key(|event| self.event_age(event));
         events
     }
 
     /// Seconds since it last happened.
-    pub(super) fn event_age(&self, event: &Value) -> i64 {
-        let times = [&event["series"]["lastObservedTime"], &event["lastTimestamp"], &event["eventTime"]];
-        times.into_iter().find(|time| time.is_string()).map_or(0, |time| self.age(time))
+    pub(super) fn event_age(&self, event: &Event) -> i64 {
+        let repeated = event.series.as_ref().and_then(|series| series.last_observed_time.as_ref()).map(|it| it.0);
+        let last = repeated.or(event.last_timestamp.as_ref().map(|it| it.0));
+        self.age(&last.or(event.event_time.as_ref().map(|it| it.0)).map(Time))
     }
 
     pub(super) fn get(&self, subject: &Subject) -> Found<'_> {
@@ -176,8 +187,7 @@ impl World {
             return Found::Unknown;
         };
         let wanted = (subject.namespace.as_str(), subject.name.as_str());
-        all.binary_search_by(|it| (namespace(it), name(it)).cmp(&wanted))
-            .map_or(Found::Missing, |at| Found::Object(&all[at]))
+        all.binary_search_by(|it| key(it).cmp(&wanted)).map_or(Found::Missing, |at| Found::Object(&all[at]))
     }
 
     pub(super) fn find_type(&self, name: &str) -> Option<&Type> {
@@ -185,10 +195,10 @@ impl World {
     }
 
     /// The last lines of a container's current or previous run.
-    pub(super) fn log(&self, pod: &Value, container: &str, previous: bool) -> Vec<&str> {
+    pub(super) fn log(&self, pod: &Pod, container: &str, previous: bool) -> Vec<&str> {
         let options =
             format!("container={}&previous={previous}&tailLines={LOG_LINES}&limitBytes=65536", encode(container));
-        let query = Query::Log(format!("{}/log?{options}", subject(&PODS, pod).path()));
+        let query = Query::Log(format!("{}/log?{options}", subject(pod).path()));
         match self.is_thorough.then(|| self.ask(query)).flatten() {
             Some(Reply::Log(log)) => log.lines().filter(|line| !line.trim().is_empty()).take(LOG_LINES).collect(),
             _ => Vec::new(),
@@ -196,25 +206,25 @@ impl World {
     }
 }
 
-pub(super) fn subject(r#type: &Type, object: &Value) -> Subject {
-    Subject::new(r#type, namespace(object), name(object))
-}
-
 /// Drops what no analysis reads. Of a pod that is fine, that is nearly everything.
-pub(super) fn trim(mut object: Value, is_pod: bool) -> Value {
-    let is_fine = is_pod
-        && pod::is_ready(&object)
-        && pod::containers(&object).all(|(_, status)| number(&status["restartCount"]) == 0);
-    if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
-        metadata.retain(|field, _| field != "managedFields" && !(is_fine && field == "annotations"));
+pub(super) fn trim(mut object: Object) -> Object {
+    object.metadata_mut().managed_fields = None;
+    if let Object::Pod(pod) = &mut object
+        && pod::is_ready(pod)
+        && pod::statuses(pod).all(|(_, status)| status.restart_count == 0)
+    {
+        let ports = pod::containers(pod).flat_map(|container| container.ports.or_empty()).cloned().collect();
+        let spec = pod.spec.take().unwrap_or_default();
+        let mut volumes = spec.volumes.unwrap_or_default();
+        volumes.retain(|volume| volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some());
+        volumes.shrink_to_fit();
+        let containers = vec![Container { ports: Some(ports), ..Container::default() }];
+        let ready = PodCondition { type_: "Ready".to_owned(), status: "True".to_owned(), ..PodCondition::default() };
+        let (phase, conditions) = (Some("Running".to_owned()), Some(vec![ready]));
+        pod.metadata.annotations = None;
+        pod.spec =
+            Some(PodSpec { node_name: spec.node_name, containers, volumes: Some(volumes), ..PodSpec::default() });
+        pod.status = Some(PodStatus { phase, conditions, ..PodStatus::default() });
     }
-    if !is_fine {
-        return object;
-    }
-    let ports: Vec<&Value> = pod::containers(&object).flat_map(|(container, _)| items(&container["ports"])).collect();
-    json!({
-        "metadata": object["metadata"],
-        "spec": {"nodeName": object["spec"]["nodeName"], "containers": [{"ports": ports}], "volumes": object["spec"]["volumes"]},
-        "status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]},
-    })
+    object
 }
