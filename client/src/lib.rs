@@ -13,6 +13,7 @@ pub mod cache;
 pub mod changes;
 mod connection;
 pub mod csi_translation;
+pub mod decoders;
 pub mod event_recorder;
 pub mod kube_client;
 pub mod kubeconfig;

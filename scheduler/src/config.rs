@@ -135,7 +135,7 @@ impl SchedulerConfiguration {
     /// # Errors
     /// If the text is not a valid `KubeSchedulerConfiguration`, or asks for something that is not supported.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
-        let value: Value = serde_saphyr::from_str(text).map_err(|error| ConfigError::at("not valid YAML", error))?;
+        let value = client::decoders::yaml(text).map_err(|error| ConfigError::at("not valid YAML", error))?;
         let Value::Object(mut fields) = value else { return Err(ConfigError(format!("expected a {KIND}"))) };
         for (field, expected) in [("apiVersion", API_VERSION), ("kind", KIND)] {
             if fields.remove(field).is_none_or(|value| value != expected) {

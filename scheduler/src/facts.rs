@@ -1,18 +1,15 @@
 //! Projections of the caches: what the scheduler keeps of each object.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use apimachinery::quantity::Quantity;
 use apimachinery::stored::StoredObject;
+use client::decoders;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{
-    Node, Pod, PodAffinityTerm, PodSpec, PodStatus, Service, Taint, WeightedPodAffinityTerm,
-};
-use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::Resource;
+use k8s_openapi::api::core::v1::{Node, Pod, PodAffinityTerm, PodSpec, PodStatus, Taint, WeightedPodAffinityTerm};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 
 use crate::placed::{HostPort, Placed, PodFacts};
 use crate::resources::{Resources, assumed_use, requests};
@@ -137,23 +134,24 @@ pub(crate) struct Budget {
     pub(crate) disrupted: BTreeSet<Box<str>>,
 }
 
-fn decode<T: DeserializeOwned>(object: &StoredObject, kind: &str) -> Option<T> {
+/// Only pods are decoded by code of this crate: any other decoder would add much to its build and nothing to its speed.
+fn decode<T: Resource>(object: &StoredObject, decoder: fn(&StoredObject) -> serde_json::Result<T>) -> Option<T> {
     let name = &object.header().name;
-    client::cache::decode(object).inspect_err(|error| tracing::error!(kind, %name, %error, "cannot decode")).ok()
+    decoder(object).inspect_err(|error| tracing::error!(kind = T::KIND, %name, %error, "cannot decode")).ok()
 }
 
 /// A pod, or nothing when it cannot be read.
 pub(crate) fn pod(object: &StoredObject) -> Option<Arc<PodInfo>> {
-    let pod = without_metadata(object).or_else(|| decode(object, "Pod"))?;
+    let mut pod = without_metadata(object).or_else(|| decode(object, decoders::pod))?;
+    hold_allocated_requests(&mut pod);
     let header = object.header();
     let (spec, status) = (pod.spec.as_ref()?, pod.status.as_ref());
     let controller = header.owner_references.iter().find(|owner| owner.controller);
     let scheduler = spec.scheduler_name.as_deref().unwrap_or(DEFAULT_SCHEDULER);
-    let sized = with_allocated_requests(&pod, spec);
     let facts = PodFacts {
         node: spec.node_name.as_deref().unwrap_or_default().into(),
-        requests: requests(&sized),
-        assumed_use: assumed_use(&sized),
+        requests: requests(spec),
+        assumed_use: assumed_use(spec),
         host_ports: host_ports(spec),
         finished: matches!(status.and_then(|status| status.phase.as_deref()), Some("Succeeded" | "Failed")),
         deleting: header.deleting,
@@ -206,9 +204,8 @@ fn without_metadata(object: &StoredObject) -> Option<Pod> {
 
 /// During a resize a container holds the larger of what it asks for and what it has. If the node has found the resize
 /// infeasible, it holds only what it has.
-fn with_allocated_requests<'a>(pod: &Pod, spec: &'a PodSpec) -> Cow<'a, PodSpec> {
-    let mut sized = Cow::Borrowed(spec);
-    let Some(status) = &pod.status else { return sized };
+fn hold_allocated_requests(pod: &mut Pod) {
+    let (Some(spec), Some(status)) = (&mut pod.spec, &pod.status) else { return };
     let mut conditions = status.conditions.iter().flatten();
     let infeasible = conditions
         .any(|condition| condition.type_ == "PodResizePending" && condition.reason.as_deref() == Some("Infeasible"));
@@ -216,21 +213,16 @@ fn with_allocated_requests<'a>(pod: &Pod, spec: &'a PodSpec) -> Cow<'a, PodSpec>
     for container in status.container_statuses.iter().chain(&status.init_container_statuses).flatten() {
         let applied = container.resources.iter().flat_map(|resources| &resources.requests);
         for (resource, held) in applied.chain(&container.allocated_resources).flatten() {
-            let mut all = sized.containers.iter().chain(sized.init_containers.iter().flatten());
-            let Some(position) = all.position(|known| known.name == container.name) else { break };
-            let known = sized.containers.iter().chain(sized.init_containers.iter().flatten()).nth(position);
-            let asked = known.and_then(|known| known.resources.as_ref()?.requests.as_ref()?.get(resource));
+            let mut all = spec.containers.iter_mut().chain(spec.init_containers.iter_mut().flatten());
+            let Some(known) = all.find(|known| known.name == container.name) else { break };
+            let asked = known.resources.as_ref().and_then(|resources| resources.requests.as_ref()?.get(resource));
             if asked == Some(held) || (!infeasible && asked.is_some_and(|asked| milli(&asked.0) > milli(&held.0))) {
                 continue;
             }
-            let PodSpec { containers, init_containers, .. } = sized.to_mut();
-            if let Some(known) = containers.iter_mut().chain(init_containers.iter_mut().flatten()).nth(position) {
-                let requests = known.resources.get_or_insert_default().requests.get_or_insert_default();
-                requests.insert(resource.clone(), held.clone());
-            }
+            let requests = known.resources.get_or_insert_default().requests.get_or_insert_default();
+            requests.insert(resource.clone(), held.clone());
         }
     }
-    sized
 }
 
 /// The API server has already merged `matchLabelKeys` and `mismatchLabelKeys` into the selectors.
@@ -283,7 +275,7 @@ fn host_ports(spec: &PodSpec) -> Box<[HostPort]> {
 
 /// A node, or nothing when it cannot be read.
 pub(crate) fn node(object: &StoredObject) -> Option<Arc<NodeDetails>> {
-    let node: Node = decode(object, "Node")?;
+    let node = decode(object, decoders::node)?;
     let images = node.status.iter().flat_map(|status| status.images.iter().flatten());
     let images = images.flat_map(|image| {
         image.names.iter().flatten().map(|name| (name.as_str().into(), image.size_bytes.unwrap_or_default()))
@@ -309,14 +301,14 @@ fn node_facts(node: &Node) -> NodeFacts {
 
 /// The pods that a Service selects; nothing if it has no selector.
 pub(crate) fn service(object: &StoredObject) -> Option<PodSelector> {
-    let labels = decode::<Service>(object, "Service")?.spec?.selector.filter(|labels| !labels.is_empty())?;
+    let labels = decode(object, decoders::service)?.spec?.selector.filter(|labels| !labels.is_empty())?;
     let selector = Selector::new(labels.iter().map(|(key, value)| equals(key, value)));
     Some(PodSelector::in_namespace(&object.header().namespace, Some(selector)))
 }
 
 /// A PodDisruptionBudget; nothing if it selects no pod.
 pub(crate) fn budget(object: &StoredObject) -> Option<Budget> {
-    let budget: PodDisruptionBudget = decode(object, "PodDisruptionBudget")?;
+    let budget = decode(object, decoders::pod_disruption_budget)?;
     let selector = Selector::parse(&budget.spec?.selector?)?;
     let status = budget.status.unwrap_or_default();
     Some(Budget {

@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use apimachinery::stored::StoredObject;
 use client::storage::{self, Claim, CsiVolume, NO_PROVISIONER, Volume, WAIT_FOR_FIRST_CONSUMER, claim_name};
-use client::{Key, Resource, csi_translation};
+use client::{Key, Resource, csi_translation, decoders};
 use k8s_openapi::api::core::v1::{self as core, PodSpec, TopologySelectorTerm};
-use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
 
 use super::decode;
 use crate::selectors::Selector;
@@ -101,15 +100,15 @@ pub(crate) struct Attachment {
 pub(crate) type Limits = BTreeMap<String, usize>;
 
 pub(crate) fn claim(object: &StoredObject) -> Option<Arc<Claim>> {
-    Some(Arc::new(Claim::new(&decode(object, "PersistentVolumeClaim")?)))
+    Some(Arc::new(Claim::new(&decode(object, decoders::persistent_volume_claim)?)))
 }
 
 pub(crate) fn volume(object: &StoredObject) -> Option<Arc<Volume>> {
-    Some(Arc::new(Volume::new(&decode(object, "PersistentVolume")?)))
+    Some(Arc::new(Volume::new(&decode(object, decoders::persistent_volume)?)))
 }
 
 pub(crate) fn class(object: &StoredObject) -> Option<Arc<Class>> {
-    let class: StorageClass = decode(object, "StorageClass")?;
+    let class = decode(object, decoders::storage_class)?;
     let provisioner = csi_translation::driver_of_provisioner(&class.provisioner).unwrap_or(&class.provisioner);
     Some(Arc::new(Class {
         provisioner: (provisioner != NO_PROVISIONER).then(|| provisioner.to_owned()),
@@ -120,12 +119,12 @@ pub(crate) fn class(object: &StoredObject) -> Option<Arc<Class>> {
 
 /// Whether a CSIDriver publishes its capacity.
 pub(crate) fn driver(object: &StoredObject) -> bool {
-    decode::<CSIDriver>(object, "CSIDriver").is_some_and(|driver| driver.spec.storage_capacity == Some(true))
+    decode(object, decoders::csi_driver).is_some_and(|driver| driver.spec.storage_capacity == Some(true))
 }
 
 /// Nothing if no node can use it.
 pub(crate) fn capacity(object: &StoredObject) -> Option<Capacity> {
-    let capacity: CSIStorageCapacity = decode(object, "CSIStorageCapacity")?;
+    let capacity = decode(object, decoders::csi_storage_capacity)?;
     Some(Capacity {
         nodes: Selector::parse(capacity.node_topology.as_ref()?)?,
         bytes: storage::bytes(capacity.maximum_volume_size.as_ref().or(capacity.capacity.as_ref())?),
@@ -135,13 +134,13 @@ pub(crate) fn capacity(object: &StoredObject) -> Option<Capacity> {
 
 /// Nothing if no driver of the CSINode has a limit.
 pub(crate) fn limits(object: &StoredObject) -> Option<Limits> {
-    let drivers = decode::<CSINode>(object, "CSINode")?.spec.drivers.into_iter();
+    let drivers = decode(object, decoders::csi_node)?.spec.drivers.into_iter();
     let limits: Limits =
         drivers.filter_map(|driver| Some((driver.name, usize::try_from(driver.allocatable?.count?).ok()?))).collect();
     (!limits.is_empty()).then_some(limits)
 }
 
 pub(crate) fn attachment(object: &StoredObject) -> Option<Attachment> {
-    let spec = decode::<VolumeAttachment>(object, "VolumeAttachment")?.spec;
+    let spec = decode(object, decoders::volume_attachment)?.spec;
     Some(Attachment { node: spec.node_name, volume: spec.source.persistent_volume_name? })
 }

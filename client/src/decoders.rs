@@ -1,0 +1,40 @@
+//! Decoders that are not generic, so that each is compiled once, here.
+//!
+//! A generic decoder is compiled again in every crate that calls it, at that crate's optimisation level, and those of the
+//! API types are very large. A crate at level 0 or 1 reuses the instances of this crate, also when it calls
+//! [`crate::cache::decode`] or [`crate::readable::decode`]; a crate at a higher level has to call these functions.
+
+use apimachinery::stored::StoredObject;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Service};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
+
+macro_rules! decoders {
+    ($($function:ident: $kind:ty,)*) => {$(
+        #[doc = concat!("[`crate::cache::decode`] for a [`", stringify!($kind), "`].")]
+        #[inline(never)]
+        pub fn $function(object: &StoredObject) -> Result<$kind, serde_json::Error> {
+            crate::cache::decode(object)
+        }
+    )*};
+}
+
+decoders! {
+    pod: Pod,
+    node: Node,
+    service: Service,
+    pod_disruption_budget: PodDisruptionBudget,
+    persistent_volume_claim: PersistentVolumeClaim,
+    persistent_volume: PersistentVolume,
+    storage_class: StorageClass,
+    csi_driver: CSIDriver,
+    csi_node: CSINode,
+    csi_storage_capacity: CSIStorageCapacity,
+    volume_attachment: VolumeAttachment,
+}
+
+/// A YAML document of any form, or what is wrong with it.
+#[inline(never)]
+pub fn yaml(text: &str) -> Result<serde_json::Value, String> {
+    serde_saphyr::from_str(text).map_err(|error| error.to_string())
+}
