@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use apimachinery::selector::{LabelSelector, Operator, Requirement};
 use apimachinery::stored::StoredObject;
 use client::storage::{self, Claim, CsiVolume, NO_PROVISIONER, Volume, WAIT_FOR_FIRST_CONSUMER, claim_name};
 use client::{Key, Resource, csi_translation, decoders};
@@ -66,16 +67,14 @@ pub(crate) struct Class {
     pub(crate) provisioner: Option<String>,
     pub(crate) waits_for_consumer: bool,
     /// Empty allows every node.
-    topologies: Vec<TopologySelectorTerm>,
+    topologies: Vec<LabelSelector>,
 }
 
 impl Class {
     pub(crate) fn allows(&self, labels: &BTreeMap<String, String>) -> bool {
-        let matches = |term: &TopologySelectorTerm| {
-            let all = term.match_label_expressions.as_deref().unwrap_or_default();
-            !all.is_empty()
-                && all.iter().all(|one| labels.get(&one.key).is_some_and(|value| one.values.contains(value)))
-        };
+        // An empty term matches no node.
+        let matches =
+            |term: &LabelSelector| !term.is_everything() && term.matches(|key| labels.get(key).map(String::as_str));
         self.topologies.is_empty() || self.topologies.iter().any(matches)
     }
 }
@@ -113,8 +112,13 @@ pub(crate) fn class(object: &StoredObject) -> Option<Arc<Class>> {
     Some(Arc::new(Class {
         provisioner: (provisioner != NO_PROVISIONER).then(|| provisioner.to_owned()),
         waits_for_consumer: class.volume_binding_mode.as_deref() == Some(WAIT_FOR_FIRST_CONSUMER),
-        topologies: class.allowed_topologies.clone().unwrap_or_default(),
+        topologies: class.allowed_topologies.iter().flatten().map(topology).collect(),
     }))
+}
+
+fn topology(term: &TopologySelectorTerm) -> LabelSelector {
+    let all = term.match_label_expressions.iter().flatten();
+    all.map(|one| Requirement { key: one.key.clone(), operator: Operator::In(one.values.clone()) }).collect()
 }
 
 /// Whether a CSIDriver publishes its capacity.

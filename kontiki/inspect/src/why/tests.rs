@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::json;
 
 use super::*;
-use crate::any_kind::{Catalog, Type, name, namespace, text};
+use crate::any_kind::{Catalog, Type, name, text};
 
 const TABLE: &str = include_str!("tests/clusters.txt");
 const GUIDE: &str = include_str!("../../../../docs/how-to/why.md");
@@ -69,6 +69,10 @@ fn cases() -> Vec<Case> {
         Case { title, question, objects, expected: expected.trim_end() }
     };
     TABLE.split("\n== ").skip(1).map(case).collect()
+}
+
+fn namespace(object: &Value) -> &str {
+    text(&object["metadata"]["namespace"])
 }
 
 fn decoded(r#type: &Type, object: &Value) -> Object {
