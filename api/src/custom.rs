@@ -7,58 +7,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use arc_swap::ArcSwapOption;
-use jiff::Timestamp;
-
 use crate::json_path::JsonPath;
-use crate::kind::{ALL_VERBS, Generation, Kind, READ_AND_CHANGE, ScaleFields, Scope, SelectableField, Subresource};
-use crate::meta;
-use crate::object::Object;
 use crate::schema::{FieldDef, FieldKind, PatchStrategy, Topology, Type, TypeDef, types};
-use crate::size::clip;
-use crate::structural::{Property, Slot, Structural, default_within, drop_nulls, validate, validate_root};
-use crate::table::{Cell, Column, Row, age_column, name_column};
-use crate::time;
-use crate::validation::{Errors, Path};
-use crate::value::{Node, Struct};
+use crate::strategy::custom::{Slots, Source};
+use crate::strategy::{ALL_VERBS, Generation, Kind, READ_AND_CHANGE, ScaleFields, Scope, SelectableField, Subresource};
+use crate::structural::{Property, Slot, Structural};
+use crate::table::{Column, age_column, name_column};
+use crate::validation_rules::Level;
 
 mod definition;
-mod rules;
 
 pub use definition::{Definition, Version};
-pub(crate) use rules::Checker;
-pub use rules::RuleHost;
 
-/// A cell of a table shows so much of a value.
-const CELL_BYTES: usize = 16 * 1024;
+pub use crate::strategy::Custom;
+pub use crate::validation_rules::RuleHost;
+
 /// What is left to do with the objects of a definition that is being deleted: anything but making new ones.
 const VERBS_WHILE_DELETED: &[&str] = &["delete", "deletecollection", "get", "list", "patch", "update", "watch"];
-
-/// What a kind has that was defined at run time.
-#[derive(Debug)]
-pub struct Custom {
-    slots: &'static Slots,
-    list_kind: &'static str,
-    cells: Box<[Source]>,
-    has_conversion_webhook: bool,
-}
-
-/// The replaceable parts of one version.
-#[derive(Debug, Default)]
-struct Slots {
-    schema: Slot,
-    rules: ArcSwapOption<rules::Level>,
-}
-
-// A rule is compiled once and never changed, so a panic cannot leave one half written.
-impl std::panic::RefUnwindSafe for Slots {}
-
-/// Where the value of a cell is.
-#[derive(Debug)]
-struct Source {
-    path: Option<JsonPath>,
-    ty: &'static str,
-}
 
 /// Makes kinds of definitions.
 #[derive(Default)]
@@ -66,109 +31,6 @@ pub struct Compiler {
     texts: BTreeSet<&'static str>,
     slots: BTreeMap<(String, String, String), &'static Slots>,
     kinds: BTreeMap<String, &'static Kind>,
-}
-
-impl Custom {
-    /// The name of the kind of a list.
-    pub fn list_kind(&self) -> &'static str {
-        self.list_kind
-    }
-
-    /// Whether a webhook converts between the versions.
-    pub fn has_conversion_webhook(&self) -> bool {
-        self.has_conversion_webhook
-    }
-
-    /// Where the schema stands.
-    pub fn slot(&self) -> &'static Slot {
-        &self.slots.schema
-    }
-
-    pub(crate) fn has_default_status(&self) -> bool {
-        self.slot().load().property("status").is_some_and(|status| status.default.is_some())
-    }
-
-    pub(crate) fn default(&self, body: &mut Struct) {
-        let schema = self.slot().load();
-        let mut added = crate::size::Size::default();
-        for name in schema.property_names() {
-            let Some(property) = schema.property(name) else { continue };
-            let own = body.ty().field(name).filter(|(_, field)| matches!(field.kind, FieldKind::Open(_)));
-            let Some((index, _)) = own else { continue };
-            if let Some(value) = &property.default
-                && body.get(name).is_none_or(|present| *present == Node::Null && !property.nullable)
-            {
-                body.put(index, value.clone());
-            }
-            if !property.nullable && body.get(name) == Some(&Node::Null) {
-                body.remove_field(name);
-            }
-            if let Some(value) = body.get_mut(name) {
-                default_within(property, value, &mut added);
-                drop_nulls(property, value);
-            }
-        }
-    }
-
-    pub(crate) fn check(&self, new: &Object, old: Option<&Object>, errors: &mut Errors) {
-        self.check_with(new, old, &rules::Inline, errors);
-    }
-
-    pub(crate) fn check_with(&self, new: &Object, old: Option<&Object>, host: &dyn RuleHost, errors: &mut Errors) {
-        let schema = self.slot().load();
-        if let Some(metadata) = schema.property("metadata") {
-            let path = Path::Root.field("metadata");
-            for name in ["name", "generateName"] {
-                let value = new.metadata().and_then(|metadata| metadata.get(name));
-                if let (Some(schema), Some(value)) = (metadata.property(name), value) {
-                    validate(schema, value, None, &path.field(name), errors);
-                }
-            }
-        }
-        let members: Vec<(&str, &Node)> = members(&new.body).collect();
-        validate_root(&schema, &members, &|name| old?.body.member(name), errors);
-        if let Some(root) = &*self.slots.rules.load() {
-            rules::validate(root, new, old, host, errors);
-        }
-    }
-
-    pub(crate) fn row(&self, object: &Object, now: Timestamp) -> Row {
-        let mut was_cut = false;
-        let cells = self.cells.iter().map(|source| source.cell(object, now, &mut was_cut));
-        Row { cells: std::iter::once(object.name().into()).chain(cells).collect(), conditions: vec![] }
-    }
-}
-
-/// The members of a custom resource but its metadata.
-fn members(body: &Struct) -> impl Iterator<Item = (&str, &Node)> {
-    let named = body.iter().filter(|(field, _)| field.name != "metadata" && !field.is_rest());
-    let rest = body.iter().filter(|(field, _)| field.is_rest()).filter_map(|(_, node)| node.as_map());
-    named.map(|(field, node)| (field.name, node)).chain(rest.flat_map(|map| map.iter()))
-}
-
-impl Source {
-    /// A list or an object is written out whole before it is cut, so that happens once in a row.
-    fn cell(&self, object: &Object, now: Timestamp, was_cut: &mut bool) -> Cell {
-        let Some(value) = self.path.as_ref().and_then(|path| path.first(object)) else { return Cell::Null };
-        match (self.ty, &*value) {
-            (_, Node::Null) => Cell::Null,
-            ("integer", Node::Int(number)) => Cell::Int(*number),
-            #[allow(clippy::cast_possible_truncation, reason = "an integer column shows the integer part")]
-            ("integer", Node::Float(number)) => Cell::Int(*number as i64),
-            ("number", Node::Int(number)) => Cell::Int(*number),
-            ("number", Node::Float(number)) => Cell::Number(*number),
-            ("boolean", Node::Bool(value)) => Cell::Bool(*value),
-            ("date", Node::Str(text)) => Cell::Str(time::age(Some(text), now)),
-            ("string", Node::Str(text)) => Cell::Str(clip(text, CELL_BYTES).to_owned()),
-            ("string", Node::List(_) | Node::Map(_) | Node::Struct(_) | Node::Raw(_)) if *was_cut => Cell::Null,
-            ("string", other) => {
-                let text = meta::shown(Some(other)).to_string();
-                *was_cut |= text.len() > CELL_BYTES;
-                Cell::Str(clip(&text, CELL_BYTES).to_owned())
-            }
-            _ => Cell::Null,
-        }
-    }
 }
 
 impl Compiler {
@@ -233,7 +95,7 @@ impl Compiler {
         let schema = Structural::parse(&json);
         let fields = root_fields(&schema, version);
         slots.schema.store(schema);
-        slots.rules.store(rules::Level::of(&json).map(Into::into));
+        slots.rules.store(Level::of(&json).map(Into::into));
         let key = format!("{}{fields:?}{stored_as:p}", definition.shape(version), stored_as = option(stored_as));
         if let Some(known) = self.kinds.get(&key) {
             return known;
@@ -384,4 +246,4 @@ fn root_fields(schema: &Structural, version: &Version<'_>) -> Vec<String> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

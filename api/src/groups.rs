@@ -15,6 +15,7 @@ pub mod discovery;
 pub mod events;
 pub mod extensions;
 pub mod flowcontrol;
+pub(crate) mod kinds;
 pub mod networking;
 pub mod node;
 pub mod policy;

@@ -15,10 +15,11 @@ pub mod status;
 pub mod table;
 pub mod warnings;
 
-mod kinds;
 mod meta;
 #[cfg(test)]
 mod round_trip;
+mod strategy;
+mod validation_rules;
 
 pub use apimachinery::{
     Map, Node, Object, Struct, clock,

@@ -1,18 +1,17 @@
-//! Validation of `metadata`, for all kinds.
+//! Helpers that copy and check `metadata` and immutable fields, for all kinds.
 
 use apimachinery::meta::json;
 pub(crate) use apimachinery::meta::{annotations_fit, check_annotations, check_labels, shown};
 
-use crate::apiextensions::v1::custom_resource_definition::CLEANUP_FINALIZER;
-use crate::kind::Kind;
-use crate::names;
 use crate::object::Object;
 use crate::schema::{FieldDef, FieldKind};
 use crate::validation::{Errors, Path, Value, quoted};
-use crate::value::{Node, Struct};
+use crate::value::Node;
 use crate::warnings::Warnings;
 
-const IMMUTABLE: &str = "field is immutable";
+/// Holds a CustomResourceDefinition back until its objects are gone.
+pub const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
+pub(crate) const IMMUTABLE: &str = "field is immutable";
 
 /// Makes a field of the metadata what it is in `old`.
 pub(crate) fn copy(new: &mut Object, old: &Object, field: &str) {
@@ -27,55 +26,6 @@ pub(crate) fn keep_all(new: &mut Object, old: &Object) {
     let fields = crate::schema::types::META_V1_OBJECT_META.fields.iter().map(|field| field.name);
     for field in fields.filter(|field| !matches!(*field, "managedFields" | "resourceVersion")) {
         copy(new, old, field);
-    }
-}
-
-/// The names and sizes of an object's metadata.
-pub(crate) fn check(kind: &Kind, object: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("metadata");
-    let base = object.str_at("metadata.generateName");
-    if !base.is_empty() {
-        // The base may end where a suffix goes on.
-        let problems = (kind.name_rule)(&format!("{}a", base.trim_end_matches('-')));
-        errors.invalid_each(&path.field("generateName"), base, problems);
-    }
-    if object.name().is_empty() {
-        errors.required(&path.field("name"), "name or generateName is required");
-    } else {
-        errors.invalid_each(&path.field("name"), object.name(), (kind.name_rule)(object.name()));
-    }
-    match (kind.is_namespaced(), object.namespace()) {
-        (true, "") => errors.required(&path.field("namespace"), ""),
-        (true, namespace) => {
-            errors.invalid_each(&path.field("namespace"), namespace, names::dns1123_label(namespace));
-        }
-        (false, "") => {}
-        (false, _) => errors.forbidden(&path.field("namespace"), "not allowed on this type"),
-    }
-    check_common(kind, object, &path, errors);
-}
-
-fn check_common(kind: &Kind, object: &Object, path: &Path<'_>, errors: &mut Errors) {
-    if object.generation() < 0 {
-        errors.invalid(&path.field("generation"), object.generation(), "must be greater than or equal to 0");
-    }
-    check_labels(object.labels(), &path.field("labels"), errors);
-    check_annotations(object.annotations(), &path.field("annotations"), errors);
-    check_owners(object, &path.field("ownerReferences"), errors);
-    let path = path.field("finalizers");
-    for finalizer in object.finalizers() {
-        errors.invalid_each(&path, finalizer, names::qualified_name(finalizer));
-    }
-    // Custom resources have always had names of all sorts.
-    if kind.custom.is_none() {
-        let finalizers = object.finalizers().enumerate();
-        finalizers.for_each(|(index, finalizer)| check_distinct(finalizer, &path.index(index), errors));
-    }
-    // What becomes of the children is one thing or the other.
-    if ["orphan", "foregroundDeletion"].iter().all(|both| object.finalizers().any(|finalizer| finalizer == *both)) {
-        let all = shown(object.at("metadata.finalizers"));
-        let detail = "finalizer orphan and foregroundDeletion cannot be both set";
-        errors.invalid(&path, all, detail);
     }
 }
 
@@ -95,74 +45,11 @@ fn is_distinct(finalizer: &str) -> bool {
     finalizer.contains('/') || matches!(finalizer, "kubernetes" | "orphan" | "foregroundDeletion" | CLEANUP_FINALIZER)
 }
 
-/// Checks the owners; which of them is at fault stands in the value, not in the path.
-fn check_owners(object: &Object, path: &Path<'_>, errors: &mut Errors) {
-    for owner in object.owner_references() {
-        if crate::schema::split_api_version(owner.str_at("apiVersion")).1.is_empty() {
-            errors.invalid(&path.field("apiVersion"), owner.str_at("apiVersion"), "version must not be empty");
-        }
-        for field in ["kind", "name", "uid"] {
-            if owner.str_at(field).is_empty() {
-                errors.invalid(&path.field(field), "", "must not be empty");
-            }
-        }
-        if (owner.str_at("apiVersion"), owner.str_at("kind")) == ("v1", "Event") {
-            let shown = Value::Text(json(&Node::Struct(owner.clone())));
-            errors.invalid(path, shown, "/v1, Kind=Event is disallowed from being an owner");
-        }
-    }
-    let mut controllers = object.owner_references().filter(|owner| owner.bool_at("controller") == Some(true));
-    // More of them would show all references again and again.
-    if let (Some(first), Some(second)) = (controllers.next(), controllers.next()) {
-        let name = |owner: &Struct| format!("{}/{}", owner.str_at("kind"), owner.str_at("name"));
-        let detail = format!(
-            "Only one reference can have Controller set to true. Found \"true\" in references for {} and {}",
-            name(first),
-            name(second)
-        );
-        errors.invalid(path, shown(object.at("metadata.ownerReferences")), detail);
-    }
-}
-
 /// A finalizer that is not Kubernetes' own has a domain.
 pub(crate) fn check_distinct(finalizer: &str, path: &Path<'_>, errors: &mut Errors) {
     if !is_distinct(finalizer) {
         errors.invalid(path, finalizer, "name is neither a standard finalizer name nor is it fully qualified");
     }
-}
-
-/// What an update may not change.
-pub(crate) fn check_update(kind: &Kind, new: &Object, old: &Object, errors: &mut Errors) {
-    let path = Path::Root.field("metadata");
-    for field in ["name", "namespace", "uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"] {
-        let [new, old] = [new, old].map(|object| object.metadata().and_then(|metadata| metadata.get(field)));
-        if new != old {
-            let shown = match new {
-                Some(Node::Str(text)) => Value::Str(text.to_string()),
-                Some(Node::Int(number)) => Value::from(*number),
-                _ => Value::text("null"),
-            };
-            errors.invalid(&path.field(field), shown, IMMUTABLE);
-        }
-    }
-    if new.generation() < old.generation() {
-        errors.invalid(&path.field("generation"), new.generation(), "must not be decremented");
-    }
-    if old.is_deleting() {
-        let added: Vec<String> = new
-            .finalizers()
-            .filter(|finalizer| !old.finalizers().any(|known| known == *finalizer))
-            .map(quoted)
-            .collect();
-        if !added.is_empty() {
-            let detail = format!(
-                "no new finalizers can be added if the object is being deleted, found new finalizers []string{{{}}}",
-                added.join(", ")
-            );
-            errors.forbidden(&path.field("finalizers"), detail);
-        }
-    }
-    check_common(kind, new, &path, errors);
 }
 
 /// Whether a field of the body changed, in which case it is reported as immutable.

@@ -1,13 +1,14 @@
 //! Warnings for accepted but suspicious input: deprecated names, shadowed values and ambiguous text. The messages are
 //! Kubernetes', because people search for them.
 //!
-//! Each kind produces its warnings in [`Kind::warnings`](crate::kind::Kind::warnings). Shared ones are here.
+//! Each kind produces its warnings in [`Kind::warnings`](crate::strategy::Kind::warnings). Shared ones are here.
 
 use std::fmt;
 use std::net::IpAddr;
 
+use apimachinery::cidr::Cidr;
+
 use crate::names;
-use crate::networking::v1::Cidr;
 use crate::quantity::Quantity;
 use crate::validation::{Path, quoted};
 use crate::value::{Map, Node, Struct};

@@ -1,6 +1,7 @@
 //! The size of an object in values, which says more about the work and the memory that it takes than its bytes do: 3 MiB of `{},`
 //! are a million objects.
 
+pub use crate::text::clip;
 use crate::value::{Node, Struct};
 
 /// Scalars, lists and objects in one object.
@@ -105,11 +106,6 @@ impl Size {
 /// Refuses a JSON text with too many values.
 pub fn check_json(json: &[u8]) -> Result<(), TooLarge> {
     if json.len() <= SAFE_BYTES { Ok(()) } else { Size::of_json(json).check() }
-}
-
-/// The start of a text that is too long to be shown, cut at a character.
-pub fn clip(text: &str, bytes: usize) -> &str {
-    &text[..text.floor_char_boundary(bytes)]
 }
 
 #[cfg(test)]

@@ -14,24 +14,16 @@ mod check;
 mod defaulting;
 mod formats;
 mod parse;
-mod pattern;
-mod prune;
-mod schema;
-mod slot;
 mod validate;
-mod work;
 
 pub use check::{Checker, check, has_rules, visit};
 pub use defaulting::{default, default_within, drop_nulls};
 pub use formats::{is_known_format, is_valid as is_of_format};
 pub use parse::node as json_node;
-pub use pattern::{positions as pattern_positions, translate as go_regex};
-pub use prune::prune;
-pub use schema::{ListType, Structural};
-pub use slot::{Property, Slot};
 pub use validate::{validate, validate_root};
 
-use schema::JsonType;
+pub use crate::model::structural::pattern::{positions as pattern_positions, translate as go_regex};
+pub use crate::model::structural::{ListType, Property, Slot, Structural, prune};
 
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use crate::size::clip;
+use crate::text::clip;
 
 /// A path shows so much of a key. The longest valid label key has 317 bytes.
 const KEY_BYTES: usize = 512;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use apimachinery::Node;
 use bumpalo::Bump;
 
-use crate::{Error, Opaque, Value, limits};
+use crate::{Error, limits};
 
 /// About how much larger parsed JSON is than its text.
 const BYTES_PER_JSON_BYTE: usize = 8;
@@ -103,11 +103,5 @@ impl Arena {
         let (_, node) = self.own((Box::<str>::from(text), parse(text)?), 0)?;
         self.parsed.borrow_mut().insert(address, index);
         Ok(node)
-    }
-
-    /// Takes over a library's value.
-    pub fn opaque<T: Opaque>(&self, value: T) -> Result<Value<'_>, Error> {
-        let heap_bytes = value.heap_bytes();
-        Ok(Value::Opaque(self.own(value, heap_bytes)?))
     }
 }

@@ -12,7 +12,7 @@ use inference::Inference;
 use crate::ast::{Expr, Kind, Literal, Selection};
 use crate::source::{Problems, without_position};
 use crate::typed::{Call, Op, Typed};
-use crate::{CompileError, Environment, Library, Overload, Type};
+use crate::{CompileError, Environment, Overload, Type, library};
 
 struct Checker<'e> {
     environment: &'e Environment,
@@ -212,7 +212,7 @@ impl Checker<'_> {
 }
 
 fn function(name: &str) -> Option<(&'static str, &'static [Overload])> {
-    let (name, overloads) = Library::shared().functions.get_key_value(name.strip_prefix('.').unwrap_or(name))?;
+    let (name, overloads) = library::shared().functions.get_key_value(name.strip_prefix('.').unwrap_or(name))?;
     Some((name, overloads))
 }
 

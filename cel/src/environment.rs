@@ -1,6 +1,6 @@
 //! The declarations that an expression is compiled against.
 
-use crate::{CompileError, Program, Schema};
+use crate::Schema;
 
 /// Variables, on top of the standard functions and all libraries. Creating and cloning one is cheap.
 #[derive(Clone, Debug, Default)]
@@ -35,10 +35,5 @@ impl Environment {
     pub fn with_bindings(mut self) -> Self {
         self.bindings = true;
         self
-    }
-
-    /// Parses and checks an expression.
-    pub fn compile(&self, source: &str) -> Result<Program, CompileError> {
-        Program::compile(self, source)
     }
 }

@@ -6,7 +6,7 @@
 use crate::ast::{Item, Literal, Macro, MacroKind, Selection};
 use crate::function::{LIST_COST, MAP_COST, OBJECT_COST, SORT_BY_KEYS};
 use crate::typed::{Call, Op, Typed};
-use crate::{Environment, Estimate, Library, Operand, Schema, Shape, Type};
+use crate::{Environment, Estimate, Operand, Schema, Shape, Type, library};
 
 /// Where in the schemas a value comes from.
 #[derive(Clone, Copy, Default)]
@@ -269,7 +269,7 @@ fn macro_bound<'e>(
         MacroKind::OptFlatMap => costing(sum([range.cost, range.cost, body.cost, LIST_COST + 2])),
         MacroKind::SortBy => {
             let (keys, key_type) = (list(2, body.max_size()), Type::list(call.body.ty.clone()));
-            let overloads = Library::shared().functions.get(SORT_BY_KEYS).into_iter().flatten();
+            let overloads = library::shared().functions.get(SORT_BY_KEYS).into_iter().flatten();
             let fitting = overloads.filter(|overload| call.body.ty == Type::Dyn || overload.params[1] == key_type);
             let operands = [operand(&call.range, range), Operand { ty: key_type.clone(), ..operand(&call.body, keys) }];
             let sorting = worst_case(fitting.map(|overload| overload.estimate), &operands);

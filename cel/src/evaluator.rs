@@ -258,7 +258,7 @@ fn no_overload(call: &Call, args: &[Value<'_>]) -> Error {
     match call.name {
         "@in" | "!_" | "contains" | "startsWith" | "endsWith" | "matches" => Error::no_such_overload(),
         name if call.is_operator() || name == "size" => {
-            let mut overloads = crate::Library::shared().functions[name].iter();
+            let mut overloads = crate::library::shared().functions[name].iter();
             let has_operator = overloads.any(|overload| is_of_type(args[0], &overload.params[0]));
             let has_methods = matches!(args[0], Value::String(_) | Value::Duration(_) | Value::Timestamp(_));
             if has_operator || has_methods { Error::no_such_overload() } else { Error::no_such_overload_of(name) }

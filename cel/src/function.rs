@@ -2,7 +2,7 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use crate::{Context, Error, Type, Value};
 
@@ -98,17 +98,6 @@ pub struct Library {
 }
 
 impl Library {
-    /// The standard functions and all libraries.
-    pub(crate) fn shared() -> &'static Self {
-        static SHARED: LazyLock<Library> = LazyLock::new(|| {
-            let mut library = Library::default();
-            crate::standard::declare(&mut library);
-            crate::library::declare(&mut library);
-            library
-        });
-        &SHARED
-    }
-
     /// Adds an overload that is called as `name(a, b)`. The name may be qualified: `sets.contains`.
     pub fn global(&mut self, name: &'static str, params: &[Type], result: Type, run: Implementation) -> &mut Overload {
         assert!(params.len() <= ARGUMENTS_MAX, "{name} has too many parameters");

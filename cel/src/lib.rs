@@ -9,7 +9,6 @@ mod ast;
 pub mod authorizer;
 mod checker;
 mod constants;
-mod context;
 mod environment;
 mod error;
 mod estimate;
@@ -19,7 +18,6 @@ pub mod library;
 pub mod limits;
 mod parser;
 mod program;
-mod schema;
 mod source;
 mod standard;
 mod time;
@@ -28,15 +26,13 @@ mod types;
 mod value;
 
 pub use arena::Arena;
-pub use context::{Activation, Context};
 pub use environment::Environment;
 pub use error::{CompileError, Error, ErrorKind};
 pub use function::{Estimate, Implementation, Library, Operand, Overload, Prepared, traversal_cost};
 pub use program::{Outcome, Program};
-pub use schema::{Field, ListKind, ObjectType, Schema, Shape, escape};
 pub use time::Timestamp;
-pub use types::Type;
-pub use value::{List, Map, Opaque, Value};
+pub use types::{Field, ListKind, ObjectType, Schema, Shape, Type, escape};
+pub use value::{Activation, Context, List, Map, Opaque, Value};
 
 #[cfg(test)]
 mod tests;

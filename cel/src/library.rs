@@ -22,15 +22,27 @@ pub(crate) use interpolation::check_format;
 pub use quantity::QUANTITY;
 
 use std::cmp::Ordering;
+use std::sync::LazyLock;
 
-use crate::{Context, Error, Library, Opaque, Type, Value};
+use crate::{Context, Error, Library, Opaque, Type, Value, standard};
 
 /// The types that have an order.
 const ORDERED: [Type; 8] =
     [Type::Int, Type::Uint, Type::Double, Type::Bool, Type::Duration, Type::Timestamp, Type::String, Type::Bytes];
 
+/// The standard functions and all libraries.
+pub(crate) fn shared() -> &'static Library {
+    static SHARED: LazyLock<Library> = LazyLock::new(|| {
+        let mut library = Library::default();
+        standard::declare(&mut library);
+        declare(&mut library);
+        library
+    });
+    &SHARED
+}
+
 /// Adds every library to the standard functions.
-pub(crate) fn declare(library: &mut Library) {
+fn declare(library: &mut Library) {
     aggregates::declare(library);
     authorization::declare(library);
     formats::declare(library);

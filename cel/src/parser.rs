@@ -11,8 +11,8 @@ use lexer::{Class, Token};
 use crate::CompileError;
 use crate::ast::{Expr, Item, Kind, Literal, Selection};
 use crate::limits::{EXPRESSION_DEPTH, EXPRESSION_LENGTH};
-use crate::schema::RESERVED;
 use crate::source::{Problems, without_position};
+use crate::types::RESERVED;
 
 /// The symbols that start an expression, as messages list them.
 const OPENERS: &str = "'[', '{', '(', '.', '-', '!'";

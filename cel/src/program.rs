@@ -22,15 +22,18 @@ pub struct Outcome<'a> {
     pub cost: u64,
 }
 
-impl Program {
-    pub(crate) fn compile(environment: &Environment, source: &str) -> Result<Self, CompileError> {
-        let expr = parser::parse(source, environment.bindings)?;
-        let (mut root, used) = checker::check(environment, source, expr)?;
-        let estimated_cost = estimate::estimate(environment, &root);
+impl Environment {
+    /// Parses and checks an expression.
+    pub fn compile(&self, source: &str) -> Result<Program, CompileError> {
+        let expr = parser::parse(source, self.bindings)?;
+        let (mut root, used) = checker::check(self, source, expr)?;
+        let estimated_cost = estimate::estimate(self, &root);
         constants::fold(&mut root);
-        Ok(Self { root, estimated_cost, used })
+        Ok(Program { root, estimated_cost, used })
     }
+}
 
+impl Program {
     /// The static type of the result.
     pub fn result_type(&self) -> &Type {
         &self.root.ty

@@ -1,9 +1,12 @@
-//! The types of the type checker.
+//! The types of the type checker, and the schemas that describe the fields of object types.
 
 use std::fmt;
 use std::sync::Arc;
 
-use crate::ObjectType;
+mod schema;
+
+pub(crate) use schema::RESERVED;
+pub use schema::{Field, ListKind, ObjectType, Schema, Shape, escape};
 
 /// The longest name of a type in a message.
 const TEXT_BYTES_MAX: usize = 1024;

@@ -6,16 +6,18 @@ use std::ops::ControlFlow;
 
 mod arithmetic;
 mod compare;
+mod context;
 mod json;
 mod list;
 mod map;
 mod node;
 mod text;
 
+pub use context::{Activation, Context};
 pub use list::List;
 pub use map::Map;
 
-use crate::{Context, Error, Timestamp};
+use crate::{Arena, Error, Timestamp};
 
 /// The bytes that can be compared, copied or counted in one step of [`Context::work`].
 pub(crate) const BYTES_PER_STEP: usize = 64;
@@ -78,6 +80,14 @@ pub trait Opaque: Any + fmt::Debug {
     /// The memory that it owns.
     fn heap_bytes(&self) -> usize {
         0
+    }
+}
+
+impl Arena {
+    /// Takes over a library's value.
+    pub fn opaque<T: Opaque>(&self, value: T) -> Result<Value<'_>, Error> {
+        let heap_bytes = value.heap_bytes();
+        Ok(Value::Opaque(self.own(value, heap_bytes)?))
     }
 }
 

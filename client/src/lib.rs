@@ -31,6 +31,7 @@ pub mod storage;
 pub mod tls;
 pub mod work_queue;
 
+pub use apimachinery::percent::encode as percent_encode;
 pub use balancer::Balancer;
 pub use cache::{Cache, Key};
 pub use connection::{Dial, Socket};

@@ -47,15 +47,11 @@ pub fn label_selector(selector: &meta::LabelSelector) -> Option<LabelSelector> {
 /// The operator of a selector's expression; `None` if it is not valid.
 pub fn operator(name: &str, values: Vec<String>) -> Option<Operator> {
     let number = || values.first()?.parse().ok();
-    Some(match name {
-        "In" => Operator::In(values),
-        "NotIn" => Operator::NotIn(values),
-        "Exists" => Operator::Exists,
-        "DoesNotExist" => Operator::DoesNotExist,
-        "Gt" => Operator::GreaterThan(number()?),
-        "Lt" => Operator::LessThan(number()?),
-        _ => return None,
-    })
+    match name {
+        "Gt" => number().map(Operator::GreaterThan),
+        "Lt" => number().map(Operator::LessThan),
+        _ => Operator::named(name, values),
+    }
 }
 
 /// Whether one of the pod's tolerations covers the taint.

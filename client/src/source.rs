@@ -18,6 +18,8 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::time::timeout;
 
+use crate::percent_encode;
+
 pub mod wire;
 
 /// The server's default is the same; a page of pods is then 2-3 MB.
@@ -284,7 +286,7 @@ impl Watcher {
             let mut query = format!("limit={PAGE_OBJECTS}");
             if let Some(token) = &continue_token {
                 query.push_str("&continue=");
-                query.push_str(&escape(token));
+                query.push_str(&percent_encode(token));
             }
             let page =
                 get(&self.client, &self.selection, &query).await?.collect().await.map_err(Error::Body)?.to_bytes();
@@ -374,7 +376,7 @@ async fn get(client: &kube::Client, selection: &Selection, query: &str) -> Resul
     target.push_str(query);
     for (name, value) in [("labelSelector", &selection.labels), ("fieldSelector", &selection.fields)] {
         if let Some(value) = value {
-            target.push_str(&format!("&{name}={}", escape(value)));
+            target.push_str(&format!("&{name}={}", percent_encode(value)));
         }
     }
     let request =
@@ -398,20 +400,6 @@ fn revision(metadata: &ListMetadata) -> Result<i64, Error> {
     Ok(text.parse().map_err(|_| wire::Error::Revision(text.clone()))?)
 }
 
-/// Percent-encodes a query value.
-fn escape(text: &str) -> String {
-    use std::fmt::Write;
-    text.bytes().fold(String::with_capacity(text.len()), |mut escaped, byte| {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            escaped.push(char::from(byte));
-        } else {
-            // Writing to a String cannot fail.
-            write!(escaped, "%{byte:02X}").ok();
-        }
-        escaped
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -425,10 +413,5 @@ mod tests {
         ] {
             assert_eq!(resource.path(namespace), expect);
         }
-    }
-
-    #[test]
-    fn query_values_are_escaped() {
-        assert_eq!(escape("spec.nodeName=a,b!=ü"), "spec.nodeName%3Da%2Cb%21%3D%C3%BC");
     }
 }

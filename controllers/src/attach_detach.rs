@@ -17,13 +17,13 @@ use client::storage::CsiVolume;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::runtime::caches::resources::{
+use crate::framework::caches::resources::{
     CSI_DRIVERS, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, VOLUME_ATTACHMENTS,
 };
-use crate::runtime::caches::storage::ATTACHED_VOLUME;
-use crate::runtime::plan::{Act, Action, Confirm, Plan, normal, warning};
-use crate::runtime::{Context, Controller, Watch};
-use crate::shared::meta::at_revision;
+use crate::framework::caches::storage::ATTACHED_VOLUME;
+use crate::framework::plan::{Act, Action, Confirm, Plan, normal, warning};
+use crate::framework::{Context, Controller, Watch};
+use crate::meta::at_revision;
 
 mod view;
 mod watches;

@@ -8,10 +8,10 @@ use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::json;
 
-use crate::runtime::caches::resources::CLUSTER_ROLES;
-use crate::runtime::plan::{Action, Plan};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch};
-use crate::shared::meta;
+use crate::framework::caches::resources::CLUSTER_ROLES;
+use crate::framework::plan::{Action, Plan};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::meta;
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {

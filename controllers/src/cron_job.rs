@@ -12,12 +12,12 @@ use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
 use serde_json::json;
 
-use crate::runtime::caches::decode;
-use crate::runtime::caches::resources::{CRON_JOBS, JOBS};
-use crate::runtime::plan::merge_diff::json as to_json;
-use crate::runtime::plan::{Act, Action, Pace, Plan, normal, warning};
-use crate::runtime::{Context, Controller, Item, Watch, controller_of, itself};
-use crate::shared::meta;
+use crate::framework::caches::decode;
+use crate::framework::caches::resources::{CRON_JOBS, JOBS};
+use crate::framework::plan::merge_diff::json as to_json;
+use crate::framework::plan::{Act, Action, Pace, Plan, normal, warning};
+use crate::framework::{Context, Controller, Item, Watch, controller_of, itself};
+use crate::meta;
 use crate::shared::pod_control::Owner;
 
 mod children;

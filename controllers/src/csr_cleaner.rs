@@ -7,9 +7,9 @@ use apimachinery::env::Defect;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 
-use crate::runtime::caches::resources::CERTIFICATE_SIGNING_REQUESTS;
-use crate::runtime::plan::{Action, Plan};
-use crate::runtime::{Context, Controller, Item, Watch, itself};
+use crate::framework::caches::resources::CERTIFICATE_SIGNING_REQUESTS;
+use crate::framework::plan::{Action, Plan};
+use crate::framework::{Context, Controller, Item, Watch, itself};
 
 const AFTER_OUTCOME: SignedDuration = SignedDuration::from_hours(1);
 const WITHOUT_OUTCOME: SignedDuration = SignedDuration::from_hours(24);

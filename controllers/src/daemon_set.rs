@@ -11,11 +11,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::DaemonSet;
 use serde_json::json;
 
-use crate::runtime::caches::resources::{CONTROLLER_REVISIONS, DAEMON_SETS, NODES, PODS};
-use crate::runtime::caches::{Cached, decode};
-use crate::runtime::plan::{Act, Action, Pace, Plan, warning};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
-use crate::shared::meta;
+use crate::framework::caches::resources::{CONTROLLER_REVISIONS, DAEMON_SETS, NODES, PODS};
+use crate::framework::caches::{Cached, decode};
+use crate::framework::plan::{Act, Action, Pace, Plan, warning};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
+use crate::meta;
 use crate::shared::pod_control::{Claim, Owner, patch_metadata, patch_metadata_of};
 
 mod facts;

@@ -12,12 +12,12 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentSpec, ReplicaSet};
 use serde_json::json;
 
-use crate::replica_set::{PodView, views};
-use crate::runtime::caches::decode;
-use crate::runtime::caches::resources::{DEPLOYMENTS, PODS, REPLICA_SETS};
-use crate::runtime::plan::{Act, Action, Pace, Plan, normal};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
-use crate::shared::meta;
+use crate::framework::caches::decode;
+use crate::framework::caches::resources::{DEPLOYMENTS, PODS, REPLICA_SETS};
+use crate::framework::plan::{Act, Action, Pace, Plan, normal};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
+use crate::meta;
+use crate::shared::pod_control::{PodView, views};
 
 mod annotations;
 mod budget;
@@ -245,7 +245,7 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
 /// A replica set wakes its deployment; an orphan, all that may adopt it.
 fn of_replica_set(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     controller_of(occurrence, "Deployment", &DEPLOYMENTS, wake);
-    let orphan = |after: &&crate::runtime::caches::Cached| meta::controller_uid(&after.object).is_none();
+    let orphan = |after: &&crate::framework::caches::Cached| meta::controller_uid(&after.object).is_none();
     if occurrence.after.filter(orphan).is_some() {
         for entry in occurrence.caches.of(&DEPLOYMENTS).in_namespace(&occurrence.key.namespace) {
             wake(Item::new(DEPLOYMENTS, Key::of(&entry.object)));

@@ -8,21 +8,19 @@
 use std::time::Duration;
 
 use apimachinery::int_or_string::Rounding;
-use apimachinery::stored::StoredObject;
 use client::Key;
-use client::matching::label_selector;
 use jiff::Timestamp;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use crate::replica_set::{PodView, views};
-use crate::runtime::caches::resources::{
+use crate::framework::caches::resources::{
     DEPLOYMENTS, POD_DISRUPTION_BUDGETS, PODS, REPLICA_SETS, REPLICATION_CONTROLLERS, STATEFUL_SETS,
 };
-use crate::runtime::caches::{Cached, Digest, decode};
-use crate::runtime::plan::Plan;
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch, itself};
-use crate::shared::meta;
+use crate::framework::caches::{Cached, Digest, decode};
+use crate::framework::plan::Plan;
+use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::meta;
+use crate::shared::pod_control::{PodView, views};
 
 mod scale;
 mod status;
@@ -101,20 +99,6 @@ fn required(view: &View<'_>) -> Result<Required, String> {
 
 fn count(number: usize) -> i32 {
     i32::try_from(number).unwrap_or(i32::MAX)
-}
-
-/// What the cache of budgets keeps of each.
-pub(crate) fn digest(budget: &StoredObject) -> Digest {
-    match client::cache::decode::<PodDisruptionBudget>(budget) {
-        Ok(budget) => {
-            let selector = budget.spec.and_then(|spec| spec.selector);
-            Digest::Budget(selector.and_then(|selector| label_selector(&selector)))
-        }
-        Err(error) => {
-            tracing::error!(name = %budget.header().name, %error, "a disruption budget could not be read");
-            Digest::Budget(None)
-        }
-    }
 }
 
 fn selects(budget: &Cached, pod: &Cached) -> bool {

@@ -13,12 +13,12 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
-use crate::runtime::caches::resources::{ENDPOINT_SLICES, NODES, PODS, SERVICES};
-use crate::runtime::caches::{Cached, Caches, decode};
-use crate::runtime::plan::merge_diff::{json as to_json, merge_diff};
-use crate::runtime::plan::{Act, Action, Pace, Plan};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch, itself};
-use crate::shared::meta::{self, Names, Strings};
+use crate::framework::caches::resources::{ENDPOINT_SLICES, NODES, PODS, SERVICES};
+use crate::framework::caches::{Cached, Caches, decode};
+use crate::framework::plan::merge_diff::{json as to_json, merge_diff};
+use crate::framework::plan::{Act, Action, Pace, Plan};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::meta::{self, Names, Strings};
 
 mod hints;
 pub mod mirroring;
@@ -33,6 +33,8 @@ use pods::families;
 pub(crate) const SERVICE_NAME: &str = "kubernetes.io/service-name";
 /// The label with the name of who keeps a slice.
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
+/// The label of the Endpoints that a controller maintains, which are not mirrored.
+pub(crate) const ENDPOINTS_MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const MANAGER: &str = "endpointslice-controller.k8s.io";
 /// The label of what belongs to a Service that has no address.
 pub(crate) const HEADLESS: &str = "service.kubernetes.io/headless";

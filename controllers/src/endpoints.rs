@@ -9,14 +9,14 @@ use k8s_openapi::api::discovery::v1 as discovery;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
+use crate::endpoint_slice::ENDPOINTS_MANAGED_BY;
 use crate::endpoint_slice::{HEADLESS, pods};
-use crate::runtime::caches::resources::{ENDPOINTS, PODS, SERVICES};
-use crate::runtime::plan::merge_diff::{json as to_json, merge_diff};
-use crate::runtime::plan::{Action, Plan};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch, itself};
-use crate::shared::meta::{self, Strings};
+use crate::framework::caches::resources::{ENDPOINTS, PODS, SERVICES};
+use crate::framework::plan::merge_diff::{json as to_json, merge_diff};
+use crate::framework::plan::{Action, Plan};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::meta::{self, Strings};
 
-pub(crate) const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const MANAGER: &str = "endpoint-controller";
 /// The annotation that says that there are more.
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
@@ -102,7 +102,7 @@ fn labels(service: &Service) -> Strings {
     if pods::is_headless(service) {
         labels.insert(HEADLESS.to_owned(), String::new());
     }
-    labels.insert(MANAGED_BY.to_owned(), MANAGER.to_owned());
+    labels.insert(ENDPOINTS_MANAGED_BY.to_owned(), MANAGER.to_owned());
     labels
 }
 
@@ -179,7 +179,7 @@ fn key_of(metadata: &ObjectMeta) -> Key {
 }
 
 fn is_ours(labels: Option<&Strings>) -> bool {
-    labels.and_then(|labels| labels.get(MANAGED_BY)).is_some_and(|manager| manager == MANAGER)
+    labels.and_then(|labels| labels.get(ENDPOINTS_MANAGED_BY)).is_some_and(|manager| manager == MANAGER)
 }
 
 fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {

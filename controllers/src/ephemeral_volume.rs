@@ -5,11 +5,11 @@ use client::storage::claim_name;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaimTemplate, Pod};
 use serde_json::{Value, json};
 
-use crate::runtime::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PODS};
-use crate::runtime::caches::storage::{pod_with_storage, volumes_of};
-use crate::runtime::plan::{Act, Action, Pace, Plan, warning};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch, itself};
-use crate::shared::meta::{controller_reference, controller_uid, reference};
+use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PODS};
+use crate::framework::caches::storage::{pod_with_storage, volumes_of};
+use crate::framework::plan::{Act, Action, Pace, Plan, warning};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::meta::{controller_reference, controller_uid, reference};
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use apimachinery::stored::OwnerReference;
 use client::{Key, Resource};
-use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::runtime::caches::{Cached, Caches};
-use crate::runtime::plan::{Act, Action, Confirm, Pace, Plan};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch};
-use crate::shared::meta;
+use crate::framework::caches::finalizers;
+use crate::framework::caches::{Cached, Caches};
+use crate::framework::plan::{Act, Action, Confirm, Pace, Plan};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::meta;
 
 const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";
@@ -227,21 +227,6 @@ fn dependents(caches: &Caches, uid: &str) -> Vec<(Resource, Cached)> {
         owned.into_iter().map(move |entry| (resource.clone(), entry))
     };
     caches.all().into_iter().flat_map(of).collect()
-}
-
-/// The finalizers of an object, which its header does not hold.
-pub(crate) fn finalizers(entry: &Cached) -> Vec<String> {
-    #[derive(Deserialize)]
-    struct Object {
-        metadata: Metadata,
-    }
-    #[derive(Deserialize)]
-    struct Metadata {
-        #[serde(default)]
-        finalizers: Vec<String>,
-    }
-    let parsed: Result<Object, _> = serde_json::from_slice(entry.object.json());
-    parsed.map(|object| object.metadata.finalizers).unwrap_or_default()
 }
 
 /// An object wakes itself when its owners or its fate changed, its dependents when it leaves, its owners when it left.

@@ -13,18 +13,19 @@ use client::built_in::Component;
 use client::{Key, Resource};
 use serde_json::{Value, json};
 
-use crate::ingress::class::NAME as CLASS;
-use crate::ingress::manifests::{MANAGED_BY_LABEL, Spec};
-use crate::ingress::proxy::{Proxy, changes_release, deletion, event_subject};
-use crate::ingress::references::{CachedCluster, term, touched_terms};
-use crate::runtime::caches::resources::{
+use crate::framework::caches::references::term;
+use crate::framework::caches::resources::{
     CUSTOM_RESOURCE_DEFINITIONS, DEPLOYMENTS, ENDPOINT_SLICES, NAMESPACES, NODES, ROLE_BINDINGS, ROLES, SECRETS,
     SERVICE_ACCOUNTS, SERVICES,
 };
-use crate::runtime::caches::{Cached, Caches};
-use crate::runtime::plan::{Act, Action, Pace, Plan, Step};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch};
-use crate::shared::meta::{at_revision, fnv1a};
+use crate::framework::caches::{Cached, Caches};
+use crate::framework::plan::{Act, Action, Pace, Plan, Step};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::ingress::class::NAME as CLASS;
+use crate::ingress::manifests::{MANAGED_BY_LABEL, Spec};
+use crate::ingress::proxy::{Proxy, changes_release, deletion, event_subject};
+use crate::ingress::references::{CachedCluster, touched_terms};
+use crate::meta::{at_revision, fnv1a};
 
 /// The resources of queue keys. Requests use the version that is served.
 const GATEWAYS: Resource = Resource::new(GROUP, "v1", "gateways");

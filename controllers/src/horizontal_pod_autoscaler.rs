@@ -17,7 +17,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use tokio::time::Instant;
 
-use crate::shared::meta::reference;
+use crate::meta::reference;
 pub(crate) use adapters::{Samples, read_samples, series};
 pub(crate) use behavior::History;
 pub(crate) use pods::{Metrics, PodFacts, read_metrics};

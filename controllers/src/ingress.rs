@@ -18,14 +18,14 @@ use self::class::Classes;
 use self::manifests::Spec;
 use self::proxy::{Proxy, changes_release, event_subject};
 use self::references::{CachedCluster, touched_terms};
-use crate::runtime::caches::Caches;
-use crate::runtime::caches::resources::{
+use crate::framework::caches::Caches;
+use crate::framework::caches::resources::{
     DEPLOYMENTS, ENDPOINT_SLICES, INGRESS_CLASSES, INGRESSES, NAMESPACES, NODES, ROLE_BINDINGS, ROLES, SECRETS,
     SERVICE_ACCOUNTS, SERVICES,
 };
-use crate::runtime::plan::{Action, Pace, Plan, warning};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch};
-use crate::shared::meta::{Strings, at_revision, fnv1a};
+use crate::framework::plan::{Action, Pace, Plan, warning};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::meta::{Strings, at_revision, fnv1a};
 
 pub(crate) mod class;
 pub(crate) mod manifests;
@@ -214,8 +214,8 @@ fn reconcile_status(proxy: &Proxy<'_>, classes: &Classes, key: &Key) -> Option<P
         plan.notes.push(warning(&subject(&ingress.metadata), "NotServed", why));
     }
     let mut managers = whole["metadata"]["managedFields"].as_array().into_iter().flatten();
-    let wrote_status =
-        managers.any(|entry| entry["manager"] == crate::IDENTITY.component && entry["subresource"] == "status");
+    let wrote_status = managers
+        .any(|entry| entry["manager"] == crate::framework::IDENTITY.component && entry["subresource"] == "status");
     let present = &whole["status"]["loadBalancer"]["ingress"];
     let addresses = match (classes.serves(&ingress), wrote_status) {
         // Scripts wait for the address, so it first appears when it serves.

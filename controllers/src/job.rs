@@ -15,11 +15,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use serde_json::json;
 
-use crate::runtime::caches::resources::{JOBS, PODS};
-use crate::runtime::caches::{Cached, decode};
-use crate::runtime::plan::{Act, Pace, Plan};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
-use crate::shared::meta;
+use crate::framework::caches::resources::{JOBS, PODS};
+use crate::framework::caches::{Cached, decode};
+use crate::framework::plan::{Act, Pace, Plan};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
+use crate::meta;
 use crate::shared::pod_control::{Claim, Owner, patch_metadata};
 
 mod backoff;

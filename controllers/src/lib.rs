@@ -41,9 +41,12 @@
 //!
 //! The module `horizontal_pod_autoscaler` is pure too, but needs metrics and a history, so the runtime has a loop for it alone.
 //!
+//! Imports go one way: `runtime` starts what `registry` lists, controllers use `shared`, and all of them use `framework`.
+//!
 //! Controllers run only on the leader. Every write is fenced by the Raft term, so the store rejects a deposed leader's
 //! writes, without any lock, lease or clock.
 
+mod address_pool;
 pub mod attach_detach;
 pub mod cidr;
 pub mod cluster_role_aggregation;
@@ -55,6 +58,7 @@ pub mod disruption;
 pub mod endpoint_slice;
 pub mod endpoints;
 pub mod ephemeral_volume;
+mod framework;
 pub mod garbage_collector;
 pub mod gateway;
 mod horizontal_pod_autoscaler;
@@ -62,13 +66,17 @@ pub mod ingress;
 pub mod job;
 pub mod load_balancer;
 pub mod local_storage;
+mod meta;
 pub mod namespace;
+mod node_health;
 pub mod node_ipam;
 pub mod node_lifecycle;
 pub mod persistent_volume;
+pub mod pod_digest;
 pub mod pod_gc;
 pub mod pv_protection;
 pub mod pvc_protection;
+mod registry;
 pub mod replica_set;
 pub mod replication_controller;
 pub mod root_ca_publisher;
@@ -82,52 +90,9 @@ mod testing;
 pub mod ttl_after_finished;
 pub mod vac_protection;
 
-use client::Identity;
-pub use runtime::{
-    ClientFactory, Config, Controller, Options, Settings, caches, plan, register_metrics, run, run_with,
-};
-pub use shared::pod_digest;
-
-/// Who all controllers are.
-pub const IDENTITY: Identity =
-    Identity { user: "system:kube-controller-manager", component: "kontiki-controller-manager" };
-
-/// Every controller, by name.
-pub static ALL: &[&Controller] = &[
-    &attach_detach::CONTROLLER,
-    &cluster_role_aggregation::CONTROLLER,
-    &cron_job::CONTROLLER,
-    &csr_cleaner::CONTROLLER,
-    &daemon_set::CONTROLLER,
-    &deployment::CONTROLLER,
-    &disruption::CONTROLLER,
-    &endpoint_slice::CONTROLLER,
-    &endpoint_slice::mirroring::CONTROLLER,
-    &endpoints::CONTROLLER,
-    &ephemeral_volume::CONTROLLER,
-    &garbage_collector::CONTROLLER,
-    &gateway::CONTROLLER,
-    &ingress::CONTROLLER,
-    &job::CONTROLLER,
-    &load_balancer::CONTROLLER,
-    &local_storage::CONTROLLER,
-    &namespace::CONTROLLER,
-    &node_ipam::CONTROLLER,
-    &node_lifecycle::CONTROLLER,
-    &persistent_volume::CONTROLLER,
-    &pod_gc::CONTROLLER,
-    &pod_gc::terminated::CONTROLLER,
-    &pv_protection::CONTROLLER,
-    &pvc_protection::CONTROLLER,
-    &replica_set::CONTROLLER,
-    &replication_controller::CONTROLLER,
-    &root_ca_publisher::CONTROLLER,
-    &service_account::CONTROLLER,
-    &service_account_token::CONTROLLER,
-    &stateful_set::CONTROLLER,
-    &ttl_after_finished::CONTROLLER,
-    &vac_protection::CONTROLLER,
-];
+pub use framework::{Controller, IDENTITY, Settings, caches, plan};
+pub use registry::ALL;
+pub use runtime::{ClientFactory, Config, Options, register_metrics, run, run_with};
 
 #[cfg(test)]
 mod tests {

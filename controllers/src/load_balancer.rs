@@ -3,40 +3,32 @@
 //! With a [`Pool`], each Service gets addresses of its own. Without one, it gets its ports at the addresses of the ready nodes, as
 //! in k3s. The Services' statuses are the only record, so all of them are decided together, under one key.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use client::Key;
 use client::built_in::Component;
-use client::load_balancer::{self as status, CONDITION, EXCLUDE_LABEL, POOL_ADDRESS};
-use client::{Key, simulated};
+use client::load_balancer::{self as status, CONDITION, POOL_ADDRESS};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::endpoint_slice::SERVICE_NAME;
-use crate::runtime::caches::resources::{ENDPOINT_SLICES, NODES, SERVICES};
-use crate::runtime::caches::{Caches, Digest, decode};
-use crate::runtime::plan::{Act, Action, Pace, Plan, normal, warning};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch};
-use crate::shared::meta;
+use crate::framework::caches::load_balancers::{BALANCED, NODE_ADDRESS, node_terms};
+use crate::framework::caches::resources::{ENDPOINT_SLICES, NODES, SERVICES};
+use crate::framework::caches::{Caches, decode, mentions};
+use crate::framework::plan::{Act, Action, Pace, Plan, normal, warning};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::meta;
 
 mod allocation;
 mod node_addresses;
-mod pool;
 
-pub use pool::Pool;
+pub use crate::address_pool::{Options, Pool};
 
 /// The `loadBalancerClass` that names this controller. Services without a class are its own too.
 pub const CLASS: &str = "kontiki.io/load-balancer";
-
-/// Index terms of Services: those that may concern this controller, and the owner of a node port.
-const BALANCED: &str = "balanced";
-const NODE_PORT: &str = "node port ";
-/// Index terms of nodes: `<name> <address>` for each address to publish, and every address.
-const OFFERS: &str = "offers ";
-const NODE_ADDRESS: &str = "node address ";
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {
@@ -50,16 +42,6 @@ pub static CONTROLLER: Controller = Controller {
     ],
     reconcile: |context, _| reconcile(context),
 };
-
-/// What an operator may choose.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct Options {
-    /// The addresses to give out. If it is empty, the nodes' addresses are used.
-    pub pool: Pool,
-    /// The TCP ports that masters listen on.
-    pub master_ports: Vec<u16>,
-}
 
 /// What a Service gets. Without addresses it is pending.
 struct Outcome {
@@ -171,51 +153,6 @@ fn write_status(service: &Service, ingress: &[LoadBalancerIngress], condition: O
     let patch = json!({"status": {"loadBalancer": {"ingress": ingress}, "conditions": conditions}});
     let patch = meta::at_revision(patch, service.metadata.resource_version.as_deref());
     Action::Patch { resource: SERVICES, key: key(service), subresource: "status", patch }
-}
-
-fn mentions(entry: &client::cache::Entry<Digest>, word: &str) -> bool {
-    std::str::from_utf8(entry.object.json()).is_ok_and(|json| json.contains(word))
-}
-
-/// The index terms of a Service. Most have neither word, and are not decoded.
-pub(crate) fn service_terms(entry: &client::cache::Entry<Digest>) -> Vec<String> {
-    #[derive(Deserialize)]
-    struct Slim {
-        spec: Value,
-    }
-    let mut terms = Vec::new();
-    // The type, or the condition.
-    if mentions(entry, "LoadBalancer\"") {
-        terms.push(BALANCED.to_owned());
-    }
-    if mentions(entry, "odePort\"")
-        && let Some(Slim { spec }) = decode(&SERVICES, entry)
-    {
-        let ports = spec["ports"].as_array().into_iter().flatten().map(|port| &port["nodePort"]);
-        let numbers: BTreeSet<i64> = ports.chain([&spec["healthCheckNodePort"]]).filter_map(Value::as_i64).collect();
-        terms.extend(numbers.into_iter().map(|number| format!("{NODE_PORT}{number}")));
-    }
-    terms
-}
-
-/// The index terms of a node.
-pub(crate) fn node_terms(node: &Node) -> Vec<String> {
-    let Some(status) = &node.status else { return Vec::new() };
-    let of_type = |wanted: &str| -> Vec<IpAddr> {
-        let addresses = status.addresses.iter().flatten().filter(|address| address.type_ == wanted);
-        addresses.filter_map(|address| address.address.parse().ok()).collect()
-    };
-    let all = [of_type("ExternalIP"), of_type("InternalIP")].concat();
-    let mut terms: Vec<String> = all.iter().map(|address| format!("{NODE_ADDRESS}{address}")).collect();
-    let has_label = |label: &str| node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(label));
-    let is_ready = status.conditions.iter().flatten().any(|it| it.type_ == "Ready" && it.status == "True");
-    if is_ready && !has_label(EXCLUDE_LABEL) && !has_label(simulated::LABEL) {
-        let name = node.metadata.name.as_deref().unwrap_or_default();
-        // One address of each family, an external one if there is any.
-        let offered = [all.iter().find(|it| it.is_ipv4()), all.iter().find(|it| it.is_ipv6())];
-        terms.extend(offered.into_iter().flatten().map(|address| format!("{OFFERS}{name} {address}")));
-    }
-    terms
 }
 
 fn wake_all(wake: &mut dyn FnMut(Item)) {

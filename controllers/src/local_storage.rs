@@ -13,19 +13,18 @@ mod volumes;
 
 use apimachinery::quantity::Quantity;
 use client::Key;
-use client::cache::Entry;
 use client::local_storage::{DELETE, DRIVER, REPORT, Report};
-use client::storage::SELECTED_NODE;
 use k8s_openapi::api::core::v1::ObjectReference;
 use serde_json::{Value, json};
 
-use crate::runtime::caches::resources::{
+use crate::framework::caches::local_volumes::{TERM, node_of};
+use crate::framework::caches::resources::{
     CSI_DRIVERS, CSI_STORAGE_CAPACITIES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES,
 };
-use crate::runtime::caches::{Cached, Caches, Digest};
-use crate::runtime::plan::{Act, Action, Pace, Plan};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch};
-use crate::shared::meta::at_revision;
+use crate::framework::caches::{Cached, Caches, mentions};
+use crate::framework::plan::{Act, Action, Pace, Plan};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::meta::at_revision;
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {
@@ -51,9 +50,6 @@ pub static CONTROLLER: Controller = Controller {
 
 /// The key for creating the built-in classes. No class can have this name.
 const CREATE_CLASSES: &str = "*";
-const HOSTNAME: &str = "kubernetes.io/hostname";
-const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
-const TERM: &str = "local storage ";
 
 /// The work for one node.
 struct NodePlan<'a> {
@@ -141,43 +137,13 @@ fn about(object: &Value) -> ObjectReference {
 fn patch(resource: client::Resource, object: &Value, subresource: &'static str, patch: Value) -> Act {
     let metadata = &object["metadata"];
     let patch = at_revision(patch, metadata["resourceVersion"].as_str());
-    Action::Patch { resource, key: crate::runtime::plan::key_of(metadata), subresource, patch }.into()
+    Action::Patch { resource, key: crate::framework::plan::key_of(metadata), subresource, patch }.into()
 }
 
 fn delete(resource: client::Resource, object: &Value) -> Act {
     let metadata = &object["metadata"];
-    let (key, uid) = (crate::runtime::plan::key_of(metadata), text(&metadata["uid"]).to_owned());
+    let (key, uid) = (crate::framework::plan::key_of(metadata), text(&metadata["uid"]).to_owned());
     Action::Delete { resource, key, uid, grace_seconds: None, foreground: false }.into()
-}
-
-/// A cheap test that spares most objects from being decoded.
-fn mentions(entry: &Entry<Digest>, word: &str) -> bool {
-    std::str::from_utf8(entry.object.json()).is_ok_and(|json| json.contains(word))
-}
-
-/// The node of a local volume, provisioned or static, or the node that a claim waits to be provisioned on.
-fn node_of(entry: &Entry<Digest>) -> Option<String> {
-    if !mentions(entry, DRIVER) && !mentions(entry, "\"local\":") {
-        return None;
-    }
-    let object: Value = entry.decode().ok()?;
-    let spec = &object["spec"];
-    if spec["csi"]["driver"] == DRIVER || spec["local"].is_object() {
-        let [term] = spec["nodeAffinity"]["required"]["nodeSelectorTerms"].as_array()?.as_slice() else { return None };
-        let is_hostname = |it: &&Value| it["key"] == HOSTNAME && it["operator"] == "In";
-        let [node] = term["matchExpressions"].as_array()?.iter().find(is_hostname)?["values"].as_array()?.as_slice()
-        else {
-            return None;
-        };
-        return node.as_str().map(str::to_owned);
-    }
-    let is_waiting = annotation(&object, PROVISIONER) == DRIVER && text(&spec["volumeName"]).is_empty();
-    Some(annotation(&object, SELECTED_NODE).to_owned()).filter(|node| is_waiting && !node.is_empty())
-}
-
-/// The index of volumes and claims by [`node_of`].
-pub(crate) fn term(entry: &Entry<Digest>) -> Option<String> {
-    node_of(entry).map(|node| [TERM, &node].concat())
 }
 
 fn node_item(name: impl Into<std::sync::Arc<str>>) -> Item {

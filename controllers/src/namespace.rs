@@ -12,11 +12,11 @@ use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
 
-use crate::runtime::caches::AggregatedApi;
-use crate::runtime::caches::resources::{EVENTS, NAMESPACES, PODS};
-use crate::runtime::plan::merge_diff::{json as to_json, merge_diff};
-use crate::runtime::plan::{Act, Action, Confirm, Pace, Plan};
-use crate::runtime::{Context, Controller, Failure, Item, Occurrence, Watch, itself};
+use crate::framework::caches::AggregatedApi;
+use crate::framework::caches::resources::{EVENTS, NAMESPACES, PODS};
+use crate::framework::plan::merge_diff::{json as to_json, merge_diff};
+use crate::framework::plan::{Act, Action, Confirm, Pace, Plan};
+use crate::framework::{Context, Controller, Failure, Item, Occurrence, Watch, itself};
 
 const FINALIZER: &str = "kubernetes";
 const DISCOVERY_FAILURE: &str = "NamespaceDeletionDiscoveryFailure";
@@ -250,7 +250,7 @@ fn content(context: &Context<'_>, resource: &Resource, namespace: &str) -> Optio
     let untouched = entries.iter().filter(|entry| !entry.object.header().deleting).count();
     let mut finalizers = std::collections::BTreeMap::<String, usize>::new();
     for entry in entries.iter().filter(|entry| entry.object.header().deleting) {
-        for finalizer in crate::garbage_collector::finalizers(entry) {
+        for finalizer in crate::framework::caches::finalizers(entry) {
             *finalizers.entry(finalizer).or_default() += 1;
         }
     }

@@ -8,10 +8,10 @@ use k8s_openapi::api::core::v1::Node;
 use serde_json::json;
 
 use crate::cidr::Cidr;
-use crate::runtime::caches::resources::NODES;
-use crate::runtime::plan::{Action, Plan, warning};
-use crate::runtime::{Context, Controller, Item, Watch, itself};
-use crate::shared::meta;
+use crate::framework::caches::resources::NODES;
+use crate::framework::plan::{Action, Plan, warning};
+use crate::framework::{Context, Controller, Item, Watch, itself};
+use crate::meta;
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {

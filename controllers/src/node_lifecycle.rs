@@ -18,12 +18,13 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
 
-use crate::runtime::caches::resources::{LEASES, NODES, PODS};
-use crate::runtime::caches::{Cached, Digest, decode};
-use crate::runtime::plan::merge_diff::json as to_json;
-use crate::runtime::plan::{Action, Plan, normal};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch, itself};
-use crate::shared::meta;
+use crate::framework::caches::resources::{LEASES, NODES, PODS};
+use crate::framework::caches::{Cached, Digest, decode};
+use crate::framework::plan::merge_diff::json as to_json;
+use crate::framework::plan::{Action, Plan, normal};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::meta;
+use crate::node_health::is_well;
 
 mod disruption;
 mod eviction;
@@ -89,15 +90,6 @@ pub fn reconcile(view: &View<'_>) -> Plan {
     }
     eviction::plan(&mut plan, view);
     plan
-}
-
-/// The status of the Ready condition.
-fn readiness(node: &Node) -> &str {
-    ready_condition(node).map_or("Unknown", |ready| &ready.status)
-}
-
-fn ready_condition(node: &Node) -> Option<&NodeCondition> {
-    node.status.as_ref()?.conditions.as_ref()?.iter().find(|condition| condition.type_ == "Ready")
 }
 
 /// Everything the agent vouched for becomes unknown. `None`: it is already.
@@ -170,16 +162,6 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
         );
     }
     Some(plan)
-}
-
-/// Whether a node is ready and drives no pod away, so that its pods need no look.
-pub(crate) fn is_well(node: &Node) -> bool {
-    readiness(node) == "True" && taints::no_execute(node).next().is_none()
-}
-
-/// Whether a node is tainted for eviction, or waits for that. While none is, there is nothing to decide for all nodes together.
-pub(crate) fn is_disrupted(node: &Node) -> bool {
-    taints::evicting(node).or_else(|| taints::awaits_eviction(node)).is_some()
 }
 
 /// Whether a node that can run pods has been healthy for a grace period.

@@ -13,12 +13,12 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Value, json};
 
-use crate::runtime::caches::decode;
-use crate::runtime::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, STORAGE_CLASSES};
-use crate::runtime::caches::storage::{claim_of, volume_of};
-use crate::runtime::plan::{Act, Action, Pace, Plan};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch, itself};
-use crate::shared::meta::at_revision;
+use crate::framework::caches::decode;
+use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, STORAGE_CLASSES};
+use crate::framework::caches::storage::{claim_of, volume_of};
+use crate::framework::plan::{Act, Action, Pace, Plan};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::meta::at_revision;
 
 mod binding;
 mod claim;

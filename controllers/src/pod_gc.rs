@@ -6,13 +6,13 @@ use client::Key;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use serde_json::json;
 
-use crate::replica_set::{PodView, views};
-use crate::runtime::caches::resources::{NODES, PODS};
-use crate::runtime::caches::{Cached, Digest, decode};
-use crate::runtime::plan::{Act, Action, Confirm, Pace, Plan};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch};
+use crate::framework::caches::resources::{NODES, PODS};
+use crate::framework::caches::{Cached, Digest, decode};
+use crate::framework::plan::{Act, Action, Confirm, Pace, Plan};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::pod_digest::condition;
 use crate::shared::forced_deletion::{self, DISRUPTION_TARGET, delete_gracefully, delete_now, disrupted, fence_wait};
-use crate::shared::pod_digest::condition;
+use crate::shared::pod_control::{PodView, views};
 
 pub mod terminated;
 

@@ -1,7 +1,7 @@
 //! PV protection: a bound PersistentVolume is not deleted.
 
-use crate::runtime::caches::resources::PERSISTENT_VOLUMES;
-use crate::runtime::{Controller, Watch, itself};
+use crate::framework::caches::resources::PERSISTENT_VOLUMES;
+use crate::framework::{Controller, Watch, itself};
 use crate::shared::protection::{Protection, protect};
 
 /// See the module's documentation.

@@ -8,23 +8,25 @@ use std::time::Duration;
 
 use apimachinery::env::Defect;
 use apimachinery::selector::LabelSelector;
-use apimachinery::stored::{Header, StoredObject};
+use apimachinery::stored::Header;
 use client::matching::label_selector;
 use client::{Key, Resource};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use serde_json::json;
 
-use crate::runtime::caches::resources::{PODS, REPLICA_SETS};
-use crate::runtime::caches::{Cached, Caches, Digest, decode};
-use crate::runtime::plan::{Act, Action, Pace, Plan};
-use crate::runtime::{Context, Controller, Failure, Item, Occurrence, Watch, controller_of, itself};
-use crate::shared::meta::{self, Names};
-use crate::shared::pod_control::{Claim, Owner};
-use crate::shared::pod_digest::PodDigest;
+use crate::framework::caches::resources::{PODS, REPLICA_SETS};
+use crate::framework::caches::{Cached, Caches, decode};
+use crate::framework::plan::{Act, Action, Pace, Plan};
+use crate::framework::{Context, Controller, Failure, Item, Occurrence, Watch, controller_of, itself};
+use crate::meta::{self, Names};
+use crate::pod_digest::PodDigest;
+use crate::shared::pod_control::{Claim, Owner, views};
 
 pub(crate) mod ranking;
 mod status;
+
+pub use crate::shared::pod_control::PodView;
 
 /// As upstream: more than this at a time starves other controllers.
 const BURST: usize = 500;
@@ -79,21 +81,6 @@ pub struct View<'a> {
     pub last_failure: Option<Failure>,
 }
 
-/// A pod as this controller sees it.
-#[derive(Clone, Copy)]
-pub struct PodView<'a> {
-    /// Header and bytes.
-    pub object: &'a StoredObject,
-    /// The rest.
-    pub digest: &'a PodDigest,
-}
-
-impl PodView<'_> {
-    fn header(&self) -> &Header {
-        self.object.header()
-    }
-}
-
 /// Decides.
 pub fn reconcile(view: &View<'_>) -> Plan {
     reconcile_as(&REPLICA_SET, view)
@@ -134,21 +121,10 @@ fn claim<'a>(owner: Owner<'_>, view: &View<'a>, selector: &LabelSelector) -> (Ve
 
 /// Sets the owners of a pod, if it still is this one.
 pub(crate) fn owners_patch(pod: &PodView<'_>, owners: Vec<serde_json::Value>) -> Action {
-    let patch = json!({"metadata": {"ownerReferences": owners, "uid": pod.header().uid}});
+    let patch = json!({"metadata": {"ownerReferences": owners, "uid": pod.object.header().uid}});
     let revision = pod.object.revision().to_string();
     let patch = meta::at_revision(patch, Some(&revision));
     Action::Patch { resource: PODS, key: Key::of(pod.object), subresource: "", patch }
-}
-
-/// The owners of an object, as they are written.
-pub(crate) fn owner_references(object: &StoredObject) -> Vec<serde_json::Value> {
-    let owners = object.header().owner_references.iter().map(|owner| {
-        json!({
-            "apiVersion": owner.api_version, "kind": owner.kind, "name": owner.name, "uid": owner.uid,
-            "controller": owner.controller, "blockOwnerDeletion": owner.block_owner_deletion,
-        })
-    });
-    owners.collect()
 }
 
 /// Creates what is missing, deletes what is too much.
@@ -209,18 +185,6 @@ pub(crate) fn gather(kind: &Kind, context: &Context<'_>, item: &Item) -> Option<
 
 fn node<'a>(pod: &PodView<'a>) -> &'a str {
     &pod.digest.node
-}
-
-/// Pods with their digests.
-pub(crate) fn views(entries: &[Cached]) -> Vec<PodView<'_>> {
-    let view = |entry| -> Option<PodView<'_>> {
-        let entry: &Cached = entry;
-        match &entry.projection {
-            Digest::Pod(digest) => Some(PodView { object: &entry.object, digest }),
-            Digest::None | Digest::Selector(_) | Digest::Budget(_) => None,
-        }
-    };
-    entries.iter().filter_map(view).collect()
 }
 
 /// The pods of all replica sets of the same Deployment.

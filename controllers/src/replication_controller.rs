@@ -3,10 +3,10 @@
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use serde_json::{Value, json};
 
+use crate::framework::caches::resources::{PODS, REPLICATION_CONTROLLERS};
+use crate::framework::caches::{Cached, decode};
+use crate::framework::{Controller, Watch, itself};
 use crate::replica_set::{Kind, gather, of_pod};
-use crate::runtime::caches::resources::{PODS, REPLICATION_CONTROLLERS};
-use crate::runtime::caches::{Cached, decode};
-use crate::runtime::{Controller, Watch, itself};
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {
@@ -36,7 +36,7 @@ mod tests {
     use expect_test::expect;
 
     use super::CONTROLLER;
-    use crate::runtime::plan::Action;
+    use crate::framework::plan::Action;
     use crate::testing::{caches, check, plan_for};
 
     const ONE: &str = "

@@ -7,11 +7,11 @@ use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
+use crate::framework::caches::resources::{CONFIG_MAPS, NAMESPACES};
+use crate::framework::plan::merge_diff::json as to_json;
+use crate::framework::plan::{Action, Plan};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::namespace::is_active;
-use crate::runtime::caches::resources::{CONFIG_MAPS, NAMESPACES};
-use crate::runtime::plan::merge_diff::json as to_json;
-use crate::runtime::plan::{Action, Plan};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch, itself};
 
 const NAME: &str = "kube-root-ca.crt";
 const FILE: &str = "ca.crt";

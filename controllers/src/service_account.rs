@@ -4,11 +4,11 @@ use client::Key;
 use k8s_openapi::api::core::v1::{Namespace, ServiceAccount};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
+use crate::framework::caches::resources::{NAMESPACES, SERVICE_ACCOUNTS};
+use crate::framework::plan::merge_diff::json as to_json;
+use crate::framework::plan::{Action, Plan};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
 use crate::namespace::is_active;
-use crate::runtime::caches::resources::{NAMESPACES, SERVICE_ACCOUNTS};
-use crate::runtime::plan::merge_diff::json as to_json;
-use crate::runtime::plan::{Action, Plan};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch, itself};
 
 const NAME: &str = "default";
 

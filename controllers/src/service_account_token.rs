@@ -11,11 +11,11 @@ use k8s_openapi::api::core::v1::{ObjectReference, Secret, ServiceAccount};
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::runtime::caches::resources::{SECRETS, SERVICE_ACCOUNTS};
-use crate::runtime::caches::{Cached, decode};
-use crate::runtime::plan::{Act, Action, Confirm, Pace, Plan};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch, itself};
-use crate::shared::meta::at_revision;
+use crate::framework::caches::resources::{SECRETS, SERVICE_ACCOUNTS};
+use crate::framework::caches::{Cached, decode};
+use crate::framework::plan::{Act, Action, Confirm, Pace, Plan};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::meta::at_revision;
 
 const TYPE: &str = "kubernetes.io/service-account-token";
 const ACCOUNT: &str = "kubernetes.io/service-account.name";

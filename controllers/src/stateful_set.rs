@@ -19,13 +19,14 @@ use k8s_openapi::api::apps::v1::{
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-use crate::replica_set::{PodView, available_in, views};
-use crate::runtime::caches::decode;
-use crate::runtime::caches::resources::{CONTROLLER_REVISIONS, PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS};
-use crate::runtime::plan::{Pace, Plan};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
-use crate::shared::meta;
-use crate::shared::pod_digest::Phase;
+use crate::framework::caches::decode;
+use crate::framework::caches::resources::{CONTROLLER_REVISIONS, PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS};
+use crate::framework::plan::{Pace, Plan};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch, controller_of, itself};
+use crate::meta;
+use crate::pod_digest::Phase;
+use crate::replica_set::available_in;
+use crate::shared::pod_control::{PodView, views};
 
 mod claims;
 mod identity;

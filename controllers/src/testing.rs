@@ -11,10 +11,10 @@ use jiff::Timestamp;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::runtime::caches::resources as known;
-use crate::runtime::caches::{Caches, Served};
-use crate::runtime::plan::Plan;
-use crate::runtime::{Context, Controller, Failure, Item, Settings};
+use crate::framework::caches::resources as known;
+use crate::framework::caches::{Caches, Served};
+use crate::framework::plan::Plan;
+use crate::framework::{Context, Controller, Failure, Item, Settings};
 
 /// The time at which every test happens.
 pub(crate) const NOW: &str = "2026-01-01T00:10:00Z";

@@ -5,10 +5,10 @@ use std::time::Duration;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::Job;
 
+use crate::framework::caches::resources::JOBS;
+use crate::framework::plan::{Action, Plan};
+use crate::framework::{Context, Controller, Item, Watch, itself};
 use crate::job::finished;
-use crate::runtime::caches::resources::JOBS;
-use crate::runtime::plan::{Action, Plan};
-use crate::runtime::{Context, Controller, Item, Watch, itself};
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {

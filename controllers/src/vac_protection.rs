@@ -3,8 +3,8 @@
 use client::Key;
 use serde_json::Value;
 
-use crate::runtime::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_ATTRIBUTES_CLASSES};
-use crate::runtime::{Controller, Item, Occurrence, Watch, itself};
+use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_ATTRIBUTES_CLASSES};
+use crate::framework::{Controller, Item, Occurrence, Watch, itself};
 use crate::shared::protection::{Protection, User, protect, used_names, wake_waiting};
 
 /// See the module's documentation.

@@ -1,9 +1,11 @@
 use super::*;
 use crate::apiextensions::v1::custom_resource_definition::KIND as DEFINITION;
+use crate::groups::kinds::testing::{defaulted, now};
 use crate::json::{self, Options, Problem};
-use crate::kinds::testing::{defaulted, now};
 use crate::managed_fields::{Writer, apply, update};
+use crate::object::Object;
 use crate::patch;
+use crate::table::Cell;
 
 pub(crate) const CRON_TABS: &str = "
 metadata: {name: crontabs.stable.example.com}

@@ -12,7 +12,7 @@ mod words;
 
 pub use decode::check_object;
 pub use decode::{Decoded, Options, Problem, TypeMeta, decode, decode_struct, peek_type_meta};
-pub(crate) use decode::{same_as_absent, text, value_name};
+pub(crate) use decode::{text, value_name};
 pub(crate) use encode::indented;
 pub use encode::{absent_is_omitted, omitted, push_int};
 pub use encode::{encode, encode_struct, pretty, write_node, write_object, write_string, write_struct};

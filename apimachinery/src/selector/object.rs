@@ -42,17 +42,24 @@ impl LabelSelector {
     }
 }
 
+impl Operator {
+    /// The operator of an entry of `matchExpressions`; `None` if label selectors have none of this name.
+    pub fn named(name: &str, values: Vec<String>) -> Option<Self> {
+        match name {
+            "In" => Some(Self::In(values)),
+            "NotIn" => Some(Self::NotIn(values)),
+            "Exists" => Some(Self::Exists),
+            "DoesNotExist" => Some(Self::DoesNotExist),
+            _ => None,
+        }
+    }
+}
+
 fn requirement(expression: &Node) -> Option<Requirement> {
     let mut values: Vec<String> =
         expression.items_at("values").iter().filter_map(|value| value.as_str().map(str::to_owned)).collect();
     values.sort();
-    let operator = match expression.str_at("operator") {
-        "In" => Operator::In(values),
-        "NotIn" => Operator::NotIn(values),
-        "Exists" => Operator::Exists,
-        "DoesNotExist" => Operator::DoesNotExist,
-        _ => return None,
-    };
+    let operator = Operator::named(expression.str_at("operator"), values)?;
     Some(Requirement { key: expression.str_at("key").to_owned(), operator })
 }
 

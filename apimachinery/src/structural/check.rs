@@ -5,9 +5,9 @@
 
 use serde_json::Value;
 
-use super::pattern::Patterns;
-use super::schema::Structural;
-use super::work::Work;
+use crate::model::structural::Structural;
+use crate::model::structural::pattern::Patterns;
+use crate::model::structural::work::Work;
 use crate::validation::{Errors, Path, Value as Shown};
 
 mod combinations;

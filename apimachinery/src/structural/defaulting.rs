@@ -1,6 +1,6 @@
 //! Applies a schema's defaults.
 
-use super::schema::Structural;
+use crate::model::structural::Structural;
 use crate::size::Size;
 use crate::value::Node;
 

@@ -3,8 +3,8 @@
 use serde_json::Value;
 
 use super::formats::is_known_format;
-use super::pattern::Patterns;
-use super::schema::{Additional, JsonType, ListType, Rules, Structural};
+use crate::model::structural::pattern::Patterns;
+use crate::model::structural::{Additional, JsonType, ListType, Rules, Structural};
 use crate::value::{Map, Node};
 
 impl Structural {

@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::formats;
-use super::schema::{JsonType, ListType, Rules, Structural};
-use super::work::Work;
 use crate::codec::json;
 use crate::meta::{self, shown};
+use crate::model::structural::work::Work;
+use crate::model::structural::{JsonType, ListType, Rules, Structural};
 use crate::schema::{FieldKind, types};
 use crate::validation::{ErrorType, Errors, Path, Value, quoted};
 use crate::value::{Map, Node};

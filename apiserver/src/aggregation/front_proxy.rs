@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::status::Status;
+use apimachinery::percent;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
@@ -10,10 +11,7 @@ use rustls::{
 };
 use serde_json::{Value, json};
 
-use crate::{
-    error::Result,
-    request::{info::encode_query, user::UserInfo},
-};
+use crate::{error::Result, request::user::UserInfo};
 
 /// The common name that the front proxy's client certificate must have.
 pub const FRONT_PROXY_CLIENT: &str = "front-proxy-client";
@@ -76,7 +74,7 @@ pub(crate) fn identify(headers: &mut HeaderMap, user: &UserInfo) -> Result<()> {
     }
     user.groups.iter().try_for_each(|group| add(GROUP, group))?;
     for (key, values) in &user.extra {
-        let name = format!("{EXTRA}{}", encode_query(key));
+        let name = format!("{EXTRA}{}", percent::encode(key));
         values.iter().try_for_each(|value| add(&name, value))?;
     }
     Ok(())

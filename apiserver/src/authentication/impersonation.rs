@@ -3,16 +3,14 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use api::status::{Grouped, Status};
+use apimachinery::percent;
 use http::HeaderMap;
 
 use super::{ANONYMOUS, UNAUTHENTICATED};
 use crate::{
     authorization::{Attributes, Authorizer},
     error::{Error, Result},
-    request::{
-        info::decode,
-        user::{AUTHENTICATED, SERVICE_ACCOUNT_PREFIX, UserInfo},
-    },
+    request::user::{AUTHENTICATED, SERVICE_ACCOUNT_PREFIX, UserInfo},
 };
 
 const USER: &str = "impersonate-user";
@@ -53,7 +51,7 @@ fn wanted(headers: &HeaderMap) -> Result<Option<Wanted>> {
     };
     for name in headers.keys() {
         if let Some(key) = name.as_str().strip_prefix(EXTRA) {
-            wanted.extra.insert(decode(key).to_lowercase(), texts(name.as_str()).collect());
+            wanted.extra.insert(percent::decode(key).to_lowercase(), texts(name.as_str()).collect());
         }
     }
     if wanted == Wanted::default() {

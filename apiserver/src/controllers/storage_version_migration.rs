@@ -7,6 +7,7 @@ use api::{
     apiextensions::v1::custom_resource_definition::KIND as DEFINITIONS, custom::Definition,
     storagemigration::v1::storage_version_migration::KIND,
 };
+use apimachinery::percent;
 use futures_util::{StreamExt as _, future::join_all};
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -14,12 +15,8 @@ use store::mvccpb::KeyValue;
 use tokio::time::sleep;
 
 use crate::{
-    controllers::bootstrap::writer::Writer,
-    discovery::version_path,
-    error::Error,
-    registry::resource::Resource,
-    request::{info::encode_query, user::Fence},
-    server::Server,
+    controllers::bootstrap::writer::Writer, discovery::version_path, error::Error, registry::resource::Resource,
+    request::user::Fence, server::Server,
 };
 
 const JSON: &str = "application/json";
@@ -199,8 +196,8 @@ impl Migrator<'_> {
         let (kind, key) = (resource.kind, String::from_utf8_lossy(&row.key));
         let id = key.get(resource.root.len()..).unwrap_or_default();
         let path = match id.split_once('/') {
-            Some((namespace, name)) => format!("namespaces/{namespace}/{}/{}", kind.plural, encode_query(name)),
-            None => format!("{}/{}", kind.plural, encode_query(id)),
+            Some((namespace, name)) => format!("namespaces/{namespace}/{}/{}", kind.plural, percent::encode(name)),
+            None => format!("{}/{}", kind.plural, percent::encode(id)),
         };
         let path = format!("{}/{path}", version_path(kind.group, kind.version));
         // The control plane's patches skip conversion webhooks, and a PUT of some built-in kinds would recreate a deleted object.

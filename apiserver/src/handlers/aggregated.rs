@@ -5,6 +5,7 @@
 use std::future::ready;
 
 use api::status::Status;
+use apimachinery::percent;
 use axum::{body::Body, response::Response};
 use futures_util::StreamExt;
 use http::{HeaderMap, HeaderValue, Method, Request, Uri, header, request::Parts};
@@ -14,11 +15,7 @@ use crate::{
     aggregation::{Backend, Verdict, front_proxy},
     error::{Error, Result},
     handlers::subresources::relay,
-    request::{
-        info::{RequestInfo, decode},
-        upgrade,
-        user::UserInfo,
-    },
+    request::{info::RequestInfo, upgrade, user::UserInfo},
     server::Server,
     service_dialer::DialError,
 };
@@ -85,7 +82,7 @@ fn unavailable(backend: &Backend, why: &str) -> Error {
 
 /// Refuses a path that the server could read as another one than was authorized.
 fn check_path(info: &RequestInfo) -> Result<()> {
-    let has_dots = decode(&info.path).split('/').any(|segment| matches!(segment, "." | ".."));
+    let has_dots = percent::decode(&info.path).split('/').any(|segment| matches!(segment, "." | ".."));
     // A list's name comes from its field selector.
     let name = if matches!(info.verb, "list" | "watch" | "deletecollection") { "" } else { info.name.as_str() };
     let authorized = [info.namespace.as_str(), info.resource.as_str(), name, info.subresource.as_str()];

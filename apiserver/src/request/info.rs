@@ -3,6 +3,7 @@
 //! Authorization and routing both use this value, so they cannot interpret a path differently. It does not know which
 //! resources exist.
 
+use apimachinery::percent;
 use http::{Method, Uri};
 
 /// What a request asks for.
@@ -40,7 +41,8 @@ impl RequestInfo {
     /// Reads a request's method and address.
     pub(crate) fn new(method: &Method, uri: &Uri) -> Self {
         let mut info = Self { verb: method_verb(method), path: uri.path().to_owned(), ..Self::default() };
-        let mut parts: Vec<String> = uri.path().split('/').filter(|part| !part.is_empty()).map(decode).collect();
+        let mut parts: Vec<String> =
+            uri.path().split('/').filter(|part| !part.is_empty()).map(percent::decode).collect();
         let skip = match parts.first().map(String::as_str) {
             Some("api") if parts.len() > 2 => 2,
             Some("apis") if parts.len() > 3 => {
@@ -144,18 +146,6 @@ pub(crate) fn query_pairs(query: &str) -> impl Iterator<Item = (String, String)>
     })
 }
 
-/// A value as it stands in a query.
-pub(crate) fn encode_query(value: &str) -> String {
-    let mut text = String::with_capacity(value.len());
-    for byte in value.bytes() {
-        match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => text.push(char::from(byte)),
-            _ => text.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    text
-}
-
 fn method_verb(method: &Method) -> &'static str {
     match *method {
         Method::GET => "get",
@@ -181,27 +171,7 @@ fn resource_verb(method: &Method) -> &'static str {
 }
 
 fn decode_query(text: &str) -> String {
-    if text.contains('+') { decode(&text.replace('+', " ")) } else { decode(text) }
-}
-
-/// Percent-decodes; what is not valid UTF-8 afterwards is replaced, and so matches no object.
-pub(crate) fn decode(text: &str) -> String {
-    if !text.contains('%') {
-        return text.to_owned();
-    }
-    let bytes = text.as_bytes();
-    let mut out = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    while at < bytes.len() {
-        let escaped = (bytes[at] == b'%')
-            .then(|| bytes.get(at + 1..at + 3))
-            .flatten()
-            .and_then(|hex| std::str::from_utf8(hex).ok())
-            .and_then(|hex| u8::from_str_radix(hex, 16).ok());
-        out.push(escaped.unwrap_or(bytes[at]));
-        at += if escaped.is_some() { 3 } else { 1 };
-    }
-    String::from_utf8_lossy(&out).into_owned()
+    if text.contains('+') { percent::decode(&text.replace('+', " ")) } else { percent::decode(text) }
 }
 
 #[cfg(test)]
@@ -241,7 +211,7 @@ mod tests {
     #[test]
     fn an_encoded_value_reads_back() {
         for value in ["plain-1.2_3~", "a b+c&d=e%", "ünï/\n\"'"] {
-            let query = format!("command={}", encode_query(value));
+            let query = format!("command={}", percent::encode(value));
             assert_eq!(query_pairs(&query).next().unwrap().1, value);
             assert!(query.is_ascii());
         }

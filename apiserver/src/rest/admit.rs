@@ -3,6 +3,7 @@
 //! As in Kubernetes 1.37, token and access reviews are exempt: a broken hook must not break authentication.
 
 use api::{Node, Object, schema::FieldKind, status::Status};
+use apimachinery::percent;
 
 use super::call::Call;
 use crate::{
@@ -11,7 +12,7 @@ use crate::{
         dynamic::request::{Freshness, Options, Request},
     },
     error::Result,
-    request::info::{encode_query, is_true, query_pairs},
+    request::info::{is_true, query_pairs},
 };
 
 /// Admits the body of a POST to a subresource.
@@ -41,7 +42,7 @@ pub(crate) async fn connect(call: &mut Call) -> Result<()> {
         let path = call.parts.uri.path();
         let base = &path[..path.len() - proxy_path(call).len()];
         let segments: Vec<String> =
-            admitted.str_at("path").trim_start_matches('/').split('/').map(encode_query).collect();
+            admitted.str_at("path").trim_start_matches('/').split('/').map(percent::encode).collect();
         let query = call.parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
         format!("{base}/{}{query}", segments.join("/"))
     } else {
@@ -105,7 +106,7 @@ fn query(options: &Object) -> String {
             let text = match value {
                 Node::Bool(value) => value.to_string(),
                 Node::Int(value) => value.to_string(),
-                other => encode_query(other.as_str().unwrap_or_default()),
+                other => percent::encode(other.as_str().unwrap_or_default()),
             };
             pairs.push(format!("{}={text}", field.name));
         }

@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use super::{Checked, Checker, FAILED, mismatch};
 use crate::ast::{Expr, Item, Literal};
 use crate::typed::{Op, Typed};
-use crate::{Library, ObjectType, Shape, Type};
+use crate::{ObjectType, Shape, Type, library};
 
 static JSON_PATCH: LazyLock<Arc<ObjectType>> = LazyLock::new(|| {
     let fields = [("op", Shape::String), ("path", Shape::String), ("from", Shape::String), ("value", Shape::Dyn)];
@@ -49,7 +49,7 @@ impl Checker<'_> {
             _ if mutation && (name == "Object" || name.starts_with("Object.")) => {
                 Type::Object(Arc::new(ObjectType::open(name)))
             }
-            _ => Type::Opaque(Library::shared().types.iter().find(|known| **known == name)?),
+            _ => Type::Opaque(library::shared().types.iter().find(|known| **known == name)?),
         })
     }
 

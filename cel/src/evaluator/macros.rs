@@ -7,7 +7,7 @@ use crate::ast::{Macro, MacroKind};
 use crate::function::{LIST_COST, SORT_BY_KEYS};
 use crate::typed::Typed;
 use crate::value::Flow;
-use crate::{Context, Error, Library, Map, Value};
+use crate::{Context, Error, Map, Value, library};
 
 /// The body of a loop. It gets the scope with the macro's variables, and the value of the first variable.
 type Body<'a, 'f> = &'f mut dyn FnMut(Scope<'a, '_>, Value<'a>) -> Flow;
@@ -127,7 +127,7 @@ impl<'a> Scope<'a, '_> {
 #[inline(never)]
 fn sort_by_keys<'a>(cx: &Context<'a, '_>, list: Value<'a>, keys: Value<'a>) -> Evaluated<'a> {
     let args = [list, keys];
-    let mut overloads = Library::shared().functions.get(SORT_BY_KEYS).into_iter().flatten();
+    let mut overloads = library::shared().functions.get(SORT_BY_KEYS).into_iter().flatten();
     let overload = overloads.find(|overload| fits(cx, overload, &args)).ok_or_else(Error::no_such_overload)?;
     cx.charge(overload.cost.map_or(1, |cost| cost(cx, &args)))?;
     (overload.run)(cx, &args)

@@ -10,15 +10,15 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::attachment_name;
-use crate::runtime::Context;
-use crate::runtime::caches::resources::{
+use crate::framework::Context;
+use crate::framework::caches::resources::{
     CSI_DRIVERS, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, VOLUME_ATTACHMENTS,
 };
-use crate::runtime::caches::storage::{
+use crate::framework::caches::storage::{
     ATTACHED_VOLUME, claim_of, inline_disks_of, pod_with_storage, volume_of, volumes_of,
 };
-use crate::runtime::caches::{Cached, Caches, Digest, decode};
-use crate::shared::meta::reference;
+use crate::framework::caches::{Cached, Caches, Digest, decode};
+use crate::meta::reference;
 
 /// On a node whose agent waits for this controller to attach its volumes.
 const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";

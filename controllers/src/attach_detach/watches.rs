@@ -5,10 +5,10 @@ use client::storage::{CsiVolume, annotation};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 
 use super::view::{NodeState, node_of};
-use crate::runtime::caches::resources::{PERSISTENT_VOLUMES, VOLUME_ATTACHMENTS};
-use crate::runtime::caches::storage::{ATTACHED_VOLUME, claims_of, inline_disks_of, pod_with_storage, volume_of};
-use crate::runtime::caches::{Cached, Caches, decode};
-use crate::runtime::{Item, Occurrence};
+use crate::framework::caches::resources::{PERSISTENT_VOLUMES, VOLUME_ATTACHMENTS};
+use crate::framework::caches::storage::{ATTACHED_VOLUME, claims_of, inline_disks_of, pod_with_storage, volume_of};
+use crate::framework::caches::{Cached, Caches, decode};
+use crate::framework::{Item, Occurrence};
 
 fn item(unique_name: &str) -> Item {
     Item::new(VOLUME_ATTACHMENTS, Key::new("", unique_name))

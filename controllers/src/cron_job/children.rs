@@ -7,10 +7,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::Value;
 
 use super::{SCHEDULED, View, job_name, owner};
+use crate::framework::plan::merge_diff::between;
+use crate::framework::plan::{Plan, normal, warning};
 use crate::job::finished;
-use crate::runtime::plan::merge_diff::between;
-use crate::runtime::plan::{Plan, normal, warning};
-use crate::shared::meta;
+use crate::meta;
 
 pub(super) struct Children<'a> {
     /// Those that run, as far as the schedule began them.

@@ -4,7 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::timetable::Timetable;
 use super::{View, owner};
-use crate::runtime::plan::{Plan, warning};
+use crate::framework::plan::{Plan, warning};
 
 /// From so many times missed on, a clock must be wrong, or nobody has acted for long.
 const MANY: i64 = 100;

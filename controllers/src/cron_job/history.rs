@@ -4,9 +4,9 @@ use client::Key;
 use k8s_openapi::api::batch::v1::Job;
 
 use super::{View, owner};
+use crate::framework::caches::resources::JOBS;
+use crate::framework::plan::{Act, Action, Pace, Plan, normal, warning};
 use crate::job::finished;
-use crate::runtime::caches::resources::JOBS;
-use crate::runtime::plan::{Act, Action, Pace, Plan, normal, warning};
 
 /// Deletes the oldest Jobs beyond the limits.
 pub(super) fn clean_up(plan: &mut Plan, view: &View<'_>) {

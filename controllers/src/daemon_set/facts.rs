@@ -12,8 +12,8 @@ use super::View;
 use super::node::{DaemonNode, Fit};
 use super::pods::DaemonPod;
 use super::template;
+use crate::meta::int_or_string;
 use crate::replica_set::available_in;
-use crate::shared::meta::int_or_string;
 
 pub(super) struct Facts<'a> {
     pub(super) daemon_set: &'a DaemonSet,

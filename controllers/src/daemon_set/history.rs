@@ -8,12 +8,12 @@ use serde_json::json;
 use super::facts::Facts;
 use super::pods::REVISION_HASH;
 use super::{View, owner};
-use crate::runtime::caches::resources::{CONTROLLER_REVISIONS, DAEMON_SETS};
-use crate::runtime::caches::{Cached, decode};
-use crate::runtime::plan::merge_diff::json as to_json;
-use crate::runtime::plan::{Act, Action, Pace, Plan};
+use crate::framework::caches::resources::{CONTROLLER_REVISIONS, DAEMON_SETS};
+use crate::framework::caches::{Cached, decode};
+use crate::framework::plan::merge_diff::json as to_json;
+use crate::framework::plan::{Act, Action, Pace, Plan};
+use crate::meta;
 use crate::shared::controller_revision::{self, normal, template};
-use crate::shared::meta;
 
 /// A revision: header and bytes, and the typed form.
 pub struct Revision<'a> {

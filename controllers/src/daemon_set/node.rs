@@ -5,8 +5,8 @@ use k8s_openapi::api::core::v1::{NodeSpec, PodSpec, Taint, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Deserialize;
 
-use crate::runtime::caches::Cached;
-use crate::shared::meta::Strings;
+use crate::framework::caches::Cached;
+use crate::meta::Strings;
 
 const NO_SCHEDULE: &str = "NoSchedule";
 const NO_EXECUTE: &str = "NoExecute";

@@ -9,8 +9,8 @@ use super::facts::Facts;
 use super::node::Fit;
 use super::pods::DaemonPod;
 use super::{Create, Moves, owner};
-use crate::runtime::plan::{Plan, normal, warning};
-use crate::shared::pod_digest::Phase;
+use crate::framework::plan::{Plan, normal, warning};
+use crate::pod_digest::Phase;
 
 /// After the second failure in a row; doubled with each.
 const FIRST_WAIT: Duration = Duration::from_secs(1);

@@ -4,9 +4,9 @@ use k8s_openapi::api::core::v1::Affinity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Deserialize;
 
-use crate::replica_set::{PodView, views};
-use crate::runtime::caches::Cached;
-use crate::shared::pod_digest::Phase;
+use crate::framework::caches::Cached;
+use crate::pod_digest::Phase;
+use crate::shared::pod_control::{PodView, views};
 
 /// Label of a pod: of which template it is.
 pub(super) const REVISION_HASH: &str = "controller-revision-hash";

@@ -6,9 +6,9 @@ use serde_json::json;
 use super::facts::Facts;
 use super::node::Fit;
 use super::owner;
-use crate::runtime::caches::resources::DAEMON_SETS;
-use crate::runtime::plan::merge_diff::between;
-use crate::runtime::plan::{Action, Plan};
+use crate::framework::caches::resources::DAEMON_SETS;
+use crate::framework::plan::merge_diff::between;
+use crate::framework::plan::{Action, Plan};
 
 /// Adds the patch of the status when something differs, and the time at which it will.
 pub(super) fn report(plan: &mut Plan, facts: &Facts<'_>) {

@@ -7,8 +7,8 @@ use super::facts::Facts;
 use super::node::add_tolerations;
 use super::pods::{FAILURES, REVISION_HASH};
 use super::{Create, owner};
-use crate::runtime::plan::Act;
-use crate::shared::meta::Names;
+use crate::framework::plan::Act;
+use crate::meta::Names;
 
 /// Annotation of a DaemonSet and label of its pods: how many templates there have been.
 const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";

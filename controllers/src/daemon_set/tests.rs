@@ -4,7 +4,7 @@ use expect_test::{Expect, expect};
 use serde_json::Value;
 
 use super::CONTROLLER;
-use crate::runtime::plan::Action;
+use crate::framework::plan::Action;
 use crate::testing;
 
 mod placement;

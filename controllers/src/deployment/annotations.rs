@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use super::budget::budget;
 use super::wanted;
-use crate::shared::meta::Strings;
+use crate::meta::Strings;
 
 pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
 pub(super) const REVISION_HISTORY: &str = "deployment.kubernetes.io/revision-history";

@@ -5,7 +5,7 @@ use k8s_openapi::api::apps::v1::DeploymentSpec;
 use k8s_openapi::apimachinery::pkg::util::intstr;
 
 use super::wanted;
-use crate::shared::meta::int_or_string;
+use crate::meta::int_or_string;
 
 /// Both in pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! Deletes old ReplicaSets beyond `revisionHistoryLimit`.
 
 use super::{Sets, View, actual, annotations, asked, by_creation, key};
-use crate::runtime::caches::resources::REPLICA_SETS;
-use crate::runtime::plan::{Act, Action, Pace, Plan};
+use crate::framework::caches::resources::REPLICA_SETS;
+use crate::framework::plan::{Act, Action, Pace, Plan};
 
 /// Deletes the oldest revisions beyond `spec.revisionHistoryLimit`, only empty ones.
 pub(super) fn clean_up(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) {

@@ -8,10 +8,11 @@ use serde_json::{Value, json};
 use super::annotations::{self, REVISION, REVISION_HISTORY};
 use super::rolling::new_size;
 use super::{Sets, View, key, name, patch_replica_set};
-use crate::runtime::caches::resources::{DEPLOYMENTS, REPLICA_SETS};
-use crate::runtime::plan::merge_diff::json as to_json;
-use crate::runtime::plan::{Act, Action, Plan, normal, warning};
-use crate::shared::{controller_revision, meta};
+use crate::framework::caches::resources::{DEPLOYMENTS, REPLICA_SETS};
+use crate::framework::plan::merge_diff::json as to_json;
+use crate::framework::plan::{Act, Action, Plan, normal, warning};
+use crate::meta;
+use crate::shared::controller_revision;
 
 const HASH: &str = "pod-template-hash";
 

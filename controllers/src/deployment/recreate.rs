@@ -3,8 +3,8 @@
 use super::new_replica_set::{Ensured, Sync, ensure, sync};
 use super::status::Reason;
 use super::{Sets, View, asked, scale_to, wanted};
-use crate::runtime::plan::{Act, Pace, Plan};
-use crate::shared::meta;
+use crate::framework::plan::{Act, Pace, Plan};
+use crate::meta;
 
 /// One move. The reason is news for the Progressing condition.
 pub(super) fn advance(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) -> Option<Reason> {

@@ -7,7 +7,7 @@ use super::budget::budget;
 use super::new_replica_set::{Ensured, ensure};
 use super::status::Reason;
 use super::{Sets, View, asked, available, scale_to, wanted};
-use crate::runtime::plan::{Act, Pace, Plan};
+use crate::framework::plan::{Act, Pace, Plan};
 
 /// One move. The reason is news for the Progressing condition.
 pub(super) fn advance(plan: &mut Plan, view: &View<'_>, sets: &Sets<'_>) -> Option<Reason> {
@@ -71,7 +71,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::runtime::plan::Action;
+    use crate::framework::plan::Action;
 
     /// Seed 7 of the control plane's simulation: the old set was scaled from three to two, its status still told of three, and
     /// both of the two went, so that two pods were left where three had to be.

@@ -7,7 +7,7 @@ use k8s_openapi::api::apps::v1::{DeploymentSpec, ReplicaSet};
 use super::annotations::{DESIRED, MAX, number};
 use super::budget::budget;
 use super::{Sets, View, asked, available, by_creation, scale_to, wanted};
-use crate::runtime::plan::{Pace, Plan};
+use crate::framework::plan::{Pace, Plan};
 
 /// Whether some active replica set was scaled for another size.
 pub(super) fn is_wanted(spec: &DeploymentSpec, sets: &Sets<'_>) -> bool {

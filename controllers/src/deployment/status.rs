@@ -9,9 +9,9 @@ use serde_json::json;
 
 use super::budget::budget;
 use super::{Sets, View, actual, available, key, name, wanted};
-use crate::runtime::caches::resources::DEPLOYMENTS;
-use crate::runtime::plan::merge_diff::between;
-use crate::runtime::plan::{Action, Plan};
+use crate::framework::caches::resources::DEPLOYMENTS;
+use crate::framework::plan::merge_diff::between;
+use crate::framework::plan::{Action, Plan};
 
 const AVAILABLE: &str = "Available";
 const PROGRESSING: &str = "Progressing";

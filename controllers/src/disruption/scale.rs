@@ -6,11 +6,11 @@ use apimachinery::stored::OwnerReference;
 use client::{Key, Resource};
 use serde_json::Value;
 
-use crate::replica_set::PodView;
-use crate::runtime::caches::resources::{
+use crate::framework::caches::resources::{
     CUSTOM_RESOURCE_DEFINITIONS, DEPLOYMENTS, REPLICA_SETS, REPLICATION_CONTROLLERS, STATEFUL_SETS,
 };
-use crate::runtime::caches::{Cached, Caches};
+use crate::framework::caches::{Cached, Caches};
+use crate::shared::pod_control::PodView;
 
 /// Where built-in kinds say it, as a JSON pointer.
 pub(super) const REPLICAS: &str = "/spec/replicas";

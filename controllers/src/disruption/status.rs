@@ -12,11 +12,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use serde_json::json;
 
 use super::{Required, View, count};
-use crate::replica_set::PodView;
-use crate::runtime::caches::resources::POD_DISRUPTION_BUDGETS;
-use crate::runtime::plan::merge_diff::{json as to_json, merge_diff};
-use crate::runtime::plan::{Action, Plan, normal, warning};
-use crate::shared::meta;
+use crate::framework::caches::resources::POD_DISRUPTION_BUDGETS;
+use crate::framework::plan::merge_diff::{json as to_json, merge_diff};
+use crate::framework::plan::{Action, Plan, normal, warning};
+use crate::meta;
+use crate::shared::pod_control::PodView;
 
 const CONDITION: &str = "DisruptionAllowed";
 /// An evicted pod is on its way out at once. One that is not after this time stays.

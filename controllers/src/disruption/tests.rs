@@ -6,8 +6,8 @@ use expect_test::{Expect, expect};
 use serde_json::json;
 
 use super::CONTROLLER;
-use crate::runtime::caches::resources::CUSTOM_RESOURCE_DEFINITIONS;
-use crate::runtime::caches::{Caches, Served};
+use crate::framework::caches::resources::CUSTOM_RESOURCE_DEFINITIONS;
+use crate::framework::caches::{Caches, Served};
 use crate::testing::{self, caches, plan_for};
 
 const ITEM: &str = "poddisruptionbudgets a/web";

@@ -11,12 +11,12 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::packing::{Group, pack};
-use super::{MANAGED_BY, SERVICE_NAME, delete, write};
-use crate::runtime::caches::resources::{ENDPOINT_SLICES, ENDPOINTS, SERVICES};
-use crate::runtime::caches::{Cached, decode};
-use crate::runtime::plan::{Pace, Plan, warning};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch};
-use crate::shared::meta::{self, Names};
+use super::{ENDPOINTS_MANAGED_BY, MANAGED_BY, SERVICE_NAME, delete, write};
+use crate::framework::caches::resources::{ENDPOINT_SLICES, ENDPOINTS, SERVICES};
+use crate::framework::caches::{Cached, decode};
+use crate::framework::plan::{Pace, Plan, warning};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::meta::{self, Names};
 
 const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
 const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
@@ -165,7 +165,7 @@ fn service_of(slice: &Cached) -> Option<&str> {
 
 /// Endpoints that follow a selector change with every pod, and are never mirrored.
 fn same_name(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    let is_generated = |entry: &Cached| entry.object.header().label(crate::endpoints::MANAGED_BY).is_some();
+    let is_generated = |entry: &Cached| entry.object.header().label(ENDPOINTS_MANAGED_BY).is_some();
     let has_selector =
         || occurrence.caches.get(&SERVICES, occurrence.key).is_some_and(|it| super::pods::selects_pods(&it));
     if !(occurrence.both().all(is_generated) && *occurrence.resource == ENDPOINTS && has_selector()) {
@@ -184,8 +184,8 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::CONTROLLER;
-    use crate::runtime::caches::Caches;
-    use crate::runtime::plan::Action;
+    use crate::framework::caches::Caches;
+    use crate::framework::plan::Action;
     use crate::testing::{caches, plan_for, see};
 
     const GIVEN: &str = "

@@ -2,19 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use apimachinery::stored::StoredObject;
 use client::Key;
 use k8s_openapi::api::core::v1::{Container, ObjectReference, Pod, Service, ServicePort};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use serde::Deserialize;
 
 use super::packing::Group;
-use crate::runtime::caches::resources::{PODS, SERVICES};
-use crate::runtime::caches::{Cached, Caches, Digest, decode};
-use crate::runtime::{Item, Occurrence};
-use crate::shared::meta::Strings;
-use crate::shared::pod_digest::condition;
+use crate::framework::caches::resources::{PODS, SERVICES};
+use crate::framework::caches::{Cached, Caches, Digest, decode};
+use crate::framework::{Item, Occurrence};
+use crate::meta::Strings;
+use crate::pod_digest::condition;
 
 /// Whether a cached Service has a selector.
 pub(super) fn selects_pods(service: &Cached) -> bool {
@@ -60,28 +58,6 @@ pub(crate) fn selected(caches: &Caches, service: &Service) -> Vec<Pod> {
 
 fn selects(selector: &Strings, pod: &Cached) -> bool {
     selector.iter().all(|(key, value)| pod.object.header().label(key) == Some(value))
-}
-
-/// The little of a Service that says whether it selects a pod.
-#[derive(Deserialize)]
-struct Selecting {
-    spec: Option<SelectingSpec>,
-}
-
-#[derive(Deserialize)]
-struct SelectingSpec {
-    selector: Option<Strings>,
-}
-
-/// What the cache of Services keeps of each.
-pub(crate) fn selector_of(service: &StoredObject) -> Digest {
-    match client::cache::decode::<Selecting>(service) {
-        Ok(service) => Digest::Selector(service.spec.and_then(|spec| spec.selector).unwrap_or_default()),
-        Err(error) => {
-            tracing::error!(name = %service.header().name, %error, "a Service could not be read");
-            Digest::Selector(Strings::default())
-        }
-    }
 }
 
 /// A pod wakes the Services that select it, and those that did.

@@ -7,7 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use serde_json::Value;
 
-use crate::shared::pod_digest::{Phase, PodDigest, condition};
+use crate::pod_digest::{Phase, PodDigest, condition};
 
 /// For this long after a pod's start, its CPU usage counts only from when it is ready.
 const CPU_INITIALIZATION_PERIOD: SignedDuration = SignedDuration::from_secs(300);

@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 
 use super::manifests::MANAGED_BY_LABEL;
 use super::proxy::deletion;
-use crate::runtime::caches::Caches;
-use crate::runtime::caches::resources::INGRESS_CLASSES;
-use crate::runtime::plan::{Action, Plan};
-use crate::shared::meta::at_revision;
+use crate::framework::caches::Caches;
+use crate::framework::caches::resources::INGRESS_CLASSES;
+use crate::framework::plan::{Action, Plan};
+use crate::meta::at_revision;
 
 /// The name of the built-in IngressClass and GatewayClass.
 pub(crate) const NAME: &str = "kontiki";

@@ -9,8 +9,8 @@ use ::ingress::{IMAGE, IMAGE_NODE_LABEL};
 use client::{Key, Resource};
 use serde_json::{Value, json};
 
-use crate::runtime::caches::resources::{DEPLOYMENTS, ROLE_BINDINGS, ROLES, SERVICE_ACCOUNTS, SERVICES};
-use crate::shared::meta::Strings;
+use crate::framework::caches::resources::{DEPLOYMENTS, ROLE_BINDINGS, ROLES, SERVICE_ACCOUNTS, SERVICES};
+use crate::meta::Strings;
 
 /// Marks the objects of a proxy; its value is the proxy's name. Objects without it are never changed.
 pub(crate) const PROXY_LABEL: &str = "kontiki.io/proxy";

@@ -14,13 +14,13 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::manifests::{PROXY_LABEL, Spec};
-use crate::runtime::Occurrence;
-use crate::runtime::caches::resources::{
+use crate::framework::Occurrence;
+use crate::framework::caches::resources::{
     DEPLOYMENTS, NODES, ROLE_BINDINGS, ROLES, SECRETS, SERVICE_ACCOUNTS, SERVICES,
 };
-use crate::runtime::caches::{Cached, Caches};
-use crate::runtime::plan::merge_diff::merge_diff;
-use crate::runtime::plan::{Act, Action, Pace, Plan, warning};
+use crate::framework::caches::{Cached, Caches};
+use crate::framework::plan::merge_diff::merge_diff;
+use crate::framework::plan::{Act, Action, Pace, Plan, warning};
 
 const LAST_APPLIED: &str = "kontiki.io/last-applied";
 /// The condition in which the built-in load balancer says why a Service has no address.

@@ -1,56 +1,18 @@
-//! What Ingresses, Gateways and routes refer to: an index to find who a change concerns, and lookups for translation.
+//! What Ingresses, Gateways and routes refer to: whom a change concerns, and lookups for translation.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use ::ingress::translate::gateway::{GROUP, Gateway, Route};
-use ::ingress::translate::ingress::Ingress;
-use ::ingress::translate::{Cluster, Reference};
+use ::ingress::translate::Cluster;
 use bytes::Bytes;
-use client::cache::{Entry, Terms};
 use client::{Key, Resource};
 
-use crate::runtime::Occurrence;
-use crate::runtime::caches::resources::{ENDPOINT_SLICES, INGRESSES, NAMESPACES, SECRETS, SERVICES};
-use crate::runtime::caches::{Caches, Digest};
+use crate::framework::Occurrence;
+use crate::framework::caches::Caches;
+use crate::framework::caches::references::term;
+use crate::framework::caches::resources::{ENDPOINT_SLICES, NAMESPACES, SECRETS, SERVICES};
 
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
-
-/// The index term of those who refer to an object.
-pub(crate) fn term(kind: &str, namespace: &str, name: &str) -> String {
-    [kind, " ", namespace, "/", name].concat()
-}
-
-/// The index of a resource, if it is one of those that refer to others.
-pub(crate) fn terms_of(resource: &Resource) -> Option<Terms<Digest>> {
-    let terms: Terms<Digest> = match &*resource.plural {
-        _ if *resource == INGRESSES => of_ingress,
-        "gateways" if resource.group == GROUP => of_gateway,
-        "httproutes" | "grpcroutes" if resource.group == GROUP => of_route,
-        _ => return None,
-    };
-    Some(terms)
-}
-
-fn of_ingress(entry: &Entry<Digest>) -> Vec<String> {
-    terms(entry.decode::<Ingress>().map(|ingress| ingress.references()))
-}
-
-fn of_gateway(entry: &Entry<Digest>) -> Vec<String> {
-    terms(entry.decode::<Gateway>().map(|gateway| gateway.references()))
-}
-
-fn of_route(entry: &Entry<Digest>) -> Vec<String> {
-    terms(entry.decode::<Route>().map(|route| route.references()))
-}
-
-fn terms(references: serde_json::Result<Vec<Reference>>) -> Vec<String> {
-    let mut terms: Vec<String> =
-        references.unwrap_or_default().iter().map(|to| term(to.kind, &to.namespace, &to.name)).collect();
-    terms.sort();
-    terms.dedup();
-    terms
-}
 
 /// The terms of those whom a change of a Service, an EndpointSlice or a Secret concerns.
 pub(crate) fn touched_terms(occurrence: &Occurrence<'_>) -> Vec<String> {

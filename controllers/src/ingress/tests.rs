@@ -83,7 +83,8 @@ fn another_controllers_status_is_cleared_only_of_what_this_one_wrote() {
             + &ingress(&fields, "ingressClassName: nginx", "loadBalancer: {ingress: [{ip: 192.0.2.1}]}")
     };
     check(&CONTROLLER, "ingresses a/web", &given("nginx"), expect!["nothing to do\n"]);
-    let plan = plan_for(&caches(&given(crate::IDENTITY.component)), &CONTROLLER, "ingresses a/web").to_string();
+    let plan =
+        plan_for(&caches(&given(crate::framework::IDENTITY.component)), &CONTROLLER, "ingresses a/web").to_string();
     assert!(plan.contains(r#"{"loadBalancer":{"ingress":null}}"#), "{plan}");
 }
 

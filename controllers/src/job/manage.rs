@@ -10,9 +10,9 @@ use super::failure_policy::counts;
 use super::labels::{COMPLETION_INDEX, INDEX_FAILURE_COUNT, INDEX_IGNORED_FAILURE_COUNT, TRACKING};
 use super::pods::{JobPod, replaces_only_failed};
 use super::{backoff, owner};
+use crate::framework::plan::Act;
+use crate::meta::Names;
 use crate::replica_set::ranking::first_to_go;
-use crate::runtime::plan::Act;
-use crate::shared::meta::Names;
 
 /// As upstream: more than this at a time starves other Jobs.
 const BURST: usize = 500;

@@ -5,11 +5,11 @@ use client::matching::label_selector;
 use k8s_openapi::api::batch::v1::Job;
 
 use super::{KIND, labels, pods, untrack};
-use crate::runtime::caches::Cached;
-use crate::runtime::caches::resources::{JOBS, PODS};
-use crate::runtime::plan::{Action, Confirm, Plan};
-use crate::runtime::{Context, Item, Occurrence};
-use crate::shared::meta;
+use crate::framework::caches::Cached;
+use crate::framework::caches::resources::{JOBS, PODS};
+use crate::framework::plan::{Action, Confirm, Plan};
+use crate::framework::{Context, Item, Occurrence};
+use crate::meta;
 
 /// The Job that a pod belongs to; `None` for pods of others.
 enum Belongs {
@@ -48,7 +48,7 @@ pub(super) fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
             // One that may still be taken in is left to its Job.
             let jobs = context.caches.of(&JOBS).in_namespace(&item.key.namespace);
             let adopts = |entry: &Cached| {
-                let job: Option<Job> = crate::runtime::caches::decode(&JOBS, entry);
+                let job: Option<Job> = crate::framework::caches::decode(&JOBS, entry);
                 let selector = job.and_then(|job| label_selector(job.spec?.selector.as_ref()?));
                 selector.is_some_and(|selector| meta::selects(&selector, pod.view.object.header()))
             };

@@ -7,9 +7,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Deserialize;
 
 use super::labels::{COMPLETION_INDEX, INDEX_FAILURE_COUNT, INDEX_IGNORED_FAILURE_COUNT, TRACKING};
-use crate::replica_set::{PodView, views};
-use crate::runtime::caches::Cached;
-use crate::shared::pod_digest::{Phase, condition};
+use crate::framework::caches::Cached;
+use crate::pod_digest::{Phase, condition};
+use crate::shared::pod_control::{PodView, views};
 
 /// A pod: its digest, and the parts of it that the digest does not keep.
 pub struct JobPod<'a> {

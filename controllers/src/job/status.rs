@@ -10,10 +10,10 @@ use super::facts::{Facts, size};
 use super::outcome::Outcome;
 use super::owner;
 use super::tracking::Tracking;
-use crate::runtime::caches::resources::JOBS;
-use crate::runtime::plan::merge_diff::between;
-use crate::runtime::plan::{Act, Action, Plan, normal, warning};
-use crate::shared::meta;
+use crate::framework::caches::resources::JOBS;
+use crate::framework::plan::merge_diff::between;
+use crate::framework::plan::{Act, Action, Plan, normal, warning};
+use crate::meta;
 
 const COMPLETE: &str = "Complete";
 const FAILED: &str = "Failed";

@@ -7,9 +7,10 @@ use client::Key;
 use client::load_balancer::{self as status, NODE_ADDRESSES};
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, PortStatus, Service};
 
-use super::{NODE_PORT, OFFERS, Outcome, allocation, endpoints, key};
-use crate::runtime::caches::Caches;
-use crate::runtime::caches::resources::{NODES, SERVICES};
+use super::{Outcome, allocation, endpoints, key};
+use crate::framework::caches::Caches;
+use crate::framework::caches::load_balancers::{NODE_PORT, OFFERS};
+use crate::framework::caches::resources::{NODES, SERVICES};
 
 /// The reason of a Service that has its ports, but no node to be published at.
 const NO_NODES: &str = "NoNodes";

@@ -5,11 +5,12 @@ use client::cache::Entry;
 use client::local_storage::{DIRECTORY, DRIVER, IMAGES_MAX, largest_volume};
 use serde_json::json;
 
-use super::{HOSTNAME, NodePlan, bytes, classes, delete, json_of, patch, text};
-use crate::runtime::caches::Digest;
-use crate::runtime::caches::resources::CSI_STORAGE_CAPACITIES;
-use crate::runtime::plan::Action;
-use crate::shared::meta::fnv1a;
+use super::{NodePlan, bytes, classes, delete, json_of, patch, text};
+use crate::framework::caches::Digest;
+use crate::framework::caches::local_volumes::HOSTNAME;
+use crate::framework::caches::resources::CSI_STORAGE_CAPACITIES;
+use crate::framework::plan::Action;
+use crate::meta::fnv1a;
 
 const DRIVER_LABEL: &str = "csi.storage.k8s.io/drivername";
 /// A directory reserves nothing, so any claim fits.

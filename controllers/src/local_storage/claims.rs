@@ -9,12 +9,12 @@ use serde_json::{Value, json};
 
 use super::volumes::FINALIZER;
 use super::{
-    HOSTNAME, NodePlan, about, annotation, bytes, classes, is_block, json_of, patch, report_of, reporting_nodes, size,
-    text,
+    NodePlan, about, annotation, bytes, classes, is_block, json_of, patch, report_of, reporting_nodes, size, text,
 };
-use crate::runtime::caches::Caches;
-use crate::runtime::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES};
-use crate::runtime::plan::{Act, Action, Plan, normal, warning};
+use crate::framework::caches::Caches;
+use crate::framework::caches::local_volumes::HOSTNAME;
+use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES};
+use crate::framework::plan::{Act, Action, Plan, normal, warning};
 
 const FAILED: &str = "ProvisioningFailed";
 /// Events expire, so a warning is repeated while it holds.

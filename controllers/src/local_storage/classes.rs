@@ -10,9 +10,9 @@ use client::storage::WAIT_FOR_FIRST_CONSUMER;
 use serde_json::{Value, json};
 
 use super::{annotation, delete, json_of, patch, reporting_nodes, text};
-use crate::runtime::caches::Caches;
-use crate::runtime::caches::resources::{CSI_DRIVERS, STORAGE_CLASSES};
-use crate::runtime::plan::{Act, Action, Pace, Plan};
+use crate::framework::caches::Caches;
+use crate::framework::caches::resources::{CSI_DRIVERS, STORAGE_CLASSES};
+use crate::framework::plan::{Act, Action, Pace, Plan};
 
 pub(super) const DEFAULT: &str = "local";
 /// The name of k3s' class, which also has plain directories.

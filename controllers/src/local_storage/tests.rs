@@ -1,7 +1,10 @@
 use client::built_in::Component;
 use client::local_storage::image_size;
 
+use client::storage::SELECTED_NODE;
+
 use super::*;
+use crate::framework::caches::local_volumes::PROVISIONER;
 use crate::testing::{caches, plan_for, see};
 
 const GIB: u64 = 1 << 30;

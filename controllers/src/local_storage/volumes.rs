@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::claims::REPEAT;
 use super::{NodePlan, about, bytes, delete, is_block, json_of, patch, size, text};
-use crate::runtime::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
-use crate::runtime::plan::{key_of, normal, warning};
+use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
+use crate::framework::plan::{key_of, normal, warning};
 
 /// Keeps a volume that is deleted before its claim until its data is gone.
 pub(super) const FINALIZER: &str = "local.kontiki.io/delete-data";

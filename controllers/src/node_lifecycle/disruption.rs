@@ -15,8 +15,9 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Taint};
 use serde_json::json;
 
-use super::{patch, readiness, ready_condition, taints};
-use crate::runtime::plan::{Act, Pace, Plan};
+use super::{patch, taints};
+use crate::framework::plan::{Act, Pace, Plan};
+use crate::node_health::{awaits_eviction, evicting, readiness, ready_condition};
 
 /// `--node-eviction-rate` of kube-controller-manager, as an interval.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -53,7 +54,7 @@ pub(super) fn reconcile(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
     let counted: Vec<&Observed> = view.nodes.iter().filter(|one| is_counted(&one.node)).collect();
     if !counted.is_empty() && counted.iter().all(|one| readiness(&one.node) != "True") {
-        let tainted = view.nodes.iter().filter(|one| taints::evicting(&one.node).is_some());
+        let tainted = view.nodes.iter().filter(|one| evicting(&one.node).is_some());
         let acts = tainted.map(|one| set_taints(&one.node, &taints::without_eviction(&one.node)));
         plan.step(Pace::Together, acts.collect());
         return plan;
@@ -67,7 +68,7 @@ pub(super) fn reconcile(view: &View<'_>) -> Plan {
     }
     let mut acts = Vec::new();
     for nodes in zones.values() {
-        let waiting = nodes.iter().filter_map(|one| Some((taints::awaits_eviction(&one.node)?, &one.node)));
+        let waiting = nodes.iter().filter_map(|one| Some((awaits_eviction(&one.node)?, &one.node)));
         let Some((taint, node)) = waiting.min_by_key(|(taint, _)| taint.time_added.as_ref()) else { continue };
         match view.interval(nodes).filter(|_| may_evict).map(|interval| view.time_left(nodes, interval)) {
             Some(Duration::ZERO) => acts.push(set_taints(node, &taints::with_eviction(node, &taint.key, view.now))),
@@ -105,7 +106,7 @@ impl View<'_> {
 
     /// How long the zone's newest taint holds the next one back.
     fn time_left(&self, zone: &[&Observed], interval: Duration) -> Duration {
-        let added = zone.iter().filter_map(|one| taints::evicting(&one.node)?.time_added.as_ref());
+        let added = zone.iter().filter_map(|one| evicting(&one.node)?.time_added.as_ref());
         added.map(|added| interval.saturating_sub(self.distance(added.0))).max().unwrap_or_default()
     }
 
@@ -117,7 +118,7 @@ impl View<'_> {
 
 /// What of a node can change the decision. Heartbeats do not.
 pub(super) fn summary(node: &Node) -> impl PartialEq + '_ {
-    (zone(node), is_counted(node), readiness(node), taints::evicting(node), taints::awaits_eviction(node))
+    (zone(node), is_counted(node), readiness(node), evicting(node), awaits_eviction(node))
 }
 
 fn is_counted(node: &Node) -> bool {

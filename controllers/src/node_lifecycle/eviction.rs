@@ -8,14 +8,14 @@ use k8s_openapi::api::core::v1::{Pod, PodCondition, Toleration};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
 
-use super::taints::{NOT_READY, UNREACHABLE, no_execute};
-use super::{View, readiness};
-use crate::runtime::caches::resources::PODS;
-use crate::runtime::plan::merge_diff::json as to_json;
-use crate::runtime::plan::{Act, Action, Pace, Plan, normal, warning};
+use super::View;
+use crate::framework::caches::resources::PODS;
+use crate::framework::plan::merge_diff::json as to_json;
+use crate::framework::plan::{Act, Action, Pace, Plan, normal, warning};
+use crate::meta;
+use crate::node_health::{NOT_READY, UNREACHABLE, no_execute, readiness};
+use crate::pod_digest::PodDigest;
 use crate::shared::forced_deletion::{delete_gracefully, delete_now, key, wants_fence};
-use crate::shared::meta;
-use crate::shared::pod_digest::PodDigest;
 use crate::stateful_set::POD_NAME;
 
 /// After the end of its grace, a pod of an unreachable node is given up this much later.

@@ -15,12 +15,12 @@ use k8s_openapi::api::core::v1::{Pod, Taint};
 use serde_json::json;
 
 use super::LEASE_NAMESPACE;
-use super::taints::{NO_EXECUTE, UNREACHABLE};
-use crate::runtime::caches::resources::LEASES;
-use crate::runtime::plan::{Act, Action, Pace, Plan, normal, warning};
+use crate::framework::caches::resources::LEASES;
+use crate::framework::plan::{Act, Action, Pace, Plan, normal, warning};
+use crate::meta;
+use crate::node_health::{NO_EXECUTE, UNREACHABLE};
+use crate::pod_digest::{PodDigest, condition};
 use crate::shared::forced_deletion::{self, delete_gracefully, delete_now, disrupted, fence_wait, wants_fence};
-use crate::shared::meta;
-use crate::shared::pod_digest::{PodDigest, condition};
 
 /// How often it is checked whether a node has become available for the pods.
 const RECHECK: Duration = Duration::from_secs(1);

@@ -4,13 +4,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, Taint};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::readiness;
+use crate::node_health::{
+    NO_EXECUTE, NO_SCHEDULE, NOT_READY, UNREACHABLE, evicting, is_evicting, of_readiness, taints_of,
+};
 
-pub(super) const NOT_READY: &str = "node.kubernetes.io/not-ready";
-pub(super) const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 const UNSCHEDULABLE: &str = "node.kubernetes.io/unschedulable";
-const NO_SCHEDULE: &str = "NoSchedule";
-pub(super) const NO_EXECUTE: &str = "NoExecute";
 /// Condition and taint, when the condition is true.
 const OF_CONDITIONS: [(&str, &str); 4] = [
     ("MemoryPressure", "node.kubernetes.io/memory-pressure"),
@@ -61,45 +59,13 @@ fn ours(node: &Node) -> Vec<(&'static str, &'static str)> {
     ours
 }
 
-/// The taints that drive pods away.
-pub(super) fn no_execute(node: &Node) -> impl Iterator<Item = &Taint> {
-    all(node).filter(|taint| taint.effect == NO_EXECUTE)
-}
-
-/// The NoExecute taint that the node has for not being ready or reachable.
-pub(super) fn evicting(node: &Node) -> Option<&Taint> {
-    all(node).find(|taint| is_evicting(taint))
-}
-
-/// The NoSchedule taint of a node that is not ready or reachable, and has no NoExecute taint for it yet.
-pub(super) fn awaits_eviction(node: &Node) -> Option<&Taint> {
-    let key = of_readiness(node).filter(|_| evicting(node).is_none())?;
-    all(node).find(|taint| taint.key == key && taint.effect == NO_SCHEDULE)
-}
-
 /// The node's taints, and a NoExecute taint with this key.
 pub(super) fn with_eviction(node: &Node, key: &str, now: Timestamp) -> Vec<Taint> {
     let taint = Taint { key: key.to_owned(), effect: NO_EXECUTE.to_owned(), time_added: Some(Time(now)), value: None };
-    all(node).cloned().chain([taint]).collect()
+    taints_of(node).cloned().chain([taint]).collect()
 }
 
 /// The node's taints without those that evict for its not being ready or reachable.
 pub(super) fn without_eviction(node: &Node) -> Vec<Taint> {
-    all(node).filter(|taint| !is_evicting(taint)).cloned().collect()
-}
-
-fn of_readiness(node: &Node) -> Option<&'static str> {
-    match readiness(node) {
-        "True" => None,
-        "False" => Some(NOT_READY),
-        _ => Some(UNREACHABLE),
-    }
-}
-
-fn is_evicting(taint: &Taint) -> bool {
-    taint.effect == NO_EXECUTE && [NOT_READY, UNREACHABLE].contains(&taint.key.as_str())
-}
-
-fn all(node: &Node) -> impl Iterator<Item = &Taint> {
-    node.spec.iter().flat_map(|spec| spec.taints.iter().flatten())
+    taints_of(node).filter(|taint| !is_evicting(taint)).cloned().collect()
 }

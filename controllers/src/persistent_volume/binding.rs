@@ -7,11 +7,11 @@ use k8s_openapi::api::core::v1::{ObjectReference, PersistentVolume, PersistentVo
 use serde_json::{Value, json};
 
 use super::{PROVISIONED_BY, patch_claim, patch_volume, phase};
-use crate::runtime::Context;
-use crate::runtime::caches::decode;
-use crate::runtime::caches::resources::PERSISTENT_VOLUMES;
-use crate::runtime::plan::{Action, Plan, normal, warning};
-use crate::shared::meta;
+use crate::framework::Context;
+use crate::framework::caches::decode;
+use crate::framework::caches::resources::PERSISTENT_VOLUMES;
+use crate::framework::plan::{Action, Plan, normal, warning};
+use crate::meta;
 
 /// On a volume whose file system has not yet grown with it: the size that its claim really has.
 const PRE_RESIZE_CAPACITY: &str = "volume.alpha.kubernetes.io/pre-resize-capacity";

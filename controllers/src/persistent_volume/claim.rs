@@ -12,11 +12,11 @@ use serde_json::json;
 
 use super::binding::{ClaimView, VolumeView, bind, reserved_for};
 use super::{IN_TREE, patch_claim, patch_volume, recycler, storage_class, waits_for_consumer};
-use crate::runtime::Context;
-use crate::runtime::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES};
-use crate::runtime::caches::storage::volume_of;
-use crate::runtime::caches::{Digest, decode};
-use crate::runtime::plan::{Act, Action, Confirm, Plan, normal, warning};
+use crate::framework::Context;
+use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES};
+use crate::framework::caches::storage::volume_of;
+use crate::framework::caches::{Digest, decode};
+use crate::framework::plan::{Act, Action, Confirm, Plan, normal, warning};
 
 /// On a claim: the provisioner that is to create its volume. Provisioners read one or the other.
 const PROVISIONER: [&str; 2] =

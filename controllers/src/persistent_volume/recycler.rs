@@ -9,12 +9,12 @@ use serde_json::{Value, json};
 use super::binding::VolumeView;
 use super::patch_volume;
 use super::volume::{fail, policy, unbind};
-use crate::runtime::caches::resources::{PERSISTENT_VOLUMES, PODS};
-use crate::runtime::caches::{Cached, Digest, decode};
-use crate::runtime::plan::{Act, Action, Confirm, Plan, normal, warning};
-use crate::runtime::{Context, Item, Occurrence};
-use crate::shared::meta::controller_reference;
-use crate::shared::pod_digest::Phase;
+use crate::framework::caches::resources::{PERSISTENT_VOLUMES, PODS};
+use crate::framework::caches::{Cached, Digest, decode};
+use crate::framework::plan::{Act, Action, Confirm, Plan, normal, warning};
+use crate::framework::{Context, Item, Occurrence};
+use crate::meta::controller_reference;
+use crate::pod_digest::Phase;
 
 const NAMESPACE: &str = "kube-system";
 /// On the pod: the uid of the claim whose data it erases.

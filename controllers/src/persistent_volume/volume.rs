@@ -6,10 +6,10 @@ use serde_json::json;
 
 use super::binding::VolumeView;
 use super::{IN_TREE, PROVISIONED_BY, patch_volume, phase, recycler};
-use crate::runtime::Context;
-use crate::runtime::caches::resources::PERSISTENT_VOLUME_CLAIMS;
-use crate::runtime::caches::storage::claim_of;
-use crate::runtime::plan::{Act, Action, Confirm, Plan, warning};
+use crate::framework::Context;
+use crate::framework::caches::resources::PERSISTENT_VOLUME_CLAIMS;
+use crate::framework::caches::storage::claim_of;
+use crate::framework::plan::{Act, Action, Confirm, Plan, warning};
 
 /// On a volume of an in-tree provisioner: the CSI driver that deletes it.
 const MIGRATED_TO: &str = "pv.kubernetes.io/migrated-to";

@@ -8,11 +8,11 @@ use apimachinery::env::Defect;
 use client::Key;
 use serde::Deserialize;
 
-use crate::replica_set::{PodView, views};
-use crate::runtime::caches::resources::{NAMESPACES, PODS};
-use crate::runtime::plan::{Act, Action, Pace, Plan};
-use crate::runtime::{Context, Controller, Item, Occurrence, Watch};
-use crate::shared::pod_digest::Phase;
+use crate::framework::caches::resources::{NAMESPACES, PODS};
+use crate::framework::plan::{Act, Action, Pace, Plan};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::pod_digest::Phase;
+use crate::shared::pod_control::{PodView, views};
 
 /// As kube-controller-manager's `--terminated-pod-gc-threshold`.
 pub const DEFAULT_THRESHOLD: i32 = 12_500;

@@ -6,9 +6,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::json;
 
 use super::{Kind, PodView, View, available_in};
-use crate::runtime::caches::resources::REPLICA_SETS;
-use crate::runtime::plan::merge_diff::between;
-use crate::runtime::plan::{Action, Plan};
+use crate::framework::caches::resources::REPLICA_SETS;
+use crate::framework::plan::merge_diff::between;
+use crate::framework::plan::{Action, Plan};
 
 const FAILURE: &str = "ReplicaFailure";
 

@@ -12,7 +12,8 @@ use tokio::time::timeout;
 
 use super::expectations::{Expected, What};
 use super::object_path;
-use crate::runtime::plan::{Act, Action, Confirm, Pace, Plan, Step, key_of};
+use crate::framework::Failure;
+use crate::framework::plan::{Act, Action, Confirm, Pace, Plan, Step, key_of};
 
 /// Enough to fill a group commit, few enough not to crowd out others.
 const CONCURRENT_ACTS: usize = 16;
@@ -22,16 +23,6 @@ const PAGE: usize = 500;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
 const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
 const METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
-
-/// Why a plan failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
-pub struct Failure {
-    /// In CamelCase: the server's reason, or `Unconfirmed`.
-    pub reason: String,
-    /// For people.
-    pub message: String,
-}
 
 pub(super) struct Applied {
     pub(super) expected: Vec<Expected>,
@@ -238,14 +229,5 @@ async fn execute(client: &kube::Client, request: Request<Vec<u8>>) -> Result<Val
     match timeout(REQUEST_TIMEOUT, client.request(request)).await {
         Ok(outcome) => outcome,
         Err(_elapsed) => Err(kube::Error::Service("the request timed out".into())),
-    }
-}
-
-impl From<kube::Error> for Failure {
-    fn from(error: kube::Error) -> Self {
-        match error {
-            kube::Error::Api(status) => Self { reason: status.reason.clone(), message: status.message.clone() },
-            other => Self { reason: "Unreachable".to_owned(), message: other.to_string() },
-        }
     }
 }

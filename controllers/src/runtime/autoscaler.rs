@@ -10,7 +10,7 @@ use apimachinery::env::Defect;
 use apimachinery::selector::LabelSelector;
 use client::event_recorder::{Note, Severity};
 use client::work_queue::BackOff;
-use client::{EventRecorder, Key, Resource, WorkQueue};
+use client::{EventRecorder, Key, Resource, WorkQueue, percent_encode};
 use futures_util::future::join_all;
 use http::Method;
 use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus};
@@ -20,14 +20,16 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::apply_plan::{Failure, request};
-use super::caches::resources::{HORIZONTAL_POD_AUTOSCALERS, PODS};
-use super::caches::{Cached, decode};
+use super::apply_plan::request;
 use super::metrics::{self, QueueMetrics};
 use super::{Acting, object_path};
+use crate::framework::Failure;
+use crate::framework::caches::decode;
+use crate::framework::caches::resources::{HORIZONTAL_POD_AUTOSCALERS, PODS};
 use crate::horizontal_pod_autoscaler::{
     History, Metrics, Outcome, PodFacts, SelectorProblem, View, read_metrics, reconcile,
 };
+use crate::meta::selects;
 
 mod adapters;
 
@@ -154,7 +156,8 @@ impl Autoscalers {
             let group = api_version.split_once('/').unwrap_or_default().0;
             return Err(format!("no matches for kind {:?} in group {group:?}", target.kind));
         };
-        let path = object_path(&served.resource, &Key::new(key.namespace.clone(), escape(&target.name)), "scale");
+        let path =
+            object_path(&served.resource, &Key::new(key.namespace.clone(), percent_encode(&target.name)), "scale");
         let scale = request(&self.acting.client, Method::GET, &path, None).await.map_err(message)?;
         Ok((path, scale))
     }
@@ -210,13 +213,13 @@ impl Autoscalers {
             }
         };
         let mut pods = self.acting.caches.of(&PODS).in_namespace(&key.namespace);
-        pods.retain(|pod| selects(&selector, pod));
+        pods.retain(|pod| selects(&selector, pod.object.header()));
         let mut selectors = self.selectors.lock();
         selectors.insert(key.clone(), selector);
         let neighbors = selectors
             .range(Key::new(key.namespace.clone(), "")..)
             .take_while(|(other, _)| other.namespace == key.namespace);
-        let sharing = neighbors.filter(|(_, selector)| pods.iter().any(|pod| selects(selector, pod)));
+        let sharing = neighbors.filter(|(_, selector)| pods.iter().any(|pod| selects(selector, pod.object.header())));
         let sharing = Vec::from_iter(sharing.map(|(other, _)| other.to_string()));
         drop(selectors);
         if sharing.len() > 1 {
@@ -228,7 +231,7 @@ impl Autoscalers {
     async fn get_metrics(&self, key: &Key, selector: &str) -> Result<Metrics, String> {
         let version = self.acting.caches.aggregated_version(RESOURCE_METRICS, &["v1beta1", "v1"]).unwrap_or("v1beta1");
         let pods = Resource::new(RESOURCE_METRICS, version, "pods");
-        let path = format!("{}?labelSelector={}", pods.path(&key.namespace), escape(selector));
+        let path = format!("{}?labelSelector={}", pods.path(&key.namespace), percent_encode(selector));
         let list = request(&self.acting.client, Method::GET, &path, None).await.map_err(message)?;
         Ok(read_metrics(&list))
     }
@@ -290,27 +293,10 @@ impl Autoscalers {
     }
 }
 
-fn selects(selector: &LabelSelector, pod: &Cached) -> bool {
-    let header = pod.object.header();
-    selector.matches(|label| header.label(label))
-}
-
 fn replicas_of(scale: &Value) -> i32 {
     scale["spec"]["replicas"].as_i64().map_or(0, |replicas| i32::try_from(replicas).unwrap_or(i32::MAX))
 }
 
 fn message(error: kube::Error) -> String {
     Failure::from(error).message
-}
-
-/// Percent-encodes a path segment or a query value.
-fn escape(text: &str) -> String {
-    let encode = |byte: u8| {
-        if byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
-            char::from(byte).to_string()
-        } else {
-            format!("%{byte:02X}")
-        }
-    };
-    text.bytes().map(encode).collect()
 }

@@ -10,8 +10,8 @@ use client::{Key, Resource};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::Item;
-use crate::runtime::caches::Caches;
+use crate::framework::Item;
+use crate::framework::caches::Caches;
 
 /// A watch that lags by more than this is broken, and acting late is better than never.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -83,7 +83,7 @@ mod tests {
     use client::source::wire::stored_object;
 
     use super::*;
-    use crate::runtime::caches::resources::CONFIG_MAPS;
+    use crate::framework::caches::resources::CONFIG_MAPS;
 
     fn see(caches: &Caches, name: &str, revision: i64) {
         let text =

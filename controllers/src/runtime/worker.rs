@@ -11,11 +11,12 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::apply_plan::{Failure, apply_plan};
+use super::Acting;
+use super::apply_plan::apply_plan;
 use super::expectations::Expectations;
 use super::metrics::QueueMetrics;
-use super::{Acting, Context, Controller, Item};
-use crate::runtime::plan::Plan;
+use crate::framework::plan::Plan;
+use crate::framework::{Context, Controller, Failure, Item};
 
 /// A local cache shows a write within a few milliseconds.
 const RECHECK: Duration = Duration::from_millis(10);
@@ -148,8 +149,8 @@ mod tests {
     use kube::client::Body;
 
     use super::*;
-    use crate::runtime::Settings;
-    use crate::runtime::caches::resources::NODES;
+    use crate::framework::Settings;
+    use crate::framework::caches::resources::NODES;
     use crate::testing::{caches, plan_for};
 
     #[tokio::test]

@@ -7,8 +7,8 @@ use k8s_openapi::apimachinery::pkg::runtime::RawExtension;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::runtime::plan::merge_diff::json as to_json;
-use crate::shared::meta;
+use crate::framework::plan::merge_diff::json as to_json;
+use crate::meta;
 
 /// A template in a form in which equal ones are equal: `metadata: {}` and no metadata are the same, and so are the two
 /// names of the service account's field.

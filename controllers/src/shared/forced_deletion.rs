@@ -9,11 +9,11 @@ use k8s_openapi::api::core::v1::{Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Value, json};
 
-use crate::runtime::caches::resources::PODS;
-use crate::runtime::plan::Action;
-use crate::runtime::plan::merge_diff::json as to_json;
-use crate::shared::meta;
-use crate::shared::pod_digest::PodDigest;
+use crate::framework::caches::resources::PODS;
+use crate::framework::plan::Action;
+use crate::framework::plan::merge_diff::json as to_json;
+use crate::meta;
+use crate::pod_digest::PodDigest;
 
 /// The condition that tells a Job and its users that a pod did not fail by itself.
 pub(crate) const DISRUPTION_TARGET: &str = "DisruptionTarget";

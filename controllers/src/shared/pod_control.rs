@@ -7,11 +7,44 @@ use k8s_openapi::api::core::v1::{ObjectReference, Pod, PodTemplateSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Value, json};
 
-use crate::replica_set::{PodView, owner_references};
-use crate::runtime::caches::resources::PODS;
-use crate::runtime::plan::merge_diff::json as to_json;
-use crate::runtime::plan::{Act, Action, normal, warning};
-use crate::shared::meta;
+use crate::framework::caches::resources::PODS;
+use crate::framework::caches::{Cached, Digest};
+use crate::framework::plan::merge_diff::json as to_json;
+use crate::framework::plan::{Act, Action, normal, warning};
+use crate::meta;
+use crate::pod_digest::PodDigest;
+
+/// A pod as a controller sees it.
+#[derive(Clone, Copy)]
+pub struct PodView<'a> {
+    /// Header and bytes.
+    pub object: &'a StoredObject,
+    /// The rest.
+    pub digest: &'a PodDigest,
+}
+
+/// Pods with their digests.
+pub(crate) fn views(entries: &[Cached]) -> Vec<PodView<'_>> {
+    let view = |entry| -> Option<PodView<'_>> {
+        let entry: &Cached = entry;
+        match &entry.projection {
+            Digest::Pod(digest) => Some(PodView { object: &entry.object, digest }),
+            Digest::None | Digest::Selector(_) | Digest::Budget(_) => None,
+        }
+    };
+    entries.iter().filter_map(view).collect()
+}
+
+/// The owners of an object, as they are written.
+pub(crate) fn owner_references(object: &StoredObject) -> Vec<Value> {
+    let owners = object.header().owner_references.iter().map(|owner| {
+        json!({
+            "apiVersion": owner.api_version, "kind": owner.kind, "name": owner.name, "uid": owner.uid,
+            "controller": owner.controller, "blockOwnerDeletion": owner.block_owner_deletion,
+        })
+    });
+    owners.collect()
+}
 
 /// The object whose pods they are.
 #[derive(Clone, Copy)]

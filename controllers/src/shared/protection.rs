@@ -6,11 +6,11 @@
 use client::{Key, Resource};
 use serde_json::{Value, json};
 
-use crate::garbage_collector::finalizers;
-use crate::runtime::caches::{Cached, Caches};
-use crate::runtime::plan::{Act, Action, Confirm, Pace, Plan};
-use crate::runtime::{Context, Item, Occurrence};
-use crate::shared::meta::at_revision;
+use crate::framework::caches::finalizers;
+use crate::framework::caches::{Cached, Caches};
+use crate::framework::plan::{Act, Action, Confirm, Pace, Plan};
+use crate::framework::{Context, Item, Occurrence};
+use crate::meta::at_revision;
 
 /// How objects of a resource are kept.
 pub(crate) struct Protection {

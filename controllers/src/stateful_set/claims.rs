@@ -6,11 +6,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use serde_json::json;
 
 use super::{Set, identity, key, name};
-use crate::replica_set::PodView;
-use crate::runtime::caches::resources::PERSISTENT_VOLUME_CLAIMS;
-use crate::runtime::plan::merge_diff::json as to_json;
-use crate::runtime::plan::{Act, Action, normal, warning};
-use crate::shared::meta;
+use crate::framework::caches::resources::PERSISTENT_VOLUME_CLAIMS;
+use crate::framework::plan::merge_diff::json as to_json;
+use crate::framework::plan::{Act, Action, normal, warning};
+use crate::meta;
+use crate::shared::pod_control::PodView;
 
 /// What becomes of a pod that is scaled away, or stays.
 #[derive(Clone, Copy, PartialEq, Eq)]

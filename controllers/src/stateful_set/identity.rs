@@ -9,12 +9,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::{Map, Value, json};
 
 use super::{Set, claims, name};
-use crate::replica_set::PodView;
-use crate::runtime::caches::resources::PODS;
-use crate::runtime::plan::merge_diff::json as to_json;
-use crate::runtime::plan::{Act, Action, normal, warning};
-use crate::shared::meta;
-use crate::shared::pod_digest::Phase;
+use crate::framework::caches::resources::PODS;
+use crate::framework::plan::merge_diff::json as to_json;
+use crate::framework::plan::{Act, Action, normal, warning};
+use crate::meta;
+use crate::pod_digest::Phase;
+use crate::shared::pod_control::PodView;
 
 /// The label that tells a pod's identity.
 pub(crate) const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";

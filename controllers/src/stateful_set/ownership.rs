@@ -6,11 +6,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde_json::json;
 
 use super::{View, identity, key, name};
-use crate::replica_set::{PodView, owner_references, owners_patch};
-use crate::runtime::caches::resources::CONTROLLER_REVISIONS;
-use crate::runtime::plan::merge_diff::json as to_json;
-use crate::runtime::plan::{Act, Action};
-use crate::shared::meta;
+use crate::framework::caches::resources::CONTROLLER_REVISIONS;
+use crate::framework::plan::merge_diff::json as to_json;
+use crate::framework::plan::{Act, Action};
+use crate::meta;
+use crate::replica_set::owners_patch;
+use crate::shared::pod_control::{PodView, owner_references};
 
 /// What is its own, and the patches that make or unmake others so.
 #[derive(Default)]

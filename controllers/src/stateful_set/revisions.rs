@@ -5,11 +5,11 @@ use k8s_openapi::api::core::v1::PodTemplateSpec;
 use serde_json::json;
 
 use super::{Set, View, identity, key, name};
-use crate::runtime::caches::resources::{CONTROLLER_REVISIONS, STATEFUL_SETS};
-use crate::runtime::plan::merge_diff::json as to_json;
-use crate::runtime::plan::{Act, Action, Pace, Plan};
+use crate::framework::caches::resources::{CONTROLLER_REVISIONS, STATEFUL_SETS};
+use crate::framework::plan::merge_diff::json as to_json;
+use crate::framework::plan::{Act, Action, Pace, Plan};
+use crate::meta;
 use crate::shared::controller_revision::{self, normal, template};
-use crate::shared::meta;
 
 const HASH: &str = "controller.kubernetes.io/hash";
 /// So much of a set's name goes into the names of its revisions.

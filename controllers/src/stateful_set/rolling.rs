@@ -3,9 +3,9 @@
 use apimachinery::int_or_string::{IntOrString, Rounding};
 
 use super::{Set, identity};
-use crate::replica_set::PodView;
-use crate::runtime::plan::{Pace, Plan};
-use crate::shared::meta::int_or_string;
+use crate::framework::plan::{Pace, Plan};
+use crate::meta::int_or_string;
+use crate::shared::pod_control::PodView;
 
 /// Takes the old pods that do not work, since nothing is lost by it (only a parallel set gets here while it has some), and of the
 /// others as many as may be unavailable.

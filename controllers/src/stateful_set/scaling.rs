@@ -4,9 +4,9 @@ use client::event_recorder::Note;
 
 use super::claims::{self, Fate};
 use super::{Next, Set, identity, name};
-use crate::replica_set::PodView;
-use crate::runtime::plan::{Act, Pace, Plan};
-use crate::shared::pod_digest::Phase;
+use crate::framework::plan::{Act, Pace, Plan};
+use crate::pod_digest::Phase;
+use crate::shared::pod_control::PodView;
 
 /// As upstream: so many pods of a parallel set are made at a time.
 const BURST: usize = 500;

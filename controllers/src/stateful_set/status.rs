@@ -6,11 +6,12 @@ use k8s_openapi::api::apps::v1::StatefulSetStatus;
 use serde_json::json;
 
 use super::{Set, identity, key};
-use crate::replica_set::{PodView, available_in};
-use crate::runtime::caches::resources::STATEFUL_SETS;
-use crate::runtime::plan::merge_diff::between;
-use crate::runtime::plan::{Action, Plan};
-use crate::shared::pod_digest::Phase;
+use crate::framework::caches::resources::STATEFUL_SETS;
+use crate::framework::plan::merge_diff::between;
+use crate::framework::plan::{Action, Plan};
+use crate::pod_digest::Phase;
+use crate::replica_set::available_in;
+use crate::shared::pod_control::PodView;
 
 /// Adds the patch of the status when something differs, and the time at which it will.
 pub(super) fn report(plan: &mut Plan, set: &Set<'_>) {

@@ -12,16 +12,17 @@ use rustix::{
     event::{PollFd, PollFlags, Timespec},
     fs::{FileType, Mode, OFlags},
     net::{AddressFamily, SocketFlags, SocketType, socketpair},
-    pipe::PipeFlags,
-    process::{Pid, PidfdFlags, Signal, WaitOptions},
+    process::PidfdFlags,
     thread::ThreadNameSpaceType,
 };
 
 use crate::{
+    child::{kill, pipe},
     clock,
+    error::Refusal,
     init::{self, Ends, Fault, Step},
     logs::{LogFile, Stream},
-    plan::{Bounds, Plan, Refusal},
+    plan::{Bounds, Plan},
     protocol::{ContainerRecord, ContainerSetup, EXIT_FILE, ExitRecord, Failure},
     sys::{self, Cloned},
     tap::Tap,
@@ -245,10 +246,6 @@ pub(crate) fn clone_beside(member: &OwnedFd, flags: i32, cgroup: Option<Borrowed
     cloned
 }
 
-pub(crate) fn pipe() -> rustix::io::Result<(OwnedFd, OwnedFd)> {
-    rustix::pipe::pipe_with(PipeFlags::CLOEXEC)
-}
-
 /// The pipes that hold a new process back, and the process's ends with these standard streams.
 pub(crate) fn reins(stdio: [OwnedFd; 3], console: Option<OwnedFd>) -> rustix::io::Result<(Ends, Reins)> {
     let ((go_read, go), (fault, fault_write)) = (pipe()?, pipe()?);
@@ -364,17 +361,6 @@ pub(crate) fn exec_words(program: &str, error: rustix::io::Errno) -> String {
 pub(crate) fn text(error: rustix::io::Errno) -> String {
     let text = io::Error::from(error).to_string().to_lowercase();
     text.split(" (os error").next().unwrap_or_default().to_owned()
-}
-
-/// Ends and reaps a process that did not get as far as its program.
-pub(crate) fn kill(pid: u32, pidfd: &OwnedFd) {
-    rustix::process::pidfd_send_signal(pidfd, Signal::KILL).ok();
-    reap(pid);
-}
-
-fn reap(pid: u32) {
-    let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) else { return };
-    while let Err(rustix::io::Errno::INTR) = rustix::process::waitpid(Some(pid), WaitOptions::empty()) {}
 }
 
 fn saw_oom_kill(events: &Path) -> bool {

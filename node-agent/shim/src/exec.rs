@@ -3,9 +3,10 @@
 use std::os::fd::{AsFd, OwnedFd};
 
 use crate::{
+    child,
     container::{self, Container},
+    error::Refusal,
     init::{self, Fault, Join, Step},
-    plan::Refusal,
     protocol::{ExecSetup, Failure},
     sys::{self, Cloned},
 };
@@ -43,7 +44,7 @@ impl Exec {
         };
         drop(ends);
         if let Err(refusal) = container::release(pid, &container.placement, &reins, |fault| words(fault, setup)) {
-            container::kill(pid, &pidfd);
+            child::kill(pid, &pidfd);
             return Err(refusal);
         }
         Ok(Self { number, pid, pidfd })

@@ -18,7 +18,7 @@ use rustix::{
 };
 
 use crate::{
-    container,
+    child,
     protocol::{FENCED_FILE, Setup},
     sys::{self, Cloned},
 };
@@ -104,7 +104,7 @@ impl Fence {
     pub(crate) fn disarm(&mut self) -> io::Result<()> {
         self.extend(Duration::MAX)?;
         if let Some(watchdog) = self.watchdog.take() {
-            container::kill(watchdog.pid, &watchdog.pidfd);
+            child::kill(watchdog.pid, &watchdog.pidfd);
         }
         Ok(())
     }

@@ -4,8 +4,10 @@
 //! policy comes from the agent, which may restart while the shim runs. There is one shim per pod, so it is a
 //! single-threaded static program without an async runtime. It knows nothing of the API, images or networks.
 
+mod child;
 mod clock;
 mod container;
+mod error;
 mod exec;
 mod fence;
 mod init;
@@ -43,6 +45,7 @@ use rustix::{
     thread::{LinkNameSpaceType, UnshareFlags},
 };
 
+use error::during;
 use fence::Fence;
 use pause::Pause;
 use protocol::{CONTAINERS, HOLD_NAMESPACES, SOCKET, SPEC_MAX, Setup, SetupResult, VERSION};
@@ -51,7 +54,7 @@ use user_namespace::UserNamespace;
 
 fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|argument| argument == HOLD_NAMESPACES) {
-        let Err(message) = user_namespace::hold() else { return ExitCode::SUCCESS };
+        let Err(message) = hold_namespaces() else { return ExitCode::SUCCESS };
         drop(report(&SetupResult::Failed(message)));
         return ExitCode::FAILURE;
     }
@@ -76,9 +79,12 @@ fn main() -> ExitCode {
     }
 }
 
-/// Adds to an error what was being done.
-fn during<E: std::fmt::Display>(what: impl std::fmt::Display) -> impl FnOnce(E) -> String {
-    move |error| format!("{what}: {error}")
+/// Makes a user namespace and a network namespace that it owns, and holds them until the standard input ends.
+/// Meanwhile the agent writes the ID maps and mounts the network namespace.
+fn hold_namespaces() -> Result<(), String> {
+    sys::unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNET).map_err(during("creating a user namespace"))?;
+    report(&SetupResult::Ready).map_err(during("reporting"))?;
+    io::stdin().read(&mut [0]).map(drop).map_err(during("waiting for the agent"))
 }
 
 fn prepare() -> Result<Server, String> {

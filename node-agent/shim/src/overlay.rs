@@ -13,7 +13,7 @@ use rustix::{
     thread::{LinkNameSpaceType, UnshareFlags},
 };
 
-use crate::{plan::Refusal, protocol::ContainerSetup, sys, user_namespace::UserNamespace};
+use crate::{error::Refusal, protocol::ContainerSetup, sys, user_namespace::UserNamespace};
 
 /// The longest value that fsconfig(2) takes.
 const VALUE_MAX: usize = 255;

@@ -18,7 +18,7 @@ use rustix::{
 };
 
 use crate::{
-    container, init,
+    child, init,
     sys::{self, Cloned},
 };
 
@@ -36,7 +36,7 @@ pub(crate) struct Pause {
 impl Pause {
     /// Starts the process. `directory` is any directory to mount its root on, `first_id` the pod's root user.
     pub(crate) fn start(directory: &CStr, first_id: u32) -> io::Result<Self> {
-        let ((waits, lifeline), (errors, errors_write)) = (container::pipe()?, container::pipe()?);
+        let ((waits, lifeline), (errors, errors_write)) = (child::pipe()?, child::pipe()?);
         let Cloned::Parent { pid, pidfd } = sys::clone3(libc::CLONE_NEWPID | libc::CLONE_NEWNS, None)? else {
             // The shim's standard streams are 0 to 2, so neither pipe has one of these numbers yet.
             let moved = sys::duplicate_to(waits.as_fd(), 0, false)
@@ -50,7 +50,7 @@ impl Pause {
         drop(errors_write);
         let mut errno = [0; 4];
         if File::from(errors).read_exact(&mut errno).is_ok() {
-            container::kill(pid, &pidfd);
+            child::kill(pid, &pidfd);
             return Err(io::Error::from_raw_os_error(i32::from_ne_bytes(errno)));
         }
         Ok(Self { pid, pidfd, _lifeline: lifeline })

@@ -18,6 +18,7 @@ use rustix::{
 };
 
 use crate::{
+    error::Refusal,
     overlay,
     protocol::{BindSetup, ContainerSetup, Failure, FilesystemSetup},
     root::{self, Links, Target},
@@ -29,19 +30,6 @@ use crate::{
 /// Account files longer than this are cut; a real one has a few kilobytes.
 const ACCOUNT_FILE_MAX: u64 = 1024 * 1024;
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-
-/// Why a container cannot be started.
-#[derive(Debug)]
-pub(crate) struct Refusal {
-    pub(crate) failure: Failure,
-    pub(crate) message: String,
-}
-
-impl Refusal {
-    pub(crate) fn create(message: impl Into<String>) -> Self {
-        Self { failure: Failure::Create, message: message.into() }
-    }
-}
 
 /// A prepared start.
 pub(crate) struct Plan {

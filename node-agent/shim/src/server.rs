@@ -21,11 +21,11 @@ use rustix::{
 use crate::{
     clock,
     container::Container,
+    error::Refusal,
     exec::Exec,
     fence::Fence,
     logs::Drained,
     pause::Pause,
-    plan::Refusal,
     protocol::{
         CONTAINERS, ContainerSetup, ExecSetup, FILES_MAX, Failure, PACKET_MAX, Reply, Request, SPEC_MAX, ToAgent,
         ToShim, VERSION,

@@ -4,6 +4,8 @@ use std::{fs, io, path::Path};
 
 use rustix::fs::Uid;
 
+use crate::error::during;
+
 /// Which namespaces the pod does not share with the node.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Private {
@@ -26,7 +28,7 @@ pub(crate) fn write(name: &str, value: &str, private: Private, first_id: Option<
         (Err(error), Some(id)) if error.kind() == io::ErrorKind::PermissionDenied => as_user(id, write),
         (result, _) => result,
     }
-    .map_err(crate::during(format!("sysctl {name}")))
+    .map_err(during(format!("sysctl {name}")))
 }
 
 fn as_user(id: u32, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {

@@ -16,8 +16,8 @@ use rustix::{
 };
 
 use crate::{
-    container,
-    protocol::{IDS_PER_POD, SetupResult},
+    child,
+    protocol::IDS_PER_POD,
     sys::{self, Cloned},
 };
 
@@ -26,14 +26,6 @@ pub(crate) struct UserNamespace {
     descriptor: OwnedFd,
     /// The node's user and group ID that is root inside.
     pub(crate) first_id: u32,
-}
-
-/// Makes a user namespace and a network namespace that it owns, and holds them until the standard input ends.
-/// Meanwhile the agent writes the ID maps and mounts the network namespace.
-pub(crate) fn hold() -> Result<(), String> {
-    sys::unshare(UnshareFlags::NEWUSER | UnshareFlags::NEWNET).map_err(crate::during("creating a user namespace"))?;
-    crate::report(&SetupResult::Ready).map_err(crate::during("reporting"))?;
-    io::stdin().read(&mut [0]).map(drop).map_err(crate::during("waiting for the agent"))
 }
 
 impl UserNamespace {
@@ -60,7 +52,7 @@ impl UserNamespace {
         if flags.is_empty() {
             return Ok(());
         }
-        let ((done, done_write), (held, hold)) = (container::pipe()?, container::pipe()?);
+        let ((done, done_write), (held, hold)) = (child::pipe()?, child::pipe()?);
         let Cloned::Parent { pid, pidfd } = sys::clone3(0, None)? else {
             drop(hold);
             let made = self.enter().and_then(|()| become_root()).and_then(|()| sys::unshare(flags));
@@ -77,7 +69,7 @@ impl UserNamespace {
             }
             errno => Err(io::Error::from_raw_os_error(errno)),
         });
-        container::kill(pid, &pidfd);
+        child::kill(pid, &pidfd);
         joined
     }
 

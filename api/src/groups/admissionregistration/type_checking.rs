@@ -6,9 +6,9 @@ use cel::{Schema, Shape};
 use serde_json::Value;
 
 use super::expressions::Compiler;
-use crate::kind::Kind;
 use crate::object::Object;
 use crate::schema::{FieldKind, Type, split_api_version, types};
+use crate::strategy::Kind;
 use crate::value::Node;
 
 /// A policy is checked against at most so many kinds.

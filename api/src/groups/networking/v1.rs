@@ -7,5 +7,3 @@ pub mod network_policy;
 pub mod service_cidr;
 
 mod cidr;
-
-pub(crate) use cidr::Cidr;

@@ -7,7 +7,7 @@ use super::scan::{Scanner, compact};
 use super::{Error, scalar};
 use crate::object::Object;
 use crate::schema::{FieldDef, FieldKind, Type};
-use crate::value::{Map, Node, Struct};
+use crate::value::{Map, Node, Struct, same_as_absent};
 
 mod open;
 
@@ -402,7 +402,7 @@ impl<'a> Decoder<'a> {
         if !path.is_empty() {
             path.push('.');
         }
-        path.push_str(crate::size::clip(name, KEY_BYTES));
+        path.push_str(crate::text::clip(name, KEY_BYTES));
         let problem = make(path);
         if !self.problems.contains(&problem) {
             self.problems.push(problem);
@@ -417,7 +417,7 @@ impl<'a> Decoder<'a> {
             }
             match step {
                 Step::Field(_, name) => text.push_str(name),
-                Step::Key(key) => text.push_str(crate::size::clip(key, KEY_BYTES)),
+                Step::Key(key) => text.push_str(crate::text::clip(key, KEY_BYTES)),
                 Step::Index(index) => text.push_str(&format!("[{index}]")),
             }
         }
@@ -455,21 +455,5 @@ impl<'a> Decoder<'a> {
             None => Error::Value { found, expected },
             Some(owner) => Error::Field { found, place: format!("{owner}.{}", names.join(".")), expected },
         }
-    }
-}
-
-/// Whether Go cannot tell the field's value from absence.
-pub(crate) fn same_as_absent(field: &FieldDef, value: &Node) -> bool {
-    if field.pointer {
-        return false;
-    }
-    match (&field.kind, value) {
-        // An empty list does not come back from Kubernetes' store.
-        (FieldKind::List(_), value) => value.is_zero(),
-        (FieldKind::Map(_), value) => field.omit_empty && value.is_zero(),
-        (FieldKind::Quantity, Node::Str(text)) => &**text == "0",
-        (FieldKind::Duration, Node::Str(text)) => &**text == "0s",
-        (_, Node::Struct(value)) => value.is_empty(),
-        (_, value) => value.is_zero(),
     }
 }

@@ -4,9 +4,9 @@ use base64::Engine as _;
 
 use super::Error;
 use super::wire::{Reader, Value, text};
-use crate::codec::json::{Scanner, check_year, compact, format_duration, format_time, same_as_absent};
+use crate::codec::json::{Scanner, check_year, compact, format_duration, format_time};
 use crate::schema::{FieldKind, Type, Wire};
-use crate::value::{Map, Node, Struct};
+use crate::value::{Map, Node, Struct, same_as_absent};
 
 /// Messages nest at most this deep; the deepest built-in type needs less than 30.
 pub(super) const DEPTH_MAX: usize = 100;

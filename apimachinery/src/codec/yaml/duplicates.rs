@@ -82,7 +82,7 @@ impl<'de> Visitor<'de> for Duplicates {
             self.add(entry.value.0);
             if let Some(key) = seen.replace(key) {
                 let key = String::from_utf8_lossy(&key);
-                self.add(vec![format!("line {line}: key {} already set in map", crate::size::clip(&key, KEY_BYTES))]);
+                self.add(vec![format!("line {line}: key {} already set in map", crate::text::clip(&key, KEY_BYTES))]);
             }
         }
         Ok(self)

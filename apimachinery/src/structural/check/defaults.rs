@@ -1,8 +1,9 @@
 //! Checks that defaults are valid and would not be pruned.
 
 use crate::meta::shown;
-use crate::structural::schema::Structural;
-use crate::structural::{prune, validate::check_value, work::Work};
+use crate::model::structural::Structural;
+use crate::model::structural::{prune, work::Work};
+use crate::structural::validate::check_value;
 use crate::validation::{ErrorType, Errors, FieldError, Path};
 use crate::value::Node;
 

@@ -4,6 +4,7 @@
 //! finds the container's node and copies bytes.
 
 use api::{Object, status::Status};
+use apimachinery::percent;
 use axum::{body::Body, response::Response};
 use http::{HeaderMap, Request, header};
 
@@ -13,10 +14,7 @@ use super::{
 };
 use crate::{
     error::Result,
-    request::{
-        info::{encode_query, query_pairs},
-        upgrade,
-    },
+    request::{info::query_pairs, upgrade},
     rest::call::Call,
 };
 
@@ -39,7 +37,7 @@ pub(super) async fn command(call: &Call, what: &str) -> Result<Response> {
     let mut query = Vec::new();
     for (key, value) in query_pairs(call.query()) {
         if key == "command" {
-            query.push(format!("command={}", encode_query(&value)));
+            query.push(format!("command={}", percent::encode(&value)));
         } else if let Some((_, name)) = STREAMS.iter().find(|(own, _)| *own == key)
             && matches!(value.as_str(), "1" | "t" | "T" | "true" | "True" | "TRUE")
         {
@@ -54,7 +52,7 @@ pub(super) async fn command(call: &Call, what: &str) -> Result<Response> {
 pub(super) async fn port_forward(call: &Call) -> Result<Response> {
     let pod = begin(call).await?;
     let ports = query_pairs(call.query()).filter(|(key, _)| key == "ports");
-    let ports: Vec<String> = ports.map(|(_, value)| format!("port={}", encode_query(&value))).collect();
+    let ports: Vec<String> = ports.map(|(_, value)| format!("port={}", percent::encode(&value))).collect();
     let (namespace, name) = (call.namespace(), pod.name());
     connect(call, &pod, &format!("/portForward/{namespace}/{name}?{}", ports.join("&"))).await
 }

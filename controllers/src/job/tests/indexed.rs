@@ -4,7 +4,7 @@ use expect_test::{Expect, expect};
 use serde_json::Value;
 
 use super::{STARTED, TRACKED, check, exit, job, pod};
-use crate::runtime::plan::Action;
+use crate::framework::plan::Action;
 use crate::testing;
 
 const THREE: &str = "completions: 3, parallelism: 2, completionMode: Indexed";
@@ -37,7 +37,7 @@ fn every_index_has_a_pod_that_knows_it() {
 }
 
 /// The pods that a reconcile creates.
-fn pods_created(caches: &crate::runtime::caches::Caches) -> Vec<Value> {
+fn pods_created(caches: &crate::framework::caches::Caches) -> Vec<Value> {
     let acts = testing::plan_for(caches, &super::CONTROLLER, "jobs a/sum").steps.into_iter().flat_map(|step| step.acts);
     let created = acts.filter_map(|act| match act.action {
         Action::Create { body, .. } => Some(body),

@@ -1,7 +1,8 @@
 //! Clusters as strings, with one letter for each node and a space between zones.
 
 use super::*;
-use crate::runtime::plan::Action;
+use crate::framework::plan::Action;
+use crate::node_health::{NOT_READY, UNREACHABLE};
 use crate::testing::NOW;
 
 const GRACE: Duration = Duration::from_secs(10);
@@ -11,8 +12,8 @@ const GRACE: Duration = Duration::from_secs(10);
 fn node(name: usize, zone: usize, letter: char) -> Observed {
     let (ready, key) = match letter {
         'r' | 'l' | 'b' | 'x' => ("True", None),
-        'n' => ("False", Some(taints::NOT_READY)),
-        _ => ("Unknown", Some(taints::UNREACHABLE)),
+        'n' => ("False", Some(NOT_READY)),
+        _ => ("Unknown", Some(UNREACHABLE)),
     };
     let at = |time: &str| format!("2026-01-01T{time}Z");
     let mut taints = Vec::from_iter(key.map(|key| json!({"key": key, "effect": "NoSchedule"})));

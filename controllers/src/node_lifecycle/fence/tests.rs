@@ -5,8 +5,8 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use crate::framework::plan::Plan;
 use crate::node_lifecycle::CONTROLLER;
-use crate::runtime::plan::Plan;
 use crate::testing::{caches, plan_since, see};
 
 const RENEWED: &str = "2020-01-01T00:00:00.000001Z";

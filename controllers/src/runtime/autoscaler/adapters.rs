@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
+use client::percent_encode;
 use http::Method;
 use k8s_openapi::api::autoscaling::v2::{MetricSpec, ObjectMetricSource};
 use tokio::time::timeout;
 
-use super::{escape, message};
+use super::message;
+use crate::framework::caches::Caches;
 use crate::horizontal_pod_autoscaler::{Samples, read_samples, series};
 use crate::runtime::Acting;
 use crate::runtime::apply_plan::request;
-use crate::runtime::caches::Caches;
 
 const CUSTOM: (&str, &[&str]) = ("custom.metrics.k8s.io", &["v1beta2", "v1beta1"]);
 const EXTERNAL: (&str, &[&str]) = ("external.metrics.k8s.io", &["v1beta1"]);
@@ -28,13 +29,13 @@ fn path(caches: &Caches, namespace: &str, pods: &str, metric: &MetricSpec) -> Re
     let (api, place, query) = match (metric.type_.as_str(), &metric.pods, &metric.object, &metric.external) {
         ("Pods", Some(source), ..) => {
             let query = vec![("labelSelector", pods.to_owned()), ("metricLabelSelector", series(&source.metric)?)];
-            (CUSTOM, format!("pods/*/{}", escape(&source.metric.name)), query)
+            (CUSTOM, format!("pods/*/{}", percent_encode(&source.metric.name)), query)
         }
         ("Object", _, Some(source), _) => {
             (CUSTOM, object(caches, source)?, vec![("metricLabelSelector", series(&source.metric)?)])
         }
         ("External", _, _, Some(source)) => {
-            (EXTERNAL, escape(&source.metric.name), vec![("labelSelector", series(&source.metric)?)])
+            (EXTERNAL, percent_encode(&source.metric.name), vec![("labelSelector", series(&source.metric)?)])
         }
         _ => return Ok(None),
     };
@@ -44,14 +45,14 @@ fn path(caches: &Caches, namespace: &str, pods: &str, metric: &MetricSpec) -> Re
     })?;
     let mut path = format!("/apis/{group}/{version}/namespaces/{namespace}/{place}");
     for (at, (name, value)) in query.iter().filter(|(_, value)| !value.is_empty()).enumerate() {
-        path.push_str(&format!("{}{name}={}", if at == 0 { '?' } else { '&' }, escape(value)));
+        path.push_str(&format!("{}{name}={}", if at == 0 { '?' } else { '&' }, percent_encode(value)));
     }
     Ok(Some(path))
 }
 
 /// An autoscaler sees only its own namespace, whichever one the metric names.
 fn object(caches: &Caches, source: &ObjectMetricSource) -> Result<String, String> {
-    let (object, metric) = (&source.described_object, escape(&source.metric.name));
+    let (object, metric) = (&source.described_object, percent_encode(&source.metric.name));
     let api_version = object.api_version.as_deref().unwrap_or_default();
     let group = api_version.split_once('/').unwrap_or_default().0;
     if group.is_empty() && object.kind == "Namespace" {
@@ -59,7 +60,7 @@ fn object(caches: &Caches, source: &ObjectMetricSource) -> Result<String, String
     }
     let served = caches.resource_of(api_version, &object.kind);
     let served = served.ok_or_else(|| format!("no matches for kind {:?} in group {group:?}", object.kind))?;
-    Ok(format!("{}/{}/{metric}", served.resource, escape(&object.name)))
+    Ok(format!("{}/{}/{metric}", served.resource, percent_encode(&object.name)))
 }
 
 #[cfg(test)]
@@ -67,7 +68,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::runtime::caches::AggregatedApi;
+    use crate::framework::caches::AggregatedApi;
 
     #[test]
     fn paths_are_those_that_adapters_serve() {

@@ -178,7 +178,7 @@ fn a_pod_has_the_template_with_its_identity_over_it() {
     let kept = revision(1, "v1").replace("spec: {containers", pod_spec);
     let (stateful_set, kept): (StatefulSet, ControllerRevision) = (read(&text), read(&kept));
     let view = View { stateful_set: &stateful_set, pods: &[], claims: &[], revisions: &[], now: NOW.parse().unwrap() };
-    let revisions = settle(&mut crate::runtime::plan::Plan::default(), &view, vec![&kept]).unwrap();
+    let revisions = settle(&mut crate::framework::plan::Plan::default(), &view, vec![&kept]).unwrap();
     let made = identity::pod(&Set::new(&view, revisions, &[]), 7);
     expect![[r#"
         {

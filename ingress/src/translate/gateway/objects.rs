@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use apimachinery::selector::{LabelSelector, Operator, Requirement};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -102,9 +103,14 @@ pub(super) struct RouteNamespaces {
     pub(super) selector: Option<Selector>,
 }
 
+/// A label selector. One with an unknown operator selects nothing.
+#[derive(Debug, Deserialize)]
+#[serde(from = "WrittenSelector")]
+pub(super) struct Selector(LabelSelector);
+
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Selector {
+struct WrittenSelector {
     match_labels: BTreeMap<String, String>,
     match_expressions: Vec<Expression>,
 }
@@ -335,21 +341,20 @@ impl ObjectRef {
     }
 }
 
+impl From<WrittenSelector> for Selector {
+    fn from(written: WrittenSelector) -> Self {
+        let labels = written.match_labels.into_iter();
+        let labels = labels.map(|(key, value)| Some(Requirement { key, operator: Operator::In(vec![value]) }));
+        let expressions = written.match_expressions.into_iter().map(|Expression { key, operator, values }| {
+            Some(Requirement { key, operator: Operator::named(&operator, values)? })
+        });
+        Self(labels.chain(expressions).collect::<Option<_>>().unwrap_or_else(LabelSelector::nothing))
+    }
+}
+
 impl Selector {
     pub(super) fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
-        let holds = |expression: &Expression| {
-            let value = labels.get(&expression.key);
-            let listed = value.is_some_and(|value| expression.values.contains(value));
-            match expression.operator.as_str() {
-                "In" => listed,
-                "NotIn" => !listed,
-                "Exists" => value.is_some(),
-                "DoesNotExist" => value.is_none(),
-                _ => false,
-            }
-        };
-        self.match_labels.iter().all(|(key, value)| labels.get(key) == Some(value))
-            && self.match_expressions.iter().all(holds)
+        self.0.matches(|key| labels.get(key).map(String::as_str))
     }
 }
 
@@ -374,5 +379,25 @@ impl BackendTlsPolicy {
     pub(super) fn targets(&self, service: &Reference) -> bool {
         self.metadata.namespace == service.namespace
             && self.spec.target_refs.iter().any(|target| target.is("", "Service") && target.name == service.name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_selector_has_the_operators_of_label_selectors_only() {
+        let labels = BTreeMap::from([("tier".to_owned(), "2".to_owned())]);
+        let selects = |selector: Value| Selector::deserialize(selector).unwrap().selects(&labels);
+        assert!(selects(json!({})) && !selects(json!({"matchLabels": {"tier": "1"}})));
+        for (operator, expected) in
+            [("In", false), ("NotIn", true), ("Exists", true), ("DoesNotExist", false), ("Gt", false), ("", false)]
+        {
+            let expression = json!({"key": "tier", "operator": operator, "values": ["1"]});
+            assert_eq!(selects(json!({"matchExpressions": [expression]})), expected, "{operator}");
+        }
     }
 }

@@ -3,10 +3,10 @@
 use jiff::Timestamp;
 
 use super::{match_resources, policy};
-use crate::kind::Kind;
 use crate::names;
 use crate::object::Object;
 use crate::selector::{self, LabelSelector};
+use crate::strategy::Kind;
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};

@@ -5,9 +5,9 @@ use jiff::Timestamp;
 use super::{match_resources, policy};
 use crate::admissionregistration::expressions::{Compiler, Usage};
 use crate::core::v1::pod_spec::check_choice;
-use crate::kind::Kind;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::Kind;
 use crate::table::{Row, age_column, column, integer, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::Node;
@@ -75,7 +75,7 @@ fn check_mutation(mutation: &Node, compiler: &Compiler, path: &Path<'_>, errors:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, row};
+    use crate::groups::kinds::testing::{check_all, row};
 
     #[test]
     fn mistakes_are_told_with_their_paths() {

@@ -1,9 +1,9 @@
 //! `MutatingAdmissionPolicyBinding`: activates a mutating policy.
 
 use super::{binding, match_resources};
-use crate::kind::Kind;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::Kind;
 use crate::validation::{Errors, Path};
 
 /// The kind.
@@ -25,7 +25,7 @@ fn check(object: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, created};
+    use crate::groups::kinds::testing::{check_all, created};
 
     #[test]
     fn a_binding_names_a_policy() {

@@ -1,8 +1,8 @@
 //! `MutatingWebhookConfiguration`: webhooks that may mutate or reject requests.
 
 use super::webhook;
-use crate::kind::Kind;
 use crate::schema::types;
+use crate::strategy::Kind;
 use crate::value::{Node, Struct};
 
 /// The kind.
@@ -27,7 +27,7 @@ fn defaults(configuration: &mut Struct) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{created, errors};
+    use crate::groups::kinds::testing::{created, errors};
 
     #[test]
     fn a_webhook_is_asked_once_unless_it_says_otherwise() {

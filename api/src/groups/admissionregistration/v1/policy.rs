@@ -2,10 +2,10 @@
 
 use super::match_resources;
 use crate::admissionregistration::expressions::{Compiler, Usage};
-use crate::kind::{Generation, Kind, Scope};
 use crate::names;
 use crate::object::Object;
 use crate::schema::split_api_version;
+use crate::strategy::{Generation, Kind, Scope};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};
 

@@ -4,11 +4,11 @@ use jiff::Timestamp;
 
 use super::policy;
 use crate::admissionregistration::expressions::{Compiler, Usage};
-use crate::kind::{Kind, READ_AND_CHANGE, Subresource};
 use crate::meta::shown;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Row, age_column, column, integer, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::Node;
@@ -117,7 +117,7 @@ fn check_annotation(policy: &str, annotation: &Node, compiler: &Compiler, path: 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, created, row};
+    use crate::groups::kinds::testing::{check_all, created, row};
 
     const RULES: &str = "matchConstraints: {resourceRules: [{operations: [CREATE], apiGroups: [apps], apiVersions: [v1], resources: [deployments]}]}";
 

@@ -1,10 +1,10 @@
 //! `ValidatingAdmissionPolicyBinding`: activates a validating policy, and sets its validation actions.
 
 use super::binding;
-use crate::kind::Kind;
 use crate::meta::shown;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::Kind;
 use crate::validation::{Errors, Path};
 use crate::value::Node;
 
@@ -45,7 +45,7 @@ fn check(object: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, row};
+    use crate::groups::kinds::testing::{check_all, row};
 
     #[test]
     fn mistakes_are_told_with_their_paths() {

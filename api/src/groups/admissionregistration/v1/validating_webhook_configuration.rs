@@ -1,8 +1,8 @@
 //! `ValidatingWebhookConfiguration`: webhooks that may reject requests.
 
 use super::webhook;
-use crate::kind::Kind;
 use crate::schema::types;
+use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -16,7 +16,7 @@ pub static KIND: Kind = Kind {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, created, row};
+    use crate::groups::kinds::testing::{check_all, created, row};
 
     fn webhook(rest: &str) -> String {
         format!("webhooks: [{{name: a.b.c, sideEffects: None, admissionReviewVersions: [v1], {rest}}}]")

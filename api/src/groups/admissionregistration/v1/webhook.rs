@@ -4,10 +4,10 @@ use jiff::Timestamp;
 
 use super::{client_config, match_resources};
 use crate::admissionregistration::expressions::Compiler;
-use crate::kind::{Generation, Kind, Scope};
 use crate::meta::shown;
 use crate::names;
 use crate::object::Object;
+use crate::strategy::{Generation, Kind, Scope};
 use crate::table::{Row, age_column, integer, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};

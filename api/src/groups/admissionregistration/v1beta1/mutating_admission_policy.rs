@@ -1,7 +1,7 @@
 //! `MutatingAdmissionPolicy` v1beta1: a view of `admissionregistration.k8s.io/v1`.
 
 use crate::admissionregistration::v1::mutating_admission_policy as present;
-use crate::kind::Kind;
+use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind::preview(

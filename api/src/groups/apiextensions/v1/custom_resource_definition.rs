@@ -3,9 +3,9 @@
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::kind::{Generation, Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::structural::{is_known_format, visit};
 use crate::table::{Column, Row, column, name_column};
 use crate::validation::{Errors, quoted};
@@ -15,10 +15,8 @@ use crate::warnings::Warnings;
 mod check;
 mod naming;
 
+pub use crate::meta::CLEANUP_FINALIZER;
 pub use naming::{conditions_true, settle};
-
-/// Holds a definition back until its objects are gone.
-pub const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
 
 /// The kind.
 pub static KIND: Kind = Kind {

@@ -2,10 +2,10 @@
 
 use jiff::Timestamp;
 
-use crate::kind::{Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};
@@ -140,7 +140,7 @@ fn check_server(service: &Object, path: &Path<'_>, errors: &mut Errors) {
     };
     let (group, version) = (service.str_at("spec.group"), service.str_at("spec.version"));
     // The control plane reads these from the store, and would not see another server's objects.
-    if !group.is_empty() && !crate::kind::in_version(group, version).is_empty() {
+    if !group.is_empty() && !crate::groups::kinds::in_version(group, version).is_empty() {
         let detail = format!("{group}/{version} is built in, and cannot be served by a Service");
         errors.forbidden(&path.field("service"), detail);
     }
@@ -161,7 +161,7 @@ fn check_server(service: &Object, path: &Path<'_>, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, created, row};
+    use crate::groups::kinds::testing::{check_all, created, row};
 
     #[test]
     fn mistakes_are_told_with_their_paths() {

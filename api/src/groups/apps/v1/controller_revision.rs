@@ -3,11 +3,11 @@
 use jiff::Timestamp;
 
 use crate::core::v1::pod_spec::check_not_negative;
-use crate::kind::Kind;
 use crate::meta::check_immutable;
 use crate::object::Object;
 use crate::schema::{split_api_version, types};
 use crate::status::Grouped;
+use crate::strategy::Kind;
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::Struct;

@@ -4,11 +4,11 @@ use jiff::Timestamp;
 
 use super::workload;
 use crate::core::v1::{pod_spec::check_not_negative, pod_template};
-use crate::kind::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::meta::{shown, shown_in_full};
 use crate::object::Object;
 use crate::schema::types;
 use crate::selector::{self, LabelSelector};
+use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Row, age_column, column, integer, name_column, wide};
 use crate::validation::{Errors, Path, Value};
 use crate::value::{Node, Struct};

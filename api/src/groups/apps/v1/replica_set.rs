@@ -4,9 +4,9 @@ use jiff::Timestamp;
 
 use super::workload;
 use crate::core::v1::{pod_spec::check_not_negative, pod_template};
-use crate::kind::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Row, age_column, integer, name_column, wide};
 use crate::validation::{Errors, Path};
 use crate::value::Struct;

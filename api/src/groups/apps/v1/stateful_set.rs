@@ -6,11 +6,11 @@ use jiff::Timestamp;
 
 use super::workload;
 use crate::core::v1::{persistent_volume_claim, pod_spec::check_not_negative, pod_template};
-use crate::kind::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::meta::{shown, shown_in_full};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Cell, Row, age_column, column, name_column, wide};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};

@@ -1,11 +1,11 @@
 //! Code shared by the workload kinds: selector, template, replica counts and columns.
 
 use crate::core::v1::{pod_spec::check_not_negative, pod_template};
-use crate::kind::ScaleFields;
 use crate::meta::shown;
 use crate::names;
 use crate::object::Object;
 use crate::selector::{self, LabelSelector};
+use crate::strategy::ScaleFields;
 use crate::table::{Cell, or_none};
 use crate::validation::{Errors, Path, Value};
 use crate::value::{Map, Node, Struct};

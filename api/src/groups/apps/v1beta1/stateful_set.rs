@@ -1,7 +1,7 @@
 //! `StatefulSet` v1beta1: a view of `apps/v1`, with other defaults.
 
 use crate::apps::v1::{select_by_template, stateful_set as present};
-use crate::kind::Kind;
+use crate::strategy::Kind;
 use crate::value::Struct;
 
 /// The kind.

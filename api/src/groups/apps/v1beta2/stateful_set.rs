@@ -1,7 +1,7 @@
 //! `StatefulSet` v1beta2: a view of `apps/v1`, with the same defaults.
 
 use crate::apps::v1::stateful_set as present;
-use crate::kind::Kind;
+use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind::view(

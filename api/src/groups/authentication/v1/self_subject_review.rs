@@ -1,7 +1,7 @@
 //! `SelfSubjectReview`: returns the caller's user information.
 
-use crate::kind::Kind;
 use crate::schema::types;
+use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind {

@@ -1,8 +1,8 @@
 //! `TokenRequest`: requests a service account token. It is posted to the subresource `serviceaccounts/<name>/token`,
 //! and is not a resource itself.
 
-use crate::kind::Kind;
 use crate::schema::types;
+use crate::strategy::Kind;
 use crate::validation::{Errors, Path};
 
 /// A token lives at least this long.
@@ -17,7 +17,7 @@ pub static KIND: Kind = Kind {
     plural: "tokenrequests",
     singular: "tokenrequest",
     kind: "TokenRequest",
-    scope: crate::kind::Scope::Namespaced,
+    scope: crate::strategy::Scope::Namespaced,
     ty: &types::AUTHENTICATION_V1_TOKEN_REQUEST,
     defaults: |request| {
         request.set_default("spec.expirationSeconds", SECONDS_DEFAULT);

@@ -1,7 +1,7 @@
 //! `TokenReview`: authenticates a token.
 
-use crate::kind::Kind;
 use crate::schema::types;
+use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind {

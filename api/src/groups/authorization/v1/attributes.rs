@@ -109,7 +109,7 @@ fn check_metadata(review: &Object, detail: &str, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use crate::authorization::v1::{local_subject_access_review as local, subject_access_review as anywhere};
-    use crate::kinds::testing::check_all;
+    use crate::groups::kinds::testing::check_all;
 
     #[test]
     fn mistakes_are_told_with_their_paths() {

@@ -1,7 +1,7 @@
 //! `LocalSubjectAccessReview`: checks whether a user may perform an action in a namespace.
 
-use crate::kind::Kind;
 use crate::schema::types;
+use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind {
@@ -9,7 +9,7 @@ pub static KIND: Kind = Kind {
     plural: "localsubjectaccessreviews",
     singular: "localsubjectaccessreview",
     kind: "LocalSubjectAccessReview",
-    scope: crate::kind::Scope::Namespaced,
+    scope: crate::strategy::Scope::Namespaced,
     ty: &types::AUTHORIZATION_V1_LOCAL_SUBJECT_ACCESS_REVIEW,
     check: super::attributes::check_local,
     ..Kind::QUESTION

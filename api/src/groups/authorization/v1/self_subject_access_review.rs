@@ -1,7 +1,7 @@
 //! `SelfSubjectAccessReview`: checks whether the caller may perform an action.
 
-use crate::kind::Kind;
 use crate::schema::types;
+use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind {

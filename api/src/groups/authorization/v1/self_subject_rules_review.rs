@@ -1,7 +1,7 @@
 //! `SelfSubjectRulesReview`: lists the caller's permissions in a namespace.
 
-use crate::kind::Kind;
 use crate::schema::types;
+use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind {

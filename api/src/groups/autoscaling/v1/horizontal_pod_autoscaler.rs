@@ -2,9 +2,9 @@
 //! annotations.
 
 use crate::autoscaling::v2::horizontal_pod_autoscaler as present;
-use crate::kind::{Conversion, Kind};
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Conversion, Kind};
 use crate::value::{Node, Struct};
 
 mod conversion;

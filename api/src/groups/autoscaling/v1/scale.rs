@@ -1,10 +1,10 @@
 //! `Scale`: the body of the `scale` subresource.
 
-use crate::kind::{Kind, ScaleFields};
 use crate::meta;
 use crate::object::Object;
 use crate::schema::types;
 use crate::selector::LabelSelector;
+use crate::strategy::{Kind, ScaleFields};
 use crate::validation::{Errors, Path};
 
 const API_VERSION: &str = "autoscaling/v1";

@@ -3,9 +3,9 @@
 use jiff::Timestamp;
 
 use crate::core::v1::pod_spec::check_not_negative;
-use crate::kind::{Kind, READ_AND_CHANGE, Subresource};
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Cell, Column, Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};

@@ -3,10 +3,10 @@
 use jiff::Timestamp;
 
 use crate::core::v1::pod_template;
-use crate::kind::{Generation, Kind, READ_AND_CHANGE, SelectableField, Subresource, field_paths};
 use crate::object::Object;
 use crate::schema::types;
 use crate::selector::LabelSelector;
+use crate::strategy::{Generation, Kind, READ_AND_CHANGE, SelectableField, Subresource, field_paths};
 use crate::table::{Cell, Row, age_column, column, name_column, or_none, wide};
 use crate::time;
 use crate::validation::Path;

@@ -1,7 +1,7 @@
 //! `CronJob` v1beta1: a view of `batch/v1`, with the same defaults.
 
 use crate::batch::v1::cron_job as present;
-use crate::kind::Kind;
+use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind::view(

@@ -6,11 +6,11 @@
 use jiff::Timestamp;
 
 use super::{pem, signer_name};
-use crate::kind::{Kind, Part, READ_AND_CHANGE, Scope, SelectableField, Subresource, copy_field, field_paths};
 use crate::meta::shown;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Kind, Part, READ_AND_CHANGE, Scope, SelectableField, Subresource, copy_field, field_paths};
 use crate::table::{Cell, Row, age_column, column, name_column, or_none};
 use crate::time;
 use crate::validation::{Errors, Path};

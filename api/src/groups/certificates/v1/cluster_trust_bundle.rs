@@ -5,11 +5,11 @@ use std::collections::HashSet;
 use jiff::Timestamp;
 
 use super::{pem, signer_name};
-use crate::kind::{Kind, Scope, SelectableField, field_paths};
 use crate::meta::check_immutable;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Kind, Scope, SelectableField, field_paths};
 use crate::table::{Row, column, name_column, or_none};
 use crate::validation::{Errors, Path};
 
@@ -105,7 +105,7 @@ pub fn certificates(bundle: &Object) -> Vec<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{errors, row, update_errors};
+    use crate::groups::kinds::testing::{errors, row, update_errors};
 
     const ANCHOR: &str = "-----BEGIN CERTIFICATE-----\\nMAA=\\n-----END CERTIFICATE-----\\n";
 

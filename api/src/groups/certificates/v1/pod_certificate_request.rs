@@ -5,11 +5,11 @@ use std::ops::RangeInclusive;
 use jiff::Timestamp;
 
 use super::{pem, signer_name};
-use crate::kind::{Kind, READ_AND_CHANGE, SelectableField, Subresource, field_paths};
 use crate::meta::check_immutable;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Kind, READ_AND_CHANGE, SelectableField, Subresource, field_paths};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};
@@ -177,7 +177,7 @@ fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{created, errors, row, update_errors, written};
+    use crate::groups::kinds::testing::{created, errors, row, update_errors, written};
 
     const WHOLE: &str = "spec: {signerName: a.b/c, podName: p, podUID: u1, serviceAccountName: s, serviceAccountUID: u2, nodeName: n1, nodeUID: u3, stubPKCS10Request: MAA=}";
 
@@ -205,7 +205,7 @@ mod tests {
         let with = |status: &str| {
             let mut object = old.clone();
             let status = written(&KIND, &format!("status: {status}"));
-            crate::kind::copy_field(&mut object.body, &status.body, "status");
+            crate::strategy::copy_field(&mut object.body, &status.body, "status");
             object
         };
         let told = |new: &Object, old: &Object| -> Vec<String> {

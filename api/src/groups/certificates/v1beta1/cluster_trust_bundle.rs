@@ -1,7 +1,7 @@
 //! `ClusterTrustBundle` v1beta1: a view of `certificates.k8s.io/v1`.
 
 use crate::certificates::v1::cluster_trust_bundle as present;
-use crate::kind::Kind;
+use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind::preview(

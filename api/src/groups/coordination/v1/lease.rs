@@ -2,9 +2,9 @@
 
 use jiff::Timestamp;
 
-use crate::kind::Kind;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::Kind;
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 
@@ -53,7 +53,7 @@ fn check(lease: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::created;
+    use crate::groups::kinds::testing::created;
 
     #[test]
     fn nobody_coordinates_elections() {

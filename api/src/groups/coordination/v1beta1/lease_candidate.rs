@@ -2,11 +2,11 @@
 
 use jiff::Timestamp;
 
-use crate::kind::Kind;
 use crate::meta::check_immutable;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::Kind;
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 
@@ -72,7 +72,7 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, row, update_errors};
+    use crate::groups::kinds::testing::{check_all, row, update_errors};
 
     const GOOD: &str =
         "spec: {leaseName: leader, binaryVersion: 1.37.0, emulationVersion: 1.36.0, strategy: OldestEmulationVersion}";

@@ -1,8 +1,8 @@
 //! `Binding`: assigns a pod to a node. Posted to `pods/<name>/binding`, and never stored.
 
-use crate::kind::{CREATE_ONLY, Kind};
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{CREATE_ONLY, Kind};
 use crate::validation::{Errors, Path};
 
 /// The kind.

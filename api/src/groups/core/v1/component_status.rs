@@ -3,9 +3,9 @@
 
 use jiff::Timestamp;
 
-use crate::kind::{Kind, Scope};
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Kind, Scope};
 use crate::table::{Row, column, name_column};
 
 /// The kind.

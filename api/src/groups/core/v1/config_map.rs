@@ -2,10 +2,10 @@
 
 use jiff::Timestamp;
 
-use crate::kind::Kind;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::Kind;
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::{Map, Node};

@@ -3,10 +3,10 @@
 use jiff::Timestamp;
 
 use crate::core::v1::pod_spec::check_choice;
-use crate::kind::Kind;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::Kind;
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};

@@ -2,10 +2,10 @@
 
 use jiff::Timestamp;
 
-use crate::kind::{Kind, SelectableField, field_paths};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Kind, SelectableField, field_paths};
 use crate::table::{Cell, Row, column, wide};
 use crate::time;
 use crate::validation::{Errors, Path};

@@ -4,11 +4,11 @@ use jiff::Timestamp;
 
 use super::resource_name::{check_any, entries, is_overcommit_allowed, read};
 use crate::core::v1::pod_spec::check_container_resource_name;
-use crate::kind::Kind;
 use crate::names;
 use crate::object::Object;
 use crate::quantity::Quantity;
 use crate::schema::types;
+use crate::strategy::Kind;
 use crate::table::{Row, column, name_column};
 use crate::validation::{Errors, Path, Value};
 use crate::value::{Node, Struct};

@@ -2,13 +2,13 @@
 
 use jiff::Timestamp;
 
-use crate::kind::{
-    Kind, Part, READ_AND_CHANGE, Scope, SelectableField, Subresource, VERBS_WITHOUT_DELETECOLLECTION, field_paths,
-};
 use crate::meta::check_distinct;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{
+    Kind, Part, READ_AND_CHANGE, Scope, SelectableField, Subresource, VERBS_WITHOUT_DELETECOLLECTION, field_paths,
+};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};
@@ -75,13 +75,13 @@ fn on_create(namespace: &mut Object) {
 /// What is written to `finalize` is no word on how the namespace is.
 fn prepare_for_finalize(new: &mut Object, old: &Object) {
     defaults(&mut new.body);
-    crate::kind::copy_field(&mut new.body, &old.body, "status");
+    crate::strategy::copy_field(&mut new.body, &old.body, "status");
 }
 
 /// Only `finalize` changes the finalizers of a namespace.
 fn on_update(new: &mut Object, old: &Object) {
     defaults(&mut new.body);
-    crate::kind::copy_field(&mut new.body, &old.body, "spec");
+    crate::strategy::copy_field(&mut new.body, &old.body, "spec");
 }
 
 fn check(namespace: &Object, errors: &mut Errors) {

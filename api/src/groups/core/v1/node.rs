@@ -3,11 +3,11 @@
 use jiff::Timestamp;
 
 use super::resource_name::{check_amount, entries};
-use crate::kind::{Kind, PROXY_VERBS, READ_AND_CHANGE, Scope, SelectableField, Subresource, field_paths};
 use crate::meta::{shown, shown_in_full};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Kind, PROXY_VERBS, READ_AND_CHANGE, Scope, SelectableField, Subresource, field_paths};
 use crate::table::{Cell, Row, age_column, column, name_column, wide};
 use crate::validation::{ErrorType, Errors, Path};
 use crate::value::{Map, Node, Struct};

@@ -7,11 +7,11 @@ use super::persistent_volume_claim::{
 };
 use super::resource_name::{check_positive, entries};
 use crate::core::v1::pod_spec::{check_node_selector, check_volume_source, volume_source_defaults};
-use crate::kind::{Kind, NameRule, READ_AND_CHANGE, Scope, Subresource};
 use crate::meta::{check_immutable, shown};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Kind, NameRule, READ_AND_CHANGE, Scope, Subresource};
 use crate::table::{Cell, Row, age_column, column, name_column, wide};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};

@@ -3,13 +3,13 @@
 use jiff::Timestamp;
 
 use super::resource_name::{check_amount, check_positive, entries, read};
-use crate::kind::{Kind, READ_AND_CHANGE, Subresource};
 use crate::meta::check_immutable;
 use crate::names;
 use crate::object::Object;
 use crate::quantity::Quantity;
 use crate::schema::types;
 use crate::selector;
+use crate::strategy::{Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Cell, Row, age_column, column, name_column, wide};
 use crate::validation::{Errors, Path, Value};
 use crate::value::{Node, Struct};
@@ -121,7 +121,7 @@ fn normalize_sources(claim: &mut Struct) {
     let Some(source) = spec.get(from).and_then(Node::as_struct).cloned() else { return };
     let target = spec.struct_at(to);
     for field in ["apiGroup", "kind", "name"] {
-        crate::kind::copy_field(target, &source, field);
+        crate::strategy::copy_field(target, &source, field);
     }
 }
 

@@ -1,9 +1,11 @@
 //! `Pod`: containers that run together on one node.
 
 use crate::core::v1::{pod_spec, pod_template};
-use crate::kind::{Generation, Kind, PROXY_VERBS, Part, READ_AND_CHANGE, SelectableField, Subresource, field_paths};
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{
+    Generation, Kind, PROXY_VERBS, Part, READ_AND_CHANGE, SelectableField, Subresource, field_paths,
+};
 use crate::table::{age_column, column, name_column, wide};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};

@@ -20,7 +20,7 @@ mod warnings;
 
 pub(crate) use container::check_images;
 pub(crate) use defaults::volume_source as volume_source_defaults;
-pub(crate) use defaults::{defaults, service_account, sync_service_account};
+pub(crate) use defaults::{defaults, sync_service_account};
 pub(crate) use resources::asked_together;
 pub(crate) use resources::check_name as check_container_resource_name;
 pub(crate) use resources::check_quantities;

@@ -4,11 +4,11 @@ use jiff::Timestamp;
 
 use crate::core::v1::pod::MIRROR;
 use crate::core::v1::pod_spec;
-use crate::kind::{Generation, Kind, copy_field};
 use crate::meta;
 use crate::object::Object;
 use crate::schema::types;
 use crate::selector::LabelSelector;
+use crate::strategy::{Generation, Kind};
 use crate::table::{Cell, Row, column, list_or_none, name_column, or_none};
 use crate::validation::{Errors, Path};
 use crate::value::{Map, Node, Struct};
@@ -63,26 +63,6 @@ pub(crate) fn label_cell(labels: Option<&Node>) -> Cell {
 /// Defaults of the template in the field `template` of a spec.
 pub(crate) fn defaults(spec: &mut Struct) {
     pod_spec::defaults(spec.struct_at("template.spec"));
-}
-
-/// The first release stored only the service account field that was written. Such a template stays as it is until its account
-/// changes: a second field would count as a change of the template, and so replace pods or be refused.
-pub(crate) fn keep_account_fields(kind: &str, new: &mut Object, old: &Object) {
-    let path = match kind {
-        "DaemonSet" | "Deployment" | "Job" | "ReplicaSet" | "ReplicationController" | "StatefulSet" => {
-            "spec.template.spec"
-        }
-        "CronJob" => "spec.jobTemplate.spec.template.spec",
-        "PodTemplate" => "template.spec",
-        _ => return,
-    };
-    if let Some(before) = old.at(path).and_then(Node::as_struct)
-        && let Some(spec) = new.body.at_mut(path).and_then(Node::as_struct_mut)
-        && pod_spec::service_account(spec) == pod_spec::service_account(before)
-    {
-        copy_field(spec, before, "serviceAccountName");
-        copy_field(spec, before, "serviceAccount");
-    }
 }
 
 /// Checks a template that `owner` keeps running, and that the selector selects its pods.

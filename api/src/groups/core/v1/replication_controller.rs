@@ -3,10 +3,10 @@
 use jiff::Timestamp;
 
 use crate::core::v1::{pod_spec::check_not_negative, pod_template};
-use crate::kind::{Generation, Kind, READ_AND_CHANGE, ScaleFields, SelectableField, Subresource, field_paths};
 use crate::object::Object;
 use crate::schema::types;
 use crate::selector::LabelSelector;
+use crate::strategy::{Generation, Kind, READ_AND_CHANGE, ScaleFields, SelectableField, Subresource, field_paths};
 use crate::table::{Row, age_column, integer, name_column, wide};
 use crate::validation::{Errors, Path};
 use crate::value::{Map, Node, Struct};

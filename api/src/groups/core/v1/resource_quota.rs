@@ -3,10 +3,10 @@
 use jiff::Timestamp;
 
 use super::resource_name::{check_amount, check_for_quota, entries, is_standard_for_quota};
-use crate::kind::{Kind, READ_AND_CHANGE, Subresource};
 use crate::meta::{shown, shown_in_full};
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::Node;

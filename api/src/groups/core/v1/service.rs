@@ -3,11 +3,11 @@
 
 use jiff::Timestamp;
 
-use crate::kind::{Kind, PROXY_VERBS, READ_AND_CHANGE, SelectableField, Subresource, field_paths};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
 use crate::selector::LabelSelector;
+use crate::strategy::{Kind, PROXY_VERBS, READ_AND_CHANGE, SelectableField, Subresource, field_paths};
 use crate::table::{Row, age_column, column, name_column, or_none, wide};
 use crate::value::{Node, Struct};
 

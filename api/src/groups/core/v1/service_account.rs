@@ -2,9 +2,9 @@
 
 use jiff::Timestamp;
 
-use crate::kind::{Kind, Subresource};
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Kind, Subresource};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::Path;
 

@@ -4,11 +4,11 @@ use jiff::Timestamp;
 
 use crate::core::v1::endpoints::shorten;
 use crate::core::v1::pod_spec::check_choice;
-use crate::kind::{Generation, Kind};
 use crate::meta::check_immutable;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Generation, Kind};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};

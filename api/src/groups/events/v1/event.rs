@@ -3,10 +3,10 @@
 use jiff::Timestamp;
 
 use crate::core::v1::event as core_event;
-use crate::kind::{Conversion, Kind, SelectableField, field_paths};
 use crate::meta::check_immutable;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Conversion, Kind, SelectableField, field_paths};
 use crate::table::Row;
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};
@@ -157,7 +157,7 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, row, update_errors, written};
+    use crate::groups::kinds::testing::{check_all, row, update_errors, written};
 
     const EVENT: &str = "{eventTime: '2026-11-23T11:59:30.000001Z', type: Normal, reason: Pulled, action: Pull, note: done, reportingController: kubelet, reportingInstance: n1, regarding: {kind: Pod, name: web, namespace: default}, series: {count: 3, lastObservedTime: '2026-11-23T11:59:50.000000Z'}}";
 

@@ -1,7 +1,7 @@
 //! `Deployment` v1beta1: a view of `apps/v1`, with other defaults.
 
 use crate::apps::v1::{deployment as present, select_by_template};
-use crate::kind::Kind;
+use crate::strategy::Kind;
 use crate::value::Struct;
 
 /// What the group meant by "without limit".

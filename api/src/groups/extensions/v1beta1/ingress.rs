@@ -1,9 +1,9 @@
 //! `Ingress` v1beta1: a view of `networking.k8s.io/v1` with another schema. A backend is a flat service name and port,
 //! and the default backend is `backend`.
 
-use crate::kind::{Conversion, Kind, copy_field};
 use crate::networking::v1::ingress as present;
 use crate::schema::types;
+use crate::strategy::{Conversion, Kind, copy_field};
 use crate::value::{Node, Struct};
 
 /// The kind.
@@ -100,7 +100,7 @@ fn backend_from_stored(from: &Struct, to: &mut Struct) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{created, errors, row};
+    use crate::groups::kinds::testing::{created, errors, row};
 
     const MANIFEST: &str = "
 spec:

@@ -64,8 +64,8 @@ pub(super) fn check(object: &Object, fixed: &[Fixed], errors: &mut Errors) {
 mod tests {
     use super::*;
     use crate::flowcontrol::v1::{flow_schema, priority_level_configuration};
-    use crate::kind::Kind;
-    use crate::kinds::testing::errors;
+    use crate::groups::kinds::testing::errors;
+    use crate::strategy::Kind;
 
     #[test]
     fn nobody_can_be_shut_out_by_a_changed_default() {

@@ -3,11 +3,11 @@
 use jiff::Timestamp;
 
 use super::{conditions, fixed};
-use crate::kind::{Generation, Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::meta::shown_in_full;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::table::{Cell, Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::Struct;
@@ -105,7 +105,7 @@ fn check(schema: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, created, row};
+    use crate::groups::kinds::testing::{check_all, created, row};
 
     fn with_rule(rule: &str) -> String {
         format!("spec: {{priorityLevelConfiguration: {{name: p}}, rules: [{{{rule}}}]}}")

@@ -3,9 +3,9 @@
 use jiff::Timestamp;
 
 use super::{conditions, fixed};
-use crate::kind::{Generation, Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};
@@ -193,7 +193,7 @@ fn entropy_bits(queues: i64, hand: i64) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, created, row};
+    use crate::groups::kinds::testing::{check_all, created, row};
 
     #[test]
     fn mistakes_are_told_with_their_paths() {

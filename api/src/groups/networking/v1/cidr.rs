@@ -1,6 +1,6 @@
 //! CIDR parsing and validation.
 
-pub(crate) use apimachinery::cidr::Cidr;
+use apimachinery::cidr::Cidr;
 
 use crate::validation::{Errors, Path};
 

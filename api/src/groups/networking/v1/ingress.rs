@@ -2,10 +2,10 @@
 
 use jiff::Timestamp;
 
-use crate::kind::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path, Value};
 use crate::value::Node;

@@ -2,11 +2,11 @@
 
 use jiff::Timestamp;
 
-use crate::kind::{Generation, Kind, Scope};
 use crate::meta::check_immutable;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Generation, Kind, Scope};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};
@@ -99,7 +99,7 @@ fn check_scope(parameters: &Node, path: &Path<'_>, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, defaulted, row, update_errors};
+    use crate::groups::kinds::testing::{check_all, defaulted, row, update_errors};
 
     #[test]
     fn mistakes_are_told_with_their_paths() {

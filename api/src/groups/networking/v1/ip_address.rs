@@ -4,11 +4,11 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use jiff::Timestamp;
 
-use crate::kind::{Kind, Scope};
 use crate::meta::shown_in_full;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Kind, Scope};
 use crate::table::{Row, column, name_column};
 use crate::validation::{Errors, Path, quoted};
 use crate::value::Node;
@@ -88,7 +88,7 @@ fn check(address: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, row, update_errors};
+    use crate::groups::kinds::testing::{check_all, row, update_errors};
 
     const PARENT: &str = "spec: {parentRef: {resource: services, namespace: default, name: kubernetes}}";
 

@@ -3,12 +3,12 @@
 use jiff::Timestamp;
 
 use super::cidr;
-use crate::kind::{Generation, Kind};
 use crate::meta::shown;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
 use crate::selector::{self, LabelSelector};
+use crate::strategy::{Generation, Kind};
 use crate::table::{Row, age_column, column, name_column, or_none};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};
@@ -174,7 +174,7 @@ fn check_block(block: &Node, path: &Path<'_>, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, created, row};
+    use crate::groups::kinds::testing::{check_all, created, row};
 
     #[test]
     fn mistakes_are_told_with_their_paths() {

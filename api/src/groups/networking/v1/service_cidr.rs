@@ -3,10 +3,10 @@
 use jiff::Timestamp;
 
 use super::cidr;
-use crate::kind::{Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::meta::{check_immutable, shown};
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path, Value, quoted};
 use crate::value::Node;
@@ -94,7 +94,7 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, row, update_errors};
+    use crate::groups::kinds::testing::{check_all, row, update_errors};
 
     #[test]
     fn mistakes_are_told_with_their_paths() {

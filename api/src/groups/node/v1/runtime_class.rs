@@ -3,11 +3,11 @@
 use jiff::Timestamp;
 
 use crate::core::v1::pod_spec::{check_quantities, check_tolerations};
-use crate::kind::{Kind, Scope};
 use crate::meta::{check_immutable, check_labels, shown_in_full};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Kind, Scope};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::Node;
@@ -60,7 +60,7 @@ fn check(class: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, row, update_errors};
+    use crate::groups::kinds::testing::{check_all, row, update_errors};
 
     #[test]
     fn mistakes_are_told_with_their_paths() {

@@ -1,7 +1,7 @@
 //! `Eviction`: a pod deletion that respects disruption budgets. Posted to `pods/<name>/eviction`, and never stored.
 
-use crate::kind::{Kind, Scope};
 use crate::schema::types;
+use crate::strategy::{Kind, Scope};
 
 /// The body of `pods/eviction`.
 pub static KIND: Kind = Kind {

@@ -4,12 +4,12 @@ use jiff::Timestamp;
 
 use crate::apps::v1::check_count_or_percent;
 use crate::core::v1::pod_spec::check_not_negative;
-use crate::kind::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::meta::shown_in_full;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
 use crate::selector;
+use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Cell, Row, age_column, column, integer, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};

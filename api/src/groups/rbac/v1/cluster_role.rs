@@ -1,9 +1,9 @@
 //! `ClusterRole`: permissions in all namespaces, on cluster-scoped resources and on non-resource URLs.
 
 use super::rules::{self, Reach};
-use crate::kind::{Kind, Scope};
 use crate::schema::types;
 use crate::selector;
+use crate::strategy::{Kind, Scope};
 use crate::validation::{Path, Value};
 
 /// The kind.

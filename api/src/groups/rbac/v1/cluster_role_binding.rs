@@ -1,8 +1,8 @@
 //! `ClusterRoleBinding`: grants a role cluster-wide.
 
 use super::rules;
-use crate::kind::{Kind, Scope};
 use crate::schema::types;
+use crate::strategy::{Kind, Scope};
 
 /// The kind.
 pub static KIND: Kind = Kind {

@@ -1,8 +1,8 @@
 //! `Role`: permissions in one namespace.
 
 use super::rules::{self, Reach};
-use crate::kind::Kind;
 use crate::schema::types;
+use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind {

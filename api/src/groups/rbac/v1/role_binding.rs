@@ -1,8 +1,8 @@
 //! `RoleBinding`: grants a role in one namespace.
 
 use super::rules;
-use crate::kind::Kind;
 use crate::schema::types;
+use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind {

@@ -2,9 +2,9 @@
 
 use jiff::Timestamp;
 
-use crate::kind::Kind;
 use crate::names;
 use crate::object::Object;
+use crate::strategy::Kind;
 use crate::table::{Cell, Column, Row, age_column, column, name_column, wide};
 use crate::validation::{Errors, Path, Value};
 use crate::value::{Node, Struct};

@@ -1,10 +1,10 @@
 //! `DeviceClass`: a category of devices that claims request by name.
 
 use super::configuration;
-use crate::kind::{Generation, Kind, Scope};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Generation, Kind, Scope};
 use crate::validation::{Errors, Path};
 use crate::value::Node;
 
@@ -40,7 +40,7 @@ fn is_extended(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, row};
+    use crate::groups::kinds::testing::{check_all, row};
 
     #[test]
     fn mistakes_are_told_with_their_paths() {

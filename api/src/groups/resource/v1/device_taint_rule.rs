@@ -1,10 +1,10 @@
 //! `DeviceTaintRule`: puts a taint on all devices it selects.
 
 use super::device;
-use crate::kind::{Generation, Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::validation::{Errors, Path};
 use crate::value::Node;
 
@@ -54,7 +54,7 @@ fn check(rule: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, created};
+    use crate::groups::kinds::testing::{check_all, created};
 
     #[test]
     fn mistakes_are_told_with_their_paths() {

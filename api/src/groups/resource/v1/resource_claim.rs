@@ -3,10 +3,10 @@
 use jiff::Timestamp;
 
 use super::device_claim;
-use crate::kind::{Kind, READ_AND_CHANGE, Subresource};
 use crate::meta::check_immutable;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Kind, READ_AND_CHANGE, Subresource};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};
@@ -123,7 +123,7 @@ fn check_allocation(claim: &Object, allocation: &Node, path: &Path<'_>, errors: 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, created, row, update_errors, written};
+    use crate::groups::kinds::testing::{check_all, created, row, update_errors, written};
 
     const WHOLE: &str = "spec: {devices: {requests: [{name: gpu, exactly: {deviceClassName: gpus}}]}}";
 
@@ -161,7 +161,7 @@ mod tests {
         let with = |status: &str| {
             let mut object = created(&KIND, WHOLE);
             let status = written(&KIND, &format!("status: {status}"));
-            crate::kind::copy_field(&mut object.body, &status.body, "status");
+            crate::strategy::copy_field(&mut object.body, &status.body, "status");
             object
         };
         let told = |new: &Object, old: &Object| -> Vec<String> {

@@ -1,10 +1,10 @@
 //! `ResourceClaimTemplate`: the template of a claim that is created for each pod.
 
 use super::device_claim;
-use crate::kind::Kind;
 use crate::meta::{check_annotations, check_immutable, check_labels};
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::Kind;
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};
 
@@ -46,7 +46,7 @@ fn check_create(template: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, created};
+    use crate::groups::kinds::testing::{check_all, created};
 
     #[test]
     fn a_template_is_checked_as_the_claims_it_makes() {

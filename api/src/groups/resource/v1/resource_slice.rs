@@ -4,11 +4,11 @@ use jiff::Timestamp;
 
 use super::device_claim::check_distinct;
 use super::{device, sharing};
-use crate::kind::{Generation, Kind, Scope, SelectableField, field_paths};
 use crate::meta::check_immutable;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Generation, Kind, Scope, SelectableField, field_paths};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::Node;
@@ -137,7 +137,7 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, row, update_errors};
+    use crate::groups::kinds::testing::{check_all, row, update_errors};
 
     fn slice(rest: &str) -> String {
         format!("spec: {{driver: a.b, pool: {{name: p, resourceSliceCount: 1}}, {rest}}}")

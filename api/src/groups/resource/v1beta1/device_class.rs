@@ -1,7 +1,7 @@
 //! `DeviceClass` v1beta1: a view of `resource.k8s.io/v1`.
 
-use crate::kind::Kind;
 use crate::resource::v1::device_class as present;
+use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind::preview(

@@ -1,7 +1,7 @@
 //! Converts v1beta1 device requests, whose fields are next to the request's name instead of under `exactly`.
 
-use crate::kind::copy_field;
 use crate::resource::v1::device_claim;
+use crate::strategy::copy_field;
 use crate::value::{Node, Struct};
 
 /// What is asked for.

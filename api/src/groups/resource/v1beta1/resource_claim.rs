@@ -1,9 +1,9 @@
 //! `ResourceClaim` v1beta1: a view of `resource.k8s.io/v1`, where requests are nested one level deeper.
 
 use super::requests;
-use crate::kind::{Conversion, Kind, copy_field};
 use crate::resource::v1::resource_claim as present;
 use crate::schema::{Type, types};
+use crate::strategy::{Conversion, Kind, copy_field};
 use crate::value::{Node, Struct};
 
 /// The kind.
@@ -45,7 +45,7 @@ fn convert(from: &Struct, to: Type, spec: fn(&Struct, &mut Struct)) -> Struct {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{created, errors};
+    use crate::groups::kinds::testing::{created, errors};
 
     const MANIFEST: &str = "
 spec:

@@ -1,9 +1,9 @@
 //! `ResourceClaimTemplate` v1beta1: a view of `resource.k8s.io/v1`, where requests are nested one level deeper.
 
 use super::requests;
-use crate::kind::{Conversion, Kind, copy_field};
 use crate::resource::v1::resource_claim_template as present;
 use crate::schema::{Type, types};
+use crate::strategy::{Conversion, Kind, copy_field};
 use crate::value::{Node, Struct};
 
 /// The kind.
@@ -47,7 +47,7 @@ fn convert(from: &Struct, to: Type, spec: fn(&Struct, &mut Struct)) -> Struct {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{created, errors};
+    use crate::groups::kinds::testing::{created, errors};
 
     #[test]
     fn a_template_is_stored_as_the_claims_it_makes_are() {

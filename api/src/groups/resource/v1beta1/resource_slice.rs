@@ -1,8 +1,8 @@
 //! `ResourceSlice` v1beta1: a view of `resource.k8s.io/v1`, with a device's fields under `basic`.
 
-use crate::kind::{Conversion, Kind, copy_field};
 use crate::resource::v1::resource_slice as present;
 use crate::schema::{Type, types};
+use crate::strategy::{Conversion, Kind, copy_field};
 use crate::value::{Node, Struct};
 
 /// The kind.
@@ -53,7 +53,7 @@ fn convert(from: &Struct, to: Type, device: fn(&Struct, &mut Struct)) -> Struct 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{created, errors, row};
+    use crate::groups::kinds::testing::{created, errors, row};
 
     const MANIFEST: &str = "
 spec:

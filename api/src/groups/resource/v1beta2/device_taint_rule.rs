@@ -1,7 +1,7 @@
 //! `DeviceTaintRule` v1beta2: a view of `resource.k8s.io/v1`.
 
-use crate::kind::Kind;
 use crate::resource::v1::device_taint_rule as present;
+use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind::preview(

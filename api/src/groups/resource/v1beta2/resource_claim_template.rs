@@ -1,7 +1,7 @@
 //! `ResourceClaimTemplate` v1beta2: a view of `resource.k8s.io/v1`.
 
-use crate::kind::Kind;
 use crate::resource::v1::resource_claim_template as present;
+use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind::preview(

@@ -3,10 +3,10 @@
 use jiff::Timestamp;
 
 use crate::core::v1::pod_spec::check_choice;
-use crate::kind::{Generation, Kind, Scope};
 use crate::meta::check_immutable;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Generation, Kind, Scope};
 use crate::table::{Cell, Row, age_column, boolean, column, integer, name_column};
 use crate::validation::{Errors, Path};
 
@@ -107,7 +107,7 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, created, row, update_errors};
+    use crate::groups::kinds::testing::{check_all, created, row, update_errors};
 
     #[test]
     fn priorities_above_a_billion_are_the_systems() {

@@ -1,11 +1,11 @@
 //! `PodGroup`: pods that are scheduled together, or not at all.
 
 use super::template;
-use crate::kind::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::meta::check_immutable;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Generation, Kind, READ_AND_CHANGE, Subresource};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};
 
@@ -52,7 +52,7 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, created, update_errors};
+    use crate::groups::kinds::testing::{check_all, created, update_errors};
 
     const GANG: &str = "spec: {schedulingPolicy: {gang: {minCount: 3}}, priorityClassName: high}";
 

@@ -1,11 +1,11 @@
 //! `Workload`: the pod group templates of one workload.
 
 use super::template;
-use crate::kind::{Generation, Kind};
 use crate::meta::check_immutable;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Generation, Kind};
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};
 
@@ -96,7 +96,7 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, update_errors};
+    use crate::groups::kinds::testing::{check_all, update_errors};
 
     const GOOD: &str = "spec: {controllerRef: {apiGroup: batch, kind: Job, name: train}, podGroupTemplates: [{name: workers, schedulingPolicy: {gang: {minCount: 4}}}]}";
 

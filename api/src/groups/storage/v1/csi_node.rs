@@ -2,11 +2,11 @@
 
 use jiff::Timestamp;
 
-use crate::kind::{Kind, Scope};
 use crate::meta::shown;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Kind, Scope};
 use crate::table::{Row, age_column, integer, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::Node;
@@ -89,7 +89,7 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, created, errors, row, update_errors};
+    use crate::groups::kinds::testing::{check_all, created, errors, row, update_errors};
 
     #[test]
     fn mistakes_are_told_with_their_paths() {

@@ -2,13 +2,13 @@
 
 use jiff::Timestamp;
 
-use crate::kind::Kind;
 use crate::meta::check_immutable;
 use crate::names;
 use crate::object::Object;
 use crate::quantity::Quantity;
 use crate::schema::types;
 use crate::selector;
+use crate::strategy::Kind;
 use crate::table::{Row, column, name_column};
 use crate::validation::{Errors, Path, Value};
 use crate::value::Node;
@@ -66,7 +66,7 @@ fn check(capacity: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, row, update_errors};
+    use crate::groups::kinds::testing::{check_all, row, update_errors};
 
     #[test]
     fn mistakes_are_told_with_their_paths() {

@@ -3,11 +3,11 @@
 use jiff::Timestamp;
 
 use super::parameters;
-use crate::kind::{Kind, Scope};
 use crate::meta::check_immutable;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Kind, Scope};
 use crate::table::{Cell, Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::{Map, Node};
@@ -157,7 +157,7 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, defaulted, row, update_errors};
+    use crate::groups::kinds::testing::{check_all, defaulted, row, update_errors};
 
     #[test]
     fn mistakes_are_told_with_their_paths() {

@@ -2,11 +2,11 @@
 
 use jiff::Timestamp;
 
-use crate::kind::{Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::meta::shown_in_full;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::table::{Column, Row, age_column, boolean, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::{Map, Node};
@@ -107,7 +107,7 @@ fn check_status_update(new: &Object, _: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, created, errors, row, update_errors};
+    use crate::groups::kinds::testing::{check_all, created, errors, row, update_errors};
 
     const WHOLE: &str = "spec: {attacher: x.y, nodeName: n1, source: {persistentVolumeName: pv}}";
 

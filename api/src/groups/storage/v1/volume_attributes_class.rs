@@ -3,10 +3,10 @@
 use jiff::Timestamp;
 
 use super::parameters;
-use crate::kind::{Kind, Scope};
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Kind, Scope};
 use crate::table::{Row, age_column, column, name_column};
 use crate::validation::{Errors, Path};
 use crate::value::Node;
@@ -59,7 +59,7 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, row, update_errors};
+    use crate::groups::kinds::testing::{check_all, row, update_errors};
 
     #[test]
     fn a_class_names_a_driver_and_says_something_and_stays_so() {

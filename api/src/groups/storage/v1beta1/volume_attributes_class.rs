@@ -1,7 +1,7 @@
 //! `VolumeAttributesClass` v1beta1: a view of `storage.k8s.io/v1`.
 
-use crate::kind::Kind;
 use crate::storage::v1::volume_attributes_class as present;
+use crate::strategy::Kind;
 
 /// The kind.
 pub static KIND: Kind = Kind::preview(

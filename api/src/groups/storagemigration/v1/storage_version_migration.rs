@@ -1,10 +1,10 @@
 //! `StorageVersionMigration`: a one-time request to rewrite all objects of a resource.
 
-use crate::kind::{Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::meta::check_immutable;
 use crate::names;
 use crate::object::Object;
 use crate::schema::types;
+use crate::strategy::{Kind, READ_AND_CHANGE, Scope, Subresource};
 use crate::validation::{Errors, Path};
 
 /// How a migration ends.
@@ -72,7 +72,7 @@ fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{check_all, created, update_errors, written};
+    use crate::groups::kinds::testing::{check_all, created, update_errors, written};
 
     const WHOLE: &str = "spec: {resource: {group: apps, resource: deployments}}";
 
@@ -92,7 +92,7 @@ mod tests {
         let with = |conditions: &str| {
             let mut object = created(&KIND, WHOLE);
             let status = written(&KIND, &format!("status: {{conditions: [{conditions}]}}"));
-            crate::kind::copy_field(&mut object.body, &status.body, "status");
+            crate::strategy::copy_field(&mut object.body, &status.body, "status");
             object
         };
         let time = "lastTransitionTime: '2026-01-01T00:00:00Z', reason: r, message: m";

@@ -2,7 +2,7 @@
 
 use super::{DEPTH_MAX, Decoder, PROBLEMS_MAX, Problem, Step};
 use crate::codec::json::Error;
-use crate::structural::{Property, prune};
+use crate::model::structural::{Property, prune};
 use crate::value::{Map, Node};
 
 impl Decoder<'_> {

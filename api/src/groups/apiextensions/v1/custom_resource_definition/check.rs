@@ -3,12 +3,13 @@
 //! Kubernetes validates fields that all versions share at their v1beta1 location, so those errors have paths such as
 //! `spec.validation`, and come last.
 
-use crate::custom::{Checker, Definition, Version};
+use crate::custom::{Definition, Version};
 use crate::groups::admissionregistration::v1::client_config;
 use crate::meta::{check_immutable, shown};
 use crate::names;
 use crate::object::Object;
 use crate::validation::{Errors, Path, Value};
+use crate::validation_rules::Checker;
 use crate::value::Node;
 
 mod version;

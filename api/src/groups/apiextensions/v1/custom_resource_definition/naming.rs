@@ -24,7 +24,7 @@ struct Taken<'a> {
 pub fn settle<'a>(
     definition: &Object,
     others: impl Iterator<Item = &'a Object>,
-    built_in: impl Iterator<Item = &'static crate::kind::Kind>,
+    built_in: impl Iterator<Item = &'static crate::strategy::Kind>,
     now: &str,
 ) -> Object {
     let mut settled = definition.clone();
@@ -95,7 +95,7 @@ fn set_list(names: &mut Struct, field: &str, values: &[&str]) {
 fn taken<'a>(
     definition: &Object,
     others: impl Iterator<Item = &'a Object>,
-    built_in: impl Iterator<Item = &'static crate::kind::Kind>,
+    built_in: impl Iterator<Item = &'static crate::strategy::Kind>,
 ) -> Taken<'a> {
     let group = definition.str_at("spec.group");
     let mut taken = Taken { resources: vec![], kinds: vec![] };

@@ -1,6 +1,6 @@
 use super::*;
-use crate::kind::KINDS;
-use crate::kinds::testing::{advice, created, errors, row, update_errors};
+use crate::groups::kinds::KINDS;
+use crate::groups::kinds::testing::{advice, created, errors, row, update_errors};
 
 const TABS: &str = "
 metadata: {name: tabs.example.com}

@@ -5,8 +5,8 @@ use serde_json::Value;
 use super::metrics::{self, Half};
 use super::{BEHAVIOR, CONDITIONS, CURRENT_METRICS, METRICS, present, set_in};
 use crate::json::{self, Options};
-use crate::kind::copy_field;
 use crate::schema::{FieldKind, Type, types};
+use crate::strategy::copy_field;
 use crate::value::{Node, Struct};
 
 /// The fields of a specification that both versions have.

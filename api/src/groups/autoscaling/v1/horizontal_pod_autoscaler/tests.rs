@@ -1,5 +1,5 @@
 use super::{BEHAVIOR, CONDITIONS, CURRENT_METRICS, KIND, METRICS, present};
-use crate::kinds::testing::{created, defaulted, errors, now, update_errors, written};
+use crate::groups::kinds::testing::{created, defaulted, errors, now, update_errors, written};
 use crate::object::Object;
 
 const RICH: &str = "

@@ -1,5 +1,5 @@
 use super::*;
-use crate::kinds::testing::{created, defaulted, errors, row, written};
+use crate::groups::kinds::testing::{created, defaulted, errors, row, written};
 
 /// Base64 of PEM of an empty sequence: a request in its outline.
 fn request(rest: &str) -> String {
@@ -64,7 +64,7 @@ fn what_is_asked_for_never_changes_and_has_no_owner() {
 fn with_conditions(conditions: &str) -> Object {
     let mut object = created(&KIND, &request("signerName: a.b/c, usages: [any]"));
     let status = written(&KIND, &format!("status: {{conditions: {conditions}}}"));
-    crate::kind::copy_field(&mut object.body, &status.body, "status");
+    crate::strategy::copy_field(&mut object.body, &status.body, "status");
     object
 }
 

@@ -43,7 +43,7 @@ fn profile(annotation: &str) -> Option<(&'static str, &str)> {
 mod tests {
     use super::*;
     use crate::core::v1::pod::KIND;
-    use crate::kinds::testing::{advice, created};
+    use crate::groups::kinds::testing::{advice, created};
 
     #[test]
     fn an_annotation_fills_in_the_field_unless_the_pod_says_the_same() {

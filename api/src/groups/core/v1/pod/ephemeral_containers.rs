@@ -17,7 +17,7 @@ pub(super) fn prepare(new: &mut Object, old: &Object) {
         Some(containers) => spec.set(LIST, containers),
         None => drop(spec.remove_field(LIST)),
     }
-    crate::kind::copy_field(&mut new.body, &old.body, "status");
+    crate::strategy::copy_field(&mut new.body, &old.body, "status");
 }
 
 /// Those that are there stay as they are; a new one may look at a container that there is.
@@ -55,7 +55,7 @@ pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use crate::core::v1::pod::KIND;
-    use crate::kinds::testing::defaulted;
+    use crate::groups::kinds::testing::defaulted;
     use crate::object::Object;
 
     const MAIN: &str = "containers: [{name: c, image: i}]";

@@ -1,7 +1,7 @@
 //! `pods/resize`: in-place changes of CPU and memory requests and limits.
 
-use crate::kind::copy_field;
 use crate::object::Object;
+use crate::strategy::copy_field;
 use crate::validation::{Errors, Path};
 use crate::value::{Map, Node, Struct};
 
@@ -89,7 +89,7 @@ fn check_resources(now: &Struct, then: &Struct, path: &Path<'_>, errors: &mut Er
 #[cfg(test)]
 mod tests {
     use crate::core::v1::pod::KIND;
-    use crate::kinds::testing::defaulted;
+    use crate::groups::kinds::testing::defaulted;
     use crate::object::Object;
 
     fn pod(resources: &str) -> Object {

@@ -1,5 +1,5 @@
 use super::KIND;
-use crate::kinds::testing::{created, defaulted, errors, row, update_errors, written};
+use crate::groups::kinds::testing::{created, defaulted, errors, row, update_errors, written};
 
 const SMALL: &str = "spec: {containers: [{name: c, image: 'web:1'}]}";
 
@@ -425,6 +425,6 @@ fn rows_say_what_matters_most() {
 #[test]
 fn finished_pods_are_marked_in_the_table() {
     let pod = written(&KIND, "spec: {containers: [{name: c}]}\nstatus: {phase: Succeeded}");
-    let row = KIND.table_row(&pod, crate::kinds::testing::now());
+    let row = KIND.table_row(&pod, crate::groups::kinds::testing::now());
     assert_eq!(row.conditions[0].reason, "Succeeded");
 }

@@ -22,18 +22,18 @@ pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
     check_gates(new, old, &path.field("schedulingGates"), errors);
     let mut allowed = new.clone();
     for field in ["activeDeadlineSeconds", "tolerations", "schedulingGates"] {
-        crate::kind::copy_field(&mut allowed, old, field);
+        crate::strategy::copy_field(&mut allowed, old, field);
     }
     if old.i64_at("terminationGracePeriodSeconds").is_some_and(|seconds| seconds < 0)
         && new.i64_at("terminationGracePeriodSeconds") == Some(1)
     {
-        crate::kind::copy_field(&mut allowed, old, "terminationGracePeriodSeconds");
+        crate::strategy::copy_field(&mut allowed, old, "terminationGracePeriodSeconds");
     }
     for list in ["containers", "initContainers"] {
         let Some(containers) = allowed.get_mut(list).and_then(Node::as_list_mut) else { continue };
         for (container, before) in containers.iter_mut().zip(old.items_at(list)) {
             if let (Some(container), Some(before)) = (container.as_struct_mut(), before.as_struct()) {
-                crate::kind::copy_field(container, before, "image");
+                crate::strategy::copy_field(container, before, "image");
             }
         }
     }
@@ -101,7 +101,7 @@ fn check_node_selector(new: &mut Struct, old: &Struct, path: &Path<'_>, errors: 
         let detail = "only additions to spec.nodeSelector are allowed (no mutations or deletions)";
         errors.invalid(path, shown(Some(&Node::Map(now))), detail);
     }
-    crate::kind::copy_field(new, old, "nodeSelector");
+    crate::strategy::copy_field(new, old, "nodeSelector");
 }
 
 /// Each term that there is may demand more; where there is none, anything may come. Makes the field of `new` what it was.

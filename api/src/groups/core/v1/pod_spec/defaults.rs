@@ -1,5 +1,6 @@
 //! `PodSpec` defaults.
 
+use crate::strategy::service_account;
 use crate::value::{Node, Struct};
 
 /// Read by everyone, written by the owner: the mode of files made from objects.
@@ -38,14 +39,6 @@ pub(crate) fn sync_service_account(spec: &mut Struct) {
     if !name.is_empty() {
         spec.set("serviceAccountName", name.as_str());
         spec.set("serviceAccount", name);
-    }
-}
-
-/// The service account, under either name of its field.
-pub(crate) fn service_account(spec: &Struct) -> &str {
-    match spec.str_at("serviceAccountName") {
-        "" => spec.str_at("serviceAccount"),
-        name => name,
     }
 }
 

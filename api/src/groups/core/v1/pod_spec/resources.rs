@@ -194,7 +194,7 @@ fn check_quantity(name: &str, node: &Node, path: &Path<'_>, errors: &mut Errors)
 #[cfg(test)]
 mod tests {
     use crate::core::v1::pod::KIND;
-    use crate::kinds::testing::{created, errors};
+    use crate::groups::kinds::testing::{created, errors};
 
     #[test]
     fn a_pod_has_resources_as_a_whole() {

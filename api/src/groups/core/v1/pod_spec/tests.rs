@@ -1,5 +1,5 @@
 use crate::core::v1::pod::KIND;
-use crate::kinds::testing::{defaulted, errors};
+use crate::groups::kinds::testing::{defaulted, errors};
 
 /// A small pod with something more in its specification.
 fn pod(part: &str) -> String {

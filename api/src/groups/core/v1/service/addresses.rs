@@ -1,9 +1,9 @@
 //! A Service's `clusterIP`, `clusterIPs` and IP families.
 
-use crate::kind::copy_field;
 use crate::meta::shown;
 use crate::names;
 use crate::object::Object;
+use crate::strategy::copy_field;
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};
 

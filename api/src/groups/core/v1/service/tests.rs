@@ -1,5 +1,5 @@
 use super::KIND;
-use crate::kinds::testing::{created, defaulted, errors, row, update_errors};
+use crate::groups::kinds::testing::{created, defaulted, errors, row, update_errors};
 
 #[test]
 fn defaults_depend_on_the_type() {

@@ -110,7 +110,7 @@ fn check_hints(hints: &Node, path: &Path<'_>, errors: &mut Errors) {
 #[cfg(test)]
 mod tests {
     use crate::discovery::v1::endpoint_slice::KIND;
-    use crate::kinds::testing::{check_all, errors};
+    use crate::groups::kinds::testing::{check_all, errors};
 
     #[test]
     fn addresses_are_of_the_family_and_can_be_reached() {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::kinds::testing::{check_all, created, errors, row, update_errors};
+use crate::groups::kinds::testing::{check_all, created, errors, row, update_errors};
 
 const BACKEND: &str = "{service: {name: web, port: {number: 80}}}";
 

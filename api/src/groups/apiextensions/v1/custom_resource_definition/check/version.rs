@@ -2,9 +2,10 @@
 
 use serde_json::Value;
 
-use crate::custom::{Checker, Version};
+use crate::custom::Version;
 use crate::structural::Structural;
 use crate::validation::{Errors, Path};
+use crate::validation_rules::Checker;
 use crate::value::Node;
 
 const COLUMN_TYPES: [&str; 5] = ["boolean", "date", "integer", "number", "string"];

@@ -1,5 +1,5 @@
 use crate::core::v1::{pod, pod_template};
-use crate::kinds::testing::advice;
+use crate::groups::kinds::testing::advice;
 
 /// A specification, and what is told of it.
 const CASES: &[(&str, &[&str])] = &[

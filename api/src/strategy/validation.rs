@@ -1,0 +1,81 @@
+//! Create and update validation of any kind.
+
+use super::{Kind, metadata};
+use crate::object::Object;
+use crate::validation::Errors;
+use crate::validation_rules::RuleHost;
+
+impl Kind {
+    /// Everything wrong with a new object.
+    pub fn validate(&self, object: &Object) -> Errors {
+        let mut errors = Errors::new();
+        if self.stored {
+            metadata::check(self, object, &mut errors);
+        }
+        (self.check)(object, &mut errors);
+        (self.check_create)(object, &mut errors);
+        if let Some(custom) = self.custom {
+            custom.check(object, None, &mut errors);
+        }
+        errors
+    }
+
+    /// Everything wrong with an update.
+    pub fn validate_update(&self, new: &Object, old: &Object) -> Errors {
+        let mut errors = Errors::new();
+        metadata::check_update(self, new, old, &mut errors);
+        errors.extend(self.check_anew(new, old));
+        (self.check_update)(new, old, &mut errors);
+        if let Some(custom) = self.custom {
+            custom.check(new, Some(old), &mut errors);
+        }
+        errors
+    }
+
+    /// Everything wrong with a custom resource that is created or updated, with a host for its CEL rules. `None` for a
+    /// built-in kind.
+    pub fn validate_custom(&self, new: &Object, old: Option<&Object>, host: &dyn RuleHost) -> Option<Errors> {
+        let (custom, mut errors) = (self.custom?, Errors::new());
+        match old {
+            Some(old) => metadata::check_update(self, new, old, &mut errors),
+            None => metadata::check(self, new, &mut errors),
+        }
+        custom.check_with(new, old, host, &mut errors);
+        Some(errors)
+    }
+
+    /// What is wrong with the new object but was not with the old one. An object that was stored before there was a rule can be
+    /// scaled, labelled and finalized all the same.
+    fn check_anew(&self, new: &Object, old: &Object) -> Errors {
+        let mut errors = Errors::new();
+        (self.check)(new, &mut errors);
+        if !errors.is_empty() {
+            let mut known = Errors::new();
+            (self.check)(old, &mut known);
+            errors.forget(&known);
+        }
+        errors
+    }
+
+    /// Everything wrong with an update of the status.
+    pub fn validate_status_update(&self, new: &Object, old: &Object) -> Errors {
+        let mut errors = Errors::new();
+        metadata::check_update(self, new, old, &mut errors);
+        (self.check_status_update)(new, old, &mut errors);
+        if let Some(custom) = self.custom {
+            custom.check(new, Some(old), &mut errors);
+        }
+        errors
+    }
+
+    /// Everything wrong with an update of a part.
+    pub fn validate_part_update(&self, part: &str, new: &Object, old: &Object) -> Errors {
+        let mut errors = Errors::new();
+        metadata::check_update(self, new, old, &mut errors);
+        errors.extend(self.check_anew(new, old));
+        if let Some(part) = self.part(part) {
+            (part.check)(new, old, &mut errors);
+        }
+        errors
+    }
+}

@@ -1,0 +1,161 @@
+//! What a controller is written against: its watches, the [`caches`] that it reads and the [`plan`] that it returns.
+//!
+//! Nothing here names a controller.
+
+use std::time::Duration;
+
+use apimachinery::env::Surroundings;
+use client::{Identity, Key, Resource};
+use jiff::Timestamp;
+use tokio::time::Instant;
+
+use self::caches::{Cached, Caches};
+use self::plan::Plan;
+use crate::cidr::Cidr;
+
+pub mod caches;
+pub mod plan;
+
+/// Who all controllers are.
+pub const IDENTITY: Identity =
+    Identity { user: "system:kube-controller-manager", component: "kontiki-controller-manager" };
+
+/// What an operator may choose.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The ranges pods get their addresses from: one, or one of each family. With the prefix of a node's part.
+    pub cluster_cidrs: Vec<(Cidr, u8)>,
+    /// What pods trust: the authority of the API servers, PEM. Empty: not published.
+    pub root_ca_pem: String,
+    /// Without a renewed lease for this long, a node is unreachable.
+    pub node_grace: Duration,
+    /// Pods that do not say how long they tolerate a dead node are evicted after this.
+    pub eviction_after: Duration,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            cluster_cidrs: Vec::new(),
+            root_ca_pem: String::new(),
+            node_grace: Duration::from_secs(10),
+            eviction_after: Duration::from_secs(30),
+        }
+    }
+}
+
+/// A controller: what wakes it, and what it does then.
+pub struct Controller {
+    /// As in the table of the crate.
+    pub name: &'static str,
+    /// The source its Events name, as upstream.
+    pub component: &'static str,
+    /// How many keys at a time.
+    pub workers: usize,
+    /// What wakes it.
+    pub watches: &'static [Watch],
+    /// Collects the view of a key and calls the pure function.
+    pub reconcile: fn(&Context<'_>, &Item) -> Plan,
+}
+
+/// Which changes wake which keys.
+pub struct Watch {
+    /// Of one resource, or of every one.
+    pub resource: Option<Resource>,
+    /// The keys that a change touches.
+    pub keys: Touched,
+}
+
+/// Names the keys that a change touches.
+pub type Touched = fn(&Occurrence<'_>, &mut dyn FnMut(Item));
+
+/// A key of a controller's queue.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Item {
+    /// Most controllers have one resource only.
+    pub resource: Resource,
+    /// Which object.
+    pub key: Key,
+}
+
+impl Item {
+    /// An object as a key.
+    pub fn new(resource: Resource, key: Key) -> Self {
+        Self { resource, key }
+    }
+}
+
+/// A change of an object.
+pub struct Occurrence<'a> {
+    /// All caches.
+    pub caches: &'a Caches,
+    /// Of which resource.
+    pub resource: &'a Resource,
+    /// Which object.
+    pub key: &'a Key,
+    /// What was there.
+    pub before: Option<&'a Cached>,
+    /// What is there now.
+    pub after: Option<&'a Cached>,
+}
+
+impl<'a> Occurrence<'a> {
+    /// The object as it was and as it is.
+    pub fn both(&self) -> impl Iterator<Item = &'a Cached> {
+        self.before.into_iter().chain(self.after)
+    }
+}
+
+/// What surrounds one reconcile. Time and chance are data.
+pub struct Context<'a> {
+    /// What the cluster looks like.
+    pub caches: &'a Caches,
+    /// Where a bug on purpose is planted.
+    pub surroundings: &'a Surroundings,
+    /// What an operator chose.
+    pub settings: &'a Settings,
+    /// The time of day.
+    pub now: Timestamp,
+    /// The monotonic clock.
+    pub instant: Instant,
+    /// Since when this process has been watching without a gap.
+    pub watching_since: Instant,
+    /// For names.
+    pub seed: u64,
+    /// Why the last plan of this key failed.
+    pub last_failure: Option<Failure>,
+}
+
+/// Why a plan failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Failure {
+    /// In CamelCase: the server's reason, or `Unconfirmed`.
+    pub reason: String,
+    /// For people.
+    pub message: String,
+}
+
+impl From<kube::Error> for Failure {
+    fn from(error: kube::Error) -> Self {
+        match error {
+            kube::Error::Api(status) => Self { reason: status.reason.clone(), message: status.message.clone() },
+            other => Self { reason: "Unreachable".to_owned(), message: other.to_string() },
+        }
+    }
+}
+
+/// Wakes the object itself.
+pub(crate) fn itself(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    wake(Item::new(occurrence.resource.clone(), occurrence.key.clone()));
+}
+
+/// Wakes the controller of the object, of the given kind.
+pub(crate) fn controller_of(occurrence: &Occurrence<'_>, kind: &str, resource: &Resource, wake: &mut dyn FnMut(Item)) {
+    for entry in occurrence.both() {
+        let owners = entry.object.header().owner_references.iter();
+        for owner in owners.filter(|owner| owner.controller && &*owner.kind == kind) {
+            wake(Item::new(resource.clone(), Key::new(occurrence.key.namespace.clone(), &*owner.name)));
+        }
+    }
+}

@@ -1,0 +1,464 @@
+//! One cache per resource, kept warm on every master, leader or not.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use apimachinery::selector::LabelSelector;
+use client::built_in::{Component, Disabled};
+use client::cache::Entry;
+use client::{Cache, HttpSource, Key, Resource, Selection, Source, SourceEvent};
+use parking_lot::RwLock;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use crate::address_pool;
+use crate::meta::Strings;
+use crate::pod_digest::PodDigest;
+
+mod digests;
+mod discovery;
+mod indexes;
+pub(crate) mod load_balancers;
+pub(crate) mod local_volumes;
+pub(crate) mod references;
+pub(crate) mod storage;
+
+pub(crate) use discovery::AggregatedApi;
+
+/// CRDs and APIServices are watched; this is for whatever else may change what is served.
+const DISCOVERY_PERIOD: Duration = Duration::from_secs(30);
+/// While an aggregated API does not respond.
+const DISCOVERY_PERIOD_UNAVAILABLE: Duration = Duration::from_secs(5);
+const DISCOVERY_RETRY: Duration = Duration::from_millis(500);
+/// How often discovery is read soon again after a definition changed: the server heard of it when we did, and may need a
+/// moment.
+const DISCOVERIES_AFTER_CHANGE: u8 = 3;
+
+/// The resources that controllers name.
+pub mod resources {
+    use client::Resource;
+
+    /// apps/v1
+    pub const CONTROLLER_REVISIONS: Resource = Resource::new("apps", "v1", "controllerrevisions");
+    /// apps/v1
+    pub const DAEMON_SETS: Resource = Resource::new("apps", "v1", "daemonsets");
+    /// apps/v1
+    pub const DEPLOYMENTS: Resource = Resource::new("apps", "v1", "deployments");
+    /// apps/v1
+    pub const REPLICA_SETS: Resource = Resource::new("apps", "v1", "replicasets");
+    /// apps/v1
+    pub const STATEFUL_SETS: Resource = Resource::new("apps", "v1", "statefulsets");
+    /// autoscaling/v2
+    pub const HORIZONTAL_POD_AUTOSCALERS: Resource = Resource::new("autoscaling", "v2", "horizontalpodautoscalers");
+    /// batch/v1
+    pub const CRON_JOBS: Resource = Resource::new("batch", "v1", "cronjobs");
+    /// batch/v1
+    pub const JOBS: Resource = Resource::new("batch", "v1", "jobs");
+    /// apiextensions.k8s.io/v1
+    pub const CUSTOM_RESOURCE_DEFINITIONS: Resource =
+        Resource::new("apiextensions.k8s.io", "v1", "customresourcedefinitions");
+    /// apiregistration.k8s.io/v1
+    pub const API_SERVICES: Resource = Resource::new("apiregistration.k8s.io", "v1", "apiservices");
+    /// certificates.k8s.io/v1
+    pub const CERTIFICATE_SIGNING_REQUESTS: Resource =
+        Resource::new("certificates.k8s.io", "v1", "certificatesigningrequests");
+    /// rbac.authorization.k8s.io/v1
+    pub const CLUSTER_ROLES: Resource = Resource::new("rbac.authorization.k8s.io", "v1", "clusterroles");
+    /// rbac.authorization.k8s.io/v1
+    pub const ROLES: Resource = Resource::new("rbac.authorization.k8s.io", "v1", "roles");
+    /// rbac.authorization.k8s.io/v1
+    pub const ROLE_BINDINGS: Resource = Resource::new("rbac.authorization.k8s.io", "v1", "rolebindings");
+    /// networking.k8s.io/v1
+    pub const INGRESSES: Resource = Resource::new("networking.k8s.io", "v1", "ingresses");
+    /// networking.k8s.io/v1
+    pub const INGRESS_CLASSES: Resource = Resource::new("networking.k8s.io", "v1", "ingressclasses");
+    /// coordination.k8s.io/v1
+    pub const LEASES: Resource = Resource::new("coordination.k8s.io", "v1", "leases");
+    /// v1
+    pub const CONFIG_MAPS: Resource = Resource::new("", "v1", "configmaps");
+    /// v1
+    pub const ENDPOINTS: Resource = Resource::new("", "v1", "endpoints");
+    /// v1
+    pub const EVENTS: Resource = Resource::new("", "v1", "events");
+    /// v1
+    pub const NAMESPACES: Resource = Resource::new("", "v1", "namespaces");
+    /// v1
+    pub const NODES: Resource = Resource::new("", "v1", "nodes");
+    /// v1
+    pub const PERSISTENT_VOLUME_CLAIMS: Resource = Resource::new("", "v1", "persistentvolumeclaims");
+    /// v1
+    pub const PERSISTENT_VOLUMES: Resource = Resource::new("", "v1", "persistentvolumes");
+    /// v1
+    pub const PODS: Resource = Resource::new("", "v1", "pods");
+    /// v1
+    pub const REPLICATION_CONTROLLERS: Resource = Resource::new("", "v1", "replicationcontrollers");
+    /// v1
+    pub const SECRETS: Resource = Resource::new("", "v1", "secrets");
+    /// v1
+    pub const SERVICE_ACCOUNTS: Resource = Resource::new("", "v1", "serviceaccounts");
+    /// v1
+    pub const SERVICES: Resource = Resource::new("", "v1", "services");
+    /// discovery.k8s.io/v1
+    pub const ENDPOINT_SLICES: Resource = Resource::new("discovery.k8s.io", "v1", "endpointslices");
+    /// policy/v1
+    pub const POD_DISRUPTION_BUDGETS: Resource = Resource::new("policy", "v1", "poddisruptionbudgets");
+    /// storage.k8s.io/v1
+    pub const CSI_DRIVERS: Resource = Resource::new("storage.k8s.io", "v1", "csidrivers");
+    /// storage.k8s.io/v1
+    pub const CSI_STORAGE_CAPACITIES: Resource = Resource::new("storage.k8s.io", "v1", "csistoragecapacities");
+    /// storage.k8s.io/v1
+    pub const STORAGE_CLASSES: Resource = Resource::new("storage.k8s.io", "v1", "storageclasses");
+    /// storage.k8s.io/v1
+    pub const VOLUME_ATTACHMENTS: Resource = Resource::new("storage.k8s.io", "v1", "volumeattachments");
+    /// storage.k8s.io/v1
+    pub const VOLUME_ATTRIBUTES_CLASSES: Resource = Resource::new("storage.k8s.io", "v1", "volumeattributesclasses");
+}
+
+use resources::{
+    CLUSTER_ROLES, CONFIG_MAPS, CONTROLLER_REVISIONS, CRON_JOBS, CUSTOM_RESOURCE_DEFINITIONS, DAEMON_SETS, DEPLOYMENTS,
+    ENDPOINT_SLICES, ENDPOINTS, EVENTS, HORIZONTAL_POD_AUTOSCALERS, JOBS, LEASES, NAMESPACES, NODES,
+    PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, POD_DISRUPTION_BUDGETS, PODS, REPLICA_SETS, REPLICATION_CONTROLLERS,
+    SECRETS, SERVICE_ACCOUNTS, SERVICES, STATEFUL_SETS, VOLUME_ATTRIBUTES_CLASSES,
+};
+
+/// What a cache keeps at hand beside the object.
+#[derive(Debug)]
+pub enum Digest {
+    /// The object is decoded when needed.
+    None,
+    /// Pods are many, and looked at in bulk.
+    Pod(PodDigest),
+    /// Every change of every pod is held against the selectors of all Services of its namespace.
+    Selector(Strings),
+    /// And against those of all disruption budgets, which can say more. One without a selector selects nothing.
+    Budget(Option<LabelSelector>),
+}
+
+/// An object of one of the caches.
+pub type Cached = Arc<Entry<Digest>>;
+
+/// A resource the API serves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Served {
+    /// Which.
+    pub resource: Resource,
+    /// Its kind.
+    pub kind: String,
+    /// Whether its objects live in namespaces.
+    pub namespaced: bool,
+    /// Whether its objects can be deleted.
+    pub deletable: bool,
+}
+
+/// All caches, and what is served. Cheap to clone.
+#[derive(Clone)]
+pub struct Caches {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    caches: RwLock<BTreeMap<Resource, Cache<Digest>>>,
+    served: RwLock<Vec<Served>>,
+    aggregated: RwLock<Vec<AggregatedApi>>,
+    /// Counts the changes of the set of caches.
+    grown: watch::Sender<u64>,
+    /// Unset means the default.
+    terminated_pod_threshold: std::sync::OnceLock<i32>,
+    disabled: RwLock<Disabled>,
+    load_balancer: RwLock<Arc<address_pool::Options>>,
+}
+
+/// The tasks that fill the caches.
+struct Feeds {
+    local: Arc<dyn Source>,
+    /// For the resources of aggregated servers, which the store does not hold.
+    remote: Arc<dyn Source>,
+    /// Whether each one is remote, and what stops it.
+    running: BTreeMap<Resource, (bool, CancellationToken)>,
+    tasks: JoinSet<()>,
+}
+
+impl Feeds {
+    /// Gives every cache a feed from the right source.
+    fn update(&mut self, caches: &Caches, shutdown: &CancellationToken) {
+        for (resource, cache) in caches.all() {
+            let is_remote = caches.is_aggregated(&resource);
+            if self.running.get(&resource).is_some_and(|(was_remote, _)| *was_remote == is_remote) {
+                continue;
+            }
+            let stop = shutdown.child_token();
+            if let Some((_, former)) = self.running.insert(resource, (is_remote, stop.clone())) {
+                former.cancel();
+                // The revisions of one source mean nothing in the other.
+                cache.apply(SourceEvent::Reset(Vec::new(), 0));
+            }
+            let source = if is_remote { &self.remote } else { &self.local };
+            self.tasks.spawn(cache.run(source.clone(), stop));
+        }
+        while self.tasks.try_join_next().is_some() {}
+    }
+}
+
+impl Default for Caches {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl Caches {
+    /// Caches of the built-in resources that controllers name, still empty.
+    pub fn new() -> Self {
+        let inner = Inner {
+            caches: RwLock::default(),
+            served: RwLock::default(),
+            aggregated: RwLock::default(),
+            grown: watch::channel(0).0,
+            terminated_pod_threshold: std::sync::OnceLock::new(),
+            disabled: RwLock::default(),
+            load_balancer: RwLock::default(),
+        };
+        let caches = Self { inner: Arc::new(inner) };
+        for resource in [
+            resources::API_SERVICES,
+            resources::CERTIFICATE_SIGNING_REQUESTS,
+            CLUSTER_ROLES,
+            CONFIG_MAPS,
+            CONTROLLER_REVISIONS,
+            CRON_JOBS,
+            CUSTOM_RESOURCE_DEFINITIONS,
+            DAEMON_SETS,
+            DEPLOYMENTS,
+            ENDPOINT_SLICES,
+            ENDPOINTS,
+            HORIZONTAL_POD_AUTOSCALERS,
+            resources::INGRESS_CLASSES,
+            resources::INGRESSES,
+            JOBS,
+            LEASES,
+            NAMESPACES,
+            NODES,
+            PERSISTENT_VOLUME_CLAIMS,
+            PERSISTENT_VOLUMES,
+            POD_DISRUPTION_BUDGETS,
+            PODS,
+            REPLICA_SETS,
+            REPLICATION_CONTROLLERS,
+            resources::ROLE_BINDINGS,
+            resources::ROLES,
+            SECRETS,
+            SERVICE_ACCOUNTS,
+            SERVICES,
+            STATEFUL_SETS,
+            resources::CSI_DRIVERS,
+            resources::CSI_STORAGE_CAPACITIES,
+            resources::STORAGE_CLASSES,
+            resources::VOLUME_ATTACHMENTS,
+            VOLUME_ATTRIBUTES_CLASSES,
+        ] {
+            caches.ensure(resource);
+        }
+        caches
+    }
+
+    /// Fills all caches until `shutdown`, and adds one for each resource that discovery shows.
+    pub(crate) async fn run(self, source: Arc<dyn Source>, reader: kube::Client, shutdown: CancellationToken) {
+        let remote = Arc::new(HttpSource::new(reader.clone()));
+        let mut feeds = Feeds { local: source, remote, running: BTreeMap::new(), tasks: JoinSet::new() };
+        let defined = Arc::new(watch::Sender::new(0_u64));
+        let (mut changes, registered) = (defined.subscribe(), defined.clone());
+        let _definitions =
+            self.of(&CUSTOM_RESOURCE_DEFINITIONS).subscribe(move |_| defined.send_modify(|count| *count += 1));
+        let _api_services = self.of(&resources::API_SERVICES).subscribe(move |change| {
+            if change.before.iter().chain(&change.after).any(|entry| AggregatedApi::of(entry).is_some()) {
+                registered.send_modify(|count| *count += 1);
+            }
+        });
+        feeds.update(&self, &shutdown);
+        let mut soon = 0;
+        while let Some(discovered) = shutdown.run_until_cancelled(self.discover(&reader)).await {
+            let pause = match discovered {
+                Ok(()) if soon > 0 => DISCOVERY_RETRY,
+                Ok(()) if self.aggregated().iter().any(|api| api.error.is_some()) => DISCOVERY_PERIOD_UNAVAILABLE,
+                Ok(()) => DISCOVERY_PERIOD,
+                Err(error) => {
+                    tracing::debug!(%error, "discovery failed");
+                    DISCOVERY_RETRY
+                }
+            };
+            feeds.update(&self, &shutdown);
+            tokio::select! {
+                () = shutdown.cancelled() => break,
+                () = tokio::time::sleep(pause) => soon = u8::saturating_sub(soon, 1),
+                _ = changes.changed() => soon = DISCOVERIES_AFTER_CHANGE,
+            }
+        }
+        while feeds.tasks.join_next().await.is_some() {}
+    }
+
+    async fn discover(&self, reader: &kube::Client) -> Result<(), kube::Error> {
+        let api_services = self.of(&resources::API_SERVICES);
+        api_services.synced().await;
+        let registered = api_services.list().iter().filter_map(AggregatedApi::of).collect();
+        let aggregated = discovery::refresh(reader, registered, &self.aggregated()).await;
+        let served = discovery::discover(reader, &aggregated).await?;
+        self.set_aggregated(aggregated);
+        self.set_served(served);
+        Ok(())
+    }
+
+    pub(crate) fn set_aggregated(&self, aggregated: Vec<AggregatedApi>) {
+        *self.inner.aggregated.write() = aggregated;
+    }
+
+    /// The APIs of aggregated servers, as of the last discovery.
+    pub(crate) fn aggregated(&self) -> Vec<AggregatedApi> {
+        self.inner.aggregated.read().clone()
+    }
+
+    /// Whether an aggregated server serves the resource. Its cache holds what the server last said.
+    pub(crate) fn is_aggregated(&self, resource: &Resource) -> bool {
+        let has_api = self.inner.aggregated.read().iter().any(|api| api.serves(resource));
+        has_api && self.inner.served.read().iter().any(|served| served.resource == *resource)
+    }
+
+    /// The first of these versions of a group that an aggregated server serves; one that responds is preferred.
+    pub(crate) fn aggregated_version(&self, group: &str, versions: &[&'static str]) -> Option<&'static str> {
+        let apis = self.inner.aggregated.read();
+        let registered = versions.iter().filter_map(|version| {
+            let api = apis.iter().find(|api| api.group == group && api.version == *version)?;
+            Some((*version, api.error.is_some()))
+        });
+        registered.min_by_key(|(_, has_failed)| *has_failed).map(|(version, _)| version)
+    }
+
+    /// What is served, and a cache for each of it. Events are not mirrored: nothing owns them and nothing reads them.
+    pub(crate) fn set_served(&self, served: Vec<Served>) {
+        for one in served.iter().filter(|one| one.deletable && one.resource.plural != EVENTS.plural) {
+            self.ensure(one.resource.clone());
+        }
+        *self.inner.served.write() = served;
+    }
+
+    fn ensure(&self, resource: Resource) {
+        let mut caches = self.inner.caches.write();
+        if caches.contains_key(&resource) {
+            return;
+        }
+        let digest = digests::digest_of(&resource);
+        let terms = indexes::terms_of(&resource);
+        caches.insert(resource.clone(), Cache::indexed(Selection::all(resource), digest, terms));
+        drop(caches);
+        self.inner.grown.send_modify(|count| *count += 1);
+    }
+
+    /// Sets how many terminated pods are kept, once. The released `Settings` has no room for it.
+    pub(crate) fn set_terminated_pod_threshold(&self, threshold: i32) {
+        self.inner.terminated_pod_threshold.get_or_init(|| threshold);
+    }
+
+    pub(crate) fn terminated_pod_threshold(&self) -> Option<i32> {
+        self.inner.terminated_pod_threshold.get().copied()
+    }
+
+    pub(crate) fn set_disabled(&self, disabled: Disabled) {
+        *self.inner.disabled.write() = disabled;
+    }
+
+    /// Whether `--disable` names this component.
+    pub fn is_disabled(&self, component: Component) -> bool {
+        self.inner.disabled.read().contains(component)
+    }
+
+    pub(crate) fn set_load_balancer(&self, options: address_pool::Options) {
+        *self.inner.load_balancer.write() = Arc::new(options);
+    }
+
+    pub(crate) fn load_balancer(&self) -> Arc<address_pool::Options> {
+        self.inner.load_balancer.read().clone()
+    }
+
+    /// The resources served now.
+    pub fn served(&self) -> Vec<Served> {
+        self.inner.served.read().clone()
+    }
+
+    /// Whether discovery has been read.
+    pub(crate) fn knows_served(&self) -> bool {
+        !self.inner.served.read().is_empty()
+    }
+
+    /// The resource of a kind.
+    pub fn resource_of(&self, api_version: &str, kind: &str) -> Option<Served> {
+        let served = self.inner.served.read();
+        let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+        let is = |one: &&Served| one.kind == kind && one.resource.group == group && one.resource.version == version;
+        // All versions show the same objects, and one of them is enough.
+        let shows = |one: &&Served| one.kind == kind && one.resource.group == group;
+        served.iter().find(is).or_else(|| served.iter().find(shows)).cloned()
+    }
+
+    /// The version in which a resource is served.
+    pub(crate) fn served_resource(&self, group: &str, plural: &str) -> Option<Resource> {
+        let served = self.inner.served.read();
+        served.iter().map(|one| &one.resource).find(|one| one.plural == plural && one.group == group).cloned()
+    }
+
+    /// Every cache there is.
+    pub fn all(&self) -> Vec<(Resource, Cache<Digest>)> {
+        self.inner.caches.read().iter().map(|(resource, cache)| (resource.clone(), cache.clone())).collect()
+    }
+
+    /// Changes when a cache is added.
+    pub(crate) fn grown(&self) -> watch::Receiver<u64> {
+        self.inner.grown.subscribe()
+    }
+
+    /// The cache of a resource; an empty one when there is none.
+    pub fn of(&self, resource: &Resource) -> Cache<Digest> {
+        let found = self.inner.caches.read().get(resource).cloned();
+        found.unwrap_or_else(|| Cache::new(Selection::all(resource.clone()), |_| Digest::None))
+    }
+
+    /// One object.
+    pub fn get(&self, resource: &Resource, key: &Key) -> Option<Cached> {
+        self.inner.caches.read().get(resource)?.get(key)
+    }
+
+    /// One object in its typed form. One that cannot be read is reported and skipped.
+    pub fn typed<T: DeserializeOwned>(&self, resource: &Resource, key: &Key) -> Option<T> {
+        decode(resource, &*self.get(resource, key)?)
+    }
+}
+
+/// The typed form of a cached object. One that cannot be read is reported and skipped.
+pub(crate) fn decode<T: DeserializeOwned>(resource: &Resource, entry: &Entry<Digest>) -> Option<T> {
+    let name = &entry.object.header().name;
+    entry.decode().inspect_err(|error| tracing::debug!(%resource, %name, %error, "skipping an object")).ok()
+}
+
+/// The finalizers of an object, which its header does not hold.
+pub(crate) fn finalizers(entry: &Cached) -> Vec<String> {
+    #[derive(Deserialize)]
+    struct Object {
+        metadata: Metadata,
+    }
+    #[derive(Deserialize)]
+    struct Metadata {
+        #[serde(default)]
+        finalizers: Vec<String>,
+    }
+    let parsed: Result<Object, _> = serde_json::from_slice(entry.object.json());
+    parsed.map(|object| object.metadata.finalizers).unwrap_or_default()
+}
+
+/// Whether the JSON of an object contains `word`: a cheap test before decoding.
+pub(crate) fn mentions(entry: &Entry<Digest>, word: &str) -> bool {
+    std::str::from_utf8(entry.object.json()).is_ok_and(|json| json.contains(word))
+}
+
+#[cfg(test)]
+mod tests;

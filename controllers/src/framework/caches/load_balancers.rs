@@ -1,0 +1,62 @@
+//! Indexes of the Services that need a load balancer, of node ports, and of the nodes' addresses.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use client::cache::Entry;
+use client::load_balancer::EXCLUDE_LABEL;
+use client::simulated;
+use k8s_openapi::api::core::v1::Node;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::resources::SERVICES;
+use super::{Digest, decode, mentions};
+
+/// Index terms of Services: those that may concern the load balancer controller, and the owner of a node port.
+pub(crate) const BALANCED: &str = "balanced";
+pub(crate) const NODE_PORT: &str = "node port ";
+/// Index terms of nodes: `<name> <address>` for each address to publish, and every address.
+pub(crate) const OFFERS: &str = "offers ";
+pub(crate) const NODE_ADDRESS: &str = "node address ";
+
+/// The index terms of a Service. Most have neither word, and are not decoded.
+pub(super) fn service_terms(entry: &Entry<Digest>) -> Vec<String> {
+    #[derive(Deserialize)]
+    struct Slim {
+        spec: Value,
+    }
+    let mut terms = Vec::new();
+    // The type, or the condition.
+    if mentions(entry, "LoadBalancer\"") {
+        terms.push(BALANCED.to_owned());
+    }
+    if mentions(entry, "odePort\"")
+        && let Some(Slim { spec }) = decode(&SERVICES, entry)
+    {
+        let ports = spec["ports"].as_array().into_iter().flatten().map(|port| &port["nodePort"]);
+        let numbers: BTreeSet<i64> = ports.chain([&spec["healthCheckNodePort"]]).filter_map(Value::as_i64).collect();
+        terms.extend(numbers.into_iter().map(|number| format!("{NODE_PORT}{number}")));
+    }
+    terms
+}
+
+/// The index terms of a node.
+pub(crate) fn node_terms(node: &Node) -> Vec<String> {
+    let Some(status) = &node.status else { return Vec::new() };
+    let of_type = |wanted: &str| -> Vec<IpAddr> {
+        let addresses = status.addresses.iter().flatten().filter(|address| address.type_ == wanted);
+        addresses.filter_map(|address| address.address.parse().ok()).collect()
+    };
+    let all = [of_type("ExternalIP"), of_type("InternalIP")].concat();
+    let mut terms: Vec<String> = all.iter().map(|address| format!("{NODE_ADDRESS}{address}")).collect();
+    let has_label = |label: &str| node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(label));
+    let is_ready = status.conditions.iter().flatten().any(|it| it.type_ == "Ready" && it.status == "True");
+    if is_ready && !has_label(EXCLUDE_LABEL) && !has_label(simulated::LABEL) {
+        let name = node.metadata.name.as_deref().unwrap_or_default();
+        // One address of each family, an external one if there is any.
+        let offered = [all.iter().find(|it| it.is_ipv4()), all.iter().find(|it| it.is_ipv6())];
+        terms.extend(offered.into_iter().flatten().map(|address| format!("{OFFERS}{name} {address}")));
+    }
+    terms
+}
