@@ -20,7 +20,7 @@ SHIM := node-agent/shim/Cargo.toml
 SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 cluster dist gate link-static make-fixtures package rustc-wrapper stock storage-test systemd-test test-images ui vm-image vm-test) \
 	$(wildcard chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run) chaos-tests/tests/vm/storage
 
-.PHONY: up down status test test-slow lint bench build dist profile chaos evidence
+.PHONY: up down status test test-slow lint bench build dist profile chaos evidence descriptions grpc
 
 up: ## Start three masters and two workers on this machine.
 	@tools/cluster up "$(KONTIKI)"
@@ -54,6 +54,7 @@ lint: ## Format, clippy, shellcheck, ESLint, tsc, licences; the tidy tests are a
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 	cargo fmt --manifest-path $(SHIM) --check
 	cargo clippy --manifest-path $(SHIM) --target-dir target/shim --all-targets --locked -- -D warnings
+	cargo fmt --manifest-path apiserver/descriptions/Cargo.toml --check
 	tools/ui lint
 	shellcheck --shell=bash $(SCRIPTS)
 	target/tools/bin/cargo-deny check licenses bans sources
@@ -67,6 +68,12 @@ chaos: ## The store, and the control plane on it, under faults, seed after seed 
 evidence: ## Regenerate the figures of docs/explanation/evidence.md: 1,000 seeds, every fault, a hundred leader kills.
 	@tools/bootstrap test
 	@tools/evidence
+
+descriptions: ## Regenerate the descriptions of the OpenAPI documents from k8s-openapi.
+	cargo run --manifest-path apiserver/descriptions/Cargo.toml --target-dir target/descriptions
+
+grpc: ## Regenerate proto/src/generated from the .proto files.
+	UPDATE_EXPECT=1 cargo test --locked -p proto --test generated
 
 bench: ## Figures beside etcd, kube-apiserver and the kubelet, as in docs/explanation/performance.md: make bench BUILD=dist
 	@tools/bootstrap bench

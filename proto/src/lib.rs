@@ -2,47 +2,49 @@
 //!
 //! `mvccpb`, `authpb`, `etcdserverpb`, `v3lockpb` and `v3electionpb` are etcd's v3 API, with its package names and
 //! field numbers. `raftpb` defines Kontiki's log entries and peer messages.
+//!
+//! `make grpc` writes the files in `src/generated` from those in `proto`.
 
 /// etcd's key-value records and events.
 #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated code")]
 pub mod mvccpb {
-    tonic::include_proto!("mvccpb");
+    include!("generated/mvccpb.rs");
 }
 
 /// etcd's v3 API.
 #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated code")]
 pub mod etcdserverpb {
-    tonic::include_proto!("etcdserverpb");
+    include!("generated/etcdserverpb.rs");
 }
 
 /// What etcd's Auth service speaks of.
 #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated code")]
 pub mod authpb {
-    tonic::include_proto!("authpb");
+    include!("generated/authpb.rs");
 }
 
 /// etcd's Lock service.
 #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated code")]
 pub mod v3lockpb {
-    tonic::include_proto!("v3lockpb");
+    include!("generated/v3lockpb.rs");
 }
 
 /// etcd's Election service.
 #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated code")]
 pub mod v3electionpb {
-    tonic::include_proto!("v3electionpb");
+    include!("generated/v3electionpb.rs");
 }
 
 /// gRPC's own health check.
 #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated code")]
 pub mod healthpb {
-    tonic::include_proto!("grpc.health.v1");
+    include!("generated/grpc.health.v1.rs");
 }
 
 #[allow(missing_docs, unreachable_pub, clippy::all, reason = "generated code")]
 mod kontiki {
     pub mod raft {
-        tonic::include_proto!("kontiki.raft");
+        include!("generated/kontiki.raft.rs");
     }
 }
 

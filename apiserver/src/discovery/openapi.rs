@@ -1,6 +1,6 @@
 //! The OpenAPI documents, which `kubectl explain` shows and `kubectl apply` uses for validation and merging.
 //!
-//! Schemas come from the schema tables and CRDs, operations from the kinds, and descriptions from `k8s-openapi`.
+//! Schemas come from the schema tables and CRDs, operations from the kinds, and descriptions from `apiserver/descriptions`.
 //! Version 3 has one document per group version, behind an index of hashes. Version 2 is one document, in JSON or
 //! protobuf. Each is generated on first use and cached.
 

@@ -14,6 +14,9 @@ mod docs;
 /// The longest a source file may grow before its unit tests.
 const FILE_LINES_MAX: usize = 600;
 
+/// Generated code, which has no limit on its length and no `//!` line. A test of `proto` allows no other file here.
+const GENERATED: &str = "proto/src/generated";
+
 /// The only edges between crates of ours, test dependencies aside: `crate -> what it may use`.
 const EDGES: &[(&str, &[&str])] = &[
     ("api", &["apimachinery", "cel"]),
@@ -202,11 +205,26 @@ fn ring_is_the_only_crypto_provider() {
 }
 
 #[test]
+fn the_descriptions_come_from_the_k8s_openapi_in_use() {
+    let read = |name: &str| fs::read_to_string(root().join(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
+    let data: serde_json::Value =
+        serde_json::from_str(&read("apiserver/descriptions/descriptions.json")).expect("JSON");
+    let (version, feature) = (&data["source"]["version"], &data["source"]["feature"]);
+    let has_feature = |line: &str| line.starts_with("k8s-openapi = ") && line.contains(&feature.to_string());
+    assert!(
+        read("Cargo.lock").contains(&format!("name = \"k8s-openapi\"\nversion = {version}\n"))
+            && read("Cargo.toml").lines().any(has_feature),
+        "the descriptions are from k8s-openapi {version} with {feature}: put the workspace's version and feature in \
+         apiserver/descriptions/Cargo.toml, and run `make descriptions`"
+    );
+}
+
+#[test]
 fn every_file_says_what_it_is_for_and_can_be_read_in_one_sitting() {
     // Tests may be as long as their stories.
     let is_test = |name: &Path| name.ends_with("tests.rs") || name.components().any(|part| part.as_os_str() == "tests");
     let mut offences = Vec::new();
-    for (name, text) in sources() {
+    for (name, text) in sources().into_iter().filter(|(name, _)| !name.starts_with(GENERATED)) {
         let lines = text.lines().take_while(|line| *line != "#[cfg(test)]").count();
         if lines > FILE_LINES_MAX && !is_test(&name) {
             offences.push(format!("{}: {lines} lines before its tests", name.display()));
