@@ -1,5 +1,6 @@
 //! Rules for the source tree that the compiler cannot check: dependencies, file length and forbidden code.
 
+mod imports;
 mod layers;
 
 use std::{
@@ -159,11 +160,25 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace is above this crate").to_owned()
 }
 
+/// The files in git that match a pattern.
+fn tracked(pattern: &str) -> Vec<PathBuf> {
+    let listed = Command::new("git").args(["ls-files", pattern]).current_dir(root()).output().expect("git runs");
+    String::from_utf8(listed.stdout).expect("file names are UTF-8").lines().map(PathBuf::from).collect()
+}
+
 fn sources() -> Vec<(PathBuf, String)> {
-    let listed = Command::new("git").args(["ls-files", "*.rs"]).current_dir(root()).output().expect("git runs");
-    let names = String::from_utf8(listed.stdout).expect("file names are UTF-8");
-    let read = |name: &str| Some((PathBuf::from(name), fs::read_to_string(root().join(name)).ok()?));
-    names.lines().filter_map(read).collect()
+    let read = |name: PathBuf| fs::read_to_string(root().join(&name)).ok().map(|text| (name, text));
+    tracked("*.rs").into_iter().filter_map(read).collect()
+}
+
+/// The packages of a manifest's workspace, as `cargo metadata` describes them.
+fn packages(manifest: &Path) -> Vec<serde_json::Value> {
+    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
+    let arguments = ["metadata", "--format-version", "1", "--no-deps", "--offline", "--manifest-path"];
+    let output = Command::new(cargo).args(arguments).arg(root().join(manifest)).output().expect("cargo runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let metadata: serde_json::Value = serde_json::from_slice(&output.stdout).expect("cargo metadata is JSON");
+    metadata["packages"].as_array().expect("a list of packages").clone()
 }
 
 fn complain(rule: &str, offences: &[String]) {
@@ -172,14 +187,9 @@ fn complain(rule: &str, offences: &[String]) {
 
 #[test]
 fn crates_depend_only_along_the_drawn_edges() {
-    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-    let arguments = ["metadata", "--format-version", "1", "--no-deps", "--offline"];
-    let metadata = Command::new(cargo).args(arguments).current_dir(root()).output().expect("cargo runs");
-    let metadata: serde_json::Value = serde_json::from_slice(&metadata.stdout).expect("cargo metadata is JSON");
-    let packages = metadata["packages"].as_array().expect("a list of packages");
     let ours: BTreeSet<&str> = EDGES.iter().map(|(name, _)| *name).collect();
     let mut offences = Vec::new();
-    for package in packages {
+    for package in packages(Path::new("Cargo.toml")) {
         let name = package["name"].as_str().expect("a name");
         let Some((_, allowed)) = EDGES.iter().find(|(n, _)| *n == name) else {
             offences.push(format!("{name} is not in the table of edges"));
