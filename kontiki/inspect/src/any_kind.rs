@@ -4,6 +4,7 @@ use std::{borrow::Cow, time::Duration};
 
 use anyhow::Result;
 use bytes::Bytes;
+pub(crate) use client::percent_encode as encode;
 use client::{Balancer, Masters};
 use http::{HeaderValue, Request, Response, header};
 use http_body_util::{BodyExt as _, Limited};
@@ -289,14 +290,6 @@ pub(crate) async fn read(response: Response<Incoming>) -> Result<Bytes, Failure>
         Ok(body) => Ok(body.to_bytes()),
         Err(error) => Err(Failure::new(502, "BadGateway", format!("cannot read the response: {error}"))),
     }
-}
-
-/// A segment of a path, or a value in a query.
-pub(crate) fn encode(text: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
-    text.bytes()
-        .map(|byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
-        .collect()
 }
 
 /// A string, or else the empty one.

@@ -118,7 +118,8 @@ impl Signers<'_> {
             Err(Refusal::Invalid(message)) => add_condition(&mut csr, "Failed", "SignerValidationFailure", &message),
             Err(Refusal::Retry(error)) => return Err(error),
         }
-        self.send(Method::PUT, &format!("/apis/{GROUP}/v1/{PLURAL}/{}/status", escape(name)), &csr).await?;
+        self.send(Method::PUT, &format!("/apis/{GROUP}/v1/{PLURAL}/{}/status", client::percent_encode(name)), &csr)
+            .await?;
         let (requester, issued) = (csr["spec"]["username"].as_str(), !has_condition(&csr, "Failed"));
         tracing::info!(name, requester, issued, "handled a signing request");
         Ok(true)
@@ -142,7 +143,7 @@ impl Signers<'_> {
             if review["status"]["allowed"].as_bool() == Some(true) {
                 let message = format!("Auto approving {whose} client certificate after SubjectAccessReview.");
                 add_condition(&mut csr, "Approved", "AutoApproved", &message);
-                let name = escape(csr["metadata"]["name"].as_str().unwrap_or_default());
+                let name = client::percent_encode(csr["metadata"]["name"].as_str().unwrap_or_default());
                 self.send(Method::PUT, &format!("/apis/{GROUP}/v1/{PLURAL}/{name}/approval"), &csr).await?;
                 return Ok(true);
             }
@@ -156,15 +157,6 @@ impl Signers<'_> {
         let request = request.body(serde_json::to_vec(body)?)?;
         Ok(serde_json::from_str(&self.client.request_text(request).await?)?)
     }
-}
-
-/// A request's name may have almost any character.
-fn escape(name: &str) -> String {
-    let escape = |byte: u8| match byte.is_ascii_alphanumeric() || byte == b'-' {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    name.bytes().map(escape).collect()
 }
 
 fn parse(csr: &Value) -> Result<Requested, String> {

@@ -88,7 +88,10 @@ const EDGES: &[(&str, &[&str])] = &[
     ),
     ("kontiki-config", &["kontiki-agent", "kontiki-host", "kontiki-master"]),
     ("kontiki-host", &["apimachinery"]),
-    ("kontiki-inspect", &["api", "client", "ingress", "kontiki-access", "kontiki-admin", "kontiki-host", "store", "scheduler"]),
+    (
+        "kontiki-inspect",
+        &["api", "client", "ingress", "kontiki-access", "kontiki-admin", "kontiki-host", "store", "scheduler"],
+    ),
     (
         "kontiki-local-cluster",
         &[

@@ -121,8 +121,7 @@ impl Api {
             let page: Page<T> = serde_json::from_str(&text).with_context(|| format!("{path} is not a list"))?;
             kept.extend(page.items.into_iter().flatten().filter(&keep));
             let Some(token) = page.metadata.next.filter(|token| !token.is_empty()) else { return Ok(kept) };
-            let escaped: Vec<String> = token.bytes().map(|byte| format!("%{byte:02X}")).collect();
-            query = format!("&continue={}", escaped.concat());
+            query = format!("&continue={}", client::percent_encode(&token));
         }
     }
 
