@@ -31,7 +31,7 @@ use endpoints::Endpoint;
 use pool::{Pool, Sender};
 
 /// An endpoint that has not completed a handshake in this time gets a competitor.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// A client reads at most [`LARGE_READS`] responses beyond this size at a time, which bounds what a server can make it buffer.
 const LARGE_RESPONSE: usize = 128 * 1024;
 const LARGE_READS: usize = 8;
@@ -201,11 +201,11 @@ impl Client {
     /// A dead node closes no connections. If a response is late, a handshake tells a slow endpoint from a dead one; this
     /// returns only for a dead one, with a connection to another.
     async fn replace_if_dead(&self, endpoint: &Arc<Endpoint>) -> Lease {
-        sleep(PATIENCE).await;
+        sleep(TIMEOUT).await;
         let mut others = self.resolve().unwrap_or_default();
         others.retain(|other| other != endpoint);
         if !others.is_empty()
-            && !matches!(timeout(PATIENCE, Box::pin(self.connect(endpoint))).await, Ok(Ok(_)))
+            && !matches!(timeout(TIMEOUT, Box::pin(self.connect(endpoint))).await, Ok(Ok(_)))
             && let Ok(lease) = Box::pin(self.connect_any(others)).await
         {
             return lease;
@@ -268,7 +268,7 @@ impl Client {
             if let Some(endpoint) = candidates.next() {
                 attempts.push(self.attempt(endpoint));
             }
-            match timeout(PATIENCE, attempts.next()).await {
+            match timeout(TIMEOUT, attempts.next()).await {
                 Ok(Some(Ok(lease))) => return Ok(lease),
                 Ok(Some(Err(error))) => first_error = first_error.or(Some(error)),
                 Ok(None) => return Err(first_error.unwrap_or_else(|| DialError::NoEndpoints(self.authority.clone()))),

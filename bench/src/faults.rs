@@ -23,7 +23,7 @@ use super::{
 use crate::load::kv;
 
 /// No start takes so long, however busy the machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Clients that write while a leader goes away.
 const WRITERS: usize = 64;
 /// How long a client waits for one answer before it asks another member.
@@ -93,7 +93,7 @@ pub async fn restart(members: &mut dyn Members) -> Result<Duration> {
         }
     });
     members.start()?;
-    let served = timeout(PATIENCE, looking).await.context("a restarted member does not serve")??;
+    let served = timeout(TIMEOUT, looking).await.context("a restarted member does not serve")??;
     let new = members.pid(member)?;
     anyhow::ensure!(new != old, "the member was not restarted");
     let (age, since) = (processes::age(new)?, served.elapsed());

@@ -17,7 +17,7 @@ use super::api::{Connection, Endpoint};
 
 const NAMESPACE: &str = "/api/v1/namespaces/default";
 /// The longest wait for the next pod.
-const PATIENCE: Duration = Duration::from_secs(180);
+const TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Starts pods in the default namespace, which must have none yet. They keep running.
 pub struct PodStarts {
@@ -35,7 +35,7 @@ impl PodStarts {
     pub async fn new(endpoint: &Endpoint) -> Result<Self> {
         let mut connection = endpoint.connect().await?;
         let account = format!("{NAMESPACE}/serviceaccounts/default");
-        eventually(PATIENCE, async || connection.ask(Method::GET, &account, Bytes::new()).await).await;
+        eventually(TIMEOUT, async || connection.ask(Method::GET, &account, Bytes::new()).await).await;
         // Without a version, kube-apiserver waits for its cache to reach etcd's newest one, which an old etcd never reports.
         let path = format!("{NAMESPACE}/pods?watch=true&resourceVersion=0&fieldSelector=status.phase%3DRunning");
         let running = endpoint.connect().await?.watch(&path).await?;
@@ -88,7 +88,7 @@ impl PodStarts {
         let start = Instant::now();
         self.connection.ask(Method::POST, path, object.to_string().into()).await?;
         for done in 0..pods {
-            let next = tokio::time::timeout(PATIENCE, self.next_running()).await;
+            let next = tokio::time::timeout(TIMEOUT, self.next_running()).await;
             next.with_context(|| format!("only {done} of {pods} pods are Running"))??;
         }
         Ok(start.elapsed())

@@ -19,7 +19,7 @@ use tonic::transport::Channel;
 use crate::load::{Figures, kv, note, times};
 
 /// Nothing that is waited for takes so long, however busy the machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Watchers and what they see.
 #[derive(Clone, Copy, Debug)]
@@ -61,7 +61,7 @@ pub async fn run(load: Watchers, channels: &[Channel]) -> Result<Figures> {
         }
         Ok(())
     };
-    timeout(PATIENCE, begun).await.context("watch streams do not begin")??;
+    timeout(TIMEOUT, begun).await.context("watch streams do not begin")??;
     let start = Instant::now();
     let mut clients: Vec<_> = channels.iter().map(kv).collect();
     let mut pace = tokio::time::interval(Duration::from_secs(1) / load.puts_a_second);
@@ -79,7 +79,7 @@ pub async fn run(load: Watchers, channels: &[Channel]) -> Result<Figures> {
         }
         anyhow::Ok(())
     };
-    timeout(PATIENCE, told).await.context("watches miss events")??;
+    timeout(TIMEOUT, told).await.context("watches miss events")??;
     Ok(Figures::of(&all, start.elapsed(), 0))
 }
 

@@ -327,9 +327,9 @@ impl Cluster {
         };
         hold.stop();
         self.state.lock().held_up += 1;
-        let patience = tokio::time::Instant::now() + SILENCE_MAX;
+        let silence_deadline = tokio::time::Instant::now() + SILENCE_MAX;
         tokio::time::sleep(time.min(SILENCE_MAX)).await;
-        if tokio::time::Instant::now() >= patience {
+        if tokio::time::Instant::now() >= silence_deadline {
             self.net.break_with(member);
         }
         tokio::time::sleep(time.saturating_sub(SILENCE_MAX)).await;

@@ -23,7 +23,7 @@ use crate::rng::Rng;
 use content::Content;
 use rows::Rows;
 
-/// What the disk did, so that a run can prove that its faults bit.
+/// What the disk did, so that a run can prove that its faults took effect.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Wear {
     pub(crate) flushes: u64,

@@ -15,7 +15,7 @@ const HOLDER: Place = 3000;
 /// Shorter than most cuts and pauses.
 const TTL: Duration = Duration::from_secs(2);
 /// Then it turns to another member.
-const PATIENCE: Duration = Duration::from_millis(300);
+const TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Holds one lease after the other until told to stop. An error when one ended early, or none was ever renewed.
 pub(crate) async fn hold(cluster: Cluster, rng: Rng, stop: CancellationToken) -> Result<(), String> {
@@ -26,12 +26,12 @@ pub(crate) async fn hold(cluster: Cluster, rng: Rng, stop: CancellationToken) ->
         let asked = Instant::now();
         let Some((id, until)) = held else {
             let grant = client.lease_grant(LeaseGrantRequest { id: 0, ttl: TTL.as_secs().cast_signed() });
-            if let Ok(Ok(granted)) = timeout(PATIENCE, grant).await {
+            if let Ok(Ok(granted)) = timeout(TIMEOUT, grant).await {
                 held = Some((granted.into_inner().id, asked + TTL));
             }
             continue;
         };
-        match timeout(PATIENCE, renew(client, id)).await {
+        match timeout(TIMEOUT, renew(client, id)).await {
             Ok(Some(0)) if Instant::now() < until => {
                 return Err(format!("a lease lives as long as it was told: {id:x} ended {:?} early", until - asked));
             }

@@ -13,7 +13,7 @@ use crate::{
     run::{in_simulated_time, within},
 };
 
-/// Longer than a message and a flush take together, and shorter than anybody's patience.
+/// Longer than a message and a flush take together, and shorter than anybody's timeout.
 const MOMENT: Duration = Duration::from_millis(30);
 
 /// A cluster in which everybody votes and knows what is committed, its leader, and the others.

@@ -60,7 +60,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A connection that carries nothing for this long is given up.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(3);
 
-/// What the network did, so that a run can prove that its faults bit.
+/// What the network did, so that a run can prove that its faults took effect.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Traversed {
     pub(crate) messages: u64,

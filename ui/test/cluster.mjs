@@ -12,12 +12,12 @@ import { promisify } from "node:util";
 
 import { parse } from "yaml";
 
-export const PATIENCE_MS = 60_000;
+export const TIMEOUT_MS = 60_000;
 export const DEMO = "kontiki.io/demo:1";
 
 /** Repeats `attempt` until it does not throw. */
-export async function eventually(attempt, patience = PATIENCE_MS) {
-  for (const deadline = Date.now() + patience; ; await sleep(200)) {
+export async function eventually(attempt, timeout = TIMEOUT_MS) {
+  for (const deadline = Date.now() + timeout; ; await sleep(200)) {
     try {
       return await attempt();
     } catch (error) {
@@ -81,7 +81,7 @@ export class Cluster {
 
   /** The output of a kontiki command. A failure throws, with `code`, `stdout` and `stderr`. */
   async run(...words) {
-    return (await promisify(execFile)(this.program, words, { env: this.environment, timeout: 3 * PATIENCE_MS })).stdout;
+    return (await promisify(execFile)(this.program, words, { env: this.environment, timeout: 3 * TIMEOUT_MS })).stdout;
   }
 
   /** Starts a kontiki command. `line` waits for a line of its output, and gives the match. */

@@ -7,19 +7,19 @@ import { join } from "node:path";
 import axe from "axe-core";
 import { chromium } from "playwright-core";
 
-import { eventually, PATIENCE_MS } from "./cluster.mjs";
+import { eventually, TIMEOUT_MS } from "./cluster.mjs";
 
 export async function launch() {
   const onPath = process.env.PATH.split(":").map((directory) => join(directory, "chromium"));
   const executablePath = process.env.CHROMIUM ?? onPath.find(existsSync);
   if (!executablePath) throw new Error("Chromium is missing: run tools/bootstrap test, or set CHROMIUM to its path");
-  return chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-quic", "--no-proxy-server"], timeout: PATIENCE_MS });
+  return chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-quic", "--no-proxy-server"], timeout: TIMEOUT_MS });
 }
 
 /** A browser profile. `errors` collects the console errors, exceptions and dialogs of all its pages. */
 export async function profile(browser) {
   const context = await browser.newContext({ viewport: { width: 1360, height: 860 }, reducedMotion: "reduce" });
-  context.setDefaultTimeout(PATIENCE_MS);
+  context.setDefaultTimeout(TIMEOUT_MS);
   const [errors, reviews] = [[], new Set()];
   context.on("console", (message) => message.type() === "error" && errors.push(`${message.text()} at ${message.location().url}`));
   context.on("weberror", (error) => errors.push(error.error().stack));

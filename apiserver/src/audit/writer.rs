@@ -18,7 +18,7 @@ use super::{AuditOptions, log_file::LogFile};
 /// The bound of the queue.
 const QUEUE_BYTES: u32 = 64 << 20;
 /// How long a request waits for its event to be written.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Entry {
     line: Vec<u8>,
@@ -69,15 +69,15 @@ impl Writer {
 
     /// Whether the line was written in time.
     pub(super) async fn write(&self, line: Vec<u8>) -> bool {
-        let room = timeout(PATIENCE, self.room.clone().acquire_many_owned(size(&line))).await;
+        let room = timeout(TIMEOUT, self.room.clone().acquire_many_owned(size(&line))).await;
         let (written, result) = oneshot::channel();
         self.enqueue(line, room.ok().and_then(Result::ok), Some(written));
-        matches!(timeout(PATIENCE, result).await, Ok(Ok(true)))
+        matches!(timeout(TIMEOUT, result).await, Ok(Ok(true)))
     }
 
     /// Waits until the queue is empty, for a bounded time.
     pub(super) async fn flush(&self) {
-        if timeout(PATIENCE, self.room.acquire_many(QUEUE_BYTES)).await.is_err() {
+        if timeout(TIMEOUT, self.room.acquire_many(QUEUE_BYTES)).await.is_err() {
             tracing::warn!("the last audit events were not written in time");
         }
     }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::{PATIENCE, endpoints::Endpoint};
+use super::{TIMEOUT, endpoints::Endpoint};
 
 /// How long a list of endpoints is used before it is read again.
 const ENDPOINTS_TTL: Duration = Duration::from_millis(200);
@@ -168,7 +168,7 @@ impl Waiting<'_> {
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        if self.since.is_some_and(|since| since.elapsed() >= PATIENCE / 2) {
+        if self.since.is_some_and(|since| since.elapsed() >= TIMEOUT / 2) {
             self.pool.avoid(self.endpoint);
         }
     }

@@ -43,7 +43,7 @@ mod webhooks;
 
 const OBJECTS: &str = include_str!("beside_kubernetes/objects.yaml");
 /// How long Kubernetes' programs may take on a machine that is busy with other tests.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 /// Objects that are compared at the same time.
 const AT_ONCE: usize = 3;
 
@@ -61,7 +61,7 @@ async fn answers_are_those_of_kube_apiserver() {
     let mut different = vec![Vec::new(); objects.len()];
     for (number, object) in objects.into_iter().enumerate() {
         // If the object itself is refused, its variants may all get that same error and compare nothing.
-        testing::eventually(PATIENCE, async || {
+        testing::eventually(TIMEOUT, async || {
             let path = format!("{}?dryRun=All", collection(&object));
             let (code, body, _) = theirs.connect().await.create(&path, &object).await.unwrap();
             if code == 201 { Ok(()) } else { Err(format!("objects.yaml has an invalid object: {body}")) }
@@ -291,7 +291,7 @@ impl KubeApiserver {
         server.args(flags);
         let server = Process::spawn(server.arg(format!("--etcd-servers={url}")), &folder.path().join("log")).unwrap();
         let this = Self { port, tls: administrator(&authority), _processes: [server, etcd], _folder: folder };
-        testing::eventually(PATIENCE, async || this.is_ready().await).await;
+        testing::eventually(TIMEOUT, async || this.is_ready().await).await;
         this
     }
 

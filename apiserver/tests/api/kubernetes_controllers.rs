@@ -8,7 +8,7 @@ use testing::{
     kubernetes::{self, Process},
 };
 
-use crate::{beside_kubernetes::PATIENCE, harness::Fixture, kubectl::Cluster};
+use crate::{beside_kubernetes::TIMEOUT, harness::Fixture, kubectl::Cluster};
 
 /// One of everything that controllers look after.
 const WORKLOADS: &str = "
@@ -48,18 +48,18 @@ async fn kubernetes_own_controllers_run_a_cluster_here() {
     let api = &cluster.api;
     ready_node(api).await;
     // Pods are refused until the controller manager has made it.
-    eventually(PATIENCE, async || exists(api, "/api/v1/namespaces/default/serviceaccounts/default").await).await;
+    eventually(TIMEOUT, async || exists(api, "/api/v1/namespaces/default/serviceaccounts/default").await).await;
     cluster.run(WORKLOADS, "create -f -").await.unwrap();
 
-    eventually(PATIENCE, async || {
+    eventually(TIMEOUT, async || {
         let pods = api.get("/api/v1/namespaces/default/pods").await.json();
         let pods = pods["items"].as_array().unwrap();
         let placed = pods.iter().filter(|pod| pod["spec"]["nodeName"] == "n1").count();
         if placed == 3 { Ok(()) } else { Err(format!("{placed} of {} pods have a node", pods.len())) }
     })
     .await;
-    eventually(PATIENCE, async || exists(api, "/api/v1/namespaces/default/endpoints/web").await).await;
-    eventually(PATIENCE, async || {
+    eventually(TIMEOUT, async || exists(api, "/api/v1/namespaces/default/endpoints/web").await).await;
+    eventually(TIMEOUT, async || {
         let claim = api.get("/api/v1/namespaces/default/persistentvolumeclaims/data").await.json();
         if claim["status"]["phase"] == "Bound" { Ok(()) } else { Err(claim.to_string()) }
     })
@@ -67,7 +67,7 @@ async fn kubernetes_own_controllers_run_a_cluster_here() {
 
     // The garbage collector takes what belonged to it along.
     cluster.run("", "delete deployment web").await.unwrap();
-    eventually(PATIENCE, async || {
+    eventually(TIMEOUT, async || {
         let sets = api.get("/apis/apps/v1/namespaces/default/replicasets").await.json();
         if sets["items"] == json!([]) { Ok(()) } else { Err(sets.to_string()) }
     })

@@ -17,7 +17,7 @@ use anyhow::{Context as _, Result, ensure};
 use bench::{processes, table};
 use clap::Parser;
 use serde_json::{Value, json};
-use test_cluster::{Cluster, cluster::PATIENCE, command::succeed, offline};
+use test_cluster::{Cluster, cluster::TIMEOUT, command::succeed, offline};
 use testing::{eventually_blocking, free_address};
 
 /// Host names `0.test` and so on; the load goes to the last.
@@ -53,7 +53,7 @@ impl Process {
     fn serving(command: &mut Command, address: SocketAddr, request: &str) -> Result<Self> {
         let child = command.stdout(Stdio::null()).spawn();
         let process = Self(child.with_context(|| format!("cannot run {}", command.get_program().display()))?);
-        eventually_blocking(PATIENCE, || ask(address, request));
+        eventually_blocking(TIMEOUT, || ask(address, request));
         Ok(process)
     }
 }
@@ -242,18 +242,18 @@ fn new_routes(program: &Path) -> Result<()> {
     let (kubectl, api) = (cluster.kubectl("kubectl"), free_address());
     kubectl.ok("run web --image=kontiki.io/demo:1 --port=8080 --expose");
     kubectl.ok("create ingress first --rule=first.test/*=web:8080");
-    let address = eventually_blocking(PATIENCE, || {
+    let address = eventually_blocking(TIMEOUT, || {
         let address = kubectl.ok("get ingress first -o jsonpath={.status.loadBalancer.ingress[0].ip}");
         address.parse().map(|address| SocketAddr::new(address, 80))
     });
-    eventually_blocking(PATIENCE, || ask(address, &get("first.test")));
+    eventually_blocking(TIMEOUT, || ask(address, &get("first.test")));
     let mut command = kubectl.command(&format!("proxy --port={}", api.port()));
     let _kubectl = Process::serving(&mut command, api, &get("localhost"))?;
     let mut times = Vec::new();
     for route in 0..NEW_ROUTES {
         let (request, began) = (create_ingress(route), Instant::now());
         ask(api, &request)?;
-        eventually_blocking(PATIENCE, || ask(address, &get(&format!("{route}.test"))));
+        eventually_blocking(TIMEOUT, || ask(address, &get(&format!("{route}.test"))));
         times.push(began.elapsed());
     }
     times.sort();
@@ -292,8 +292,8 @@ fn get(host: &str) -> String {
 
 /// Sends a request that must succeed.
 fn ask(address: SocketAddr, request: &str) -> Result<()> {
-    let (mut stream, mut response) = (TcpStream::connect_timeout(&address, PATIENCE)?, String::new());
-    stream.set_read_timeout(Some(PATIENCE))?;
+    let (mut stream, mut response) = (TcpStream::connect_timeout(&address, TIMEOUT)?, String::new());
+    stream.set_read_timeout(Some(TIMEOUT))?;
     stream.write_all(request.as_bytes())?;
     stream.read_to_string(&mut response)?;
     ensure!(response.starts_with("HTTP/1.1 20"), "{address} responded: {response}");

@@ -13,7 +13,7 @@ use clap::Parser;
 use serde_json::Value;
 use test_cluster::{
     Cluster,
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     command::{run, succeed},
     offline,
 };
@@ -110,7 +110,7 @@ fn pod(cluster: &Cluster, node: &str) -> End {
 
 /// What the receiver got in one run. The server may not be listening yet.
 fn gigabits([from, to]: &[End; 2], seconds: u32) -> f64 {
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = run(&mut inside(
             from,
             &format!("iperf3 --json --connect-timeout 5000 --time {seconds} --client {}", to.address),

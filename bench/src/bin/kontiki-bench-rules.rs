@@ -21,7 +21,7 @@ use http::{Method, Request, header};
 use kontiki::pki::Pair;
 use nix::sys::socket::{self, AddressFamily, NetlinkAddr, SockFlag, SockProtocol, SockType};
 use serde_json::{Value, json};
-use test_cluster::{Cluster, cluster::PATIENCE, command::succeed, offline};
+use test_cluster::{Cluster, cluster::TIMEOUT, command::succeed, offline};
 use testing::{eventually, eventually_blocking, reachability::inside};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -93,7 +93,7 @@ async fn measure(arguments: &Arguments, cluster: &Cluster) -> Result<()> {
         for (_, patch) in (0..arguments.changes).zip(patches.iter().cycle()) {
             kernel.set_read_timeout(Some(QUIET))?;
             while has_announced(&kernel) {}
-            kernel.set_read_timeout(Some(PATIENCE))?;
+            kernel.set_read_timeout(Some(TIMEOUT))?;
             let start = Instant::now();
             write(&mut api, Method::PATCH, &path, patch).await?;
             writes.push(start.elapsed());
@@ -111,7 +111,7 @@ async fn measure(arguments: &Arguments, cluster: &Cluster) -> Result<()> {
 
 async fn fill(arguments: &Arguments, api: &mut Connection) -> Result<()> {
     let account = "/api/v1/namespaces/default/serviceaccounts/default";
-    eventually(PATIENCE, async || api.ask(Method::GET, account, bytes::Bytes::new()).await).await;
+    eventually(TIMEOUT, async || api.ask(Method::GET, account, bytes::Bytes::new()).await).await;
     let containers = json!([{ "name": "c", "image": "kontiki.io/demo:1" }]);
     for number in 0..2 * APPLICATIONS {
         let metadata = json!({ "name": format!("local-{number}"), "labels": { "app": (number / 2).to_string() } });
@@ -167,7 +167,7 @@ async fn write(api: &mut Connection, method: Method, path: &str, object: &Value)
 fn wait_for_rules(arguments: &Arguments, node: &Path) {
     let last =
         [address(1, arguments.policies - 1), address(3, arguments.services - 1)].map(|address| format!(" {address} "));
-    eventually_blocking(5 * PATIENCE, || {
+    eventually_blocking(5 * TIMEOUT, || {
         let rules =
             succeed(Command::new("nsenter").arg(format!("--net={}", node.display())).args(["nft", "list", "ruleset"]));
         last.iter().find(|address| !rules.contains(*address)).map_or(Ok(()), |address| Err(format!("no{address}")))

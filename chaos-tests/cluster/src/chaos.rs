@@ -5,7 +5,7 @@ use std::fs;
 use nix::unistd::Pid;
 use testing::eventually_blocking;
 
-use crate::{Cluster, cluster::PATIENCE, command::Said};
+use crate::{Cluster, cluster::TIMEOUT, command::Said};
 
 /// A command ended with this exit code, and its error names the fix.
 pub fn refused(said: &Said, code: i32, fix: &str) {
@@ -36,7 +36,7 @@ pub fn guard_of(run: u32) -> Pid {
 
 /// Waits until all three masters lead or follow.
 pub fn all_serve(cluster: &Cluster) {
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let status = cluster.kontiki_said("status", &[]).out;
         let serving = status.lines().filter(|line| line.contains("leader") || line.contains("follower")).count();
         if serving == 3 { Ok(()) } else { Err(status) }

@@ -19,7 +19,9 @@ use testing::eventually_blocking;
 use crate::command::{Said, run, succeed};
 
 /// How long anything of a scenario may take on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
+/// The released name of [`TIMEOUT`].
+pub const PATIENCE: Duration = TIMEOUT;
 
 thread_local! {
     /// Why this thread's test fails.
@@ -131,7 +133,7 @@ impl Cluster {
 
     /// The master that leads.
     pub fn leader(&self) -> String {
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let table = self.kontiki_said("status", &[]).out;
             let leader = table.lines().find(|line| line.split_whitespace().nth(1) == Some("leader"));
             leader
@@ -257,7 +259,7 @@ fn deliver(pid: Pid, signal: Signal) {
         Signal::SIGKILL => &['Z', 'X'],
         _ => return,
     };
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
         let mut stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
         // proc(5): the state is the first field after the name in brackets.
@@ -294,7 +296,7 @@ impl Server {
     /// When it does not end.
     pub fn ended(&mut self) -> bool {
         let (child, log) = (&mut self.child, &self.log);
-        eventually_blocking(PATIENCE, || match child.try_wait().expect("the process can be waited for") {
+        eventually_blocking(TIMEOUT, || match child.try_wait().expect("the process can be waited for") {
             Some(status) => Ok(status.success()),
             None => Err(format!("it runs on:\n{}", fs::read_to_string(log.path()).unwrap_or_default())),
         })

@@ -9,7 +9,7 @@ use super::{Cluster, Machine, client_url, peer_url};
 use crate::network::Place;
 
 /// How long somebody tries to have a member added.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(200);
 /// More members only take time, fewer leave no majority when one is down.
 const MEMBERS: std::ops::RangeInclusive<usize> = 3..=6;
@@ -28,7 +28,7 @@ impl Cluster {
             && let Some(store) = self.member(*self.rng.pick(&self.places()))
         {
             // Done or not: what matters is what clients see.
-            drop(timeout(PATIENCE, store.member_remove(member)).await);
+            drop(timeout(TIMEOUT, store.member_remove(member)).await);
         }
     }
 
@@ -78,7 +78,7 @@ impl Cluster {
             client_urls: vec![client_url(id)],
             learner: true,
         };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while replaces.is_some() || Instant::now() < deadline {
             let through = self.places().into_iter().filter_map(|place| self.member(place)).collect::<Vec<_>>();
             if !through.is_empty()

@@ -15,8 +15,8 @@ use tower::ServiceExt;
 use crate::{cluster::Cluster, network::Place, rng::Rng};
 
 /// An answer that takes longer is given up; people wait longer than machines.
-const PATIENCE: Duration = Duration::from_secs(8);
-pub(crate) const LONG_PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(8);
+pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// One client. Clones are the same one.
 #[derive(Clone)]
@@ -26,7 +26,7 @@ pub(crate) struct Client {
     place: Place,
     user: Arc<UserInfo>,
     agent: &'static str,
-    patience: Duration,
+    timeout: Duration,
     master: Arc<Mutex<Option<Place>>>,
     /// Chooses the master instead, and carries requests over TLS.
     balancer: Option<Balancer>,
@@ -50,15 +50,15 @@ impl Client {
             place,
             user,
             agent,
-            patience: PATIENCE,
+            timeout: TIMEOUT,
             master: Arc::default(),
             balancer: None,
         }
     }
 
-    /// The same with another patience.
-    pub(crate) fn with_patience(self, patience: Duration) -> Self {
-        Self { patience, ..self }
+    /// The same with another timeout.
+    pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
     }
 
     /// The same over the product's balancer.
@@ -94,7 +94,7 @@ impl Client {
         };
         request.extensions_mut().insert(self.user.clone());
         let answer =
-            tokio::time::timeout(self.patience, self.cluster.net.api(self.place, master).oneshot(request)).await;
+            tokio::time::timeout(self.timeout, self.cluster.net.api(self.place, master).oneshot(request)).await;
         match answer {
             Ok(Ok(response)) => {
                 if response.status().is_server_error() {
@@ -139,7 +139,7 @@ impl Client {
             let code = response.status().as_u16();
             Ok::<_, Status>((code, response.into_body().collect().await?.to_bytes()))
         };
-        let Ok(Ok((code, body))) = tokio::time::timeout(self.patience, whole).await else { return Answer::Unknown };
+        let Ok(Ok((code, body))) = tokio::time::timeout(self.timeout, whole).await else { return Answer::Unknown };
         // A connection that breaks may cut an answer short.
         let body: Value = match serde_json::from_slice(&body) {
             Ok(body) => body,

@@ -81,7 +81,7 @@ async fn inject(victims: &Victims, rng: &Rng, fault: Fault) {
             });
         }
         Fault::NodeIsCutOff => {
-            // For longer than masters have patience, often.
+            // For longer than the masters' timeouts, often.
             cluster.net.sever(node);
             let (net, time) = (cluster.net.clone(), rng.millis(200..30_000));
             tokio::spawn(async move {

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    client::{Answer, Client, LONG_PATIENCE},
+    client::{Answer, Client, LONG_TIMEOUT},
     journal::{Call, Journal, Told, Verb},
 };
 use crate::{cluster::Cluster, network::Place, rng::Rng};
@@ -69,7 +69,7 @@ pub(crate) struct User {
 impl User {
     pub(crate) fn new(cluster: &Cluster, rng: Rng, journal: Journal, id: u64, started: Instant) -> Self {
         let user = UserInfo::new(format!("user-{id}"), [MASTERS]);
-        let client = Client::new(cluster, rng.fork(), FIRST_USER + id, user, "kubectl").with_patience(LONG_PATIENCE);
+        let client = Client::new(cluster, rng.fork(), FIRST_USER + id, user, "kubectl").with_timeout(LONG_TIMEOUT);
         Self { client, rng, journal, id, started, count: 0 }
     }
 

@@ -25,7 +25,7 @@ const CONFIG_MAPS: Resource = Resource::new("", "v1", "configmaps");
 const PATH: &str = "/api/v1/namespaces/default/configmaps";
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 const BETWEEN_WRITES: Duration = Duration::from_millis(20);
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
@@ -78,7 +78,7 @@ async fn send(client: &kube::Client, method: Method, path: &str, body: &Value) -
     let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
     let request = Request::builder().method(method).uri(path).header(header::CONTENT_TYPE, kind).body(body);
     let answer = client.request::<Value>(request.expect("a request"));
-    match tokio::time::timeout(PATIENCE, answer).await {
+    match tokio::time::timeout(TIMEOUT, answer).await {
         Ok(answer) => answer.map_err(|error| error.to_string()),
         Err(_) => Err("no answer in time".to_owned()),
     }
@@ -165,11 +165,11 @@ pub(crate) async fn deploy(replicas: u64, stop: CancellationToken) -> turmoil::R
 }
 
 /// Waits until everything is as it should be, and says what is not if that takes too long.
-pub(crate) async fn check(pods: u64, seen: Seen, patience: Duration) -> turmoil::Result {
+pub(crate) async fn check(pods: u64, seen: Seen, timeout: Duration) -> turmoil::Result {
     let stop = CancellationToken::new();
     let _ended = stop.clone().drop_guard();
     let clients: Vec<_> = (1..=MASTERS).map(|id| kube([id], &stop)).collect();
-    let deadline = tokio::time::Instant::now() + patience;
+    let deadline = tokio::time::Instant::now() + timeout;
     loop {
         match look(&clients, pods, &seen).await {
             Ok(()) => return Ok(()),

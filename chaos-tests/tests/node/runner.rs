@@ -12,7 +12,7 @@ use std::{
     time::Instant,
 };
 
-use chaos_tests::{cluster::PATIENCE, command::succeed, stock};
+use chaos_tests::{cluster::TIMEOUT, command::succeed, stock};
 use testing::{eventually_blocking, kubernetes::Process};
 
 use crate::table::Case;
@@ -71,7 +71,7 @@ impl Runner {
         let mut proxy = runner.command(KUBECTL);
         proxy.arg("proxy").arg("--unix-socket").arg(&socket);
         runner.proxy = Some(Process::spawn(&mut proxy, &log).expect("kubectl starts"));
-        eventually_blocking(PATIENCE, || fs::metadata(&socket).map_err(|_| read(&log)));
+        eventually_blocking(TIMEOUT, || fs::metadata(&socket).map_err(|_| read(&log)));
         runner
     }
 

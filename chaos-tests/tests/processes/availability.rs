@@ -9,7 +9,7 @@ use std::{
 
 use chaos_tests::{
     Cluster,
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     command::{run, succeed},
 };
 use futures_util::{Stream, StreamExt as _};
@@ -54,7 +54,7 @@ async fn clients_leave_a_master_that_is_cut_from_the_other_masters() {
         soon("the watch ends", watch.count()).await;
 
         nft(&cluster, victim, "delete table inet isolated");
-        eventually(PATIENCE, async || get(&direct, "/readyz").await).await;
+        eventually(TIMEOUT, async || get(&direct, "/readyz").await).await;
     }
 }
 
@@ -63,7 +63,7 @@ async fn clients_leave_a_master_that_is_cut_from_the_other_masters() {
 async fn no_survivor_of_a_lost_majority_is_ready_and_nodes_are_not_blamed() {
     let cluster = Cluster::up(program(), &["--masters", "5", "--workers", "1"]);
     let kubectl = cluster.kubectl("kubectl");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let members = cluster.etcdctl(&["member", "list"]);
         if members.matches(", false").count() == 5 { Ok(()) } else { Err(members) }
     });
@@ -81,7 +81,7 @@ async fn no_survivor_of_a_lost_majority_is_ready_and_nodes_are_not_blamed() {
     for survivor in &survivors {
         loses_readiness(survivor).await;
     }
-    eventually(PATIENCE, async || watch(&survivors[1]).await.err().ok_or("watches still start")).await;
+    eventually(TIMEOUT, async || watch(&survivors[1]).await.err().ok_or("watches still start")).await;
     only_people_get_old_data(&cluster, &survivors[1], &paused).await;
     while outage.elapsed() < LONGER_THAN_GRACE {
         assert_eq!(refusal(watch(&survivors[1]).await.map(drop)).code, 503);
@@ -94,7 +94,7 @@ async fn no_survivor_of_a_lost_majority_is_ready_and_nodes_are_not_blamed() {
 
     paused.iter().for_each(|master| cluster.signal(master, "server", Signal::SIGCONT));
     for survivor in &survivors {
-        eventually(PATIENCE, async || get(survivor, "/readyz").await).await;
+        eventually(TIMEOUT, async || get(survivor, "/readyz").await).await;
         assert!(watch(survivor).await.is_ok());
     }
     write(&Api::namespaced(survivors[0].clone(), "default")).await;
@@ -135,14 +135,14 @@ fn an_odd_service_stops_no_other() {
     kubectl.ok("create service clusterip later --tcp=80");
     // A pod is told of the Services that its agent knows when it starts.
     let mut pods = 0;
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         pods += 1;
         kubectl.ok(&format!("run odd-{pods} --image=kontiki.io/demo:1 --labels=app=odd"));
         kubectl.ok(&format!("wait --for=condition=Ready pod/odd-{pods} --timeout=60s"));
         let environment = kubectl.ok(&format!("exec odd-{pods} -- /demo cat /proc/self/environ"));
         if environment.contains("LATER_SERVICE_HOST") { Ok(()) } else { Err(environment) }
     });
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let slices = kubectl.ok("get endpointslices -l kubernetes.io/service-name=odd -o yaml");
         if slices.contains("name: odd-1\n") { Ok(()) } else { Err(slices) }
     });
@@ -156,7 +156,7 @@ fn an_odd_service_stops_no_other() {
 /// Creates a ConfigMap, trying again until that succeeds.
 async fn write(api: &Api<ConfigMap>) {
     let config_map = object(json!({"metadata": {"generateName": "written-"}}));
-    eventually(PATIENCE, async || api.create(&PostParams::default(), &config_map).await).await;
+    eventually(TIMEOUT, async || api.create(&PostParams::default(), &config_map).await).await;
 }
 
 async fn watch(client: &Client) -> kube::Result<impl Stream + use<>> {
@@ -168,7 +168,7 @@ async fn get(client: &Client, path: &str) -> kube::Result<String> {
 }
 
 async fn loses_readiness(master: &Client) {
-    let refused = eventually(PATIENCE, async || get(master, "/readyz/etcd").await.err().ok_or("still ready")).await;
+    let refused = eventually(TIMEOUT, async || get(master, "/readyz/etcd").await.err().ok_or("still ready")).await;
     assert!(refused.to_string().contains("majority"), "{refused}");
     assert_eq!(refusal(get(master, "/readyz").await).code, 500);
     assert_eq!(get(master, "/livez").await.expect("it is alive"), "ok");

@@ -8,7 +8,7 @@ use std::{
 
 use chaos_tests::{
     Cluster,
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     command::{Said, run, succeed},
 };
 use testing::eventually_blocking;
@@ -91,7 +91,7 @@ fn keys_that_were_saved_once_restore_again_and_again_and_no_revision_comes_twice
     for (saved, restored) in [(&first, &first), (&second, &second), (&folder.path().join("third"), &first)] {
         let mut published =
             cluster.kubectl("kubectl").command("get configmap kube-root-ca.crt --namespace kube-system");
-        eventually_blocking(PATIENCE, || run(&mut published).success.then_some(()).ok_or("no authority is published"));
+        eventually_blocking(TIMEOUT, || run(&mut published).success.then_some(()).ok_or("no authority is published"));
         let said = kontiki(&["snapshot", "save", text(saved), "--dir", text(&cluster.dir())]);
         assert!(said.success, "{}", said.all());
         cluster.etcdctl(&["put", "/mine/key", "after the backup"]);
@@ -163,16 +163,16 @@ fn a_master_saves_backups_by_itself_and_keeps_the_newest() {
     let folder = tempfile::tempdir().expect("a folder");
     let backups = folder.path().join("backups");
     let gone = || cluster.kontiki_said("status", &[]).out.contains("silent");
-    eventually_blocking(PATIENCE, || if gone() { Ok(()) } else { Err("it stops") });
+    eventually_blocking(TIMEOUT, || if gone() { Ok(()) } else { Err("it stops") });
     let flags = ["--snapshot-every", "10s", "--snapshot-keep", "2", "--snapshot-dir", text(&backups)];
     let _server = cluster.start_server("m1", &flags);
     let saved = || -> Vec<PathBuf> {
         let entries = fs::read_dir(&backups).into_iter().flatten().flatten();
         entries.map(|entry| entry.path()).filter(|path| path.extension().is_some_and(|e| e == "snapshot")).collect()
     };
-    eventually_blocking(PATIENCE, || if saved().len() == 1 { Ok(()) } else { Err(format!("{:?}", saved())) });
+    eventually_blocking(TIMEOUT, || if saved().len() == 1 { Ok(()) } else { Err(format!("{:?}", saved())) });
     let first = saved().remove(0);
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let now = saved();
         if now.len() == 2 && !now.contains(&first) { Ok(()) } else { Err(format!("{now:?}")) }
     });

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use chaos_tests::{Cluster, cluster::PATIENCE};
+use chaos_tests::{Cluster, cluster::TIMEOUT};
 use jiff::{SignedDuration, Timestamp};
 use kontiki::pki::Pair;
 use nix::sys::signal::Signal;
@@ -24,7 +24,7 @@ fn move_clock(cluster: &Cluster, host: &str, ahead: SignedDuration) {
 fn until_renewed(cluster: &Cluster, host: &str, role: &str, certificate: &str, authority: &str) {
     let pki = cluster.host_dir(host, role).join("pki");
     let authority = fs::read_to_string(pki.join(authority)).expect("the authority");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let pair = Pair::load(&pki, certificate).map_err(|error| format!("{error:#}"))?;
         let until = pair.validity(&authority).map_err(|error| format!("{error:#}"))?.until;
         if until > Timestamp::now() + days(600) { Ok(()) } else { Err(format!("{host}: {until}")) }
@@ -52,7 +52,7 @@ fn a_cluster_outlives_its_certificates() {
     for host in ["m1", "m2", "m3", "w1"] {
         move_clock(&cluster, host, days(400));
     }
-    eventually_blocking(PATIENCE, || if cluster.runs("m3", "server") { Err("m3 runs") } else { Ok(()) });
+    eventually_blocking(TIMEOUT, || if cluster.runs("m3", "server") { Err("m3 runs") } else { Ok(()) });
     // An agent that begins again makes every connection again.
     cluster.signal("w1", "agent", Signal::SIGKILL);
     cluster.kontiki("up", &[]);
@@ -61,7 +61,7 @@ fn a_cluster_outlives_its_certificates() {
     for (master, _) in cluster.masters() {
         kubectl.against(&master).ok("logs deployment/web");
     }
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = kubectl.ok("get lease -n kube-node-lease w1 -o jsonpath={.spec.renewTime}");
         let renewed: Timestamp = said.parse().map_err(|error| format!("{said:?}: {error}"))?;
         if renewed > Timestamp::now() + days(399) { Ok(()) } else { Err(said) }
@@ -77,7 +77,7 @@ fn tokens_of_an_old_key_are_good_until_it_is_taken_away() {
     let restart_with = |keys: &str| {
         fs::write(&file, keys).expect("the file of the keys");
         cluster.signal("m1", "server", Signal::SIGKILL);
-        eventually_blocking(PATIENCE, || if cluster.runs("m1", "server") { Err("m1 runs") } else { Ok(()) });
+        eventually_blocking(TIMEOUT, || if cluster.runs("m1", "server") { Err("m1 runs") } else { Ok(()) });
         cluster.kontiki("up", &[]);
     };
     let ask = |path: &str, kind: &str, spec: Value| -> Value {

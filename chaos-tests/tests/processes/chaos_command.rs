@@ -6,7 +6,7 @@ pub(crate) use chaos_tests::chaos::is_whole;
 use chaos_tests::{
     Cluster,
     chaos::{guard_of, refused},
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     command::run,
 };
 use nix::{
@@ -55,7 +55,7 @@ fn a_run_of_several_faults_keeps_every_promise_and_says_so() {
     is_whole(&cluster);
     // What it wrote is gone.
     assert_eq!(cluster.etcdctl(&["get", "--prefix", "/kontiki-chaos/", "--keys-only"]), "");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let namespaces = kubectl.ok("get namespaces -o name");
         if namespaces.contains("kontiki-chaos") { Err(namespaces) } else { Ok(()) }
     });
@@ -144,7 +144,7 @@ fn mistakes_are_told_with_their_fix_and_nothing_is_injected() {
     refused(&run(&mut cluster.chaos(&["kill", "m7"])), 2, "one of m1, m2, m3");
 
     cluster.signal("m3", "server", Signal::SIGKILL);
-    eventually_blocking(PATIENCE, || if cluster.runs("m3", "server") { Err("m3 runs") } else { Ok(()) });
+    eventually_blocking(TIMEOUT, || if cluster.runs("m3", "server") { Err("m3 runs") } else { Ok(()) });
     refused(&chaos(&[]), 1, "server on m3 does not run");
     cluster.kontiki("up", &[]);
     assert_eq!(pids()[..2], before[..2], "no process was touched");
@@ -201,7 +201,7 @@ fn a_run_that_was_killed_is_healed() {
             .spawn()
             .expect("it starts");
         let record = cluster.dir().join("chaos/injected.json");
-        eventually_blocking(PATIENCE, || if record.exists() { Ok(()) } else { Err("nothing was injected") });
+        eventually_blocking(TIMEOUT, || if record.exists() { Ok(()) } else { Err("nothing was injected") });
         if !with_guard {
             let guard = guard_of(chaos.id());
             kill(guard, Signal::SIGKILL).expect("the guard is killed");
@@ -209,7 +209,7 @@ fn a_run_that_was_killed_is_healed() {
         chaos.kill().expect("it is killed");
         chaos.wait().expect("it has ended");
         if with_guard {
-            eventually_blocking(PATIENCE, || if record.exists() { Err("the guard has not healed") } else { Ok(()) });
+            eventually_blocking(TIMEOUT, || if record.exists() { Err("the guard has not healed") } else { Ok(()) });
         } else {
             assert!(record.exists());
             let said = run(&mut cluster.chaos(&["heal"]));
@@ -229,7 +229,7 @@ fn a_run_that_is_interrupted_heals_and_says_so() {
         .spawn()
         .expect("it starts");
     let record = cluster.dir().join("chaos/injected.json");
-    eventually_blocking(PATIENCE, || if record.exists() { Ok(()) } else { Err("nothing was injected") });
+    eventually_blocking(TIMEOUT, || if record.exists() { Ok(()) } else { Err("nothing was injected") });
     kill(Pid::from_raw(i32::try_from(chaos.id()).expect("an id")), Signal::SIGTERM).expect("it is told to end");
     let output = chaos.wait_with_output().expect("it has ended");
     let said = String::from_utf8_lossy(&output.stdout);

@@ -11,7 +11,7 @@ use std::{
 
 use chaos_tests::{
     Cluster,
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     command::{run, succeed},
 };
 use kontiki::pki::{Pair, signing_request};
@@ -43,7 +43,7 @@ impl Client {
 
     fn open(&self, master: &str, path: &str, body: Option<&Value>) -> StreamOwned<ClientConnection, TcpStream> {
         let socket = TcpStream::connect((master, 6443)).expect("a connection");
-        socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         let name = ServerName::try_from("kubernetes").expect("a name");
         let mut stream = StreamOwned::new(ClientConnection::new(self.0.clone(), name).expect("TLS"), socket);
         let (method, body) = body.map_or(("GET", String::new()), |body| ("POST", body.to_string()));
@@ -70,7 +70,7 @@ impl Client {
     /// Waits until every master refuses this client with these words.
     fn until_refused(&self, cluster: &Cluster, words: &str) {
         for (_, master) in cluster.masters() {
-            eventually_blocking(PATIENCE, || match self.ask(&master, "/version", None) {
+            eventually_blocking(TIMEOUT, || match self.ask(&master, "/version", None) {
                 (401, why) if why.contains(words) => Ok(()),
                 other => Err(format!("{master}: {other:?}")),
             });
@@ -86,7 +86,7 @@ fn until_closed(mut stream: impl io::Read) -> String {
 }
 
 fn pair(cluster: &Cluster, host: &str, role: &str, stem: &str) -> Pair {
-    eventually_blocking(PATIENCE, || Pair::load(&cluster.host_dir(host, role).join("pki"), stem))
+    eventually_blocking(TIMEOUT, || Pair::load(&cluster.host_dir(host, role).join("pki"), stem))
 }
 
 fn join_request(token: &str, name: &str, address: &str) -> Value {
@@ -102,7 +102,7 @@ fn token(cluster: &Cluster, uses: &str) -> String {
 
 fn stop(cluster: &Cluster, host: &str, role: &str) {
     cluster.signal(host, role, Signal::SIGKILL);
-    eventually_blocking(PATIENCE, || if cluster.runs(host, role) { Err("it runs") } else { Ok(()) });
+    eventually_blocking(TIMEOUT, || if cluster.runs(host, role) { Err("it runs") } else { Ok(()) });
 }
 
 #[test]
@@ -260,7 +260,7 @@ fn the_administrator_is_revoked_and_gets_a_new_certificate(cluster: &Cluster) {
         curl.current_dir(dir.path()).args(["-fsk", "--noproxy", "*", "--cert", "client.crt", "--key", "client.key"]);
         run(curl.arg(format!("https://{address}:10250/pods"))).success
     };
-    eventually_blocking(PATIENCE, || agent_accepts(&old).then_some(()).ok_or("the agent refuses it already"));
+    eventually_blocking(TIMEOUT, || agent_accepts(&old).then_some(()).ok_or("the agent refuses it already"));
     let watch = copy.watch(&masters[2].1, NODES);
     stop(cluster, "m1", "server");
 
@@ -268,9 +268,9 @@ fn the_administrator_is_revoked_and_gets_a_new_certificate(cluster: &Cluster) {
     until_closed(watch);
     cluster.kontiki("up", &[]);
     copy.until_refused(cluster, "kontiki kubeconfig");
-    eventually_blocking(PATIENCE, || if agent_accepts(&old) { Err("the agent accepts it") } else { Ok(()) });
+    eventually_blocking(TIMEOUT, || if agent_accepts(&old) { Err("the agent accepts it") } else { Ok(()) });
     for (name, address) in &masters {
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let own = pair(cluster, name, "server", "admin");
             kontiki::client_tls(own.cert.as_bytes(), Some((own.cert.as_bytes(), own.key.as_bytes())))
                 .map_err(|_| 0_u16)?;
@@ -286,7 +286,7 @@ fn connect_to_etcd(cluster: &Cluster, identity: &Pair) -> impl io::Read + use<> 
     let authority = fs::read(cluster.dir().join("etcd/ca.crt")).expect("the store's CA");
     let tls = kontiki::client_tls(&authority, Some((identity.cert.as_bytes(), identity.key.as_bytes())));
     let socket = TcpStream::connect((cluster.masters().remove(0).1, 2379)).expect("a connection");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     let session = ClientConnection::new(tls.expect("a TLS configuration"), "m1".try_into().expect("a name"));
     let mut stream = StreamOwned::new(session.expect("TLS"), socket);
     stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").expect("the preface is sent");
@@ -300,7 +300,7 @@ fn a_user_and_a_masters_client_certificates_are_revoked(cluster: &Cluster) {
     let (lost, kept) = (issue("lost"), issue("kept"));
     let revoke = |file: &Path| cluster.kontiki_said("revoke", &["certificate", file.to_str().expect("UTF-8")]);
     assert!(revoke(&cluster.dir().join("lost")).success);
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = run(&mut lost.command("get --raw /version"));
         if said.err.contains("was revoked") { Ok(()) } else { Err(said.all()) }
     });
@@ -316,15 +316,15 @@ fn a_user_and_a_masters_client_certificates_are_revoked(cluster: &Cluster) {
             .env("ETCDCTL_CERT", dir.path().join("client.crt"))
             .env("ETCDCTL_KEY", dir.path().join("client.key")))
     };
-    eventually_blocking(PATIENCE, || copy_reads().success.then_some(()).ok_or("it is refused already"));
+    eventually_blocking(TIMEOUT, || copy_reads().success.then_some(()).ok_or("it is refused already"));
     let dialer = Client::new(cluster, Some(&pair(cluster, "m3", "server", "kubelet-client")));
     let connection = connect_to_etcd(cluster, &old);
     cluster.kontiki("revoke", &["master", "m3"]);
     until_closed(connection);
     dialer.until_refused(cluster, "was revoked");
-    eventually_blocking(PATIENCE, || if copy_reads().success { Err("the etcd port accepts it") } else { Ok(()) });
+    eventually_blocking(TIMEOUT, || if copy_reads().success { Err("the etcd port accepts it") } else { Ok(()) });
     cluster.etcdctl(&["get", "a"]);
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = run(&mut kubectl.against("m3").command("get --raw /api/v1/nodes/w1/proxy/pods"));
         if said.success { Ok(()) } else { Err(said.all()) }
     });
@@ -344,7 +344,7 @@ fn a_cluster_of_up_is_whole_again_after_a_recovery() {
     for master in ["m1", "m2", "m3"] {
         stop(&cluster, master, "server");
     }
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said =
             run(Command::new(program()).args(["recover", "--yes", "--dir"]).arg(cluster.host_dir("m2", "server")));
         if said.success { Ok(()) } else { Err(said.all()) }
@@ -357,7 +357,7 @@ fn a_cluster_of_up_is_whole_again_after_a_recovery() {
     cluster.etcdctl(&["del", "--prefix", "/kontiki/masters/"]);
     let [_, (_, m2), (_, m3)] = &cluster.masters()[..] else { panic!("three masters") };
     let request = join_request(cluster.kontiki("token", &["create"]).trim(), "early", m3);
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let (code, body) = Client::new(&cluster, None).ask(m2, "/kontiki/v1/join/node", Some(&request));
         if code == 200 { Ok(()) } else { Err(body) }
     });

@@ -8,7 +8,7 @@ use std::{fs, os::unix::fs::MetadataExt as _};
 
 use chaos_tests::{
     Cluster,
-    cluster::{Kubectl, PATIENCE},
+    cluster::{Kubectl, TIMEOUT},
     command::{run, succeed},
 };
 use testing::eventually_blocking;
@@ -72,7 +72,7 @@ fn create_pod(kubectl: &Kubectl, name: &str, source: &str) {
 
 /// Waits until the command succeeds with output that satisfies `holds`, and returns that.
 fn until(kubectl: &Kubectl, words: &str, holds: impl Fn(&str) -> bool) -> String {
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = run(&mut kubectl.command(words));
         if said.success && holds(&said.out) { Ok(said.out) } else { Err(format!("kubectl {words}: {}", said.all())) }
     })
@@ -84,7 +84,7 @@ impl Scene<'_> {
     }
 
     fn kill_when_trapped(&self) {
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let seen = self.driver.seen();
             seen.trap.map_or(Ok(()), |call| Err(format!("no {call} after {:?}", seen.calls)))
         });
@@ -108,9 +108,7 @@ impl Scene<'_> {
             "{.spec.drivers[0].nodeID},{.spec.drivers[0].topologyKeys[0]},{.spec.drivers[0].allocatable.count}";
         until(&self.kubectl, &format!("get csinode w1 -o jsonpath={fields}"), |it| it == "node-id,example.com/rack,5");
         assert_eq!(self.kubectl.ok("get nodes -l example.com/rack=r7 -o name"), "node/w1\n");
-        eventually_blocking(PATIENCE, || {
-            self.driver.seen().is_registered.then_some(()).ok_or("the driver is not told")
-        });
+        eventually_blocking(TIMEOUT, || self.driver.seen().is_registered.then_some(()).ok_or("the driver is not told"));
     }
 
     fn attaches_and_mounts(&self) {

@@ -10,7 +10,7 @@ use std::{
 
 use chaos_tests::{
     Cluster,
-    cluster::{PATIENCE, Server},
+    cluster::{Server, TIMEOUT},
     command::{run, succeed},
 };
 use kontiki::chaos::{History, Place, Writer};
@@ -130,12 +130,12 @@ fn a_master_whose_disk_stalls_is_not_ready_and_the_others_go_on() {
     go_on(&[&through_others]);
     // Two followers are a quorum, so writes go on even before leadership moves.
     eventually_blocking(
-        PATIENCE,
+        TIMEOUT,
         || if cluster.leader() == "m3" { Err("leadership is not handed over") } else { Ok(()) },
     );
     let kubectl = cluster.kubectl("kubectl").against("m3");
     let ready = || run(&mut kubectl.command("get --raw /readyz/etcd-readiness"));
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = ready();
         if said.err.contains("the local disk stalls") { Ok(()) } else { Err(said.all()) }
     });
@@ -143,7 +143,7 @@ fn a_master_whose_disk_stalls_is_not_ready_and_the_others_go_on() {
 
     drop(stall);
 
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = ready();
         if said.success { Ok(()) } else { Err(said.all()) }
     });
@@ -166,11 +166,11 @@ fn with_m3_on_its_own_disk(cluster: &Cluster) -> (Disk, Server) {
 }
 
 fn until_ended(cluster: &Cluster, master: &str) {
-    eventually_blocking(PATIENCE, || if cluster.runs(master, "server") { Err("it runs on") } else { Ok(()) });
+    eventually_blocking(TIMEOUT, || if cluster.runs(master, "server") { Err("it runs on") } else { Ok(()) });
 }
 
 fn until_m3_leads(cluster: &Cluster) {
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         if cluster.leader() == "m3" {
             return Ok(());
         }
@@ -192,7 +192,7 @@ fn writer(cluster: &Cluster, through: &[&str]) -> Writer {
 fn go_on(writers: &[&Writer]) {
     for writer in writers {
         let goal = writer.acknowledged() + WRITES;
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let now = writer.acknowledged();
             if now >= goal { Ok(()) } else { Err(format!("{now} of {goal} writes")) }
         });
@@ -203,7 +203,7 @@ fn go_on(writers: &[&Writer]) {
 fn all_there(cluster: &Cluster, masters: &[&str], histories: &[(&str, History)]) {
     for (_, address) in cluster.masters().into_iter().filter(|(name, _)| masters.contains(&name.as_str())) {
         let endpoint = format!("https://{address}:2379");
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let get = ["get", "/through/", "--prefix", "--keys-only", "--consistency=s"];
             let keys = run(cluster.etcdctl_command(&get).env("ETCDCTL_ENDPOINTS", &endpoint));
             let found: BTreeSet<&str> = keys.out.lines().collect();

@@ -9,7 +9,7 @@ use std::{
 
 use chaos_tests::{
     Cluster,
-    cluster::{PATIENCE, Server},
+    cluster::{Server, TIMEOUT},
     command::{Said, run, succeed},
 };
 use kontiki::EtcdAccess;
@@ -76,14 +76,14 @@ fn etcdctl(cluster: &Cluster, arguments: &[&str]) -> Said {
 }
 
 fn until_ok(cluster: &Cluster, arguments: &[&str]) {
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = etcdctl(cluster, arguments);
         if said.success { Ok(()) } else { Err(said.all()) }
     });
 }
 
 fn until_refused(cluster: &Cluster) {
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = etcdctl(cluster, &["put", "/more", "value"]);
         if !said.success && said.all().contains(REFUSED) { Ok(()) } else { Err(said.all()) }
     });
@@ -113,7 +113,7 @@ fn large_deletions(cluster: &Cluster, count: u8) -> usize {
 fn on_a_small_disk(cluster: &Cluster, master: &str) -> (SmallDisk, Server) {
     cluster.signal(master, "server", Signal::SIGTERM);
     let pid = cluster.pid(master, "server");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let state = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         if state.is_empty() || state.contains(") Z ") { Ok(()) } else { Err(state) }
     });
@@ -132,7 +132,7 @@ fn a_full_disk_of_one_master_of_three_stops_nothing() {
     until_ok(&cluster, &["put", "/kept", "while there is room"]);
     disk.fill_up_to(0);
     let until_said = |full: bool| {
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let status = store_status(&cluster);
             let is_whole = status.success && !status.out.contains("silent");
             if is_whole && status.out.contains("NOSPACE") == full { Ok(()) } else { Err(status.all()) }
@@ -162,7 +162,7 @@ fn a_full_disk_refuses_what_needs_room_and_nothing_else_and_recovers_by_itself()
     // Little room: an alarm, and what needs room is refused.
     disk.fill_up_to(32 * MIB as u64);
     until_refused(&cluster);
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let alarms = etcdctl(&cluster, &["alarm", "list"]);
         if alarms.out.contains("NOSPACE") { Ok(()) } else { Err(alarms.all()) }
     });
@@ -193,7 +193,7 @@ fn a_full_disk_refuses_what_needs_room_and_nothing_else_and_recovers_by_itself()
     // Room again: all goes on by itself.
     disk.empty();
     until_ok(&cluster, &["put", "/more", "after"]);
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let alarms = etcdctl(&cluster, &["alarm", "list"]);
         if alarms.success && alarms.out.trim().is_empty() { Ok(()) } else { Err(alarms.all()) }
     });

@@ -4,7 +4,7 @@ use std::{fs, process::Command};
 
 use chaos_tests::{
     Cluster,
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     command::{Said, run},
 };
 use nix::sys::signal::Signal;
@@ -22,7 +22,7 @@ fn report(said: &Said) -> Value {
 
 /// Waits until the cluster's failures are these, each given by the beginning of `check: message`.
 fn fails_with(cluster: &Cluster, expected: &[&str]) -> Value {
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let report = report(&cluster.kontiki_said("doctor", &["-o", "json"]));
         let failures = report["cluster"].as_array().into_iter().flatten().filter(|it| it["status"] == "failed");
         let text = |value: &Value| value.as_str().expect("a failure has a check, a message and a fix").to_owned();

@@ -2,7 +2,7 @@
 
 use chaos_tests::{
     Cluster,
-    cluster::{Kubectl, PATIENCE},
+    cluster::{Kubectl, TIMEOUT},
 };
 use testing::eventually_blocking;
 
@@ -74,7 +74,7 @@ fn a_drained_worker_keeps_as_many_pods_as_their_budget_asks_for() {
 fn replicas_stay_apart(kubectl: &Kubectl) {
     kubectl.with_input("create -f -", APART);
     kubectl.ok("wait --for=jsonpath={.status.readyReplicas}=2 deployment/apart --timeout=60s");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let events = kubectl.ok("get events --field-selector=reason=FailedScheduling -o jsonpath={.items[*].message}");
         if events.contains("2 node(s) didn't match pod anti-affinity rules") { Ok(()) } else { Err(events) }
     });

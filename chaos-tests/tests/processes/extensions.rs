@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use chaos_tests::{
     Cluster,
-    cluster::{Kubectl, PATIENCE},
+    cluster::{Kubectl, TIMEOUT},
     command::run,
 };
 use k8s_openapi::ByteString;
@@ -48,14 +48,14 @@ async fn webhooks_and_an_aggregated_server_outlive_the_leader_and_a_pod() {
     for (client, _) in &masters {
         pods = both_pods_serve(client).await;
     }
-    eventually(PATIENCE, async || {
+    eventually(TIMEOUT, async || {
         let error = create(&masters[0].0, "forbidden").await.expect_err("the validating webhook denies it");
         if error.contains("denied the request: this address is forbidden") { Ok(()) } else { Err(error) }
     })
     .await;
     let hosts = succeeds(&kubectl, "-n doomed get widgets.v1.example.com -o jsonpath={.items[*].spec.address}");
     assert!(hosts.starts_with("near"), "{hosts}");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = run(&mut kubectl.command(&format!("get --raw {GREETING} --as alice")));
         if said.err.contains("orbidden") { Ok(()) } else { Err(said.all()) }
     });
@@ -68,18 +68,18 @@ async fn webhooks_and_an_aggregated_server_outlive_the_leader_and_a_pod() {
     for (client, _) in &masters {
         for _ in 0..10 {
             // A write may fail during the election, but never for lack of a webhook.
-            eventually(PATIENCE, async || {
+            eventually(TIMEOUT, async || {
                 create(client, "near").await.inspect_err(|error| assert!(!error.contains("webhook"), "{error}"))
             })
             .await;
         }
-        eventually(PATIENCE, async || request(client, "GET", GREETING, None).await).await;
+        eventually(TIMEOUT, async || request(client, "GET", GREETING, None).await).await;
     }
 
     // With the extension uninstalled, its objects must not keep their namespace.
     let survivor = kubectl.against(&masters[0].1);
     succeeds(&survivor, "delete service/extension --wait=false --ignore-not-found");
-    eventually(PATIENCE, async || match request(&masters[0].0, "GET", WIDGETS, None).await {
+    eventually(TIMEOUT, async || match request(&masters[0].0, "GET", WIDGETS, None).await {
         Err(error) if error.contains("conversion webhook") => Ok(()),
         other => Err(format!("{other:?}")),
     })
@@ -89,7 +89,7 @@ async fn webhooks_and_an_aggregated_server_outlive_the_leader_and_a_pod() {
 
 /// Repeats a command until it succeeds, and returns its output.
 fn succeeds(kubectl: &Kubectl, words: &str) -> String {
-    eventually_blocking(PATIENCE * 2, || {
+    eventually_blocking(TIMEOUT * 2, || {
         let said = run(&mut kubectl.command(words));
         if said.success { Ok(said.out) } else { Err(format!("kubectl {words}: {}", said.all())) }
     })
@@ -98,7 +98,7 @@ fn succeeds(kubectl: &Kubectl, words: &str) -> String {
 /// Waits until both pods have admitted a Widget and served a greeting through this master, and returns their names.
 async fn both_pods_serve(client: &Client) -> BTreeSet<String> {
     let (mut admitting, mut greeting) = (BTreeSet::new(), BTreeSet::new());
-    eventually(PATIENCE * 2, async || {
+    eventually(TIMEOUT * 2, async || {
         if admitting.len() < 2 {
             let widget = create(client, "near").await?;
             assert_eq!(widget["spec"], json!({ "host": "near" }));
@@ -162,5 +162,5 @@ fn kill_container(cluster: &Cluster, pod: &str) {
     let mut pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
     let pid = pids.find(is_marked).expect("the pod has a process");
     kill(Pid::from_raw(pid), Signal::SIGKILL).expect("the process can be killed");
-    eventually_blocking(PATIENCE, || if is_marked(&pid) { Err("the process still runs") } else { Ok(()) });
+    eventually_blocking(TIMEOUT, || if is_marked(&pid) { Err("the process still runs") } else { Ok(()) });
 }

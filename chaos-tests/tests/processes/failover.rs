@@ -2,7 +2,7 @@
 
 use std::{fs, pin::pin, time::Duration};
 
-use chaos_tests::{Cluster, chaos::all_serve, cluster::PATIENCE, command::succeed};
+use chaos_tests::{Cluster, chaos::all_serve, cluster::TIMEOUT, command::succeed};
 use futures_util::future;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::{
@@ -51,7 +51,7 @@ async fn a_master_that_ends_says_so_while_it_serves() {
     let ready = || client.request_text(http::Request::get("/readyz").body(Vec::new()).expect("a request"));
     assert_eq!(ready().await.expect("it is ready"), "ok");
     cluster.signal(&leader, "server", Signal::SIGTERM);
-    let not_ready = eventually(PATIENCE, async || match ready().await {
+    let not_ready = eventually(TIMEOUT, async || match ready().await {
         Ok(answer) => Err(answer),
         refused => Ok(refusal(refused)),
     });
@@ -139,7 +139,7 @@ fn pods_do_not_notice_that_leaders_are_lost() {
 fn an_agent_starts_while_the_master_of_its_join_is_down() {
     let cluster = Cluster::up(program(), &["--workers", "1"]);
     let dir = cluster.host_dir("w1", "agent");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let known = fs::read_to_string(dir.join("masters.json")).unwrap_or_default();
         if known.matches(":6443").count() == 3 { Ok(()) } else { Err(known) }
     });
@@ -181,7 +181,7 @@ fn cut(cluster: &Cluster) {
 }
 
 fn another_leads(cluster: &Cluster, lost: &str) {
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let status = cluster.kontiki_said("status", &[]).out;
         let leads = status.lines().any(|line| line.contains("leader") && !line.starts_with(lost));
         if leads { Ok(()) } else { Err(status) }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use chaos_tests::{
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     command::{run, succeed},
     offline::close_network,
 };
@@ -65,7 +65,7 @@ fn assert_serves(dir: &Path, master: &str) {
     };
     let admin = format!("--client-certificate={master}/pki/admin.crt --client-key={master}/pki/admin.key");
     let password =
-        eventually_blocking(PATIENCE, || match kubectl(&admin, "get secret kept -o jsonpath={.data.password}") {
+        eventually_blocking(TIMEOUT, || match kubectl(&admin, "get secret kept -o jsonpath={.data.password}") {
             said if said.success => Ok(said.out),
             said => Err(format!("{}\n{}", said.all(), fs::read_to_string(&log).unwrap_or_default())),
         });

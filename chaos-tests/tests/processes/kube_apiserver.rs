@@ -3,7 +3,7 @@
 use chaos_tests::{
     Cluster,
     bench::kube_apiserver::KubeApiserver,
-    cluster::{Kubectl, PATIENCE},
+    cluster::{Kubectl, TIMEOUT},
 };
 use nix::sys::signal::Signal;
 use serde_json::json;
@@ -23,7 +23,7 @@ async fn kube_apiserver_runs_on_the_store_and_outlives_its_leader() {
     let leader = cluster.leader();
     cluster.signal(&leader, "server", Signal::SIGKILL);
     // It may say once that its store has just lost a connection.
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let created = kubectl.command("create configmap after --from-literal=a=1").output().unwrap();
         let complaint = String::from_utf8_lossy(&created.stderr).into_owned();
         if created.status.success() || complaint.contains("AlreadyExists") { Ok(()) } else { Err(complaint) }

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use chaos_tests::{Cluster, cluster::PATIENCE};
+use chaos_tests::{Cluster, cluster::TIMEOUT};
 use futures_util::{StreamExt, future::join};
 use k8s_openapi::{
     api::core::v1::ConfigMap, apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
@@ -111,7 +111,7 @@ async fn a_kind_and_its_controller_are_written_with_kube() {
     assert_eq!(last.await.expect("a watch").expect("a greeting").finalizers(), ["example.com/greeter"]);
     let release = Patch::Merge(json!({ "metadata": { "finalizers": null } }));
     greetings.patch("world", &PatchParams::default(), &release).await.expect("a released greeting");
-    eventually(PATIENCE, async || match greetings.list(&ListParams::default()).await {
+    eventually(TIMEOUT, async || match greetings.list(&ListParams::default()).await {
         Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
         other => Err(format!("the kind is still served: {other:?}")),
     })
@@ -235,7 +235,7 @@ async fn the_controller_reconciles(greetings: &Api<Greeting>, client: &Client) {
         let apply = PatchParams::apply("user");
         greetings.patch("world", &apply, &Patch::Apply(greeting("world", spec))).await.expect("a greeting");
         let words = async |wanted: &str| {
-            eventually(PATIENCE, async || {
+            eventually(TIMEOUT, async || {
                 let map = maps.get_opt("world").await.expect("an answer");
                 let words = map.and_then(|map| map.data).and_then(|data| data.get("words").cloned());
                 if words.as_deref() == Some(wanted) { Ok(()) } else { Err(format!("{words:?}")) }
@@ -245,21 +245,21 @@ async fn the_controller_reconciles(greetings: &Api<Greeting>, client: &Client) {
         words("Hallo, World!\nHallo, World!\n").await;
         maps.delete("world", &DeleteParams::default()).await.expect("a deletion");
         words("Hallo, World!\nHallo, World!\n").await;
-        eventually(PATIENCE, async || {
+        eventually(TIMEOUT, async || {
             let status = greetings.get_status("world").await.expect("a status").status;
             if status == Some(GreetingStatus { said: 2 }) { Ok(()) } else { Err(format!("{status:?}")) }
         })
         .await;
         // A second one comes and goes: its deletion waits for the controller, and takes what it owned with it.
         greetings.patch("brief", &apply, &Patch::Apply(greeting("brief", json!({ "name": "B" })))).await.expect("one");
-        eventually(PATIENCE, async || maps.get_metadata("brief").await).await;
+        eventually(TIMEOUT, async || maps.get_metadata("brief").await).await;
         let uid = greetings.get("brief").await.expect("a greeting").uid().expect("a uid");
         greetings.delete("brief", &DeleteParams::foreground()).await.expect("a deletion");
         let deleted = await_condition(greetings.clone(), "brief", conditions::is_deleted(&uid));
         soon("the end of the greeting", deleted).await.expect("a watch");
         maps.get("farewell-brief").await.expect("what the finalizer left");
         // A reconciliation that had begun before the deletion may have made the map again, after it was taken.
-        eventually(PATIENCE, async || match maps.get_opt("brief").await.expect("an answer") {
+        eventually(TIMEOUT, async || match maps.get_opt("brief").await.expect("an answer") {
             None => Ok(()),
             Some(map) => Err(format!("still there: {:?}", map.metadata)),
         })

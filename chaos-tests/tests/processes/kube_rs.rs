@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, future::Future};
 
-use chaos_tests::{Cluster, cluster::PATIENCE};
+use chaos_tests::{Cluster, cluster::TIMEOUT};
 use futures_util::{AsyncBufReadExt, StreamExt, TryStreamExt};
 use k8s_openapi::api::{
     apps::v1::Deployment,
@@ -69,7 +69,7 @@ pub(crate) fn refusal<T: std::fmt::Debug>(result: kube::Result<T>) -> Status {
 
 /// What a future gives, if it does in time.
 pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, future).await.unwrap_or_else(|_| panic!("in vain: {what}"))
+    tokio::time::timeout(TIMEOUT, future).await.unwrap_or_else(|_| panic!("in vain: {what}"))
 }
 
 fn config_map(name: &str, value: &str) -> ConfigMap {
@@ -351,7 +351,7 @@ async fn talks_to_pods(client: &Client) {
 
     let evicted = pods.evict("web", &EvictParams::default()).await.expect("an eviction");
     assert!(evicted.is_success(), "{evicted:?}");
-    eventually(PATIENCE, async || match pods.get_opt("web").await.expect("an answer") {
+    eventually(TIMEOUT, async || match pods.get_opt("web").await.expect("an answer") {
         None => Ok(()),
         Some(pod) => Err(format!("{:?}", pod.status)),
     })

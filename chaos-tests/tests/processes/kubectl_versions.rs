@@ -4,7 +4,7 @@ use std::path::Path;
 
 use chaos_tests::{
     Cluster,
-    cluster::{Kubectl, PATIENCE},
+    cluster::{Kubectl, TIMEOUT},
 };
 use testing::{
     eventually_blocking,
@@ -43,7 +43,7 @@ fn passes(cluster: &Cluster, one: &Program) -> Result<(), String> {
     }
     applies_manifests(&kubectl, &namespace);
     kubectl.ok(&format!("delete namespace {namespace} --wait=true --timeout=120s"));
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = kubectl.ok("get namespaces -o name");
         if said.contains(&format!("namespace/{namespace}\n")) { Err(said) } else { Ok(()) }
     });

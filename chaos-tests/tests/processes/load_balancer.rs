@@ -10,7 +10,7 @@ use std::{
 
 use chaos_tests::{
     Cluster,
-    cluster::{Kubectl, PATIENCE},
+    cluster::{Kubectl, TIMEOUT},
     command::{run, succeed},
 };
 use nix::sys::signal::Signal;
@@ -20,7 +20,7 @@ use crate::program;
 
 const PAGE: &str = include_str!("../../../docs/how-to/load-balancer.md");
 const INGRESS_PAGE: &str = include_str!("../../../docs/how-to/ingress.md");
-const TIMEOUT: Duration = Duration::from_millis(700);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);
 
 #[test]
 fn a_load_balancer_is_reached_from_outside_and_moves_without_the_masters() {
@@ -49,7 +49,7 @@ fn follow(cluster: &Cluster, page: &str, expected: &str) {
         command
     };
     succeed(&mut shell(setup));
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = run(&mut shell(last));
         if said.out.contains(expected) { Ok(()) } else { Err(said.all()) }
     });
@@ -65,8 +65,8 @@ fn an_ingress_starts_the_proxy(cluster: &Cluster, kubectl: &Kubectl) {
 }
 
 fn get(address: IpAddr, port: u16) -> io::Result<String> {
-    let mut connection = TcpStream::connect_timeout(&SocketAddr::new(address, port), TIMEOUT)?;
-    connection.set_read_timeout(Some(TIMEOUT))?;
+    let mut connection = TcpStream::connect_timeout(&SocketAddr::new(address, port), REQUEST_TIMEOUT)?;
+    connection.set_read_timeout(Some(REQUEST_TIMEOUT))?;
     connection.write_all(b"GET / HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n")?;
     let mut response = String::new();
     connection.read_to_string(&mut response)?;
@@ -76,7 +76,7 @@ fn get(address: IpAddr, port: u16) -> io::Result<String> {
 /// Waits until many responses in a row contain `expected`.
 #[track_caller]
 fn serves(address: IpAddr, port: u16, expected: &str) {
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         (0..20).try_for_each(|_| match get(address, port) {
             Ok(response) if response.contains(expected) => Ok(()),
             other => Err(format!("{address} port {port}: {other:?}")),
@@ -86,7 +86,7 @@ fn serves(address: IpAddr, port: u16, expected: &str) {
 
 #[track_caller]
 fn fails(address: IpAddr, port: u16, kind: io::ErrorKind) {
-    eventually_blocking(PATIENCE, || match get(address, port) {
+    eventually_blocking(TIMEOUT, || match get(address, port) {
         Err(error) if error.kind() == kind => Ok(()),
         other => Err(format!("{address} port {port}: {other:?}")),
     });
@@ -94,7 +94,7 @@ fn fails(address: IpAddr, port: u16, kind: io::ErrorKind) {
 
 #[track_caller]
 fn shows(kubectl: &Kubectl, command: &str, expected: &str) {
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let shown = kubectl.ok(command);
         if shown.contains(expected) { Ok(()) } else { Err(shown) }
     });

@@ -1,7 +1,7 @@
 //! Cluster DNS resolves Services and pods from every container.
 
 use chaos_tests::{
-    cluster::{Kubectl, PATIENCE},
+    cluster::{Kubectl, TIMEOUT},
     command::run,
 };
 use nix::sys::signal::Signal;
@@ -13,7 +13,7 @@ use crate::streaming;
 /// Asks the C library in the pod of tools until it says this.
 #[track_caller]
 fn becomes(kubectl: &Kubectl, question: &str, expected: &str) {
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = run(&mut kubectl.command(&format!("exec tools -- getent {question}")));
         let words: Vec<&str> = said.out.split_whitespace().collect();
         if words.join(" ") == expected { Ok(()) } else { Err(format!("{question}: {}", said.all())) }
@@ -46,7 +46,7 @@ fn pods_find_services_and_each_other_by_name() {
 
     // What is gone has no name, and an agent that comes back answers as before.
     kubectl.ok("delete service direct");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = run(&mut kubectl.command("exec tools -- getent hosts direct"));
         if said.code == Some(2) { Ok(()) } else { Err(said.all()) }
     });

@@ -9,7 +9,7 @@ use std::{
 
 use chaos_tests::{
     Cluster,
-    cluster::{Kubectl, PATIENCE},
+    cluster::{Kubectl, TIMEOUT},
 };
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -49,7 +49,7 @@ impl Site {
 
     /// The pods of a list, when there are so many and `holds` for each.
     fn pods(&self, words: &str, count: usize, holds: fn(&Value) -> bool) -> Vec<Value> {
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let pods = self.get(&format!("pods {words}"))["items"].as_array().cloned().unwrap_or_default();
             if pods.len() == count && pods.iter().all(holds) { Ok(pods) } else { Err(json!(pods)) }
         })
@@ -80,7 +80,7 @@ fn connects(from: &Path, to: SocketAddr) -> bool {
 
 #[track_caller]
 fn becomes(expected: bool, mut check: impl FnMut() -> bool) {
-    eventually_blocking(PATIENCE, || if check() == expected { Ok(()) } else { Err(format!("not {expected}")) });
+    eventually_blocking(TIMEOUT, || if check() == expected { Ok(()) } else { Err(format!("not {expected}")) });
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn generated_policies_match_the_model(site: &Site) {
         pod["spec"]["nodeName"] = json!(node);
     }
     site.apply(&world.namespaces);
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let accounts = site.kubectl.ok("get serviceaccounts -A --no-headers --field-selector metadata.name=default");
         let exists = |namespace: &Value| accounts.contains(text(&namespace["metadata"]["name"]));
         if world.namespaces.iter().all(exists) { Ok(()) } else { Err(accounts) }
@@ -128,7 +128,7 @@ fn generated_policies_match_the_model(site: &Site) {
             site.kubectl.ok(&format!("delete networkpolicy {gone} --wait=false"));
         }
         site.apply(&[world.namespaces.as_slice(), &world.pods, &world.policies].concat());
-        let [allowed, dropped] = eventually_blocking(PATIENCE, || prober.compare(&world, SILENCE));
+        let [allowed, dropped] = eventually_blocking(TIMEOUT, || prober.compare(&world, SILENCE));
         counts = [counts[0] + allowed, counts[1] + dropped];
     }
     assert!(counts.iter().all(|count| *count > 100), "allowed and dropped: {counts:?}");
@@ -255,7 +255,7 @@ impl Shop {
         let holds = || {
             assert!(!connects(&stranger, self.direct), "the server is open");
             // No packet is lost on this path, so the first attempt must succeed, however long it takes.
-            inside(&self.client, || TcpStream::connect_timeout(&self.direct, PATIENCE)).expect("the client is let in");
+            inside(&self.client, || TcpStream::connect_timeout(&self.direct, TIMEOUT)).expect("the client is let in");
         };
         let syns = repeated_syns(&self.client);
         site.cluster.signal("w2", "agent", Signal::SIGKILL);

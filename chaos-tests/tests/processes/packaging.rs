@@ -6,7 +6,7 @@ use std::{
 };
 
 use chaos_tests::{
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     command::{run, succeed},
     offline::close_network,
 };
@@ -42,7 +42,7 @@ fn a_master_notifies_its_service_manager_when_it_is_ready_and_when_it_stops() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path = dir.path().join("notify");
     let socket = UnixDatagram::bind(&path).expect("a socket");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    socket.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     let wait_for = |assignment: &str| loop {
         let mut buffer = [0; 4096];
         let length = socket.recv(&mut buffer).unwrap_or_else(|error| panic!("no {assignment}: {error}"));

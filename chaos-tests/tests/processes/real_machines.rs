@@ -4,7 +4,7 @@ mod hosts;
 
 use std::{collections::BTreeSet, process::Command};
 
-use chaos_tests::{cluster::PATIENCE, command::run, offline::close_network};
+use chaos_tests::{cluster::TIMEOUT, command::run, offline::close_network};
 use hosts::Host;
 use testing::eventually_blocking;
 
@@ -129,7 +129,7 @@ fn pods_answer_across_the_router(site: &Site) {
     let placed = site.kubectl("get pods -o 'jsonpath={range .items[*]}{.metadata.name} {.spec.nodeName} {end}'");
     assert!(placed.contains(" m3 ") || placed.contains(" w1 "), "{placed}");
     let mut silent: BTreeSet<&str> = placed.split_whitespace().step_by(2).collect();
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = site.host("laptop").run("curl --silent --max-time 2 http://10.0.0.1:30080");
         silent.retain(|pod| !said.out.contains(pod));
         if silent.is_empty() { Ok(()) } else { Err(format!("{silent:?} of {placed} do not respond")) }
@@ -137,7 +137,7 @@ fn pods_answer_across_the_router(site: &Site) {
 }
 
 fn kubectl_survives_each_master(site: &Site) {
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let members = site.host("m1").ok("kontiki store status");
         if members.matches("follower").count() == 2 { Ok(()) } else { Err(members) }
     });
@@ -147,7 +147,7 @@ fn kubectl_survives_each_master(site: &Site) {
         host.ok(&format!("kill -KILL {}", host.pid("server")));
         // The first request may still reach the dying process.
         let create = format!("kubectl --kubeconfig admin.yaml create configmap without-{name}");
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let said = site.host("laptop").run(&create);
             if said.success || said.err.contains("already exists") { Ok(()) } else { Err(said.all()) }
         });
@@ -163,7 +163,7 @@ fn settings_change_and_pods_stay(site: &Site) {
     let before = containers();
     site.follow("Change settings");
     site.host("m2").ok("kubectl --tls-server-name api.example.com get --raw /readyz");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let found = [site.node_field("m2", ".metadata.labels.disk"), site.node_field("w1", ".status.capacity.pods")];
         if found == ["ssd", "50"] { Ok(()) } else { Err(found.join(", ")) }
     });

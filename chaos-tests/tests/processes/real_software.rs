@@ -7,7 +7,7 @@ use std::{fs, path::Path};
 
 use chaos_tests::{
     Cluster,
-    cluster::{Kubectl, PATIENCE},
+    cluster::{Kubectl, TIMEOUT},
     command::run,
     offline::image_archive,
 };
@@ -96,7 +96,7 @@ fn check_users_manifests(kubectl: &Kubectl) {
     assert!(pi.starts_with("3.14159265358979323846") && pi.trim().len() == 2001, "{pi}");
     // The Service selects a label that the Deployment's pods do not have.
     kubectl.ok("label pods -l app=nginx run=my-nginx");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let fetch = "print(HTTP::Tiny->new(timeout=>5)->get('http://my-nginx.default/')->{content})";
         let said =
             run(&mut kubectl.command(&format!("-n shop exec deployment/client -- perl -MHTTP::Tiny -e {fetch}")));
@@ -114,7 +114,7 @@ fn await_success(kubectl: &Kubectl, namespace: &str, words: &str) {
 
 /// A client's log, once it has so many lines.
 fn rounds(kubectl: &Kubectl, client: &str, at_least: usize) -> Vec<String> {
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = run(&mut kubectl.command(&format!("-n shop logs deployment/{client} -c {client}")));
         let lines: Vec<String> = said.out.lines().map(str::to_owned).collect();
         if lines.len() >= at_least { Ok(lines) } else { Err(format!("{client}: {}", said.all())) }

@@ -4,7 +4,7 @@ use std::{fs, path::Path, process::Command};
 
 use chaos_tests::{
     Cluster,
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     command::{Said, run, succeed},
 };
 use nix::sys::signal::Signal;
@@ -22,7 +22,7 @@ fn recover(dir: &Path, flags: &[&str]) -> Said {
 }
 
 fn until_silent(cluster: &Cluster, host: &str) {
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let table = cluster.kontiki_said("status", &[]).out;
         let silent = |line: &str| line.starts_with(&format!("{host} ")) && line.contains("silent");
         if table.lines().any(silent) { Ok(()) } else { Err(table) }
@@ -38,7 +38,7 @@ fn members(dir: &Path) -> (usize, usize) {
 }
 
 pub(crate) fn until_members(dir: &Path, expected: (usize, usize)) {
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let found = members(dir);
         if found == expected { Ok(()) } else { Err(format!("members and voters: {found:?}, not {expected:?}")) }
     });
@@ -60,7 +60,7 @@ fn one_survivor_of_three_becomes_a_new_group_and_the_old_members_are_fenced() {
     assert!(!quorum.success && quorum.err.contains("answers with a quorum"), "{}", quorum.all());
     cluster.signal("m1", "server", Signal::SIGKILL);
     until_silent(&cluster, "m1");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let could = recover(&survivor, &["--yes"]);
         if could.err.contains("start this master instead") { Ok(()) } else { Err(could.all()) }
     });
@@ -73,7 +73,7 @@ fn one_survivor_of_three_becomes_a_new_group_and_the_old_members_are_fenced() {
     assert!(done.success && done.out.contains("Recovered."), "{}", done.all());
     let _m3 = cluster.start_server("m3", &[]);
     let kubectl = kubectl.against("m3");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = run(&mut kubectl.command("get configmap before -o jsonpath={.data.the}"));
         if said.out == "loss" { Ok(()) } else { Err(said.all()) }
     });
@@ -100,7 +100,7 @@ fn one_survivor_of_three_becomes_a_new_group_and_the_old_members_are_fenced() {
     assert!(cluster.host_dir("m2", "server").join("data.set-aside").exists());
     for master in ["m1", "m2"] {
         let kubectl = kubectl.against(master);
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let said = run(&mut kubectl.command("get configmap after -o jsonpath={.data.the}"));
             if said.out == "recovery" { Ok(()) } else { Err(said.all()) }
         });
@@ -116,7 +116,7 @@ fn a_master_that_leaves_stops_by_itself_and_does_not_come_back() {
     let pid = cluster.pid(&leader, "server");
     let left = run(Command::new(program()).args(["leave", "--dir"]).arg(&dir));
     assert!(left.success && left.out.contains("has left; 2 masters remain"), "{}", left.all());
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         // A process that has ended stays a zombie until its parent, which is gone, has waited for it.
         let state = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         if state.is_empty() || state.contains(") Z ") { Ok(()) } else { Err(state) }
@@ -139,11 +139,11 @@ fn a_master_that_leaves_stops_by_itself_and_does_not_come_back() {
     assert!(left.success, "{}", left.all());
     until_members(&last_dir, (1, 1));
     cluster.signal(&last, "server", Signal::SIGTERM);
-    eventually_blocking(PATIENCE, || if cluster.runs(&last, "server") { Err("it runs on") } else { Ok(()) });
+    eventually_blocking(TIMEOUT, || if cluster.runs(&last, "server") { Err("it runs on") } else { Ok(()) });
     fs::write(last_dir.join("left"), "").expect("the mark of a leaving that was cut short");
     let last_again = cluster.start_server(&last, &[]);
     let kubectl = cluster.kubectl("kubectl").against(&last);
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = run(&mut kubectl.command("get configmap goes"));
         if said.success { Ok(()) } else { Err(said.all() + &last_again.log()) }
     });
@@ -167,12 +167,12 @@ fn a_master_with_damaged_data_sets_it_aside_and_comes_back_by_itself() {
     }
     let survivor = cluster.host_dir("m1", "server");
     let dir = cluster.host_dir("m3", "server");
-    eventually_blocking(PATIENCE, || if dir.join("peers.json").exists() { Ok(()) } else { Err("no peers.json yet") });
+    eventually_blocking(TIMEOUT, || if dir.join("peers.json").exists() { Ok(()) } else { Err("no peers.json yet") });
     cluster.signal("m3", "server", Signal::SIGTERM);
     until_silent(&cluster, "m3");
     flip_a_bit_of_the_log(&dir);
     let mut m3 = cluster.start_server("m3", &[]);
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = run(&mut kubectl.against("m3").command("get namespaces"));
         if said.success { Ok(()) } else { Err(said.all() + &m3.log()) }
     });
@@ -205,10 +205,10 @@ fn a_master_whose_state_differs_finds_that_out_and_gets_the_majoritys() {
     let cluster = Cluster::up(program(), &["--workers", "0"]);
     let stop = |host: &str| {
         cluster.signal(host, "server", Signal::SIGTERM);
-        eventually_blocking(PATIENCE, || if cluster.runs(host, "server") { Err("it runs on") } else { Ok(()) });
+        eventually_blocking(TIMEOUT, || if cluster.runs(host, "server") { Err("it runs on") } else { Ok(()) });
     };
     let dir = cluster.host_dir("m3", "server");
-    eventually_blocking(PATIENCE, || if dir.join("peers.json").exists() { Ok(()) } else { Err("no peers.json yet") });
+    eventually_blocking(TIMEOUT, || if dir.join("peers.json").exists() { Ok(()) } else { Err("no peers.json yet") });
     stop("m3");
     slip_a_key_in(&dir);
     let m3 = cluster.start_server("m3", &[]);
@@ -220,7 +220,7 @@ fn a_master_whose_state_differs_finds_that_out_and_gets_the_majoritys() {
         restarted.push(cluster.start_server(host, &[]));
         until_members(&cluster.host_dir(host, "server"), (3, 3));
     }
-    eventually_blocking(PATIENCE * 3, || {
+    eventually_blocking(TIMEOUT * 3, || {
         if m3.log().contains("rejoined as a new member") { Ok(()) } else { Err(m3.log()) }
     });
     assert!(m3.log().contains("state differs") && dir.join("data.set-aside").exists(), "{}", m3.log());
@@ -237,14 +237,14 @@ fn damaged_masters_keep_their_data_until_a_majority_admits_them() {
     cluster.etcdctl(&["put", "/kept", "value"]);
     let masters = ["m1", "m2", "m3"];
     let dir = |master: &str| cluster.host_dir(master, "server");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let known = masters.iter().all(|master| dir(master).join("peers.json").exists());
         if known { Ok(()) } else { Err("not everybody knows the others yet") }
     });
     for master in masters {
         cluster.signal(master, "server", Signal::SIGKILL);
     }
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         if masters.iter().any(|master| cluster.runs(master, "server")) { Err("they run on") } else { Ok(()) }
     });
     flip_a_bit_of_the_log(&dir("m2"));
@@ -253,7 +253,7 @@ fn damaged_masters_keep_their_data_until_a_majority_admits_them() {
     // They are there before anybody else, and one healthy master is no majority either.
     let [m2, mut m3] = ["m2", "m3"].map(|master| cluster.start_server(master, &[]));
     for waiting in [&m2, &m3] {
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let log = waiting.log();
             if log.contains("waits until a majority") { Ok(()) } else { Err(log) }
         });
@@ -268,7 +268,7 @@ fn damaged_masters_keep_their_data_until_a_majority_admits_them() {
     // What was kept is good for a majority again, and that one admits the other.
     flip_a_bit_of_the_log(&dir("m3"));
     let _m3 = cluster.start_server("m3", &[]);
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let log = m2.log();
         if log.contains("rejoined as a new member") { Ok(()) } else { Err(log) }
     });
@@ -293,7 +293,7 @@ fn the_only_master_with_a_damaged_log_goes_on_with_what_can_be_read() {
     let done = recover(&dir, &["--yes"]);
     assert!(done.success && done.out.contains("Recovered."), "{}", done.all());
     let _m1 = cluster.start_server("m1", &[]);
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = run(&mut kubectl.command("get configmap before -o jsonpath={.data.the}"));
         if said.out == "damage" { Ok(()) } else { Err(said.all()) }
     });
@@ -304,19 +304,14 @@ fn the_only_master_with_a_damaged_log_goes_on_with_what_can_be_read() {
 fn a_master_whose_data_is_gone_comes_back_as_a_new_member() {
     let cluster = Cluster::up(program(), &["--workers", "0"]);
     let dir = cluster.host_dir("m1", "server");
-    eventually_blocking(PATIENCE, || if dir.join("peers.json").exists() { Ok(()) } else { Err("no peers.json yet") });
+    eventually_blocking(TIMEOUT, || if dir.join("peers.json").exists() { Ok(()) } else { Err("no peers.json yet") });
     let before = cluster.etcdctl(&["member", "list"]);
     cluster.etcdctl(&["put", "/kept", "value"]);
     cluster.signal("m1", "server", Signal::SIGKILL);
-    eventually_blocking(PATIENCE, || if cluster.runs("m1", "server") { Err("it runs on") } else { Ok(()) });
+    eventually_blocking(TIMEOUT, || if cluster.runs("m1", "server") { Err("it runs on") } else { Ok(()) });
     fs::remove_dir_all(dir.join("data")).expect("its data");
     let m1 = cluster.start_server("m1", &[]);
-    eventually_blocking(
-        PATIENCE,
-        || {
-            if m1.log().contains("rejoined as a new member") { Ok(()) } else { Err(m1.log()) }
-        },
-    );
+    eventually_blocking(TIMEOUT, || if m1.log().contains("rejoined as a new member") { Ok(()) } else { Err(m1.log()) });
     assert!(m1.log().contains("is gone"), "{}", m1.log());
     until_members(&cluster.host_dir("m2", "server"), (3, 3));
     let id = |list: &str| {
@@ -336,7 +331,7 @@ fn a_master_that_was_removed_while_away_comes_back_with_a_token_and_not_without(
     let list = cluster.etcdctl(&["member", "list"]);
     let row = list.lines().find(|row| row.contains(", m2, ")).expect("m2 is a member");
     let id = row.split(',').next().expect("an id");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = run(&mut cluster.etcdctl_command(&["member", "remove", id]));
         if said.success || said.all().contains("not found") { Ok(()) } else { Err(said.all()) }
     });
@@ -367,12 +362,12 @@ fn a_master_moves_to_another_address() {
     let interface = row.split_whitespace().nth(1).expect("a name");
     succeed(Command::new("ip").args(["-n", &netns, "addr", "add", &format!("{new}/24"), "dev", interface]));
     let _m3 = cluster.start_server("m3", &[&format!("--advertise-address={new}")]);
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let list = cluster.etcdctl(&["member", "list"]);
         if list.contains(&format!("https://{new}:2380")) && !list.contains(&old) { Ok(()) } else { Err(list) }
     });
     let endpoint = format!("https://{new}:2379");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said =
             run(cluster.etcdctl_command(&["put", "/from", "the new address"]).env("ETCDCTL_ENDPOINTS", &endpoint));
         if said.success { Ok(()) } else { Err(said.all()) }
@@ -396,7 +391,7 @@ fn a_master_with_a_wrong_master_key_says_so_and_ends() {
 
     fs::write(&path, key).expect("the right key");
     let _m1 = cluster.start_server("m1", &[]);
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = run(&mut kubectl.command("get secret kept -o jsonpath={.data.the}"));
         if said.out == "c2VjcmV0" { Ok(()) } else { Err(said.all()) }
     });

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chaos_tests::{cluster::PATIENCE, command::Said};
+use chaos_tests::{cluster::TIMEOUT, command::Said};
 use serde_json::Value;
 use testing::eventually_blocking;
 
@@ -34,7 +34,7 @@ fn a_laptop_reaches_the_cluster_whichever_master_fails() {
 
     // With one master cut off and another killed, the last one gives the address up, and still reports.
     site.kill(site.leader_among(&[1, 2, 3].into_iter().filter(|n| *n != leader).collect::<Vec<_>>()));
-    eventually_blocking(PATIENCE, || if site.holders().is_empty() { Ok(()) } else { Err("the address is held") });
+    eventually_blocking(TIMEOUT, || if site.holders().is_empty() { Ok(()) } else { Err("the address is held") });
     let status = site.laptop("kontiki status --kubeconfig admin.yaml");
     fails_with(&status, "a majority of the masters is needed");
     assert_eq!(status.out.matches("silent").count(), 2, "{status:?}");
@@ -124,7 +124,7 @@ fn a_user_has_only_what_is_granted(site: &Site) {
     }
     fails_with(&site.laptop("kontiki snapshot save stolen --kubeconfig anonymous.yaml"), "system:anonymous");
     for command in ["kubectl get --raw /version", "kontiki status"] {
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let said = site.laptop(&format!("{command} --kubeconfig brief.yaml"));
             if said.err.contains("the client certificate expired") { Ok(()) } else { Err(said.all()) }
         });
@@ -132,14 +132,14 @@ fn a_user_has_only_what_is_granted(site: &Site) {
 }
 
 fn everything_moves_when_the_leader_is_killed(site: &mut Site) {
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let known = site.ok("kontiki status --kubeconfig admin.yaml; cat .cache/kontiki/*/masters.json | tr ']' '\\n'");
         // Both that of the administrator and that of alice, who may not read the EndpointSlice.
         let whole = known.lines().filter(|line| line.matches(":6443").count() == 3).count();
         if whole >= 2 { Ok(()) } else { Err(known) }
     });
     let leader = site.leader_among(&[1, 2, 3]);
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let holders = site.holders();
         let peers = fs::read_to_string(site.server_dir(leader).join("peers.json")).unwrap_or_default();
         let knows_both_others = peers.matches(":6443").count() == 2;
@@ -172,7 +172,7 @@ fn the_address_moves_when_the_leader_is_cut_off(site: &Site) -> usize {
 
 fn wait_for_the_address(site: &Site, begun: Instant, fault: &str) {
     let address = SocketAddr::new(site.virtual_address(), 6443);
-    eventually_blocking(PATIENCE, || TcpStream::connect_timeout(&address, Duration::from_millis(20)));
+    eventually_blocking(TIMEOUT, || TcpStream::connect_timeout(&address, Duration::from_millis(20)));
     #[allow(clippy::print_stdout, reason = "a measurement, which no assertion depends on")]
     {
         println!("{address} accepts connections {} ms after the leader was {fault}", begun.elapsed().as_millis());
@@ -180,7 +180,7 @@ fn wait_for_the_address(site: &Site, begun: Instant, fault: &str) {
 }
 
 fn only_another_holds_the_address(site: &Site, former: usize) {
-    eventually_blocking(PATIENCE, || match site.holders()[..] {
+    eventually_blocking(TIMEOUT, || match site.holders()[..] {
         [holder] if holder != former => Ok(()),
         ref holders => Err(format!("held by {holders:?}")),
     });

@@ -12,7 +12,7 @@ use std::{
 
 use chaos_tests::{
     Cluster,
-    cluster::{Kubectl, PATIENCE},
+    cluster::{Kubectl, TIMEOUT},
     command::succeed,
 };
 use nix::{
@@ -130,7 +130,7 @@ fn a_service_is_reached_from_everywhere_and_leads_to_the_pods_that_are_ready() {
 
     // Without its agent a node goes on as it was, and the next agent interrupts nothing.
     kubectl.ok("rollout status deployment/web --timeout=60s");
-    becomes(&clients[0], service, &names(&kubectl), PATIENCE);
+    becomes(&clients[0], service, &names(&kubectl), TIMEOUT);
     cluster.signal("w1", "agent", Signal::SIGKILL);
     assert_eq!(clients[0].answerers(service), Ok(names(&kubectl)));
     cluster.kontiki("up", &[]);
@@ -138,7 +138,7 @@ fn a_service_is_reached_from_everywhere_and_leads_to_the_pods_that_are_ready() {
 
     kubectl.ok("scale deployment web --replicas=0");
     for client in &clients {
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let begin = Instant::now();
             match client.ask(service) {
                 Err(error) if error.kind() == io::ErrorKind::ConnectionRefused && begin.elapsed() < SOON => Ok(()),
@@ -149,7 +149,7 @@ fn a_service_is_reached_from_everywhere_and_leads_to_the_pods_that_are_ready() {
     kubectl.ok("scale deployment web --replicas=2");
     kubectl.ok("rollout status deployment/web --timeout=60s");
     for client in &clients {
-        becomes(client, service, &names(&kubectl), PATIENCE);
+        becomes(client, service, &names(&kubectl), TIMEOUT);
     }
 }
 
@@ -162,14 +162,14 @@ fn shows_the_endpoints(kubectl: &Kubectl) {
     };
     let pods = sorted(kubectl.ok("get pods -l app=web -o jsonpath={.items[*].status.podIP}"));
     let slices = "get endpointslices -l kubernetes.io/service-name=web -o";
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let ready = "jsonpath={.items[*].endpoints[?(@.conditions.ready==true)].addresses[0]}";
         let found = sorted(kubectl.ok(&format!("{slices} {ready}")));
         if found == pods { Ok(()) } else { Err(format!("{found:?} instead of {pods:?}")) }
     });
     let owner = kubectl.ok(&format!("{slices} jsonpath={{.items[0].metadata.ownerReferences[0].name}}"));
     assert_eq!(owner, "web");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let found = sorted(kubectl.ok("get endpoints web -o jsonpath={.subsets[0].addresses[*].ip}"));
         if found == pods { Ok(()) } else { Err(format!("{found:?} instead of {pods:?}")) }
     });
@@ -178,10 +178,10 @@ fn shows_the_endpoints(kubectl: &Kubectl) {
 fn reaches_from_everywhere(cluster: &Cluster, kubectl: &Kubectl, service: SocketAddr, pods: &BTreeSet<String>) {
     for name in ["on-w1", "on-w2"].into_iter().chain(pods.iter().map(String::as_str)) {
         // A pod of the Service finds itself among those that answer.
-        becomes(&Client::pod(cluster, kubectl, name), service, pods, PATIENCE);
+        becomes(&Client::pod(cluster, kubectl, name), service, pods, TIMEOUT);
     }
     for host in ["w1", "w2"] {
-        becomes(&Client::host(cluster, host), service, pods, PATIENCE);
+        becomes(&Client::host(cluster, host), service, pods, TIMEOUT);
     }
     let said = kubectl.ok(&format!("exec on-w1 -- /demo get http://{service}/by-exec"));
     assert!(said.contains("path: /by-exec"), "{said}");
@@ -193,8 +193,8 @@ fn reaches_from_everywhere(cluster: &Cluster, kubectl: &Kubectl, service: Socket
         nodes.split_whitespace().map(|node| SocketAddr::new(node.parse().expect("an address"), port)).collect();
     assert_eq!(workers.len(), 2, "{nodes}");
     for node in workers {
-        becomes(&Client(None), node, pods, PATIENCE);
-        becomes(&Client::pod(cluster, kubectl, "on-w1"), node, pods, PATIENCE);
+        becomes(&Client(None), node, pods, TIMEOUT);
+        becomes(&Client::pod(cluster, kubectl, "on-w1"), node, pods, TIMEOUT);
     }
 }
 
@@ -232,7 +232,7 @@ fn a_dual_stack_cluster_serves_both_families() {
     }
     kubectl.ok("wait --for=condition=Ready pod/on-w1 pod/on-w2 --timeout=60s");
     let both_families = |object: &str, path: &str, port: u16| {
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let listed = kubectl.ok(&format!("get {object} -o jsonpath={{{path}}}"));
             let found = listed.split_whitespace().map(|ip| SocketAddr::new(ip.parse().expect("an address"), port));
             match found.collect::<Vec<_>>().as_slice() {
@@ -257,11 +257,11 @@ fn a_dual_stack_cluster_serves_both_families() {
         (host_ports, [&pod, &outside], &only_w2),
     ] {
         for client in clients {
-            targets.iter().for_each(|target| becomes(client, *target, expected, PATIENCE));
+            targets.iter().for_each(|target| becomes(client, *target, expected, TIMEOUT));
         }
     }
     // This name has an AAAA record and no other.
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said =
             chaos_tests::command::run(&mut kubectl.command("exec on-w1 -- /demo get http://six:80/by-name")).all();
         if said.contains("path: /by-name") { Ok(()) } else { Err(said) }

@@ -4,7 +4,7 @@ use std::{path::Path, process::Command};
 
 use chaos_tests::{
     Cluster,
-    cluster::{Kubectl, PATIENCE},
+    cluster::{Kubectl, TIMEOUT},
     command::{run, succeed},
 };
 use nix::{
@@ -38,7 +38,7 @@ fn simulate(kubeconfig: &Path, words: &str) -> Command {
 }
 
 fn until(kubectl: &Kubectl, words: &str, expected: &str) {
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = kubectl.ok(words);
         if said.trim() == expected { Ok(()) } else { Err(format!("kubectl {words}: {said}")) }
     });

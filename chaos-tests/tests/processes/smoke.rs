@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use chaos_tests::{
     Cluster,
-    cluster::{Kubectl, PATIENCE},
+    cluster::{Kubectl, TIMEOUT},
 };
 use nix::sys::signal::Signal;
 use testing::eventually_blocking;
@@ -43,14 +43,14 @@ fn three_masters_run_a_deployment_and_survive_the_loss_of_their_leader_in_a_roll
     cluster.signal(&leader, "server", Signal::SIGKILL);
     kubectl.ok("rollout status deployment/web --timeout=60s");
     let images = words(&kubectl, "get pods -l app=web -o jsonpath={.items[*].spec.containers[0].image}");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let images = words(&kubectl, "get pods -l app=web -o jsonpath={.items[*].spec.containers[0].image}");
         if images == BTreeSet::from(["kontiki.io/demo:2".to_owned()]) { Ok(()) } else { Err(format!("{images:?}")) }
     });
     assert!(images.contains("kontiki.io/demo:2"), "{images:?}");
 
     cluster.kontiki("up", &[]);
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let status = cluster.kontiki("status", &[]);
         let caught_up = status.lines().filter(|line| line.contains("follower") || line.contains("leader")).count() == 3;
         if caught_up { Ok(()) } else { Err(status) }
@@ -59,7 +59,7 @@ fn three_masters_run_a_deployment_and_survive_the_loss_of_their_leader_in_a_roll
     assert_eq!(seen, "6", "the master that was killed has caught up");
 
     kubectl.ok("delete deployment web");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let left: Vec<String> = ["w1", "w2"].iter().flat_map(|host| pods_on(&cluster, host)).collect();
         if left.is_empty() { Ok(()) } else { Err(format!("left on the workers: {left:?}")) }
     });
@@ -73,11 +73,11 @@ fn an_image_that_cannot_be_had_says_so_in_status_and_events() {
     let cluster = Cluster::up(program(), &["--single"]);
     let kubectl = cluster.kubectl("kubectl");
     kubectl.ok("run absent --image=127.0.0.1:1/no/such:image");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let reason = kubectl.ok("get pod absent -o jsonpath={.status.containerStatuses[0].state.waiting.reason}");
         if reason == "ErrImagePull" || reason == "ImagePullBackOff" { Ok(()) } else { Err(reason) }
     });
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let events = kubectl.ok("get events -o jsonpath={.items[*].message}");
         if events.contains("127.0.0.1:1/no/such:image") { Ok(()) } else { Err(events) }
     });
@@ -95,7 +95,7 @@ fn a_pod_talks_to_a_pod_on_the_other_worker_and_sees_nothing_of_its_host() {
     let target = kubectl.ok("get pod on-w2 -o jsonpath={.status.podIP}");
     let overrides = r#"--overrides={"spec":{"nodeName":"w1","restartPolicy":"Never"}}"#;
     kubectl.ok(&format!("run client --image=kontiki.io/demo:1 {overrides} -- get http://{target}:8080/hello"));
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let phase = kubectl.ok("get pod client -o jsonpath={.status.phase}");
         if phase == "Succeeded" { Ok(()) } else { Err(phase) }
     });

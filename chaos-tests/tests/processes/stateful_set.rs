@@ -8,7 +8,7 @@ use std::{
 
 use chaos_tests::{
     Cluster,
-    cluster::{Kubectl, PATIENCE},
+    cluster::{Kubectl, TIMEOUT},
 };
 use serde_json::Value;
 use testing::eventually_blocking;
@@ -49,7 +49,7 @@ fn pods_of_a_stateful_set_come_and_go_in_order_and_have_names_that_stay() {
     diary.tells(&["+db-0", "+db-1", "+db-2"]);
 
     kubectl.ok("scale statefulset db --replicas=1");
-    eventually_blocking(PATIENCE, || expect(&kubectl.ok("get pods -l app=db -o name"), "pod/db-0\n"));
+    eventually_blocking(TIMEOUT, || expect(&kubectl.ok("get pods -l app=db -o name"), "pod/db-0\n"));
     diary.tells(&["-db-2", "-db-1"]);
 
     kubectl.ok("scale statefulset db --replicas=2");
@@ -79,7 +79,7 @@ fn pods_of_a_stateful_set_come_and_go_in_order_and_have_names_that_stay() {
     stays_until_its_node_says_that_it_has_ended(&cluster, &kubectl);
 
     kubectl.ok("delete statefulset db");
-    eventually_blocking(PATIENCE, || expect(&kubectl.ok("get pods,controllerrevisions -o name"), ""));
+    eventually_blocking(TIMEOUT, || expect(&kubectl.ok("get pods,controllerrevisions -o name"), ""));
 }
 
 /// A pod of a ReplicaSet on the same node is given up when its grace is over, which shows that there was time for it.
@@ -93,7 +93,7 @@ fn stays_until_its_node_says_that_it_has_ended(cluster: &Cluster, kubectl: &Kube
     cluster.cut("w1");
     kubectl.ok("delete pod db-1 --wait=false");
     kubectl.ok(&format!("delete {} --wait=false --grace-period=4", web.trim()));
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let pods = kubectl.ok("get pods -o name");
         if pods.contains(web.trim()) { Err(pods) } else { Ok(()) }
     });
@@ -103,7 +103,7 @@ fn stays_until_its_node_says_that_it_has_ended(cluster: &Cluster, kubectl: &Kube
 
     cluster.mend("w1");
     kubectl.ok("delete deployment web");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         // For a moment there is none.
         let now = kubectl.ok("get pod db-1 --ignore-not-found -o jsonpath={.metadata.uid}");
         if now.is_empty() || now == before { Err(now) } else { Ok(()) }
@@ -149,7 +149,7 @@ impl Diary {
     /// happens, all other pods are ready and none is on its way out.
     fn tells(&mut self, expected: &[&str]) {
         // The watch tells with a delay. What it tells beyond that is found by the next look.
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let fresh = self.moves().split_off(self.told);
             if fresh == expected { Ok(()) } else { Err(format!("{fresh:?} instead of {expected:?}")) }
         });

@@ -11,7 +11,7 @@ use std::{
 
 use chaos_tests::{
     Cluster,
-    cluster::{Kubectl, PATIENCE},
+    cluster::{Kubectl, TIMEOUT},
     command::{run, succeed},
 };
 use serde_json::{Value, json};
@@ -94,7 +94,7 @@ fn every_kubectl_runs_programs_copies_files_and_forwards_ports() {
     proxies(&kubectl);
     hides_the_host(&kubectl);
     kubectl.ok("delete pod --all --now");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let left = machine::pods_on(&cluster, "w1");
         if left.is_empty() { Ok(()) } else { Err(left.join("\n")) }
     });
@@ -167,7 +167,7 @@ fn forward(kubectl: &Kubectl, target: &str, port: u16) -> (Background, u16) {
 
 fn ask(port: u16, path: &str) -> String {
     let mut connection = TcpStream::connect(("127.0.0.1", port)).expect("the forwarded port is open");
-    connection.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    connection.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     write!(connection, "GET {path} HTTP/1.1\r\nHost: forwarded\r\nConnection: close\r\n\r\n").expect("a request");
     let mut answer = String::new();
     connection.read_to_string(&mut answer).expect("an answer");
@@ -249,7 +249,7 @@ impl Output {
     fn until(&self, text: &str) -> String {
         let mut said = String::new();
         while !said.contains(text) {
-            match self.0.recv_timeout(PATIENCE) {
+            match self.0.recv_timeout(TIMEOUT) {
                 Ok(piece) => said.push_str(&String::from_utf8_lossy(&piece)),
                 Err(error) => panic!("kubectl did not say {text:?}: {error}: {said:?}"),
             }
@@ -274,7 +274,7 @@ fn refuses(kubectl: &Kubectl) {
     let nobody = kubectl.fails("exec nobody -- ls");
     assert!(nobody.contains("pods \"nobody\" not found"), "{nobody}");
     kubectl.ok("run absent --image=127.0.0.1:1/no/such:image");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = kubectl.fails("exec absent -- ls");
         if said.contains("container not found (\"absent\")") { Ok(()) } else { Err(said) }
     });

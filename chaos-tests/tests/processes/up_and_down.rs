@@ -4,7 +4,7 @@ use std::{os::unix::fs::PermissionsExt, process::Command};
 
 use chaos_tests::{
     Cluster,
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     command::{run, succeed},
 };
 use nix::sys::signal::Signal;
@@ -150,7 +150,7 @@ fn etcdctl_sees_leases_watches_and_transactions_survive_the_leader() {
         let mut command = cluster.etcdctl_command(arguments);
         run(command.env("ETCDCTL_ENDPOINTS", survivors.join(",")))
     };
-    testing::eventually_blocking(PATIENCE, || {
+    testing::eventually_blocking(TIMEOUT, || {
         let said = etcdctl(&["lease", "timetolive", &lease, "--keys"]);
         if said.success && said.out.contains("/leased") { Ok(()) } else { Err(said.all()) }
     });

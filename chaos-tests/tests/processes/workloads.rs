@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fs};
 
 use chaos_tests::{
     Cluster,
-    cluster::{Kubectl, PATIENCE},
+    cluster::{Kubectl, TIMEOUT},
 };
 use nix::sys::signal::Signal;
 use testing::eventually_blocking;
@@ -56,7 +56,7 @@ spec:
 "#;
     kubectl.with_input("apply -f -", job);
     for share in [5, 20] {
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let succeeded = kubectl.ok("get job many -o jsonpath={.status.succeeded}");
             if succeeded.parse::<u32>().is_ok_and(|count| count >= share) { Ok(()) } else { Err(succeeded) }
         });
@@ -134,7 +134,7 @@ fn a_deleted_job_takes_its_pods_with_it(kubectl: &Kubectl) {
     kubectl.ok("create job endless --image=kontiki.io/demo:1 -- /demo sleep 3600");
     kubectl.ok("wait --for=jsonpath={.status.ready}=1 job/endless --timeout=60s");
     kubectl.ok("delete job endless");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let left = kubectl.ok("get pods -l job-name=endless -o name");
         if left.is_empty() { Ok(()) } else { Err(left) }
     });
@@ -152,7 +152,7 @@ fn daemons_run_on_every_worker_and_roll(kubectl: &Kubectl) {
     };
     let workers = BTreeSet::from(["w1".to_owned(), "w2".to_owned()]);
     let runs_everywhere = |image: &str| {
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let (nodes, images) = (of_pods("spec.nodeName"), of_pods("spec.containers[0].image"));
             let everywhere = nodes.len() == 2 && nodes.iter().cloned().collect::<BTreeSet<_>>() == workers;
             if everywhere && images.iter().all(|one| one == image) {
@@ -202,9 +202,9 @@ spec:
     assert_eq!(begun(), Vec::<String>::new());
     let patch = r#"--patch={"spec":{"suspend":false}}"#;
     kubectl.ok(&format!("patch cronjob tick --type=merge {patch}"));
-    let name = eventually_blocking(PATIENCE, || begun().first().cloned().ok_or("none has begun"));
+    let name = eventually_blocking(TIMEOUT, || begun().first().cloned().ok_or("none has begun"));
     kubectl.ok(&format!("wait --for=condition=complete job/{name} --timeout=60s"));
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let status = kubectl.ok("get cronjob tick -o jsonpath={.status}");
         let told = status.contains("lastScheduleTime") && status.contains("lastSuccessfulTime");
         if told { Ok(()) } else { Err(status) }

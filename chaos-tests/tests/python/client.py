@@ -18,14 +18,14 @@ from kubernetes.dynamic.exceptions import ConflictError, NotFoundError
 from kubernetes.stream import portforward, stream
 
 NAMESPACE = "python"
-PATIENCE = 60
+TIMEOUT = 60
 
 core = apps = api = None
 
 
 def eventually(check):
     """Looks until the condition holds."""
-    end = time.monotonic() + PATIENCE
+    end = time.monotonic() + TIMEOUT
     while not check():
         assert time.monotonic() < end, f"in vain: {check}"
         time.sleep(0.05)
@@ -223,7 +223,7 @@ def watches():
     watcher, seen = watch.Watch(), []
     for event in watcher.stream(
         core.list_namespaced_config_map, NAMESPACE, resource_version=start, field_selector="metadata.name=seen",
-        timeout_seconds=PATIENCE,
+        timeout_seconds=TIMEOUT,
     ):
         seen.append((event["type"], event["object"].data["a"]))
         if event["type"] == "DELETED":
@@ -259,7 +259,7 @@ def dynamic_client():
         assert refusal.status == 409 and json.loads(refusal.body)["reason"] == "Conflict", refusal
     names = [item.metadata.name for item in maps.get(namespace=NAMESPACE, label_selector="parity").items]
     assert names == ["page-0", "page-2", "page-4", "page-6"], names
-    for event in maps.watch(namespace=NAMESPACE, name="dynamic", timeout=PATIENCE):
+    for event in maps.watch(namespace=NAMESPACE, name="dynamic", timeout=TIMEOUT):
         assert event["object"].metadata.name == "dynamic" and event["type"] == "ADDED"
         break
     maps.delete(name="dynamic", namespace=NAMESPACE)
@@ -315,7 +315,7 @@ def custom_objects():
     listed = custom.list_namespaced_custom_object(*where)
     assert [item["metadata"]["name"] for item in listed["items"]] == ["one"] and listed["kind"] == "ShirtList"
     assert len(custom.list_cluster_custom_object("python.example.com", "v1", "shirts")["items"]) == 1
-    for event in watch.Watch().stream(custom.list_namespaced_custom_object, *where, timeout_seconds=PATIENCE):
+    for event in watch.Watch().stream(custom.list_namespaced_custom_object, *where, timeout_seconds=TIMEOUT):
         assert event["type"] == "ADDED" and event["object"]["metadata"]["name"] == "one"
         break
     custom.delete_namespaced_custom_object(*where, "one")
@@ -413,8 +413,8 @@ def pods():
     assert run("sh", "-c", "echo out; echo err >&2").splitlines() in (["out", "err"], ["err", "out"])
     shell = run("sh", stdin=True, _preload_content=False)
     shell.write_stdin("echo $((6 * 7)); exit 3\n")
-    assert shell.readline_stdout(timeout=PATIENCE) == "42"
-    shell.run_forever(timeout=PATIENCE)
+    assert shell.readline_stdout(timeout=TIMEOUT) == "42"
+    shell.run_forever(timeout=TIMEOUT)
     assert shell.returncode == 3
     forward = portforward(core.connect_get_namespaced_pod_portforward, "web", "default", ports="8080")
     connection = forward.socket(8080)

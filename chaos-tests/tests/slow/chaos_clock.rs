@@ -5,7 +5,7 @@ use std::{path::PathBuf, process::Stdio};
 use chaos_tests::{
     Cluster,
     chaos::{guard_of, is_whole},
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     command::run,
 };
 use jiff::{SignedDuration, Timestamp};
@@ -52,7 +52,7 @@ fn clocks_that_are_wrong_lose_nothing_and_begin_no_job_twice() {
     for with_guard in [true, false] {
         let flags = ["run", "--faults", "clock-skew", "--for", "120s", "--interval", "100ms"];
         let mut chaos = cluster.chaos(&flags).stdout(Stdio::null()).spawn().expect("it starts");
-        eventually_blocking(PATIENCE, || match clock_files(&cluster).iter().all(|file| file.exists()) {
+        eventually_blocking(TIMEOUT, || match clock_files(&cluster).iter().all(|file| file.exists()) {
             true => Ok(()),
             false => Err("no clock is moved"),
         });
@@ -77,7 +77,7 @@ fn clock_files(cluster: &Cluster) -> Vec<PathBuf> {
 /// No clock is moved, and masters as well as the agent say what time it is.
 fn clocks_are_right(cluster: &Cluster) {
     // Whoever heals forgets a fault after the clocks are right.
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let files = clock_files(cluster).into_iter().chain([cluster.dir().join("chaos/injected.json")]);
         let left: Vec<PathBuf> = files.filter(|file| file.exists()).collect();
         if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
@@ -90,8 +90,8 @@ fn clocks_are_right(cluster: &Cluster) {
     };
     for (master, _) in cluster.masters() {
         let made = "create configmap clock --dry-run=server -o jsonpath={.metadata.creationTimestamp}";
-        eventually_blocking(PATIENCE, || right(&kubectl.against(&master).ok(made)));
+        eventually_blocking(TIMEOUT, || right(&kubectl.against(&master).ok(made)));
     }
     let renewed = "get lease -n kube-node-lease w1 -o jsonpath={.spec.renewTime}";
-    eventually_blocking(PATIENCE, || right(&kubectl.ok(renewed)));
+    eventually_blocking(TIMEOUT, || right(&kubectl.ok(renewed)));
 }

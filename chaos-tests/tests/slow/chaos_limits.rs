@@ -5,7 +5,7 @@ use std::{fs, path::PathBuf, process::Command};
 use chaos_tests::{
     Cluster,
     chaos::{guard_of, is_whole, refused},
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     command::{Said, run},
 };
 use nix::sys::signal::{Signal, kill};
@@ -40,7 +40,7 @@ fn a_master_that_is_short_of_descriptors_memory_or_writes_costs_nothing() {
         cluster.chaos(&flags).stdout(std::process::Stdio::null()).spawn().expect("it starts")
     };
     let mut run_of = chaos("limit-descriptors");
-    eventually_blocking(PATIENCE, || if limits(&cluster) == limit { Err("no limit is lowered") } else { Ok(()) });
+    eventually_blocking(TIMEOUT, || if limits(&cluster) == limit { Err("no limit is lowered") } else { Ok(()) });
     kill(guard_of(run_of.id()), Signal::SIGKILL).expect("the guard is killed");
     run_of.kill().expect("it is killed");
     run_of.wait().expect("it has ended");
@@ -51,12 +51,12 @@ fn a_master_that_is_short_of_descriptors_memory_or_writes_costs_nothing() {
 
     let mut run_of = chaos("slow-disk");
     let group = groups(&cluster).pop().expect("a group's place");
-    eventually_blocking(PATIENCE, || if group.exists() { Ok(()) } else { Err("no disk is slow") });
+    eventually_blocking(TIMEOUT, || if group.exists() { Ok(()) } else { Err("no disk is slow") });
     run_of.kill().expect("it is killed");
     run_of.wait().expect("it has ended");
     let recorded = cluster.dir().join("chaos/injected.json");
     let is_healed = || !group.exists() && !recorded.exists();
-    eventually_blocking(PATIENCE, || if is_healed() { Ok(()) } else { Err("the guard has not healed") });
+    eventually_blocking(TIMEOUT, || if is_healed() { Ok(()) } else { Err("the guard has not healed") });
     nothing_is_short(&cluster, &limit);
 
     // Where the kernel's groups are not to be had, that is said before anything is done.

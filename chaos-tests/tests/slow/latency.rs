@@ -10,7 +10,7 @@ use std::{
 
 use chaos_tests::{
     Cluster,
-    cluster::{Kubectl, PATIENCE},
+    cluster::{Kubectl, TIMEOUT},
     command::run,
 };
 use nix::sys::signal::Signal;
@@ -45,14 +45,14 @@ fn three_masters_start_stay_up_and_fail_over_at_round_trips_of_150_and_300_ms() 
         let leader = cluster.leader();
         let killed = Instant::now();
         kill(&cluster, &leader);
-        eventually_blocking(PATIENCE, || write(&kubectl));
+        eventually_blocking(TIMEOUT, || write(&kubectl));
         eprintln!("{round_trip} ms: kubectl wrote {:?} after the leader was killed", killed.elapsed());
 
         // Without its data it has to join as a new member.
         let before = member_ids(&cluster);
         fs::remove_dir_all(cluster.host_dir(&leader, "server").join("data")).expect("its data");
         cluster.kontiki("up", &[]);
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let now = member_ids(&cluster);
             if now.len() == 3 && now != before { Ok(()) } else { Err(format!("the members are {now:?}")) }
         });
@@ -62,7 +62,7 @@ fn three_masters_start_stay_up_and_fail_over_at_round_trips_of_150_and_300_ms() 
 /// No request fails, no election takes place and the node stays ready.
 fn stays_up(cluster: &Cluster, kubectl: &Kubectl) {
     let ready = r#"get node w1 -o jsonpath={.status.conditions[?(@.type=="Ready")].status}"#;
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = run(&mut kubectl.command(ready));
         if said.out == "True" { Ok(()) } else { Err(said.all()) }
     });
@@ -81,7 +81,7 @@ fn write(kubectl: &Kubectl) -> Result<(), String> {
 }
 
 fn etcdctl(cluster: &Cluster, arguments: &[&str]) -> Value {
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = run(cluster.etcdctl_command(arguments).args(["-w", "json"]));
         serde_json::from_str(&said.out).map_err(|_| said.all())
     })
@@ -98,7 +98,7 @@ fn member_ids(cluster: &Cluster) -> Vec<Value> {
 
 fn kill(cluster: &Cluster, master: &str) {
     cluster.signal(master, "server", Signal::SIGKILL);
-    eventually_blocking(PATIENCE, || if cluster.runs(master, "server") { Err("it still runs") } else { Ok(()) });
+    eventually_blocking(TIMEOUT, || if cluster.runs(master, "server") { Err("it still runs") } else { Ok(()) });
 }
 
 /// Delays the packets that one host sends, until it is dropped.

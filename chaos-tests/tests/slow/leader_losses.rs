@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use chaos_tests::{Cluster, chaos::all_serve, cluster::PATIENCE, command::run};
+use chaos_tests::{Cluster, chaos::all_serve, cluster::TIMEOUT, command::run};
 use kontiki::chaos::{Acknowledged, History, Place, Writer};
 use nix::sys::signal::Signal;
 use testing::eventually_blocking;
@@ -121,7 +121,7 @@ fn lose_leaders(how: &str, rounds: usize, lose: impl Fn(&Cluster, &str), heal: i
 
 fn goes_on(etcd: &Writer, api: &Writer) {
     let goal = (etcd.acknowledged() + WRITES_AFTER, api.acknowledged() + WRITES_AFTER);
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let done = (etcd.acknowledged(), api.acknowledged());
         if done.0 >= goal.0 && done.1 >= goal.1 {
             Ok(())
@@ -138,7 +138,7 @@ fn all_there(history: &History, is_there: impl Fn(&str) -> bool) {
 
 /// All members hold the same: equal hashes at an equal revision.
 fn same_revision_everywhere(cluster: &Cluster) {
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = run(&mut cluster.etcdctl_command(&["endpoint", "hashkv", "-w", "fields"]));
         let hashes: std::collections::BTreeSet<&str> =
             said.out.lines().filter(|line| line.contains("\"Hash\"")).collect();

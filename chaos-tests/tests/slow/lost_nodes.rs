@@ -8,7 +8,7 @@ use std::{
 
 use chaos_tests::{
     Cluster,
-    cluster::{Kubectl, PATIENCE},
+    cluster::{Kubectl, TIMEOUT},
 };
 use serde_json::json;
 use testing::eventually_blocking;
@@ -68,7 +68,7 @@ fn a_fenced_pod_moves_without_overlap_and_another_waits_for_the_out_of_service_t
     let (fenced, plain) = (Set::create(&kubectl, "fenced", true), Set::create(&kubectl, "plain", false));
     kubectl.ok("uncordon w2");
     kubectl.ok("wait --for=condition=kontiki.io/FenceArmed pod/fenced-0 --timeout=60s");
-    let (old_fenced, old_plain) = eventually_blocking(PATIENCE, || match (fenced.processes(), plain.processes()) {
+    let (old_fenced, old_plain) = eventually_blocking(TIMEOUT, || match (fenced.processes(), plain.processes()) {
         (fenced, plain) if fenced.len() == 1 && plain.len() == 1 => Ok((fenced, plain)),
         other => Err(format!("{other:?}")),
     });

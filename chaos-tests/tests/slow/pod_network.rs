@@ -4,7 +4,7 @@ use std::process::Command;
 
 use chaos_tests::{
     Cluster,
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     command::{run, succeed},
 };
 use testing::eventually_blocking;
@@ -30,14 +30,14 @@ fn services_work_through_vxlan_and_after_their_rules_were_removed() {
     let master = cluster.masters().swap_remove(0).0;
     let works = || {
         for node in ["w1", "w2"] {
-            eventually_blocking(PATIENCE, || {
+            eventually_blocking(TIMEOUT, || {
                 let said = run(&mut kubectl.command(&format!("get --raw /api/v1/nodes/{node}/proxy/network")));
                 let is_well = said.out.contains(r#""path":"vxlan""#) && said.out.matches(r#""ok":true"#).count() == 3;
                 if is_well { Ok(()) } else { Err(said.all()) }
             });
         }
         for (host, target) in [("w1", &service), (master.as_str(), &node_port)] {
-            eventually_blocking(PATIENCE, || {
+            eventually_blocking(TIMEOUT, || {
                 let said =
                     run(&mut on(&cluster, host, &format!("curl -sS --noproxy '*' --max-time 2 http://{target}/")));
                 if said.out.contains("pod: web") { Ok(()) } else { Err(said.all()) }
@@ -65,7 +65,7 @@ fn a_firewall_is_reported_with_the_rule_that_cures_it() {
         kubectl.ok(&format!(r#"get node {node} -o jsonpath={{.status.conditions[?(@.type=="{kind}")].{field}}}"#))
     };
     let has_event = |reason: &str| {
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let events =
                 kubectl.ok(&format!("get events --field-selector=involvedObject.name=w1,reason={reason} -o name"));
             if events.is_empty() { Err(format!("no Event {reason}")) } else { Ok(()) }

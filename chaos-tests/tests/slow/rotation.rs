@@ -9,7 +9,7 @@ use std::{
 
 use chaos_tests::{
     Cluster,
-    cluster::{Kubectl, PATIENCE},
+    cluster::{Kubectl, TIMEOUT},
     command::{run, succeed},
 };
 use nix::sys::signal::Signal;
@@ -24,11 +24,11 @@ fn text(path: &Path) -> &str {
 
 fn stop(cluster: &Cluster, host: &str, role: &str) {
     cluster.signal(host, role, Signal::SIGTERM);
-    eventually_blocking(PATIENCE, || if cluster.runs(host, role) { Err("it runs") } else { Ok(()) });
+    eventually_blocking(TIMEOUT, || if cluster.runs(host, role) { Err("it runs") } else { Ok(()) });
 }
 
 fn until_ok(kubectl: &Kubectl, words: &str) -> String {
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let said = run(&mut kubectl.command(words));
         if said.success { Ok(said.out) } else { Err(said.all()) }
     })
@@ -135,7 +135,7 @@ fn the_service_account_key(cluster: &Cluster) {
         "metadata": { "name": "stored", "annotations": { "kubernetes.io/service-account.name": "default" } } });
     kubectl.with_input("create -f -", &secret.to_string());
     let stored = || kubectl.ok("get secret stored -o jsonpath={.data.token}");
-    let old_stored = eventually_blocking(PATIENCE, || Some(stored()).filter(|it| !it.is_empty()).ok_or("no token"));
+    let old_stored = eventually_blocking(TIMEOUT, || Some(stored()).filter(|it| !it.is_empty()).ok_or("no token"));
     kubectl.ok("run early --image=kontiki.io/demo:1");
     kubectl.ok("wait pod early --for=condition=Ready --timeout=60s");
     let old = token();
@@ -189,7 +189,7 @@ fn the_cas(cluster: &Cluster) {
     let new = authority("m1", "server", files[0]);
     let extension =
         "get configmap -n kube-system extension-apiserver-authentication -o jsonpath={.data.client-ca-file}";
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let copies = [published(), kubectl.ok(extension), authority("w2", "agent", files[0])];
         if copies.iter().all(|copy| *copy == new) { Ok(()) } else { Err(format!("{copies:?}")) }
     });
@@ -216,7 +216,7 @@ fn interrupt(cluster: &Cluster, flags: &[&str], prefix: &str) -> bool {
     let (before, mut command) = (rows(), Command::new(program()));
     command.arg("rotate").args(flags).arg("--dir").arg(cluster.dir()).stdout(Stdio::null());
     let mut child = command.spawn().expect("the command starts");
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let has_ended = child.try_wait().expect("it can be waited for").is_some();
         if has_ended || rows() != before { Ok(()) } else { Err("it has changed nothing") }
     });
@@ -235,7 +235,7 @@ fn an_interrupted_rotation_is_completed_and_a_node_that_missed_one_joins_again()
     kubectl.with_input("create --validate=false -f -", &(0..400).map(secret).collect::<String>());
     let data_keys =
         || cluster.etcdctl(&["get", "--prefix", "--keys-only", "/kontiki/keys/"]).split_whitespace().count();
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         interrupt(&cluster, &["secrets-key"], "/kontiki/keys/");
         if data_keys() == 2 { Ok(()) } else { Err("it was too quick to be interrupted") }
     });
@@ -259,7 +259,7 @@ fn an_interrupted_rotation_is_completed_and_a_node_that_missed_one_joins_again()
     for node in ["w1", "w2"] {
         until_ok(&kubectl, &format!("get --raw /api/v1/nodes/{node}/proxy/pods"));
         let trusted = cluster.host_dir(node, "agent").join("pki/cluster-ca.crt");
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             if fs::read_to_string(&trusted).is_ok_and(|it| !it.contains(&old)) {
                 Ok(())
             } else {

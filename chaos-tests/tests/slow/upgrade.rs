@@ -12,7 +12,7 @@ use std::{
 
 use chaos_tests::{
     Cluster,
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     command::{run, succeed},
     offline::close_network,
 };
@@ -152,7 +152,7 @@ impl Upgrade {
     fn writes_continue(&self) {
         for writer in &self.writers {
             let goal = writer.acknowledged() + WRITES;
-            eventually_blocking(PATIENCE, || (writer.acknowledged() >= goal).then_some(()).ok_or("a writer is stuck"));
+            eventually_blocking(TIMEOUT, || (writer.acknowledged() >= goal).then_some(()).ok_or("a writer is stuck"));
         }
     }
 
@@ -162,7 +162,7 @@ impl Upgrade {
 
     fn stop(&self, host: &str, role: &str, signal: Signal) {
         self.cluster.signal(host, role, signal);
-        eventually_blocking(PATIENCE, || (!self.cluster.runs(host, role)).then_some(()).ok_or("it still runs"));
+        eventually_blocking(TIMEOUT, || (!self.cluster.runs(host, role)).then_some(()).ok_or("it still runs"));
         self.writes_continue();
     }
 
@@ -176,7 +176,7 @@ impl Upgrade {
         self.install(program);
         self.cluster.kontiki("up", &[]);
         assert_eq!(self.file_of(host, role), fs::canonicalize(program).expect("the program exists"));
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let members = self.members()?;
             let all_vote = members.len() == MASTERS.len() && members.iter().all(|member| member["isLearner"] != true);
             all_vote.then_some(()).ok_or(format!("{members:?}"))
@@ -197,7 +197,7 @@ impl Upgrade {
 
     /// Transfers leadership to a master.
     fn lead(&self, master: &str) {
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             if self.cluster.leader() == master {
                 return Ok(());
             }
@@ -221,7 +221,7 @@ impl Upgrade {
         let data = self.cluster.host_dir(follower, "server").join("data");
         fs::remove_dir_all(&data).expect("the follower loses its data");
         self.start(follower, "server", &follower_program);
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             data.join("state.snapshot").exists().then_some(()).ok_or("no snapshot arrived")
         });
         self.hashes_agree();
@@ -244,7 +244,7 @@ impl Upgrade {
     fn hashes_agree(&self) {
         let response = self.cluster.etcdctl(&["put", "/upgrade/marker", "", "-w", "json"]);
         let revision = serde_json::from_str::<Value>(&response).expect("JSON")["header"]["revision"].to_string();
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let hashkv = ["endpoint", "hashkv", "--rev", &revision, "-w", "fields"];
             let said = run(&mut self.cluster.etcdctl_command(&hashkv));
             let hashes: Vec<&str> = said.out.lines().filter(|line| line.contains("\"Hash\"")).collect();

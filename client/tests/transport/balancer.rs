@@ -22,7 +22,7 @@ use tower::ServiceExt;
 use crate::master::{Authority, Master};
 
 /// Far longer than anything here takes on a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Cluster {
     balancer: Balancer,
@@ -45,7 +45,7 @@ async fn cluster(count: usize) -> Cluster {
 impl Cluster {
     async fn send(&self, method: Method, path: &str) -> Result<String, client::balancer::Error> {
         let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
-        let answer = timeout(PATIENCE, self.balancer.clone().oneshot(request)).await.unwrap()?;
+        let answer = timeout(TIMEOUT, self.balancer.clone().oneshot(request)).await.unwrap()?;
         let body = answer.into_body().collect().await.unwrap().to_bytes();
         Ok(String::from_utf8(body.to_vec()).unwrap())
     }
@@ -66,7 +66,7 @@ impl Cluster {
 }
 
 async fn eventually(condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !condition() {
         assert!(Instant::now() < deadline);
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -84,7 +84,7 @@ async fn requests_stick_to_a_master_and_move_when_it_is_killed() {
     cluster.master(first).kill();
     let begin = Instant::now();
     assert_ne!(cluster.name().await, first);
-    assert!(begin.elapsed() < PATIENCE / 4, "a killed master is noticed by its broken connection");
+    assert!(begin.elapsed() < TIMEOUT / 4, "a killed master is noticed by its broken connection");
 }
 
 #[tokio::test]
@@ -98,7 +98,7 @@ async fn a_stream_to_a_frozen_master_is_cut() {
     // The stream itself still drips, but the prober gets no answer any more.
     cluster.master(first).freeze();
     let cut = async { while body.frame().await.is_some_and(|frame| frame.is_ok()) {} };
-    timeout(PATIENCE, cut).await.unwrap();
+    timeout(TIMEOUT, cut).await.unwrap();
     assert_ne!(cluster.name().await, first);
 }
 
@@ -116,7 +116,7 @@ async fn a_read_in_flight_is_repeated_and_a_write_is_not() {
     let (read, write) = (send(Method::GET), send(Method::POST));
     eventually(|| counted.load(Ordering::SeqCst) == 2).await;
     cluster.master(first).kill();
-    let error = timeout(PATIENCE, write).await.unwrap().unwrap().unwrap_err();
+    let error = timeout(TIMEOUT, write).await.unwrap().unwrap().unwrap_err();
     assert!(matches!(error, client::balancer::Error::Broken { address, .. } if address == first), "{error}");
     let other = cluster.masters.iter().find(|master| master.address != first).unwrap();
     eventually(|| other.counted.load(Ordering::SeqCst) == 1).await;

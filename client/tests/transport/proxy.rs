@@ -14,12 +14,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::master::{Authority, Master};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn connect(authority: &Authority, proxy: SocketAddr) -> TlsStream<TcpStream> {
     let stream = TcpStream::connect(proxy).await.unwrap();
     let name = ServerName::try_from("kubernetes").unwrap();
-    timeout(PATIENCE, TlsConnector::from(authority.client()).connect(name, stream)).await.unwrap().unwrap()
+    timeout(TIMEOUT, TlsConnector::from(authority.client()).connect(name, stream)).await.unwrap().unwrap()
 }
 
 /// Which master is behind a connection.
@@ -28,7 +28,7 @@ async fn name(stream: &mut TlsStream<TcpStream>) -> SocketAddr {
     let mut answer = Vec::new();
     // The only line that ends so is the body.
     while !answer.ends_with(b"\n") || answer.ends_with(b"\r\n") {
-        let count = timeout(PATIENCE, stream.read_buf(&mut answer)).await.unwrap().unwrap();
+        let count = timeout(TIMEOUT, stream.read_buf(&mut answer)).await.unwrap().unwrap();
         assert_ne!(count, 0, "the connection ended");
     }
     let answer = String::from_utf8(answer).unwrap();
@@ -52,14 +52,14 @@ async fn connections_reach_a_living_master_and_are_cut_from_a_dead_one() {
     masters[at].freeze();
     let mut rest = Vec::new();
     // An error or an end, but soon.
-    timeout(PATIENCE, stream.read_to_end(&mut rest)).await.unwrap().ok();
+    timeout(TIMEOUT, stream.read_to_end(&mut rest)).await.unwrap().ok();
     let mut stream = connect(&authority, proxy).await;
     assert_ne!(name(&mut stream).await, first);
 
     masters[1 - at].kill();
-    timeout(PATIENCE, stream.read_to_end(&mut rest)).await.unwrap().ok();
+    timeout(TIMEOUT, stream.read_to_end(&mut rest)).await.unwrap().ok();
     stop.cancel();
-    timeout(PATIENCE, running).await.unwrap().unwrap();
+    timeout(TIMEOUT, running).await.unwrap().unwrap();
 }
 
 #[tokio::test]
@@ -76,6 +76,6 @@ async fn an_idle_proxy_ends_by_itself_but_not_while_someone_is_connected() {
     tokio::time::sleep(idle * 2).await;
     assert_eq!(name(&mut stream).await, master.address);
     drop(stream);
-    timeout(PATIENCE, running).await.unwrap().unwrap();
+    timeout(TIMEOUT, running).await.unwrap().unwrap();
     stop.cancel();
 }

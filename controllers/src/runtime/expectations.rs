@@ -14,7 +14,7 @@ use crate::framework::Item;
 use crate::framework::caches::Caches;
 
 /// A watch that lags by more than this is broken, and acting late is better than never.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the cache has to show.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub(super) struct Expectations {
 impl Expectations {
     pub(super) fn add(&self, item: &Item, expected: Vec<Expected>) {
         if !expected.is_empty() {
-            self.open.lock().insert(item.clone(), (Instant::now() + PATIENCE, expected));
+            self.open.lock().insert(item.clone(), (Instant::now() + TIMEOUT, expected));
         }
     }
 

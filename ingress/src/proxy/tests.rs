@@ -36,7 +36,7 @@ use crate::table::{
     Action, Backend, Forward, Host, Listener, Match, PathChange, PathMatch, Protocol, Rule, ServerName, VirtualHost,
 };
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 type TestBody = UnsyncBoxBody<Bytes, io::Error>;
 
@@ -145,7 +145,7 @@ struct Reply {
 impl Reply {
     async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Self {
         let mut text = String::new();
-        timeout(PATIENCE, stream.read_to_string(&mut text)).await.unwrap().unwrap();
+        timeout(TIMEOUT, stream.read_to_string(&mut text)).await.unwrap().unwrap();
         let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no response: {text:?}"));
         Self { status: head[9..12].parse().unwrap(), head: head.to_ascii_lowercase(), body: body.to_owned() }
     }
@@ -178,7 +178,7 @@ async fn send(address: SocketAddr, text: &str) -> Reply {
 async fn read_until(stream: &mut TcpStream, end: &str) -> String {
     let mut text = String::new();
     while !text.ends_with(end) {
-        text.push(timeout(PATIENCE, stream.read_u8()).await.unwrap().unwrap().into());
+        text.push(timeout(TIMEOUT, stream.read_u8()).await.unwrap().unwrap().into());
     }
     text
 }
@@ -274,6 +274,6 @@ impl Echo {
     async fn has_got(&self, requests: u64) {
         let check =
             async || (self.requests.load(Ordering::Relaxed) >= requests).then_some(()).ok_or("too few requests");
-        eventually(PATIENCE, check).await;
+        eventually(TIMEOUT, check).await;
     }
 }

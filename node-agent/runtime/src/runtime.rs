@@ -249,11 +249,11 @@ pub fn protect_from_oom_killer(pid: u32) {
     }
 }
 
-/// Waits at most `patience` for the end of a container.
-async fn ended(pod: &Pod, id: &str, patience: Duration) -> Result<Option<Exit>, Error> {
+/// Waits at most `timeout` for the end of a container.
+async fn ended(pod: &Pod, id: &str, timeout: Duration) -> Result<Option<Exit>, Error> {
     let mut state = pod.watch(id)?;
     let wait = state.wait_for(|state| matches!(state, ContainerState::Exited(_)));
-    match tokio::time::timeout(patience, wait).await {
+    match tokio::time::timeout(timeout, wait).await {
         Ok(Ok(state)) => match &*state {
             ContainerState::Exited(exit) => Ok(Some(exit.clone())),
             ContainerState::Created | ContainerState::Running { .. } => Ok(None),

@@ -8,7 +8,7 @@ use node_agent::Options;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use super::{Host, NODE, PATIENCE, demo, has_phase, on_a_host};
+use super::{Host, NODE, TIMEOUT, demo, has_phase, on_a_host};
 
 const CRITICAL: i32 = 2_000_000_000;
 
@@ -50,7 +50,7 @@ async fn evicted(host: &Host, name: &str) -> String {
 }
 
 async fn wait_for(what: &str, holds: impl Fn() -> bool) {
-    testing::eventually(PATIENCE, async || if holds() { Ok(()) } else { Err(format!("waiting for {what}")) }).await;
+    testing::eventually(TIMEOUT, async || if holds() { Ok(()) } else { Err(format!("waiting for {what}")) }).await;
 }
 
 #[test]

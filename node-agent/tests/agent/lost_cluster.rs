@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use testing::eventually;
 
-use crate::{Host, PATIENCE, demo, is_ready, on_a_host, path};
+use crate::{Host, TIMEOUT, demo, is_ready, on_a_host, path};
 
 const NODE: &str = "/api/v1/nodes/n1";
 const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/n1";
@@ -26,7 +26,7 @@ async fn serves(host: &Host, name: &str) -> bool {
 }
 
 async fn until(what: &str, holds: impl AsyncFn() -> bool) {
-    eventually(PATIENCE, async || if holds().await { Ok(()) } else { Err(what) }).await;
+    eventually(TIMEOUT, async || if holds().await { Ok(()) } else { Err(what) }).await;
 }
 
 #[test]

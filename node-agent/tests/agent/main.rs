@@ -27,7 +27,7 @@ use fake_api::FakeApi;
 
 const NODE: &str = "n1";
 const ADDRESS: &str = "192.168.77.1";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An agent and what it needs. Everything on the machine goes when the test calls `end`.
 struct Host {
@@ -152,7 +152,7 @@ impl Host {
                 return pod;
             }
             let reasons = self.api.reasons(name);
-            assert!(begun.elapsed() < PATIENCE, "pod {name} never was {what}: {pod:#} {reasons:?}");
+            assert!(begun.elapsed() < TIMEOUT, "pod {name} never was {what}: {pod:#} {reasons:?}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -232,7 +232,7 @@ fn a_pod_runs_serves_survives_the_agent_and_ends() {
         host.until("web", "gone", Value::is_null).await;
         assert!(tokio::net::TcpStream::connect((ip, 8080)).await.is_err());
         let logs = host.dir.path().join("log/pods/shop_web_uid-of-web");
-        testing::eventually(PATIENCE, async || if logs.exists() { Err("the logs stay") } else { Ok(()) }).await;
+        testing::eventually(TIMEOUT, async || if logs.exists() { Err("the logs stay") } else { Ok(()) }).await;
 
         // A pod whose object vanishes while no agent runs is ended by the next one.
         host.stop().await;
@@ -241,7 +241,7 @@ fn a_pod_runs_serves_survives_the_agent_and_ends() {
         host.start();
         let begun = tokio::time::Instant::now();
         while tokio::net::TcpStream::connect((ip, 8080)).await.is_ok() {
-            assert!(begun.elapsed() < PATIENCE, "the pod without an object goes on");
+            assert!(begun.elapsed() < TIMEOUT, "the pod without an object goes on");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         host.end().await;
@@ -327,7 +327,7 @@ fn the_node_is_registered_ready_and_alive() {
             if is_ready(&node) {
                 break node;
             }
-            assert!(begun.elapsed() < PATIENCE, "never ready: {node:#}");
+            assert!(begun.elapsed() < TIMEOUT, "never ready: {node:#}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         };
         assert_eq!(node["metadata"]["labels"]["kubernetes.io/hostname"], NODE);
@@ -336,7 +336,7 @@ fn the_node_is_registered_ready_and_alive() {
         let dead = json!({ "status": { "conditions": [{ "type": "Ready", "status": "Unknown" }] } });
         host.api.patch("/api/v1/nodes/n1", &dead).unwrap();
         while !is_ready(&host.api.get("/api/v1/nodes/n1").unwrap()) {
-            assert!(begun.elapsed() < PATIENCE, "the node stays unknown");
+            assert!(begun.elapsed() < TIMEOUT, "the node stays unknown");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         host.create("web", json!({ "containers": [demo(&["serve"])] }));
@@ -348,7 +348,7 @@ fn the_node_is_registered_ready_and_alive() {
         let lease = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/n1";
         let first = host.api.get(lease).unwrap()["spec"]["renewTime"].clone();
         while host.api.get(lease).unwrap()["spec"]["renewTime"] == first {
-            assert!(begun.elapsed() < PATIENCE, "the lease is not renewed");
+            assert!(begun.elapsed() < TIMEOUT, "the lease is not renewed");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         host.end().await;
@@ -385,7 +385,7 @@ fn hooks_and_probes_run_in_the_container() {
         host.until("good", "gone", Value::is_null).await;
         let begun = tokio::time::Instant::now();
         while !host.api.reasons("good").contains(&"FailedPreStopHook".to_owned()) {
-            assert!(begun.elapsed() < PATIENCE, "{:?}", host.api.reasons("good"));
+            assert!(begun.elapsed() < TIMEOUT, "{:?}", host.api.reasons("good"));
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         host.end().await;

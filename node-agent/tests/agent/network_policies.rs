@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use client::built_in::Component;
 use serde_json::json;
 
-use super::{Host, NODE, PATIENCE, demo, has_phase, on_a_host};
+use super::{Host, NODE, TIMEOUT, demo, has_phase, on_a_host};
 
 const POLICIES: &str = "/apis/networking.k8s.io/v1/namespaces/shop/networkpolicies";
 
@@ -23,7 +23,7 @@ fn table() -> Option<String> {
 }
 
 async fn has_event(host: &Host, name: &str, reason: &str) {
-    testing::eventually(PATIENCE, async || {
+    testing::eventually(TIMEOUT, async || {
         let reasons = host.api.reasons(name);
         if reasons.iter().any(|found| found == reason) { Ok(()) } else { Err(format!("no {reason} in {reasons:?}")) }
     })
@@ -46,13 +46,13 @@ fn an_agent_says_when_it_cannot_enforce_policies_and_keeps_pods_waiting() {
         host.api.serve_policies();
         has_event(&host, NODE, "NetworkPolicyRecovered").await;
         has_event(&host, "huge", "NetworkPolicyUnusable").await;
-        let name = testing::eventually(PATIENCE, async || table().ok_or("no table")).await;
+        let name = testing::eventually(TIMEOUT, async || table().ok_or("no table")).await;
 
         // The kernel lets no other process change a table that has an owner, and removes it with its owner.
         let mut owner = nft().arg("-i").stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
         writeln!(owner.stdin.as_ref().unwrap(), "delete {name}; add {name} {{ flags owner; }}").unwrap();
         let is_owned = || nft().arg("list ruleset").output().unwrap().stdout.windows(11).any(|it| it == b"flags owner");
-        testing::eventually(PATIENCE, async || if is_owned() { Ok(()) } else { Err("no owner") }).await;
+        testing::eventually(TIMEOUT, async || if is_owned() { Ok(()) } else { Err("no owner") }).await;
         host.create("late", pod);
         has_event(&host, "late", "FailedCreatePodSandBox").await;
         assert_eq!(host.pod("late")["status"]["phase"], "Pending");
@@ -64,7 +64,7 @@ fn an_agent_says_when_it_cannot_enforce_policies_and_keeps_pods_waiting() {
         assert!(table().is_some(), "the rules outlive the agent");
         host.disabled = Component::NetworkPolicy.into();
         host.start();
-        testing::eventually(PATIENCE, async || table().map_or(Ok(()), Err)).await;
+        testing::eventually(TIMEOUT, async || table().map_or(Ok(()), Err)).await;
         host.end().await;
     });
 }

@@ -74,13 +74,13 @@ impl Heard {
     }
 
     fn is_due(&self, timing: Timing, rank: u32, now: Instant) -> bool {
-        self.silent > self.patience(timing, rank)
+        self.silent > self.timeout(timing, rank)
             || now.saturating_duration_since(self.at)
                 > SILENCE_ON_THE_CLOCK_MAX.max(timing.election_max * 4) + head_start(timing, rank)
     }
 
     /// How long silence must last before the member of this rank stands for election.
-    fn patience(&self, timing: Timing, rank: u32) -> Duration {
+    fn timeout(&self, timing: Timing, rank: u32) -> Duration {
         let longest = SILENCE_MAX.max(timing.election_max * 5 / 2);
         let silence = if self.lost { Duration::ZERO } else { self.pause * PAUSES };
         silence.clamp(timing.election_max, longest) + head_start(timing, rank)
@@ -294,19 +294,19 @@ mod tests {
     }
 
     #[test]
-    fn patience_follows_how_regularly_the_leader_was_heard() {
+    fn timeout_follows_how_regularly_the_leader_was_heard() {
         let timing = Timing::default();
         let ms = Duration::from_millis;
         let regular = heard_every(&[40; 50]);
-        assert_eq!(regular.patience(timing, 0), ms(200));
-        assert_eq!(regular.patience(timing, 2), ms(280));
+        assert_eq!(regular.timeout(timing, 0), ms(200));
+        assert_eq!(regular.timeout(timing, 2), ms(280));
         let mut late = heard_every(&[40, 150, 40]);
-        assert!(late.patience(timing, 0) > ms(430));
+        assert!(late.timeout(timing, 0) > ms(430));
         late.lost = true;
-        assert_eq!(late.patience(timing, 0), ms(200), "a lost connection says enough");
+        assert_eq!(late.timeout(timing, 0), ms(200), "a lost connection says enough");
         let recovered = heard_every(&[&[150][..], &[40; 1000][..]].concat());
-        assert_eq!(recovered.patience(timing, 0), ms(200));
-        assert_eq!(heard_every(&[5000]).patience(timing, 0), SILENCE_MAX);
+        assert_eq!(recovered.timeout(timing, 0), ms(200));
+        assert_eq!(heard_every(&[5000]).timeout(timing, 0), SILENCE_MAX);
     }
 
     #[test]
@@ -314,8 +314,8 @@ mod tests {
         let ms = Duration::from_millis;
         let slow = Timing { election_min: ms(1500), election_max: ms(3000), ..Timing::default() };
         let heard = heard_every(&[40; 50]);
-        assert_eq!(heard.patience(slow, 0), ms(3000));
-        assert!(heard.patience(slow, 1) >= ms(3000 + 2 * 600), "two round trips for the first candidate");
+        assert_eq!(heard.timeout(slow, 0), ms(3000));
+        assert!(heard.timeout(slow, 1) >= ms(3000 + 2 * 600), "two round trips for the first candidate");
         assert!(!heard.is_due(slow, 0, heard.at + ms(2900)));
         let timeouts = [0, 2, 3, 4, 99].map(|terms| backed_off(Timing::default(), terms).election_max);
         assert_eq!(timeouts, [200, 200, 400, 800, 1600].map(ms));
@@ -334,7 +334,7 @@ mod tests {
         assert!(!asleep.is_due(timing, 0, asleep.at + ms(201)));
         // Its own pauses are no reason to be more patient with the leader.
         asleep.message(Vote::new_committed(1, 1), asleep.at + ms(200));
-        assert_eq!(asleep.patience(timing, 0), ms(200));
+        assert_eq!(asleep.timeout(timing, 0), ms(200));
         assert!(asleep.is_due(timing, 0, asleep.at + SILENCE_ON_THE_CLOCK_MAX + ms(1)));
     }
 
@@ -345,7 +345,7 @@ mod tests {
         heard.lost = true;
         wait(&mut heard, 900);
         heard.message(leader, heard.at + Duration::from_millis(900));
-        assert_eq!(heard.patience(Timing::default(), 0), Duration::from_millis(200));
+        assert_eq!(heard.timeout(Timing::default(), 0), Duration::from_millis(200));
     }
 
     #[test]
@@ -354,6 +354,6 @@ mod tests {
         let next = Vote::new_committed(2, 3);
         wait(&mut heard, 3000);
         heard.message(next, heard.at + Duration::from_secs(3));
-        assert_eq!(heard.patience(Timing::default(), 0), Duration::from_millis(200));
+        assert_eq!(heard.timeout(Timing::default(), 0), Duration::from_millis(200));
     }
 }

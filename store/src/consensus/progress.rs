@@ -7,7 +7,7 @@ use openraft::{Instant as _, rt::watch::WatchReceiver as _};
 use super::replica::Replica;
 
 /// Three of etcd's election timeouts.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// A learner this many entries behind is in sync: what it lacks is sent in a moment.
 const LAG_ENTRIES_MAX: u64 = 500;
 /// A member heard of within this time is alive.
@@ -60,6 +60,6 @@ impl Replica {
             let acknowledged = metrics.borrow_watched().last_quorum_acked;
             acknowledged.map_or(unknown, |at| at.elapsed())
         };
-        silence > PATIENCE.max(self.timing().election_max * 3)
+        silence > TIMEOUT.max(self.timing().election_max * 3)
     }
 }

@@ -12,7 +12,7 @@ use crate::error::Error;
 const HAND_OVER: Duration = Duration::from_secs(1);
 /// A successor that has not taken leadership by then does not: another one is asked. It takes two round trips, two flushes on
 /// each of two members, and what of the log is still on its way.
-const SUCCESSOR_PATIENCE: Duration = Duration::from_millis(250);
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl Replica {
     /// Hands leadership over, if this member has it and somebody can take it.
@@ -23,7 +23,7 @@ impl Replica {
         if !leads(leadership.borrow().leader) {
             return;
         }
-        let per_successor = self.peers.latency.at_least(SUCCESSOR_PATIENCE);
+        let per_successor = self.peers.latency.at_least(SUCCESSOR_TIMEOUT);
         let deadline = Instant::now() + HAND_OVER.max(per_successor * 2);
         let mut asked = BTreeSet::new();
         while let Some(successor) = self.best_successor_but(&asked).filter(|voter| self.is_alive(*voter)) {
@@ -32,8 +32,8 @@ impl Replica {
                 return;
             }
             let moved = leadership.wait_for(|now| now.leader.is_some_and(|leader| !leads(Some(leader))));
-            let patience = deadline.min(Instant::now() + per_successor);
-            if tokio::time::timeout_at(patience, moved).await.is_ok() {
+            let attempt_deadline = deadline.min(Instant::now() + per_successor);
+            if tokio::time::timeout_at(attempt_deadline, moved).await.is_ok() {
                 tracing::info!(to = ?self.leadership.borrow().leader, "leadership transferred");
                 return;
             }

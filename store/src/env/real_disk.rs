@@ -17,13 +17,13 @@ use crate::env::engine::{Engine, EngineError, sled::Sled};
 
 /// How long a file waits for a descriptor. Connections give theirs back when they end; a process that has none for longer is of
 /// no use to anybody.
-const DESCRIPTORS_PATIENCE: Duration = Duration::from_secs(30);
+const DESCRIPTORS_TIMEOUT: Duration = Duration::from_secs(30);
 const DESCRIPTORS_PAUSE: Duration = Duration::from_millis(20);
 
 /// Tries again while there is no descriptor for it: nothing was done to the file then. A member that gave up its log for want of
 /// one could be ended by anybody who opens enough connections.
 fn with_descriptor<T>(mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-    let deadline = Instant::now() + DESCRIPTORS_PATIENCE;
+    let deadline = Instant::now() + DESCRIPTORS_TIMEOUT;
     loop {
         match open() {
             Err(error) if has_no_descriptor(&error) && Instant::now() < deadline => {

@@ -172,8 +172,8 @@ impl LostVoters {
         for voter in &silent {
             self.silent_since.entry(*voter).or_insert(now);
         }
-        let patience = cluster.replica.config.timing.voter_lost;
-        let lost = self.silent_since.iter().find(|(_, since)| now.duration_since(**since) >= patience);
+        let timeout = cluster.replica.config.timing.voter_lost;
+        let lost = self.silent_since.iter().find(|(_, since)| now.duration_since(**since) >= timeout);
         let Some((lost, _)) = lost else { return };
         let Some(heir) = cluster.replica.in_sync().into_iter().find(|id| cluster.replica.is_alive(*id)) else { return };
         let lost = *lost;

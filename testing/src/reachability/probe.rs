@@ -58,8 +58,8 @@ impl Prober {
     }
 
     /// How many connections were allowed and how many dropped, or those that differ from the model. It waits for allowed ones up to
-    /// `patience`. The kernel forwards a packet while it is sent, so one that is wrongly allowed has arrived by then too.
-    pub fn compare(&mut self, world: &World, patience: Duration) -> Result<[usize; 2], String> {
+    /// `timeout`. The kernel forwards a packet while it is sent, so one that is wrongly allowed has arrived by then too.
+    pub fn compare(&mut self, world: &World, timeout: Duration) -> Result<[usize; 2], String> {
         let mut counts = [0, 0];
         for from in self.ends.clone() {
             let connections = self.connections(&from);
@@ -71,7 +71,7 @@ impl Prober {
             let expected: Vec<bool> = connections.iter().map(|connection| world.allows(connection)).collect();
             let (began, mut received) = (Instant::now(), BTreeSet::new());
             let arrived: Vec<bool> = eventually_blocking(Duration::MAX, || {
-                let is_late = began.elapsed() >= patience;
+                let is_late = began.elapsed() >= timeout;
                 self.receive(&mut received);
                 let arrived: Vec<bool> = probes.iter().map(|probe| probe.has_arrived(&received)).collect();
                 let is_missing = expected.iter().zip(&arrived).any(|(expected, arrived)| *expected && !arrived);

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    Connection, KubeApiserver, PATIENCE,
+    Connection, KubeApiserver, TIMEOUT,
     requests::{answer, merge},
 };
 use crate::harness::Fixture;
@@ -70,7 +70,7 @@ impl Case {
         let namespace = format!("POST /api/v1/namespaces json {}", json!({"metadata": {"name": self.name}}));
         for line in std::iter::once(&namespace).chain(&self.given) {
             // The other server's admission sees a new service account only after a moment.
-            testing::eventually(PATIENCE, async || {
+            testing::eventually(TIMEOUT, async || {
                 let response = self.send(server, line).await;
                 if response["code"] == 201 { Ok(()) } else { Err(response.to_string()) }
             })
@@ -115,7 +115,7 @@ async fn responses(mut server: Connection, cases: &[Case], mutating_version: &st
     }
     for marker in &markers {
         let path = format!("/api/v1/namespaces/{}/configmaps?dryRun=All", marker.name);
-        testing::eventually(PATIENCE, async || {
+        testing::eventually(TIMEOUT, async || {
             let (_, body, _) = server.ask(Method::POST, &path, r#"{"metadata":{"name":"c"}}"#.into()).await.unwrap();
             if body.to_string().contains("denied request") { Ok(()) } else { Err(body.to_string()) }
         })
@@ -124,7 +124,7 @@ async fn responses(mut server: Connection, cases: &[Case], mutating_version: &st
     for case in cases {
         for request in &case.requests {
             let (code, line) = request.split_once(' ').unwrap_or((request, CONFIG_MAP));
-            let response = testing::eventually(PATIENCE, async || {
+            let response = testing::eventually(TIMEOUT, async || {
                 let response = case.send(&mut server, line).await;
                 // The other server loads parameters and schemas in the background.
                 let is_early = response["code"] == 503 || response.to_string().contains("not yet synced");

@@ -60,7 +60,7 @@ async fn published(server: &mut SendRequest<Full<Bytes>>, name: &str) -> Value {
         fields.remove("description");
         fields.values_mut().for_each(strip);
     }
-    let mut definition = testing::eventually(super::PATIENCE, async || {
+    let mut definition = testing::eventually(super::TIMEOUT, async || {
         let document = read(server, "/openapi/v2").await;
         document["definitions"].get(name).cloned().ok_or_else(|| format!("{name} is not published"))
     })

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::requests::{ask, merge};
-use super::{Connection, KubeApiserver, PATIENCE};
+use super::{Connection, KubeApiserver, TIMEOUT};
 use crate::harness::Fixture;
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
@@ -53,7 +53,7 @@ async fn responses(Connection(mut server): Connection) -> Vec<(String, Value)> {
         serde_json::from_str(&served.to_string().replace("x-kubernetes-validations", "unknown")).unwrap();
     assert_eq!(send("POST", DEFINITIONS, &without_rules).await["code"], 201);
     let mut until = async |method: &str, path: &str, body: &Value, code: u16| {
-        testing::eventually(PATIENCE, async || {
+        testing::eventually(TIMEOUT, async || {
             let response = send(method, path, body).await;
             if response["code"] == code { Ok(()) } else { Err(response.to_string()) }
         })

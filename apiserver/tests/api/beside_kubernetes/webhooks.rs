@@ -3,7 +3,7 @@
 use http::Method;
 use serde_json::{Value, json};
 
-use super::{Connection, KubeApiserver, PATIENCE, comparable};
+use super::{Connection, KubeApiserver, TIMEOUT, comparable};
 use crate::{
     harness::Fixture,
     webhooks::{
@@ -139,7 +139,7 @@ async fn configure(api: &mut Connection, server: &Server) {
     ] {
         assert_eq!(api.create(path, &object).await.unwrap().0, 201, "{path}");
     }
-    testing::eventually(PATIENCE, async || {
+    testing::eventually(TIMEOUT, async || {
         let step = (Method::POST, format!("{CONFIG_MAPS}?dryRun=All"), scripted("hooked", &json!({})));
         let outcome = admit(api, server, step).await;
         let widgets = send(api, (Method::GET, V2.to_owned(), Value::Null)).await;

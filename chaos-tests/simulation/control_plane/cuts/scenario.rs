@@ -19,7 +19,7 @@ use crate::{
     cluster::{Cluster, Settings},
     control_plane::{
         FIRST_WATCHER, LIMITS, NODES,
-        client::{Answer, Client, LONG_PATIENCE},
+        client::{Answer, Client, LONG_TIMEOUT},
         https::Https,
         master::{Masters, address_of},
         node::{FIRST_NODE, Nodes, is_ready},
@@ -59,7 +59,7 @@ pub(super) fn run(
         until_ready(&cluster, &rng).await?;
         let client = |place| Client::new(&cluster, rng.fork(), place, UserInfo::new("user", [MASTERS]), "kubectl");
         let balancer = https.connect(&cluster.net, FIRST_USER, "user", MASTERS);
-        let user = client(FIRST_USER).with_patience(LONG_PATIENCE).through(balancer);
+        let user = client(FIRST_USER).with_timeout(LONG_TIMEOUT).through(balancer);
         let (inspector, nodes) = (client(FIRST_WATCHER), Nodes::new(&cluster, &masters, rng.fork()));
         let scenario = Scenario { cluster, https, nodes, user, inspector, scope, bug };
         scenario.start_pods().await?;

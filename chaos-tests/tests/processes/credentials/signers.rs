@@ -2,7 +2,7 @@
 
 use std::{fs, process::Command};
 
-use chaos_tests::{Cluster, cluster::PATIENCE, command::succeed};
+use chaos_tests::{Cluster, cluster::TIMEOUT, command::succeed};
 use kontiki::pki::Pair;
 use serde_json::{Value, json};
 use testing::eventually_blocking;
@@ -35,7 +35,7 @@ fn request(cluster: &Cluster, name: &str, signer: &str, subject: &str, names: &s
 
 /// The certificate, or the message of the condition `Failed`.
 fn outcome(cluster: &Cluster, name: &str) -> Result<String, String> {
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let csr = cluster.kubectl("kubectl").ok(&format!("get csr {name} -o json"));
         let csr: Value = serde_json::from_str(&csr).expect("JSON");
         let certificate = serde_json::from_value::<k8s_openapi::ByteString>(csr["status"]["certificate"].clone());
@@ -54,7 +54,7 @@ fn approve(cluster: &Cluster, name: &str) -> Result<String, String> {
 
 fn until_accepted(cluster: &Cluster, pair: &Pair) -> String {
     let (client, master) = (Client::new(cluster, Some(pair)), cluster.masters().remove(0).1);
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         match client.ask(&master, "/apis/authentication.k8s.io/v1/selfsubjectreviews", Some(&json!({}))) {
             (201, body) => Ok(body),
             other => Err(format!("{other:?}")),

@@ -8,7 +8,7 @@ use std::{
 };
 
 use chaos_tests::{
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     command::{run, succeed},
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
@@ -45,7 +45,7 @@ impl Registry {
         command.args(["--net=/run/netns/server", "docker-registry", "serve", "config.yml"]).current_dir(dir.path());
         let child = command.stderr(log).spawn().expect("nsenter starts");
         let registry = Self { child, dir, blobs: BTreeMap::new() };
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let said = run(registry.curl().arg(url("")));
             let log = fs::read_to_string(registry.dir.path().join("log")).unwrap_or_default();
             if said.success { Ok(()) } else { Err(said.all() + &log) }

@@ -4,7 +4,7 @@ use std::fs;
 
 use chaos_tests::{
     Cluster,
-    cluster::{Kubectl, PATIENCE},
+    cluster::{Kubectl, TIMEOUT},
     command::{run, succeed},
 };
 use nix::{
@@ -45,7 +45,7 @@ fn survives(kubectl: &Kubectl, fault: &str, inject: impl FnOnce()) {
 
 /// Waits until the database answers.
 fn query(kubectl: &Kubectl, sql: &str) -> String {
-    eventually_blocking(3 * PATIENCE, || {
+    eventually_blocking(3 * TIMEOUT, || {
         let said = run(kubectl.command("-n shop exec db-0 -- psql -h /tmp -U postgres -Atq -c").arg(sql));
         if said.success { Ok(said.out.trim().to_owned()) } else { Err(said.all()) }
     })
@@ -60,7 +60,7 @@ fn cut_power(cluster: &Cluster, node: &str) {
     cluster.signal(node, "agent", Signal::SIGKILL);
     sh(&format!("perl -e '{DROP_CACHED_WRITES}' {}", volume.0));
     let cgroup = format!("{}/{node}/", cluster.tag());
-    eventually_blocking(PATIENCE, || {
+    eventually_blocking(TIMEOUT, || {
         let pids =
             fs::read_dir("/proc").expect("/proc").flatten().filter_map(|it| it.file_name().to_str()?.parse().ok());
         let read = |pid: i32, file: &str| fs::read_to_string(format!("/proc/{pid}/{file}")).unwrap_or_default();

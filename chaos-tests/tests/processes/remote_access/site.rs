@@ -12,7 +12,7 @@ use std::{
 };
 
 use chaos_tests::{
-    cluster::PATIENCE,
+    cluster::TIMEOUT,
     command::{Said, run, succeed},
     offline::close_network,
 };
@@ -78,7 +78,7 @@ impl Site {
             let pid = keeper.id();
             site.hosts.push((keeper, None));
             let has_moved = || fs::read_link(format!("/proc/{pid}/ns/net")).is_ok_and(|theirs| theirs != own);
-            eventually_blocking(PATIENCE, || has_moved().then_some(()).ok_or("no namespace yet"));
+            eventually_blocking(TIMEOUT, || has_moved().then_some(()).ok_or("no namespace yet"));
             sh(&format!("ip link add m{n} type veth peer name eth0 netns {pid}; ip link set m{n} master lan up"));
             let setup =
                 format!("ip link set lo up && ip address add {prefix}{n}{subnet} dev eth0 && ip link set eth0 up");
@@ -140,7 +140,7 @@ impl Site {
 
     /// The same, until it succeeds.
     pub(super) fn eventually(&self, line: &str) {
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let said = self.laptop(line);
             if said.success { Ok(()) } else { Err(format!("{line}: {}", said.all())) }
         });
@@ -157,14 +157,14 @@ impl Site {
         let log = File::options().create(true).append(true).open(self.dir.path().join(format!("m{n}.log")));
         let server = self.command_on(n, &line).stderr(log.expect("a log")).spawn().expect("the server starts");
         self.hosts[n - 1].1 = Some(server);
-        eventually_blocking(PATIENCE, || fs::metadata(self.server_dir(1).join("tokens/node")));
+        eventually_blocking(TIMEOUT, || fs::metadata(self.server_dir(1).join("tokens/node")));
     }
 
     /// Starts the second and the third master, and waits until they vote.
     pub(super) fn grow(&mut self) {
         self.start(2);
         self.start(3);
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let status = self.on(1, "kontiki status");
             if status.out.contains("Restart: safe") { Ok(()) } else { Err(status.all()) }
         });
@@ -186,7 +186,7 @@ impl Site {
 
     /// The leader, once it is one of these and holds the address.
     pub(super) fn leader_among(&self, masters: &[usize]) -> usize {
-        eventually_blocking(PATIENCE, || {
+        eventually_blocking(TIMEOUT, || {
             let (table, holders) = (self.on(masters[0], "kontiki store status").all(), self.holders());
             let leads =
                 |n: &usize| table.lines().any(|it| it.contains(&format!(" m{n} ")) && it.contains("   leader "));

@@ -104,7 +104,7 @@ async fn a_slow_endpoint_is_not_taken_for_dead() {
     fixture.rules(vec![prefix("", to("web"))]);
     let release = async {
         let is_tested = async || (slow.connections.load(Ordering::Relaxed) > 1).then_some(()).ok_or("not tested yet");
-        eventually(PATIENCE, is_tested).await;
+        eventually(TIMEOUT, is_tested).await;
         slow.release.cancel();
     };
     assert_eq!(tokio::join!(fixture.get("/wait"), release).0.summary(), "slow GET /wait");

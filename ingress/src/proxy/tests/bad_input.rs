@@ -113,7 +113,7 @@ async fn slow_and_silent_clients_lose_their_place_to_others() {
     assert_eq!(fixture.get("/").await.status, 204);
     assert_eq!(Reply::read(&mut slow).await.status, 408);
     for mut stream in silent {
-        timeout(PATIENCE, stream.read_to_end(&mut Vec::new())).await.expect("the connection is closed").ok();
+        timeout(TIMEOUT, stream.read_to_end(&mut Vec::new())).await.expect("the connection is closed").ok();
     }
 }
 
@@ -125,7 +125,7 @@ async fn a_client_that_does_not_read_holds_back_the_backend() {
     let _stream = open(fixture.http, "GET /endless HTTP/1.1\r\nHost: a\r\n\r\n").await;
     web.has_got(1).await;
     // The kernel's buffers fill, and then nothing moves while other requests are served.
-    eventually(PATIENCE, async || {
+    eventually(TIMEOUT, async || {
         let before = web.bytes.load(Ordering::Relaxed);
         for _ in 0..20 {
             assert_eq!(fixture.get("/").await.status, 200);

@@ -37,7 +37,7 @@ async fn a_thousand_changes_under_load_fail_no_request() {
         })
     });
     for round in 1..=1000 {
-        timeout(PATIENCE, served.notified()).await.unwrap();
+        timeout(TIMEOUT, served.notified()).await.unwrap();
         change(round);
     }
     stop.cancel();
@@ -55,7 +55,7 @@ async fn ports_and_readiness_follow_the_table() {
     fixture.rules(Vec::new());
     assert_eq!((fixture.admin("/readyz").await.status, fixture.get("/").await.status), (200, 404));
     fixture.proxy.apply(&Table::default(), &Certificates::new());
-    eventually(PATIENCE, async || is_closed(fixture.http).await).await;
+    eventually(TIMEOUT, async || is_closed(fixture.http).await).await;
 }
 
 #[tokio::test]
@@ -64,7 +64,7 @@ async fn a_stopping_proxy_is_not_ready_but_serves_and_sends_its_clients_away() {
     fixture.rules(vec![prefix("", Action::Respond(204))]);
     let proxy = Arc::clone(&fixture.proxy);
     tokio::spawn(async move { proxy.run(async {}).await });
-    eventually(PATIENCE, async || (fixture.admin("/readyz").await.status == 503).then_some(()).ok_or("ready")).await;
+    eventually(TIMEOUT, async || (fixture.admin("/readyz").await.status == 503).then_some(()).ok_or("ready")).await;
     let reply = send(fixture.http, "GET / HTTP/1.1\r\nHost: a\r\n\r\n").await;
     assert_eq!((reply.status, reply.header("connection")), (204, Some("close")));
 }
@@ -78,12 +78,12 @@ async fn a_shutdown_waits_for_running_requests_and_their_log() {
     web.has_got(1).await;
     let proxy = Arc::clone(&fixture.proxy);
     let running = tokio::spawn(async move { proxy.run(async {}).await });
-    eventually(PATIENCE, async || is_closed(fixture.http).await).await;
+    eventually(TIMEOUT, async || is_closed(fixture.http).await).await;
     assert!(!running.is_finished());
     web.release.cancel();
     assert_eq!(Reply::read(&mut stream).await.summary(), "web GET /wait");
     drop(stream);
-    timeout(PATIENCE, running).await.unwrap().unwrap();
+    timeout(TIMEOUT, running).await.unwrap().unwrap();
     assert!(String::from_utf8_lossy(&fixture.log.0.lock()).contains("/wait"));
 }
 
@@ -95,7 +95,7 @@ async fn requests_are_logged_as_text_and_counted_while_their_route_exists() {
     let agent = "\",\"status\":1}\t\\n\u{9b}31m\u{202e}😀";
     let reply = fixture.ask("GET /a?token=secret", &format!("Host: a.test\r\nUser-Agent: {agent}\r\n"), "").await;
     assert_eq!(fixture.get(&format!("/{}", "b".repeat(5000))).await.status, 404);
-    let log = eventually(PATIENCE, async || {
+    let log = eventually(TIMEOUT, async || {
         let log = String::from_utf8(fixture.log.0.lock().clone()).unwrap();
         if log.lines().count() == 2 { Ok(log) } else { Err(log) }
     })

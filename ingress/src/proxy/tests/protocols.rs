@@ -108,7 +108,7 @@ async fn grpc_streams_in_both_directions_and_keeps_its_trailers() {
     let mut response = client.send_request(request).await.unwrap().into_body();
     for message in ["one", "two"] {
         frames.send(Ok(Frame::data(message.into()))).await.unwrap();
-        let frame = timeout(PATIENCE, response.frame()).await.unwrap().unwrap().unwrap();
+        let frame = timeout(TIMEOUT, response.frame()).await.unwrap().unwrap().unwrap();
         assert_eq!(frame.into_data().unwrap(), message);
     }
     let mut trailers = HeaderMap::new();
@@ -147,5 +147,5 @@ async fn an_http2_client_that_takes_no_data_is_disconnected() {
     fixture.rules(vec![prefix("", to("web"))]);
     let mut client = http2_client(Stream::Left(open(fixture.http, "").await)).await;
     let _unread = client.send_request(Request::get("http://a.test/endless").body(text("")).unwrap()).await.unwrap();
-    eventually(PATIENCE, async || client.is_closed().then_some(()).ok_or("still connected")).await;
+    eventually(TIMEOUT, async || client.is_closed().then_some(()).ok_or("still connected")).await;
 }

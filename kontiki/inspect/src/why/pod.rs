@@ -17,7 +17,7 @@ use super::{
 use crate::any_kind::Subject;
 
 /// Starting takes this long at most before it counts as a problem.
-pub(super) const PATIENCE_SECONDS: i64 = 300;
+pub(super) const TIMEOUT_SECONDS: i64 = 300;
 /// Of the pods of one owner or Service.
 const EXAMINED_MAX: usize = 12;
 
@@ -60,7 +60,7 @@ fn keeps_restarting(world: &World, status: &ContainerStatus) -> bool {
         return false;
     };
     let lasted = world.age(&last.started_at) - world.age(&last.finished_at);
-    status.restart_count >= 2 && world.age(&running.started_at) <= (2 * lasted + 5).min(2 * PATIENCE_SECONDS)
+    status.restart_count >= 2 && world.age(&running.started_at) <= (2 * lasted + 5).min(2 * TIMEOUT_SECONDS)
 }
 
 /// Whether there is nothing to explain. This looks at nothing but the pod.
@@ -130,7 +130,7 @@ fn deletion(world: &World, it: &Subject, pod: &Pod) -> Finding {
     // A pod's timestamp is the end of its grace period.
     let overdue = world.age(&pod.metadata.deletion_timestamp);
     let is_stopping = !is_finished(pod) && !node_name(pod).is_empty();
-    if is_stopping && overdue > PATIENCE_SECONDS && pod.metadata.finalizers.or_empty().is_empty() {
+    if is_stopping && overdue > TIMEOUT_SECONDS && pod.metadata.finalizers.or_empty().is_empty() {
         let finding = Finding::new(it, Cause::Finalizer, "is past its grace period, and its node has not stopped it");
         return finding.fix(format!("see the events in `kubectl describe {}`, and the agent's log", it.arguments()));
     }
@@ -196,7 +196,7 @@ fn not_started(world: &World, pod: &Pod) -> Finding {
         None => ("is starting".to_owned(), world.age(&pod.condition("PodScheduled").since)),
     };
     match age {
-        ..PATIENCE_SECONDS => Finding::new(&it, Cause::InProgress, doing),
+        ..TIMEOUT_SECONDS => Finding::new(&it, Cause::InProgress, doing),
         age => Finding::new(&it, Cause::SlowStart, format!("{doing}, for {} now", api::time::human_duration(age)))
             .fix(format!("see its logs, and the events in `kubectl describe {}`", it.arguments())),
     }
@@ -275,7 +275,7 @@ fn ended(world: &World, pod: &Pod, spec: &Container, status: &ContainerStatus) -
     let last = if is_previous { &status.last_state } else { &status.state }.or_empty().terminated.or_empty();
     let found = |cause, what: &str| Finding::new(&it, cause, format!("container {own} {what}"));
     let code = last.exit_code;
-    let is_recent = |event: &&Event| world.event_age(event) <= world.age(&last.started_at) + 2 * PATIENCE_SECONDS;
+    let is_recent = |event: &&Event| world.event_age(event) <= world.age(&last.started_at) + 2 * TIMEOUT_SECONDS;
     let can_be_killed = spec.liveness_probe.is_some() || spec.startup_probe.is_some() || spec.lifecycle.is_some();
     let kills = if can_be_killed { world.events(&pod.metadata, "reason=Killing") } else { Vec::new() };
     let kill = kills.into_iter().filter(is_recent).find(|event| is_about(event, own));

@@ -167,7 +167,7 @@ pub(super) fn replicas(world: &World, it: &Subject, set: &Set<'_>) -> Finding {
         causes.extend(refusal.map(|message| refused(it, message)));
     }
     if ready < wanted && !causes.iter().any(Finding::needs_attention) {
-        let is_recent = |pod: &&Pod| world.age(&pod.metadata.creation_timestamp) < pod::PATIENCE_SECONDS;
+        let is_recent = |pod: &&Pod| world.age(&pod.metadata.creation_timestamp) < pod::TIMEOUT_SECONDS;
         causes.extend(pod::problems(world, pods().filter(|pod| pod::phase(pod) == "Failed").filter(is_recent)));
     }
     match causes.is_empty() {

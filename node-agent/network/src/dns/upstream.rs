@@ -14,7 +14,7 @@ use tokio::time::Instant;
 /// How long one server may take before the next is asked, or the same one again: datagrams get lost.
 const TRY: Duration = Duration::from_millis(1200);
 /// How long all may take together. Clients ask again after five seconds.
-const PATIENCE: Duration = Duration::from_millis(4500);
+const TIMEOUT: Duration = Duration::from_millis(4500);
 /// As the C library does, no more are asked.
 const SERVERS_MAX: usize = 3;
 /// Nobody sends longer datagrams.
@@ -48,7 +48,7 @@ impl Upstream {
         let last = *self.last.lock();
         servers.sort_by_key(|server| Some(*server) != last);
         let mut why = io::Error::new(io::ErrorKind::NotFound, "the node has no resolver");
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         let mut servers = VecDeque::from(servers);
         while let Some(server) = servers.pop_front().filter(|_| Instant::now() < end) {
             let asked = async {

@@ -23,7 +23,7 @@ use crate::network::tests::sh;
 use crate::network::{PodNetwork, Settings, netns};
 
 const PODS: usize = 6;
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const NODE: [&str; 2] = ["192.168.77.1", "fd00:77::1"];
 
 struct Host {
@@ -61,7 +61,7 @@ fn on_a_host(seed: u64, test: impl FnOnce(&mut Host) + Send) {
         let (world, prober) = (World::new(seed, PODS), Prober::new(ends.clone())?);
         let mut host = Host { world, ends, links, prober, agents: [0, 1].map(agent), told: Vec::new(), revision: 0 };
         // IPv6 addresses are tentative for a moment.
-        eventually_blocking(PATIENCE, || host.prober.compare(&host.world, Duration::from_millis(200)));
+        eventually_blocking(TIMEOUT, || host.prober.compare(&host.world, Duration::from_millis(200)));
         test(&mut host);
         Ok(())
     };
@@ -163,7 +163,7 @@ impl Host {
 
     #[track_caller]
     fn matches_the_world(&mut self) -> [usize; 2] {
-        match self.prober.compare(&self.world, PATIENCE) {
+        match self.prober.compare(&self.world, TIMEOUT) {
             Ok(counts) => counts,
             Err(differences) => panic!("{differences}\n{}", sh("nft list ruleset")),
         }
@@ -217,7 +217,7 @@ fn the_comparison_finds_planted_bugs() {
                 let text = json!(host.world.policies).to_string().replace(&format!("\"{field}\":"), "\"ignored\":");
                 host.tell(serde_json::from_str(&text).unwrap());
                 host.sync();
-                host.prober.compare(&host.world, PATIENCE).err()
+                host.prober.compare(&host.world, TIMEOUT).err()
             });
             assert!(found.is_some_and(|found| found.starts_with("wrongly allowed")), "{field}");
         });
@@ -237,7 +237,7 @@ fn rules_that_are_refused_or_removed_leave_no_pod_open() {
         assert!(host.enforces_the_world()[1] > 0);
         std::io::Write::write_all(&mut earlier, b"x").unwrap();
         let (mut accepted, _) = listener.accept().unwrap();
-        accepted.set_read_timeout(Some(PATIENCE)).unwrap();
+        accepted.set_read_timeout(Some(TIMEOUT)).unwrap();
         std::io::Read::read_exact(&mut accepted, &mut [0]).expect("an established connection goes on");
 
         for damage in ["nft flush ruleset", "nft flush table $table", "nft flush map $table egress-pods"] {

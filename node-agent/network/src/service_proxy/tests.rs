@@ -16,7 +16,7 @@ use crate::network::{PodNetwork, Settings, netlink, netns};
 const NODE: &str = "192.168.77.1";
 const NODE_V6: &str = "fd77::1";
 const TABLE: &str = "kontiki-services-test";
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A host in a namespace of its own, with pods that tell their names.
 struct Host {
@@ -102,7 +102,7 @@ fn answer(name: &str, mut client: TcpStream) {
 }
 
 fn converse(mut connection: TcpStream) -> io::Result<String> {
-    connection.set_read_timeout(Some(PATIENCE))?;
+    connection.set_read_timeout(Some(TIMEOUT))?;
     connection.write_all(b"?")?;
     let mut answer = String::new();
     connection.read_to_string(&mut answer)?;
@@ -112,7 +112,7 @@ fn converse(mut connection: TcpStream) -> io::Result<String> {
 /// Who answered, and whom it took the client for.
 fn ask(from: Option<&Pod>, target: &str) -> io::Result<(String, String)> {
     let target: SocketAddr = target.parse().unwrap();
-    let ask = move || converse(TcpStream::connect_timeout(&target, PATIENCE)?);
+    let ask = move || converse(TcpStream::connect_timeout(&target, TIMEOUT)?);
     let answer = match from {
         Some(pod) => netns::within(&pod.namespace, ask),
         None => ask(),
@@ -130,7 +130,7 @@ fn datagram_socket(namespace: &Path, target: &'static str) -> UdpSocket {
     let connect = move || {
         let socket = UdpSocket::bind(if target.starts_with('[') { "[::]:0" } else { "0.0.0.0:0" })?;
         socket.connect(target)?;
-        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
         Ok(socket)
     };
     netns::within(namespace, connect).unwrap()

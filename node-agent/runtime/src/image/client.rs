@@ -39,7 +39,7 @@ pub(super) struct Connection {
     pub(super) endpoint: Endpoint,
     http: reqwest::Client,
     /// How long the endpoint may be silent.
-    patience: Duration,
+    timeout: Duration,
 }
 
 /// A connection that is used with one login.
@@ -64,7 +64,7 @@ struct TokenResponse {
 
 impl Connection {
     /// Reads certificates, and blocks.
-    pub(super) fn new(endpoint: Endpoint, patience: Duration) -> Result<Self, String> {
+    pub(super) fn new(endpoint: Endpoint, timeout: Duration) -> Result<Self, String> {
         let mut builder = reqwest::Client::builder()
             .tls_backend_preconfigured(endpoint.tls.client_config(endpoint.url.scheme() == "https")?)
             .user_agent(concat!("kontiki/", env!("CARGO_PKG_VERSION")))
@@ -73,7 +73,7 @@ impl Connection {
         if is_loopback(endpoint.url.authority()) {
             builder = builder.no_proxy();
         }
-        Ok(Self { http: builder.build().map_err(describe)?, endpoint, patience })
+        Ok(Self { http: builder.build().map_err(describe)?, endpoint, timeout })
     }
 
     pub(super) fn client(&self, login: Login) -> Client<'_> {
@@ -211,10 +211,10 @@ impl Client<'_> {
     }
 
     async fn in_time<T>(&self, work: impl Future<Output = reqwest::Result<T>>) -> Result<T, Failure> {
-        let patience = self.connection.patience;
-        match tokio::time::timeout(patience, work).await {
+        let timeout = self.connection.timeout;
+        match tokio::time::timeout(timeout, work).await {
             Ok(result) => Ok(result.map_err(describe)?),
-            Err(_) => Err(format!("timed out: the registry stalled for {patience:?}").into()),
+            Err(_) => Err(format!("timed out: the registry stalled for {timeout:?}").into()),
         }
     }
 

@@ -78,8 +78,8 @@ impl Pull<'_> {
     }
 
     async fn try_endpoint(&self, endpoint: Endpoint) -> Result<Image, Failure> {
-        let patience = self.settings.progress_deadline;
-        let connection = blocking(move || Ok(Connection::new(endpoint, patience))).await??;
+        let timeout = self.settings.progress_deadline;
+        let connection = blocking(move || Ok(Connection::new(endpoint, timeout))).await??;
         let mut refusal = None;
         for secret in self.secrets {
             let (username, password) = (secret.credential.username.clone(), secret.credential.password.clone());

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use node_agent_runtime::runtime::{Error, Exec, ExecSpec, Security, StartReason, Stream};
 
-use crate::harness::{Node, PATIENCE, node, status_field};
+use crate::harness::{Node, TIMEOUT, node, status_field};
 
 fn words(words: &[&str]) -> Vec<String> {
     words.iter().map(|word| (*word).to_owned()).collect()
@@ -23,7 +23,7 @@ async fn read_until(stream: &Stream, word: &str) -> String {
     let mut text = String::new();
     let mut buffer = [0; 4096];
     while !text.contains(word) {
-        let count = tokio::time::timeout(PATIENCE, stream.read(&mut buffer)).await.expect(&text).unwrap();
+        let count = tokio::time::timeout(TIMEOUT, stream.read(&mut buffer)).await.expect(&text).unwrap();
         assert!(count > 0, "ended without {word:?}: {text}");
         text.push_str(&String::from_utf8_lossy(&buffer[..count]));
     }
@@ -32,7 +32,7 @@ async fn read_until(stream: &Stream, word: &str) -> String {
 
 impl Node {
     async fn ran(&self, id: &str, program: &[&str]) -> (Option<i32>, String) {
-        let ran = self.runtime.exec_sync("pod", id, words(program), PATIENCE).await.unwrap();
+        let ran = self.runtime.exec_sync("pod", id, words(program), TIMEOUT).await.unwrap();
         (ran.code, ran.output)
     }
 }
@@ -85,7 +85,7 @@ async fn programs_end_as_they_end() {
     assert_eq!(node.ran(&id, &["/demo", "exit", "3"]).await.0, Some(3));
     let slow = node.runtime.exec_sync("pod", &id, words(&["/demo", "sleep", "60"]), Duration::from_millis(300)).await;
     assert_eq!(slow.unwrap().code, None, "it took too long");
-    let Err(Error::Start(error)) = node.runtime.exec_sync("pod", &id, words(&["none"]), PATIENCE).await else {
+    let Err(Error::Start(error)) = node.runtime.exec_sync("pod", &id, words(&["none"]), TIMEOUT).await else {
         panic!("a program that is not there");
     };
     assert_eq!(error.reason, StartReason::Run);

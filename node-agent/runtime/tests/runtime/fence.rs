@@ -8,7 +8,7 @@ use nix::{
 };
 use node_agent_runtime::runtime::{Deadline, FenceState};
 
-use crate::harness::{Node, PATIENCE, node, pid, status_field};
+use crate::harness::{Node, TIMEOUT, node, pid, status_field};
 
 const SOON: Duration = Duration::from_secs(3);
 const LATE: Duration = Duration::from_secs(600);
@@ -26,7 +26,7 @@ fn runs(pid: u32) -> bool {
 }
 
 async fn ends(pid: u32) {
-    testing::eventually(PATIENCE, async || if runs(pid) { Err("it runs") } else { Ok(()) }).await;
+    testing::eventually(TIMEOUT, async || if runs(pid) { Err("it runs") } else { Ok(()) }).await;
 }
 
 fn parent(pid: u32) -> Option<u32> {
@@ -70,7 +70,7 @@ async fn a_fence_kills_its_pod_without_an_agent_and_past_a_stopped_shim() {
     for uid in ["fenced", "stopped"] {
         let state =
             async || Some(node.runtime.fence_state(uid)).filter(|state| *state == FenceState::Expired).ok_or(uid);
-        testing::eventually(PATIENCE, state).await;
+        testing::eventually(TIMEOUT, state).await;
         assert!(node.runtime.arm_fence(uid, Deadline::after(LATE)).await.is_err());
         assert_eq!(node.exit(uid, uid).await.code, 137);
     }

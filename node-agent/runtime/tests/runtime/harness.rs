@@ -13,7 +13,7 @@ use node_agent_runtime::{
 };
 
 pub(crate) const DEMO: &str = "kontiki.io/demo:1";
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 static SERIAL: AtomicU32 = AtomicU32::new(0);
 
@@ -83,7 +83,7 @@ impl Node {
 
     /// Waits for the end of a container.
     pub(crate) async fn exit(&self, uid: &str, name: &str) -> Exit {
-        testing::eventually(PATIENCE, async || {
+        testing::eventually(TIMEOUT, async || {
             let pod = self.runtime.pod(uid).ok_or("no pod")?;
             let found = pod.containers.into_iter().find(|container| container.name == name);
             match found.ok_or("no container")?.state {
@@ -107,7 +107,7 @@ impl Node {
 
     /// Waits until the container has written a line with `word`.
     pub(crate) async fn wrote(&self, spec: &ContainerSpec, word: &str) {
-        testing::eventually(PATIENCE, async || {
+        testing::eventually(TIMEOUT, async || {
             let log = fs::read_to_string(&spec.log_path).map_err(|error| error.to_string())?;
             if text(&log).contains(word) { Ok(()) } else { Err(format!("no {word:?} in {log:?}")) }
         })

@@ -19,7 +19,7 @@ use oci_client::{
     secrets::RegistryAuth,
 };
 
-use crate::harness::{DEMO, PATIENCE, node};
+use crate::harness::{DEMO, TIMEOUT, node};
 
 fn tar_of(files: &[(&str, &[u8])]) -> Vec<u8> {
     let mut builder = tar::Builder::new(Vec::new());
@@ -109,7 +109,7 @@ impl Registry {
         ];
         let config = Config::oci_v1(config, None);
         let manifest = OciImageManifest::build(&layers, &config, None);
-        testing::eventually(PATIENCE, async || {
+        testing::eventually(TIMEOUT, async || {
             let push =
                 client.push(&reference, &layers, config.clone(), &RegistryAuth::Anonymous, Some(manifest.clone()));
             push.await.map(drop)

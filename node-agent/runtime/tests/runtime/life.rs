@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use node_agent_runtime::runtime::{ContainerSpec, ContainerState, Error, Event, Security, StartReason};
 
-use crate::harness::{PATIENCE, node, text};
+use crate::harness::{TIMEOUT, node, text};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_runs_writes_its_log_and_ends_with_its_code() {
@@ -25,7 +25,7 @@ async fn a_container_runs_writes_its_log_and_ends_with_its_code() {
     let code = node.spec("code", &["exit", "7"]).await;
     assert_eq!(node.run("life", &code).await.0.code, 7);
     for (name, code) in [("main", 0), ("code", 7)] {
-        match tokio::time::timeout(PATIENCE, events.recv()).await.unwrap().unwrap() {
+        match tokio::time::timeout(TIMEOUT, events.recv()).await.unwrap().unwrap() {
             Event::ContainerExited { name: found, exit, .. } => assert_eq!((found.as_str(), exit.code), (name, code)),
             Event::SandboxLost { .. } => panic!("the pod is not lost"),
         }
@@ -43,13 +43,13 @@ async fn stopping_asks_first_and_kills_after_the_grace() {
     node.wrote(&polite, "waiting").await;
     node.wrote(&stubborn, "waiting").await;
     assert!(matches!(node.runtime.remove_container("stop", &first).await, Err(Error::Running(_))));
-    let exit = node.runtime.stop_container("stop", &first, PATIENCE).await.unwrap();
+    let exit = node.runtime.stop_container("stop", &first, TIMEOUT).await.unwrap();
     assert_eq!((exit.code, exit.signal), (0, None));
     let begin = std::time::Instant::now();
     let exit = node.runtime.stop_container("stop", &second, Duration::from_millis(300)).await.unwrap();
     assert_eq!((exit.code, exit.signal), (137, Some(9)));
     assert!(begin.elapsed() >= Duration::from_millis(300), "the grace was not given");
-    assert_eq!(node.runtime.stop_container("stop", &second, PATIENCE).await.unwrap(), exit, "stopping twice is fine");
+    assert_eq!(node.runtime.stop_container("stop", &second, TIMEOUT).await.unwrap(), exit, "stopping twice is fine");
     for id in [&first, &second, &first] {
         node.runtime.remove_container("stop", id).await.unwrap();
     }

@@ -2,7 +2,7 @@
 
 use node_agent_runtime::runtime::{Resources, Security};
 
-use crate::harness::{PATIENCE, node};
+use crate::harness::{TIMEOUT, node};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn too_much_memory_ends_with_an_oom_kill() {
@@ -38,7 +38,7 @@ async fn use_is_measured_per_container_and_pod() {
     let mut spec = node.spec("busy", &["spin", "600"]).await;
     spec.resources = Resources { cpu_limit: Some(200), cpu_request: Some(100), ..Resources::default() };
     let id = node.start("stats", &spec).await.id;
-    testing::eventually(PATIENCE, async || {
+    testing::eventually(TIMEOUT, async || {
         let container = node.runtime.container_stats("stats", &id).await.unwrap();
         let pod = node.runtime.pod_stats("stats").await.unwrap();
         let measured = container.cpu_nanos > 50_000_000 && container.memory_usage > 0 && container.pids == 1;

@@ -9,7 +9,7 @@ use std::{
 use nix::sys::signal::{Signal, kill};
 use node_agent_runtime::runtime::{ContainerOptions, ExecSpec, Mount, SandboxOptions, SandboxSpec, SandboxState};
 
-use crate::harness::{Node, PATIENCE, node, pid, status_field};
+use crate::harness::{Node, TIMEOUT, node, pid, status_field};
 
 fn namespace(pid: u32, kind: &str) -> u64 {
     fs::metadata(format!("/proc/{pid}/ns/{kind}")).unwrap().ino()
@@ -63,11 +63,11 @@ async fn a_shared_pid_namespace_has_a_confined_pid_1_that_reaps() {
     // Children that outlive their parents are killed with their container, and reaped.
     let beside = ExecSpec { args: ["/demo", "sleep", "600"].map(str::to_owned).into(), ..ExecSpec::default() };
     node.runtime.exec("p", &goes.id, beside).await.unwrap();
-    node.runtime.stop_container("p", &goes.id, PATIENCE).await.unwrap();
+    node.runtime.stop_container("p", &goes.id, TIMEOUT).await.unwrap();
     let parent = node.start("p", &node.spec("parent", &["fork", "200"]).await).await;
     node.wrote(&node.spec("parent", &[]).await, "waiting").await;
     node.runtime.signal_container("p", &parent.id, 9).await.ok();
-    testing::eventually(PATIENCE, async || match visible(stays) {
+    testing::eventually(TIMEOUT, async || match visible(stays) {
         left if left == [1, 2] => Ok(()),
         left => Err(format!("{left:?}")),
     })
@@ -80,7 +80,7 @@ async fn a_shared_pid_namespace_has_a_confined_pid_1_that_reaps() {
     };
     let mut all = fs::read_dir("/proc").unwrap().filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
     kill(nix::unistd::Pid::from_raw(all.find(is_pause).unwrap()), Signal::SIGKILL).unwrap();
-    testing::eventually(PATIENCE, async || match node.runtime.pod("p").unwrap().state {
+    testing::eventually(TIMEOUT, async || match node.runtime.pod("p").unwrap().state {
         SandboxState::Lost => Ok(()),
         SandboxState::Ready => Err("a sandbox without its PID 1 is ready"),
     })
@@ -101,7 +101,7 @@ async fn a_container_joins_the_pid_namespace_of_its_target() {
     let debug = node.runtime.start_container_with("p", debug, options.clone()).await.unwrap();
     assert_eq!(namespace(pid(&debug), "pid"), namespace(pid(&target), "pid"));
     assert_ne!(namespace(pid(&debug), "mnt"), namespace(pid(&target), "mnt"));
-    node.runtime.stop_container("p", &target.id, PATIENCE).await.unwrap();
+    node.runtime.stop_container("p", &target.id, TIMEOUT).await.unwrap();
     assert_eq!(node.exit("p", "debug").await.code, 137);
     let late = node.runtime.start_container_with("p", node.spec("late", &["id"]).await, options).await;
     assert_eq!(late.unwrap_err().to_string(), "the target container is not running");
@@ -126,7 +126,7 @@ async fn a_user_namespace_maps_root_the_image_and_volumes_across_a_restart() {
 
     let exec = async |words: &[&str]| {
         let args = ["/demo"].iter().chain(words).map(|word| (*word).to_owned()).collect();
-        let ran = node.runtime.exec_sync("p", &started.id, args, PATIENCE).await.unwrap();
+        let ran = node.runtime.exec_sync("p", &started.id, args, TIMEOUT).await.unwrap();
         assert_eq!(ran.code, Some(0), "{words:?}: {}", ran.output);
         ran.output.split_whitespace().collect::<Vec<_>>().join(" ")
     };

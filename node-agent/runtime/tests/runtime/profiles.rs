@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use node_agent_runtime::runtime::{AppArmor, ContainerOptions, SeccompProfile};
 
-use crate::harness::{PATIENCE, node};
+use crate::harness::{TIMEOUT, node};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_seccomp_profile_binds_the_program_and_not_the_runtime() {
@@ -48,7 +48,7 @@ async fn an_apparmor_profile_is_applied_or_the_container_does_not_start() {
         return node.finish().await;
     };
     let args = ["/demo", "cat", "/proc/self/attr/current", "/proc/1/attr/current"].map(str::to_owned).into();
-    let ran = node.runtime.exec_sync("p", &started.unwrap().id, args, PATIENCE).await.unwrap();
+    let ran = node.runtime.exec_sync("p", &started.unwrap().id, args, TIMEOUT).await.unwrap();
     assert_eq!(ran.output, "kontiki-default (enforce)\n".repeat(2));
     if loaded.contains("kontiki-test (enforce)") {
         let mut spec = node.spec("local", &["write", "/tmp/denied", "x"]).await;
@@ -69,7 +69,7 @@ async fn the_pods_stop_signal_replaces_the_images() {
     let id = node.runtime.start_container_with("p", spec.clone(), options).await.unwrap().id;
     node.wrote(&spec, "waiting").await;
     // The program answers SIGTERM with exit code 0.
-    assert_eq!(node.runtime.stop_container("p", &id, PATIENCE).await.unwrap().signal, Some(9));
+    assert_eq!(node.runtime.stop_container("p", &id, TIMEOUT).await.unwrap().signal, Some(9));
     node.finish().await;
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 
 use node_agent_runtime::runtime::{ContainerState, Event, SandboxState};
 
-use crate::harness::{PATIENCE, node};
+use crate::harness::{TIMEOUT, node};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn containers_outlive_the_agent_and_their_ends_are_not_missed() {
@@ -22,7 +22,7 @@ async fn containers_outlive_the_agent_and_their_ends_are_not_missed() {
     assert_eq!((pod.state, pod.spec.hostname.as_str()), (SandboxState::Ready, "keep-host"));
     let after = pod.containers.iter().find(|container| container.name == "stays").unwrap();
     assert_eq!((&after.id, &after.state, &after.labels), (&before.id, &before.state, &before.labels));
-    let exit = node.runtime.stop_container("keep", &before.id, PATIENCE).await.unwrap();
+    let exit = node.runtime.stop_container("keep", &before.id, TIMEOUT).await.unwrap();
     assert_eq!(exit.code, 0);
     node.restart().await;
     assert_eq!(node.exit("keep", "ends").await.code, 3);
@@ -45,13 +45,13 @@ async fn a_lost_shim_takes_its_pod_with_it() {
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(shim), nix::sys::signal::Signal::SIGKILL).unwrap();
     let mut lost = false;
     while !lost {
-        let event = tokio::time::timeout(PATIENCE, events.recv()).await.unwrap().unwrap();
+        let event = tokio::time::timeout(TIMEOUT, events.recv()).await.unwrap().unwrap();
         lost = event == Event::SandboxLost { pod_uid: "lost".to_owned() };
     }
     let exit = node.exit("lost", "main").await;
     assert!(exit.unknown && exit.code == 137, "{exit:?}");
     assert_eq!(node.runtime.pod("lost").unwrap().state, SandboxState::Lost);
-    testing::eventually(PATIENCE, async || {
+    testing::eventually(TIMEOUT, async || {
         if fs::exists(format!("/proc/{pid}")).unwrap() { Err("the container runs on") } else { Ok(()) }
     })
     .await;
@@ -80,9 +80,9 @@ async fn after_sigterm_a_shim_stays_until_its_containers_have_exited() {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let shim = crate::harness::status_field(&status, "PPid").parse().unwrap();
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(shim), nix::sys::signal::Signal::SIGTERM).unwrap();
-    let exit = node.runtime.stop_container("term", &started.id, PATIENCE).await.unwrap();
+    let exit = node.runtime.stop_container("term", &started.id, TIMEOUT).await.unwrap();
     assert!(!exit.unknown && exit.code != 137, "{exit:?}");
-    testing::eventually(PATIENCE, async || match node.runtime.pod("term").unwrap().state {
+    testing::eventually(TIMEOUT, async || match node.runtime.pod("term").unwrap().state {
         SandboxState::Lost => Ok(()),
         SandboxState::Ready => Err("the shim still runs"),
     })

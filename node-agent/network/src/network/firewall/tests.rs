@@ -15,7 +15,7 @@ const NODE: &str = "192.168.77.1";
 const SECOND: &str = "192.168.77.5";
 const NEIGHBOUR: &str = "192.168.77.2";
 const PODS: &str = "10.244.1.0/24";
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Neighbour(PathBuf);
 
@@ -61,7 +61,7 @@ fn listen(namespace: &Path) -> TcpListener {
 fn udp(namespace: &Path, address: &str) -> UdpSocket {
     let address = address.to_owned();
     let socket = inside(namespace, || UdpSocket::bind(address).unwrap());
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     socket
 }
 
@@ -74,7 +74,7 @@ fn receive(socket: &UdpSocket) -> String {
 
 fn connect(from: &Path, to: &str) -> Result<TcpStream, io::ErrorKind> {
     let to: SocketAddr = to.parse().unwrap();
-    inside(from, move || TcpStream::connect_timeout(&to, PATIENCE)).map_err(|error| error.kind())
+    inside(from, move || TcpStream::connect_timeout(&to, TIMEOUT)).map_err(|error| error.kind())
 }
 
 /// The client's address as the server sees it.
@@ -142,7 +142,7 @@ fn a_udp_client_that_keeps_its_port_follows_the_host_port() {
         let (network, neighbour, a, b) = node(&settings).await;
         let ports = json!([{ "containerPort": 53, "hostPort": 5353, "protocol": "UDP" }]);
         let (client, own) = (udp(&neighbour.0, "0.0.0.0:4000"), UdpSocket::bind("0.0.0.0:5353").unwrap());
-        own.set_read_timeout(Some(PATIENCE)).unwrap();
+        own.set_read_timeout(Some(TIMEOUT)).unwrap();
         let reaches = |server: &UdpSocket, text: &str| {
             client.send_to(text.as_bytes(), (NODE, 5353)).unwrap();
             assert_eq!(receive(server), text);
@@ -181,7 +181,7 @@ fn packets_with_another_source_or_to_the_nodes_loopback_are_dropped() {
         let local = json!({ "containerPort": 53, "hostPort": 5353, "hostIP": "127.0.0.1", "protocol": "UDP" });
         publish(&network, "b", json!([local])).await;
         let private = UdpSocket::bind("0.0.0.0:9000").unwrap();
-        private.set_read_timeout(Some(PATIENCE)).unwrap();
+        private.set_read_timeout(Some(TIMEOUT)).unwrap();
         for (namespace, link, via) in [(&b.namespace, "eth0", "169.254.1.1"), (&neighbour.0, "up1", NODE)] {
             let allow = format!("echo 1 >/proc/sys/net/ipv4/conf/{link}/route_localnet; ip addr flush dev lo");
             inside(namespace, move || sh(&format!("{allow}; ip route add 127.0.0.1 via {via} dev {link}")));

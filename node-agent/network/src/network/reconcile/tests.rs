@@ -12,7 +12,7 @@ use super::*;
 use crate::network::tests::{inside, sh};
 use crate::network::{PodAddress, Settings};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const NODES: [(&str, &str, &str); 3] = [
     ("a", "192.168.1.2", "10.244.1.0/24"),
     ("b", "192.168.1.3", "10.244.2.0/24"),
@@ -159,10 +159,10 @@ fn exchange(from: &FilePath, to: &PodAddress, family: usize) -> IpAddr {
     let address = to.addresses[family];
     let listener = inside(&to.namespace, move || TcpListener::bind((address, 0)).unwrap());
     let target = SocketAddr::new(address, listener.local_addr().unwrap().port());
-    let client = inside(from, move || TcpStream::connect_timeout(&target, PATIENCE).unwrap());
+    let client = inside(from, move || TcpStream::connect_timeout(&target, TIMEOUT).unwrap());
     let (server, source) = listener.accept().unwrap();
     for (mut sender, mut receiver) in [(&client, &server), (&server, &client)] {
-        receiver.set_read_timeout(Some(PATIENCE)).unwrap();
+        receiver.set_read_timeout(Some(TIMEOUT)).unwrap();
         sender.write_all(&[7; 8000]).unwrap();
         receiver.read_exact(&mut [0; 8000]).unwrap();
     }
@@ -210,7 +210,7 @@ fn each_peer_gets_a_direct_route_or_the_tunnel() {
         nft add rule ip t o ip daddr 10.96.0.7 dnat to {}",
         pod.addresses[0]
     ));
-    let _client = inside(&a.host.0, || TcpStream::connect_timeout(&([10, 96, 0, 7], 80).into(), PATIENCE).unwrap());
+    let _client = inside(&a.host.0, || TcpStream::connect_timeout(&([10, 96, 0, 7], 80).into(), TIMEOUT).unwrap());
     assert_eq!(listener.accept().unwrap().1.ip().to_string(), "10.244.1.0");
 
     let state = "ip route; ip neigh show nud permanent; bridge fdb; nft list ruleset";
@@ -286,7 +286,7 @@ fn vxlan_is_accepted_only_from_nodes() {
     let [a, _, c] = &cluster.nodes;
     let (pod, target) = (a.pod(), c.pod());
     let server = inside(&target.namespace, || UdpSocket::bind("0.0.0.0:53").unwrap());
-    server.set_read_timeout(Some(PATIENCE)).unwrap();
+    server.set_read_timeout(Some(TIMEOUT)).unwrap();
     // On one CPU the datagrams arrive in order: the last one shows that the others were dropped.
     let mut one = nix::sched::CpuSet::new();
     one.set(nix::sched::sched_getcpu().unwrap()).unwrap();
@@ -319,7 +319,7 @@ fn docker_and_ufw_need_no_rule() {
     c.host.sh("nft add table ip t; nft add chain ip t p '{ type nat hook prerouting priority -100; }'
         nft add rule ip t p ip daddr 10.96.0.10 dnat to 192.168.2.2");
     let _listener = inside(&c.host.0, || TcpListener::bind("0.0.0.0:53").unwrap());
-    inside(&c.pod().namespace, || TcpStream::connect_timeout(&([10, 96, 0, 10], 53).into(), PATIENCE).unwrap());
+    inside(&c.pod().namespace, || TcpStream::connect_timeout(&([10, 96, 0, 10], 53).into(), TIMEOUT).unwrap());
     c.clean_up();
     assert!(!c.host.sh("iptables-nft -S").contains("kontiki"));
 }
@@ -407,7 +407,7 @@ fn ipv6_takes_a_direct_route_on_one_link_and_the_ipv4_tunnel_elsewhere() {
     b.run(|network| async move { network.set_host_ports("pod", &ports).await.unwrap() });
     let listener = inside(&server.namespace, || TcpListener::bind("[::]:80").unwrap());
     let connect = |from: &FilePath, to: &'static str| {
-        inside(from, move || TcpStream::connect_timeout(&to.parse().unwrap(), PATIENCE))
+        inside(from, move || TcpStream::connect_timeout(&to.parse().unwrap(), TIMEOUT))
     };
     for (from, source) in [(&client.namespace, addresses[0]), (&server.namespace, addresses[1])] {
         let _connection = connect(from, "[fd77::b]:8080").unwrap();

@@ -18,7 +18,7 @@ use super::{
     Registry,
     model::{Model, directory, mark, open},
 };
-use crate::harness::PATIENCE;
+use crate::harness::TIMEOUT;
 
 #[tokio::test]
 async fn a_cached_image_costs_one_head_and_is_found_by_digest() {
@@ -146,11 +146,11 @@ async fn a_stalled_pull_holds_up_no_other_registry_and_ends_with_its_pod() {
     other.push("1", "other", "linux");
     let pull = async |model: &Model, name: &str| {
         let name = format!("{}/{name}:1", model.host);
-        mark(tokio::time::timeout(PATIENCE, images.ensure(&name, Always, &[])).await.unwrap())
+        mark(tokio::time::timeout(TIMEOUT, images.ensure(&name, Always, &[])).await.unwrap())
     };
     let meanwhile = async {
         let downloads = || slow.requests().iter().any(|request| request.contains("/blobs/"));
-        testing::eventually(PATIENCE, async || downloads().then_some(()).ok_or("no download")).await;
+        testing::eventually(TIMEOUT, async || downloads().then_some(()).ok_or("no download")).await;
         pull(&other, "app").await
     };
     tokio::select! {
@@ -223,7 +223,7 @@ async fn a_private_ca_a_client_certificate_and_a_password_reach_a_real_registry(
     plain.push("team/tool:1", b"tool", "secure").await;
     let registry = secure_registry(dir.path());
     let host = format!("127.0.0.1:{}", registry.port);
-    testing::eventually(PATIENCE, async || tokio::net::TcpStream::connect(&host).await).await;
+    testing::eventually(TIMEOUT, async || tokio::net::TcpStream::connect(&host).await).await;
     let images = open(dir.path(), |settings| settings.default_endpoint = false).await.unwrap();
     let pull = async |host: &str, config: &str| {
         let text =
