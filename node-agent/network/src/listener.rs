@@ -21,3 +21,26 @@ where
     while shutdown.run_until_cancelled(listener.step(&serve)).await.is_some() {}
     listener.drain(DRAIN_LIMIT).await;
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn small_responses_do_not_wait_for_acknowledgements() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let (told, mut heard) = tokio::sync::mpsc::channel(1);
+        let shutdown = CancellationToken::new();
+        let serve = |stream: TcpStream| {
+            let told = told.clone();
+            async move { told.send(stream.nodelay().unwrap()).await.unwrap() }
+        };
+        let client = async {
+            let _client = TcpStream::connect(address).await.unwrap();
+            assert_eq!(heard.recv().await, Some(true));
+            shutdown.cancel();
+        };
+        tokio::join!(accept(listener, &shutdown, serve), client);
+    }
+}

@@ -97,7 +97,7 @@ impl Fixture {
 
 impl Drop for Fixture {
     fn drop(&mut self) {
-        crate::volumes::unmount_below(self.dir.path()).unwrap();
+        node_agent_host::mount_point::unmount_below(self.dir.path()).unwrap();
     }
 }
 

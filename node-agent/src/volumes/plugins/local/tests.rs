@@ -59,7 +59,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        crate::volumes::unmount_below(self.dir.path()).ok();
+        node_agent_host::mount_point::unmount_below(self.dir.path()).ok();
         detach_loop_devices(self.dir.path()).ok();
     }
 }
