@@ -1,10 +1,10 @@
 //! Rules for the source tree that the compiler cannot check: dependencies, file length and forbidden code.
 
+mod edges;
 mod imports;
 mod layers;
 
 use std::{
-    collections::BTreeSet,
     fs,
     path::{Path, PathBuf},
     process::Command,
@@ -17,144 +17,6 @@ const FILE_LINES_MAX: usize = 600;
 
 /// Generated code, which has no limit on its length and no `//!` line. A test of `proto` allows no other file here.
 const GENERATED: &str = "proto/src/generated";
-
-/// The only edges between crates of ours, test dependencies aside: `crate -> what it may use`.
-const EDGES: &[(&str, &[&str])] = &[
-    ("api", &["apimachinery", "cel"]),
-    ("apimachinery", &[]),
-    ("apiserver", &["api", "apimachinery", "cel", "store"]),
-    ("base2histogram", &[]),
-    ("bench", &["kontiki", "proto", "test-cluster", "testing"]),
-    ("cel", &["apimachinery"]),
-    ("chaos-tests", &["bench", "kontiki", "test-cluster"]),
-    ("client", &["apimachinery"]),
-    ("controllers", &["apimachinery", "client", "ingress"]),
-    ("ingress", &["apimachinery", "client"]),
-    (
-        "kontiki",
-        &[
-            "api",
-            "client",
-            "kontiki-access",
-            "kontiki-admin",
-            "kontiki-agent",
-            "kontiki-allocator",
-            "kontiki-chaos",
-            "kontiki-config",
-            "kontiki-host",
-            "kontiki-inspect",
-            "kontiki-local-cluster",
-            "kontiki-master",
-            "kontiki-pki",
-            "kontiki-preflight",
-            "kontiki-proxy",
-            "kontiki-simulate",
-            "node-agent",
-        ],
-    ),
-    ("kontiki-access", &["api", "apiserver", "client", "kontiki-host", "kontiki-pki", "proto", "store"]),
-    (
-        "kontiki-admin",
-        &[
-            "api",
-            "apiserver",
-            "client",
-            "kontiki-access",
-            "kontiki-agent",
-            "kontiki-config",
-            "kontiki-host",
-            "kontiki-master",
-            "kontiki-pki",
-            "kontiki-preflight",
-            "kontiki-proxy",
-            "node-agent",
-            "proto",
-            "store",
-        ],
-    ),
-    ("kontiki-agent", &["api", "apiserver", "client", "kontiki-access", "kontiki-host", "kontiki-pki", "node-agent"]),
-    ("kontiki-allocator", &[]),
-    (
-        "kontiki-chaos",
-        &[
-            "client",
-            "kontiki-access",
-            "kontiki-host",
-            "kontiki-local-cluster",
-            "kontiki-proxy",
-            "proto",
-            "node-agent-host",
-        ],
-    ),
-    ("kontiki-config", &["kontiki-agent", "kontiki-host", "kontiki-master"]),
-    ("kontiki-host", &["apimachinery"]),
-    (
-        "kontiki-inspect",
-        &["api", "client", "ingress", "kontiki-access", "kontiki-admin", "kontiki-host", "store", "scheduler"],
-    ),
-    (
-        "kontiki-local-cluster",
-        &[
-            "api",
-            "apiserver",
-            "client",
-            "controllers",
-            "kontiki-access",
-            "kontiki-admin",
-            "kontiki-agent",
-            "kontiki-config",
-            "kontiki-host",
-            "kontiki-master",
-            "kontiki-pki",
-            "kontiki-preflight",
-            "kontiki-proxy",
-            "node-agent",
-            "node-agent-host",
-        ],
-    ),
-    (
-        "kontiki-master",
-        &[
-            "api",
-            "apiserver",
-            "client",
-            "controllers",
-            "kontiki-access",
-            "kontiki-host",
-            "kontiki-pki",
-            "node-agent",
-            "proto",
-            "scheduler",
-            "store",
-        ],
-    ),
-    ("kontiki-pki", &["api", "apiserver", "client", "kontiki-host", "store"]),
-    ("kontiki-preflight", &["apimachinery", "node-agent-host"]),
-    ("kontiki-proxy", &["client", "ingress", "kontiki-access", "kontiki-host", "kontiki-pki"]),
-    ("kontiki-simulate", &["api", "client", "kontiki-host"]),
-    (
-        "node-agent",
-        &[
-            "apimachinery",
-            "client",
-            "node-agent-host",
-            "node-agent-network",
-            "node-agent-runtime",
-            "node-agent-sys",
-            "proto",
-        ],
-    ),
-    ("node-agent-host", &[]),
-    ("node-agent-network", &["apimachinery", "client", "node-agent-host", "node-agent-sys"]),
-    ("node-agent-runtime", &["node-agent-host", "node-agent-sys"]),
-    ("node-agent-sys", &[]),
-    ("proto", &[]),
-    ("scheduler", &["apimachinery", "client"]),
-    ("simulation", &[]),
-    ("store", &["proto"]),
-    ("test-cluster", &["testing"]),
-    ("testing", &[]),
-];
 
 /// Crates that may not be in the lock file: `ring` is the only crypto provider.
 const FORBIDDEN_CRATES: &[&str] = &["aws-lc-sys", "aws-lc-rs", "openssl-sys", "native-tls", "rsa"];
@@ -186,27 +48,6 @@ fn packages(manifest: &Path) -> Vec<serde_json::Value> {
 
 fn complain(rule: &str, offences: &[String]) {
     assert!(offences.is_empty(), "{rule}:\n  {}", offences.join("\n  "));
-}
-
-#[test]
-fn crates_depend_only_along_the_drawn_edges() {
-    let ours: BTreeSet<&str> = EDGES.iter().map(|(name, _)| *name).collect();
-    let mut offences = Vec::new();
-    for package in packages(Path::new("Cargo.toml")) {
-        let name = package["name"].as_str().expect("a name");
-        let Some((_, allowed)) = EDGES.iter().find(|(n, _)| *n == name) else {
-            offences.push(format!("{name} is not in the table of edges"));
-            continue;
-        };
-        for dependency in package["dependencies"].as_array().expect("a list of dependencies") {
-            let used = dependency["name"].as_str().expect("a name");
-            let for_tests = dependency["kind"] == "dev";
-            if ours.contains(used) && !for_tests && !allowed.contains(&used) {
-                offences.push(format!("{name} -> {used}"));
-            }
-        }
-    }
-    complain("these crates may not depend on each other", &offences);
 }
 
 #[test]

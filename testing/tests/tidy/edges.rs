@@ -1,0 +1,72 @@
+//! Which of our crates may depend on which.
+
+use std::{collections::BTreeMap, path::Path};
+
+use crate::{complain, packages};
+
+/// Each crate, and the only ones that it may use outside its tests.
+const EDGES: &str = "
+    api: apimachinery cel;
+    apimachinery:;
+    apiserver: api apimachinery cel store;
+    base2histogram:;
+    bench: kontiki proto test-cluster testing;
+    cel: apimachinery;
+    chaos-tests: bench kontiki test-cluster;
+    client: apimachinery;
+    controllers: apimachinery client ingress;
+    ingress: apimachinery client;
+    kontiki: api client kontiki-access kontiki-admin kontiki-agent kontiki-allocator kontiki-chaos kontiki-config
+        kontiki-host kontiki-inspect kontiki-local-cluster kontiki-master kontiki-pki kontiki-preflight kontiki-proxy
+        kontiki-simulate node-agent;
+    kontiki-access: api apiserver client kontiki-host kontiki-pki proto store;
+    kontiki-admin: api apiserver client kontiki-access kontiki-agent kontiki-config kontiki-host kontiki-master
+        kontiki-pki kontiki-preflight kontiki-proxy node-agent proto store;
+    kontiki-agent: api apiserver client kontiki-access kontiki-host kontiki-pki node-agent;
+    kontiki-allocator:;
+    kontiki-chaos: client kontiki-access kontiki-host kontiki-local-cluster kontiki-proxy node-agent-host proto;
+    kontiki-config: kontiki-agent kontiki-host kontiki-master;
+    kontiki-host: apimachinery;
+    kontiki-inspect: api client ingress kontiki-access kontiki-admin kontiki-host scheduler store;
+    kontiki-local-cluster: api apiserver client controllers kontiki-access kontiki-admin kontiki-agent kontiki-config
+        kontiki-host kontiki-master kontiki-pki kontiki-preflight kontiki-proxy node-agent node-agent-host;
+    kontiki-master: api apiserver client controllers kontiki-access kontiki-host kontiki-pki node-agent proto
+        scheduler store;
+    kontiki-pki: api apiserver client kontiki-host store;
+    kontiki-preflight: apimachinery node-agent-host;
+    kontiki-proxy: client ingress kontiki-access kontiki-host kontiki-pki;
+    kontiki-simulate: api client kontiki-host;
+    node-agent: apimachinery client node-agent-host node-agent-network node-agent-runtime node-agent-sys proto;
+    node-agent-host:;
+    node-agent-network: apimachinery client node-agent-host node-agent-sys;
+    node-agent-runtime: node-agent-host node-agent-sys;
+    node-agent-sys:;
+    proto:;
+    scheduler: apimachinery client;
+    simulation:;
+    store: proto;
+    test-cluster: testing;
+    testing:;
+";
+
+#[test]
+fn crates_depend_only_along_the_drawn_edges() {
+    let rows = EDGES.split(';').filter_map(|row| row.trim().split_once(':'));
+    let edges: BTreeMap<&str, Vec<&str>> = rows.map(|(name, used)| (name, used.split_whitespace().collect())).collect();
+    let mut offences = Vec::new();
+    for package in packages(Path::new("Cargo.toml")) {
+        let name = package["name"].as_str().expect("a name");
+        let Some(allowed) = edges.get(name) else {
+            offences.push(format!("{name} is not in the table of edges"));
+            continue;
+        };
+        for dependency in package["dependencies"].as_array().expect("a list of dependencies") {
+            let used = dependency["name"].as_str().expect("a name");
+            let for_tests = dependency["kind"] == "dev";
+            if edges.contains_key(used) && !for_tests && !allowed.contains(&used) {
+                offences.push(format!("{name} -> {used}"));
+            }
+        }
+    }
+    complain("these crates may not depend on each other", &offences);
+}
