@@ -19,6 +19,7 @@ export KONTIKI_REQUIRE_UI := 1
 SHIM := node-agent/shim/Cargo.toml
 SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 cluster dist gate link-static make-fixtures package rustc-wrapper stock storage-test systemd-test test-images ui vm-image vm-test) \
 	$(wildcard chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run) chaos-tests/tests/vm/storage
+PYTHON_SCRIPTS := tools/list-interface tools/record-api
 
 .PHONY: up down status test test-slow lint bench build dist profile chaos evidence descriptions grpc
 
@@ -48,7 +49,7 @@ test: ## Lint and tests, with the time of each stage; asks for root where hosts 
 test-slow: ## The tests that need a VM, Kubernetes' own kubelet or minutes of waiting.
 	@tools/gate slow
 
-lint: ## Format, clippy, shellcheck, ESLint, tsc, licences; the tidy tests are among the tests.
+lint: ## Format, clippy, shellcheck, ruff, mypy, ESLint, tsc, licences; the tidy tests are among the tests.
 	@tools/bootstrap lint
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --locked -- -D warnings
@@ -57,6 +58,9 @@ lint: ## Format, clippy, shellcheck, ESLint, tsc, licences; the tidy tests are a
 	cargo fmt --manifest-path apiserver/descriptions/Cargo.toml --check
 	tools/ui lint
 	shellcheck --shell=bash $(SCRIPTS)
+	target/tools/python-lint/bin/ruff format --no-cache --line-length 120 --check $(PYTHON_SCRIPTS)
+	target/tools/python-lint/bin/ruff check --no-cache --line-length 120 $(PYTHON_SCRIPTS)
+	target/tools/python-lint/bin/mypy --strict --scripts-are-modules --cache-dir target/mypy $(PYTHON_SCRIPTS)
 	target/tools/bin/cargo-deny check licenses bans sources
 
 HOURS := 1

@@ -42,6 +42,7 @@ const EDGES: &str = "
     node-agent-runtime: node-agent-host node-agent-sys;
     node-agent-sys:;
     proto:;
+    released-api:;
     scheduler: apimachinery client;
     simulation:;
     store: proto;
