@@ -32,6 +32,7 @@ mod python_client;
 mod real_machines;
 mod real_software;
 mod recovery;
+mod released_interface;
 mod remote_access;
 mod rolling_upgrade;
 mod services;

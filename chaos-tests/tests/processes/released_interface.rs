@@ -1,0 +1,50 @@
+//! The commands, flags, configuration keys, resources and routes of the last release (testing/fixtures) are still offered.
+
+use std::{
+    collections::BTreeSet,
+    fs::{self, File},
+    path::Path,
+    process::Command,
+};
+
+use chaos_tests::{Cluster, cluster::PATIENCE, command::run, offline::close_network};
+use testing::{eventually_blocking, fixtures::Release};
+
+use crate::program;
+
+const LIST_INTERFACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tools/list-interface");
+
+/// Fails with the lines of a record that the program no longer offers.
+fn check(record: &str, cluster_dir: Option<&Path>) -> Result<(), String> {
+    let file = Release::LAST.dir().join(format!("{record}.txt"));
+    let released = fs::read_to_string(&file).expect("the record");
+    assert!(released.lines().count() > 50, "{} is nearly empty", file.display());
+    let mut list = Command::new(LIST_INTERFACE);
+    let said = run(list.arg(record).arg(program()).args(cluster_dir).stdin(File::open(&file).expect("the record")));
+    if !said.success {
+        return Err(said.all());
+    }
+    let offered: BTreeSet<&str> = said.out.lines().collect();
+    let gone: Vec<&str> = released.lines().filter(|line| !offered.contains(line)).collect();
+    if gone.is_empty() { Ok(()) } else { Err(format!("released, and gone from {record}:\n  {}", gone.join("\n  "))) }
+}
+
+#[test]
+fn the_released_commands_and_flags_are_accepted() {
+    check("command-line", None).unwrap_or_else(|reason| panic!("{reason}"));
+}
+
+#[test]
+fn the_released_configuration_keys_are_accepted() {
+    check("configuration-keys", None).unwrap_or_else(|reason| panic!("{reason}"));
+}
+
+#[test]
+fn the_released_resources_and_routes_are_served() {
+    close_network();
+    let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "1", "--runtime-config", "api/all=true"]);
+    // The aggregated APIs may appear only after the cluster is ready.
+    for record in ["resources", "routes"] {
+        eventually_blocking(PATIENCE, || check(record, Some(&cluster.dir())));
+    }
+}
