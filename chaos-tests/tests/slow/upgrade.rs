@@ -1,6 +1,6 @@
-//! Rolling upgrades from the last release, under writes: with the leader first, with the leader last, and as the how-to says.
+//! Rolling upgrades from a release, under writes: with the leader first, with the leader last, and as the how-to says.
 //!
-//! `KONTIKI_RELEASED` names the released program; `make test-slow` builds it with `tools/build-release`.
+//! `KONTIKI_RELEASED` names the released program; `make test-slow` builds each with `tools/build-release`.
 
 use std::{
     collections::BTreeSet,
