@@ -1,4 +1,4 @@
-//! A master's directory and a backup that the released program wrote (testing/fixtures) serve the same cluster.
+//! A master's directory and a backup that a released program wrote (testing/fixtures) serve the same cluster.
 
 use std::{
     fs,
@@ -12,7 +12,7 @@ use chaos_tests::{
     offline::close_network,
 };
 use jiff::{SignedDuration, Timestamp};
-use testing::eventually_blocking;
+use testing::{eventually_blocking, fixtures::Release};
 
 use crate::program;
 
@@ -35,9 +35,16 @@ impl Drop for Master {
 fn the_released_master_directory_and_backup_keep_secrets_and_tokens_after_five_years() {
     close_network();
     succeed(Command::new("ip").args(["address", "add", ADDRESS, "dev", "lo"]));
+    for release in Release::ALL {
+        assert_opens(*release);
+    }
+}
+
+fn assert_opens(release: Release) {
+    eprintln!("{release:?}");
     let dir = tempfile::tempdir().expect("a temporary directory");
     let dir = dir.path();
-    testing::fixtures::unpack_master(dir);
+    release.unpack_master(dir);
     let created: Timestamp = fs::read_to_string(dir.join("created")).expect("a file").parse().expect("a time");
     let ahead = (created + AGE).duration_since(Timestamp::now()).max(SignedDuration::ZERO);
     fs::write(dir.join("clock"), ahead.as_millis().to_string()).expect("the clock's file");

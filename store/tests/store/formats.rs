@@ -1,4 +1,4 @@
-//! The data directory and the backup that the released program wrote (testing/fixtures) open with their whole content.
+//! The data directory and the backup that each released program wrote (testing/fixtures) open with their whole content.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
@@ -12,6 +12,7 @@ use store::{
     world::RealDisk,
 };
 use tempfile::TempDir;
+use testing::fixtures::Release;
 
 use crate::cluster::{Cluster, begin, get, put};
 
@@ -27,9 +28,10 @@ fn everything_at(revision: i64) -> RangeRequest {
 }
 
 impl Fixture {
-    fn unpack() -> Self {
+    fn unpack(release: Release) -> Self {
+        eprintln!("{release:?}");
         let dir = tempfile::tempdir().unwrap();
-        testing::fixtures::unpack_master(dir.path());
+        release.unpack_master(dir.path());
         let master: Value = serde_json::from_slice(&fs::read(dir.path().join("master/master.json")).unwrap()).unwrap();
         let id = |value: &Value| value.as_u64().unwrap();
         let owner = Owner { cluster_id: id(&master["settings"]["cluster_id"]), member_id: id(&master["member_id"]) };
@@ -86,36 +88,43 @@ impl Fixture {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_released_checkpoint_opens_and_the_log_continues_it() {
-    let fixture = Fixture::unpack();
-    // Opened on its own first: a member would replace an unreadable checkpoint from its log.
-    let rows = fixture.dir.path().join("master/data/state");
-    let view = checkpoint::open(&RealDisk, &rows, fixture.owner).unwrap().0.view();
-    fixture.assert_holds(&view, &[("/fixture/leased/checkpoint", 86_400)]);
-    assert!(view.revision() < fixture.last_revision(), "the last writes are only in the log");
+    for &release in Release::ALL {
+        let fixture = Fixture::unpack(release);
+        // Opened on its own first: a member would replace an unreadable checkpoint from its log.
+        let rows = fixture.dir.path().join("master/data/state");
+        let view = checkpoint::open(&RealDisk, &rows, fixture.owner).unwrap().0.view();
+        fixture.assert_holds(&view, &[("/fixture/leased/checkpoint", 86_400)]);
+        assert!(view.revision() < fixture.last_revision(), "the last writes are only in the log");
 
-    Fixture::unpack().assert_starts().await;
+        Fixture::unpack(release).assert_starts().await;
+    }
 }
 
 /// The log also holds the joins, promotions and removals of two other members.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_released_log_replays_from_its_first_entry() {
-    let fixture = Fixture::unpack();
-    fs::remove_dir_all(fixture.dir.path().join("master/data/state")).unwrap();
-    fixture.assert_starts().await;
+    for &release in Release::ALL {
+        let fixture = Fixture::unpack(release);
+        fs::remove_dir_all(fixture.dir.path().join("master/data/state")).unwrap();
+        fixture.assert_starts().await;
+    }
 }
 
 #[test]
 fn the_released_backup_opens() {
-    let fixture = Fixture::unpack();
-    let (view, contents) = restore::inspect(&fixture.dir.path().join("backup")).unwrap();
-    fixture.assert_holds(&view, &[("/fixture/leased/checkpoint", 86_400)]);
-    assert_eq!(contents.owner.cluster_id, fixture.owner.cluster_id);
-    let mut members: Vec<_> = contents.members.iter().map(|it| (&*it.name, &*it.peer_urls[0], it.learner)).collect();
-    members.sort_unstable();
-    let expected = [
-        ("m1", "https://192.0.2.1:2380", false),
-        ("m2", "https://192.0.2.1:22380", false),
-        ("m3", "https://192.0.2.1:32380", false),
-    ];
-    assert_eq!(members, expected);
+    for &release in Release::ALL {
+        let fixture = Fixture::unpack(release);
+        let (view, contents) = restore::inspect(&fixture.dir.path().join("backup")).unwrap();
+        fixture.assert_holds(&view, &[("/fixture/leased/checkpoint", 86_400)]);
+        assert_eq!(contents.owner.cluster_id, fixture.owner.cluster_id);
+        let mut members: Vec<_> =
+            contents.members.iter().map(|it| (&*it.name, &*it.peer_urls[0], it.learner)).collect();
+        members.sort_unstable();
+        let expected = [
+            ("m1", "https://192.0.2.1:2380", false),
+            ("m2", "https://192.0.2.1:22380", false),
+            ("m3", "https://192.0.2.1:32380", false),
+        ];
+        assert_eq!(members, expected);
+    }
 }
