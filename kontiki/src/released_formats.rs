@@ -1,4 +1,4 @@
-//! The `cluster.json` and `node.json` that the released program wrote (testing/fixtures) are read whole.
+//! The `cluster.json` and `node.json` that the released programs wrote (testing/fixtures) are read whole.
 
 use std::{fs, path::Path};
 
@@ -7,11 +7,11 @@ use kontiki_access::cluster::Cluster;
 use kontiki_pki::identity::Node;
 use serde::Serialize;
 use serde_json::Value;
-use testing::fixtures::released;
+use testing::fixtures::Release;
 
-fn assert_read_whole<T: Serialize>(name: &str, load: fn(&Path) -> Result<Option<T>>) {
-    let mut written: Value = serde_json::from_slice(&fs::read(released().join(name)).unwrap()).unwrap();
-    let read = serde_json::to_value(load(&released()).unwrap().unwrap()).unwrap();
+fn assert_read_whole<T: Serialize>(release: Release, name: &str, load: fn(&Path) -> Result<Option<T>>) {
+    let mut written: Value = serde_json::from_slice(&fs::read(release.dir().join(name)).unwrap()).unwrap();
+    let read = serde_json::to_value(load(&release.dir()).unwrap().unwrap()).unwrap();
     for (field, value) in written.as_object().unwrap().iter().filter(|(field, _)| *field != "format") {
         assert_eq!(&read[field], value, "{field}");
     }
@@ -27,10 +27,14 @@ fn assert_read_whole<T: Serialize>(name: &str, load: fn(&Path) -> Result<Option<
 
 #[test]
 fn the_released_cluster_file_is_read_and_an_unknown_format_is_refused() {
-    assert_read_whole("cluster.json", Cluster::load);
+    for release in Release::ALL {
+        assert_read_whole(*release, "cluster.json", Cluster::load);
+    }
 }
 
 #[test]
 fn the_released_node_file_is_read_and_an_unknown_format_is_refused() {
-    assert_read_whole("node.json", Node::load);
+    for release in Release::ALL {
+        assert_read_whole(*release, "node.json", Node::load);
+    }
 }

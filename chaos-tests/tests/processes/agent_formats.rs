@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use chaos_tests::{Cluster, cluster::PATIENCE, offline::close_network};
+use chaos_tests::{Cluster, cluster::TIMEOUT, offline::close_network};
 use nix::sys::signal::Signal;
 use testing::{eventually_blocking, fixtures::Release};
 
@@ -19,7 +19,7 @@ fn a_released_agent_directory_keeps_its_image_and_local_volumes() {
 fn assert_runs_the_pod(release: Release) {
     let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "1"]);
     cluster.signal("w1", "agent", Signal::SIGTERM);
-    eventually_blocking(PATIENCE, || (!cluster.runs("w1", "agent")).then_some(()).ok_or("the agent still runs"));
+    eventually_blocking(TIMEOUT, || (!cluster.runs("w1", "agent")).then_some(()).ok_or("the agent still runs"));
 
     // The node keeps its identity, because the released certificates belong to another cluster.
     let fixture = cluster.dir().join("fixture");

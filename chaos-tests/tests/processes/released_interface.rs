@@ -7,7 +7,7 @@ use std::{
     process::Command,
 };
 
-use chaos_tests::{Cluster, cluster::PATIENCE, command::run, offline::close_network};
+use chaos_tests::{Cluster, cluster::TIMEOUT, command::run, offline::close_network};
 use testing::{eventually_blocking, fixtures::Release};
 
 use crate::program;
@@ -45,6 +45,6 @@ fn the_released_resources_and_routes_are_served() {
     let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "1", "--runtime-config", "api/all=true"]);
     // The aggregated APIs may appear only after the cluster is ready.
     for record in ["resources", "routes"] {
-        eventually_blocking(PATIENCE, || check(record, Some(&cluster.dir())));
+        eventually_blocking(TIMEOUT, || check(record, Some(&cluster.dir())));
     }
 }
