@@ -42,7 +42,8 @@ const EDGES: &str = "
     node-agent-runtime: node-agent-host node-agent-sys;
     node-agent-sys:;
     proto:;
-    released-api:;
+    released-api: api apimachinery apiserver bench cel client controllers ingress kontiki node-agent proto
+        scheduler store test-cluster testing;
     scheduler: apimachinery client;
     simulation:;
     store: proto;
