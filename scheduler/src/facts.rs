@@ -113,7 +113,7 @@ pub struct NodeFacts {
     pub allocatable: Resources,
     /// How many pods it takes.
     pub pods_max: i64,
-    /// It is on its way out.
+    /// It is Terminating.
     pub deleting: bool,
 }
 

@@ -28,7 +28,7 @@ pub struct PodFacts {
     pub host_ports: Box<[HostPort]>,
     /// It will never run again.
     pub finished: bool,
-    /// It is on its way out.
+    /// It is Terminating.
     pub deleting: bool,
     /// It asks not to be scheduled yet.
     pub gated: bool,

@@ -86,7 +86,7 @@ pub fn lock(dir: &Path) -> Result<Flock<fs::File>> {
     }
 }
 
-/// The same, retried until a timeout: the process before this one may be on its way out.
+/// The same, retried until a timeout: the process before this one may still be exiting.
 pub async fn lock_with_timeout(dir: &Path) -> Result<Flock<fs::File>> {
     let deadline = tokio::time::Instant::now() + LOCK_TIMEOUT;
     loop {
