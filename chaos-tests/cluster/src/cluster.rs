@@ -202,6 +202,27 @@ impl Cluster {
         deliver(self.pid(host, role), signal);
     }
 
+    /// Cuts a host's power: its processes, mounts, cgroups, network state and the agent's directory `run` are gone.
+    pub fn power_off(&self, host: &str) {
+        succeed(&mut self.chaos(&["power-off", host]));
+    }
+
+    /// The same where `run` is on the disk: its stale records stay.
+    pub fn power_off_keeping_run_dir(&self, host: &str) {
+        succeed(&mut self.chaos(&["power-off", host, "--keep-run-dir"]));
+    }
+
+    /// Starts the server and agent of a host that is off, and waits for nothing. It needs no master.
+    pub fn power_on(&self, host: &str) {
+        succeed(&mut self.chaos(&["power-on", host]));
+    }
+
+    /// [`Cluster::power_off`], then [`Cluster::power_on`].
+    pub fn reboot(&self, host: &str) {
+        self.power_off(host);
+        self.power_on(host);
+    }
+
     /// Cuts a host off: its interface goes down in its own namespace. [`Cluster::mend`] undoes it.
     pub fn cut(&self, host: &str) {
         self.link(host, "down");

@@ -28,6 +28,10 @@ pub(crate) enum ChaosCommand {
     Pause(VictimArgs),
     /// Disconnect a host from the network; `heal` reconnects it
     Cut(VictimArgs),
+    /// Cut the power of a host: only its disk remains; `power-on` or `heal` boots it
+    PowerOff(PowerOffArgs),
+    /// Boot a host after `power-off`, and leave other faults as they are
+    PowerOn(VictimArgs),
     /// Undo all faults from the commands above and from killed runs
     Heal(FolderArgs),
     /// Heal when standard input is closed
@@ -42,6 +46,16 @@ pub(crate) struct VictimArgs {
     pub(crate) victim: String,
     #[command(flatten)]
     pub(crate) folder: FolderArgs,
+}
+
+/// Flags of `kontiki chaos power-off`.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct PowerOffArgs {
+    #[command(flatten)]
+    pub(crate) victim: VictimArgs,
+    /// Keep the agent's directory `run`, as on a machine where it is not a tmpfs
+    #[arg(long)]
+    pub(crate) keep_run_dir: bool,
 }
 
 /// Flags of `kontiki chaos run`.

@@ -22,6 +22,8 @@ async fn dispatch(args: ChaosArgs, say: &mut dyn FnMut(&str)) -> Result<bool> {
         ChaosCommand::Kill(args) => manual::kill(&args, say).await?,
         ChaosCommand::Pause(args) => manual::pause(&args, say).await?,
         ChaosCommand::Cut(args) => manual::cut(&args, say).await?,
+        ChaosCommand::PowerOff(args) => manual::power_off(&args, say).await?,
+        ChaosCommand::PowerOn(args) => manual::power_on(&args, say)?,
         ChaosCommand::Heal(args) => manual::heal(&args.dir, say).await?,
         ChaosCommand::Guard(args) => guard::run(&args.dir)?,
     }

@@ -25,6 +25,7 @@ pub(crate) mod guard;
 pub(crate) mod injection;
 pub(crate) mod link;
 pub(crate) mod overlap;
+pub(crate) mod power;
 pub(crate) mod process;
 pub(crate) mod record;
 pub(crate) mod schedule;

@@ -1,7 +1,5 @@
 //! `kontiki down`: leaves no process, namespace, mount, cgroup, firewall rule or file behind.
 //!
-//! [`power_off`] does the same for one host, to simulate a power loss.
-//!
 //! It relies only on `cluster.json`: processes are found by network namespace and cgroup, and mounts by path. It is
 //! therefore idempotent, and works after any crash.
 
@@ -61,13 +59,11 @@ fn remove_files(dir: &Path, kept: &[OsString]) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Ends everything on a host as a power cut does: its processes at once, and with them what only the kernel knew, mounts, cgroups
-/// and the links of pods. What is on its disk stays. How many processes there were.
-pub fn power_off(cluster: &Cluster, host: &str) -> Result<usize> {
-    let ended = kill_all(|| found_on(cluster, host))?;
+/// Ends a host's processes, and removes its mounts and cgroups.
+pub(crate) fn end_host(cluster: &Cluster, host: &str) -> Result<()> {
+    kill_all(|| found_on(cluster, host))?;
     unmount_all(&cluster.host_dir(host))?;
-    remove_cgroups(&cgroups_of(cluster, host))?;
-    Ok(ended)
+    remove_cgroups(&cgroups_of(cluster, host))
 }
 
 /// How many processes a host has, those of its pods included.
@@ -75,13 +71,19 @@ pub fn processes_on(cluster: &Cluster, host: &str) -> usize {
     found_on(cluster, host).iter().map(Process::pid).collect::<BTreeSet<_>>().len()
 }
 
-fn found_on(cluster: &Cluster, host: &str) -> Vec<Process> {
-    let mut found: Vec<Process> = in_cgroups(&cgroups_of(cluster, host));
+/// The processes of a host, some of them repeatedly. Its server and agent come first, so that they do not see the others end.
+pub fn found_on(cluster: &Cluster, host: &str) -> Vec<Process> {
+    let running = cluster.running().into_iter().filter(|(name, ..)| name == host);
+    let mut found: Vec<Process> = running.map(|(_, _, process)| process).collect();
     let own = [cluster.netns_path(host)];
     found.extend(in_namespaces(&namespaces(own.into_iter(), &cluster.host_dir(host))));
-    let running = cluster.running().into_iter().filter(|(name, ..)| name == host);
-    found.extend(running.map(|(_, _, process)| process));
+    found.extend(in_pods_of(cluster, host));
     found
+}
+
+/// The processes in a host's cgroups.
+pub fn in_pods_of(cluster: &Cluster, host: &str) -> Vec<Process> {
+    in_cgroups(&cgroups_of(cluster, host))
 }
 
 fn cgroups_of(cluster: &Cluster, host: &str) -> Vec<PathBuf> {
@@ -113,14 +115,14 @@ fn cgroups(name: &str) -> Vec<PathBuf> {
 }
 
 fn in_cgroups(roots: &[PathBuf]) -> Vec<Process> {
-    let mut found = Vec::new();
+    let mut found = BTreeSet::new();
     let mut folders = roots.to_vec();
     while let Some(folder) = folders.pop() {
         let listed = fs::read_to_string(folder.join("cgroup.procs")).unwrap_or_default();
-        found.extend(listed.lines().filter_map(|pid| Process::find(pid.parse().ok()?)));
+        found.extend(listed.lines().filter_map(|pid| pid.parse::<i32>().ok()));
         folders.extend(subfolders(&folder));
     }
-    found
+    found.into_iter().filter_map(Process::find).collect()
 }
 
 fn subfolders(folder: &Path) -> Vec<PathBuf> {

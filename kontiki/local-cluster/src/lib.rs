@@ -4,4 +4,5 @@ pub mod down;
 mod gateway;
 mod kill;
 pub mod network;
+pub mod power;
 pub mod up;

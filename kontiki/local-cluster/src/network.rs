@@ -15,11 +15,12 @@ use std::{
     fmt::Write as _,
     io::Write as _,
     net::Ipv4Addr,
+    os::unix::process::CommandExt as _,
     process::{Command, Stdio},
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use kontiki_access::cluster::Cluster;
+use kontiki_access::cluster::{Cluster, Host};
 
 /// The fabric's name among the namespaces of a cluster.
 pub const FABRIC: &str = "fabric";
@@ -46,13 +47,54 @@ pub(crate) fn create(cluster: &Cluster) -> Result<()> {
     }
     ip(&[], &here)?;
     ip(&["-n", &fabric], &bridge)?;
-    for host in &cluster.hosts {
-        let ipv6 = ipv6_addresses(cluster, host.address, "eth0");
-        let inside = format!("link set lo up\naddr add {}/24 dev eth0\n{ipv6}link set eth0 up\n", host.address);
-        // This machine forwards no IPv6. Without a default route for it, clients fall back to IPv4 at once.
-        ip(&["-n", &cluster.netns(&host.name)], &format!("{inside}route add default via {}\n", cluster.gateway()))?;
+    cluster.hosts.iter().try_for_each(|host| configure(cluster, host))
+}
+
+/// What a host's boot sets up. The default route comes last, and so shows that all of it is there.
+fn configure(cluster: &Cluster, host: &Host) -> Result<()> {
+    let ipv6 = ipv6_addresses(cluster, host.address, "eth0");
+    let inside = format!("link set lo up\naddr add {}/24 dev eth0\n{ipv6}link set eth0 up\n", host.address);
+    // This machine forwards no IPv6. Without a default route for it, clients fall back to IPv4 at once.
+    ip(&["-n", &cluster.netns(&host.name)], &format!("{inside}route add default via {}\n", cluster.gateway())).map(drop)
+}
+
+/// Pulls a host's cable, if it has one.
+pub(crate) fn unplug(cluster: &Cluster, host: &Host) -> Result<()> {
+    let (fabric, port) = (cluster.netns(FABRIC), format!("p-{}", host.name));
+    if ip(&["-n", &fabric], &format!("link show {port}\n")).is_ok() {
+        ip(&["-n", &fabric], &format!("link set {port} down\n"))?;
     }
     Ok(())
+}
+
+/// Gives a host a new namespace, without the links, routes, packet filters, connections and sysctls of the old one. It keeps
+/// its Ethernet address, and its cable is pulled.
+pub(crate) fn renew(cluster: &Cluster, host: &Host) -> Result<()> {
+    let (fabric, netns, port) = (cluster.netns(FABRIC), cluster.netns(&host.name), format!("p-{}", host.name));
+    let link = ip(&["-n", &netns], "link show eth0\n").unwrap_or_default();
+    let mac = link.split_ascii_whitespace().skip_while(|word| *word != "link/ether").nth(1);
+    let address = mac.map(|mac| format!("address {mac}")).unwrap_or_default();
+    // The old namespace lasts while anything refers to it, and its link would last with it.
+    if ip(&["-n", &fabric], &format!("link show {port}\n")).is_ok() {
+        ip(&["-n", &fabric], &format!("link del {port}\n"))?;
+    }
+    let old = if cluster.netns_path(&host.name).exists() { format!("netns del {netns}\n") } else { String::new() };
+    let cable = format!("link add eth0 {address} netns {netns} type veth peer name {port} netns {fabric}");
+    ip(&[], &format!("{old}netns add {netns}\n{cable}\n"))?;
+    ip(&["-n", &fabric], &format!("link set {port} master br0\n"))?;
+    configure(cluster, host)
+}
+
+/// Plugs a host's cable in, after finishing a [`renew`] that was interrupted.
+pub(crate) fn plug_in(cluster: &Cluster, host: &Host) -> Result<()> {
+    // After a reboot of this machine there is no network, and `kontiki up` builds all of it.
+    if !cluster.netns_path(FABRIC).exists() {
+        return Ok(());
+    }
+    if !ip(&["-n", &cluster.netns(&host.name)], "route show default\n").is_ok_and(|route| route.contains("via")) {
+        renew(cluster, host)?;
+    }
+    ip(&["-n", &cluster.netns(FABRIC)], &format!("link set p-{} up\n", host.name)).map(drop)
 }
 
 /// The commands that give a link of a dual-stack cluster its IPv6 addresses, without the wait for duplicate address detection.
@@ -117,20 +159,22 @@ fn subnets(routes: &str) -> BTreeSet<u8> {
     routes.split_ascii_whitespace().filter_map(third).collect()
 }
 
-fn ip(options: &[&str], commands: &str) -> Result<()> {
+fn ip(options: &[&str], commands: &str) -> Result<String> {
     let mut child = Command::new("ip")
         .args(options)
         .args(["-batch", "-"])
         .stdin(Stdio::piped())
-        .stdout(Stdio::null())
+        .stdout(Stdio::piped())
         .stderr(Stdio::piped())
+        // Ctrl-C must not end what heals a fault.
+        .process_group(0)
         .spawn()
         .context("cannot run `ip`: install iproute2 (`apt-get install iproute2`)")?;
     child.stdin.take().context("a pipe was asked for")?.write_all(commands.as_bytes())?;
     let output = child.wait_with_output()?;
     let complaint = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "the network could not be set up: {}", complaint.trim());
-    Ok(())
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::{
     io::{Read as _, Write as _},
     net::{TcpStream, ToSocketAddrs as _},
     os::unix::process::CommandExt as _,
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{Command, Stdio},
     sync::{
         Arc,
@@ -145,20 +145,14 @@ impl Prober {
     pub(crate) fn start(probe: Probe, cluster: &Cluster) -> Result<Self> {
         let samples = Arc::new(Mutex::new(Vec::new()));
         let stop = Arc::new(AtomicBool::new(false));
-        let namespace = match &probe.host {
-            Some(host) => {
-                Some(File::open(cluster.netns_path(host)).with_context(|| format!("there is no host {host}"))?)
-            }
-            None => None,
-        };
+        let namespace = probe.host.as_ref().map(|host| cluster.netns_path(host));
         let kubeconfig = cluster.dir.join("kubeconfig");
         let (name, shared, stopped) = (probe.name.clone(), samples.clone(), stop.clone());
         let thread = std::thread::spawn(move || {
-            // Only this thread, and what it starts, moves.
-            let entered = namespace.map_or(Ok(()), |namespace| setns(&namespace, CloneFlags::CLONE_NEWNET));
             while !stopped.load(Ordering::Relaxed) {
                 let began = Instant::now();
-                let looked = entered.map_err(|error| anyhow!("cannot enter the host's network: {error}"));
+                // A host has a new namespace after each power cut.
+                let looked = namespace.as_deref().map_or(Ok(()), enter).context("cannot enter the host's network");
                 let failure = looked.and_then(|()| probe.look(&kubeconfig)).err().map(|error| format!("{error:#}"));
                 shared.lock().push(Sample { began, took: began.elapsed(), failure });
                 pause(probe.period.saturating_sub(began.elapsed()));
@@ -219,6 +213,11 @@ impl Probed {
         }
         outages
     }
+}
+
+/// Moves this thread, and what it starts, into a network namespace.
+pub(super) fn enter(namespace: &Path) -> std::io::Result<()> {
+    Ok(setns(File::open(namespace)?, CloneFlags::CLONE_NEWNET)?)
 }
 
 /// A GET whose status must be below 400.

@@ -8,7 +8,7 @@ use kontiki_access::{
     etcd::Access,
 };
 use kontiki_host::process::Process;
-use kontiki_local_cluster::down::{power_off, processes_on};
+use kontiki_local_cluster::power::RunDir;
 use nix::sys::signal::Signal;
 use proto::etcdserverpb::{MoveLeaderRequest, maintenance_client::MaintenanceClient};
 use tokio::{
@@ -23,7 +23,7 @@ use super::{
     cuts::{Cut, End},
     datagrams::{self, Delivery},
     descriptors::{self, Crowd},
-    filter, flushes, link, process,
+    filter, flushes, link, power, process,
     record::{self, Undo},
     steering,
 };
@@ -128,7 +128,7 @@ impl Injection {
         let hosts = |undo: fn(String) -> Undo| self.hosts.iter().cloned().map(undo).collect();
         match self.fault.action {
             Action::Kill => self.hosts.iter().map(|host| Undo::Start(host.clone(), role())).collect(),
-            Action::PowerOff => self.hosts.iter().flat_map(|host| starts(cluster, host)).collect(),
+            Action::PowerOff => self.hosts.iter().flat_map(|host| power::boot(cluster, host)).collect(),
             Action::Stop => {
                 let ending = self.hosts.iter().zip(&self.processes);
                 ending.map(|(host, process)| Undo::Restart(host.clone(), role(), *process)).collect()
@@ -220,10 +220,7 @@ impl Injection {
 
     async fn power_off(&self, cluster: &Cluster) -> Result<()> {
         for host in &self.hosts {
-            // Otherwise its kernel would go on answering and forwarding.
-            link::set(cluster, host, false)?;
-            let (cluster, host) = (cluster.clone(), host.clone());
-            tokio::task::spawn_blocking(move || power_off(&cluster, &host)).await??;
+            power::cut(cluster, host, RunDir::Kept).await?;
         }
         Ok(())
     }
@@ -307,8 +304,7 @@ impl Injection {
                 Ok(format!("{} ended", listed(&self.processes)))
             }
             Action::PowerOff => {
-                let found = self.hosts.iter().map(|host| processes_on(cluster, host)).sum::<usize>();
-                ensure!(found == 0, "{found} processes survived");
+                self.hosts.iter().try_for_each(|host| power::is_off(cluster, host))?;
                 Ok(format!("{} and all pods beside it ended", listed(&self.processes)))
             }
             Action::Pause => {
@@ -372,13 +368,6 @@ impl Injection {
 
 fn known<'a>(cluster: &'a Cluster, host: &str) -> Result<&'a Host> {
     cluster.hosts.iter().find(|known| known.name == host).with_context(|| format!("there is no host {host}"))
-}
-
-/// Plugs a host in, and starts whatever runs on it.
-fn starts(cluster: &Cluster, host: &str) -> Vec<Undo> {
-    let running = cluster.running().into_iter().filter(|(name, ..)| name == host);
-    let starts = running.map(|(name, role, _)| Undo::Start(name, role.to_owned()));
-    std::iter::once(Undo::PlugIn(host.to_owned())).chain(starts).collect()
 }
 
 fn listed(processes: &[Process]) -> String {

@@ -13,7 +13,7 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use kontiki_access::cluster::Cluster;
 use kontiki_host::{files, process::Process};
-use kontiki_local_cluster::up::start;
+use kontiki_local_cluster::{power, up::start};
 use nix::{
     errno::Errno,
     fcntl::{Flock, FlockArg},
@@ -41,6 +41,8 @@ pub(crate) enum Undo {
     Unfilter(String),
     /// Bring this host's link up.
     PlugIn(String),
+    /// Give this host its network back after a power cut.
+    PowerOn(String),
     /// Take the limits off this host's link.
     Unslow(String),
     /// Let the processes of this host take the machine's time.
@@ -62,6 +64,7 @@ impl Undo {
         match self {
             Self::Unfilter(host) => filter::remove(cluster, host)?,
             Self::PlugIn(host) => link::set(cluster, host, true)?,
+            Self::PowerOn(host) => power::on(cluster, host)?,
             Self::Unslow(host) => link::unslow(cluster, host)?,
             Self::SetClock(host) => clock::reset(cluster, host)?,
             Self::Continue(process) => process.signal(Signal::SIGCONT)?,
@@ -81,6 +84,7 @@ impl Undo {
         match self {
             Self::Unfilter(host) => format!("{host} gets all its packets again"),
             Self::PlugIn(host) => format!("{host} is plugged in"),
+            Self::PowerOn(host) => format!("{host} has power"),
             Self::Unslow(host) => format!("the link of {host} is fast again"),
             Self::SetClock(host) => format!("the clock of {host} is right again"),
             Self::Continue(process) => format!("process {} is resumed", process.pid()),

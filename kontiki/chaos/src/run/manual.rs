@@ -11,13 +11,13 @@ use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    args::VictimArgs,
+    args::{PowerOffArgs, VictimArgs},
     faults::{
-        self, link, process,
+        self, link, power, process,
         record::{self, Undo},
     },
     observer::Observer,
-    usage::cluster,
+    usage::{Usage, cluster},
 };
 
 /// How long it may take to find out who leads.
@@ -60,6 +60,29 @@ pub(crate) async fn cut(args: &VictimArgs, say: &mut dyn FnMut(&str)) -> Result<
     Ok(())
 }
 
+/// Cuts the power of a host.
+pub(crate) async fn power_off(args: &PowerOffArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+    let victim = Victim::find(&args.victim).await?;
+    record::add(&victim.cluster, &power::boot(&victim.cluster, &victim.host.name))?;
+    power::cut(&victim.cluster, &victim.host.name, power::run_dir(args.keep_run_dir)).await?;
+    victim.tell("lost its power", "boot it", say).await;
+    Ok(())
+}
+
+/// Undoes the power cut of one host.
+pub(crate) fn power_on(args: &VictimArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+    let (cluster, host) = (cluster(&args.folder.dir)?, &args.victim);
+    let Some(_held) = record::hold_with_timeout(&cluster)? else {
+        bail!("another `kontiki chaos` is running on this cluster: wait until it finishes");
+    };
+    if !record::load(&cluster)?.contains(&Undo::PowerOn(host.clone())) {
+        return Err(Usage(format!("{host} is not off: name a host that `kontiki chaos power-off` has hit")).into());
+    }
+    record::heal_one(&cluster, &power::boot(&cluster, host))?;
+    say(&format!("{host} has power, and its processes are started."));
+    Ok(())
+}
+
 /// Undoes everything that is written down.
 pub(crate) async fn heal(dir: &Path, say: &mut dyn FnMut(&str)) -> Result<()> {
     let cluster = cluster(dir)?;
@@ -94,7 +117,9 @@ impl Victim {
             bail!("another `kontiki chaos` is running on this cluster: wait until it finishes");
         };
         let observer = Observer::start(&cluster, &Access::load(&cluster.dir.join("etcd"))?);
-        let leader = until(async || observer.leader()).await;
+        // A worker can be hit at once while no master runs.
+        let is_worker = cluster.hosts.iter().any(|host| host.name == args.victim && !host.master);
+        let leader = if is_worker { None } else { until(async || observer.leader()).await };
         let name = match args.victim.as_str() {
             "leader" => leader.as_ref().context("no master leads: `kontiki status` shows more")?.0.clone(),
             "follower" => {
@@ -107,7 +132,7 @@ impl Victim {
         };
         let Some(host) = cluster.hosts.iter().find(|host| host.name == name).cloned() else {
             let known: Vec<&str> = cluster.hosts.iter().map(|host| host.name.as_str()).collect();
-            return Err(crate::usage::Usage(format!(
+            return Err(Usage(format!(
                 "there is no host {name}: name leader, follower, or one of {}",
                 known.join(", ")
             ))

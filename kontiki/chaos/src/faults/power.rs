@@ -1,0 +1,36 @@
+//! Power cuts of a host.
+
+use anyhow::{Result, ensure};
+use kontiki_access::cluster::Cluster;
+use kontiki_local_cluster::{
+    down::processes_on,
+    power::{self, RunDir},
+};
+
+use super::record::Undo;
+
+/// How a power cut is undone: the host gets its network, and then its server and agent start.
+pub(crate) fn boot(cluster: &Cluster, name: &str) -> Vec<Undo> {
+    let hosts = cluster.hosts.iter().filter(|host| host.name == name);
+    let roles = hosts.flat_map(|host| [("server", host.master), ("agent", host.worker)]).filter(|(_, has)| *has);
+    let starts = roles.map(|(role, _)| Undo::Start(name.to_owned(), role.to_owned()));
+    std::iter::once(Undo::PowerOn(name.to_owned())).chain(starts).collect()
+}
+
+/// Cuts the power. [`boot`] must have been recorded.
+pub(crate) async fn cut(cluster: &Cluster, host: &str, run_dir: RunDir) -> Result<()> {
+    let (cluster, host) = (cluster.clone(), host.to_owned());
+    tokio::task::spawn_blocking(move || power::off(&cluster, &host, run_dir)).await?
+}
+
+/// Fails if anything runs on the host.
+pub(crate) fn is_off(cluster: &Cluster, host: &str) -> Result<()> {
+    let found = processes_on(cluster, host);
+    ensure!(found == 0, "{found} processes survived");
+    Ok(())
+}
+
+/// What `--keep-run-dir` says.
+pub(crate) fn run_dir(keep: bool) -> RunDir {
+    if keep { RunDir::Kept } else { RunDir::Lost }
+}
