@@ -1,6 +1,8 @@
 //! The demo image's program: a small HTTP server that reports which pod responded, and a few tools for a container
 //! without a shell (`demo cat PATH...`, `demo ls PATH...`, `demo sleep SECONDS`, ...).
 
+mod records;
+
 use std::{
     env, fs, hint,
     io::{self, BufRead, BufReader, Read, Write},
@@ -16,7 +18,7 @@ use std::{
 
 const HELP: &str = "demo [serve | exit CODE | cat [PATH...] | ls PATH... | write PATH TEXT | sleep SECONDS | ignore-term \
                     | alloc MEBIBYTES | fork COUNT | env | id | spew BYTES | spin SECONDS \
-                    | get http://ADDRESS:PORT/PATH]";
+                    | get http://ADDRESS:PORT/PATH | records FILE]";
 const CONNECTIONS_MAX: usize = 64;
 const HEAD_MAX: u64 = 16 * 1024;
 
@@ -25,7 +27,8 @@ fn main() -> ExitCode {
     let words: Vec<&str> = args.iter().map(String::as_str).collect();
     let number = |text: &str| text.parse::<u64>().map_err(|error| format!("{text}: {error}"));
     let result = match *words.as_slice() {
-        [] | ["serve"] => serve(),
+        [] | ["serve"] => serve(echo),
+        ["records", path] => records::serve(path),
         ["exit", code] => return code.parse().map_or(ExitCode::FAILURE, |code: u8| ExitCode::from(code)),
         ["cat"] => io::copy(&mut io::stdin(), &mut io::stdout()).map(drop).map_err(|error| error.to_string()),
         ["cat", ref paths @ ..] => paths.iter().try_for_each(|path| cat(path)),
@@ -68,7 +71,13 @@ fn get(url: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn serve() -> Result<(), String> {
+/// Gives the body of the response to a method, a path and a client's address.
+trait Handler: Fn(&str, &str, &str) -> io::Result<String> + Send + Sync + 'static {}
+
+impl<F: Fn(&str, &str, &str) -> io::Result<String> + Send + Sync + 'static> Handler for F {}
+
+fn serve(handler: impl Handler) -> Result<(), String> {
+    let handler = Arc::new(handler);
     signals::end_on_term();
     let port = env::var("PORT").unwrap_or_else(|_| "8080".to_owned());
     let listener = TcpListener::bind(format!("[::]:{port}"))
@@ -81,10 +90,10 @@ fn serve() -> Result<(), String> {
             open.fetch_sub(1, Ordering::Relaxed);
             continue;
         }
-        let open = Arc::clone(&open);
+        let (open, handler) = (Arc::clone(&open), Arc::clone(&handler));
         thread::spawn(move || {
             // A client that went away is no news.
-            drop(answer(&connection));
+            drop(answer(&connection, &*handler));
             open.fetch_sub(1, Ordering::Relaxed);
         });
     }
@@ -103,7 +112,12 @@ fn pod() -> String {
     env::var("POD_NAME").unwrap_or_else(|_| hostname())
 }
 
-fn answer(connection: &TcpStream) -> io::Result<()> {
+fn echo(method: &str, path: &str, peer: &str) -> io::Result<String> {
+    println!("{method} {path} from {peer}");
+    Ok(format!("version: {}\npod: {}\nhostname: {}\npath: {path}\nclient: {peer}\n", version(), pod(), hostname()))
+}
+
+fn answer(connection: &TcpStream, handler: &impl Handler) -> io::Result<()> {
     connection.set_read_timeout(Some(Duration::from_secs(10)))?;
     let mut reader = BufReader::new(connection.take(HEAD_MAX));
     let mut request = String::new();
@@ -115,12 +129,14 @@ fn answer(connection: &TcpStream) -> io::Result<()> {
     let mut words = request.split_whitespace();
     let (method, path) = (words.next().unwrap_or("-"), words.next().unwrap_or("-"));
     let peer = connection.peer_addr().map(|peer| peer.ip().to_string()).unwrap_or_default();
-    println!("{method} {path} from {peer}");
-    let body =
-        format!("version: {}\npod: {}\nhostname: {}\npath: {path}\nclient: {peer}\n", version(), pod(), hostname());
-    let head = "HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\nContent-Length:";
+    let (status, body) = match handler(method, path, &peer) {
+        Ok(body) => ("200 OK", body),
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => ("400 Bad Request", format!("{error}\n")),
+        Err(error) => ("500 Internal Server Error", format!("{error}\n")),
+    };
+    let head = "Content-Type: text/plain; charset=utf-8\r\nConnection: close\r\nContent-Length:";
     let mut connection = connection;
-    write!(connection, "{head} {}\r\n\r\n{body}", body.len())
+    write!(connection, "HTTP/1.1 {status}\r\n{head} {}\r\n\r\n{body}", body.len())
 }
 
 fn cat(path: &str) -> Result<(), String> {
