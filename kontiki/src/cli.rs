@@ -113,6 +113,9 @@ enum Command {
     /// Run the proxy for Ingresses and Gateways, as its pods do
     #[command(hide = true)]
     IngressProxy(ingress_proxy::IngressProxyArgs),
+    /// Serve cluster DNS on a node; the agent starts it
+    #[command(hide = true)]
+    NodeDns,
     /// Write the man pages, for packaging
     #[command(hide = true)]
     ManPages {
@@ -164,8 +167,13 @@ fn run(command: Command) -> Result<bool> {
             kontiki_master::run(*args)
         }
         Command::Image(args) => image::run(&args, &mut say),
-        Command::Agent(args) => {
+        Command::NodeDns => {
             log_to_stderr();
+            node_agent::serve_dns().map_err(Into::into)
+        }
+        Command::Agent(mut args) => {
+            log_to_stderr();
+            args.options.network.dns_program = Some("/proc/self/exe".into());
             kontiki_agent::run(*args)
         }
         Command::Token(args) => block_on(token::run(args)).map(|text| say(&text)),

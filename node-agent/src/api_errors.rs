@@ -1,4 +1,4 @@
-//! Logs a request that keeps failing once, and not at every retry.
+//! Classifies the errors of requests, and logs one that keeps failing once, not at every retry.
 
 use std::collections::BTreeSet;
 
@@ -48,6 +48,22 @@ impl ErrorLog {
             self.logged.clear();
         }
         self.logged.insert(message.to_owned())
+    }
+}
+
+/// An error that may mean that no master has served the request.
+pub(crate) trait Unavailable {
+    /// Whether it does. Otherwise it is a master's verdict, or a fault of this node.
+    fn is_unavailable(&self) -> bool;
+}
+
+impl Unavailable for kube::Error {
+    fn is_unavailable(&self) -> bool {
+        match self {
+            Self::Api(status) => status.code >= 500 || status.code == 429,
+            Self::SerdeError(_) => false,
+            _ => true,
+        }
     }
 }
 

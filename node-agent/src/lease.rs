@@ -28,18 +28,20 @@ pub(crate) async fn run(node: &Inputs, fences: &Fences) {
         let deadline = Deadline::after(fences.timeout());
         // A renewal that hangs must not use up the time of the next ones.
         let renewed = tokio::time::timeout(config.lease_renewal, renew(node, fences, &leases)).await;
-        let pause = match renewed.unwrap_or_else(|elapsed| Err(kube::Error::Service(elapsed.into()))) {
+        let renewed = renewed.unwrap_or_else(|elapsed| Err(kube::Error::Service(elapsed.into())));
+        node.contact.observe(&renewed);
+        match renewed {
             Ok(()) => {
                 fences.renewed(deadline);
                 errors.succeeded();
-                config.lease_renewal
+                // A renewal shows at once whether contact is really lost.
+                node.contact.unless_lost(tokio::time::sleep(config.lease_renewal)).await;
             }
             Err(error) => {
                 errors.failed(&error);
-                RETRY
+                tokio::time::sleep(RETRY).await;
             }
-        };
-        tokio::time::sleep(pause).await;
+        }
     }
 }
 

@@ -3,11 +3,13 @@
 //! [`run`] registers a Node, renews its Lease, and runs the pods that are bound to it. [`clean_up`] removes everything
 //! that the agent created on the machine. `pod/plan.rs` decides, and [`runtime`] executes.
 //!
-//! Pods outlive the agent, and the next agent adopts them. A node is Ready only after it has run a container. A missing
+//! Pods outlive the agent, and the next agent adopts them, from its checkpoint while no master responds. A node is Ready only after it has run a container. A missing
 //! image or volume is reported in an Event.
 
 mod api_errors;
+mod checkpoint;
 mod config;
+mod contact;
 mod container_logs;
 mod diagnosis;
 mod eviction;
@@ -26,7 +28,9 @@ mod stats;
 mod streaming;
 mod volumes;
 
+pub use checkpoint::remove_checkpoint;
 pub use config::{Config, ServerTls};
+pub use node_agent_network::dns::process::run as serve_dns;
 pub use node_agent_network::network::{self, PodRouting};
 pub use node_agent_network::service_proxy::{Destinations, observe_services};
 pub use node_agent_runtime::self_test::test_runtime;

@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::api_errors::{ErrorLog, is_unauthorized};
 use crate::config::Config;
+use crate::contact::Contact;
 use crate::eviction::{EvictionManager, Pressure, Pressures};
 use crate::pod::status::seconds;
 
@@ -42,6 +43,7 @@ const STARTING: &str = "starting";
 #[derive(Clone)]
 pub(crate) struct Inputs {
     pub(crate) config: Arc<Config>,
+    pub(crate) contact: Contact,
     /// The taints that the object is created with.
     pub(crate) taints: Vec<Taint>,
     pub(crate) eviction: Arc<EvictionManager>,
@@ -57,21 +59,17 @@ pub(crate) struct Readiness {
     pub(crate) network: Result<(), String>,
 }
 
-/// Creates the Node object, or brings labels of an existing one up to date. Tries until it works; `None` at a shutdown.
-pub(crate) async fn register(inputs: &Inputs, shutdown: &CancellationToken) -> Option<()> {
+/// Creates the Node object, or brings labels of an existing one up to date. Tries until it works.
+pub(crate) async fn register(inputs: &Inputs) {
     let mut errors = ErrorLog::new("register the node");
     loop {
-        match try_register(inputs).await {
-            Ok(_) => {
-                errors.succeeded();
-                return Some(());
-            }
+        let result = try_register(inputs).await;
+        inputs.contact.observe(&result);
+        match result {
+            Ok(_) => return errors.succeeded(),
             Err(error) => errors.failed(&error),
         }
-        tokio::select! {
-            () = tokio::time::sleep(RETRY) => {}
-            () = shutdown.cancelled() => return None,
-        }
+        tokio::time::sleep(RETRY).await;
     }
 }
 

@@ -24,6 +24,9 @@ pub struct Options {
     /// Other nodes run on this machine: report only the usage of this agent and its pods as this node's
     #[arg(long)]
     pub shared_machine: bool,
+    /// The key of the node's checkpoint, which holds its pods' Secrets; created if missing [default: beside the checkpoint]
+    #[arg(long, value_name = "FILE")]
+    pub checkpoint_key: Option<std::path::PathBuf>,
     /// Images and registries.
     #[command(flatten)]
     pub images: ImageOptions,

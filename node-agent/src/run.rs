@@ -1,6 +1,7 @@
 //! The agent's start-up order, tasks and shutdown.
 
 mod networking;
+mod pod_health;
 mod tasks;
 
 use std::pin::Pin;
@@ -10,19 +11,22 @@ use std::time::Duration;
 use client::built_in::Component;
 use client::changes::follow_with_placeholders;
 use client::{EventRecorder, HttpSource};
+use futures_util::FutureExt as _;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use node_agent_host::capacity::amounts;
 use node_agent_network::network::{self, NetworkError, PodNetwork};
 use node_agent_network::network_policy::{self, NetworkPolicies};
-use node_agent_network::service_proxy;
 use node_agent_network::services::Services;
+use node_agent_network::{dns, service_proxy};
 use node_agent_runtime::cgroup::scope;
 use node_agent_runtime::runtime::{self, Runtime};
 use node_agent_runtime::{image, self_test};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::checkpoint::{Checkpoint, remove_checkpoint};
 use crate::config::Config;
+use crate::contact::Contact;
 use crate::container_logs::retention;
 use crate::eviction::{self, EvictionManager};
 use crate::fence::Fences;
@@ -109,10 +113,15 @@ async fn open(
     }
     let eviction = EvictionManager::new(&config, &options.protection).map_err(invalid_option)?;
     let admission = Admission::new(&options.allowed_unsafe_sysctls).map_err(invalid_option)?;
+    let (contact, key) = (Contact::default(), options.checkpoint_key.as_deref());
+    let checkpoint = Checkpoint::open(&config.dir, key, &config.node_name, contact.clone()).map_err(|error| {
+        invalid_option(format!("--checkpoint-key: cannot use {}: {error}", key.unwrap_or(&config.dir).display()))
+    })?;
     let runtime = Runtime::open(runtime_config(&config, options.service.systemd_unit.as_deref()).await).await?;
     let kubelet_dir = KubeletDir::create(&config.dir, options.kubelet_dir.as_deref());
     let kubelet_dir = Arc::new(kubelet_dir.map_err(failed(&config.dir.join("kubelet")))?);
-    let volume_manager = VolumeManager::open(config.clone(), kubelet_dir.clone(), node.clone(), recorder.clone());
+    let volume_manager =
+        VolumeManager::open(config.clone(), checkpoint.clone(), kubelet_dir.clone(), node.clone(), recorder.clone());
     Ok(Context {
         volume_manager: volume_manager.map_err(failed(&config.dir))?,
         eviction: Arc::new(eviction),
@@ -121,11 +130,13 @@ async fn open(
         runtime,
         images: options.images.open(&config).await?,
         network: Arc::new(open_network(&config, &options.network).await?),
-        volumes: Volumes::new(config.client.clone(), kubelet_dir),
+        volumes: Volumes::new(config.client.clone(), checkpoint.clone(), kubelet_dir),
         policies: NetworkPolicies::new(config.client.clone(), !options.disabled.contains(Component::NetworkPolicy)),
         services: Services::default(),
         table: PodTable::default(),
         amounts: amounts(&config.dir),
+        checkpoint,
+        contact,
         config,
         options,
         node,
@@ -153,21 +164,27 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     let names = networking::serve_names(&mut tasks, &context).await.map_err(RunError::Names)?;
     let node = node_status::Inputs {
         config: config.clone(),
+        contact: context.contact.clone(),
         taints: context.options.register_with_taints.clone(),
         eviction: context.eviction.clone(),
         images: context.images.clone(),
         network: context.network.clone(),
         runtime: context.runtime.clone(),
     };
-    if node_status::register(&node, &shutdown).await.is_none() {
+    let registered = CancellationToken::new();
+    tasks.spawn_until_stop("contact", context.contact.clone().follow(context.options.service.masters_down.clone()));
+    tasks.spawn_until_stop("lease", register_and_renew(node.clone(), context.fences.clone(), registered.clone()));
+    if shutdown.run_until_cancelled(wait_for_a_job(&context, &registered)).await.is_none() {
         stop_pods_at_machine_shutdown(&context).await;
         return Ok(());
     }
     let readiness = Arc::new(watch::Sender::new(Readiness::starting()));
     tasks.spawn("events", writer.run(config.client.clone(), stop.clone()));
     tasks.spawn_until_stop("unreadable", client::readable::record_events(context.recorder.clone()));
-    tasks.spawn_until_stop("lease", renew_lease(node.clone(), context.fences.clone()));
-    tasks.spawn("status", node_status::run(node, own, readiness.subscribe(), stop.clone()));
+    tasks.spawn_until_stop("checkpoint", context.checkpoint.clone().keep());
+    tasks.spawn_until_stop("pod health", pod_health::run(context.clone()));
+    let status = node_status::run(node, own, readiness.subscribe(), stop.clone());
+    tasks.spawn_until_stop("status", registered.cancelled_owned().then(|()| status));
     tasks.spawn_until_stop("probe", test_runtime(context.clone(), readiness.clone()));
     tasks.spawn("volumes", context.volume_manager.clone().run(stop.clone()));
     let sampler = start_housekeeping(&mut tasks, &context, log_limits);
@@ -181,6 +198,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
 
     // At a shutdown the pods' task ends first: terminating pods still need names, Services and the lease.
     let ended = tasks.stop_with_the_first().await;
+    context.checkpoint.flush().await;
     streaming.drain().await;
     context.runtime.shutdown(false).await?;
     if shutdown.is_cancelled() { Ok(()) } else { Err(RunError::TaskEnded(ended)) }
@@ -228,8 +246,8 @@ fn start_housekeeping(tasks: &mut Tasks, context: &Context, log_limits: retentio
     sampler
 }
 
-/// Removes everything an agent with this configuration has on the machine: pods, their network, volumes and logs. Persistent
-/// volumes are unmounted, and keep their data.
+/// Removes everything an agent with this configuration has on the machine: pods, their network, DNS, volumes and logs, and the
+/// checkpoint. Persistent volumes are unmounted, and keep their data.
 pub async fn clean_up(config: &Config) -> Result<(), RunError> {
     let runtime = Runtime::open(runtime_config(config, None).await).await?;
     let managed = volumes::clean_up(config).map_err(failed(&config.dir))?;
@@ -248,6 +266,8 @@ pub async fn clean_up(config: &Config) -> Result<(), RunError> {
     }
     managed.map_or(Ok(()), |managed| managed.finish()).map_err(failed(&config.dir.join("kubelet")))?;
     runtime.shutdown(true).await?;
+    dns::clean_up(&config.run_dir).await.map_err(failed(&config.run_dir))?;
+    remove_checkpoint(&config.dir).map_err(failed(&config.dir))?;
     PodNetwork::open(network_settings(config)).await?.clean_up().await?;
     let agent = config.agent_identity();
     let services = service_proxy::clean_up(&agent).await.map_err(RunError::Services);
@@ -287,7 +307,17 @@ fn network_settings(config: &Config) -> network::Settings {
     }
 }
 
-async fn renew_lease(node: node_status::Inputs, fences: Arc<Fences>) {
+/// Waits until the node is registered, or no master responds and there is a checkpoint to start from.
+async fn wait_for_a_job(context: &Context, registered: &CancellationToken) {
+    tokio::select! {
+        () = registered.cancelled() => {}
+        () = context.contact.lost(), if !context.checkpoint.was_empty() => {}
+    }
+}
+
+async fn register_and_renew(node: node_status::Inputs, fences: Arc<Fences>, registered: CancellationToken) {
+    node_status::register(&node).await;
+    registered.cancel();
     tokio::join!(lease::run(&node, &fences), fences.extend(&node.runtime));
 }
 

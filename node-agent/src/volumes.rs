@@ -1,7 +1,7 @@
 //! A pod's volumes as directories of the node, ready to be bound into its containers.
 //!
 //! `set_up` is idempotent and is also how content is refreshed: files that come from the API change atomically, all of
-//! a volume at once. Secrets are kept on tmpfs only. Claims and volumes that need a plugin are the
+//! a volume at once. Secrets are kept on tmpfs, and encrypted in the checkpoint. Claims and volumes that need a plugin are the
 //! [`VolumeManager`]'s.
 
 mod atomic_writer;
@@ -37,13 +37,15 @@ use kube::Api;
 pub(crate) use devices::make as make_device;
 pub use kubelet_dir::KUBELET_DIR;
 pub(crate) use kubelet_dir::KubeletDir;
-pub(crate) use manager::{VolumeManager, clean_up, is_managed};
+pub(crate) use manager::{Ready, VolumeManager, clean_up, is_managed, source_entry};
 pub(crate) use mounts::{mount_target, of_container as container_mounts};
 use payload::{Access, Payload};
 pub use plugins::detach_loop_devices;
 pub(crate) use plugins::local_report;
 pub(crate) use usage::{Readings, VolumeUsage};
 
+use crate::api_errors::Unavailable;
+use crate::checkpoint::Checkpoint;
 use crate::pod::field_ref::Facts;
 
 /// Why a volume cannot be had; shown in a `FailedMount` event.
@@ -75,21 +77,34 @@ impl VolumeError {
     }
 }
 
+impl Unavailable for VolumeError {
+    fn is_unavailable(&self) -> bool {
+        matches!(self, Self::Api { source, .. } if source.is_unavailable())
+    }
+}
+
 /// Directories by volume name.
 pub(crate) type Directories = BTreeMap<String, PathBuf>;
 
 /// The volumes of all pods of this node.
 pub(crate) struct Volumes {
     client: kube::Client,
+    checkpoint: Checkpoint,
     tokens: service_account_token::Tokens,
     certificates: pod_certificate::Certificates,
     kubelet_dir: Arc<KubeletDir>,
 }
 
 impl Volumes {
-    pub(crate) fn new(client: kube::Client, kubelet_dir: Arc<KubeletDir>) -> Self {
+    pub(crate) fn new(client: kube::Client, checkpoint: Checkpoint, kubelet_dir: Arc<KubeletDir>) -> Self {
         let tokens = service_account_token::Tokens::new(client.clone());
-        Self { tokens, certificates: pod_certificate::Certificates::new(client.clone()), kubelet_dir, client }
+        Self {
+            tokens,
+            certificates: pod_certificate::Certificates::new(client.clone()),
+            kubelet_dir,
+            client,
+            checkpoint,
+        }
     }
 
     /// Creates or refreshes one volume below `pod_dir` and returns its path.
@@ -125,7 +140,8 @@ impl Volumes {
         let Some(target) = api_data_path(pod_dir, volume) else {
             return Err(VolumeError::Unmet("the volume manager sets up volumes of this type".to_owned()));
         };
-        let payload = self.payload(pod, volume, facts).await?;
+        let entry = format!("volume/{}", volume.name);
+        let payload = self.checkpoint.remember(crate::pod::uid(pod), &entry, self.payload(pod, volume, facts)).await?;
         let in_memory = volume.secret.is_some() || volume.projected.is_some() || volume.downward_api.is_some();
         blocking(move || {
             create_parent(&target)?;
@@ -261,7 +277,7 @@ fn directory(pod_dir: &Path, kind: &str, name: &str) -> PathBuf {
 }
 
 /// Volumes are open to every user, so the directories above them keep the node's other users out.
-fn create_parent(volume: &Path) -> Result<(), VolumeError> {
+pub(crate) fn create_parent(volume: &Path) -> Result<(), VolumeError> {
     let parent = volume.parent().unwrap_or(volume);
     std::fs::DirBuilder::new().recursive(true).mode(0o750).create(parent).map_err(VolumeError::io(parent))
 }

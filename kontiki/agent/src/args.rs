@@ -72,6 +72,13 @@ pub struct AgentArgs {
     pub(crate) clock_ahead: Option<PathBuf>,
 }
 
+impl AgentArgs {
+    /// For what outlives a reboot.
+    pub(crate) fn state_dir(&self) -> PathBuf {
+        self.dir.join("state")
+    }
+}
+
 fn api_address(text: &str) -> Result<SocketAddr, String> {
     with_port(text, API_PORT)
 }

@@ -144,9 +144,13 @@ impl Certificates {
     pub(crate) async fn standing(&self, masters: Vec<SocketAddr>) -> Result<Standing> {
         let stop = CancellationToken::new();
         let _stop_probing = stop.clone().drop_guard();
-        let Err(error) = self.ask_trust(&Link::start(masters, self, stop)?.client(), self.issuer()).await else {
-            return Ok(Standing::Accepted);
+        let link = Link::start(masters, self, stop)?;
+        let client = link.client();
+        let asked = tokio::select! {
+            asked = self.ask_trust(&client, self.issuer()) => asked,
+            () = crate::outage::begun(&link.masters) => return Ok(Standing::Unknown),
         };
+        let Err(error) = asked else { return Ok(Standing::Accepted) };
         Ok(match error.downcast_ref() {
             Some(kube::Error::Api(status)) if status.code == 401 => Standing::Revoked(status.message.clone()),
             // A master of release ed5e685 does not have the route.

@@ -31,6 +31,7 @@ const UNKNOWN_CA_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the master on this machine may take to start, and the pause between two attempts.
 const LOCAL_MASTER_TIMEOUT: Duration = Duration::from_secs(60);
 const LOCAL_MASTER_PAUSE: Duration = Duration::from_millis(200);
+const STANDING_PAUSE: Duration = Duration::from_secs(2);
 const STEMS: [&str; 2] = ["client", "serving"];
 
 /// Where a node can join.
@@ -160,6 +161,20 @@ async fn join_if_refused(args: &AgentArgs, via: &Via, node: Node, certificates: 
     }
 }
 
+/// For a node that could join again, but may have started while no master could say whether it has to. Returns if the first master
+/// that responds refuses its certificate.
+pub(crate) async fn refused_at_first_contact(args: &AgentArgs, node: &Node) {
+    let standing = async || Certificates::load(&args.dir)?.standing(crate::known_masters::all(&args.dir, node)?).await;
+    while Via::of(args).is_ok_and(|via| via.is_some()) {
+        match standing().await {
+            Ok(Standing::Revoked(_)) => return,
+            Ok(Standing::Unknown) => sleep(STANDING_PAUSE).await,
+            Ok(Standing::Accepted) | Err(_) => break,
+        }
+    }
+    std::future::pending().await
+}
+
 fn token(args: &AgentArgs) -> Result<Token> {
     token::from_flag(args.token.as_deref().unwrap_or_default())
 }
@@ -201,6 +216,8 @@ async fn join(args: &AgentArgs, via: &Via, former: Option<&Node>, keys: Keys) ->
     }
     let response = response?;
     Certificates::forget_trust(&pki)?;
+    // It may be of another cluster.
+    node_agent::remove_checkpoint(&args.state_dir()).context("cannot remove the node's checkpoint")?;
     files::write_durably(&pki.join("cluster-ca.crt"), response.cluster_authority.as_bytes(), 0o644)?;
     // The client certificate comes last: once it is accepted, a restart does not join again.
     Pair { cert: response.serving_cert, key: serving_key }.save(&pki, "serving")?;

@@ -4,6 +4,7 @@ mod args;
 mod certificates;
 mod joining;
 pub mod known_masters;
+mod outage;
 mod run;
 mod systemd;
 

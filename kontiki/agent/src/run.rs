@@ -6,14 +6,14 @@ use anyhow::{Context as _, Result};
 use client::{Balancer, Masters, tls::ServerCertificate};
 use kontiki_host::{clock_offset, machine, runtime::block_on, shutdown};
 use kontiki_pki::{Authority, Leaf, identity::Node};
-use tokio::task::JoinSet;
+use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
     args::{AgentArgs, DEFAULT_DIR},
     certificates::{Certificates, Link, Standing},
-    joining::own_node,
-    known_masters, systemd,
+    joining::{own_node, refused_at_first_contact},
+    known_masters, outage, systemd,
 };
 
 /// Where masters reach a node's logs.
@@ -50,17 +50,26 @@ async fn serve(args: AgentArgs) -> Result<()> {
     let client_ca = certificates.trust.authorities.clone().into_bytes();
     let config = config(&args, &node, link.client(), node_agent::ServerTls { certificate: serving.clone(), client_ca });
     let mut renewal = JoinSet::new();
-    let mut options = args.options;
+    let mut options = args.options.clone();
     options.disabled = client::built_in::Disabled::union(&args.disable);
     options.network.second_node_ip = args.node_address.get(1).copied();
     // An agent with another directory may share the machine with other nodes.
     options.kubelet_dir = (args.dir == Path::new(DEFAULT_DIR)).then(|| node_agent::KUBELET_DIR.into());
-    options.register_with_taints = args.node_taints;
+    options.register_with_taints = args.node_taints.clone();
     options.client_verifier = Some(verifier.clone());
+    let (down, masters_down) = watch::channel(false);
+    options.service.masters_down = Some(masters_down);
+    renewal.spawn(outage::follow(link.masters.clone(), down));
     renewal.spawn(known_masters::keep(args.dir.clone(), link.masters.clone()));
     renewal.spawn(certificates.keep(link, serving, verifier));
     let stop = systemd::supervise_agent(&mut options.service, stop);
-    node_agent::run_with(config, options, stop).await.context("the agent stopped")
+    let mut agent = std::pin::pin!(node_agent::run_with(config, options, stop.clone()));
+    tokio::select! {
+        stopped = &mut agent => return stopped.context("the agent stopped"),
+        () = refused_at_first_contact(&args, &node) => stop.cancel(),
+    }
+    agent.await.context("the agent stopped")?;
+    anyhow::bail!("the cluster refuses this node's certificate: start the agent again, so that it joins with its token")
 }
 
 /// Whether the masters that the node knows accept its certificate.
@@ -88,7 +97,7 @@ fn config(args: &AgentArgs, node: &Node, client: kube::Client, tls: node_agent::
         node_name: node.name.clone(),
         node_ip: node.address,
         listen: (node.address, KUBELET_PORT).into(),
-        dir: args.dir.join("state"),
+        dir: args.state_dir(),
         run_dir: args.dir.join("run"),
         log_dir: args.dir.join("log"),
         images_dir: args.images.clone().unwrap_or_else(|| args.dir.join("images")),

@@ -1,8 +1,14 @@
-//! Cluster DNS: each agent serves the pods on its node.
+//! Cluster DNS: each node serves its own pods.
 //!
-//! The Service `kube-system/kube-dns` routes to the local agent, so DNS needs no pod and no other node. Cluster names
+//! The Service `kube-system/kube-dns` routes to the local node, so DNS needs no pod and no other node. Cluster names
 //! are resolved from Services and EndpointSlices. Other queries are forwarded unchanged to the node's resolvers.
+//!
+//! The [`Supervisor`] has a [`process`] answer, which outlives the agent. An agent that is embedded in another program has no
+//! executable to start, and runs the [`Server`] itself.
 
+mod control;
+pub mod process;
+mod supervisor;
 mod upstream;
 mod zone;
 
@@ -27,6 +33,8 @@ use tokio_util::sync::CancellationToken;
 use crate::listener::accept;
 use crate::network::{PodNetwork, own_addresses};
 pub(crate) use crate::services::{DNS_PORT as PORT, DNS_SERVICE as SERVICE};
+use control::Sockets;
+pub use supervisor::{Supervisor, clean_up};
 use upstream::{Transport, Upstream};
 pub use zone::Zone;
 pub(crate) use zone::endpoint_address;
@@ -35,7 +43,11 @@ use zone::{Found, TTL};
 /// The longest datagram that is read or sent: what passes every link whole.
 const DATAGRAM_MAX: u16 = 1232;
 /// Questions that wait for others at the same time; further ones are left to ask again.
-const WAITING_MAX: usize = 512;
+const WAITING_MAX: u32 = 512;
+/// How long they may go on when the server stops.
+const DRAIN_LIMIT: Duration = Duration::from_secs(2);
+/// Holds some thousand queries while no process reads them.
+const RECEIVE_BUFFER: usize = 2 << 20;
 /// Where the agent listens if it can: a firewall of the node has to let its pods in there, by UDP and TCP.
 const LISTEN: u16 = 10053;
 /// Of ports that the kernel chooses, one may be taken by the other transport.
@@ -83,7 +95,19 @@ impl Server {
     async fn bind_at((address, port): (IpAddr, u16)) -> io::Result<Self> {
         let udp = UdpSocket::bind((address, port)).await?;
         let port = udp.local_addr()?.port();
+        if let Err(error) = rustix::net::sockopt::set_socket_recv_buffer_size_force(&udp, RECEIVE_BUFFER) {
+            tracing::debug!(%error, "cannot enlarge the queue of DNS queries");
+        }
         Ok(Self { udp, tcp: TcpListener::bind((address, port)).await?, port })
+    }
+
+    fn into_sockets(self) -> io::Result<Sockets> {
+        Ok(Sockets { address: self.udp.local_addr()?, udp: self.udp.into_std()?, tcp: self.tcp.into_std()? })
+    }
+
+    fn over(sockets: &Sockets) -> io::Result<Self> {
+        let (udp, tcp) = (sockets.udp.try_clone()?, sockets.tcp.try_clone()?);
+        Ok(Self { udp: UdpSocket::from_std(udp)?, tcp: TcpListener::from_std(tcp)?, port: sockets.address.port() })
     }
 
     /// The port that it listens at.
@@ -108,7 +132,7 @@ impl Server {
             }
         };
         tokio::select! {
-            () = self.answer(inputs.clone(), zone.clone(), shutdown.clone()) => {}
+            () = self.answer_for(inputs.clone(), zone.clone(), shutdown.clone()) => {}
             _ = second => {}
         }
     }
@@ -124,7 +148,7 @@ impl Server {
         let mut is_logged = false;
         while let Some(address) = address.filter(|_| !stop.is_cancelled()) {
             match Self::bind_at((address, port)).await {
-                Ok(server) => server.answer(inputs.clone(), zone.clone(), stop.clone()).await,
+                Ok(server) => server.answer_for(inputs.clone(), zone.clone(), stop.clone()).await,
                 Err(error) if !is_logged => {
                     is_logged = true;
                     tracing::warn!(%error, %address, port, "cannot serve DNS at the node's second address yet");
@@ -135,10 +159,21 @@ impl Server {
         std::future::pending().await
     }
 
-    async fn answer(self, inputs: Arc<Inputs>, zone: Zone, shutdown: CancellationToken) {
+    async fn answer_for(self, inputs: Arc<Inputs>, zone: Zone, shutdown: CancellationToken) {
+        let resolver_file = inputs.resolver_file.clone();
+        self.answer(move |from| inputs.network.is_pod(from), resolver_file, zone, shutdown).await;
+    }
+
+    async fn answer(
+        self,
+        is_pod: impl Fn(IpAddr) -> bool + Send + Sync + 'static,
+        resolver_file: PathBuf,
+        zone: Zone,
+        shutdown: CancellationToken,
+    ) {
         let own = OwnAddresses::default();
-        let upstream = Upstream::new(inputs.resolver_file.clone(), PORT);
-        let is_near = move |from: IpAddr| inputs.network.is_pod(from) || own.contain(from);
+        let upstream = Upstream::new(resolver_file, PORT);
+        let is_near = move |from: IpAddr| is_pod(from) || own.contain(from);
         self.serve(Resolver { zone, upstream }, is_near, shutdown).await;
     }
 
@@ -158,14 +193,7 @@ impl Server {
                 }
             }
         });
-        let datagrams = answer_datagrams(&resolver, Arc::new(self.udp), &*is_near);
-        let datagrams = async {
-            tokio::select! {
-                () = datagrams => {}
-                () = shutdown.cancelled() => {}
-            }
-        };
-        tokio::join!(connections, datagrams);
+        tokio::join!(connections, answer_datagrams(&resolver, Arc::new(self.udp), &*is_near, &shutdown));
     }
 }
 
@@ -183,11 +211,17 @@ impl OwnAddresses {
     }
 }
 
-async fn answer_datagrams(resolver: &Arc<Resolver>, socket: Arc<UdpSocket>, is_near: &(dyn Fn(IpAddr) -> bool + Sync)) {
-    let waiting = Arc::new(Semaphore::new(WAITING_MAX));
+/// After `shutdown` it still answers the queries that it has read.
+async fn answer_datagrams(
+    resolver: &Arc<Resolver>,
+    socket: Arc<UdpSocket>,
+    is_near: &(dyn Fn(IpAddr) -> bool + Sync),
+    shutdown: &CancellationToken,
+) {
+    let waiting = Arc::new(Semaphore::new(WAITING_MAX as usize));
     let mut buffer = vec![0; usize::from(DATAGRAM_MAX)];
-    loop {
-        let (length, client) = match socket.recv_from(&mut buffer).await {
+    while let Some(received) = shutdown.run_until_cancelled(socket.recv_from(&mut buffer)).await {
+        let (length, client) = match received {
             Ok(received) => received,
             // As a rule it is about an answer sent before, whose client is gone.
             Err(error) => {
@@ -217,6 +251,7 @@ async fn answer_datagrams(resolver: &Arc<Resolver>, socket: Arc<UdpSocket>, is_n
             Begun::Nothing => {}
         }
     }
+    tokio::time::timeout(DRAIN_LIMIT, waiting.acquire_many(WAITING_MAX)).await.ok();
 }
 
 async fn send(socket: &UdpSocket, client: SocketAddr, answer: &Answer, question: &[u8]) {

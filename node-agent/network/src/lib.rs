@@ -5,8 +5,10 @@
 
 pub mod dns;
 mod listener;
+pub mod lists;
 pub mod load_balancer;
 pub mod network;
 pub mod network_policy;
+pub mod pod_health;
 pub mod service_proxy;
 pub mod services;

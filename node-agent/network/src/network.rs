@@ -30,7 +30,7 @@ mod veth;
 pub mod virtual_address;
 mod vxlan;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -41,6 +41,7 @@ use nix::sys::socket::SockaddrStorage;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::pod_health::{ByNode, Corrections};
 use address_pool::AddressPool;
 pub use address_pool::AllocateError;
 use cidr::Cidr;
@@ -150,6 +151,10 @@ pub struct PodNetwork {
     service_ranges: Mutex<Vec<Cidr>>,
     /// The names of nodes that have stopped responding. The service proxy avoids their endpoints.
     pub(crate) silent_nodes: watch::Sender<BTreeSet<String>>,
+    /// What this node and its neighbours know of their pods' readiness, and the API may not.
+    pub(crate) pod_health: watch::Sender<ByNode>,
+    /// This node's pod CIDRs.
+    pub(crate) pod_cidrs: watch::Sender<Vec<Cidr>>,
 }
 
 impl PodNetwork {
@@ -195,6 +200,8 @@ impl PodNetwork {
             lacks_default_route: watch::Sender::new(false),
             service_ranges: Mutex::default(),
             silent_nodes: watch::Sender::new(BTreeSet::new()),
+            pod_health: watch::Sender::default(),
+            pod_cidrs: watch::Sender::default(),
             settings,
         })
     }
@@ -205,8 +212,36 @@ impl PodNetwork {
         for cidr in &cidrs {
             routes::refuse_unused(&self.host, *cidr).await?;
         }
-        self.pool.lock().set_cidrs(cidrs);
+        self.use_pod_cidrs(cidrs);
         Ok(())
+    }
+
+    fn use_pod_cidrs(&self, cidrs: Vec<Cidr>) {
+        self.pool.lock().set_cidrs(cidrs.clone());
+        self.pod_cidrs.send_if_modified(|known| std::mem::replace(known, cidrs) != *known);
+    }
+
+    /// The addresses of [`Self::is_pod`].
+    pub(crate) fn pod_ranges(&self) -> Vec<Cidr> {
+        self.pool.lock().ranges()
+    }
+
+    /// Gives a pod the addresses that the cluster knows it by, if a loss of power has taken their record.
+    pub fn restore_addresses(&self, uid: &str, addresses: Vec<IpAddr>) -> Result<(), NetworkError> {
+        Ok(self.pool.lock().restore(uid, addresses)?)
+    }
+
+    /// Replaces what is known of the pods of `node`.
+    pub fn set_pod_health(&self, node: &str, corrections: Corrections) {
+        self.pod_health.send_if_modified(|known| match corrections.is_empty() {
+            true => known.remove(node).is_some(),
+            false => known.insert(node.to_owned(), corrections.clone()) != Some(corrections),
+        });
+    }
+
+    /// An address of each other node, by name; IPv4 if it has one.
+    pub(crate) fn other_nodes(&self) -> BTreeMap<String, IpAddr> {
+        self.peers.lock().iter().flatten().rev().map(|peer| (peer.node.clone(), peer.address)).collect()
     }
 
     /// What makes the names of this agent unique.

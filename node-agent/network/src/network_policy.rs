@@ -26,6 +26,7 @@ use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::lists::Lists;
 use crate::network::PodNetwork;
 use enforcer::{Enforcer, Input, Waiter};
 use kernel::Kernel;
@@ -48,6 +49,8 @@ pub struct Inputs {
     pub node_name: String,
     /// Takes the Events.
     pub recorder: EventRecorder,
+    /// Keeps the policies, namespaces and peers.
+    pub lists: Arc<dyn Lists>,
 }
 
 /// The pod manager's and the pod workers' end of the enforcer.
@@ -94,6 +97,7 @@ impl NetworkPolicies {
             if let Some((sender, receiver)) = channel {
                 return Enforcer::new(inputs, client, sender, receiver).run().await;
             }
+            watches::forget_all(&*inputs.lists);
             if let Err(error) = clean_up(inputs.network.agent()).await {
                 tracing::warn!(%error, "cannot remove the rules of NetworkPolicies");
             }

@@ -31,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 use crate::dns::Zone;
 use crate::load_balancer::Balancers;
 use crate::network::PodNetwork;
+use crate::pod_health;
 use crate::services::Services;
 use claims::{Claims, Update};
 use frontends::{Place, Proxied};
@@ -107,6 +108,7 @@ fn place(inputs: &Inputs) -> Place {
         addresses: inputs.network.node_addresses(),
         zone,
         silent_nodes: inputs.network.silent_nodes.borrow().clone(),
+        pod_health: inputs.network.pod_health.borrow().clone(),
         kubelet_port: inputs.kubelet_port,
         dns_port: Some(inputs.dns_port),
     }
@@ -114,7 +116,7 @@ fn place(inputs: &Inputs) -> Place {
 
 /// Keeps `sender` up to date until it is dropped.
 async fn follow_place(inputs: &Inputs, sender: watch::Sender<Place>) {
-    let mut node = inputs.node.clone();
+    let (mut node, mut pods) = (inputs.node.clone(), inputs.network.pod_health.subscribe());
     let (mut addresses, mut silent) = (inputs.network.node_ips.subscribe(), inputs.network.silent_nodes.subscribe());
     loop {
         let now = place(inputs);
@@ -123,6 +125,7 @@ async fn follow_place(inputs: &Inputs, sender: watch::Sender<Place>) {
             Ok(()) = node.changed() => {}
             _ = addresses.changed() => {}
             _ = silent.changed() => {}
+            _ = pods.changed() => {}
         }
     }
 }
@@ -301,7 +304,10 @@ impl Known {
         if (&before.addresses, &before.zone) != (&self.place.addresses, &self.place.zone) {
             self.changed.extend(self.proxied.keys().cloned());
         }
-        let nodes: BTreeSet<&String> = before.silent_nodes.symmetric_difference(&self.place.silent_nodes).collect();
+        let (old, new) = (&before.pod_health, &self.place.pod_health);
+        let corrected = old.keys().chain(new.keys()).filter(|node| old.get(*node) != new.get(*node));
+        let nodes: BTreeSet<&String> =
+            before.silent_nodes.symmetric_difference(&self.place.silent_nodes).chain(corrected).collect();
         let is_affected = |slice: &&EndpointSlice| {
             let endpoints = slice.endpoints.iter().flatten();
             endpoints.filter_map(|endpoint| endpoint.node_name.as_ref()).any(|node| nodes.contains(node))
@@ -322,6 +328,8 @@ impl Known {
             };
             let names = self.by_service.get(&key).into_iter().flatten();
             let slices = names.filter_map(|name| self.slices.get(&(key.0.clone(), name.clone())));
+            let slices: Vec<_> = slices.map(|it| pod_health::correct(&service, it, &self.place.pod_health)).collect();
+            let slices = slices.iter().map(|slice| &**slice);
             if let Some(zone) = &self.zone {
                 zone.set(&key, &service, slices.clone());
             }

@@ -26,6 +26,9 @@ pub struct NetworkOptions {
     /// The node's address of the other IP family. A dual-stack node without one looks on the link of its primary address.
     #[arg(skip)]
     pub second_node_ip: Option<IpAddr>,
+    /// A `kontiki` executable, which serves cluster DNS as a process that outlives the agent. Without one, the agent serves it.
+    #[arg(skip)]
+    pub dns_program: Option<PathBuf>,
 }
 
 impl NetworkOptions {

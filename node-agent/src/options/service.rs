@@ -23,6 +23,9 @@ pub struct ServiceOptions {
     /// Receives whether the node is ready, or why it is not.
     #[arg(skip)]
     pub readiness: Option<watch::Sender<Result<(), String>>>,
+    /// True while the agent's owner finds no master ready. Without it, the agent notices when a request fails.
+    #[arg(skip)]
+    pub masters_down: Option<watch::Receiver<bool>>,
     /// The systemd service that the agent runs in. With it, the default parent cgroup of pods is a delegated scope.
     #[arg(skip)]
     pub systemd_unit: Option<String>,

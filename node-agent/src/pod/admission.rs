@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use client::matching;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use kube::Api;
+use k8s_openapi::api::node::v1::RuntimeClass;
 use node_agent_runtime::runtime::Runtime;
 use parking_lot::Mutex;
 
@@ -74,10 +74,12 @@ impl Admission {
 }
 
 /// Why the pod has to wait for a runtime that this node does not have.
-pub(crate) async fn unknown_handler(client: &kube::Client, pod: &Pod) -> Option<Rejection> {
+pub(crate) async fn unknown_handler<F>(pod: &Pod, read: impl FnOnce(String) -> F) -> Option<Rejection>
+where
+    F: Future<Output = Result<RuntimeClass, kube::Error>>,
+{
     let name = pod.spec.as_ref()?.runtime_class_name.as_deref().filter(|name| !name.is_empty())?;
-    let classes = Api::<k8s_openapi::api::node::v1::RuntimeClass>::all(client.clone());
-    let message = match classes.get(name).await {
+    let message = match read(name.to_owned()).await {
         Ok(class) if HANDLERS.contains(&class.handler.as_str()) => return None,
         Ok(class) => format!(
             "no runtime for {:?} is configured: RuntimeClass {name:?} must name one of the handlers {}",

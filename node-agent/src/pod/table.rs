@@ -14,6 +14,7 @@ pub(crate) struct PodTable {
     /// Evictions that the manager has not taken yet, by pod UID.
     evictions: Arc<Mutex<BTreeMap<String, Eviction>>>,
     evicting: Arc<Notify>,
+    changed: Arc<Notify>,
 }
 
 /// Why the node ends a pod, which then fails with the reason `Evicted`.
@@ -49,6 +50,12 @@ impl PodTable {
     pub(crate) fn set(&self, pod: Arc<Pod>, status: PodStatus) {
         let entry = Entry { status: Arc::new(status), pod };
         self.entries.write().insert(super::uid(&entry.pod).to_owned(), entry);
+        self.changed.notify_one();
+    }
+
+    /// Waits until an entry was set or removed since the last call. For one task only.
+    pub(crate) async fn changed(&self) {
+        self.changed.notified().await;
     }
 
     /// Ends the pod and tells of it in an Event. It is done once the pod's phase in this table is `Failed`.
@@ -65,6 +72,7 @@ impl PodTable {
 
     pub(crate) fn remove(&self, uid: &str) {
         self.entries.write().remove(uid);
+        self.changed.notify_one();
     }
 
     pub(crate) fn by_name(&self, namespace: &str, name: &str) -> Option<Entry> {

@@ -13,7 +13,9 @@ use node_agent_runtime::image::Images;
 use node_agent_runtime::runtime::Runtime;
 use tokio::sync::watch;
 
+use crate::checkpoint::Checkpoint;
 use crate::config::Config;
+use crate::contact::Contact;
 use crate::eviction::EvictionManager;
 use crate::fence::Fences;
 use crate::options::Options;
@@ -27,6 +29,8 @@ use crate::volumes::{VolumeManager, Volumes};
 /// The node, as a worker sees it.
 pub(crate) struct Context {
     pub(crate) config: Arc<Config>,
+    pub(crate) checkpoint: Checkpoint,
+    pub(crate) contact: Contact,
     pub(crate) admission: Admission,
     pub(crate) fences: Arc<Fences>,
     /// This node's own object, as the watch has brought it.

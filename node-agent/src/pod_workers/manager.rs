@@ -7,7 +7,7 @@ use client::changes::Change;
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use node_agent_network::network_policy::PodChange;
-use node_agent_runtime::runtime::{Event, SandboxStatus};
+use node_agent_runtime::runtime::{Event, SandboxState, SandboxStatus};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{Notify, broadcast, mpsc, watch};
 use tokio::task::JoinSet;
@@ -28,6 +28,8 @@ pub(crate) struct Manager {
     shutdown: CancellationToken,
     /// What an earlier agent left is known only once the API has listed its pods.
     has_list: bool,
+    /// The pods of the checkpoint have been started.
+    has_recalled: bool,
 }
 
 struct Handle {
@@ -44,6 +46,7 @@ impl Manager {
             tasks: JoinSet::new(),
             shutdown,
             has_list: false,
+            has_recalled: false,
         }
     }
 
@@ -72,11 +75,48 @@ impl Manager {
                 evictions = self.context.table.evictions() => {
                     evictions.into_iter().for_each(|(uid, eviction)| self.evict(&uid, eviction));
                 }
+                () = self.context.contact.lost(), if !self.has_list && !self.has_recalled => self.recall().await,
                 Some(ended) = self.tasks.join_next() => self.ended(ended),
                 () = self.shutdown.cancelled() => break,
             }
         }
         while self.tasks.join_next().await.is_some() {}
+    }
+
+    /// Runs the pods of the checkpoint. It may lack the latest ones, so nothing is removed for not being in it.
+    async fn recall(&mut self) {
+        self.has_recalled = true;
+        let pods = self.context.checkpoint.pods().await;
+        tracing::info!(pods = pods.len(), "starting from the checkpoint");
+        self.keep_admitted(&pods);
+        for pod in &pods {
+            self.restore_addresses(pod);
+            self.send(pod.clone(), false, true);
+        }
+        // The rules of a running pod that is not known here have to stay as they are.
+        let mut running = self.context.runtime.pods();
+        running.retain(|sandbox| sandbox.state == SandboxState::Ready && sandbox.spec.netns.is_some());
+        if running.iter().all(|sandbox| self.workers.contains_key(&sandbox.spec.uid)) {
+            self.context.policies.observe(PodChange::of(&Change::Reset(pods))).await;
+        }
+    }
+
+    /// Without a master, the endpoints cannot follow a pod to another address.
+    fn restore_addresses(&self, pod: &Pod) {
+        let status = pod.status.as_ref().filter(|status| !crate::pod::status::is_final(status));
+        let addresses = status.iter().flat_map(|status| status.pod_ips.iter().flatten());
+        let addresses = addresses.filter_map(|address| address.ip.parse().ok()).collect();
+        if let Err(error) = self.context.network.restore_addresses(crate::pod::uid(pod), addresses) {
+            tracing::warn!(%error, pod = crate::pod::name(pod), "cannot record a pod's addresses");
+        }
+    }
+
+    /// What runs already counts before any new pod is judged.
+    fn keep_admitted(&self, pods: &[Pod]) {
+        let unseen = pods.iter().filter(|pod| !self.workers.contains_key(crate::pod::uid(pod)));
+        for pod in unseen.filter(|pod| worker::was_admitted(&self.context, pod)) {
+            self.context.admission.keep(&Sizes::reported(pod).applied_to(pod));
+        }
     }
 
     fn wake(&self, uid: &str) {
@@ -118,10 +158,7 @@ impl Manager {
                 if !self.has_list {
                     self.has_list = true;
                     self.adopt(&present).await;
-                    // What runs already counts before any new pod is judged.
-                    for pod in pods.iter().filter(|pod| worker::was_admitted(&self.context, pod)) {
-                        self.context.admission.keep(&Sizes::reported(pod).applied_to(pod));
-                    }
+                    self.keep_admitted(&pods);
                 }
                 pods.sort_by_key(|pod| pod.metadata.creation_timestamp.clone());
                 // A pod without a spec is a placeholder for one that cannot be read: it is left as it is.
@@ -154,6 +191,10 @@ impl Manager {
     }
 
     fn want(&mut self, pod: Pod, gone: bool) {
+        self.send(pod, gone, false);
+    }
+
+    fn send(&mut self, pod: Pod, gone: bool, is_recalled: bool) {
         let uid = crate::pod::uid(&pod).to_owned();
         // The scheduler gives such a pod's share to the next one, which comes later in the same watch.
         if gone || pod.status.as_ref().is_some_and(crate::pod::status::is_final) {
@@ -164,10 +205,12 @@ impl Manager {
         }
         let pod = Arc::new(pod);
         if let Some(handle) = self.workers.get(&uid) {
-            handle.desired.send_modify(|desired| (desired.pod, desired.gone) = (pod, gone));
+            handle
+                .desired
+                .send_modify(|desired| (desired.pod, desired.gone, desired.is_recalled) = (pod, gone, is_recalled));
             return;
         }
-        let (sender, receiver) = watch::channel(Desired { pod, gone, eviction: None });
+        let (sender, receiver) = watch::channel(Desired { pod, gone, eviction: None, is_recalled });
         let wake = Arc::new(Notify::new());
         let worker = worker::run(self.context.clone(), receiver, wake.clone(), self.shutdown.clone());
         self.workers.insert(uid.clone(), Handle { desired: sender, wake });
@@ -179,7 +222,9 @@ impl Manager {
 
     /// Ends what belongs to no pod of the API: pods that were deleted while no agent ran, and leftovers of a crash.
     async fn adopt(&mut self, present: &BTreeSet<String>) {
-        let mut alive = present.clone();
+        self.context.checkpoint.retain_pods(present);
+        // A worker of a pod from the checkpoint cleans up itself.
+        let mut alive: BTreeSet<String> = present.iter().chain(self.workers.keys()).cloned().collect();
         for sandbox in self.context.runtime.pods() {
             let uid = sandbox.spec.uid.clone();
             if alive.insert(uid) {

@@ -1,6 +1,7 @@
 //! The pod worker: observes, reports, acts and waits until the pod is gone.
 
 mod admission;
+mod checkpoint;
 mod credentials;
 mod fence;
 mod image;
@@ -55,6 +56,8 @@ pub(crate) struct Desired {
     pub(crate) gone: bool,
     /// The node itself ends the pod.
     pub(crate) eviction: Option<Eviction>,
+    /// The object comes from the checkpoint, and no master has listed it yet.
+    pub(crate) is_recalled: bool,
 }
 
 impl Desired {
@@ -71,7 +74,10 @@ pub(crate) async fn run(
     wake: Arc<Notify>,
     shutdown: CancellationToken,
 ) {
-    let mut worker = Worker::new(context, desired);
+    let first = desired.borrow().clone();
+    let (record, unreported) = checkpoint::open(&context, &first).await;
+    let contact = context.contact.clone();
+    let mut worker = Worker::new(context, desired, record, unreported);
     loop {
         let next = tokio::select! {
             next = worker.round() => next,
@@ -91,11 +97,14 @@ pub(crate) async fn run(
             Some(_) = worker.stopping.join_next() => {}
             () = tokio::time::sleep(pause) => {}
             () = tokio::time::sleep_until(refresh) => worker.refresh().await,
+            // Tokens may have expired meanwhile.
+            () = contact.found(), if contact.is_lost() => worker.refresh_at = Instant::now(),
             () = shutdown.cancelled() => return,
         }
     }
     worker.context.admission.release(&worker.uid);
     worker.context.table.remove(&worker.uid);
+    worker.context.checkpoint.forget_pod(&worker.uid);
     let pod = worker.desired.borrow().pod.clone();
     worker.remove_logs(&pod).await;
 }
@@ -131,6 +140,7 @@ struct Worker {
     events: PodEvents,
     memory: Memory,
     fence: FenceMemory,
+    record: checkpoint::Record,
     /// The newest status, whether or not the API has it.
     status: PodStatus,
     reporter: Reporter,
@@ -150,9 +160,19 @@ struct Worker {
 }
 
 impl Worker {
-    fn new(context: Arc<Context>, desired: watch::Receiver<Desired>) -> Self {
+    fn new(
+        context: Arc<Context>,
+        desired: watch::Receiver<Desired>,
+        record: checkpoint::Record,
+        unreported: Option<PodStatus>,
+    ) -> Self {
         let pod = desired.borrow().pod.clone();
-        let status = pod.status.clone().unwrap_or_default();
+        let reported = pod.status.clone().unwrap_or_default();
+        let recalled = match unreported {
+            Some(status) => Arc::new(Pod { status: Some(status), ..Pod::clone(&pod) }),
+            None => pod.clone(),
+        };
+        let status = recalled.status.clone().unwrap_or_default();
         let (runtime, uid) = (context.runtime.clone(), crate::pod::uid(&pod).to_owned());
         let programs: Programs = Arc::new(move |id: String, command, limit| {
             let (runtime, uid) = (runtime.clone(), uid.clone());
@@ -165,15 +185,16 @@ impl Worker {
             has_looked: false,
             uid: crate::pod::uid(&pod).to_owned(),
             events: PodEvents::new(context.recorder.clone(), &pod),
-            memory: Memory { failed: admission::failure(&status), ..Memory::recalled(&pod) },
+            memory: Memory { failed: admission::failure(&status), ..Memory::recalled(&recalled) },
             fence: FenceMemory::default(),
-            reporter: Reporter::new(&context.config.client, &pod, status.clone()),
+            reporter: Reporter::new(&context, &pod, reported),
             status,
             probes: Probes::new(programs),
             stopping: JoinSet::new(),
             turns: BTreeMap::new(),
             volumes: volumes::VolumeState::default(),
-            refresh_at: Instant::now() + REFRESH,
+            refresh_at: Instant::now() + if record.lacks_references { Duration::ZERO } else { REFRESH },
+            record,
             seen: pod,
             is_judged: false,
             is_new_peer: false,
@@ -189,9 +210,11 @@ impl Worker {
         if !self.judge(&desired).await {
             return Next::Wait(RETRY);
         }
+        self.record_pod(&desired);
         self.take_in(&desired);
         match self.sync_fence(&desired).await {
             Permit::Nothing => Next::Wait(RETRY),
+            _ if self.record.is_held => self.reconcile(desired, Permit::Hold).await,
             permit => self.reconcile(desired, permit).await,
         }
     }
@@ -240,6 +263,7 @@ impl Worker {
         let actions = plan.actions.into_iter().filter(|action| permit.allows(action));
         let (last, first): (Vec<_>, Vec<_>) = actions.partition(|a| *a == Action::DeleteObject);
         let (reported, acted) = self.report_and_act(&pod, first, gone).await;
+        self.record_status(reported);
         if !last.is_empty() && reported == Some(Reported::Accepted) {
             self.deleted = self.reporter.delete_object().await;
         }
@@ -472,8 +496,11 @@ impl Worker {
         self.refresh_at = Instant::now() + REFRESH;
         let pod = self.memory.resize.granted.applied_to(&self.desired.borrow().pod);
         let is_up = self.context.runtime.pod(&self.uid).is_some_and(|sandbox| sandbox.state == SandboxState::Ready);
-        if is_up && self.memory.stopping_since.is_none() {
+        if is_up && self.memory.stopping_since.is_none() && !self.context.contact.is_lost() {
             self.set_up_volumes(&pod).await;
+            if std::mem::take(&mut self.record.lacks_references) {
+                self.record_references(&pod).await;
+            }
         }
     }
 

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::CHANGES_MAX;
 use super::tasks::Tasks;
+use crate::contact::Contact;
 use crate::fence::Fences;
 use crate::node_status::Readiness;
 use crate::pod::table::PodTable;
@@ -28,12 +29,20 @@ pub(super) struct Names {
 
 /// Starts cluster DNS, which needs no master.
 pub(super) async fn serve_names(tasks: &mut Tasks, context: &Context) -> io::Result<Names> {
-    let server = dns::Server::bind(context.config.node_ip).await?;
-    let names = Names { zone: dns::Zone::new(&context.config.cluster_domain), port: server.port() };
-    let resolver_file = context.options.network.resolver_file().to_owned();
-    let inputs = dns::Inputs { network: context.network.clone(), resolver_file };
-    tasks.spawn("names", server.run(inputs, names.zone.clone(), tasks.stop_token()));
-    Ok(names)
+    let (config, options) = (&context.config, &context.options.network);
+    let zone = dns::Zone::new(&config.cluster_domain);
+    let inputs = dns::Inputs { network: context.network.clone(), resolver_file: options.resolver_file().to_owned() };
+    let port;
+    if let Some(program) = &options.dns_program {
+        let supervisor = dns::Supervisor::open(program, &config.run_dir, config.node_ip).await?;
+        port = supervisor.port();
+        tasks.spawn_until_stop("names", supervisor.run(inputs, zone.clone()));
+    } else {
+        let server = dns::Server::bind(config.node_ip).await?;
+        port = server.port();
+        tasks.spawn("names", server.run(inputs, zone.clone(), tasks.stop_token()));
+    }
+    Ok(Names { zone, port })
 }
 
 /// Starts the other services. `own` receives this node's object. Returns what the kubelet API needs to probe the network.
@@ -51,6 +60,7 @@ pub(super) fn start(
         dns_port: names.port,
         node_name: config.node_name.clone(),
         recorder: recorder.clone(),
+        lists: Arc::new(context.checkpoint.clone()),
     };
     tasks.spawn_until_stop("network policies", context.policies.run(policies));
     let balancers = start_load_balancer(tasks, context, readiness.subscribe());
@@ -84,9 +94,15 @@ fn start_routes(
         report: Box::new(report),
     };
     let (sender, nodes) = mpsc::channel(CHANGES_MAX);
-    tasks.spawn_until_stop("watch nodes", follow(node_routes::source(client.clone()), sender));
+    tasks.spawn_until_stop(
+        "watch nodes",
+        follow(context.checkpoint.recording(node_routes::source(client.clone())), sender),
+    );
     tasks.spawn("nodes", node_routes::run(inputs, nodes, tasks.stop_token()));
-    tasks.spawn_until_stop("service routes", service_routes::run(context.network.clone(), client.clone()));
+    tasks.spawn_until_stop(
+        "service routes",
+        service_routes::run(context.network.clone(), client.clone(), &context.checkpoint),
+    );
 }
 
 fn start_load_balancer(tasks: &mut Tasks, context: &Context, readiness: watch::Receiver<Readiness>) -> Balancers {
@@ -95,6 +111,7 @@ fn start_load_balancer(tasks: &mut Tasks, context: &Context, readiness: watch::R
     let balancers = Balancers::new(&config.node_name, config.node_ip, is_disabled);
     let state = Kubelet {
         readiness,
+        contact: context.contact.clone(),
         fences: context.fences.clone(),
         machine_shutdown: context.options.service.machine_shutdown.clone(),
         table: context.table.clone(),
@@ -124,17 +141,18 @@ fn start_service_proxy(tasks: &mut Tasks, context: &Context, names: Names, balan
         services: context.services.clone(),
         balancers,
     };
-    let source = HttpSource::new(context.config.client.clone());
+    let source = || context.checkpoint.recording(HttpSource::new(context.config.client.clone()));
     let (sender, services) = mpsc::channel(CHANGES_MAX);
-    tasks.spawn_until_stop("watch services", follow(source.clone(), sender));
+    tasks.spawn_until_stop("watch services", follow(source(), sender));
     let (sender, slices) = mpsc::channel(CHANGES_MAX);
-    tasks.spawn_until_stop("watch endpoint slices", follow(source, sender));
+    tasks.spawn_until_stop("watch endpoint slices", follow(source(), sender));
     tasks.spawn("services", service_proxy::run(inputs, services, slices, tasks.stop_token()));
 }
 
 /// What the load balancer may ask the kubelet.
 struct Kubelet {
     readiness: watch::Receiver<Readiness>,
+    contact: Contact,
     fences: Arc<Fences>,
     machine_shutdown: CancellationToken,
     table: PodTable,
@@ -147,6 +165,10 @@ impl load_balancer::NodeState for Kubelet {
 
     fn is_in_contact(&self) -> bool {
         self.fences.deadline().is_some()
+    }
+
+    fn is_unwatched(&self) -> bool {
+        self.contact.is_unsettled()
     }
 
     fn is_shutting_down(&self) -> bool {

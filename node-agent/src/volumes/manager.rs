@@ -21,6 +21,7 @@ use client::EventRecorder;
 use client::event_recorder::{Note, Severity};
 use futures_util::future::join_all;
 use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod, Volume};
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -30,11 +31,12 @@ use tokio_util::task::TaskTracker;
 use super::csi::Csi;
 use super::host_path::HostPathPlugin;
 use super::{KubeletDir, VolumeUsage, plugins};
+use crate::checkpoint::Checkpoint;
 use crate::config::Config;
 use crate::pod::events::PodEvents;
 use operations::Operations;
 use retry::Retry;
-pub(crate) use source::is_managed;
+pub(crate) use source::{entry as source_entry, is_managed};
 
 /// The longest that a pod worker waits at once.
 const WAIT: Duration = Duration::from_secs(2);
@@ -44,7 +46,7 @@ const UNSTAGE_WAIT: Duration = Duration::from_secs(3);
 const CLEAN_UP_WAIT: Duration = Duration::from_secs(30);
 
 /// A volume that containers can use.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Ready {
     pub(crate) path: PathBuf,
     pub(crate) read_only: bool,
@@ -71,6 +73,7 @@ struct PodVolumes {
 /// See the module's documentation.
 pub(crate) struct VolumeManager {
     config: Arc<Config>,
+    checkpoint: Checkpoint,
     node: watch::Receiver<Option<Node>>,
     recorder: EventRecorder,
     csi: Arc<Csi>,
@@ -88,6 +91,7 @@ impl VolumeManager {
     /// Reads the records of earlier agents.
     pub(crate) fn open(
         config: Arc<Config>,
+        checkpoint: Checkpoint,
         directory: Arc<KubeletDir>,
         node: watch::Receiver<Option<Node>>,
         recorder: EventRecorder,
@@ -95,6 +99,7 @@ impl VolumeManager {
         let (csi, operations) = open_operations(&config, directory)?;
         Ok(Arc::new(Self {
             config,
+            checkpoint,
             node,
             recorder,
             csi,

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ConfigMap, DownwardAPIVolumeFile, KeyToPath, Pod, Secret};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::VolumeError;
 use crate::pod::field_ref::{self, Facts};
@@ -10,12 +12,21 @@ use crate::pod::field_ref::{self, Facts};
 const DEFAULT_MODE: u32 = 0o644;
 
 /// One file.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct File {
+    #[serde(serialize_with = "to_base64", deserialize_with = "from_base64")]
     pub(crate) content: Vec<u8>,
     pub(crate) mode: u32,
     /// Its owner; root without one.
     pub(crate) user: Option<u32>,
+}
+
+fn to_base64<S: Serializer>(content: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
+    ByteString(content.to_vec()).serialize(serializer)
+}
+
+fn from_base64<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<u8>, D::Error> {
+    ByteString::deserialize(deserializer).map(|content| content.0)
 }
 
 /// The mode and owner that a volume or one of its items asks for.

@@ -1,6 +1,6 @@
 //! The `podCertificate` source of a projected volume: a key made on the node, and a certificate from a PodCertificateRequest.
 //!
-//! Keys are kept in memory and on the volume's tmpfs only, so a restarted agent requests new certificates.
+//! A restarted agent requests new certificates. Until a master responds, pods get the last ones from the checkpoint.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

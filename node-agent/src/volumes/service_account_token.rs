@@ -16,7 +16,7 @@ use super::VolumeError;
 const DEFAULT_SECONDS: i64 = 3600;
 const LONGEST_USE: Duration = Duration::from_hours(24);
 
-/// The tokens in use on this node; in memory only.
+/// The tokens in use on this node.
 pub(super) struct Tokens {
     client: kube::Client,
     known: Mutex<BTreeMap<Key, Token>>,

@@ -31,7 +31,8 @@ impl Fixture {
         });
         let dir = tempfile::tempdir().unwrap();
         let kubelet_dir = Arc::new(KubeletDir::create(dir.path(), None).unwrap());
-        let volumes = Volumes::new(kube::Client::new(service, "default"), kubelet_dir);
+        let checkpoint = Checkpoint::open(dir.path(), None, "n1", crate::contact::Contact::default()).unwrap();
+        let volumes = Volumes::new(kube::Client::new(service, "default"), checkpoint, kubelet_dir);
         let mut fixture = Self { dir, pod, directories: Directories::new() };
         for volume in in_use(&fixture.pod) {
             let directory = volumes.set_up(&fixture.pod, volume, fixture.dir.path(), &Facts::default()).await;

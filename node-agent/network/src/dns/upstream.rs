@@ -6,12 +6,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::Instant;
 
-/// How long one server may take before the next is asked, or the same one again: datagrams get lost.
+/// How long one server may take before the next is asked, or the same one again: datagrams get lost. A late
+/// response still counts.
 const TRY: Duration = Duration::from_millis(1200);
 /// How long all may take together. Clients ask again after five seconds.
 const TIMEOUT: Duration = Duration::from_millis(4500);
@@ -50,25 +53,28 @@ impl Upstream {
         let mut why = io::Error::new(io::ErrorKind::NotFound, "the node has no resolver");
         let end = Instant::now() + TIMEOUT;
         let mut servers = VecDeque::from(servers);
+        let ask = async |server| {
+            let address = SocketAddr::new(server, self.port);
+            match transport {
+                Transport::Udp => (server, by_udp(address, question).await),
+                Transport::Tcp => (server, by_tcp(address, question).await),
+            }
+        };
+        let mut asked = FuturesUnordered::new();
         while let Some(server) = servers.pop_front().filter(|_| Instant::now() < end) {
-            let asked = async {
-                let server = SocketAddr::new(server, self.port);
-                match transport {
-                    Transport::Udp => by_udp(server, question).await,
-                    Transport::Tcp => by_tcp(server, question).await,
-                }
-            };
-            match tokio::time::timeout_at(end.min(Instant::now() + TRY), asked).await {
-                Ok(Ok(answer)) => {
+            servers.push_back(server);
+            asked.push(ask(server));
+            match tokio::time::timeout_at(end.min(Instant::now() + TRY), asked.next()).await {
+                Ok(Some((server, Ok(answer)))) => {
                     *self.last.lock() = Some(server);
                     return Ok(answer);
                 }
-                Ok(Err(error)) => why = error,
-                // Who is silent is asked again when it is its turn.
-                Err(late) => {
-                    why = late.into();
-                    servers.push_back(server);
+                Ok(Some((failed, Err(error)))) => {
+                    why = error;
+                    servers.retain(|server| *server != failed);
                 }
+                Ok(None) => break,
+                Err(late) => why = late.into(),
             }
         }
         Err(why)
@@ -112,6 +118,20 @@ async fn by_tcp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_response_counts_after_the_query_was_repeated() {
+        let (server, file) = (UdpSocket::bind("127.0.0.1:0").await.unwrap(), tempfile::NamedTempFile::new().unwrap());
+        std::fs::write(&file, "nameserver 127.0.0.1\n").unwrap();
+        let upstream = Upstream::new(file.path().to_owned(), server.local_addr().unwrap().port());
+        let slow = async {
+            let (_, first) = server.recv_from(&mut [0; 16]).await.unwrap();
+            server.recv_from(&mut [0; 16]).await.unwrap();
+            server.send_to(b"id response", first).await.unwrap();
+        };
+        let (response, ()) = tokio::join!(upstream.ask(b"id query", Transport::Udp, &[]), slow);
+        assert_eq!(response.unwrap(), b"id response");
+    }
 
     #[test]
     fn the_nodes_file_is_read_as_the_c_library_does() {

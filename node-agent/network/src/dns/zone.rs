@@ -18,19 +18,24 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use parking_lot::RwLock;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
 /// Seconds for which an answer is good, "no such name" too: Services come and go.
 pub(super) const TTL: u32 = 5;
 const VERSION: &str = "1.1.0";
 
 /// Namespace and name.
-type Key = (String, String);
+pub(super) type Key = (String, String);
 
 /// All names of the cluster's domain, shared by who knows them and who is asked.
 #[derive(Clone)]
 pub struct Zone {
     domain: Name,
     known: Arc<RwLock<Known>>,
+    changed: Arc<Notify>,
+    completed: CancellationToken,
 }
 
 #[derive(Default)]
@@ -39,26 +44,50 @@ struct Known {
     is_whole: bool,
     services: BTreeMap<Key, Entry>,
     pointers: HashMap<IpAddr, BTreeSet<Name>>,
+    /// The Services that the DNS process has not been sent yet; `None` without such a process.
+    unsent: Option<BTreeSet<Key>>,
+}
+
+/// A name that travels as text.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+struct Target(Name);
+
+impl From<Target> for String {
+    fn from(target: Target) -> Self {
+        target.0.to_ascii()
+    }
+}
+
+impl TryFrom<String> for Target {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        Name::from_ascii(text).map(Self).map_err(|error| error.to_string())
+    }
 }
 
 /// A Service, as names see it.
-struct Entry {
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Entry {
     at: At,
     /// Its ready pods, which have names below it.
     pods: Vec<PodName>,
     /// Where names lead back to it or to its pods.
-    pointers: Vec<(IpAddr, Name)>,
+    pointers: Vec<(IpAddr, Target)>,
 }
 
+#[derive(Clone, Serialize, Deserialize)]
 enum At {
     /// One address of each of its families, behind which the service proxy chooses.
     Address { addresses: BTreeSet<IpAddr>, ports: Vec<Port> },
     /// Its pods themselves.
     Pods,
     /// Another name, outside of the cluster as a rule.
-    Alias(Name),
+    Alias(Target),
 }
 
+#[derive(Clone, Serialize, Deserialize)]
 struct PodName {
     label: String,
     address: IpAddr,
@@ -66,7 +95,7 @@ struct PodName {
 }
 
 /// A named port, as `_name._protocol`.
-#[derive(Clone)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Port {
     name: String,
     protocol: String,
@@ -95,21 +124,58 @@ impl Zone {
     pub fn new(domain: &str) -> Self {
         let mut domain = Name::from_ascii(domain).unwrap_or_default().to_lowercase();
         domain.set_fqdn(true);
-        Self { domain, known: Arc::default() }
+        Self { domain, known: Arc::default(), changed: Arc::default(), completed: CancellationToken::new() }
+    }
+
+    pub(super) fn domain(&self) -> String {
+        self.domain.to_ascii()
     }
 
     /// From now on, what is not here does not exist.
     pub(crate) fn complete(&self) {
-        self.known.write().is_whole = true;
+        if !std::mem::replace(&mut self.known.write().is_whole, true) {
+            self.completed.cancel();
+            self.changed.notify_one();
+        }
+    }
+
+    /// Waits for [`Self::complete`].
+    pub(super) async fn completed(&self) {
+        self.completed.cancelled().await;
+    }
+
+    /// Takes all Services as changed, and keeps track from now on.
+    pub(super) fn track_changes(&self) {
+        let mut known = self.known.write();
+        known.unsent = Some(known.services.keys().cloned().collect());
+    }
+
+    /// Waits until [`Self::take_changes`] may have something new.
+    pub(super) async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    /// The changed Services, and whether the zone is whole.
+    pub(super) fn take_changes(&self) -> (Vec<(Key, Option<Entry>)>, bool) {
+        let known = &mut *self.known.write();
+        let keys = known.unsent.iter_mut().flat_map(std::mem::take);
+        (keys.map(|key| (key.clone(), known.services.get(&key).cloned())).collect(), known.is_whole)
     }
 
     /// Takes over what a Service is now.
     pub(crate) fn set<'a>(&self, key: &Key, service: &Service, slices: impl Iterator<Item = &'a EndpointSlice>) {
-        let entry = self.entry(key, service, slices);
+        self.put(key, self.entry(key, service, slices));
+    }
+
+    pub(super) fn put(&self, key: &Key, entry: Option<Entry>) {
         let mut known = self.known.write();
         known.forget(key);
+        if let Some(unsent) = &mut known.unsent {
+            unsent.insert(key.clone());
+            self.changed.notify_one();
+        }
         let Some(entry) = entry else { return };
-        for (address, name) in &entry.pointers {
+        for (address, Target(name)) in &entry.pointers {
             known.pointers.entry(*address).or_default().insert(name.clone());
         }
         known.services.insert(key.clone(), entry);
@@ -117,7 +183,13 @@ impl Zone {
 
     /// The Service is gone.
     pub(crate) fn remove(&self, key: &Key) {
-        self.known.write().forget(key);
+        self.put(key, None);
+    }
+
+    /// Removes all Services but these.
+    pub(super) fn retain(&self, kept: &BTreeSet<Key>) {
+        let others: Vec<Key> = self.known.read().services.keys().filter(|key| !kept.contains(key)).cloned().collect();
+        others.iter().for_each(|key| self.remove(key));
     }
 
     /// Where pods ask for names.
@@ -183,7 +255,7 @@ impl Zone {
         let at = |found: BTreeSet<IpAddr>| if found.is_empty() { Found::NoName } else { addresses(name, kind, &found) };
         match (before, &entry.at) {
             ([], At::Address { addresses, .. }) => self::addresses(name, kind, addresses),
-            ([], At::Alias(target)) => Found::Alias(target.clone()),
+            ([], At::Alias(target)) => Found::Alias(target.0.clone()),
             ([], At::Pods) => at(entry.pods.iter().map(|pod| pod.address).collect()),
             ([protocol], _) if protocol.starts_with('_') => Found::Nothing,
             ([label], _) => at(entry.pods.iter().filter(|pod| pod.label == *label).map(|pod| pod.address).collect()),
@@ -264,7 +336,7 @@ impl Zone {
         if spec.type_.as_deref() == Some("ExternalName") {
             let mut target = Name::from_ascii(spec.external_name.as_deref()?).ok()?;
             target.set_fqdn(true);
-            return Some(Entry { at: At::Alias(target), pods: Vec::new(), pointers: Vec::new() });
+            return Some(Entry { at: At::Alias(Target(target)), pods: Vec::new(), pointers: Vec::new() });
         }
         let (pods, names) = self.pods(key, slices);
         if spec.cluster_ip.as_deref() != Some("None") {
@@ -273,7 +345,7 @@ impl Zone {
             let own = self.name(&[name, namespace, "svc"]).filter(|_| !addresses.is_empty())?;
             let ports = spec.ports.iter().flatten();
             let ports = ports.filter_map(|own| port(own.name.as_deref(), own.protocol.as_deref(), own.port)).collect();
-            let pointers = addresses.iter().map(|address| (*address, own.clone())).collect();
+            let pointers = addresses.iter().map(|address| (*address, Target(own.clone()))).collect();
             return Some(Entry { at: At::Address { addresses, ports }, pods, pointers });
         }
         Some(Entry { at: At::Pods, pods, pointers: names })
@@ -284,7 +356,7 @@ impl Zone {
         &self,
         (namespace, name): &Key,
         slices: impl Iterator<Item = &'a EndpointSlice>,
-    ) -> (Vec<PodName>, Vec<(IpAddr, Name)>) {
+    ) -> (Vec<PodName>, Vec<(IpAddr, Target)>) {
         let (mut pods, mut pointers) = (Vec::new(), Vec::new());
         for slice in slices {
             let ports = slice.ports.iter().flatten();
@@ -294,7 +366,7 @@ impl Zone {
                 let Some(address) = endpoint_address(slice, endpoint) else { continue };
                 let given = endpoint.hostname.clone().filter(|hostname| !hostname.is_empty());
                 if let Some(host) = given.as_deref().and_then(|host| self.name(&[host, name, namespace, "svc"])) {
-                    pointers.push((address, host));
+                    pointers.push((address, Target(host)));
                 }
                 let label = given.unwrap_or_else(|| address.to_string().replace(['.', ':'], "-"));
                 pods.push(PodName { label, address, ports: ports.clone() });
@@ -307,7 +379,7 @@ impl Zone {
 impl Known {
     fn forget(&mut self, key: &Key) {
         let Some(entry) = self.services.remove(key) else { return };
-        for (address, name) in entry.pointers {
+        for (address, Target(name)) in entry.pointers {
             if let Some(names) = self.pointers.get_mut(&address) {
                 names.remove(&name);
                 if names.is_empty() {

@@ -2,6 +2,8 @@
 //!
 //! As in VRRP, a holder broadcasts its claims, and the others take over when these stop. A node that has missed a heartbeat is
 //! asked for its own address by ARP or NDP, which its kernel answers: a busy or restarting agent is not taken for a dead machine.
+//!
+//! A node also broadcasts a [`PodReport`] while it knows more of its pods than the API does, and always while no master responds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,6 +12,7 @@ use std::time::Duration;
 use sha2::{Digest as _, Sha256};
 
 use super::frames::{BROADCAST, Mac, Neighbour};
+use crate::pod_health::{ByNode, Corrections};
 
 const HEARTBEAT: Duration = Duration::from_millis(100);
 /// A peer is probed after this much silence, and again at the interval.
@@ -20,7 +23,7 @@ const SILENCE: Duration = Duration::from_millis(350);
 const DEAD_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// By then the API says what has become of a dead machine.
 const DEAD_REMEMBERED: Duration = Duration::from_secs(600);
-/// How long a live machine keeps its addresses without an agent. Its rules forward meanwhile, but nobody answers ARP.
+/// How long a live machine keeps its addresses without an agent. Its rules forward meanwhile, and the others answer ARP for it.
 const AGENT_GRACE: Duration = Duration::from_secs(5);
 /// Candidates wait a part of this, by rank, so that one is first.
 const STAGGER_MILLISECONDS: u64 = 150;
@@ -32,6 +35,8 @@ const HANDOVER: Duration = Duration::from_secs(1);
 const BURST: Duration = Duration::from_secs(5);
 const BURST_INTERVAL: Duration = Duration::from_millis(250);
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(30);
+/// A report counts for this long, unless nothing else can replace it because no master responds.
+const REPORT_VALID: Duration = Duration::from_millis(500);
 /// Kubernetes' limit of nodes.
 const PEERS_MAX: usize = 5000;
 
@@ -81,10 +86,20 @@ pub(super) struct Heartbeat {
     pub(super) claims: Vec<Claim>,
 }
 
+/// The readiness of a node's pods, where the API may have another.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct PodReport {
+    /// Any load balancer address of the link, which tells the sender's cluster from others.
+    pub(super) cluster: IpAddr,
+    pub(super) pods: Corrections,
+}
+
 /// What to send or report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Action {
     Heartbeat(Mac, Vec<Claim>),
+    /// To all; it counts as a heartbeat without claims.
+    ReportPods(PodReport),
     /// Ask who has this address.
     Probe(Mac, IpAddr),
     Announce(IpAddr),
@@ -101,9 +116,15 @@ struct Peer {
     /// The last heartbeat or response to a probe.
     last_sign: Duration,
     last_probe: Duration,
+    /// It has been dead since its last heartbeat, so it may be booting, and its pods may not run yet.
+    has_died: bool,
 }
 
 impl Peer {
+    fn new(mac: Mac, address: IpAddr, now: Duration) -> Self {
+        Self { mac, address, last_heartbeat: now, last_sign: now, last_probe: now, has_died: false }
+    }
+
     fn is_dead(&self, now: Duration) -> bool {
         now.saturating_sub(self.last_sign) >= SILENCE
     }
@@ -144,11 +165,19 @@ struct Address {
 }
 
 /// One node's view of one link. Times are waking time: the caller leaves out stalls of its own.
+#[derive(Default)]
 pub(super) struct Election {
     node: String,
     addresses: BTreeMap<IpAddr, Address>,
     peers: BTreeMap<String, Peer>,
     next_heartbeat: Duration,
+    /// The nodes that this one watches itself, because no master does.
+    neighbours: BTreeMap<String, IpAddr>,
+    own_pods: Corrections,
+    /// They have changed since the last report.
+    has_news: bool,
+    /// The others' reports, and when each came.
+    reports: BTreeMap<String, (Corrections, Duration)>,
 }
 
 fn rank(address: IpAddr, node: &str) -> u64 {
@@ -158,8 +187,13 @@ fn rank(address: IpAddr, node: &str) -> u64 {
 
 impl Election {
     pub(super) fn new(node: &str) -> Self {
-        let (addresses, peers) = (BTreeMap::new(), BTreeMap::new());
-        Self { node: node.to_owned(), addresses, peers, next_heartbeat: Duration::ZERO }
+        Self { node: node.to_owned(), ..Self::default() }
+    }
+
+    /// Sets what to report of this node's pods, and the nodes to watch in place of the masters.
+    pub(super) fn set_health(&mut self, pods: &Corrections, neighbours: &BTreeMap<String, IpAddr>) {
+        self.has_news |= self.own_pods != *pods;
+        (self.own_pods, self.neighbours) = (pods.clone(), neighbours.clone());
     }
 
     /// Sets the addresses of this link.
@@ -178,9 +212,32 @@ impl Election {
         self.addresses.get(&address).is_some_and(|state| state.held.is_some())
     }
 
-    /// The nodes whose machines have stopped responding.
+    /// The machine that holds `address` without an agent to answer ARP for it.
+    pub(super) fn unattended_holder(&self, now: Duration, address: IpAddr) -> Option<Mac> {
+        let holder = self.addresses.get(&address)?.holder.as_ref()?;
+        let peer = self.peers.get(&holder.node).filter(|peer| !peer.is_dead(now) && !peer.has_died)?;
+        (now.saturating_sub(holder.at) >= PROBE_AFTER).then_some(peer.mac)
+    }
+
+    /// The nodes whose machines have stopped responding. Without a master, only its agent can say that one is back.
     pub(super) fn dead(&self, now: Duration) -> BTreeSet<String> {
-        self.peers.iter().filter(|(_, peer)| peer.is_dead(now)).map(|(node, _)| node.clone()).collect()
+        let is_dead = |node, peer: &Peer| peer.is_dead(now) || (peer.has_died && self.neighbours.contains_key(node));
+        self.peers.iter().filter(|(node, peer)| is_dead(*node, peer)).map(|(node, _)| node.clone()).collect()
+    }
+
+    /// What the other nodes report of their pods.
+    pub(super) fn reported_pods(&self) -> ByNode {
+        let reports = self.reports.iter().filter(|(_, (pods, _))| !pods.is_empty());
+        reports.map(|(node, (pods, _))| (node.clone(), pods.clone())).collect()
+    }
+
+    /// Takes in another node's report.
+    pub(super) fn hear_report(&mut self, now: Duration, sender: Heartbeat, report: PodReport) {
+        if self.addresses.contains_key(&report.cluster) {
+            let node = sender.node.clone();
+            self.hear(now, sender);
+            self.reports.extend(self.peers.contains_key(&node).then_some((node, (report.pods, now))));
+        }
     }
 
     /// Takes in another node's heartbeat.
@@ -191,8 +248,7 @@ impl Election {
         if !is_ours || node == self.node || (self.peers.len() >= PEERS_MAX && !self.peers.contains_key(&node)) {
             return;
         }
-        let peer = Peer { mac, address, last_heartbeat: now, last_sign: now, last_probe: now };
-        if self.peers.insert(node.clone(), peer).is_some_and(|former| former.is_dead(now)) {
+        if self.peers.insert(node.clone(), Peer::new(mac, address, now)).is_some_and(|former| former.is_dead(now)) {
             self.announce_all(now);
         }
         for claim in claims {
@@ -216,6 +272,9 @@ impl Election {
         for peer in self.peers.values_mut().filter(|peer| peer.address == neighbour.address) {
             has_returned |= peer.is_dead(now);
             peer.last_sign = now;
+            if peer.mac == BROADCAST {
+                peer.mac = neighbour.mac;
+            }
         }
         if has_returned {
             self.announce_all(now);
@@ -241,18 +300,33 @@ impl Election {
                 actions.extend([Action::Took(address), Action::Probe(BROADCAST, address)]);
             }
         }
-        if now >= self.next_heartbeat {
+        if now >= self.next_heartbeat || self.has_news {
             self.next_heartbeat = now + HEARTBEAT;
             actions.extend(self.heartbeats(now));
+            actions.extend(self.report());
         }
+        self.reports
+            .retain(|node, (_, at)| self.neighbours.contains_key(node) || now.saturating_sub(*at) < REPORT_VALID);
         for (&address, state) in &mut self.addresses {
             state.keep(address, now, &self.peers, &mut actions);
         }
         actions
     }
 
+    fn report(&mut self) -> Option<Action> {
+        let is_needed = std::mem::take(&mut self.has_news) || !self.own_pods.is_empty() || !self.neighbours.is_empty();
+        let cluster = *self.addresses.keys().next().filter(|_| is_needed)?;
+        Some(Action::ReportPods(PodReport { cluster, pods: self.own_pods.clone() }))
+    }
+
     fn probe(&mut self, now: Duration, actions: &mut Vec<Action>) {
-        self.peers.retain(|_, peer| {
+        for (node, address) in &self.neighbours {
+            if !self.peers.contains_key(node) {
+                self.peers.insert(node.clone(), Peer::new(BROADCAST, *address, now));
+            }
+        }
+        self.peers.retain(|node, peer| {
+            peer.has_died |= peer.is_dead(now);
             let quiet = now.saturating_sub(peer.last_sign);
             let has_left = peer.last_sign.saturating_sub(peer.last_heartbeat) > AGENT_GRACE;
             // A machine that returns may have another Ethernet address.
@@ -262,7 +336,7 @@ impl Election {
                 peer.last_probe = now;
                 actions.push(Action::Probe(to, peer.address));
             }
-            !has_left && quiet < DEAD_REMEMBERED
+            (!has_left && quiet < DEAD_REMEMBERED) || self.neighbours.contains_key(node)
         });
     }
 

@@ -13,9 +13,10 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, eth};
 use tokio::sync::watch;
 
-use super::election::{Action, Election, Heartbeat, Standing};
+use super::election::{Action, Claim, Election, Heartbeat, Standing};
 use super::frames::{self, Mac};
 use crate::network::announce::{Link, announcement};
+use crate::pod_health::{ByNode, Corrections};
 
 const TICK: Duration = Duration::from_millis(25);
 /// A longer turn of the loop is a stall of this thread, and does not count as the peers' silence.
@@ -52,6 +53,10 @@ pub(super) struct Orders {
     /// The node's own addresses on the link, IPv4 first.
     pub(super) own: Vec<IpAddr>,
     pub(super) addresses: BTreeMap<IpAddr, Standing>,
+    /// What to report of this node's pods.
+    pub(super) pods: Corrections,
+    /// The other nodes of the link, while no master watches them.
+    pub(super) neighbours: BTreeMap<String, IpAddr>,
 }
 
 /// What a speaker tells the rest of the agent.
@@ -60,6 +65,8 @@ pub(super) enum Report {
     Conflict(IpAddr, Mac),
     /// A node, and whether it is dead now.
     Dead(String, bool),
+    /// A node, and what it reports of its pods now.
+    Pods(String, Corrections),
 }
 
 /// Called on the speaker's thread.
@@ -72,9 +79,10 @@ struct Speaker {
     sockets: [OwnedFd; 3],
     orders: Orders,
     election: Election,
-    /// A socket for each IPv6 address that is held. Its multicast membership brings the solicitations to this machine.
-    memberships: BTreeMap<IpAddr, UdpSocket>,
+    /// A socket for each IPv6 address that it answers for. Its multicast membership brings the solicitations to this machine.
+    memberships: BTreeMap<IpAddr, Option<UdpSocket>>,
     dead: BTreeSet<String>,
+    pods: ByNode,
     report: Reporter,
 }
 
@@ -93,6 +101,7 @@ pub(super) fn start(node: &str, link: Link, report: Reporter) -> io::Result<watc
         election: Election::new(node),
         memberships: BTreeMap::new(),
         dead: BTreeSet::new(),
+        pods: ByNode::new(),
         report,
     };
     let (sender, orders) = watch::channel(Orders::default());
@@ -108,6 +117,14 @@ fn open(link: &Link, protocol: Protocol, filter: &[(u16, u8, u8, u32)]) -> io::R
     Ok(socket)
 }
 
+fn join_group(address: IpAddr, link: &Link) -> Option<UdpSocket> {
+    let IpAddr::V6(v6) = address else { return None };
+    let joined = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0))
+        .and_then(|socket| socket.join_multicast_v6(&frames::solicited_node(v6), link.index()).map(|()| socket));
+    let warn = |error: &_| tracing::warn!(%error, %address, "cannot join the address's solicited-node multicast group");
+    joined.inspect_err(warn).ok()
+}
+
 impl Speaker {
     fn run(mut self, mut orders: watch::Receiver<Orders>) {
         if let Err(error) = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICE) {
@@ -117,7 +134,7 @@ impl Speaker {
         while let Ok(has_changed) = orders.has_changed() {
             if has_changed {
                 self.orders = orders.borrow_and_update().clone();
-                self.election.set(&self.orders.addresses);
+                self.apply_orders();
             }
             self.wait(next_tick.saturating_sub(now));
             let turn = Instant::now();
@@ -129,6 +146,12 @@ impl Speaker {
             }
         }
         self.set_dead(BTreeSet::new());
+        self.set_pods(ByNode::new());
+    }
+
+    fn apply_orders(&mut self) {
+        self.election.set(&self.orders.addresses);
+        self.election.set_health(&self.orders.pods, &self.orders.neighbours);
     }
 
     fn wait(&self, time: Duration) {
@@ -153,27 +176,52 @@ impl Speaker {
     fn handle(&mut self, now: Duration, frame: &[u8]) {
         if let Some(heartbeat) = frames::parse_heartbeat(frame) {
             self.election.hear(now, heartbeat);
+        } else if let Some((sender, report)) = frames::parse_report(frame) {
+            self.election.hear_report(now, sender, report);
         } else if let Some(neighbour) = frames::parse_neighbour(frame).filter(|it| it.mac != self.link.mac()) {
             self.election.overhear(now, &neighbour);
-            let asked = neighbour.asks_for.filter(|address| self.election.holds(*address));
-            if let Some(reply) = asked.and_then(|address| frames::reply(self.link.mac(), address, &neighbour)) {
+            let reply = |address| frames::reply_for(self.link.mac(), self.answer(now, address)?, address, &neighbour);
+            if let Some(reply) = neighbour.asks_for.and_then(reply) {
                 self.send(&reply);
             }
         }
+    }
+
+    /// Where `address` is, if this node is to answer for it.
+    fn answer(&self, now: Duration, address: IpAddr) -> Option<Mac> {
+        self.election.holds(address).then(|| self.link.mac()).or_else(|| self.election.unattended_holder(now, address))
     }
 
     fn tick(&mut self, now: Duration) {
         if !packet::is_running(self.sockets[0].as_fd(), self.link.name()) {
             // The silence is this node's own. It starts again by listening, so that it takes nothing from the others.
             self.election = Election::new(&self.node);
-            self.election.set(&self.orders.addresses);
+            self.apply_orders();
         }
         // First, so that the service proxy avoids a dead node by the time this one takes over.
         self.set_dead(self.election.dead(now));
+        self.set_pods(self.election.reported_pods());
         for action in self.election.tick(now) {
             self.act(action);
         }
-        self.memberships.retain(|address, _| self.election.holds(*address));
+        let is_answered = |address: &IpAddr| address.is_ipv6() && self.answer(now, *address).is_some();
+        let answered: BTreeSet<IpAddr> = self.orders.addresses.keys().copied().filter(is_answered).collect();
+        self.memberships.retain(|address, _| answered.contains(address));
+        for address in answered {
+            self.memberships.entry(address).or_insert_with(|| join_group(address, &self.link));
+        }
+    }
+
+    fn set_pods(&mut self, pods: ByNode) {
+        for node in self.pods.keys().chain(pods.keys()).filter(|node| self.pods.get(*node) != pods.get(*node)) {
+            (self.report)(Report::Pods(node.clone(), pods.get(node).cloned().unwrap_or_default()));
+        }
+        self.pods = pods;
+    }
+
+    fn heartbeat(&self, claims: Vec<Claim>) -> Heartbeat {
+        let address = self.orders.own.first().copied().unwrap_or(IpAddr::V6(Ipv6Addr::UNSPECIFIED));
+        Heartbeat { node: self.node.clone(), mac: self.link.mac(), address, claims }
     }
 
     fn set_dead(&mut self, dead: BTreeSet<String>) {
@@ -183,36 +231,21 @@ impl Speaker {
         self.dead = dead;
     }
 
-    fn act(&mut self, action: Action) {
+    fn act(&self, action: Action) {
         let mac = self.link.mac();
         match action {
             Action::Heartbeat(to, claims) => {
-                let address = self.orders.own.first().copied().unwrap_or(IpAddr::V6(Ipv6Addr::UNSPECIFIED));
-                let heartbeat = Heartbeat { node: self.node.clone(), mac, address, claims };
-                frames::heartbeat(to, &heartbeat).iter().for_each(|frame| self.send(frame));
+                frames::heartbeat(to, &self.heartbeat(claims)).iter().for_each(|frame| self.send(frame));
             }
+            Action::ReportPods(report) => self.send(&frames::report(&self.heartbeat(Vec::new()), &report)),
             Action::Probe(to, target) => {
                 if let Some(frame) = self.orders.own.iter().find_map(|own| frames::request((mac, *own), to, target)) {
                     self.send(&frame);
                 }
             }
             Action::Announce(address) => self.send(&announcement(mac, address)),
-            Action::Took(address) => {
-                self.join_group(address);
-                (self.report)(Report::Took(address));
-            }
+            Action::Took(address) => (self.report)(Report::Took(address)),
             Action::Conflict(address, mac) => (self.report)(Report::Conflict(address, mac)),
-        }
-    }
-
-    fn join_group(&mut self, address: IpAddr) {
-        let IpAddr::V6(v6) = address else { return };
-        let joined = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).and_then(|socket| {
-            socket.join_multicast_v6(&frames::solicited_node(v6), self.link.index()).map(|()| socket)
-        });
-        match joined {
-            Ok(socket) => drop(self.memberships.insert(address, socket)),
-            Err(error) => tracing::warn!(%error, %address, "cannot join the address's solicited-node multicast group"),
         }
     }
 

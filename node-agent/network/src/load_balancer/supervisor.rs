@@ -25,6 +25,8 @@ const PERIOD: Duration = Duration::from_millis(250);
 const RECHECK: Duration = Duration::from_secs(5);
 /// Contact with the masters has to be lost, or back, for this long to matter. When all nodes lose or regain it, nothing moves.
 const SETTLED: Duration = Duration::from_secs(10);
+/// In a cluster with more nodes than this, they do not all watch each other while no master responds: the broadcasts would add up.
+const NEIGHBOURS_MAX: usize = 100;
 
 /// What the kubelet knows of the node. It is read several times a second.
 pub trait NodeState: Send + Sync {
@@ -32,6 +34,8 @@ pub trait NodeState: Send + Sync {
     fn is_network_ready(&self) -> bool;
     /// Whether the node's Lease is being renewed.
     fn is_in_contact(&self) -> bool;
+    /// Whether the API's view of nodes and pods may be outdated, because no master responds or none did a moment ago.
+    fn is_unwatched(&self) -> bool;
     /// Whether the machine is shutting down.
     fn is_shutting_down(&self) -> bool;
     /// The node's pods, for their `hostPort`s.
@@ -76,7 +80,7 @@ pub fn run(inputs: Inputs) -> BoxFuture<'static, ()> {
 
 async fn supervise(inputs: Arc<Inputs>) {
     let balancers = inputs.balancers.clone();
-    let mut node_ips = inputs.network.node_ips.subscribe();
+    let (mut node_ips, mut pods) = (inputs.network.node_ips.subscribe(), inputs.network.pod_health.subscribe());
     let mut supervisor = Supervisor {
         inputs,
         contact: (false, Instant::now()),
@@ -102,6 +106,7 @@ async fn supervise(inputs: Arc<Inputs>) {
         tokio::select! {
             () = balancers.0.updated.notified() => {}
             Ok(()) = node_ips.changed() => {}
+            Ok(()) = pods.changed() => {}
             () = tokio::time::sleep(if is_idle { RECHECK } else { PERIOD }) => {}
         }
     }
@@ -191,10 +196,8 @@ impl Supervisor {
                 failed.insert(address, "it has no Ethernet interface in that subnet".to_owned());
                 continue;
             };
-            let (_, orders) = wanted.entry(link.index()).or_insert_with(|| {
-                let orders = Orders { own: interfaces.addresses(&link), addresses: BTreeMap::new() };
-                (link, orders)
-            });
+            let (_, orders) =
+                wanted.entry(link.index()).or_insert_with(|| (link.clone(), self.first_orders(interfaces, &link)));
             orders.addresses.insert(address, standing);
         }
         self.speakers.retain(|index, (link, sender)| {
@@ -212,6 +215,16 @@ impl Supervisor {
             record_for(&self.inputs, *address, Severity::Warning, "AnnounceFailed", message);
         }
         self.failed = failed.into_keys().collect();
+    }
+
+    /// The orders for a link, without addresses.
+    fn first_orders(&self, interfaces: &Interfaces, link: &Link) -> Orders {
+        let network = &self.inputs.network;
+        let others = self.inputs.state.is_unwatched().then(|| network.other_nodes());
+        let mut neighbours = others.filter(|others| others.len() < NEIGHBOURS_MAX).unwrap_or_default();
+        neighbours.retain(|_, address| interfaces.towards(*address).is_some_and(|to| to.index() == link.index()));
+        let pods = network.pod_health.borrow().get(&self.inputs.node_name).cloned().unwrap_or_default();
+        Orders { own: interfaces.addresses(link), addresses: BTreeMap::new(), pods, neighbours }
     }
 
     fn order(&mut self, link: Link, orders: &Orders) -> std::io::Result<()> {
@@ -247,6 +260,7 @@ fn report(inputs: &Inputs, link: &str, what: Report) {
                 .silent_nodes
                 .send_if_modified(|silent| if is_dead { silent.insert(peer) } else { silent.remove(&peer) });
         }
+        Report::Pods(peer, pods) => inputs.network.set_pod_health(&peer, pods),
         Report::Took(address) => {
             tracing::info!(%address, link, "this node holds a load balancer address");
             let message = format!("Node {node} announces {address} on {link}");

@@ -98,6 +98,26 @@ impl AddressPool {
         Ok(addresses)
     }
 
+    /// The ranges of [`Self::holds`].
+    pub(crate) fn ranges(&self) -> Vec<Cidr> {
+        let is_outside = |address: &&IpAddr| !self.cidrs.iter().any(|cidr| cidr.contains(**address));
+        let outside = self.state.allocations.values().flatten().filter(is_outside);
+        let single = outside.filter_map(|address| Cidr::around(*address, if address.is_ipv4() { 32 } else { 128 }));
+        self.cidrs.iter().copied().chain(single).collect()
+    }
+
+    /// Records `addresses` for a pod that has none, if they are free and one of each CIDR.
+    pub(crate) fn restore(&mut self, uid: &str, addresses: Vec<IpAddr>) -> Result<(), AllocateError> {
+        let fits = addresses.len() == self.cidrs.len()
+            && self.cidrs.iter().zip(&addresses).all(|(cidr, address)| cidr.contains(*address));
+        let is_taken = self.state.allocations.values().flatten().any(|held| addresses.contains(held));
+        if addresses.is_empty() || !fits || is_taken || self.state.allocations.contains_key(uid) {
+            return Ok(());
+        }
+        self.state.allocations.insert(uid.to_owned(), addresses);
+        self.save()
+    }
+
     /// Gives the pod's addresses back. The caller promises that nothing of the pod runs any more.
     pub(crate) fn release(&mut self, uid: &str) -> Result<(), AllocateError> {
         if self.state.allocations.remove(uid).is_some() { self.save() } else { Ok(()) }

@@ -52,7 +52,7 @@ impl PodNetwork {
         for cidr in topology.own.iter().filter(|cidr| !table.refuses(cidr)) {
             routes::refuse_unused(&self.host, *cidr).await?;
         }
-        self.pool.lock().set_cidrs(topology.own.clone());
+        self.use_pod_cidrs(topology.own.clone());
         // The device is there even if all peers are on this link: one of them may be set to use VXLAN.
         let tunnel = topology.own.iter().find_map(|cidr| ipv4(cidr.network()));
         // It also gives a node without an IPv6 address one to reach its pods from.

@@ -5,38 +5,52 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::source::wire;
+use client::{Resource, SourceEvent};
 use futures_util::future::BoxFuture;
+use futures_util::{StreamExt as _, stream};
 use k8s_openapi::api::networking::v1::ServiceCIDR;
-use kube::Api;
+use tokio::time::sleep;
 
 use super::cidr::Cidr;
 use super::routes::Table;
 use super::{NetworkError, PodNetwork, veth};
+use crate::lists::Lists;
 
+const SERVICE_CIDRS: Resource = Resource::new("networking.k8s.io", "v1", "servicecidrs");
 /// The ranges are read this often, since a second one may be added.
 const REFRESH: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_secs(5);
 
 /// Reads the Service ranges while this node needs them. Runs until it is dropped.
-pub fn run(network: Arc<PodNetwork>, client: kube::Client) -> BoxFuture<'static, ()> {
-    Box::pin(read_ranges(network, Api::all(client)))
+pub fn run(network: Arc<PodNetwork>, client: kube::Client, lists: &dyn Lists) -> BoxFuture<'static, ()> {
+    let reads = stream::unfold((network.clone(), client, Duration::ZERO), async |(network, client, pause)| {
+        sleep(pause).await;
+        Some((read_when_needed(&network, &client).await, (network, client, REFRESH)))
+    });
+    let mut events = lists.record(&SERVICE_CIDRS.plural, reads.boxed());
+    Box::pin(async move {
+        while let Some(SourceEvent::Reset(objects, _)) = events.next().await {
+            let typed = objects.iter().filter_map(|object| serde_json::from_slice::<ServiceCIDR>(object.json()).ok());
+            let ranges = typed.filter_map(|object| object.spec?.cidrs).flatten();
+            *network.service_ranges.lock() = ranges.filter_map(|text| text.parse().ok()).collect();
+        }
+    })
 }
 
-async fn read_ranges(network: Arc<PodNetwork>, api: Api<ServiceCIDR>) {
-    let mut is_needed = network.lacks_default_route.subscribe();
-    while is_needed.wait_for(|is_needed| *is_needed).await.is_ok() {
-        let pause = match api.get("kubernetes").await {
-            Ok(object) => {
-                let ranges = object.spec.and_then(|spec| spec.cidrs).unwrap_or_default();
-                *network.service_ranges.lock() = ranges.iter().filter_map(|text| text.parse().ok()).collect();
-                REFRESH
-            }
-            Err(error) => {
-                tracing::debug!(%error, "cannot read the Service ranges");
-                RETRY
-            }
-        };
-        tokio::time::sleep(pause).await;
+/// A node may read this one object, but not list or watch it.
+async fn read_when_needed(network: &PodNetwork, client: &kube::Client) -> SourceEvent {
+    let read = async || -> Result<_, Box<dyn std::error::Error + Send + Sync>> {
+        let request = http::Request::get(format!("{}/kubernetes", SERVICE_CIDRS.path(""))).body(Vec::new())?;
+        Ok(wire::stored_object(&client.request_text(request).await?)?)
+    };
+    loop {
+        network.lacks_default_route.subscribe().wait_for(|is_needed| *is_needed).await.ok();
+        match read().await {
+            Ok(object) => return SourceEvent::Reset(vec![Arc::new(object)], 0),
+            Err(error) => tracing::debug!(%error, "cannot read the Service ranges"),
+        }
+        sleep(RETRY).await;
     }
 }
 

@@ -90,7 +90,7 @@ impl Enforcer {
         sender: mpsc::Sender<Input>,
         receiver: mpsc::Receiver<Input>,
     ) -> Self {
-        let watches = Watches::new(client, sender);
+        let watches = Watches::new(client, sender, node.lists.clone());
         let kernel = Kernel::new(node.network.agent());
         Self {
             inputs: stream::select_all([ReceiverStream::new(receiver).boxed(), watches.policies()]),
@@ -191,6 +191,7 @@ impl Enforcer {
             (Some(watch), true) => watch.last_needed = now,
             (Some(watch), false) if now - watch.last_needed >= PEERS_LINGER => {
                 watch.handle.abort();
+                self.watches.forget_peers();
                 self.peer_watch = None;
                 self.refused.remove("pods");
                 self.state.forget_peers();

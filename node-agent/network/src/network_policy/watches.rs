@@ -3,6 +3,7 @@
 //! A node may not list pods and namespaces, but it may ask for the policy view of them: labels, addresses and ports.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::stored::StoredObject;
@@ -19,8 +20,11 @@ use tokio::sync::mpsc;
 use super::enforcer::Input;
 use super::peer::{Labels, Peer};
 use super::policy::Policy;
+use crate::lists::Lists;
 
 const POLICIES: Resource = Resource::new("networking.k8s.io", "v1", "networkpolicies");
+const NAMESPACES: Resource = Resource::new("", "v1", "namespaces");
+const PODS: Resource = Resource::new("", "v1", "pods");
 /// A pod does not wait longer for a [`Snapshot`]; it then gets the policies that the watch has brought.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(3);
 const METADATA_ONLY: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1, application/json";
@@ -63,15 +67,25 @@ pub(super) async fn snapshot(client: &kube::Client, namespace: &str) -> Option<S
     })
 }
 
+/// For an agent that enforces no policies.
+pub(super) fn forget_all(lists: &dyn Lists) {
+    [POLICIES, NAMESPACES, PODS].iter().for_each(|resource| lists.forget(&resource.plural));
+}
+
 /// Starts the watches.
 pub(super) struct Watches {
     client: kube::Client,
     inputs: mpsc::Sender<Input>,
+    lists: Arc<dyn Lists>,
 }
 
 impl Watches {
-    pub(super) fn new(client: kube::Client, inputs: mpsc::Sender<Input>) -> Self {
-        Self { client, inputs }
+    pub(super) fn new(client: kube::Client, inputs: mpsc::Sender<Input>, lists: Arc<dyn Lists>) -> Self {
+        Self { client, inputs, lists }
+    }
+
+    pub(super) fn forget_peers(&self) {
+        self.lists.forget(&PODS.plural);
     }
 
     pub(super) fn policies(&self) -> BoxStream<'static, Input> {
@@ -79,14 +93,11 @@ impl Watches {
     }
 
     pub(super) fn namespaces(&self) -> BoxStream<'static, Input> {
-        let resource = Resource::new("", "v1", "namespaces");
-        self.follow(resource, |event| change(event, namespace).map(|(change, _)| Input::Namespaces(change)))
+        self.follow(NAMESPACES, |event| change(event, namespace).map(|(change, _)| Input::Namespaces(change)))
     }
 
     pub(super) fn peers(&self) -> BoxStream<'static, Input> {
-        self.follow(Resource::new("", "v1", "pods"), |event| {
-            change(event, peer).map(|(change, _)| Input::Peers(change))
-        })
+        self.follow(PODS, |event| change(event, peer).map(|(change, _)| Input::Peers(change)))
     }
 
     /// A source retries in silence, so its requests are observed here: a master of an older release refuses them.
@@ -104,7 +115,8 @@ impl Watches {
                 Ok::<_, kube::Error>(response)
             }
         });
-        let events = HttpSource::new(kube::Client::new(service, "default")).list_and_watch(Selection::all(resource));
+        let source = HttpSource::new(kube::Client::new(service, "default"));
+        let events = self.lists.record(&resource.plural, source.list_and_watch(Selection::all(resource.clone())));
         events.filter_map(move |event| std::future::ready(input(event))).boxed()
     }
 }

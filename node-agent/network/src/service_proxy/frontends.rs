@@ -28,6 +28,8 @@ pub(crate) struct Place {
     pub(crate) zone: Option<String>,
     /// Nodes whose endpoints are used only if there are no others.
     pub(crate) silent_nodes: BTreeSet<String>,
+    /// Overrides the readiness of endpoints.
+    pub(crate) pod_health: crate::pod_health::ByNode,
     /// Where the agent listens itself.
     pub(crate) kubelet_port: u16,
     /// Where the agent answers names; `None`: it does not.
@@ -332,6 +334,7 @@ mod tests {
             addresses: vec!["192.168.77.1".parse().unwrap(), "fd77::1".parse().unwrap()],
             zone: Some("z1".to_owned()),
             silent_nodes: ["silent".to_owned()].into(),
+            pod_health: BTreeMap::new(),
             kubelet_port: 10250,
             dns_port: Some(1053),
         };

@@ -20,7 +20,7 @@ use super::{
 };
 
 /// The image's reference.
-pub(super) const REFERENCE: &str = "kontiki.io/kontiki:builtin";
+pub const REFERENCE: &str = "kontiki.io/kontiki:builtin";
 /// A label of the nodes that can make the image. Its value is their release.
 pub const NODE_LABEL: &str = "kontiki.io/builtin-image";
 /// This is the running program even after an upgrade has replaced its file.

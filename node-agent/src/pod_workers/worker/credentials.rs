@@ -5,12 +5,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use k8s_openapi::api::core::v1::{Pod, Secret};
-use kube::Api;
 use node_agent_runtime::image::{Credential, PullSecret, decode_auth};
 use serde::Deserialize;
 
 use super::Worker;
-use crate::pod::namespace;
 
 /// How long a container's start waits for the API.
 const API_TIMEOUT: Duration = Duration::from_secs(10);
@@ -38,10 +36,10 @@ pub(super) struct PullSecrets {
 impl Worker {
     /// A secret that is missing or malformed gets an Event and is left out: the image may be public.
     pub(super) async fn pull_secrets(&self, pod: &Pod) -> PullSecrets {
-        let api: Api<Secret> = Api::namespaced(self.context.config.client.clone(), namespace(pod));
         let references = pod.spec.iter().flat_map(|spec| spec.image_pull_secrets.iter().flatten());
         let names: Vec<_> = references.map(|one| one.name.as_str()).filter(|name| !name.is_empty()).collect();
-        let responses = join_all(names.iter().map(|name| tokio::time::timeout(API_TIMEOUT, api.get_opt(name)))).await;
+        let responses =
+            join_all(names.iter().map(|name| tokio::time::timeout(API_TIMEOUT, self.secret(pod, name)))).await;
         let (mut secrets, mut missing) = (PullSecrets::default(), Vec::new());
         for (name, response) in names.into_iter().zip(responses) {
             secrets.api_failed |= !matches!(response, Ok(Ok(_)));

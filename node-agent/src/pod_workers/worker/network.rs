@@ -32,7 +32,10 @@ impl Worker {
         }
         host_files::check_hostname(pod, &self.context.config.cluster_domain)?;
         let (network, policies) = (&self.context.network, &self.context.policies);
-        let (attached, snapshot) = tokio::join!(network.attach(&self.uid), policies.snapshot(namespace(pod)));
+        // The checkpoint has no pod without the policies that it was started under.
+        let is_recalled = self.desired.borrow().is_recalled;
+        let snapshot = async { if is_recalled { None } else { policies.snapshot(namespace(pod)).await } };
+        let (attached, snapshot) = tokio::join!(network.attach(&self.uid), snapshot);
         let attached = attached.map_err(|error| chain(&error))?;
         // The labels may have changed meanwhile.
         let latest = self.desired.borrow().pod.clone();
@@ -53,7 +56,9 @@ impl Worker {
     /// Publishes the address of a new peer of a NetworkPolicy before its first container starts. Until the nodes of the policy's pods
     /// know the address, they drop the pod's packets.
     pub(super) async fn publish_address(&mut self, gone: bool) {
+        let is_recalled = self.desired.borrow().is_recalled;
         if !std::mem::take(&mut self.is_new_peer)
+            || is_recalled
             || self.reporter.report(&self.status, gone).await != Reported::Accepted
         {
             return;

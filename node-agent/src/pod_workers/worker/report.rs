@@ -5,7 +5,9 @@ use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 
 use crate::api_errors::is_unauthorized;
+use crate::contact::Contact;
 use crate::pod::status;
+use crate::pod_workers::Context;
 
 /// What became of a report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,6 +28,7 @@ pub(super) struct Reporter {
 }
 
 struct Target {
+    contact: Contact,
     pods: Api<Pod>,
     namespace: String,
     name: String,
@@ -33,10 +36,11 @@ struct Target {
 }
 
 impl Reporter {
-    pub(super) fn new(client: &kube::Client, pod: &Pod, acknowledged: PodStatus) -> Self {
+    pub(super) fn new(context: &Context, pod: &Pod, acknowledged: PodStatus) -> Self {
         let namespace = crate::pod::namespace(pod).to_owned();
         let target = Target {
-            pods: Api::namespaced(client.clone(), &namespace),
+            contact: context.contact.clone(),
+            pods: Api::namespaced(context.config.client.clone(), &namespace),
             namespace,
             name: crate::pod::name(pod).to_owned(),
             uid: crate::pod::uid(pod).to_owned(),
@@ -62,11 +66,13 @@ impl Reporter {
         self.target.as_ref().map_or("", |target| &target.namespace)
     }
 
-    /// Sends what is new in `status`.
+    /// Sends what is new in `status`. It does not wait while no master responds: the pod may need its worker.
     pub(super) async fn report(&mut self, status: &PodStatus, gone: bool) -> Reported {
         let Some(target) = self.target.as_ref().filter(|_| !gone) else { return Reported::Accepted };
         let Some(patch) = status::patch(&target.uid, &self.acknowledged, status) else { return Reported::Accepted };
-        let answer = target.pods.patch_status(&target.name, &PatchParams::default(), &Patch::Strategic(patch)).await;
+        let (parameters, patch) = (PatchParams::default(), Patch::Strategic(patch));
+        let request = target.pods.patch_status(&target.name, &parameters, &patch);
+        let Some(answer) = target.contact.unless_lost(request).await else { return Reported::Refused };
         match answer {
             Ok(pod) => {
                 self.acknowledged = status.clone();

@@ -21,7 +21,7 @@ impl Worker {
         }
         let findings = fields::check(pod);
         self.memory.refusal = match findings.refusal() {
-            None => admission::unknown_handler(&self.context.config.client, pod).await,
+            None => admission::unknown_handler(pod, |name| self.runtime_class(name)).await,
             refusal => refusal,
         };
         if self.memory.refusal.is_none() && !self.wait_for_managed_volumes(pod).await {

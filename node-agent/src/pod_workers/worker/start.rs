@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::SignedDuration;
-use k8s_openapi::api::core::v1::{ConfigMap, Container, Pod, Secret};
-use kube::Api;
-use node_agent_runtime::image::Image;
+use k8s_openapi::api::core::v1::{Container, Pod};
+use node_agent_runtime::image::{Image, program};
 use node_agent_runtime::runtime::{
     ContainerSpec, ContainerState, ContainerStatus, Error, Exit, Mount, SandboxStatus, StartReason,
 };
@@ -19,7 +18,7 @@ use crate::pod::environment::{self, Sources};
 use crate::pod::lifecycle;
 use crate::pod::runs::{self, Run};
 use crate::pod::worker_state::Failure;
-use crate::pod::{ConfigError, is_host_network, namespace, plan, security, service_environment};
+use crate::pod::{ConfigError, is_host_network, plan, security, service_environment};
 
 const DEFAULT_TERMINATION_LOG: &str = "/dev/termination-log";
 /// The kubelet's limits on termination messages, in bytes: of one container, of all in a pod, of one taken from the log.
@@ -32,6 +31,13 @@ const START_ERROR: i32 = 128;
 const HOOK_LIMIT: Duration = Duration::from_secs(3600);
 /// Between two tries when a reference of the pod is missing.
 const CONFIG_RETRY: SignedDuration = SignedDuration::from_secs(5);
+/// Where the built-in ingress proxy keeps its last table. An `emptyDir` would make `kubectl drain` refuse to evict it.
+const PROXY_TABLE_DIR: &str = "/var/lib/kontiki-proxy";
+
+fn is_ingress_proxy(container: &Container) -> bool {
+    let command = container.args.iter().flatten().next().filter(|_| container.command.is_none());
+    container.image.as_deref() == Some(program::REFERENCE) && command.is_some_and(|word| word == "ingress-proxy")
+}
 
 impl Worker {
     /// Starts a container, or remembers why that did not work.
@@ -212,12 +218,22 @@ impl Worker {
         });
         made.map_err(|error| ConfigError(format!("cannot create the termination log: {error}")))?;
         let target = container.termination_message_path.as_deref().filter(|path| !path.is_empty());
-        let files = [
+        let mut files = vec![
             (directory.join("hosts"), "/etc/hosts"),
             (directory.join("resolv.conf"), "/etc/resolv.conf"),
             (directory.join("hostname"), "/etc/hostname"),
             (message, target.unwrap_or(DEFAULT_TERMINATION_LOG)),
         ];
+        if is_ingress_proxy(container) {
+            let table = directory.join("ingress-tables").join(&container.name);
+            let made = crate::volumes::create_parent(&table).map_err(|error| error.to_string()).and_then(|()| {
+                let made = std::fs::create_dir_all(&table);
+                let mode = std::os::unix::fs::PermissionsExt::from_mode(0o777);
+                made.and_then(|()| std::fs::set_permissions(&table, mode)).map_err(|error| error.to_string())
+            });
+            made.map_err(|error| ConfigError(format!("cannot create the directory for the last table: {error}")))?;
+            files.push((table, PROXY_TABLE_DIR));
+        }
         let is_free = |target: &str| present.iter().all(|mount| mount.target != Path::new(target));
         let wanted = files.into_iter().filter(|(_, target)| is_free(target));
         Ok(wanted.map(|(source, target)| Mount::new(source, target, false)).collect())
@@ -254,22 +270,19 @@ impl Worker {
     }
 
     /// Fetches the objects the container's variables come from.
-    async fn sources(&self, pod: &Pod, container: &Container) -> Result<Sources, ConfigError> {
+    pub(super) async fn sources(&self, pod: &Pod, container: &Container) -> Result<Sources, ConfigError> {
         let (config_maps, secrets) = environment::references(container);
-        let client = &self.context.config.client;
         let failed = |kind: &str, name: &str, error: &kube::Error| {
             ConfigError(format!("cannot read {kind} \"{name}\": {error}"))
         };
         let mut sources = Sources::default();
-        let api: Api<ConfigMap> = Api::namespaced(client.clone(), namespace(pod));
         for name in config_maps {
-            if let Some(map) = api.get_opt(&name).await.map_err(|error| failed("configmap", &name, &error))? {
+            if let Some(map) = self.config_map(pod, &name).await.map_err(|error| failed("configmap", &name, &error))? {
                 sources.config_maps.insert(name, map);
             }
         }
-        let api: Api<Secret> = Api::namespaced(client.clone(), namespace(pod));
         for name in secrets {
-            if let Some(secret) = api.get_opt(&name).await.map_err(|error| failed("secret", &name, &error))? {
+            if let Some(secret) = self.secret(pod, &name).await.map_err(|error| failed("secret", &name, &error))? {
                 sources.secrets.insert(name, secret);
             }
         }

@@ -5,12 +5,12 @@ use std::os::fd::OwnedFd;
 
 use futures_util::future::join_all;
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
-use node_agent_runtime::runtime::{BlockDevice, Mount};
+use node_agent_runtime::runtime::{BlockDevice, Mount, SandboxState};
 
 use super::sandbox::chain;
 use super::{Desired, Worker};
 use crate::pod::{ConfigError, is_host_network};
-use crate::volumes::{self, Directories, container_mounts, mount_target};
+use crate::volumes::{self, Directories, Ready, container_mounts, mount_target};
 
 /// What a worker knows of its pod's volumes.
 #[derive(Debug, Default)]
@@ -28,7 +28,8 @@ pub(super) struct VolumeState {
 impl Worker {
     /// The volumes of a pod that an earlier agent has started are measured and expanded again.
     pub(super) fn adopt_volumes(&self, pod: &Pod) {
-        if !self.desired.borrow().is_stopping() && !crate::pod::status::is_final(&self.status) {
+        let is_over = self.desired.borrow().is_stopping() || crate::pod::status::is_final(&self.status);
+        if !is_over && !self.record.is_held {
             self.context.volume_manager.want(pod, &self.events);
         }
     }
@@ -53,7 +54,7 @@ impl Worker {
         }
         let mut all_ready = true;
         for volume in due {
-            let ready = manager.ready(pod, volume);
+            let ready = self.mounted(pod, volume).await;
             all_ready &= ready.is_some();
             if let Some(ready) = ready {
                 self.volumes.read_only.extend(ready.read_only.then(|| volume.name.clone()));
@@ -61,6 +62,17 @@ impl Worker {
             }
         }
         all_ready
+    }
+
+    /// Where a managed volume is mounted. Without a master, a pod that still has its sandbox still has an earlier agent's mounts.
+    async fn mounted(&self, pod: &Pod, volume: &Volume) -> Option<Ready> {
+        let (context, entry) = (&self.context, format!("mount/{}", volume.name));
+        if let Some(ready) = context.volume_manager.ready(pod, volume) {
+            context.checkpoint.put(&self.uid, &entry, &ready);
+            return Some(ready);
+        }
+        let runs = context.runtime.pod(&self.uid).is_some_and(|sandbox| sandbox.state == SandboxState::Ready);
+        if runs && context.contact.is_lost() { context.checkpoint.get(&self.uid, &entry).await } else { None }
     }
 
     /// Makes or refreshes each volume by itself, and returns whether all of them can be mounted.

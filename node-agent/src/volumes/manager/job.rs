@@ -78,7 +78,10 @@ impl Job {
     async fn mount(&self, was_recorded: &mut Option<bool>) -> Result<Mounted, VolumeError> {
         let (manager, pod, volume) = (&self.manager, &self.pod, &self.volume);
         fs_group(pod)?;
-        let (spec, claim) = source::resolve(&manager.config.client, pod, volume).await?;
+        let (entry, resolve) = (source::entry(pod, volume), source::resolve(&manager.config.client, pod, volume));
+        let remembered =
+            manager.checkpoint.remember_if(uid(pod), &entry, resolve, |(spec, _)| source::is_safe_alone(spec));
+        let (spec, claim) = remembered.await?;
         source::check_mode(pod, volume, &spec)?;
         let read_only = source::is_read_only(pod, volume, &spec);
         let placement = manager.operations.place(Publication { pod_uid: uid(pod).to_owned(), spec, read_only }).await?;

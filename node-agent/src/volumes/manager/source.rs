@@ -26,6 +26,21 @@ pub(super) fn key(pod: &Pod, volume: &Volume) -> String {
     claim_name(pod, volume).map_or_else(|| volume.name.clone(), |claim| format!("claim/{claim}"))
 }
 
+/// The volume's entry in the checkpoint. Only one that [`is_safe_alone`] has it.
+pub(crate) fn entry(pod: &Pod, volume: &Volume) -> String {
+    format!("source/{}", key(pod, volume))
+}
+
+/// Whether the volume may be mounted without asking a master: no other node can have it, or several may.
+pub(super) fn is_safe_alone(spec: &VolumeSpec) -> bool {
+    let source = &spec.source;
+    let is_built_in = source.csi.as_ref().is_some_and(|csi| csi.driver == client::local_storage::DRIVER);
+    let is_local = is_built_in || source.local.is_some() || source.host_path.is_some() || spec.git_repo.is_some();
+    let is_shared =
+        spec.inline_in.is_some() || ["ReadWriteMany", "ReadOnlyMany"].iter().any(|it| spec.has_access_mode(it));
+    is_local || (source.nfs.is_some() && is_shared)
+}
+
 pub(super) fn asks_read_only(volume: &Volume) -> bool {
     volume.persistent_volume_claim.as_ref().is_some_and(|source| source.read_only == Some(true))
 }

@@ -1,0 +1,110 @@
+//! What an agent and its DNS process say to each other, on a Unix socket.
+//!
+//! A connection begins with a greeting: one byte that carries the DNS sockets, then the [`Settings`] as a line of JSON. The agent
+//! greets a process that it starts, and a running process greets an agent that connects. Then the agent sends [`Update`]s as lines of
+//! JSON, and the process sends a byte every [`SIGN_INTERVAL`] while it serves.
+//!
+//! Only the first byte has to stay the same between releases: an agent replaces a process whose settings are not its own.
+
+use std::fs::File;
+use std::io::{self, IoSlice, IoSliceMut};
+use std::mem::MaybeUninit;
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
+};
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Interest};
+use tokio::net::UnixStream;
+
+use super::zone::{Entry, Key};
+
+/// The process listens at this name in the run directory.
+pub(super) const SOCKET: &str = "dns.sock";
+pub(super) const SIGN_INTERVAL: Duration = Duration::from_secs(1);
+/// UDP and TCP, at one address of each family.
+const SOCKETS_MAX: usize = 4;
+
+/// What a process is started with, and keeps for life.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Settings {
+    /// Identifies the executable's file.
+    pub(super) program: String,
+    pub(super) run_dir: PathBuf,
+    pub(super) domain: String,
+    pub(super) resolver_file: PathBuf,
+    /// Those of its sockets.
+    pub(super) addresses: Vec<SocketAddr>,
+}
+
+/// From the agent to the process.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Update {
+    /// The ranges whose addresses may ask: first address and prefix length.
+    Pods(Vec<(IpAddr, u8)>),
+    /// A Service, or its removal.
+    Service(Key, Option<Entry>),
+    /// The agent has sent all Services that it knows, and says whether these are all that exist.
+    Listed { is_whole: bool },
+}
+
+/// The sockets of both transports at one address.
+pub(super) struct Sockets {
+    pub(super) address: SocketAddr,
+    pub(super) udp: std::net::UdpSocket,
+    pub(super) tcp: std::net::TcpListener,
+}
+
+/// A path to `name` that fits a socket address, however long that of the directory is.
+pub(super) fn short_path(directory: &File, name: &str) -> PathBuf {
+    Path::new("/proc/self/fd").join(directory.as_raw_fd().to_string()).join(name)
+}
+
+pub(super) async fn greet(stream: &mut UnixStream, settings: &Settings, sockets: &[Sockets]) -> io::Result<()> {
+    let files: Vec<_> = sockets.iter().flat_map(|both| [both.udp.as_fd(), both.tcp.as_fd()]).collect();
+    let send = || {
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(SOCKETS_MAX))];
+        let mut control = SendAncillaryBuffer::new(&mut space);
+        control.push(SendAncillaryMessage::ScmRights(&files));
+        Ok(rustix::net::sendmsg(&*stream, &[IoSlice::new(b"K")], &mut control, SendFlags::NOSIGNAL)?)
+    };
+    stream.async_io(Interest::WRITABLE, send).await?;
+    let mut line = Vec::new();
+    append(&mut line, settings)?;
+    stream.write_all(&line).await
+}
+
+/// The other side of [`greet`]. Settings of another release may be unreadable.
+pub(super) async fn read_greeting(reader: &mut BufReader<UnixStream>) -> io::Result<(Option<Settings>, Vec<Sockets>)> {
+    let stream = reader.get_ref();
+    let receive = || {
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(SOCKETS_MAX))];
+        let mut control = RecvAncillaryBuffer::new(&mut space);
+        rustix::net::recvmsg(stream, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::CMSG_CLOEXEC)?;
+        let files = control.drain().find_map(|message| match message {
+            RecvAncillaryMessage::ScmRights(files) => Some(files.collect::<Vec<OwnedFd>>()),
+            _ => None,
+        });
+        files.ok_or_else(|| io::Error::other("the greeting has no sockets"))
+    };
+    let mut files = stream.async_io(Interest::READABLE, receive).await?.into_iter();
+    let mut sockets = Vec::new();
+    while let (Some(udp), Some(tcp)) = (files.next(), files.next()) {
+        let udp = std::net::UdpSocket::from(udp);
+        sockets.push(Sockets { address: udp.local_addr()?, udp, tcp: tcp.into() });
+    }
+    let mut line = String::new();
+    reader.read_line(&mut line).await?;
+    Ok((serde_json::from_str(&line).ok(), sockets))
+}
+
+/// Adds a message to `lines`.
+pub(super) fn append(lines: &mut Vec<u8>, message: &impl Serialize) -> io::Result<()> {
+    serde_json::to_writer(&mut *lines, message)?;
+    lines.push(b'\n');
+    Ok(())
+}
