@@ -1,6 +1,6 @@
 //! How a proxy gets its table: it watches two Secrets in its own namespace, which the controller writes.
 //!
-//! A proxy may read nothing else. While the API is unreachable, it keeps serving the last table.
+//! A proxy may read nothing else. While the API is unreachable, it keeps serving the last table, also after a restart.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -16,13 +16,17 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
+use self::last_table::LastTable;
 use self::parts::{Data, Kind};
 use crate::table::{Certificates, Table};
 
+mod last_table;
 pub mod parts;
 
 const SECRETS: Resource = Resource::new("", "v1", "secrets");
 const SERVICE_ACCOUNT_DIRECTORY: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+/// The agent mounts a directory here that lasts as long as the pod.
+const TABLE_DIRECTORY: &str = "/var/lib/kontiki-proxy";
 const RETRY: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -73,6 +77,11 @@ pub async fn follow(name: &str, sender: watch::Sender<Option<Snapshot>>) -> Resu
     let shutdown = CancellationToken::new();
     let _stop_probes = shutdown.clone().drop_guard();
     let token = directory.join("token");
+    let last = LastTable { directory: TABLE_DIRECTORY.into(), token: token.clone() };
+    if let Some(snapshot) = last.load() {
+        tracing::info!("serving the last table until a master responds");
+        sender.send_replace(Some(snapshot));
+    }
     let service = Balancer::new(Masters::start(vec![address], tls, shutdown)).map_request(
         move |mut request: Request<kube::client::Body>| {
             // The token is rotated, and requests are rare.
@@ -84,7 +93,10 @@ pub async fn follow(name: &str, sender: watch::Sender<Option<Snapshot>>) -> Resu
             request
         },
     );
-    follow_with(client::kube_client::over(service, "kontiki-ingress-proxy"), namespace.trim(), name, sender).await;
+    tokio::select! {
+        () = last.keep(sender.subscribe()), if Path::new(TABLE_DIRECTORY).is_dir() => {}
+        () = follow_with(client::kube_client::over(service, "kontiki-ingress-proxy"), namespace.trim(), name, sender) => {}
+    }
     Ok(())
 }
 
