@@ -17,14 +17,18 @@ mod default_class;
 pub(crate) mod default_ingress_class;
 pub(crate) mod default_storage_class;
 pub(crate) mod default_toleration_seconds;
+mod deny_service_external_ips;
 mod device_admin_access;
 pub(crate) mod device_taint;
 pub(crate) mod dynamic;
+mod external_ips;
 mod fence;
+mod ingress_hosts;
 pub(crate) mod limit_ranger;
 pub(crate) mod namespace_lifecycle;
 mod no_effect;
 pub(crate) mod node_restriction;
+pub(crate) mod options;
 pub(crate) mod persistent_volume_claim_resize;
 pub(crate) mod pod_security;
 mod policy_params;
@@ -71,6 +75,8 @@ pub(crate) struct Change<'a> {
     pub storage: &'a Storage,
     /// How the server is set up.
     pub config: &'a Config,
+    /// The optional plugins, and the addresses that only the master knows.
+    pub options: &'a options::AdmissionOptions,
     /// Who may do what.
     pub authorizer: &'a crate::authorization::Authorizer,
     /// Signs tokens.
@@ -168,10 +174,13 @@ pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()>
     persistent_volume_claim_resize::admit(change, object).await?;
     device_admin_access::admit(change, object).await?;
     certificates::validate(change, object)?;
+    deny_service_external_ips::admit(change, object)?;
+    external_ips::admit(change, object).await?;
     role_escalation::admit(change, object).await?;
     policy_params::admit(change, object).await?;
     fence::admit(change, object)?;
     no_effect::warn(change, object);
+    ingress_hosts::warn(change, object);
     // Comes last, for it books what is written.
     resource_quota::constraints(change, object)
 }

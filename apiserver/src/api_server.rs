@@ -107,6 +107,7 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
         aggregation: Aggregation::default(),
         flow_control: FlowControl::new(&mut registry),
         admission: crate::admission::dynamic::Dynamic::default(),
+        admission_options: std::sync::OnceLock::new(),
         policy_metrics: crate::admission::dynamic::policy_metrics::PolicyMetrics::register(&mut registry),
         turns: Turns::default(),
         auditor: std::sync::OnceLock::new(),

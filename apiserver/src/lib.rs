@@ -36,6 +36,7 @@ mod version;
 mod watch;
 
 pub use admission::node_restriction::is_own_label as node_may_set_label;
+pub use admission::options::AdmissionOptions;
 pub use aggregation::front_proxy::{FRONT_PROXY_CLIENT, FrontProxyError};
 pub use api_server::{ApiServer, Permission, StartError, router};
 pub use apimachinery::cidr::{BadCidr, Cidr};

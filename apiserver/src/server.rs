@@ -1,7 +1,7 @@
 //! The state that all requests and background tasks of one server share.
 
 use std::sync::{
-    Arc, OnceLock,
+    Arc, LazyLock, OnceLock,
     atomic::{AtomicBool, Ordering},
 };
 
@@ -10,7 +10,10 @@ use prometheus_client::registry::Registry;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    admission::dynamic::{Dynamic, policy_metrics::PolicyMetrics},
+    admission::{
+        dynamic::{Dynamic, policy_metrics::PolicyMetrics},
+        options::AdmissionOptions,
+    },
     aggregation::Aggregation,
     audit::Auditor,
     authentication::{Authenticator, service_account::TokenKeys},
@@ -34,6 +37,7 @@ pub(crate) struct Server {
     pub(crate) authenticator: Authenticator,
     pub(crate) authorizer: Authorizer,
     pub(crate) admission: Dynamic,
+    pub(crate) admission_options: OnceLock<AdmissionOptions>,
     pub(crate) policy_metrics: PolicyMetrics,
     pub(crate) keys: Arc<TokenKeys>,
     pub(crate) custom: CustomResources,
@@ -55,6 +59,13 @@ pub(crate) struct Server {
     pub(crate) watches: Lifetime,
     /// Cancelled when the server begins to shut down: watches end.
     pub(crate) shutdown: CancellationToken,
+}
+
+impl Server {
+    pub(crate) fn admission_options(&self) -> &AdmissionOptions {
+        static DEFAULT: LazyLock<AdmissionOptions> = LazyLock::new(AdmissionOptions::default);
+        self.admission_options.get().unwrap_or(&DEFAULT)
+    }
 }
 
 /// What has to be there before requests are answered well, and whether that comes to an end.

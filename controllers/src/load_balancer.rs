@@ -164,7 +164,10 @@ fn has_balanced(caches: &Caches) -> bool {
 }
 
 fn of_service(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
-    if occurrence.both().any(|entry| mentions(entry, "LoadBalancer\"") || mentions(entry, "odePort\"")) {
+    if occurrence
+        .both()
+        .any(|entry| ["LoadBalancer\"", "odePort\"", "\"externalIPs\""].iter().any(|it| mentions(entry, it)))
+    {
         wake_all(wake);
     }
 }

@@ -8,7 +8,7 @@ const GROUP: &str = "networking.k8s.io";
 const CLASS: &str = "spec.ingressClassName";
 /// How Ingresses named their class before there was a field for it.
 const OLD: &str = "kubernetes.io/ingress.class";
-const MARK: &str = "ingressclass.kubernetes.io/is-default-class";
+pub(super) const MARK: &str = "ingressclass.kubernetes.io/is-default-class";
 
 pub(super) fn admit(change: &Change<'_>, ingress: &mut Object) {
     if !change.is(GROUP, "ingresses") || change.operation != Operation::Create {

@@ -1,4 +1,4 @@
-//! Turns on OIDC and the audit log of a server. Both are for the time before it listens.
+//! Turns on OIDC, the audit log and optional admission plugins of a server. All are for the time before it listens.
 
 use std::sync::Arc;
 
@@ -12,6 +12,7 @@ use http::HeaderValue;
 
 use super::ApiServer;
 use crate::{
+    admission::options::AdmissionOptions,
     audit::{self, AuditOptions, Auditor},
     authentication::{impersonation, jwt::AuthenticationOptions},
     config::file::{self, ConfigError},
@@ -36,6 +37,14 @@ impl ApiServer {
             Ok(())
         }));
         Ok(())
+    }
+
+    /// Admits requests with these options from now on.
+    ///
+    /// # Errors
+    /// If they have been set before.
+    pub fn set_admission(&self, options: AdmissionOptions) -> Result<(), ConfigError> {
+        self.0.admission_options.set(options).map_err(|_| ConfigError("admission is configured already".to_owned()))
     }
 
     /// Records requests from now on.

@@ -99,6 +99,7 @@ impl Call {
         Change {
             storage: &self.server.storage,
             config: &self.server.config,
+            options: self.server.admission_options(),
             authorizer: &self.server.authorizer,
             keys: &self.server.keys,
             webhooks: &self.server.webhooks,

@@ -49,6 +49,7 @@ mod server_side_apply;
 mod services;
 mod storage_version_migration;
 mod streaming;
+mod tenants;
 mod tokens;
 mod views;
 mod watching;

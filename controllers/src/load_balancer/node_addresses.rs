@@ -8,9 +8,9 @@ use client::load_balancer::{self as status, NODE_ADDRESSES};
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, PortStatus, Service};
 
 use super::{Outcome, allocation, endpoints, key};
-use crate::framework::caches::Caches;
-use crate::framework::caches::load_balancers::{NODE_PORT, OFFERS};
+use crate::framework::caches::load_balancers::{EXTERNAL, NODE_ADDRESS, NODE_PORT, OFFERS};
 use crate::framework::caches::resources::{NODES, SERVICES};
+use crate::framework::caches::{Caches, decode};
 
 /// The reason of a Service that has its ports, but no node to be published at.
 const NO_NODES: &str = "NoNodes";
@@ -46,12 +46,31 @@ pub(super) fn assign(services: &[&Service], caches: &Caches, master_ports: &[u16
         .iter()
         .filter_map(|offer| offer.split_once(' ').and_then(|(node, address)| Some((node, address.parse().ok()?))))
         .collect();
-    services.iter().map(|&service| outcome(service, &mut users, &offers, caches)).collect()
+    let external = external_users(caches);
+    services.iter().map(|&service| outcome(service, &mut users, &external, &offers, caches)).collect()
+}
+
+/// The Services that have the address of a node as an external IP.
+fn external_users(caches: &Caches) -> Vec<Service> {
+    let is_node = |text: &String| {
+        text.parse::<IpAddr>().is_ok_and(|it| caches.of(&NODES).count_by_term(&format!("{NODE_ADDRESS}{it}")) > 0)
+    };
+    let entries = caches.of(&SERVICES).by_term(EXTERNAL);
+    let all = entries.iter().filter_map(|entry| decode::<Service>(&SERVICES, entry));
+    all.filter(|it| it.spec.iter().flat_map(|spec| spec.external_ips.iter().flatten()).any(is_node)).collect()
+}
+
+/// A load balancer's address wins on the nodes, so it must not get a port that another namespace has there.
+fn external_user(external: &[Service], service: &Service, port: Port<'_>) -> Option<String> {
+    let mut others = external.iter().filter(|other| other.metadata.namespace != service.metadata.namespace);
+    let user = others.find(|other| ports(other).contains(&port))?;
+    Some(format!("an external IP of Service {}", key(user)))
 }
 
 fn outcome<'a>(
     service: &'a Service,
     users: &mut BTreeMap<Port<'a>, String>,
+    external: &[Service],
     offers: &[(&str, IpAddr)],
     caches: &Caches,
 ) -> Outcome {
@@ -62,7 +81,10 @@ fn outcome<'a>(
     let own = format!("Service {}", key(service));
     let (mut granted, mut conflict) = (Vec::new(), None);
     for (protocol, port) in ports(service) {
-        let user = users.get(&(protocol, port)).filter(|user| **user != own).cloned();
+        let user = match users.get(&(protocol, port)) {
+            Some(user) => Some(user.clone()).filter(|user| *user != own),
+            None => external_user(external, service, (protocol, port)),
+        };
         match user.or_else(|| node_port_user(caches, service, port)) {
             Some(user) => {
                 conflict = conflict.or(Some(format!("Port {port}/{protocol} of the nodes is used by {user}")))

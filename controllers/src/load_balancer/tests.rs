@@ -163,3 +163,18 @@ fn other_controllers_services_are_left_alone_and_disabling_withdraws_the_rest() 
     cluster.0.set_disabled(Component::LoadBalancer.into());
     assert_eq!((cluster.shown("web").as_str(), cluster.shown("foreign").as_str()), ("[] : ", "[10.0.0.8] : "));
 }
+
+#[test]
+fn a_port_that_another_namespace_has_at_an_external_ip_of_a_node_is_refused() {
+    let cluster = Cluster::new("");
+    begins(&cluster.apply("old", &json!({"ports": [{"port": 81}]})), "[10.0.0.1, 10.0.0.2]");
+    for (name, address, ports) in [("node", "10.0.0.2", [80, 81]), ("elsewhere", "192.0.2.1", [82, 83])] {
+        let spec = json!({"externalIPs": [address], "ports": ports.map(|port| json!({"port": port}))});
+        let metadata = json!({"name": name, "namespace": "b"});
+        cluster.store(json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec}));
+    }
+    let refusal = "[] PortInUse: Port 80/TCP of the nodes is used by an external IP of Service b/node";
+    begins(&cluster.apply("web", &json!({})), refusal);
+    begins(&cluster.apply("web", &json!({"ports": [{"port": 82}]})), "[10.0.0.1, 10.0.0.2]");
+    begins(&cluster.shown("old"), "[10.0.0.1, 10.0.0.2]");
+}

@@ -222,6 +222,10 @@ fn unknown_key<'a>(key: &str, known: impl Iterator<Item = &'a String>) -> String
     let nearest = known.map(|name| (edit_distance(plain.trim_start_matches('-'), name), name)).min();
     let advice = match nearest {
         _ if key == "dir" => "write \"server-dir\" or \"agent-dir\"".to_owned(),
+        _ if key == "kube-apiserver-arg" => {
+            "write each flag as a key of its own, such as `enable-admission-plugins: [DenyServiceExternalIPs]`"
+                .to_owned()
+        }
         Some((0..=2, name)) => format!("did you mean {name:?}?"),
         _ => "the keys are the flags of `kontiki server --help` and `kontiki agent --help`".to_owned(),
     };

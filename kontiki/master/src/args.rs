@@ -82,6 +82,9 @@ pub struct ServerArgs {
     /// Enable or disable API versions, as with kube-apiserver: api/beta=true, batch/v1/cronjobs=false
     #[arg(long, value_name = "API=BOOL", value_delimiter = ',', env = "KONTIKI_RUNTIME_CONFIG")]
     pub(crate) runtime_config: Vec<String>,
+    /// Turn on admission plugins, as with kube-apiserver: DenyServiceExternalIPs; give every master the same
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    pub(crate) enable_admission_plugins: Vec<String>,
     /// A KubeSchedulerConfiguration with the scheduler's profiles; give every master the same
     #[arg(long, value_name = "FILE", env = "KONTIKI_SCHEDULER_CONFIG", value_parser = SchedulerConfig::read)]
     pub(crate) scheduler_config: Option<SchedulerConfig>,

@@ -1,7 +1,7 @@
 //! Checks of a master's flags, before anything is written or joined.
 
 use anyhow::{Context as _, Result, bail};
-use apiserver::RuntimeConfig;
+use apiserver::{AdmissionOptions, RuntimeConfig};
 use controllers::load_balancer::Pool;
 use kontiki_pki::identity::Master;
 
@@ -30,8 +30,9 @@ pub fn check_flags(args: &ServerArgs) -> Result<()> {
     Ok(())
 }
 
-/// Reads the files that the flags for OIDC and the audit log name.
+/// Checks the admission plugins, and reads the files that the flags for OIDC and the audit log name.
 pub fn check_access_flags(args: &ServerArgs) -> Result<()> {
+    AdmissionOptions::enabling(&args.enable_admission_plugins)?;
     args.authentication.options()?.map_or(Ok(()), |options| options.check())?;
     Ok(args.audit.options(&args.dir)?.map_or(Ok(()), |options| options.check())?)
 }

@@ -7,7 +7,7 @@ use std::{net::IpAddr, sync::Arc};
 
 use anyhow::{Context as _, Result};
 use api::{env::Surroundings, stored::StoredObject};
-use apiserver::{ApiServer, Cidr, DirectDialer, Fence, RuntimeConfig, UserInfo};
+use apiserver::{AdmissionOptions, ApiServer, Cidr, DirectDialer, Fence, RuntimeConfig, UserInfo};
 use axum::body::Body;
 use client::{Identity, Selection, Source, SourceEvent, readable};
 use futures_util::{
@@ -53,7 +53,11 @@ pub(crate) fn api_server(
         surroundings: Surroundings::real(),
         dialer: Arc::new(dialer),
     };
+    let mut admission = AdmissionOptions::enabling(&args.enable_admission_plugins)?;
+    admission.virtual_address = args.api_vip;
+    admission.pod_cidrs = kontiki_pki::ranges::pods(settings)?.into_iter().map(|(range, _)| range).collect();
     let api = apiserver::router(store.clone(), config).context("the API server did not start")?;
+    api.set_admission(admission)?;
     args.audit.options(&args.dir)?.map_or(Ok(()), |options| api.enable_audit_log(&options))?;
     args.authentication.options()?.map_or(Ok(()), |options| api.set_authentication(&options))?;
     api.start_storage_version_migrator();

@@ -6,6 +6,7 @@
 //! connections survive updates and agent restarts.
 
 mod claims;
+mod external_ips;
 mod frontends;
 mod health_checks;
 mod kernel;
@@ -18,6 +19,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::cidr::Cidr;
 use client::changes::Change;
 use futures_util::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Node, Service};
@@ -34,6 +36,7 @@ use crate::network::PodNetwork;
 use crate::pod_health;
 use crate::services::Services;
 use claims::{Claims, Update};
+use external_ips::Protected;
 use frontends::{Place, Proxied};
 use health_checks::HealthChecks;
 use kernel::Kernel;
@@ -48,6 +51,8 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_millis(100);
 /// The label with the name of a slice's Service.
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
+/// The annotation with the API's virtual address, on the slices of the Service `kubernetes`.
+const API_VIP: &str = "kontiki.io/api-vip";
 /// The label with a node's zone.
 const ZONE: &str = "topology.kubernetes.io/zone";
 
@@ -103,7 +108,9 @@ async fn program(
 
 fn place(inputs: &Inputs) -> Place {
     let zone = inputs.node.borrow().as_ref().and_then(|node| node.metadata.labels.as_ref()?.get(ZONE).cloned());
+    let pod_cidrs = inputs.node.borrow().as_ref().and_then(|node| node.spec.as_ref()?.pod_cidrs.clone());
     Place {
+        pod_cidrs: pod_cidrs.iter().flatten().filter_map(|text| text.parse().ok()).collect(),
         node: inputs.node_name.clone(),
         addresses: inputs.network.node_addresses(),
         zone,
@@ -174,8 +181,11 @@ async fn follow(
         if !known.is_whole() {
             continue;
         }
-        let update = known.refresh(all);
         let is_due = Instant::now() >= next;
+        if is_due {
+            known.claims.recheck_external();
+        }
+        let update = known.refresh(all);
         let pause = match filter.sync(&known, update, is_due).await {
             Ok(()) => {
                 retry = RETRY;
@@ -340,11 +350,25 @@ impl Known {
         }
         self.zone.iter().for_each(Zone::complete);
         self.balancers.complete();
-        let api = self.proxied.get(&("default".to_owned(), "kubernetes".to_owned()));
-        let masters = api.into_iter().flat_map(|api| api.frontends.values()).flat_map(|api| &api.endpoints).copied();
-        let kubelet = self.place.addresses.iter().map(|address| (*address, self.place.kubelet_port));
-        self.claims.reserve(masters.chain(kubelet).collect());
+        self.protect();
         self.claims.take_update()
+    }
+
+    /// Tells the claims what belongs to the cluster's machines and pods.
+    fn protect(&mut self) {
+        let key = ("default".to_owned(), "kubernetes".to_owned());
+        let api = self.proxied.get(&key).into_iter().flat_map(|api| api.frontends.values());
+        let masters: Vec<_> = api.flat_map(|api| &api.endpoints).copied().collect();
+        let kubelet = self.place.addresses.iter().map(|address| (*address, self.place.kubelet_port));
+        self.claims.reserve(masters.iter().copied().chain(kubelet).collect());
+        let names = self.by_service.get(&key).into_iter().flatten();
+        let slices = names.filter_map(|name| self.slices.get(&(key.0.clone(), name.clone())));
+        let addresses = slices.filter_map(|slice| slice.metadata.annotations.as_ref()?.get(API_VIP)?.parse().ok());
+        let api_vip = addresses.filter_map(|address| Some(Cidr::new(address, 0)?.single()));
+        self.claims.protect(Protected {
+            machines: masters.iter().map(|(address, _)| *address).collect(),
+            ranges: api_vip.chain(self.place.pod_cidrs.iter().copied()).collect(),
+        });
     }
 }
 

@@ -19,6 +19,8 @@ const PREFIX_END: &str = "/kontiki/masters0";
 /// A master that is silent for so long is no endpoint any more.
 const LIFETIME_SECONDS: i64 = 10;
 const RENEW: Duration = Duration::from_secs(3);
+/// On the slices: the masters' virtual address, which the nodes keep from external IPs.
+const VIRTUAL_ADDRESS: &str = "kontiki.io/api-vip";
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -26,6 +28,8 @@ struct Master {
     name: String,
     address: IpAddr,
     port: u16,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    virtual_address: Option<IpAddr>,
 }
 
 /// Says where this master is, from when it is ready until it shuts down.
@@ -64,7 +68,9 @@ async fn renew(server: &Server, lease: Option<i64>) -> Result<i64, store::Error>
     }
     let id = store.lease_grant(LeaseGrantRequest { ttl: LIFETIME_SECONDS, id: 0 }).await?.id;
     let config = &server.config;
-    let master = Master { name: config.name.clone(), address: config.advertise_address, port: config.port };
+    let virtual_address = server.admission_options().virtual_address;
+    let master =
+        Master { name: config.name.clone(), address: config.advertise_address, port: config.port, virtual_address };
     let put = PutRequest {
         key: format!("{PREFIX}{:016x}", config.member_id).into(),
         value: json!(master).to_string().into(),
@@ -107,7 +113,15 @@ async fn write(writer: &Writer, server: &Server) -> bool {
     let slices = slices(&by_port);
     remove_others(writer, server, &slices).await;
     let mut written = writer.ensure(endpoints(&by_port)).await;
-    for slice in slices {
+    let virtual_address = by_port.values().flatten().find_map(|master| master.virtual_address);
+    for mut slice in slices {
+        let name = slice["metadata"]["name"].as_str().unwrap_or_default();
+        let present = server.storage.local_json("discovery.k8s.io", "endpointslices", "default", name);
+        if virtual_address.is_some()
+            || present.is_some_and(|it| it["metadata"]["annotations"][VIRTUAL_ADDRESS].is_string())
+        {
+            slice["metadata"]["annotations"] = json!({ VIRTUAL_ADDRESS: virtual_address });
+        }
         written &= writer.ensure(slice).await;
     }
     written
@@ -186,7 +200,7 @@ mod tests {
     use super::*;
 
     fn master(name: &str, address: &str, port: u16) -> Master {
-        Master { name: name.into(), address: address.parse().unwrap(), port }
+        Master { name: name.into(), address: address.parse().unwrap(), port, virtual_address: None }
     }
 
     #[test]

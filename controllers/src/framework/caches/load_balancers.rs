@@ -16,11 +16,13 @@ use super::{Digest, decode, mentions};
 /// Index terms of Services: those that may concern the load balancer controller, and the owner of a node port.
 pub(crate) const BALANCED: &str = "balanced";
 pub(crate) const NODE_PORT: &str = "node port ";
+/// The index term of the Services with external IPs.
+pub(crate) const EXTERNAL: &str = "external";
 /// Index terms of nodes: `<name> <address>` for each address to publish, and every address.
 pub(crate) const OFFERS: &str = "offers ";
 pub(crate) const NODE_ADDRESS: &str = "node address ";
 
-/// The index terms of a Service. Most have neither word, and are not decoded.
+/// The index terms of a Service. Most have none of these words, and are not decoded.
 pub(super) fn service_terms(entry: &Entry<Digest>) -> Vec<String> {
     #[derive(Deserialize)]
     struct Slim {
@@ -30,6 +32,9 @@ pub(super) fn service_terms(entry: &Entry<Digest>) -> Vec<String> {
     // The type, or the condition.
     if mentions(entry, "LoadBalancer\"") {
         terms.push(BALANCED.to_owned());
+    }
+    if mentions(entry, "\"externalIPs\"") {
+        terms.push(EXTERNAL.to_owned());
     }
     if mentions(entry, "odePort\"")
         && let Some(Slim { spec }) = decode(&SERVICES, entry)

@@ -1,14 +1,18 @@
 //! Resolves conflicts between Services that use the same address and port, and tracks what each change affects.
 //!
 //! Anyone who can write a Service can choose its external IPs, so these have the lowest priority. They cannot capture a
-//! ClusterIP, a node port, a load balancer's address, or the addresses of API servers and agents.
+//! ClusterIP, a node port, a load balancer's address, or what [`Protected`] keeps for machines and pods.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::Key;
+use super::external_ips::Protected;
 use super::frontends::{Backends, Frontend, Protocol, Proxied};
+
+/// One recheck tries so many ports. If there are more, the next goes on from there.
+const RECHECKED_MAX: usize = 1024;
 
 /// By what right a Service is reached somewhere, the strongest first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,6 +57,11 @@ pub(crate) struct Claims {
     /// How many Services give an address a role.
     roles: BTreeMap<(Role, IpAddr), usize>,
     reserved: Reserved,
+    protected: Protected,
+    /// The frontends with an external claim, and whether `protected` bars it.
+    external: BTreeMap<Frontend, bool>,
+    /// Where the next recheck begins.
+    unchecked: Option<Frontend>,
     changed_frontends: BTreeSet<Frontend>,
     changed_roles: BTreeSet<(Role, IpAddr)>,
 }
@@ -96,10 +105,38 @@ impl Claims {
         self.reserved = reserved;
     }
 
+    pub(super) fn protect(&mut self, protected: Protected) {
+        if std::mem::replace(&mut self.protected, protected) != self.protected {
+            self.changed_frontends.extend(self.external.keys());
+        }
+    }
+
+    /// Finds the external IPs at whose port a program of this machine has begun or ceased to listen.
+    pub(crate) fn recheck_external(&mut self) {
+        let mut rest = self.unchecked.map_or_else(|| self.external.range(..), |next| self.external.range(next..));
+        let changed = rest.by_ref().take(RECHECKED_MAX).filter(|(at, barred)| self.protected.bars(at) != **barred);
+        self.changed_frontends.extend(changed.map(|(frontend, _)| *frontend));
+        self.unchecked = rest.next().map(|(frontend, _)| *frontend);
+    }
+
+    fn check_external(&mut self, frontend: Frontend) {
+        let weakest = self.claimants.get(&frontend).and_then(BTreeMap::last_key_value);
+        let Some(((Claim::External, (namespace, service)), _)) = weakest else {
+            self.external.remove(&frontend);
+            return;
+        };
+        let is_barred = self.protected.bars(&frontend);
+        if self.external.insert(frontend, is_barred) != Some(true) && is_barred {
+            let Frontend { address, port, .. } = frontend;
+            tracing::info!(namespace, service, %address, port, "an external IP is left to its machine or pod");
+        }
+    }
+
     /// What has changed since the last call.
     pub(crate) fn take_update(&mut self) -> Update {
         let (mut frontends, roles) =
             (std::mem::take(&mut self.changed_frontends), std::mem::take(&mut self.changed_roles));
+        frontends.iter().for_each(|frontend| self.check_external(*frontend));
         // A Service's own address bars or frees the external claims on all of its ports.
         for (_, address) in roles.iter().filter(|(role, _)| matches!(role, Role::ClusterIp | Role::Pooled)) {
             let from = self.claimants.range(Frontend { address: *address, protocol: Protocol(0), port: 0 }..);
@@ -124,7 +161,11 @@ impl Claims {
         let wins = match claim {
             Claim::Address | Claim::NodePort => true,
             Claim::LoadBalancer => !is_barred,
-            Claim::External => !is_barred && !self.holds((Role::Pooled, frontend.address)),
+            Claim::External => {
+                !is_barred
+                    && !self.holds((Role::Pooled, frontend.address))
+                    && self.external.get(frontend) != Some(&true)
+            }
         };
         wins.then_some(backends)
     }

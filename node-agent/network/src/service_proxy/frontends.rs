@@ -24,6 +24,8 @@ pub(crate) struct Place {
     pub(crate) node: String,
     /// Node ports are open at these addresses, at most one of each family.
     pub(crate) addresses: Vec<IpAddr>,
+    /// The pod CIDRs that it knows.
+    pub(crate) pod_cidrs: Vec<Cidr>,
     /// Its label `topology.kubernetes.io/zone`.
     pub(crate) zone: Option<String>,
     /// Nodes whose endpoints are used only if there are no others.
@@ -332,6 +334,7 @@ mod tests {
         let place = Place {
             node: "n1".to_owned(),
             addresses: vec!["192.168.77.1".parse().unwrap(), "fd77::1".parse().unwrap()],
+            pod_cidrs: Vec::new(),
             zone: Some("z1".to_owned()),
             silent_nodes: ["silent".to_owned()].into(),
             pod_health: BTreeMap::new(),

@@ -481,3 +481,44 @@ fn local_policy_source_ranges_and_silent_nodes_choose_who_reaches_whom() {
         network.clean_up().await.unwrap();
     });
 }
+
+#[test]
+fn an_external_ip_takes_nothing_from_a_program_a_master_or_a_pod() {
+    const MASTER: &str = "192.168.77.9";
+    const API_ADDRESS: &str = "192.168.77.10";
+    on_a_host(|settings| async move {
+        let (network, [a, b, c]) = pods(settings).await;
+        let mut proxy = Proxy::start().await;
+        let pod_cidrs = vec!["10.244.1.0/24".parse().unwrap()];
+        proxy.known.take_place(Place { pod_cidrs, ..proxy.known.place.clone() });
+        let labels = json!({ SERVICE_NAME: "kubernetes" });
+        let metadata = json!({ "name": "kubernetes", "namespace": "default", "labels": labels, "annotations": { API_VIP: API_ADDRESS } });
+        let api = json!({ "metadata": metadata, "spec": { "clusterIP": "10.96.0.1", "ports": [{ "port": 443 }] } });
+        let masters = json!({
+            "metadata": metadata, "addressType": "IPv4", "ports": [{ "port": 6443 }], "endpoints": [{ "addresses": [MASTER] }],
+        });
+        proxy.known.take_service(Change::Applied(serde_json::from_value(api).unwrap()), &proxy.services);
+        proxy.known.take_slice(Change::Applied(serde_json::from_value(masters).unwrap()));
+        let _resolver = UdpSocket::bind("0.0.0.0:53").unwrap();
+        proxy.serve(json!({ "externalIPs": [NODE, MASTER, API_ADDRESS, b.address, "203.0.113.9"] }), &[&a]).await;
+        let taken = proxy.known.claims.settled().filter(|(_, backends)| backends.claim == claims::Claim::External);
+        let taken: Vec<String> = taken.map(|(at, _)| format!("{}:{}", at.address, at.port)).collect();
+        assert_eq!(taken, ["192.168.77.1:80", "203.0.113.9:80", "203.0.113.9:53"]);
+
+        let at_node = format!("{NODE}:80");
+        assert_eq!(ask(Some(&c), &at_node).unwrap().0, "a");
+        let listener = TcpListener::bind("0.0.0.0:80").unwrap();
+        let program = std::thread::spawn(move || answer("program", listener.accept().unwrap().0));
+        for expected in ["program", "a"] {
+            // The program ends after one connection.
+            testing::eventually(TIMEOUT, async || {
+                proxy.known.claims.recheck_external();
+                proxy.sync(true).await;
+                ask(Some(&c), &at_node).ok().filter(|(name, _)| name == expected).ok_or(expected)
+            })
+            .await;
+        }
+        program.join().unwrap();
+        network.clean_up().await.unwrap();
+    });
+}

@@ -1,0 +1,48 @@
+//! What a master tells admission: the optional plugins, and the addresses that only it knows.
+
+use std::net::IpAddr;
+
+use apimachinery::cidr::Cidr;
+
+use crate::config::file::ConfigError;
+
+const DENY_SERVICE_EXTERNAL_IPS: &str = "DenyServiceExternalIPs";
+/// Kubernetes' names of the plugins that always run.
+const ALWAYS_ENABLED: &str = "\
+    CertificateApproval CertificateSigning CertificateSubjectRestriction DefaultIngressClass DefaultStorageClass \
+    DefaultTolerationSeconds LimitRanger MutatingAdmissionPolicy MutatingAdmissionWebhook NamespaceLifecycle \
+    NodeRestriction PersistentVolumeClaimResize PodSecurity Priority ResourceQuota RuntimeClass ServiceAccount \
+    StorageObjectInUseProtection TaintNodesByCondition ValidatingAdmissionPolicy ValidatingAdmissionWebhook";
+
+/// The settings of admission.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct AdmissionOptions {
+    /// Whether the plugin DenyServiceExternalIPs runs.
+    pub deny_service_external_ips: bool,
+    /// The API's virtual address, which no Service may take.
+    pub virtual_address: Option<IpAddr>,
+    /// The ranges of pod addresses, likewise.
+    pub pod_cidrs: Vec<Cidr>,
+}
+
+impl AdmissionOptions {
+    /// The options for the names in `--enable-admission-plugins`.
+    ///
+    /// # Errors
+    /// If a plugin is not implemented.
+    pub fn enabling(plugins: &[String]) -> Result<Self, ConfigError> {
+        let mut options = Self::default();
+        for name in plugins.iter().map(|name| name.trim()).filter(|name| !name.is_empty()) {
+            if name == DENY_SERVICE_EXTERNAL_IPS {
+                options.deny_service_external_ips = true;
+            } else if !ALWAYS_ENABLED.split(' ').any(|known| known == name) {
+                return Err(ConfigError(format!(
+                    "--enable-admission-plugins: there is no plugin {name:?}; remove it. {DENY_SERVICE_EXTERNAL_IPS} is the \
+                     only one that is off by default"
+                )));
+            }
+        }
+        Ok(options)
+    }
+}
