@@ -2,32 +2,36 @@
 //!
 //! The proxy exists only while an Ingress uses it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
 use ::ingress::feed::parts::Kind;
 use ::ingress::translate::Metadata;
-use ::ingress::translate::ingress::{HTTP_PORT, HTTPS_PORT, Ingress, Warning, translate};
+use ::ingress::translate::ingress::{
+    Claims, HTTP_PORT, HTTPS_PORT, Ingress, RECORD, Translation, Warning, translate_with,
+};
 use client::Key;
 use client::built_in::Component;
 use k8s_openapi::api::core::v1::ObjectReference;
 use serde_json::{Value, json};
 
 use self::class::Classes;
+use self::hosts::Record;
 use self::manifests::Spec;
 use self::proxy::{Proxy, changes_release, event_subject};
 use self::references::{CachedCluster, touched_terms};
 use crate::framework::caches::Caches;
 use crate::framework::caches::resources::{
-    DEPLOYMENTS, ENDPOINT_SLICES, INGRESS_CLASSES, INGRESSES, NAMESPACES, NODES, ROLE_BINDINGS, ROLES, SECRETS,
-    SERVICE_ACCOUNTS, SERVICES,
+    CONFIG_MAPS, DEPLOYMENTS, ENDPOINT_SLICES, INGRESS_CLASSES, INGRESSES, NAMESPACES, NODES, ROLE_BINDINGS, ROLES,
+    SECRETS, SERVICE_ACCOUNTS, SERVICES,
 };
 use crate::framework::plan::{Action, Pace, Plan, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::meta::{Strings, at_revision, fnv1a};
 
 pub(crate) mod class;
+mod hosts;
 pub(crate) mod manifests;
 pub(crate) mod proxy;
 pub(crate) mod references;
@@ -41,6 +45,8 @@ const REPORTED: &str = "kontiki.io/reported";
 /// Events expire after an hour.
 const REPORT_PERIOD_SECONDS: u64 = 1800;
 const REPORTED_MAX: usize = 1000;
+/// How often claims are read again while one is about to end.
+const RELEASE_PERIOD: Duration = Duration::from_secs(2);
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {
@@ -55,6 +61,7 @@ pub static CONTROLLER: Controller = Controller {
         Watch { resource: Some(SERVICES), keys: of_referenced },
         Watch { resource: Some(ENDPOINT_SLICES), keys: of_referenced },
         Watch { resource: Some(SECRETS), keys: of_referenced },
+        Watch { resource: Some(CONFIG_MAPS), keys: of_own },
         Watch { resource: Some(DEPLOYMENTS), keys: of_own },
         Watch { resource: Some(SERVICE_ACCOUNTS), keys: of_own },
         Watch { resource: Some(ROLES), keys: of_own },
@@ -148,11 +155,15 @@ fn reconcile_proxy(context: &Context<'_>, proxy: &Proxy<'_>, classes: &Classes) 
     let ingresses = entries.iter().filter_map(|entry| entry.decode::<Ingress>().ok());
     let ingresses: Vec<Ingress> = ingresses.filter(|ingress| classes.serves(ingress)).collect();
     let table = context.caches.get(&SECRETS, &proxy.secret_key(Kind::Routes, 0));
+    let record = Record::of(proxy);
     if ingresses.is_empty() && (table.is_none() || context.caches.is_disabled(Component::Ingress)) {
         plan.step(Pace::Together, proxy.removal());
+        plan.step(Pace::Together, record.update(&Claims::default()).into_iter().collect());
         return plan;
     }
-    let (configuration, warnings) = translate(&ingresses, &CachedCluster::new(context.caches));
+    let (cluster, recorded) = (CachedCluster::new(context.caches), record.claims(proxy, &ingresses));
+    let Translation { configuration, warnings, claims, .. } =
+        translate_with(&ingresses, &cluster, &recorded, context.now.as_second());
     let spec = Spec {
         key: proxy_key(),
         owners: Vec::new(),
@@ -165,6 +176,15 @@ fn reconcile_proxy(context: &Context<'_>, proxy: &Proxy<'_>, classes: &Classes) 
     let newest =
         ingresses.iter().max_by(|one, other| one.metadata.creation_timestamp.cmp(&other.metadata.creation_timestamp));
     let about = newest.map(|ingress| subject(&ingress.metadata));
+    // First, so that no host is served for a namespace that the next leader would not know to hold it.
+    if let Some(mut act) = record.update(&claims) {
+        let complaint = format!("ConfigMap {NAMESPACE}/{RECORD} cannot be written: ");
+        act.on_failure = about.as_ref().map(|about| warning(about, "ProxyFailed", complaint));
+        plan.act(act);
+    }
+    if claims.has_releases() {
+        plan.wake(RELEASE_PERIOD);
+    }
     match proxy.ensure(&mut plan, &spec, &configuration, about.as_ref()) {
         Ok(()) => report(&mut plan, context, proxy, &warnings),
         Err(why) => plan.notes.extend(about.map(|about| warning(&about, "ProxyFailed", format!("Not served: {why}")))),
@@ -188,7 +208,13 @@ fn report(plan: &mut Plan, context: &Context<'_>, proxy: &Proxy<'_>, warnings: &
     let old = old.unwrap_or_default();
     let reported: BTreeSet<&str> = old.split(' ').collect();
     let mut hashes = Vec::new();
-    for Warning { about, reason, message } in warnings.iter().rev().take(REPORTED_MAX) {
+    // Namespaces take turns, so that one with many warnings does not crowd out those of others.
+    let (mut turns, mut counts) = (Vec::new(), BTreeMap::<&str, usize>::new());
+    for warning in warnings.iter().rev() {
+        turns.push((*counts.entry(&warning.about.namespace).and_modify(|count| *count += 1).or_default(), warning));
+    }
+    turns.sort_by_key(|(turn, _)| *turn);
+    for (_, Warning { about, reason, message }) in turns.into_iter().take(REPORTED_MAX) {
         let hash = format!("{:08x}", fnv1a(&[period.as_slice(), about.uid.as_bytes(), message.as_bytes()]));
         if !reported.contains(hash.as_str()) {
             plan.notes.push(warning(&subject(about), reason, message.as_str()));

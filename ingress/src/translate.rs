@@ -10,6 +10,7 @@ use serde::Deserialize;
 
 use crate::table::{Certificates, Table};
 
+mod budget;
 mod checks;
 pub mod gateway;
 pub mod ingress;
@@ -19,6 +20,8 @@ mod testing;
 
 /// The most that the rules of one Ingress or route may take in a table, in bytes of JSON.
 const OBJECT_BYTES_MAX: usize = 4 << 20;
+/// About what a rule or a host takes in a table, beside the texts that a user chose.
+const RULE_BYTES: usize = 400;
 
 /// The objects that routes refer to, as JSON.
 pub trait Cluster {

@@ -30,7 +30,7 @@ const LOAD_BALANCER_CONDITION: &str = "kontiki.io/LoadBalancer";
 #[serde(default)]
 pub(super) struct Secret {
     pub(super) metadata: Metadata,
-    data: Option<Data>,
+    pub(super) data: Option<Data>,
 }
 
 /// What Events about an object refer to.

@@ -158,3 +158,42 @@ async fn a_gateway_gets_a_proxy_once_the_crds_exist_and_leaves_nothing_behind() 
     cluster.none_left("/apis/rbac.authorization.k8s.io/v1/namespaces/default/roles").await;
     cluster.none_left("/api/v1/namespaces/default/secrets").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_host_stays_with_its_first_namespace_when_an_older_ingress_is_given_it() {
+    const RECORD: &str = "/api/v1/namespaces/kube-system/configmaps/kontiki-ingress-hosts";
+    let ingresses = |namespace: &str| format!("/apis/networking.k8s.io/v1/namespaces/{namespace}/ingresses");
+    let ingress = |host: &str| {
+        let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
+        let rule = json!({"host": host, "http": {"paths": [{"path": "/", "pathType": "Prefix", "backend": backend}]}});
+        json!({"metadata": {"name": "web"}, "spec": {"rules": [rule]}})
+    };
+    let cluster = Fixture::start(NODE_GRACE_LONG, &[]).await;
+    cluster.exists("/apis/networking.k8s.io/v1/ingressclasses/kontiki").await;
+    cluster.post("/api/v1/namespaces", &json!({"metadata": {"name": "shop"}})).await;
+    cluster.post(&ingresses("default"), &ingress("old.test")).await;
+    cluster.post(&ingresses("shop"), &ingress("shop.test")).await;
+    shows(&cluster, RECORD, "/data/hosts", json!("old.test default\nshop.test shop\n")).await;
+
+    let older = format!("{}/web", ingresses("default"));
+    let warning_for_the_edit = async || {
+        let request = http::Request::patch(&older).header("content-type", "application/merge-patch+json");
+        let request = request.extension(apiserver::UserInfo::new("admin", [apiserver::MASTERS]));
+        let request = request.body(axum::body::Body::from(ingress("shop.test").to_string())).unwrap();
+        let response = tower::ServiceExt::oneshot(cluster.server.router(), request).await.unwrap();
+        assert!(response.status().is_success());
+        response.headers().get("warning").map(|text| text.to_str().unwrap().to_owned())
+    };
+    let warning = warning_for_the_edit().await.unwrap();
+    assert!(warning.contains("namespace shop claimed shop.test first"), "{warning}");
+    let events = "/api/v1/namespaces/default/events?fieldSelector=reason=HostConflict";
+    shows(&cluster, events, "/items/0/type", json!("Warning")).await;
+    let snapshots = follow(cluster.client_of("system:kube-controller-manager"), "kube-system", "kontiki-ingress");
+    receives(&snapshots, "Ingress/shop/web").await;
+
+    let share = json!({"metadata": {"annotations": {"kontiki.io/share-hosts-with": "default"}}});
+    cluster.patch(&format!("{}/web", ingresses("shop")), &share).await;
+    assert_eq!(warning_for_the_edit().await, None);
+    // `old.test` is released by the controller's timer.
+    shows(&cluster, RECORD, "/data/hosts", json!("shop.test shop +default\n")).await;
+}

@@ -93,6 +93,12 @@ impl Document {
     }
 }
 
+/// Whether [`Document::split`] would succeed. Only a large document is compressed to find out.
+pub(crate) fn fits(content: &impl Serialize) -> bool {
+    let json = serde_json::to_vec(content).expect("the table's maps have string keys");
+    json.len() <= (PARTS_MAX - 1) * PART_BYTES || Document { json, digest: String::new() }.split().is_ok()
+}
+
 /// The number of parts, according to one of them.
 pub fn count(part: &Data) -> Option<usize> {
     let count: usize = String::from_utf8(field(part, COUNT).ok()?).ok()?.parse().ok()?;

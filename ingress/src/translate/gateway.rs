@@ -9,6 +9,8 @@ use self::conditions::{Condition, Fault};
 use self::listeners::Listener;
 use self::matches::Rank;
 pub use self::objects::{BackendTlsPolicy, Gateway, GatewayClass, Infrastructure, ReferenceGrant, Route};
+use self::rules::Rules;
+use super::budget::{self, Budget};
 use super::checks::quoted;
 use super::resolver::Resolver;
 use super::{Cluster, Configuration, Reference};
@@ -96,6 +98,7 @@ impl Scope<'_> {
 struct Builder<'a> {
     input: &'a Input<'a>,
     scope: Scope<'a>,
+    budget: &'a mut Budget,
     listeners: Vec<Listener<'a>>,
     rejected: Option<Fault>,
     /// By the index of the listener, with the oldest route first.
@@ -104,11 +107,17 @@ struct Builder<'a> {
 
 /// Translates a Gateway of a built-in class.
 pub fn translate(input: &Input<'_>) -> Output {
+    budget::fit(|budget| translate_within(input, budget), |output| &output.configuration)
+}
+
+fn translate_within(input: &Input<'_>, budget: &mut Budget) -> Output {
     let mut scope = Scope { resolver: Resolver::new(input.cluster), grants: input.grants, policies: input.policies };
     let listeners = listeners::validate(input.gateway, &mut scope);
+    // The listeners' certificates do not count toward the share of a route's namespace.
+    scope.resolver.take_bytes();
     let addresses = addresses(input.gateway);
     let rejected = rejection(input).or_else(|| addresses.as_ref().err().cloned());
-    let mut builder = Builder { input, scope, listeners, rejected, hosts: BTreeMap::new() };
+    let mut builder = Builder { input, scope, budget, listeners, rejected, hosts: BTreeMap::new() };
     let mut by_age: Vec<(usize, &Route)> = input.routes.iter().enumerate().collect();
     by_age.sort_by(|(_, one), (_, other)| one.metadata.seniority().cmp(&other.metadata.seniority()));
     let mut route_parents = vec![None; input.routes.len()];
@@ -227,9 +236,13 @@ impl Builder<'_> {
         if verdicts.is_empty() {
             return Vec::new();
         }
-        // A route that is not admitted must not add endpoints to the table.
-        let mut apart = Scope { resolver: Resolver::new(self.input.cluster), ..self.scope };
-        let rules = rules::translate(route, places.len(), if places.is_empty() { &mut apart } else { &mut self.scope });
+        let rules = self.rules(route, places.len()).unwrap_or_else(|fault| {
+            places.clear();
+            for (_, verdict) in &mut verdicts {
+                verdict.get_or_insert_with(|| fault.clone());
+            }
+            Rules::default()
+        });
         let attached: BTreeSet<usize> = places.iter().map(|(index, _)| *index).filter(|_| rules.valid > 0).collect();
         for index in attached {
             self.listeners[index].attached_routes += 1;
@@ -257,6 +270,22 @@ impl Builder<'_> {
             conditions
         };
         verdicts.into_iter().map(|(parent, fault)| (parent, conditions(fault))).collect()
+    }
+
+    /// A route's rules for so many hosts, unless they exceed its namespace's share of the table.
+    fn rules(&mut self, route: &Route, copies: usize) -> Result<Rules, Fault> {
+        if copies == 0 {
+            let mut apart = Scope { resolver: Resolver::new(self.input.cluster), ..self.scope };
+            return Ok(rules::translate(route, copies, &mut apart));
+        }
+        let namespace = &route.metadata.namespace;
+        if !self.budget.is_spent(namespace) {
+            let rules = rules::translate(route, copies, &mut self.scope);
+            if self.budget.charge(namespace, rules.charge(copies) + self.scope.resolver.take_bytes()) {
+                return Ok(rules);
+            }
+        }
+        Err(Fault::new("TableFull", self.budget.refusal(namespace)))
     }
 
     /// The listeners and hosts that one parent reference attaches a route to.

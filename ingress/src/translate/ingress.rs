@@ -4,22 +4,37 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::annotations::{Canary, Options};
+use self::certificates::Offer;
+pub use self::claims::Claims;
+use self::claims::{DEFAULT_BACKEND, Owners};
+use self::fall_through::Rest;
 pub use self::objects::Ingress;
+use super::budget::{self, Budget, REGEX_BYTES};
 use super::checks::{self, quoted};
 use super::resolver::{Port, Resolver};
-use super::{Cluster, Configuration, Metadata, OBJECT_BYTES_MAX};
+use super::{Cluster, Configuration, Metadata, OBJECT_BYTES_MAX, RULE_BYTES};
 use crate::table::{
-    Action, Backend, Forward, HeaderChanges, Host, Listener, Match, PathChange, PathMatch, Redirect, Rule, ServerName,
-    ValueMatch, VirtualHost,
+    Action, Backend, Forward, HeaderChanges, Host, Listener, Match, PathChange, PathMatch, Redirect, Rule, ValueMatch,
+    VirtualHost,
 };
 
 mod annotations;
+mod certificates;
+mod claims;
+mod fall_through;
+mod foreign;
 mod objects;
 
 /// The proxy's port for HTTP.
 pub const HTTP_PORT: u16 = 80;
 /// The proxy's port for HTTPS.
 pub const HTTPS_PORT: u16 = 443;
+/// The ConfigMap beside the proxy that stores the [`Claims`].
+pub const RECORD: &str = "kontiki-ingress-hosts";
+/// Their key in it.
+pub const RECORD_KEY: &str = "hosts";
+/// A canary makes at most so many rules of one.
+const CANARY_RULES_MAX: usize = 5;
 const REFUSED: Action = Action::Respond(503);
 const WARNINGS_PER_INGRESS_MAX: usize = 16;
 
@@ -34,23 +49,56 @@ pub struct Warning<'a> {
     pub message: String,
 }
 
-/// The table for `ingresses`, and the warnings about them.
+/// The result of a translation.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Translation<'a> {
+    /// What the proxy serves.
+    pub configuration: Configuration,
+    /// What the owners of the Ingresses should fix.
+    pub warnings: Vec<Warning<'a>>,
+    /// The input of the next translation. It must be stored before the table is published.
+    pub claims: Claims,
+}
+
+/// The table for `ingresses` if no host was claimed before, and the warnings about them.
 pub fn translate<'a>(ingresses: &'a [Ingress], cluster: &dyn Cluster) -> (Configuration, Vec<Warning<'a>>) {
+    let Translation { configuration, warnings, .. } = translate_with(ingresses, cluster, &Claims::default(), 0);
+    (configuration, warnings)
+}
+
+/// Translates `ingresses` with the claims of the last translation. `now` is in seconds of Unix time.
+pub fn translate_with<'a>(
+    ingresses: &'a [Ingress],
+    cluster: &dyn Cluster,
+    recorded: &Claims,
+    now: i64,
+) -> Translation<'a> {
     let mut all: Vec<(&Ingress, Options)> = ingresses.iter().map(|ingress| (ingress, options_of(ingress))).collect();
     all.sort_by_key(|(ingress, options)| {
         let ingress: &'a Ingress = ingress;
         (options.canary.is_some(), ingress.metadata.seniority())
     });
-    let mut builder = Builder {
-        resolver: Resolver::new(cluster),
-        hosts: BTreeMap::new(),
-        certificates: BTreeMap::new(),
-        warnings: Vec::new(),
+    let owners = Owners::settle(recorded, &all, now);
+    let build = |budget: &mut Budget| {
+        // A host without rules must not be left to the rules of other namespaces.
+        let held = owners.hosts().filter(|_| !all.is_empty());
+        let mut builder = Builder {
+            resolver: Resolver::new(cluster),
+            owners: &owners,
+            budget,
+            hosts: held.map(|host| (host, BTreeMap::new())).collect(),
+            incomplete: BTreeMap::new(),
+            offers: BTreeMap::new(),
+            warnings: Vec::new(),
+        };
+        for (ingress, options) in &all {
+            builder.add(ingress, options);
+        }
+        builder.finish()
     };
-    for (ingress, options) in &all {
-        builder.add(ingress, options);
-    }
-    builder.finish()
+    let (configuration, warnings) = budget::fit(build, |(configuration, _)| configuration);
+    Translation { configuration, warnings, claims: owners.claims }
 }
 
 fn options_of(ingress: &Ingress) -> Options {
@@ -60,7 +108,7 @@ fn options_of(ingress: &Ingress) -> Options {
         return options;
     }
     let refusal = "its annotations, repeated for each path, exceed 4 MiB: split the Ingress".to_owned();
-    Options { refusals: vec![refusal], canary: options.canary, ..Options::default() }
+    Options { refusals: vec![refusal], canary: options.canary, shares: options.shares, ..Options::default() }
 }
 
 /// The place of a path among those of a host. The smallest is tried first.
@@ -76,14 +124,32 @@ struct Route<'a> {
     owner: &'a Metadata,
     /// One rule, or several with a canary.
     rules: Vec<Rule>,
+    /// What the rules count toward a namespace's share of the table.
+    bytes: usize,
     has_canary: bool,
     redirects_to_https: bool,
 }
 
+impl<'a> Route<'a> {
+    fn new(owner: &'a Metadata, rule: Rule, annotation_bytes: usize) -> Self {
+        let regex = if matches!(rule.matches.path, PathMatch::Regex(_)) { REGEX_BYTES } else { 0 };
+        // Both listeners have it.
+        let bytes = 2 * (RULE_BYTES + annotation_bytes + rule.source.len() + path_text(&rule.matches.path).len());
+        Self { owner, rules: vec![rule], bytes: bytes + regex, has_canary: false, redirects_to_https: false }
+    }
+}
+
+type Hosts<'a> = BTreeMap<Host, BTreeMap<Rank, Route<'a>>>;
+
 struct Builder<'a, 'c> {
     resolver: Resolver<'c>,
-    hosts: BTreeMap<Host, BTreeMap<Rank, Route<'a>>>,
-    certificates: BTreeMap<Host, String>,
+    owners: &'c Owners<'c>,
+    budget: &'c mut Budget,
+    hosts: Hosts<'a>,
+    /// The hosts at which a namespace has a route that exceeds its share, each with such an Ingress.
+    incomplete: BTreeMap<(Host, &'a str), &'a Metadata>,
+    /// At most one of each namespace, the oldest first.
+    offers: BTreeMap<Host, Vec<Offer<'a>>>,
     warnings: Vec<Warning<'a>>,
 }
 
@@ -111,10 +177,21 @@ impl<'a> Builder<'a, '_> {
         }
     }
 
+    /// Whether the namespace of an Ingress holds a host, or is its guest. Warns if not.
+    fn may_serve(&mut self, about: &'a Metadata, host: &Host) -> bool {
+        let name = host_text(host);
+        let is_permitted = self.owners.permits(&name, &about.namespace);
+        if !is_permitted {
+            self.warn(about, "HostConflict", self.owners.refusal(&name, &about.namespace));
+        }
+        is_permitted
+    }
+
     fn add_main(&mut self, ingress: &'a Ingress, options: &Options) {
         let about = &ingress.metadata;
-        let hosts: BTreeSet<Host> = ingress.spec.rules.iter().map(|rule| host(&rule.host)).collect();
-        self.add_certificates(ingress, &hosts);
+        let mut hosts: BTreeSet<Host> = ingress.spec.rules.iter().map(|rule| host(&rule.host)).collect();
+        hosts.retain(|host| self.may_serve(about, host));
+        self.offer_certificates(ingress);
         for host in &hosts {
             if let Some(root) = options.app_root.as_ref().filter(|_| options.refusals.is_empty()) {
                 let path = PathMatch::Exact("/".to_owned());
@@ -124,7 +201,12 @@ impl<'a> Builder<'a, '_> {
             }
         }
         for host_rule in &ingress.spec.rules {
-            for path in host_rule.paths() {
+            let host = host(&host_rule.host);
+            for path in host_rule.paths().iter().filter(|_| hosts.contains(&host)) {
+                if self.budget.is_spent(&about.namespace) {
+                    self.leave_out(about, &host);
+                    break;
+                }
                 let (rank, matched, action) = match path_match(path, options) {
                     Ok((rank, matched)) => {
                         (rank, matched, self.action(about, options, &path.backend, options.rewrite.clone()))
@@ -136,59 +218,61 @@ impl<'a> Builder<'a, '_> {
                         (Rank::Longest(Reverse(start.len()), matched.clone()), matched, REFUSED)
                     }
                 };
-                self.claim(ingress, options, &host(&host_rule.host), rank, rule(about, options, matched, action));
+                self.claim(ingress, options, &host, rank, rule(about, options, matched, action));
             }
         }
-        let Some(backend) = &ingress.spec.default_backend else { return };
-        let default = rule(about, options, PathMatch::default(), self.action(about, options, backend, None));
-        // The first default backend serves all hosts, and a later one the hosts of its own Ingress.
-        let taken = self.hosts.get(&Host::Any).is_some_and(|routes| routes.contains_key(&Rank::DefaultBackend));
-        let hosts = if taken && !hosts.is_empty() { hosts } else { BTreeSet::from([Host::Any]) };
-        for host in &hosts {
+        if let Some(backend) = &ingress.spec.default_backend {
+            let default = rule(about, options, PathMatch::default(), self.action(about, options, backend, None));
+            self.add_default(ingress, options, &hosts, &default);
+        }
+    }
+
+    /// The first default backend is that of all hosts, and a later one that of the hosts of its own Ingress.
+    fn add_default(&mut self, ingress: &'a Ingress, options: &Options, hosts: &BTreeSet<Host>, default: &Rule) {
+        let about = &ingress.metadata;
+        let first = self.hosts.get(&Host::Any).and_then(|routes| routes.get(&Rank::DefaultBackend));
+        let first = first.map(|route| route.owner);
+        if first.is_none() && self.owners.holds(DEFAULT_BACKEND, &about.namespace) {
+            return self.claim(ingress, options, &Host::Any, Rank::DefaultBackend, default.clone());
+        }
+        for host in hosts.iter().filter(|host| **host != Host::Any) {
             self.claim(ingress, options, host, Rank::DefaultBackend, default.clone());
         }
+        if ingress.spec.rules.is_empty() || hosts.contains(&Host::Any) {
+            let message = match first {
+                Some(first) => conflict(&Host::Any, &Rank::DefaultBackend, first),
+                None => "The default backend of host * belongs to another namespace, which had one first".to_owned(),
+            };
+            self.warn(about, "RouteConflict", message);
+        }
     }
 
-    /// Adds a route, unless an older Ingress has it.
+    /// Adds a route, unless an older Ingress has it. A host's holder comes before its guests, whatever their age.
     fn claim(&mut self, ingress: &'a Ingress, options: &Options, host: &Host, rank: Rank, rule: Rule) {
         let owner = &ingress.metadata;
-        let routes = self.hosts.entry(host.clone()).or_default();
-        if let Some(first) = routes.get(&rank).map(|route| route.owner) {
-            let place = describe(host, &rank);
-            let message =
-                format!("{place} is served by Ingress {}/{}, which has it first", first.namespace, first.name);
-            return self.warn(owner, "RouteConflict", message);
+        let first = self.hosts.get(host).and_then(|routes| routes.get(&rank)).map(|route| route.owner);
+        let holds = |it: &Metadata| self.owners.holds(&host_text(host), &it.namespace);
+        if let Some(first) = first.filter(|first| holds(first) || !holds(owner)) {
+            return self.warn(owner, "RouteConflict", conflict(host, &rank, first));
+        }
+        let mut route = Route::new(owner, rule, options.bytes);
+        if !self.budget.charge(&owner.namespace, route.bytes) {
+            return self.leave_out(owner, host);
+        }
+        if let Some(guest) = first {
+            self.warn(guest, "RouteConflict", conflict(host, &rank, owner));
         }
         let has_tls = |tls: &objects::Tls| tls.hosts.is_empty() || tls.hosts.iter().any(|name| covers(name, host));
-        let redirects_to_https =
+        route.redirects_to_https =
             options.force_ssl_redirect || (options.ssl_redirect && ingress.spec.tls.iter().any(has_tls));
-        routes.insert(rank, Route { owner, rules: vec![rule], has_canary: false, redirects_to_https });
+        self.hosts.entry(host.clone()).or_default().insert(rank, route);
     }
 
-    fn add_certificates(&mut self, ingress: &'a Ingress, rule_hosts: &BTreeSet<Host>) {
-        let about = &ingress.metadata;
-        for tls in ingress.spec.tls.iter().filter(|tls| !tls.secret_name.is_empty()) {
-            let certificate = match self.resolver.certificate(&about.namespace, &tls.secret_name) {
-                Ok(certificate) => certificate,
-                Err(why) => {
-                    self.warn(about, "InvalidCertificate", format!("HTTPS uses a default certificate: {why}"));
-                    continue;
-                }
-            };
-            let hosts: Vec<Host> = match (tls.hosts.is_empty(), rule_hosts.is_empty()) {
-                (false, _) => tls.hosts.iter().map(|name| host(name)).collect(),
-                (true, false) => rule_hosts.iter().cloned().collect(),
-                (true, true) => vec![Host::Any],
-            };
-            for host in hosts {
-                let name = host_text(&host);
-                let first = self.certificates.entry(host).or_insert_with(|| certificate.clone()).clone();
-                if first != certificate {
-                    let message = format!("Host {name} uses Secret {first}, which was named for it first");
-                    self.warn(about, "CertificateConflict", message);
-                }
-            }
-        }
+    /// Notes that a route does not fit. Its namespace's wider routes would get its requests, so they go too.
+    fn leave_out(&mut self, about: &'a Metadata, host: &Host) {
+        self.incomplete.entry((host.clone(), &about.namespace)).or_insert(about);
+        let why = self.budget.refusal(&about.namespace);
+        self.warn(about, "TableFull", format!("Requests for host {} get 503: {why}", host_text(host)));
     }
 
     fn action(
@@ -217,6 +301,9 @@ impl<'a> Builder<'a, '_> {
     }
 
     fn backend(&mut self, about: &'a Metadata, options: &Options, backend: &objects::Backend) -> Option<Backend> {
+        if self.budget.is_spent(&about.namespace) {
+            return None;
+        }
         let target = match &backend.service {
             Some(objects::ServiceBackend { name, port }) => {
                 let port = if port.name.is_empty() { Port::Number(port.number) } else { Port::Name(&port.name) };
@@ -225,6 +312,8 @@ impl<'a> Builder<'a, '_> {
             None => Err("a backend must be a Service; resource backends are not supported".to_owned()),
         };
         let target = target.map_err(|why| self.warn(about, "InvalidBackend", why)).ok()?;
+        // If the endpoints exceed the share, so does their route.
+        self.budget.charge(&about.namespace, self.resolver.take_bytes());
         let protocol = options.protocol.unwrap_or(target.protocol);
         Some(Backend { weight: 1, service: Some(target.service), protocol, ..Backend::default() })
     }
@@ -252,7 +341,11 @@ impl<'a> Builder<'a, '_> {
                     routes.get_mut(&rank).filter(|route| route.owner.namespace == about.namespace && !route.has_canary)
                 });
                 if let Some(main) = main {
-                    main.has_canary = true;
+                    let bytes = CANARY_RULES_MAX * (main.bytes + 2 * options.bytes);
+                    if !self.budget.charge(&about.namespace, bytes) {
+                        break;
+                    }
+                    (main.has_canary, main.bytes) = (true, bytes);
                     main.rules = main.rules.iter().flat_map(|rule| with_canary(rule, canary, &backend)).collect();
                 } else {
                     let message = format!(
@@ -264,23 +357,38 @@ impl<'a> Builder<'a, '_> {
                 }
             }
         }
+        if self.budget.is_spent(&about.namespace) {
+            let message = format!("This canary may get no requests: {}", self.budget.refusal(&about.namespace));
+            self.warn(about, "TableFull", message);
+        }
     }
 
-    fn finish(self) -> (Configuration, Vec<Warning<'a>>) {
+    fn finish(mut self) -> (Configuration, Vec<Warning<'a>>) {
+        for ((host, namespace), about) in std::mem::take(&mut self.incomplete) {
+            let routes = self.hosts.entry(host).or_default();
+            routes.retain(|_, route| route.owner.namespace != namespace);
+            let refusal = rule(about, &Options::default(), PathMatch::default(), REFUSED);
+            routes.entry(Rank::DefaultBackend).or_insert_with(|| Route::new(about, refusal, 0));
+        }
+        let certificates = self.server_names();
+        let all = std::mem::take(&mut self.hosts);
+        let rests = fall_through::rests(&all, &mut self);
         let listener = |port: u16, tls: bool| {
-            let hosts = self.hosts.iter().map(|(host, routes)| {
-                let rules = routes.values().flat_map(|route| {
+            let hosts = all.iter().map(|(host, routes)| {
+                let (copies, fall_through) = match &rests[host] {
+                    Rest::All => (&[][..], true),
+                    Rest::Only(copies) => (copies.as_slice(), false),
+                };
+                let rules = routes.values().chain(copies.iter().copied()).flat_map(|route| {
                     let redirected = !tls && route.redirects_to_https;
                     route.rules.iter().map(move |rule| if redirected { to_https(rule) } else { rule.clone() })
                 });
-                VirtualHost { host: host.clone(), rules: rules.collect(), fall_through: true }
+                VirtualHost { host: host.clone(), rules: rules.collect(), fall_through }
             });
             Listener { port, tls, certificates: Vec::new(), hosts: hosts.collect() }
         };
-        let (http, mut https) = (listener(HTTP_PORT, false), listener(HTTPS_PORT, true));
-        https.certificates =
-            self.certificates.into_iter().map(|(host, certificate)| ServerName { host, certificate }).collect();
-        (self.resolver.finish(vec![http, https]), self.warnings)
+        let listeners = vec![listener(HTTP_PORT, false), Listener { certificates, ..listener(HTTPS_PORT, true) }];
+        (self.resolver.finish(listeners), self.warnings)
     }
 }
 
@@ -300,6 +408,15 @@ fn host_text(host: &Host) -> String {
     }
 }
 
+/// The wildcard that includes a host, or that it is.
+fn wildcard_over(host: &Host) -> Option<Host> {
+    match host {
+        Host::Exact(name) => name.split_once('.').map(|(_, domain)| Host::Label(domain.to_owned())),
+        Host::Label(_) => Some(host.clone()),
+        Host::Suffix(_) | Host::Any => None,
+    }
+}
+
 /// Whether a host of `spec.tls` includes the host of a rule.
 fn covers(tls_host: &str, of_rule: &Host) -> bool {
     match (host(tls_host), of_rule) {
@@ -308,17 +425,22 @@ fn covers(tls_host: &str, of_rule: &Host) -> bool {
     }
 }
 
-fn describe(host: &Host, rank: &Rank) -> String {
-    match rank {
-        Rank::DefaultBackend => format!("The default backend of host {}", host_text(host)),
+fn path_text(path: &PathMatch) -> &str {
+    let (PathMatch::Exact(text) | PathMatch::Prefix(text) | PathMatch::StartsWith(text) | PathMatch::Regex(text)) =
+        path;
+    text
+}
+
+/// What the loser of a route is told.
+fn conflict(host: &Host, rank: &Rank, winner: &Metadata) -> String {
+    let place = match rank {
+        Rank::DefaultBackend => "The default backend".to_owned(),
         Rank::Exact(path) | Rank::Longest(_, path) => {
-            let (PathMatch::Exact(text)
-            | PathMatch::Prefix(text)
-            | PathMatch::StartsWith(text)
-            | PathMatch::Regex(text)) = path;
-            format!("Path {} of host {}", quoted(if text.is_empty() { "/" } else { text }), host_text(host))
+            format!("Path {}", quoted(Some(path_text(path)).filter(|text| !text.is_empty()).unwrap_or("/")))
         }
-    }
+    };
+    let Metadata { namespace, name, .. } = winner;
+    format!("{place} of host {} is served by Ingress {namespace}/{name}, which has it first", host_text(host))
 }
 
 /// The text in front of the first special character of a regular expression.

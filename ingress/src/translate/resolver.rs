@@ -8,7 +8,10 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 
 use super::{Cluster, Configuration, checks};
-use crate::table::{Certificate, Listener, Protocol};
+use crate::table::{Action, Certificate, Listener, Protocol};
+
+/// What an endpoint takes in a table, between the sizes for IPv4 and IPv6.
+const ENDPOINT_BYTES: usize = 32;
 
 /// A port of a Service.
 #[derive(Clone, Copy)]
@@ -88,18 +91,32 @@ impl NamedPort {
 pub(super) struct Resolver<'a> {
     pub(super) cluster: &'a dyn Cluster,
     found: Configuration,
+    /// The size of what was found since [`Self::take_bytes`].
+    bytes: usize,
 }
 
 impl<'a> Resolver<'a> {
     pub(super) fn new(cluster: &'a dyn Cluster) -> Self {
-        Self { cluster, found: Configuration::default() }
+        Self { cluster, found: Configuration::default(), bytes: 0 }
     }
 
-    /// The configuration with these listeners, without the certificates that they do not use.
+    /// How much the endpoints and certificates have grown since the last call.
+    pub(super) fn take_bytes(&mut self) -> usize {
+        std::mem::take(&mut self.bytes)
+    }
+
+    /// The configuration with these listeners, without the certificates and endpoints that they do not use.
     pub(super) fn finish(mut self, listeners: Vec<Listener>) -> Configuration {
         let names = listeners.iter().flat_map(|listener| &listener.certificates);
         let used: BTreeSet<&String> = names.map(|name| &name.certificate).collect();
         self.found.certificates.retain(|name, _| used.contains(name));
+        let rules = listeners.iter().flat_map(|listener| &listener.hosts).flat_map(|host| &host.rules);
+        let backends = rules.flat_map(|rule| match &rule.action {
+            Action::Forward(forward) => forward.backends.as_slice(),
+            Action::Redirect(_) | Action::Respond(_) => &[],
+        });
+        let used: BTreeSet<&String> = backends.filter_map(|backend| backend.service.as_ref()).collect();
+        self.found.table.endpoints.retain(|name, _| used.contains(name));
         self.found.table.listeners = listeners;
         self.found
     }
@@ -126,6 +143,7 @@ impl<'a> Resolver<'a> {
         if !self.found.table.endpoints.contains_key(&key) {
             let ipv6 = spec.ip_families.iter().flatten().next().is_some_and(|family| family == "IPv6");
             let endpoints = self.endpoints(namespace, name, found.name(), ipv6);
+            self.bytes += key.len() + endpoints.len() * ENDPOINT_BYTES;
             self.found.table.endpoints.insert(key.clone(), endpoints);
         }
         let protocol = match found.app_protocol.as_deref() {
@@ -177,6 +195,7 @@ impl<'a> Resolver<'a> {
         };
         let certificate = Certificate { chain: file("tls.crt")?, key: file("tls.key")? };
         checks::certificate(&certificate).map_err(|why| format!("Secret {key}: {why}"))?;
+        self.bytes += key.len() + certificate.chain.len() + certificate.key.len();
         self.found.certificates.insert(key.clone(), certificate);
         Ok(key)
     }

@@ -5,10 +5,11 @@ use super::conditions::Fault;
 use super::filters::Filters;
 use super::matches::{self, Rank};
 use super::objects::{ObjectRef, Route, RouteMatch, RouteRule, RuleTimeouts};
-use crate::table::{Action, Backend, Forward, Match, PathMatch, Protocol, Rule, Timeouts};
+use crate::table::{Action, Backend, Forward, Match, PathMatch, Protocol, Rule, Timeouts, ValueMatch};
+use crate::translate::budget::REGEX_BYTES;
 use crate::translate::checks::quoted;
 use crate::translate::resolver::{Port, Target};
-use crate::translate::{OBJECT_BYTES_MAX, Reference};
+use crate::translate::{OBJECT_BYTES_MAX, RULE_BYTES, Reference};
 
 const WEIGHT_MAX: u32 = 1_000_000;
 const TOO_LARGE: &str = "the rules, repeated for each match, hostname and listener, exceed 4 MiB: split the route";
@@ -22,6 +23,20 @@ pub(super) struct Rules {
     pub(super) valid: usize,
     /// The first reference that could not be resolved.
     pub(super) unresolved: Option<Fault>,
+    /// The size of one copy of the matches and the valid rules.
+    bytes: usize,
+}
+
+impl Rules {
+    /// What so many copies count toward their namespace's share of the table.
+    pub(super) fn charge(&self, copies: usize) -> usize {
+        let regexes = self.ranked.iter().map(|(_, Rule { matches, .. })| {
+            let values = matches.headers.iter().chain(&matches.query);
+            let of_values = values.filter(|(_, value)| matches!(value, ValueMatch::Regex(_))).count();
+            of_values + usize::from(matches!(matches.path, PathMatch::Regex(_)))
+        });
+        (self.bytes + (self.ranked.len() + 1) * RULE_BYTES) * copies + regexes.sum::<usize>() * REGEX_BYTES
+    }
 }
 
 /// `copies` is the number of hosts that get the rules.
@@ -65,7 +80,7 @@ pub(super) fn translate(route: &Route, copies: usize, scope: &mut Scope<'_>) -> 
             rules.ranked.push((rank, rule));
         }
     }
-    rules
+    Rules { bytes: OBJECT_BYTES_MAX / copies.max(1) - budget, ..rules }
 }
 
 fn json_bytes(rule: &Rule) -> usize {
@@ -76,7 +91,7 @@ fn json_bytes(rule: &Rule) -> usize {
 fn too_large(source: String, unresolved: Option<Fault>) -> Rules {
     let everything = matches::translate(&RouteMatch::default(), false).ok();
     let refusal = everything.map(|(rank, matches)| (rank, Rule { source, matches, ..Rule::default() }));
-    Rules { ranked: refusal.into_iter().collect(), invalid: vec![TOO_LARGE.to_owned()], valid: 0, unresolved }
+    Rules { ranked: refusal.into_iter().collect(), invalid: vec![TOO_LARGE.to_owned()], valid: 0, unresolved, bytes: 0 }
 }
 
 /// The rule without its match.

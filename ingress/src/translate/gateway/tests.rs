@@ -328,3 +328,18 @@ fn statuses_keep_other_controllers_entries_and_their_own_times() {
         |at: usize| json!(["reason", "lastTransitionTime", "observedGeneration"].map(|field| &conditions[at][field]));
     assert_eq!([summary(0), summary(1)], [json!(["Accepted", NOW, 2]), json!(["AddressNotAssigned", "later", 2])]);
 }
+
+#[tokio::test]
+async fn a_namespace_that_exceeds_its_share_of_the_table_loses_only_its_newest_routes() {
+    let hostnames: Vec<String> = (0..16).map(|number| format!("h{number}.test")).collect();
+    let large = |name: &str| {
+        let matches = format!("[{{headers: [{{name: x, value: {}}}]}}]", "x".repeat(240 << 10));
+        let spec = format!("hostnames: [{}], rules: [{{matches: {matches}}}]", hostnames.join(", "));
+        format!("{{kind: HTTPRoute, metadata: {{name: {name}, namespace: b}}, spec: {{{spec}}}}},")
+    };
+    let routes = ["r1", "r2", "r3", "r4", "r5"].map(large).concat() + &route("c", "web", "hostnames: [c.test]");
+    let listeners = "listeners: [{name: all, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}]";
+    let case = Case::new(listeners, &routes);
+    assert!(case.statuses().ends_with("r4 ok\nr5 Accepted=False/TableFull\nweb ok\n"), "{}", case.statuses());
+    case.serves("c.test/ -> web").await;
+}

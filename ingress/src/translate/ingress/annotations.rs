@@ -1,44 +1,14 @@
 //! The annotations of an Ingress: those of ingress-nginx that are supported, and what happens to all others.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::foreign::{self, Meaning};
 use crate::table::{Cors, PathChange, Protocol, Redirect, Timeouts};
 use crate::translate::checks::{self, quoted};
 
 const NGINX: &str = "nginx.ingress.kubernetes.io/";
-const TRAEFIK: &str = "traefik.ingress.kubernetes.io/";
-/// The domains of Ingress controllers' annotations, with their subdomains.
-const CONTROLLER_DOMAINS: &[&str] = &[
-    "ingress.kubernetes.io",
-    "haproxy-ingress.github.io",
-    "haproxy.com",
-    "haproxy.org",
-    "konghq.com",
-    "nginx.com",
-    "nginx.org",
-    "projectcontour.io",
-];
-/// An unsupported annotation with one of these in its name restricts who may reach a route, or may do so.
-const PROTECTIVE_WORDS: &[&str] = &[
-    "allow-list",
-    "allowlist",
-    "auth",
-    "blacklist",
-    "deny",
-    "inbound-cidrs",
-    "jwt",
-    "middlewares",
-    "modsecurity",
-    "owasp",
-    "passthrough",
-    "plugins",
-    "proxy-ssl-secret",
-    "proxy-ssl-verify",
-    "snippet",
-    "tls.options",
-    "waf",
-    "whitelist",
-];
+/// Names the namespaces that may add paths to the hosts of this Ingress.
+pub(super) const SHARE: &str = "kontiki.io/share-hosts-with";
 /// With an invalid value, ignoring one of these would expose something or send requests to the wrong place.
 const ESSENTIAL_WORDS: &[&str] = &["source-range", "redirect", "rewrite", "regex", "protocol", "vhost", "canary"];
 const TIMEOUT_SECONDS_MAX: u64 = 365 * 24 * 3600;
@@ -67,6 +37,8 @@ pub(super) struct Options {
     pub(super) deny_sources: Vec<String>,
     pub(super) cors: Option<Cors>,
     pub(super) canary: Option<Canary>,
+    /// Namespaces, or `*` for all.
+    pub(super) shares: BTreeSet<String>,
 }
 
 /// Which requests a canary Ingress takes from the main one.
@@ -196,33 +168,33 @@ impl Options {
     }
 
     fn read_other(&mut self, key: &str, value: &str) {
-        match (key.strip_prefix(TRAEFIK).unwrap_or(key), value) {
-            ("router.entrypoints", "websecure")
-            | ("router.tls", "true")
-            | ("kubernetes.io/ingress.allow-http", "false") => {
-                self.force_ssl_redirect = true;
-                return;
+        if key == SHARE {
+            return self.read_shares(value);
+        }
+        let name = key.strip_prefix(NGINX).unwrap_or_default();
+        let switch =
+            [("cors-", "enable-cors"), ("canary-", "canary")].into_iter().find(|(start, _)| name.starts_with(start));
+        match (foreign::meaning(key, value), switch) {
+            (Meaning::None, _) => {}
+            (Meaning::HttpsOnly, _) => self.force_ssl_redirect = true,
+            (Meaning::Restricts(why), _) => self.refusals.push(format!("annotation {key} {why}")),
+            (Meaning::Unsupported, None) => self.ignored.push(format!("annotation {key} is not supported")),
+            (Meaning::Unsupported, Some((_, switch))) => {
+                self.ignored.push(format!("annotation {key} is unknown, or needs {NGINX}{switch}: \"true\""));
             }
-            ("router.entrypoints", "web" | "web,websecure" | "web, websecure") => return,
-            _ => {}
         }
-        let Some((domain, name)) = key.split_once('/') else { return };
-        let is_under =
-            |known: &&str| domain.strip_suffix(*known).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
-        if !CONTROLLER_DOMAINS.iter().any(is_under) {
-            return;
+    }
+
+    fn read_shares(&mut self, value: &str) {
+        if self.canary.is_some() {
+            return self.ignored.push(format!("annotation {SHARE} belongs on the main Ingress"));
         }
-        let switched_off = matches!(value.trim(), "" | "false" | "off" | "none");
-        let name = name.to_ascii_lowercase();
-        let missing_switch =
-            ["cors-", "canary-"].into_iter().find(|start| key.starts_with(NGINX) && name.starts_with(*start));
-        if !switched_off && PROTECTIVE_WORDS.iter().any(|word| name.contains(word)) {
-            self.refusals.push(format!("annotation {key} may protect the route, but is not supported"));
-        } else if let Some(start) = missing_switch {
-            let switch = if start == "cors-" { "enable-cors" } else { "canary" };
-            self.ignored.push(format!("annotation {key} is unknown, or needs {NGINX}{switch}: \"true\""));
-        } else {
-            self.ignored.push(format!("annotation {key} is not supported"));
+        for name in list(value) {
+            if name == "*" || apimachinery::names::dns1123_label(name).is_empty() {
+                self.shares.insert(name.to_owned());
+            } else {
+                self.ignored.push(format!("annotation {SHARE}: {} is neither a namespace nor \"*\"", quoted(name)));
+            }
         }
     }
 }

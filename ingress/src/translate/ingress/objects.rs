@@ -1,7 +1,11 @@
 //! The fields of an Ingress that translation reads.
 
+use std::collections::BTreeSet;
+
 use serde::Deserialize;
 
+use super::host;
+use crate::table::Host;
 use crate::translate::{Metadata, Reference};
 
 /// How an Ingress named its class before there was a field for it.
@@ -89,6 +93,23 @@ impl Ingress {
     /// `spec.ingressClassName`.
     pub fn class_field(&self) -> Option<&str> {
         self.spec.ingress_class_name.as_deref()
+    }
+
+    /// The hosts that a certificate is for: its own, or else those of the rules, or else all.
+    pub(super) fn hosts_of(&self, tls: &Tls) -> BTreeSet<Host> {
+        match (tls.hosts.is_empty(), self.spec.rules.is_empty()) {
+            (false, _) => tls.hosts.iter().map(|name| host(name)).collect(),
+            (true, false) => self.spec.rules.iter().map(|rule| host(&rule.host)).collect(),
+            (true, true) => BTreeSet::from([Host::Any]),
+        }
+    }
+
+    /// The hosts that it names a Secret for.
+    pub(super) fn certified_hosts(&self) -> BTreeSet<Host> {
+        let secured = || self.spec.tls.iter().filter(|tls| !tls.secret_name.is_empty());
+        // All entries without hosts have the same ones.
+        let implied = secured().find(|tls| tls.hosts.is_empty());
+        secured().filter(|tls| !tls.hosts.is_empty()).chain(implied).flat_map(|tls| self.hosts_of(tls)).collect()
     }
 
     /// The Services and Secrets that it names.

@@ -6,6 +6,8 @@ use serde_json::{Value, json};
 use super::*;
 use crate::translate::testing::{Given, Served};
 
+mod tenants;
+
 /// An Ingress with nginx annotations. Each path is `HOST TYPE PATH SERVICE`; the host `-` is none.
 fn ingress(name: &str, annotations: &[(&str, &str)], paths: &[&str]) -> Value {
     let rule = |path: &&str| {
@@ -139,6 +141,19 @@ async fn protection_that_cannot_be_honoured_refuses_the_route() {
         ("traefik.ingress.kubernetes.io/router.middlewares", "a-auth@kubernetescrd"),
         ("ingress.kubernetes.io/auth-type", "basic"),
         ("nginx.org/basic-auth-secret", "users"),
+        ("traefik.ingress.kubernetes.io/router.entrypoints", "internal"),
+        ("traefik.ingress.kubernetes.io/router.entryPoints", "websecure, none"),
+        ("traefik.ingress.kubernetes.io/frontend-entry-points", "lan"),
+        ("alb.ingress.kubernetes.io/scheme", "internal"),
+        ("alb.ingress.kubernetes.io/security-groups", "sg-1"),
+        ("appgw.ingress.kubernetes.io/use-private-ip", "true"),
+        ("nginx.org/listen-ports", "8081"),
+        ("projectcontour.io/ingress.class", "internal"),
+        ("k8s.apisix.apache.org/blocklist-source-range", "10.0.0.0/8"),
+        ("haproxy.router.openshift.io/ip_allowlist", "10.0.0.0/8"),
+        ("ingress.pomerium.io/allowed_domains", "[a.test]"),
+        ("zalando.org/skipper-predicate", "ClientIP(\"10.0.0.0/8\")"),
+        ("own-prefix.example.com/auth-url", "http://auth.test"),
     ] {
         let paths: Vec<String> =
             (0..if annotation.1 == large { 200 } else { 1 }).map(|n| format!("a.test Prefix /{n} admin")).collect();
@@ -159,6 +174,9 @@ async fn other_annotations_that_have_no_effect_are_reported() {
         ("proxy-buffering", "off"),
         ("cert-manager.io/cluster-issuer", "acme"),
         ("example.com/author", "me"),
+        ("external-dns.alpha.kubernetes.io/internal-hostname", "a.lan"),
+        ("traefik.ingress.kubernetes.io/router.entrypoints", "websecure , web"),
+        ("alb.ingress.kubernetes.io/scheme", "internet-facing"),
     ];
     expect![[r#"
         one AnnotationIgnored: Ignored: annotation nginx.ingress.kubernetes.io/proxy-body-size: "much" is not a size such as 512k, 8m or 1g
@@ -185,6 +203,11 @@ async fn annotations_rewrite_redirect_and_restrict() {
             tls,
         ),
         ingress("forced", &[("force-ssl-redirect", "true")], &["forced.test Prefix / web"]),
+        ingress(
+            "traefik",
+            &[("traefik.ingress.kubernetes.io/router.entrypoints", "websecure")],
+            &["t.test Prefix / web"],
+        ),
         ingress("inside", &[("whitelist-source-range", "10.0.0.1, 127.0.0.0/8")], &["ip.test Prefix /in web"]),
         ingress("outside", &[("allowlist-source-range", "10.0.0.0/8")], &["ip.test Prefix /out web"]),
         ingress("denied", &[("denylist-source-range", "127.0.0.0/8")], &["ip.test Prefix /denied web"]),
@@ -206,6 +229,7 @@ async fn annotations_rewrite_redirect_and_restrict() {
         x.tls.test:443/x -> web
         plain.test/x -> web
         forced.test/x -> 308 https://forced.test/x
+        t.test/x -> 308 https://t.test/x
         ip.test/in -> web
         ip.test/out -> 403
         ip.test/denied -> 403

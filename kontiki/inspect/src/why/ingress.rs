@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ::ingress::translate::{
     Cluster, Reference,
-    ingress::{Ingress as Routes, translate},
+    ingress::{Claims, Ingress as Routes, RECORD, RECORD_KEY, translate_with},
 };
 use bytes::Bytes;
 use k8s_openapi::api::{
@@ -17,7 +17,7 @@ use super::{
     Cause, Finding, Found, World, cluster,
     fields::{OrEmpty as _, annotation, name},
     follow,
-    object::{Kind, Object, SECRETS, SERVICES, subject},
+    object::{CONFIG_MAPS, Kind, Object, SECRETS, SERVICES, subject},
 };
 use crate::any_kind::Subject;
 
@@ -148,7 +148,11 @@ fn warnings(world: &World, it: &Subject, object: &Ingress, ingress: Routes) -> V
     let rivals = all.into_iter().filter(is_rival).filter_map(|other| routes(other).ok());
     let mut together: Vec<Routes> = rivals.filter(|other| other.class() == ingress.class()).collect();
     together.push(ingress);
-    let (_, warnings) = translate(&together, &referenced);
+    let claims = match world.get(&Subject::new(&CONFIG_MAPS, "kube-system", RECORD)) {
+        Found::Object(Object::Other(record)) => Claims::parse(record.data[RECORD_KEY].as_str().unwrap_or_default()),
+        _ => Claims::default(),
+    };
+    let warnings = translate_with(&together, &referenced, &claims, 0).warnings;
     let own =
         warnings.into_iter().filter(|warning| warning.about.name == it.name && warning.about.namespace == it.namespace);
     let findings = own.filter(|warning| !referenced.explains(&warning.message)).filter_map(|warning| {
@@ -164,7 +168,7 @@ fn warnings(world: &World, it: &Subject, object: &Ingress, ingress: Routes) -> V
             "RouteRefused" => {
                 (Cause::RouteRefused, "has a route that is refused", "correct or remove that annotation or path")
             }
-            "RouteConflict" | "CertificateConflict" => {
+            "HostConflict" | "RouteConflict" | "CertificateConflict" => {
                 (Cause::RouteConflict, "conflicts with another Ingress", "change the host or path of one of them")
             }
             _ => return None,

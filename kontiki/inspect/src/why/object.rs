@@ -20,7 +20,7 @@ use serde_json::Value;
 use super::fields::{name, namespace};
 use crate::any_kind::{Subject, Type};
 
-/// These are named, but their fields are not read.
+/// These are read as [`Generic`].
 pub(super) static CONFIG_MAPS: Type = Type::new("v1", "ConfigMap", "configmaps", true);
 pub(super) static QUOTAS: Type = Type::new("v1", "ResourceQuota", "resourcequotas", true);
 
@@ -36,6 +36,7 @@ pub(super) trait Kind: Metadata<Ty = ObjectMeta> + 'static {
 pub(super) struct Generic {
     metadata: ObjectMeta,
     pub(super) status: Value,
+    pub(super) data: Value,
 }
 
 macro_rules! kinds {

@@ -1,0 +1,100 @@
+//! Each namespace's share of a table, so that none can make it too large to publish.
+
+use std::collections::BTreeMap;
+
+use super::Configuration;
+use crate::feed::parts;
+
+/// The share of one namespace while there is room for all.
+const SHARE_BYTES_MAX: usize = 16 << 20;
+/// A table that does not fit with shares this small is not too large because of its routes.
+const SHARE_BYTES_MIN: usize = 4 << 10;
+/// Charges are estimates. Up to this sum, a table fits whatever their error.
+const CERTAIN_BYTES: usize = 1 << 20;
+/// The charge for a regular expression, which takes far more of a proxy's memory than of the table.
+pub(super) const REGEX_BYTES: usize = 8 << 10;
+
+/// What each namespace has put into a table: rules, endpoints and certificates, in bytes of JSON.
+pub(super) struct Budget {
+    share: usize,
+    spent: BTreeMap<String, usize>,
+}
+
+impl Budget {
+    /// Whether the bytes fit the namespace's share. After the first that do not, none do.
+    pub(super) fn charge(&mut self, namespace: &str, bytes: usize) -> bool {
+        let spent = self.spent.entry(namespace.to_owned()).or_default();
+        *spent = spent.saturating_add(bytes);
+        *spent <= self.share
+    }
+
+    pub(super) fn is_spent(&self, namespace: &str) -> bool {
+        self.spent.get(namespace).is_some_and(|spent| *spent > self.share)
+    }
+
+    /// Why something of this namespace is not served.
+    pub(super) fn refusal(&self, namespace: &str) -> String {
+        let share = self.share >> 10;
+        format!(
+            "namespace {namespace} exceeds its {share} KiB of the proxy's table: remove routes, long annotations or \
+             certificates, or give them a Gateway of their own"
+        )
+    }
+}
+
+/// Builds a table, and again with half the largest share for as long as it is too large. Smaller namespaces lose nothing.
+pub(super) fn fit<T>(mut build: impl FnMut(&mut Budget) -> T, configuration: impl Fn(&T) -> &Configuration) -> T {
+    let mut share = SHARE_BYTES_MAX;
+    loop {
+        let mut budget = Budget { share, spent: BTreeMap::new() };
+        let built = build(&mut budget);
+        let used = || budget.spent.values().map(|spent| share.min(*spent));
+        let largest = used().max().unwrap_or_default();
+        let Configuration { table, certificates } = configuration(&built);
+        if used().sum::<usize>() <= CERTAIN_BYTES
+            || largest <= SHARE_BYTES_MIN
+            || (parts::fits(table) && parts::fits(certificates))
+        {
+            return built;
+        }
+        share = largest / 2;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use base64::{Engine, engine::general_purpose::STANDARD};
+
+    use super::*;
+    use crate::table::Certificate;
+
+    #[test]
+    fn the_largest_namespaces_give_way_until_the_table_fits() {
+        let mut state = 1_u64;
+        let mut noise = || {
+            let words = (0..(768 << 10) / 8).flat_map(|_| {
+                state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                (state ^ (state >> 32)).to_le_bytes()
+            });
+            STANDARD.encode(words.collect::<Vec<u8>>())
+        };
+        // Of 1 MiB each.
+        let offered: Vec<(&str, String)> = [("a", 8), ("b", 8), ("small", 2)]
+            .into_iter()
+            .flat_map(|(namespace, count)| std::iter::repeat_n(namespace, count))
+            .map(|namespace| (namespace, noise()))
+            .collect();
+        let build = |budget: &mut Budget| {
+            let mut configuration = Configuration::default();
+            for (index, (namespace, chain)) in offered.iter().enumerate() {
+                if budget.charge(namespace, chain.len()) {
+                    let certificate = Certificate { chain: chain.clone(), key: String::new() };
+                    configuration.certificates.insert(format!("{namespace}/{index}"), certificate);
+                }
+            }
+            configuration
+        };
+        let names: Vec<String> = fit(build, |built| built).certificates.into_keys().collect();
+        assert_eq!(names.join(" "), "a/0 a/1 a/2 a/3 b/10 b/11 b/8 b/9 small/16 small/17");
+    }
+}
