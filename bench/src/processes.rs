@@ -92,6 +92,17 @@ pub fn proportional_mebibytes(pid: i32) -> Result<f64> {
     mebibytes(pid, "smaps_rollup", "Pss:")
 }
 
+/// The anonymous memory of the children of `parent` with this name, in MiB: what they add to a parent that runs the same program.
+pub fn added_mebibytes(parent: i32, name: &str) -> f64 {
+    let all = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let pids = all.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
+    let is_wanted = |pid: &i32| {
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+        status.starts_with(&format!("Name:\t{name}\n")) && status.contains(&format!("\nPPid:\t{parent}\n"))
+    };
+    pids.filter(is_wanted).flat_map(|pid| mebibytes(pid, "status", "RssAnon:")).sum()
+}
+
 /// An amount in one of a process's files; see proc(5).
 fn mebibytes(pid: i32, file: &str, name: &str) -> Result<f64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/{file}"))?;

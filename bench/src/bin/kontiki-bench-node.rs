@@ -108,7 +108,9 @@ async fn measure(arguments: &Arguments, endpoint: &Endpoint, pids: &[i32]) -> Re
     latencies.sort();
     let burst = starts.deployment(arguments.burst).await?;
     tokio::time::sleep(Duration::from_secs(arguments.rest)).await;
-    let resident_mebibytes = pids.iter().map(|pid| processes::resident_mebibytes(*pid)).sum::<Result<f64>>()?;
+    let with_dns =
+        |pid: &i32| Ok(processes::resident_mebibytes(*pid)? + processes::added_mebibytes(*pid, "kontiki-dns"));
+    let resident_mebibytes = pids.iter().map(with_dns).sum::<Result<f64>>()?;
     let (median, worst) = (latencies[latencies.len() / 2], latencies[latencies.len() - 1]);
     Ok(Figures { median, worst, burst, resident_mebibytes })
 }

@@ -66,6 +66,13 @@ async fn stop_pod(context: &Context, pod: &Pod, sandbox: &SandboxStatus) {
 /// Takes the pod out of its Services before it stops serving.
 async fn report_unready(context: &Context, pod: &Pod) {
     let Some(uid) = &pod.metadata.uid else { return };
+    // The neighbours learn it from the table, also without a master.
+    if let Some(entry) = context.table.by_uid(uid) {
+        let mut status = Arc::unwrap_or_clone(entry.status);
+        let ready = status.conditions.iter_mut().flatten().filter(|condition| condition.type_ == "Ready");
+        ready.for_each(|condition| "False".clone_into(&mut condition.status));
+        context.table.set(entry.pod, status);
+    }
     let now = status::seconds(apimachinery::clock::now()).to_string();
     let conditions = ["Ready", "ContainersReady"].map(|kind| {
         json!({ "type": kind, "status": "False", "reason": "NodeShutdown", "message": MESSAGE, "lastTransitionTime": now })

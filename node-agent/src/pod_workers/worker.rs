@@ -308,6 +308,7 @@ impl Worker {
     fn take_in(&mut self, desired: &Desired) {
         let pod = &desired.pod;
         self.reporter.seen(pod);
+        self.reporter.is_withheld = desired.is_recalled;
         status::adopt_foreign(&mut self.status, pod.status.as_ref().unwrap_or(&PodStatus::default()));
         let (old, new) = (&self.seen.metadata, &pod.metadata);
         if (&old.labels, &old.annotations) != (&new.labels, &new.annotations) {

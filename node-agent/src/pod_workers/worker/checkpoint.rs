@@ -14,6 +14,8 @@ use crate::volumes;
 
 /// `"true"` or `"false"`: whether the pod may start before a master has confirmed that it is still this node's.
 const ANNOTATION: &str = "kontiki.io/start-without-masters";
+/// The controllers for which one pod too many does no harm. Any other may rely on a pod's identity, as a StatefulSet does.
+const INTERCHANGEABLE: [&str; 3] = ["ReplicaSet", "ReplicationController", "DaemonSet"];
 /// The entry with a status that the API has not taken.
 const UNREPORTED: &str = "status";
 
@@ -73,7 +75,7 @@ async fn reason_to_hold(context: &Context, pod: &Pod) -> Option<String> {
         Some("true") => None,
         Some(_) => Some(format!("its annotation {ANNOTATION} is not \"true\"")),
         None => owners
-            .find(|owner| ["StatefulSet", "Job"].contains(&owner.kind.as_str()))
+            .find(|owner| owner.controller == Some(true) && !INTERCHANGEABLE.contains(&owner.kind.as_str()))
             .map(|owner| format!("its {} may have replaced it on another node", owner.kind)),
     }
 }

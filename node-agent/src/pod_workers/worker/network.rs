@@ -56,9 +56,7 @@ impl Worker {
     /// Publishes the address of a new peer of a NetworkPolicy before its first container starts. Until the nodes of the policy's pods
     /// know the address, they drop the pod's packets.
     pub(super) async fn publish_address(&mut self, gone: bool) {
-        let is_recalled = self.desired.borrow().is_recalled;
         if !std::mem::take(&mut self.is_new_peer)
-            || is_recalled
             || self.reporter.report(&self.status, gone).await != Reported::Accepted
         {
             return;

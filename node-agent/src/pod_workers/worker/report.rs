@@ -25,6 +25,8 @@ pub(super) struct Reporter {
     acknowledged: PodStatus,
     /// The revision at which the API had that status.
     revision: u64,
+    /// No master has listed the pod yet, and its name may be another pod's by now.
+    pub(super) is_withheld: bool,
 }
 
 struct Target {
@@ -45,7 +47,7 @@ impl Reporter {
             name: crate::pod::name(pod).to_owned(),
             uid: crate::pod::uid(pod).to_owned(),
         };
-        Self { target: Some(target), acknowledged, revision: revision(pod) }
+        Self { target: Some(target), acknowledged, revision: revision(pod), is_withheld: false }
     }
 
     /// Takes note of an object the watch has brought. When it is newer than the last answer, someone else has written:
@@ -70,6 +72,9 @@ impl Reporter {
     pub(super) async fn report(&mut self, status: &PodStatus, gone: bool) -> Reported {
         let Some(target) = self.target.as_ref().filter(|_| !gone) else { return Reported::Accepted };
         let Some(patch) = status::patch(&target.uid, &self.acknowledged, status) else { return Reported::Accepted };
+        if self.is_withheld {
+            return Reported::Refused;
+        }
         let (parameters, patch) = (PatchParams::default(), Patch::Strategic(patch));
         let request = target.pods.patch_status(&target.name, &parameters, &patch);
         let Some(answer) = target.contact.unless_lost(request).await else { return Reported::Refused };
