@@ -1,5 +1,6 @@
 //! Tests of the built program that take minutes. `make test-slow` runs them; they need root.
 
+mod chaos_applications;
 mod chaos_clock;
 mod chaos_cuts;
 mod chaos_limits;

@@ -61,7 +61,7 @@ pub(crate) struct PowerOffArgs {
 /// Flags of `kontiki chaos run`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RunArgs {
-    /// Which faults, by name (`kontiki chaos list`), `cuts` for all cuts between clients, nodes and masters, `traffic` for those under load from outside, or `all` for the others that this cluster can take
+    /// Which faults, by name (`kontiki chaos list`), `cuts` for all cuts between clients, nodes and masters, `traffic` for those under load from outside, `applications` for those without masters, or `all` for the others that this cluster can take
     #[arg(long, value_delimiter = ',', default_value = faults::DEFAULT)]
     pub(crate) faults: Vec<String>,
     /// The duration of the run
@@ -94,6 +94,15 @@ pub(crate) struct RunArgs {
     /// The longest time that a probe may fail continuously
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     pub(crate) max_outage: Duration,
+    /// For `applications`: the longest outage of the Ingress, the LoadBalancer and cluster DNS
+    #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = duration)]
+    pub(crate) max_app_outage: Duration,
+    /// For `applications`: how soon after its agent's start a rebooted worker must serve
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration)]
+    pub(crate) max_boot: Duration,
+    /// For `applications`: the agent's directory `run` survives a reboot, as on a machine where it is not a tmpfs
+    #[arg(long)]
+    pub(crate) keep_run_dir: bool,
     /// Write a JUnit XML report
     #[arg(long, value_name = "FILE")]
     pub(crate) junit: Option<PathBuf>,

@@ -1,5 +1,6 @@
 //! The clients that use the cluster during a run and record what they see.
 
+pub(crate) mod applications;
 pub(crate) mod probes;
 pub(crate) mod registers;
 pub(crate) mod service;

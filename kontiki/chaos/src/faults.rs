@@ -24,6 +24,7 @@ pub(crate) mod flushes;
 pub(crate) mod guard;
 pub(crate) mod injection;
 pub(crate) mod link;
+pub(crate) mod no_quorum;
 pub(crate) mod overlap;
 pub(crate) mod power;
 pub(crate) mod process;
@@ -110,6 +111,8 @@ pub(crate) enum Action {
     RollBackend,
     /// The Ingress for these requests is changed again and again.
     ChangeRoutes,
+    /// SIGKILL, and a second fault on a worker before they are started again.
+    NoQuorum(no_quorum::Second),
 }
 
 /// Which packets a host loses.
@@ -164,7 +167,7 @@ impl Fault {
             Action::Filter(_) | Action::Cut(_) => Some(("nft", "nftables")),
             Action::Slow => Some(("tc", "iproute2")),
             Action::Kill | Action::Stop | Action::PowerOff | Action::Pause | Action::Flap | Action::Transfer => None,
-            Action::LimitDescriptors | Action::LimitMemory | Action::SlowDisk => None,
+            Action::LimitDescriptors | Action::LimitMemory | Action::SlowDisk | Action::NoQuorum(_) => None,
             Action::Upgrade | Action::Clock(_) | Action::RollBackend | Action::ChangeRoutes => None,
         }
     }
@@ -174,6 +177,7 @@ impl Fault {
         match self.action {
             Action::LimitMemory => cgroup::lacks(cluster, Short::Memory),
             Action::SlowDisk => cgroup::lacks(cluster, Short::Disk),
+            Action::NoQuorum(_) => no_quorum::lacks(cluster),
             _ if self.is_of_traffic() => self.lacks_for_traffic(cluster),
             _ => None,
         }
@@ -196,7 +200,7 @@ const fn fault(
     Fault { name, about, target, action, lasts: Duration::from_millis(lasts_ms), unseats }
 }
 
-/// The faults of `--faults all`, by name. The [`cuts`] and those of [`traffic`] are asked for separately.
+/// The faults of `--faults all`, by name. The [`cuts`] and those of [`traffic`] and [`no_quorum`] are asked for separately.
 #[rustfmt::skip]
 pub(crate) const ALL: &[Fault] = &[
     fault("agent-kill", "kill -9 the agent of a worker; its pods must keep running", Target::Worker, Action::Kill, 2500, false),
@@ -233,7 +237,7 @@ pub(crate) const DEFAULT: &str = "kill-leader,kill-follower,pause-leader,partiti
 
 /// Every fault that can be named.
 pub(crate) fn named() -> impl Iterator<Item = &'static Fault> {
-    ALL.iter().chain(cuts::ALL).chain(traffic::ALL)
+    ALL.iter().chain(cuts::ALL).chain(traffic::ALL).chain(no_quorum::ALL)
 }
 
 /// The fault of this name.

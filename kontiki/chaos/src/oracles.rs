@@ -3,6 +3,7 @@
 use self::evidence::Evidence;
 
 mod acknowledged_writes;
+pub(crate) mod applications;
 mod bounded_outages;
 mod equal_state;
 pub(crate) mod evidence;
@@ -51,6 +52,12 @@ const ALL: &[(&str, Check)] = &[
     ("a Service created during a cut works", new_service_works::check),
     ("a Service leads to pods that live", live_endpoints::check),
     (OUTSIDE_TRAFFIC, outside_traffic::check),
+    ("applications serve again without any master", applications::service_returns::check),
+    ("outages of the Ingress, the LoadBalancer and DNS are short", applications::short_outages::check),
+    ("a rebooted worker serves soon after its agent starts", applications::quick_boot::check),
+    ("the database keeps every acknowledged write", applications::database_writes::check),
+    ("no healthy container of an application restarts", applications::no_restarts::check),
+    ("a StatefulSet's pod never runs twice", applications::never_twice::check),
     ("writes and probes go on soon", bounded_outages::check),
     ("the user's workload runs on", users_workload::check),
     ("every fault took effect", faults_took_effect::check),

@@ -11,6 +11,7 @@ mod gaps;
 mod html;
 mod junit;
 mod markdown;
+mod outages;
 mod style;
 mod timeline;
 mod verdict;

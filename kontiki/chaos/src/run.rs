@@ -16,6 +16,7 @@ use self::{
 use crate::{
     args::RunArgs,
     clients::{
+        applications::{self, Applications, Observed},
         probes::{Probed, Prober},
         registers::Registers,
         service::{Asked, Service},
@@ -25,7 +26,7 @@ use crate::{
         workload::{Ended, Workload},
         writer::{History, Writer},
     },
-    faults::{Fault, guard::Guard, record, upgrade},
+    faults::{Fault, guard::Guard, power, record, upgrade},
     observer::Observer,
     oracles::{
         self,
@@ -63,13 +64,8 @@ pub(crate) async fn run(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<boo
     let observer = session.observe(&cluster);
     preflight::healthy(&cluster, &observer, &session.kube).await?;
     session.clean_up().await?;
-    say(&format!(
-        "seed {}: {} faults in {} s; the same again:\n  {}",
-        plan.seed,
-        plan.schedule.len(),
-        plan.length.as_secs(),
-        plan.repeat
-    ));
+    let (faults, seconds) = (plan.schedule.len(), plan.length.as_secs());
+    say(&format!("seed {}: {faults} faults in {seconds} s; the same again:\n  {}", plan.seed, plan.repeat));
     let stop = shutdown::on_signal();
     let clients = Clients::start(&cluster, &session, &plan).await;
     let (clients, before) = match clients {
@@ -90,6 +86,9 @@ pub(crate) async fn run(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<boo
         program,
         victim: plan.victim.as_deref(),
         traffic: clients.traffic.as_ref(),
+        applications: clients.applications.as_ref(),
+        run_dir: power::run_dir(args.keep_run_dir),
+        limits: plan.limits,
         done: Mutex::new(Done::default()),
     };
     let driven = driver.run(&plan.schedule, say).await;
@@ -107,10 +106,15 @@ pub(crate) async fn run(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<boo
     let mut evidence = collected.context("the cluster was healed, but the run cannot be evaluated")?;
     errors.extend(cleaned.err().map(|error| format!("cannot remove what it wrote: {error:#}")));
     (evidence.containers.0, evidence.live_pods.0, evidence.nodes.0) = before;
-    evidence.containers.0.retain(|pod, _| !traffic::is_transient(pod));
-    evidence.live_pods.0.retain(|pod| !traffic::is_transient(pod));
+    evidence.containers.0.retain(|pod, _| must_stay(pod));
+    evidence.live_pods.0.retain(|pod| must_stay(pod));
     evidence.errors = errors;
     report(args, &plan, &evidence, &cluster, began, say)
+}
+
+/// Whether a pod is none of those that the run's faults replace or crash on purpose.
+fn must_stay(pod: &str) -> bool {
+    !traffic::is_transient(pod) && !applications::has_pod(pod)
 }
 
 /// The cluster is let go before the guard looks: where something could not be healed, the guard tries again.
@@ -127,6 +131,7 @@ struct Clients {
     registers: Registers,
     service: Option<Service>,
     traffic: Option<Traffic>,
+    applications: Option<Applications>,
     probers: Vec<Prober>,
     workload: Option<Workload>,
 }
@@ -137,11 +142,16 @@ impl Clients {
         let masters: Vec<(String, String)> =
             cluster.masters().map(|host| (host.name.clone(), host.address.to_string())).collect();
         let watchers = session.watch().await?;
-        let service = Service::start(session, cluster).await?;
+        let has_pairs = plan.schedule.iter().any(|planned| planned.fault.second().is_some());
+        let applications = OptionFuture::from(has_pairs.then(|| Applications::start(session, cluster)));
+        let (service, applications) = tokio::join!(Service::start(session, cluster), applications);
+        let (service, applications) =
+            (service?, applications.transpose().context("the run's applications do not serve")?);
         let needs_traffic = plan.schedule.iter().any(|planned| planned.fault.is_of_traffic());
         let traffic = OptionFuture::from(needs_traffic.then(|| Traffic::start(session, cluster))).await;
         let clients = Self {
             traffic: traffic.transpose().context("cannot send requests from outside")?,
+            applications,
             watchers,
             etcd: Writer::through_etcd(&cluster.dir, &masters, &session.place)?,
             api: Writer::through_kubeconfig(&cluster.dir, &session.place)?,
@@ -176,6 +186,7 @@ impl Clients {
         }
         let operations = self.registers.finish().await;
         let traffic = OptionFuture::from(self.traffic.map(Traffic::finish)).await.transpose()?.unwrap_or_default();
+        let applications = OptionFuture::from(self.applications.map(Applications::finish)).await;
         let Self { watchers, etcd, api, service, probers, workload, .. } = self;
         // Threads are joined: each looks at its flag after the request that it has under way.
         block_in_place(|| {
@@ -185,6 +196,7 @@ impl Clients {
                 api: api.finish(),
                 operations,
                 traffic,
+                applications,
                 service: service.map(Service::finish),
                 probes: probers.into_iter().map(Prober::finish).collect(),
                 workload: workload.map(Workload::finish).transpose()?,
@@ -200,6 +212,7 @@ struct Finished {
     operations: Vec<crate::clients::registers::Operation>,
     service: Option<Asked>,
     traffic: Vec<Probed>,
+    applications: Option<Observed>,
     probes: Vec<Probed>,
     workload: Option<Ended>,
 }
@@ -238,6 +251,7 @@ async fn collect(
         nodes: (Default::default(), session.nodes().await?),
         service: clients.service,
         traffic: clients.traffic,
+        applications: clients.applications,
         probes: clients.probes,
         workload: clients.workload,
         errors: Vec::new(),

@@ -236,7 +236,7 @@ fn is_back(pod: &Value, rebooted: &[String], cut: jiff::Timestamp) -> bool {
     has_ended || pod["status"]["containerStatuses"].as_array().is_some_and(|all| all.iter().all(serves))
 }
 
-async fn until<T>(mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+pub(super) async fn until<T>(mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         match attempt().await {
@@ -246,13 +246,13 @@ async fn until<T>(mut attempt: impl AsyncFnMut() -> Result<T>) -> Result<T> {
     }
 }
 
-async fn read(session: &Session, path: &str) -> Result<Value> {
+pub(super) async fn read(session: &Session, path: &str) -> Result<Value> {
     Ok(serde_json::from_slice(&session.ask(Method::GET, path, String::new()).await?.1)?)
 }
 
-fn collection(session: &Session, plural: &str) -> String {
+pub(super) fn collection(session: &Session, plural: &str) -> String {
     let api = match plural {
-        "deployments" => "apis/apps/v1",
+        "deployments" | "daemonsets" | "statefulsets" => "apis/apps/v1",
         "ingresses" => "apis/networking.k8s.io/v1",
         _ => "api/v1",
     };

@@ -127,7 +127,9 @@ impl Injection {
         let role = || self.fault.role().to_owned();
         let hosts = |undo: fn(String) -> Undo| self.hosts.iter().cloned().map(undo).collect();
         match self.fault.action {
-            Action::Kill => self.hosts.iter().map(|host| Undo::Start(host.clone(), role())).collect(),
+            Action::Kill | Action::NoQuorum(_) => {
+                self.hosts.iter().map(|host| Undo::Start(host.clone(), role())).collect()
+            }
             Action::PowerOff => self.hosts.iter().flat_map(|host| power::boot(cluster, host)).collect(),
             Action::Stop => {
                 let ending = self.hosts.iter().zip(&self.processes);
@@ -162,7 +164,7 @@ impl Injection {
         self.undo = self.how_to_undo(cluster);
         record::add(cluster, &self.undo)?;
         match self.fault.action {
-            Action::Kill => self.signal_all(Signal::SIGKILL).await,
+            Action::Kill | Action::NoQuorum(_) => self.signal_all(Signal::SIGKILL).await,
             Action::Stop => self.signal_all(Signal::SIGTERM).await,
             Action::PowerOff => self.power_off(cluster).await,
             Action::Pause => self.signal_all(Signal::SIGSTOP).await,
@@ -299,7 +301,7 @@ impl Injection {
     /// What shows that it took effect; an error says why it did not. Looked at before it is healed.
     pub(crate) fn proof(&self, cluster: &Cluster) -> Result<String> {
         match self.fault.action {
-            Action::Kill | Action::Stop => {
+            Action::Kill | Action::Stop | Action::NoQuorum(_) => {
                 ensure!(self.processes.iter().all(|process| !process.is_alive()), "a process survived");
                 Ok(format!("{} ended", listed(&self.processes)))
             }
@@ -370,7 +372,8 @@ fn known<'a>(cluster: &'a Cluster, host: &str) -> Result<&'a Host> {
     cluster.hosts.iter().find(|known| known.name == host).with_context(|| format!("there is no host {host}"))
 }
 
-fn listed(processes: &[Process]) -> String {
+/// The IDs of processes, for a message.
+pub(crate) fn listed(processes: &[Process]) -> String {
     let ids: Vec<String> = processes.iter().map(|process| process.pid().to_string()).collect();
     format!("process {}", ids.join(", "))
 }

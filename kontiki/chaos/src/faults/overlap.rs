@@ -28,7 +28,7 @@ pub(crate) fn may_overlap(first: &Fault, second: &Fault, size: Size) -> bool {
     let is_moved = |fault: &&Fault| matches!(fault.action, Action::Clock(_));
     first.name != second.name
         // A cut must go unnoticed, which a second fault would spoil.
-        && faults.iter().all(|fault| fault.cut().is_none() && !fault.is_of_traffic())
+        && faults.iter().all(|fault| fault.cut().is_none() && !fault.is_of_traffic() && fault.second().is_none())
         && faults.iter().all(|fault| fault.target != Target::Each)
         && faults.iter().filter(|fault| is_moved(fault)).count() < 2
         && on_workers <= size.workers

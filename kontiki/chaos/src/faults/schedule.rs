@@ -79,7 +79,7 @@ pub(crate) fn draw(
                 begins += ends.saturating_sub(begins).mul_f64(random.random_range(BESIDE));
             }
             // A cut needs its full length to outlast a node's grace period, and a holder's power cut to show a long outage.
-            let lasts = if fault.cut().is_some() || fault.is_of_traffic() {
+            let lasts = if fault.cut().is_some() || fault.is_of_traffic() || fault.second().is_some() {
                 fault.lasts
             } else {
                 part(fault.lasts, &mut random)

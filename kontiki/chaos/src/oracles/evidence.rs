@@ -9,11 +9,12 @@ use kontiki_access::objects::Containers;
 
 use crate::{
     clients::{
-        probes::Probed, registers::Operation, service::Asked, user::Experience, watchers::Heard, workload::Ended,
-        writer::History,
+        applications::Observed, probes::Probed, registers::Operation, service::Asked, user::Experience,
+        watchers::Heard, workload::Ended, writer::History,
     },
     faults::{
         Action, Target,
+        no_quorum::Second,
         overlap::{Size, masters_taken},
         schedule::Planned,
     },
@@ -46,6 +47,8 @@ pub(crate) struct Evidence {
     pub(crate) service: Option<Asked>,
     /// The requests through the run's LoadBalancer and Ingress, if a fault needs them.
     pub(crate) traffic: Vec<Probed>,
+    /// The applications, if a fault needs them.
+    pub(crate) applications: Option<Observed>,
     pub(crate) probes: Vec<Probed>,
     pub(crate) workload: Option<Ended>,
     /// What went wrong with the run itself.
@@ -61,6 +64,10 @@ pub(crate) struct Limits {
     pub(crate) gap: Duration,
     /// The longest outage of a probe.
     pub(crate) outage: Duration,
+    /// The longest outage of the applications' Ingress, LoadBalancer and DNS.
+    pub(crate) application: Duration,
+    /// The longest time from the start of a rebooted worker's agent until the worker serves.
+    pub(crate) boot: Duration,
 }
 
 /// A writer, what it was told, and what is there.
@@ -87,12 +94,48 @@ pub(crate) struct Injected {
     pub(crate) leaders: (String, Option<String>),
     /// What a user saw meanwhile, if it is a cut.
     pub(crate) user: Option<Experience>,
+    /// What was done to a worker while these masters were off.
+    pub(crate) pair: Option<Pair>,
+}
+
+/// The second fault of a pair.
+#[derive(Clone, Debug)]
+pub(crate) struct Pair {
+    pub(crate) second: Second,
+    pub(crate) worker: String,
+    pub(crate) hit: Instant,
+    /// When the agent was started or resumed; for a crash, when the process had ended.
+    pub(crate) undone: Instant,
+    /// How soon after that the worker served again, or what did not until the masters returned.
+    pub(crate) served: Result<Duration, String>,
+}
+
+/// A time in which hosts had no power.
+#[derive(Clone, Copy)]
+pub(crate) struct PowerCut<'a> {
+    pub(crate) hosts: &'a [String],
+    pub(crate) from: Instant,
+    pub(crate) to: Instant,
 }
 
 impl Injected {
     /// The fault and its victims.
     pub(crate) fn title(&self) -> String {
-        format!("{} of {}", self.planned.fault.name, self.hosts.join(", "))
+        let hosts = self.pair.as_ref().map_or_else(|| self.hosts.join(", "), |pair| pair.worker.clone());
+        format!("{} of {hosts}", self.planned.fault.name)
+    }
+
+    /// The power cut that it was or included.
+    pub(crate) fn power_cut(&self) -> Option<PowerCut<'_>> {
+        match &self.pair {
+            Some(Pair { second, worker, hit, undone, .. }) => {
+                second.cuts_power().then(|| PowerCut { hosts: std::slice::from_ref(worker), from: *hit, to: *undone })
+            }
+            None => {
+                let cut = PowerCut { hosts: &self.hosts, from: self.began, to: self.healed };
+                (self.planned.fault.action == Action::PowerOff).then_some(cut)
+            }
+        }
     }
 }
 
@@ -100,6 +143,11 @@ impl Evidence {
     /// The cuts, each with what the user saw.
     pub(crate) fn cuts(&self) -> impl Iterator<Item = (&Injected, &Experience)> {
         self.injected.iter().filter_map(|one| Some((one, one.user.as_ref()?)))
+    }
+
+    /// The faults without masters, each with its second fault.
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = (&Injected, &Pair)> {
+        self.injected.iter().filter_map(|one| Some((one, one.pair.as_ref()?)))
     }
 
     /// Seconds from the beginning of the run.
@@ -184,8 +232,7 @@ pub(crate) fn inside((from, to): (Instant, Instant), windows: &[(Instant, Instan
 
 /// The hosts that these faults cut the power of.
 pub(crate) fn rebooted(injected: &[Injected]) -> BTreeSet<&str> {
-    let reboots = injected.iter().filter(|one| one.planned.fault.action == Action::PowerOff);
-    reboots.flat_map(|one| one.hosts.iter().map(String::as_str)).collect()
+    injected.iter().filter_map(Injected::power_cut).flat_map(|cut| cut.hosts).map(String::as_str).collect()
 }
 
 impl Written {
@@ -267,10 +314,16 @@ pub(crate) mod sample {
             nodes: ([ready("w1")].into(), [ready("w1")].into()),
             service: Some(Asked { clients: vec![Probed { name: "w1".into(), samples: looks(epoch, 100) }] }),
             traffic: Vec::new(),
+            applications: None,
             probes: vec![Probed { name: "web".into(), samples: looks(epoch, 200) }],
             workload: None,
             errors: Vec::new(),
-            limits: Limits { gap: Duration::from_secs(30), outage: Duration::from_secs(10) },
+            limits: Limits {
+                gap: Duration::from_secs(30),
+                outage: Duration::from_secs(10),
+                application: Duration::from_secs(1),
+                boot: Duration::from_secs(5),
+            },
             size: Size { masters: 3, workers: 1 },
         }
     }
@@ -293,7 +346,7 @@ pub(crate) mod sample {
     }
 
     /// Good looks for ten seconds, one each so many milliseconds.
-    fn looks(epoch: Instant, period: u64) -> Vec<Sample> {
+    pub(crate) fn looks(epoch: Instant, period: u64) -> Vec<Sample> {
         let look = |n| Sample { began: at(epoch, period * n), took: Duration::from_millis(3), failure: None };
         (0..10_000 / period).map(look).collect()
     }
@@ -315,6 +368,7 @@ pub(crate) mod sample {
             proof: Ok("process 7 ended; m2 leads after 0.40 s".into()),
             leaders: ("m1".into(), Some("m2".into())),
             user: None,
+            pair: None,
         }
     }
 }

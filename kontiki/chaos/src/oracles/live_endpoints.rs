@@ -43,6 +43,9 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
 
 /// When connections may fail for this fault.
 pub(super) fn excused(evidence: &Evidence, one: &Injected) -> Option<(Instant, Instant)> {
+    if one.pair.is_some() {
+        return one.power_cut().map(|cut| (cut.from, one.recovered.unwrap_or_else(|| evidence.end())));
+    }
     let fault = one.planned.fault;
     let loses_pods = matches!(fault.action, Action::PowerOff | Action::Filter(_) | Action::Flap | Action::Slow);
     let runs_pods = |host: &String| evidence.nodes.0.contains_key(host);

@@ -2,13 +2,17 @@
 //! affect readiness.
 
 use super::{Evidence, some};
+use crate::faults::no_quorum::Second;
 
 pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
     let (before, after) = &evidence.nodes;
+    // Such a worker is off for as long as the replacement of its pod takes.
+    let was_given_up =
+        |node: &String| evidence.pairs().any(|(_, pair)| pair.second == Second::Replaced && pair.worker == *node);
     let mut wrong = Vec::new();
     for (node, ready) in before {
         match (after.get(node), ready) {
-            (Some(Some(since)), Some(before)) if since == before => {}
+            (Some(Some(since)), Some(before)) if since == before || was_given_up(node) => {}
             (Some(Some(since)), _) => wrong.push(format!("{node} is Ready since {since} only")),
             (Some(None), _) => wrong.push(format!("{node} is not Ready")),
             (None, _) => wrong.push(format!("{node} is gone")),

@@ -22,7 +22,9 @@ pub(super) fn check(evidence: &Evidence) -> Result<String, String> {
     let (cuts, others): (Vec<&Injected>, Vec<&Injected>) = evidence.injected.iter().partition(is_of_holder);
     let mut excused: Vec<(Instant, Instant)> =
         others.iter().filter_map(|one| live_endpoints::excused(evidence, one)).collect();
-    excused.extend(cuts.iter().map(|cut| (cut.began, cut.recovered.unwrap_or(cut.healed))));
+    // The applications' own oracles judge the faults without masters.
+    let pairs = others.iter().filter(|one| one.pair.is_some());
+    excused.extend(cuts.iter().chain(pairs).map(|cut| (cut.began, cut.recovered.unwrap_or(cut.healed))));
     let (mut broken, mut told) = (Vec::new(), Vec::new());
     for entry in &evidence.traffic {
         let name = &entry.name;

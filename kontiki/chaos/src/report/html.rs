@@ -1,6 +1,6 @@
 //! The HTML report: one self-contained file without scripts.
 
-use super::{Report, escape, gaps, shown, style, thousands, timeline, verdict};
+use super::{Report, escape, gaps, outages, shown, style, thousands, timeline, verdict};
 use crate::oracles::{evidence::Injected, watches};
 
 /// All of it.
@@ -9,17 +9,29 @@ pub(super) fn page(report: &Report<'_>) -> String {
     format!(
         "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n\
          <meta name=\"viewport\" content=\"width=device-width,initial-scale=1\">\n\
-         <title>kontiki chaos: {title}, seed {}</title>\n<style>{}</style>\n</head>\n<body>\n<main>\n{}{}{}{}{}{}{}</main>\n</body>\n</html>\n",
+         <title>kontiki chaos: {title}, seed {}</title>\n<style>{}</style>\n</head>\n<body>\n<main>\n{}{}{}{}{}{}{}{}</main>\n</body>\n</html>\n",
         report.seed,
         style::SHEET,
         header(report),
         cards(report),
         pictures(report),
         promises(report),
+        applications(report),
         schedule(report),
         kinds(report),
         repeat(report),
     )
+}
+
+fn applications(report: &Report<'_>) -> String {
+    let table = outages::table(report.evidence);
+    let Some((heads, rows)) = table.split_first() else { return String::new() };
+    let row = |tag: &str, cells: &[String]| {
+        let cells: String = cells.iter().map(|cell| format!("<{tag}>{}</{tag}>", escape(cell))).collect();
+        format!("<tr>{cells}</tr>\n")
+    };
+    let rows: String = rows.iter().map(|cells| row("td", cells)).collect();
+    format!("<h2>Applications</h2>\n<div class=\"scroll\"><table>\n{}{rows}</table></div>\n", row("th", heads))
 }
 
 fn header(report: &Report<'_>) -> String {

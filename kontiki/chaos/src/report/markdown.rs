@@ -1,6 +1,6 @@
 //! The Markdown summary, for CI systems.
 
-use super::{Report, gaps, verdict};
+use super::{Report, gaps, outages, verdict};
 
 /// The file's text.
 pub(super) fn page(report: &Report<'_>) -> String {
@@ -13,6 +13,10 @@ pub(super) fn page(report: &Report<'_>) -> String {
             Err(why) => format!("**BROKEN**: {why}"),
         };
         page.push_str(&row([finding.promise.to_owned(), outcome]));
+    }
+    if let Some((heads, rows)) = outages::table(report.evidence).split_first() {
+        page.push_str(&format!("\n{}{}", row(heads.iter().cloned()), row(heads.iter().map(|_| "---".to_owned()))));
+        page.extend(rows.iter().cloned().map(row));
     }
     let writers = report.evidence.writers.iter();
     let heads: Vec<String> =

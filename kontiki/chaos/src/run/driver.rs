@@ -11,18 +11,21 @@ use std::{
 use anyhow::{Context as _, Result, bail};
 use futures_util::future::{OptionFuture, join_all};
 use kontiki_access::cluster::Cluster;
+use kontiki_local_cluster::power::RunDir;
 use parking_lot::Mutex;
 use tokio::time::{sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    clients::{session::Session, traffic::Traffic, user::User},
+    clients::{applications::Applications, session::Session, traffic::Traffic, user::User},
     faults::{
         Action, Fault, Target, injection::Injection, record, schedule::Planned, upgrade::Upgrade, victims::victims,
     },
     observer::Observer,
-    oracles::evidence::Injected,
+    oracles::evidence::{Injected, Limits},
 };
+
+mod no_quorum;
 
 /// How long another master may take to lead, beyond the time that the fault is left to work.
 const UNSEAT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,6 +50,11 @@ pub(crate) struct Driver<'a> {
     pub(crate) victim: Option<&'a str>,
     /// The load from outside, if a fault needs it.
     pub(crate) traffic: Option<&'a Traffic>,
+    /// The applications, if a fault needs them.
+    pub(crate) applications: Option<&'a Applications>,
+    /// What their faults do to the run directory of a worker that loses power.
+    pub(crate) run_dir: RunDir,
+    pub(crate) limits: Limits,
     pub(crate) done: Mutex<Done>,
 }
 
@@ -106,6 +114,10 @@ impl Driver<'_> {
         let due = tokio::time::Instant::from_std(self.epoch + at);
         tokio::select! { () = sleep_until(due) => {}, () = self.stop.cancelled() => return Ok(None) }
         let Some((hosts, leader, term)) = self.choose(fault, pick).await? else { return Ok(None) };
+        if let Some(second) = fault.second() {
+            let injected = self.inject_pair(planned, second, (hosts, leader), say).await;
+            return injected.map(Some).with_context(|| format!("{} failed", fault.name));
+        }
         let mut injection = Injection::prepare(self.cluster, fault, hosts.clone(), lasts, pick).await?;
         let role = if fault.target == Target::EachMaster && hosts.contains(&leader) { ", the leader" } else { "" };
         let line =
@@ -126,7 +138,7 @@ impl Driver<'_> {
             Some(user) => proof.map(|proof| format!("{proof}; {}", user.summary())),
             None => proof,
         };
-        Ok(Some(Injected { planned, hosts, began, healed, recovered: None, proof, leaders, user }))
+        Ok(Some(Injected { planned, hosts, began, healed, recovered: None, proof, leaders, user, pair: None }))
     }
 
     /// Whom it hits, who leads, and in which term; beside another fault, that may have to be waited for. Nothing, when the run is
@@ -249,14 +261,20 @@ impl Driver<'_> {
         done.started.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
     }
 
-    /// Waits for the pods of a worker that lost power: the next power cut would otherwise hit the only ones that serve.
+    /// Waits for the pods that a fault has ended: the next fault would otherwise hit the only ones that serve.
     async fn serves_again(&self, made: &[Injected], say: &Say<'_>) -> bool {
-        let cut = made.iter().find(|one| one.planned.fault.action == Action::PowerOff);
-        let Some((traffic, cut)) = self.traffic.zip(cut) else { return true };
-        let at = jiff::Timestamp::now().checked_sub(cut.began.elapsed()).unwrap_or_default();
-        let Some(Err(why)) = self.stop.run_until_cancelled(traffic.settle(self.session, &cut.hosts, at)).await else {
-            return true;
+        let settle = async {
+            let harmful = made.iter().find(|one| one.pair.is_some() || one.power_cut().is_some());
+            if let Some((applications, one)) = self.applications.zip(harmful) {
+                applications.settle(self.session, one.healed).await?;
+            }
+            if let Some((traffic, cut)) = self.traffic.zip(made.iter().find_map(Injected::power_cut)) {
+                let at = jiff::Timestamp::now().checked_sub(cut.from.elapsed()).unwrap_or_default();
+                traffic.settle(self.session, cut.hosts, at).await?;
+            }
+            anyhow::Ok(())
         };
+        let Some(Err(why)) = self.stop.run_until_cancelled(settle).await else { return true };
         say.borrow_mut()(&format!("          {why:#}"));
         false
     }

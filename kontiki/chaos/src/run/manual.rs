@@ -65,7 +65,7 @@ pub(crate) async fn power_off(args: &PowerOffArgs, say: &mut dyn FnMut(&str)) ->
     let victim = Victim::find(&args.victim).await?;
     record::add(&victim.cluster, &power::boot(&victim.cluster, &victim.host.name))?;
     power::cut(&victim.cluster, &victim.host.name, power::run_dir(args.keep_run_dir)).await?;
-    victim.tell("lost its power", "boot it", say).await;
+    victim.tell("was powered off", "boot it", say).await;
     Ok(())
 }
 

@@ -9,6 +9,7 @@ use crate::{
     clients::probes::Probe,
     faults::{
         self, Action, Fault, Target, cuts,
+        no_quorum::{self, Second},
         overlap::{self, Size},
         schedule::{self, Planned},
         traffic,
@@ -75,6 +76,9 @@ impl Plan {
         if args.upgrade_to.is_some() && !upgrades {
             return Err(Usage("--upgrade-to is for rolling-upgrade: add that to --faults".to_owned()));
         }
+        if args.keep_run_dir && !faults.iter().any(|fault| fault.second().is_some_and(Second::cuts_power)) {
+            return Err(Usage("--keep-run-dir is for no-quorum-reboot: add that to --faults".to_owned()));
+        }
         if let Some(cluster) = cluster {
             fits(cluster, &probes)?;
         }
@@ -85,7 +89,12 @@ impl Plan {
             victim: args.victim.clone(),
             probes,
             workload: args.workload.clone(),
-            limits: Limits { gap: args.max_gap, outage: args.max_outage },
+            limits: Limits {
+                gap: args.max_gap,
+                outage: args.max_outage,
+                application: args.max_app_outage,
+                boot: args.max_boot,
+            },
             size,
             repeat: repeat(args, seed),
         })
@@ -102,12 +111,15 @@ impl Plan {
 
 /// The faults of these names; one that is lacking something is refused by name, and left out of a group.
 fn chosen(names: &[String], lacks: impl Fn(&Fault) -> Option<String>) -> Result<Vec<&'static Fault>, Usage> {
-    let groups = [("all", faults::ALL), (cuts::GROUP, cuts::ALL), (traffic::GROUP, traffic::ALL)];
+    let under_load = [(traffic::GROUP, traffic::ALL), (no_quorum::GROUP, no_quorum::ALL)];
+    let groups = [[("all", faults::ALL), (cuts::GROUP, cuts::ALL)], under_load].concat();
     let named_groups = groups.iter().filter(|(group, _)| names.iter().any(|name| name == group));
     let mut chosen: Vec<&'static Fault> =
         named_groups.flat_map(|(_, faults)| *faults).filter(|fault| lacks(fault).is_none()).collect();
-    if names.iter().any(|name| name == traffic::GROUP) && !chosen.iter().any(|fault| fault.is_of_traffic()) {
-        return Err(Usage(traffic::ALL.iter().find_map(&lacks).unwrap_or_default()));
+    for (group, members) in under_load {
+        if names.iter().any(|name| name == group) && !chosen.iter().any(|fault| members.contains(fault)) {
+            return Err(Usage(members.iter().find_map(&lacks).unwrap_or_default()));
+        }
     }
     // `all` covers its own members: one that is also named is still left out if it cannot be made.
     let has_all = names.iter().any(|name| name == "all");
@@ -184,7 +196,7 @@ fn lacks(cluster: &Cluster, fault: &Fault) -> Option<String> {
     if fault.needs_node() && cluster.workers().all(|host| host.master) {
         return Some("a worker that is not a master, and this cluster has none".to_owned());
     }
-    if matches!(fault.target, Target::Holder(_)) && workers < 2 {
+    if (matches!(fault.target, Target::Holder(_)) || fault.second().is_some()) && workers < 2 {
         return Some(format!("2 workers, and this cluster has {workers}"));
     }
     (fault.needs_worker() && workers == 0).then(|| "a worker, and this cluster has none".to_owned())
@@ -200,6 +212,9 @@ fn repeat(args: &RunArgs, seed: u64) -> String {
     );
     if args.at_once > 1 {
         command.push_str(&format!(" --at-once {}", args.at_once));
+    }
+    if args.keep_run_dir {
+        command.push_str(" --keep-run-dir");
     }
     let mut add = |flag: &str, value: &str| command.push_str(&format!(" --{flag} {}", quoted(value)));
     if let Some(victim) = &args.victim {
@@ -253,6 +268,9 @@ mod tests {
             workload: None,
             max_gap: Duration::from_secs(1),
             max_outage: Duration::from_secs(1),
+            max_app_outage: Duration::from_secs(1),
+            max_boot: Duration::from_secs(5),
+            keep_run_dir: false,
             junit: None,
             summary: None,
             report: None,
@@ -292,6 +310,8 @@ mod tests {
             ),
             (args(&["cut-nodes"]), cluster(3, 0), "cut-nodes needs a worker that is not a master"),
             (args(&["reboot-ingress"]), cluster(3, 1), "reboot-ingress needs 2 workers"),
+            (args(&["applications"]), cluster(3, 1), "no-quorum-agent-kill needs 2 workers"),
+            (RunArgs { keep_run_dir: true, ..args(&["no-quorum-dns"]) }, cluster(3, 2), "is for no-quorum-reboot"),
             (args(&["traffic"]), cluster(3, 0), "needs a worker"),
             (args(&["cut-master"]), cluster(3, 0), "did you mean cut-masters?"),
             (RunArgs { victim: Some("m1".into()), ..args(&["pause"]) }, cluster(3, 0), "such as cut-masters"),

@@ -1,0 +1,133 @@
+//! The objects of the run's applications. All pods run the demo image, so no registry is needed.
+
+use serde_json::{Value, json};
+
+/// The label of their pods; its value is the workload's name.
+pub(super) const LABEL: &str = "kontiki-chaos-application";
+/// The variable by which a process is recognised on its host: `<namespace>/<workload>`.
+pub(super) const VARIABLE: &str = "KONTIKI_CHAOS";
+/// What the names of all objects begin with.
+pub(super) const PREFIX: &str = "app-";
+pub(super) const HOST: &str = "applications.chaos.test";
+/// What a web server reports as its version if it has the values of both the Secret and the ConfigMap.
+pub(super) const VERSION: &str = "secret+setting";
+const SETTINGS: &str = "app-settings";
+
+/// What a container is there for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// A Deployment with a pod on each worker, behind the LoadBalancer and the Ingress.
+    Web,
+    /// A DaemonSet, from whose pods the web server is called by name.
+    Client,
+    /// A StatefulSet of one pod, with a claim.
+    Database,
+    /// A StatefulSet of one pod without volumes, which can therefore move.
+    Singleton,
+    /// The cluster's Ingress proxy.
+    Proxy,
+}
+
+impl Role {
+    /// Those that the run creates.
+    pub(super) const OWN: [Self; 4] = [Self::Web, Self::Client, Self::Database, Self::Singleton];
+
+    /// The name of its workload.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Web => "app-web",
+            Self::Client => "app-client",
+            Self::Database => "app-database",
+            Self::Singleton => "app-singleton",
+            Self::Proxy => "kontiki-ingress",
+        }
+    }
+}
+
+/// All objects with their plurals, in the order of their creation. Both StatefulSets begin on the worker `first`.
+pub(super) fn all(namespace: &str, workers: usize, first: &str) -> Vec<(&'static str, Value)> {
+    let workload = |kind, role, args: &[&str]| workload(namespace, kind, role, args);
+    let mut web = workload("Deployment", Role::Web, &["serve"]);
+    let apart = json!({ "topologyKey": "kubernetes.io/hostname", "labelSelector": web["spec"]["selector"] });
+    web["spec"]["replicas"] = workers.into();
+    web["spec"]["template"]["spec"]["affinity"] =
+        json!({ "podAntiAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": [apart] } });
+    let mut database = workload("StatefulSet", Role::Database, &["records", "/data/records"]);
+    let claim = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "16Mi" } } });
+    database["spec"]["volumeClaimTemplates"] = json!([{ "metadata": { "name": "data" }, "spec": claim }]);
+    database["spec"]["template"]["spec"]["containers"][0]["volumeMounts"] =
+        json!([{ "name": "data", "mountPath": "/data" }]);
+    // Its volume ties it to one worker, so it cannot have been replaced elsewhere.
+    database["spec"]["template"]["metadata"]["annotations"] = json!({ "kontiki.io/start-without-masters": "true" });
+    let mut singleton = workload("StatefulSet", Role::Singleton, &["serve"]);
+    for set in [&mut database, &mut singleton] {
+        set["spec"]["updateStrategy"] = json!({ "type": "OnDelete" });
+        set["spec"]["template"]["spec"]["affinity"] = node_affinity("In", first);
+    }
+    let backend = json!({ "service": { "name": Role::Web.name(), "port": { "number": 80 } } });
+    let rule =
+        json!({ "host": HOST, "http": { "paths": [{ "path": "/", "pathType": "Prefix", "backend": backend }] } });
+    let ingress = json!({ "spec": { "rules": [rule] } });
+    vec![
+        ("secrets", object("v1", "Secret", SETTINGS, json!({ "stringData": { "value": "secret" } }))),
+        ("configmaps", object("v1", "ConfigMap", SETTINGS, json!({ "data": { "value": "setting" } }))),
+        ("services", service(Role::Web)),
+        ("services", service(Role::Database)),
+        ("ingresses", object("networking.k8s.io/v1", "Ingress", Role::Web.name(), ingress)),
+        ("statefulsets", database),
+        ("statefulsets", singleton),
+        ("deployments", web),
+        ("daemonsets", workload("DaemonSet", Role::Client, &["serve"])),
+    ]
+}
+
+/// The patch of a StatefulSet that keeps its next pod off a worker.
+pub(super) fn away_from(worker: &str) -> Value {
+    json!({ "spec": { "template": { "spec": { "affinity": node_affinity("NotIn", worker) } } } })
+}
+
+/// A pod that ends at once. Its success shows that the worker's agent follows the API.
+pub(super) fn marker(name: &str, worker: &str) -> Value {
+    let container = json!({ "name": "demo", "image": "kontiki.io/demo:1", "args": ["exit", "0"] });
+    let spec = json!({ "nodeName": worker, "restartPolicy": "Never", "containers": [container] });
+    object("v1", "Pod", name, json!({ "spec": spec }))
+}
+
+fn node_affinity(operator: &str, worker: &str) -> Value {
+    let name = json!({ "key": "kubernetes.io/hostname", "operator": operator, "values": [worker] });
+    let terms = json!({ "nodeSelectorTerms": [{ "matchExpressions": [name] }] });
+    json!({ "nodeAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": terms } })
+}
+
+fn workload(namespace: &str, kind: &str, role: Role, args: &[&str]) -> Value {
+    let (labels, source) = (json!({ LABEL: role.name() }), json!({ "name": SETTINGS, "key": "value" }));
+    let container = json!({
+        "name": "demo", "image": "kontiki.io/demo:1", "args": args,
+        "env": [
+            { "name": VARIABLE, "value": format!("{namespace}/{}", role.name()) },
+            { "name": "SECRET", "valueFrom": { "secretKeyRef": source } },
+            { "name": "SETTING", "valueFrom": { "configMapKeyRef": source } },
+            { "name": "DEMO_VERSION", "value": "$(SECRET)+$(SETTING)" },
+            // A response thus names the worker that it comes from.
+            { "name": "POD_NAME", "valueFrom": { "fieldRef": { "fieldPath": "spec.nodeName" } } },
+        ],
+        "readinessProbe": { "tcpSocket": { "port": 8080 }, "periodSeconds": 1, "timeoutSeconds": 3 },
+    });
+    let pod = json!({ "terminationGracePeriodSeconds": 1, "containers": [container] });
+    let template = json!({ "metadata": { "labels": labels }, "spec": pod });
+    let spec = json!({ "selector": { "matchLabels": labels }, "template": template });
+    object("apps/v1", kind, role.name(), json!({ "spec": spec }))
+}
+
+fn service(role: Role) -> Value {
+    let ports = json!([{ "port": 80, "targetPort": 8080 }]);
+    let spec = json!({ "type": "LoadBalancer", "selector": { LABEL: role.name() }, "ports": ports });
+    object("v1", "Service", role.name(), json!({ "spec": spec }))
+}
+
+fn object(api_version: &str, kind: &str, name: &str, mut fields: Value) -> Value {
+    fields["apiVersion"] = api_version.into();
+    fields["kind"] = kind.into();
+    fields["metadata"] = json!({ "name": name });
+    fields
+}

@@ -1,0 +1,56 @@
+//! The table of the applications' longest outages, with a row for each fault.
+
+use crate::{
+    clients::applications::Way,
+    oracles::{applications::longest_outage, evidence::Evidence},
+};
+
+/// The heading and the rows; nothing for a run without applications.
+pub(super) fn table(evidence: &Evidence) -> Vec<Vec<String>> {
+    if evidence.applications.is_none() {
+        return Vec::new();
+    }
+    let heading = ["longest outage"].into_iter().chain(Way::ALL.map(Way::name)).chain(["worker serves after"]);
+    let mut table = vec![heading.map(str::to_owned).collect()];
+    let seconds = |time: std::time::Duration| format!("{:.2} s", time.as_secs_f64());
+    for one in &evidence.injected {
+        let outage = |way| longest_outage(evidence, one, way).map_or("none".into(), |outage| seconds(outage.lasted));
+        let served = one.pair.as_ref().map_or("-".into(), |pair| pair.served.clone().map_or("never".into(), seconds));
+        table.push([one.title()].into_iter().chain(Way::ALL.map(outage)).chain([served]).collect());
+    }
+    table
+}
+
+/// The same in columns, for the terminal.
+pub(super) fn lines(evidence: &Evidence) -> Vec<String> {
+    let table = table(evidence);
+    let width = |column: usize| table.iter().map(|row| row[column].len()).max().unwrap_or(0);
+    let line = |row: &Vec<String>| {
+        let cells = row.iter().enumerate().map(|(column, cell)| match (column, width(column)) {
+            (0, width) => format!("{cell:<width$}"),
+            (_, width) => format!("{cell:>width$}"),
+        });
+        cells.collect::<Vec<_>>().join("  ")
+    };
+    table.iter().map(line).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::oracles::applications::sample::{fail, rebooted};
+
+    #[test]
+    fn each_fault_has_the_longest_outage_of_each_client() {
+        let mut evidence = rebooted();
+        fail(&mut evidence, Way::Ingress, 31..36);
+        fail(&mut evidence, Way::Database, 31..60);
+        assert_eq!(
+            lines(&evidence),
+            [
+                "longest outage          Ingress  LoadBalancer   DNS  Service by name  database  worker serves after",
+                "no-quorum-reboot of w1   0.50 s          none  none             none    2.90 s               1.00 s",
+            ]
+        );
+    }
+}
