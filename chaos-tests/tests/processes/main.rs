@@ -6,6 +6,7 @@ mod agent_formats;
 mod availability;
 mod backups;
 mod certificates;
+mod chaos_applications;
 mod chaos_command;
 mod chaos_cuts;
 mod credentials;

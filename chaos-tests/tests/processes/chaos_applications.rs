@@ -1,0 +1,60 @@
+//! Applications serve again without any master, whatever else fails on a worker.
+
+use std::process::Command;
+
+use chaos_tests::{
+    Cluster,
+    cluster::TIMEOUT,
+    command::{run, succeed},
+};
+use nix::sys::signal::Signal;
+use testing::eventually_blocking;
+
+use crate::{machine::pods_on, program};
+
+/// The limits are wide, so that no speed is asserted. With this seed the crashes come before the reboots, so no pod has to be
+/// replaced to clear its back-off.
+#[test]
+fn every_pair_of_faults_is_survived_without_a_master() {
+    let cluster = Cluster::up(program(), &["--masters", "1"]);
+    let said = run(cluster
+        .chaos(&["run", "--faults", "applications", "--seed", "50", "--for", "12s", "--interval", "100ms"])
+        .args(["--max-app-outage", "30s", "--max-boot", "30s"]));
+
+    eprintln!("{}", said.out);
+    assert!(said.success, "{}", said.all());
+    assert!(said.out.lines().last().unwrap_or_default().ends_with("7 faults, all took effect"), "{}", said.all());
+    assert_eq!(said.out.lines().filter(|line| line.starts_with("no-quorum-")).count(), 7, "{}", said.all());
+    assert!(!cluster.dir().join("chaos/injected.json").exists());
+}
+
+#[test]
+fn a_power_cut_leaves_only_the_disk_and_the_ethernet_address() {
+    let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "1"]);
+    let kubectl = cluster.kubectl("kubectl");
+    kubectl.ok("run web --image=kontiki.io/demo:1");
+    kubectl.ok("wait pod/web --for=condition=Ready --timeout=60s");
+    let netns = format!("kontiki-{}-w1", cluster.tag());
+    let inside = |words: &str| succeed(Command::new("ip").args(["netns", "exec", &netns]).args(words.split(' ')));
+    let ethernet = inside("cat /sys/class/net/eth0/address");
+    assert!(!inside("nft list tables").is_empty() && !pods_on(&cluster, "w1").is_empty());
+    cluster.signal("m1", "server", Signal::SIGKILL);
+
+    cluster.power_off("w1");
+
+    assert_eq!(inside("nft list tables"), "");
+    assert!(!inside("ip route").contains("10.244.") && !inside("ip address").contains("10.244."));
+    assert_eq!(inside("cat /sys/class/net/eth0/address"), ethernet);
+    assert_eq!(pods_on(&cluster, "w1"), Vec::<String>::new());
+    let agent = cluster.host_dir("w1", "agent");
+    assert!(!cluster.runs("w1", "agent") && !agent.join("run").exists() && agent.join("node.json").exists());
+
+    cluster.power_on("w1");
+
+    assert!(cluster.runs("w1", "agent") && !cluster.runs("m1", "server"));
+    cluster.kontiki("up", &[]);
+    eventually_blocking(TIMEOUT, || {
+        let said = run(&mut kubectl.command("get --raw /api/v1/namespaces/default/pods/web:8080/proxy/"));
+        if said.success { Ok(()) } else { Err(said.all()) }
+    });
+}
