@@ -8,6 +8,8 @@
 //! EndpointSlice `default/kubernetes`. The initial addresses are kept forever, so that a cluster that shrank and grew
 //! again is still found. Others are kept for an hour after they have left the slice.
 //!
+//! A dead master may only be slow. Whoever cannot repeat its requests waits for [`Masters::lost`] before it closes a connection.
+//!
 //! This module neither sends nor retries requests: see [`crate::balancer`] and [`crate::proxy`].
 
 use std::collections::BTreeMap;
@@ -28,6 +30,7 @@ use crate::connection::{self, Connection, Dial, tcp};
 use crate::tls;
 
 mod learn;
+mod loss;
 mod timeouts;
 
 use timeouts::Timeouts;
@@ -109,6 +112,8 @@ struct Master {
     unlisted_since: Option<Instant>,
     /// What hung on it when it was found dead has been cut.
     was_cut: bool,
+    /// The last TCP handshake of a probe succeeded. The kernel completes it however busy the master is.
+    is_reachable: bool,
     life: CancellationToken,
     /// Ends the probing of a master that left.
     removed: CancellationToken,
@@ -282,7 +287,11 @@ impl Masters {
         is_dead: bool,
     ) -> Result<Reply, connection::Error> {
         let begun = Instant::now();
-        let socket = timeout(timeouts.dial(is_dead), self.dial()(address)).await.map_err(io::Error::from)??;
+        let dialed = timeout(timeouts.dial(is_dead), self.dial()(address)).await.map_err(io::Error::from).flatten();
+        if let Some(master) = self.shared.table.lock().masters.get_mut(&address) {
+            master.is_reachable = dialed.is_ok();
+        }
+        let socket = dialed?;
         let deadline = Instant::now() + timeouts.first_request(begun.elapsed(), is_dead);
         let open = Connection::over(socket, address, self.server_name(), tls::speaking(&self.tls(), b"http/1.1"));
         ask(timeout_at(deadline, open).await.map_err(io::Error::from)??, deadline).await
@@ -374,6 +383,7 @@ impl Master {
             unready_since: None,
             unlisted_since: None,
             was_cut: false,
+            is_reachable: false,
             life: CancellationToken::new(),
             removed: CancellationToken::new(),
             probe_now: Arc::new(Notify::new()),

@@ -2,8 +2,8 @@
 //!
 //! TLS passes through, so the proxy sees neither certificates nor requests. It guarantees only that a new connection
 //! reaches a live master. The client's bytes are buffered until the master's first byte arrives, so that an interrupted
-//! handshake can be replayed to the next master. Connections to a dead master are closed, so that kubectl fails or
-//! retries immediately instead of hanging.
+//! handshake can be replayed to the next master. Connections to a lost master are closed, so that kubectl fails or
+//! retries instead of hanging. A master that is only slow keeps them for a while: see [`Masters::lost`].
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -63,7 +63,9 @@ async fn serve(mut client: TcpStream, trust: Trust, masters: Masters) {
                 trust.grant();
                 tokio::select! {
                     _moved = copy_bidirectional(&mut client, &mut server) => {}
-                    () = choice.life.cancelled() => {}
+                    () = masters.lost(&choice) => {
+                        tracing::info!(master = %choice.address, "closed a connection: its master is lost");
+                    }
                 }
                 return;
             }

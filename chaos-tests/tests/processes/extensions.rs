@@ -6,11 +6,7 @@ mod server;
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use chaos_tests::{
-    Cluster,
-    cluster::{Kubectl, TIMEOUT},
-    command::run,
-};
+use chaos_tests::{Cluster, cluster::TIMEOUT};
 use k8s_openapi::ByteString;
 use kube::Client;
 use nix::{
@@ -34,12 +30,9 @@ async fn webhooks_and_an_aggregated_server_outlive_the_leader_and_a_pod() {
         return server::run().await;
     }
     let cluster = Cluster::up(program(), &["--masters", "3", "--workers", "2"]);
-    // Not through the local proxy, which closes its connections to a master that is slow on a busy machine.
-    let kubectl = cluster.kubectl("kubectl").against("m1");
-    let manifest = cluster.dir().with_file_name("extensions.yaml");
-    fs::write(&manifest, objects(&cluster)).expect("the manifest is written");
-    succeeds(&kubectl, &format!("apply --server-side --validate=false -f {}", manifest.display()));
-    succeeds(&kubectl, "rollout status daemonset/extension --timeout=120s");
+    let kubectl = cluster.kubectl("kubectl");
+    kubectl.with_input("create --validate=false -f -", &objects(&cluster));
+    kubectl.ok("rollout status daemonset/extension --timeout=120s");
     let mut masters = Vec::new();
     for (name, _) in cluster.masters() {
         masters.push((kube_rs::client_of(&cluster, &name).await, name));
@@ -48,18 +41,12 @@ async fn webhooks_and_an_aggregated_server_outlive_the_leader_and_a_pod() {
     for (client, _) in &masters {
         pods = both_pods_serve(client).await;
     }
-    eventually(TIMEOUT, async || {
-        let error = create(&masters[0].0, "forbidden").await.expect_err("the validating webhook denies it");
-        if error.contains("denied the request: this address is forbidden") { Ok(()) } else { Err(error) }
-    })
-    .await;
-    let hosts = succeeds(&kubectl, "-n doomed get widgets.v1.example.com -o jsonpath={.items[*].spec.address}");
+    let denied = create(&masters[0].0, "forbidden").await.expect_err("the validating webhook denies it");
+    assert!(denied.contains("denied the request: this address is forbidden"), "{denied}");
+    let hosts = kubectl.ok("-n doomed get widgets.v1.example.com -o jsonpath={.items[*].spec.address}");
     assert!(hosts.starts_with("near"), "{hosts}");
-    eventually_blocking(TIMEOUT, || {
-        let said = run(&mut kubectl.command(&format!("get --raw {GREETING} --as alice")));
-        if said.err.contains("orbidden") { Ok(()) } else { Err(said.all()) }
-    });
-    assert_eq!(succeeds(&kubectl, "get greeting hi --as bob --as-group system:masters -o jsonpath={.user}"), "bob");
+    assert!(kubectl.fails(&format!("get --raw {GREETING} --as alice")).contains("orbidden"));
+    assert_eq!(kubectl.ok("get greeting hi --as bob --as-group system:masters -o jsonpath={.user}"), "bob");
 
     let leader = cluster.leader();
     cluster.signal(&leader, "server", Signal::SIGKILL);
@@ -77,22 +64,13 @@ async fn webhooks_and_an_aggregated_server_outlive_the_leader_and_a_pod() {
     }
 
     // With the extension uninstalled, its objects must not keep their namespace.
-    let survivor = kubectl.against(&masters[0].1);
-    succeeds(&survivor, "delete service/extension --wait=false --ignore-not-found");
+    kubectl.ok("delete service/extension --wait=false");
     eventually(TIMEOUT, async || match request(&masters[0].0, "GET", WIDGETS, None).await {
         Err(error) if error.contains("conversion webhook") => Ok(()),
         other => Err(format!("{other:?}")),
     })
     .await;
-    succeeds(&survivor, "delete namespace doomed --timeout=60s --ignore-not-found");
-}
-
-/// Repeats a command until it succeeds, and returns its output.
-fn succeeds(kubectl: &Kubectl, words: &str) -> String {
-    eventually_blocking(TIMEOUT * 2, || {
-        let said = run(&mut kubectl.command(words));
-        if said.success { Ok(said.out) } else { Err(format!("kubectl {words}: {}", said.all())) }
-    })
+    kubectl.ok("delete namespace doomed --timeout=60s");
 }
 
 /// Waits until both pods have admitted a Widget and served a greeting through this master, and returns their names.

@@ -86,6 +86,11 @@ impl Master {
     pub(crate) fn freeze(&self) {
         self.frozen.send_replace(true);
     }
+
+    /// As `kill -CONT` does.
+    pub(crate) fn thaw(&self) {
+        self.frozen.send_replace(false);
+    }
 }
 
 fn router(

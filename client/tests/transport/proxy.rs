@@ -1,4 +1,4 @@
-//! The TCP proxy: a connection reaches a live master, and is closed when that master dies.
+//! The TCP proxy: a connection reaches a live master, and is closed when that master dies, but not when it is slow.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use client::Masters;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::sync::CancellationToken;
@@ -60,6 +60,32 @@ async fn connections_reach_a_living_master_and_are_cut_from_a_dead_one() {
     timeout(TIMEOUT, stream.read_to_end(&mut rest)).await.unwrap().ok();
     stop.cancel();
     timeout(TIMEOUT, running).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_connection_outlasts_a_stall_of_its_master_and_new_ones_go_elsewhere() {
+    let authority = Authority::new();
+    let masters = [Master::start(&authority).await, Master::start(&authority).await];
+    let stop = CancellationToken::new();
+    let addresses = masters.iter().map(|master| master.address).collect();
+    let known = Masters::start(addresses, authority.client(), stop.clone());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let proxy = listener.local_addr().unwrap();
+    tokio::spawn(client::proxy::run(listener, known.clone(), None, stop.clone()));
+
+    let mut stream = connect(&authority, proxy).await;
+    let first = name(&mut stream).await;
+    let choice = known.pick(Instant::now() + TIMEOUT).await.unwrap();
+    assert_eq!(choice.address, first);
+    let slow = masters.iter().find(|master| master.address == first).unwrap();
+    slow.freeze();
+    let stall = async {
+        timeout(TIMEOUT, choice.life.cancelled()).await.expect("it misses two probes");
+        assert_ne!(name(&mut connect(&authority, proxy).await).await, first);
+        slow.thaw();
+    };
+    assert_eq!(tokio::join!(name(&mut stream), stall).0, first, "the request in flight gets its response");
+    stop.cancel();
 }
 
 #[tokio::test]

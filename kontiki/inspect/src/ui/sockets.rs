@@ -7,6 +7,7 @@ use std::{sync::Arc, time::Duration};
 use axum::{body::Body, response::Response};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::{Bytes, BytesMut};
+use client::masters::Choice;
 use futures_util::{SinkExt as _, StreamExt as _};
 use http::{HeaderMap, HeaderValue, StatusCode, header, request::Parts};
 use http_body_util::BodyExt as _;
@@ -22,7 +23,6 @@ use tokio_tungstenite::{
         protocol::{CloseFrame, Role, WebSocketConfig, frame::coding::CloseCode},
     },
 };
-use tokio_util::sync::CancellationToken;
 
 use super::{Ui, forward};
 use crate::any_kind::{Api, Failure, JSON};
@@ -101,8 +101,11 @@ async fn carry(api: &Api, parts: &Parts, protocol: &'static str, kind: Kind, mut
     if kind == Kind::Exec {
         let late = |_| Failure::unavailable("the master does not respond");
         match timeout(EXEC_TIMEOUT, exec(api, target, &parts.headers, protocol)).await.map_err(late).flatten() {
-            Ok((mut master, life)) => {
-                life.run_until_cancelled(tokio::io::copy_bidirectional(&mut page, &mut master)).await;
+            Ok((mut master, choice)) => {
+                tokio::select! {
+                    _moved = tokio::io::copy_bidirectional(&mut page, &mut master) => {}
+                    () = api.masters().lost(&choice) => {}
+                }
                 return;
             }
             Err(failure) => result = Err(failure),
@@ -135,13 +138,13 @@ fn error_message(kind: Kind, failure: &Failure) -> Message {
     }
 }
 
-/// A WebSocket to a master, whose frames can be copied, and what tells that this master is dead.
+/// A WebSocket to a master, whose frames can be copied, and which master that is.
 async fn exec(
     api: &Api,
     target: &str,
     headers: &HeaderMap,
     protocol: &'static str,
-) -> Result<(TokioIo<Upgraded>, CancellationToken), Failure> {
+) -> Result<(TokioIo<Upgraded>, Choice), Failure> {
     let master = api.masters().pick(Instant::now() + EXEC_TIMEOUT / 3).await.map_err(Failure::unavailable)?;
     let handshake = [header::CONNECTION, header::UPGRADE, header::SEC_WEBSOCKET_KEY, header::SEC_WEBSOCKET_VERSION];
     let mut headers = forward::keep(headers, &handshake);
@@ -152,7 +155,7 @@ async fn exec(
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         return Err(Failure::of(response).await);
     }
-    Ok((TokioIo::new(hyper::upgrade::on(response).await.map_err(Failure::unavailable)?), master.life))
+    Ok((TokioIo::new(hyper::upgrade::on(response).await.map_err(Failure::unavailable)?), master))
 }
 
 /// Sends the response to a GET, until it ends or the page closes the socket.

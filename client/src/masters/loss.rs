@@ -1,0 +1,92 @@
+//! Tells a master that is lost from one that is slow, for connections whose requests nobody can repeat (docs/decisions/0080).
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::{Choice, Health, Masters, PROBE_PERIOD, Table};
+
+/// How long a slow master keeps such connections after [`Choice::life`] has ended. A master that runs ends a write within this time.
+const GRACE: Duration = Duration::from_secs(5);
+
+/// What has become of a master whose [`Choice::life`] ended.
+#[derive(Debug)]
+enum Verdict {
+    /// It is ready again, with this life.
+    Recovered(CancellationToken),
+    /// Its machine accepts connections, and it may still finish its requests.
+    Slow,
+    /// No other master is ready either, so closing gains nothing.
+    NoAlternative,
+    /// It cannot be reached, has no quorum, or has left the cluster.
+    Lost,
+}
+
+impl Masters {
+    /// Returns when a connection to this master is to be closed although its client cannot repeat what is in flight.
+    ///
+    /// That is when [`Choice::life`] ends if the master cannot be reached or has no quorum. One that is only slow or not ready gets
+    /// five more seconds to recover, in which another master must be ready.
+    pub async fn lost(&self, choice: &Choice) {
+        // Counted in pauses, so that a stall of this process is not held against the master.
+        let (mut life, mut waited) = (choice.life.clone(), Duration::ZERO);
+        loop {
+            life.cancelled().await;
+            let verdict = self.shared.table.lock().verdict(choice.address);
+            match verdict {
+                Verdict::Recovered(next) => (life, waited) = (next, Duration::ZERO),
+                Verdict::NoAlternative => waited = Duration::ZERO,
+                Verdict::Slow if waited < GRACE => waited += PROBE_PERIOD,
+                Verdict::Slow | Verdict::Lost => return,
+            }
+            sleep(PROBE_PERIOD).await;
+        }
+    }
+}
+
+impl Table {
+    fn verdict(&self, address: SocketAddr) -> Verdict {
+        let Some(master) = self.masters.get(&address) else { return Verdict::Lost };
+        match master.health {
+            Health::Ready => Verdict::Recovered(master.life.clone()),
+            _ if !self.masters.values().any(|other| other.health == Health::Ready) => Verdict::NoAlternative,
+            Health::Leaderless => Verdict::Lost,
+            Health::Dead if !master.is_reachable => Verdict::Lost,
+            Health::Dead | Health::Suspect | Health::Unready | Health::Unknown => Verdict::Slow,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::masters::Master;
+
+    #[test]
+    fn only_an_unreachable_or_leaderless_master_is_lost_at_once() {
+        let address = |n: u8| SocketAddr::from(([127, 0, 0, n], 6443));
+        let cases = [
+            (Health::Dead, false, Health::Ready, "Lost"),
+            (Health::Leaderless, true, Health::Ready, "Lost"),
+            (Health::Dead, true, Health::Ready, "Slow"),
+            (Health::Unready, true, Health::Ready, "Slow"),
+            (Health::Suspect, false, Health::Ready, "Slow"),
+            (Health::Dead, false, Health::Dead, "NoAlternative"),
+            (Health::Leaderless, true, Health::Leaderless, "NoAlternative"),
+            (Health::Ready, true, Health::Dead, "Recovered"),
+        ];
+        for (health, is_reachable, other, expected) in cases {
+            let mut table = Table::default();
+            table.masters.insert(address(1), Master { health, is_reachable, ..Master::new() });
+            table.masters.insert(address(2), Master { health: other, ..Master::new() });
+            let verdict = format!("{:?}", table.verdict(address(1)));
+            assert!(
+                verdict.starts_with(expected),
+                "{health:?}, reachable: {is_reachable}, other: {other:?}: {verdict}"
+            );
+            assert!(matches!(table.verdict(address(3)), Verdict::Lost), "it has left the cluster");
+        }
+    }
+}
