@@ -6,6 +6,7 @@
 
 pub(crate) mod master;
 mod network;
+mod slow_disk;
 mod users;
 
 use std::{
@@ -198,8 +199,8 @@ fn masters<'a>(sim: &mut Sim<'a>, rng: &Rng, planted: Option<Planted>) -> Vec<Ma
     machines
 }
 
-/// Runs one seed. An error names what was violated.
-fn run(seed: u64, planted: Option<Planted>) -> Result<Report, String> {
+/// A cluster in which all masters vote.
+fn start<'a>(seed: u64, planted: Option<Planted>) -> Result<Run<'a>, String> {
     let rng = Rng::new(seed);
     let mut builder = turmoil::Builder::new();
     builder.rng_seed(rng.bits()).simulation_duration(LONGEST).tcp_capacity(SEGMENTS).enable_random_order();
@@ -208,7 +209,12 @@ fn run(seed: u64, planted: Option<Planted>) -> Result<Report, String> {
     let machines = masters(&mut sim, &rng, planted);
     let mut run = Run { sim, rng, machines };
     run.until(CREATION, "all masters vote", Run::all_vote)?;
+    Ok(run)
+}
 
+/// Runs one seed. An error names what was violated.
+fn run(seed: u64, planted: Option<Planted>) -> Result<Report, String> {
+    let mut run = start(seed, planted)?;
     let (seen, stop_writers, stop_watchers) = (Seen::default(), CancellationToken::new(), CancellationToken::new());
     for id in 0..WRITERS {
         run.sim.client(format!("writer-{id}"), users::write(id, seen.clone(), stop_writers.clone()));

@@ -42,7 +42,7 @@ pub(crate) static AUTHORITIES: LazyLock<Authorities> =
 #[derive(Clone)]
 pub(crate) struct Machine {
     pub(crate) id: u64,
-    disk: Platter,
+    pub(super) disk: Platter,
     rng: Rng,
     planted: Option<Planted>,
     certificates: Arc<Certificates>,

@@ -22,7 +22,7 @@ use super::{
 };
 
 const CONFIG_MAPS: Resource = Resource::new("", "v1", "configmaps");
-const PATH: &str = "/api/v1/namespaces/default/configmaps";
+pub(super) const PATH: &str = "/api/v1/namespaces/default/configmaps";
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -65,15 +65,19 @@ fn address(id: u64) -> SocketAddr {
 }
 
 /// A client of these masters; it ends with the token.
-fn kube(masters: impl IntoIterator<Item = u64>, stop: &CancellationToken) -> kube::Client {
-    let identity = Some((ADMINISTRATOR.cert.as_bytes(), ADMINISTRATOR.key.as_bytes()));
-    let tls = client::tls::client_config(AUTHORITIES.cluster.cert().as_bytes(), identity).expect("a configuration");
-    let addresses = masters.into_iter().map(address).collect();
-    let masters = Masters::start_over(Arc::new(dial), addresses, tls, stop.clone());
-    kube_client::over_balancer(Balancer::new(masters), "user")
+pub(super) fn kube(seeds: impl IntoIterator<Item = u64>, stop: &CancellationToken) -> kube::Client {
+    kube_client::over_balancer(Balancer::new(masters(seeds, stop)), "user")
 }
 
-async fn send(client: &kube::Client, method: Method, path: &str, body: &Value) -> Result<Value, String> {
+/// Probes these masters, and those that they tell of, until the token is cancelled.
+pub(super) fn masters(seeds: impl IntoIterator<Item = u64>, stop: &CancellationToken) -> Masters {
+    let identity = Some((ADMINISTRATOR.cert.as_bytes(), ADMINISTRATOR.key.as_bytes()));
+    let tls = client::tls::client_config(AUTHORITIES.cluster.cert().as_bytes(), identity).expect("a configuration");
+    let addresses = seeds.into_iter().map(address).collect();
+    Masters::start_over(Arc::new(dial), addresses, tls, stop.clone())
+}
+
+pub(super) async fn send(client: &kube::Client, method: Method, path: &str, body: &Value) -> Result<Value, String> {
     let kind = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
     let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
     let request = Request::builder().method(method).uri(path).header(header::CONTENT_TYPE, kind).body(body);

@@ -35,6 +35,7 @@ use crate::{
         View,
         watch::{WatchRange, WatchStream},
     },
+    storage::wal::SLOW_FLUSH,
 };
 
 /// A running member. Clones are the same member.
@@ -257,6 +258,12 @@ impl Store {
     /// Whether this member is running and in contact with a quorum: see [`Store::quorum`].
     pub fn has_quorum(&self) -> bool {
         !self.inner.replica.shutdown.is_cancelled() && *self.quorum().borrow()
+    }
+
+    /// Whether this member's disk holds up its requests, while another member's is at least four times as fast.
+    pub fn lags_on_its_disk(&self) -> bool {
+        let replica = &self.inner.replica;
+        replica.wal.is_stalled() && replica.peers.latency.fastest_flush().is_some_and(|flush| flush * 4 <= SLOW_FLUSH)
     }
 
     /// What this member says about itself.

@@ -122,6 +122,11 @@ impl Latency {
         self.state.lock().peers.get(&id)?.round_trip()
     }
 
+    /// The typical flush of the other member whose disk is fastest, among those that have responded lately.
+    pub(crate) fn fastest_flush(&self) -> Option<Duration> {
+        self.state.lock().peers.values().filter(|peer| peer.round_trip().is_some()).map(|peer| peer.flush).min()
+    }
+
     /// How long the member has not responded to probes; `None` before the first is sent.
     pub(crate) fn silence(&self, id: u64) -> Option<Duration> {
         Some(self.state.lock().peers.get(&id)?.heard.elapsed())

@@ -24,7 +24,7 @@ mod segment;
 mod writer;
 
 pub(crate) use crate::error::wal::WalError;
-pub(crate) use latency::Flushes;
+pub(crate) use latency::{Flushes, SLOW_FLUSH};
 pub(crate) use record::{Entry, EntryKind, Position, Vote};
 pub(crate) use recovery::salvage::{Part, salvage};
 
@@ -140,7 +140,10 @@ impl Wal {
     pub(crate) async fn save_vote(&self, vote: Vote) -> io::Result<()> {
         let (done, durable) = oneshot::channel();
         self.submit(Job::Vote { vote, done }).await?;
-        durable.await.map_err(|_| stopped())??;
+        self.shared.latency.set_voting(true);
+        let saved = durable.await;
+        self.shared.latency.set_voting(false);
+        saved.map_err(|_| stopped())??;
         self.shared.index.lock().vote = Some(vote);
         Ok(())
     }
@@ -237,6 +240,11 @@ impl Wal {
     /// How long the flush under way has taken so far; zero when there is none.
     pub(crate) fn fsync_pending(&self) -> Duration {
         self.shared.latency.pending()
+    }
+
+    /// Whether slow flushes have followed each other for long, or hold up a vote: nothing is applied until that is durable.
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.shared.latency.is_stalled()
     }
 
     /// Writes what is queued and ends the thread. Later calls fail.

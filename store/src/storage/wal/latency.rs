@@ -10,6 +10,10 @@ use tokio::time::Instant;
 const SAMPLES: usize = 512;
 /// The flushes that count as recent.
 const RECENT: usize = 9;
+/// A flush of this length is slow.
+pub(crate) const SLOW_FLUSH: Duration = Duration::from_millis(400);
+/// Consecutive slow flushes of this length in all are a stall.
+const STALL: Duration = Duration::from_secs(1);
 
 /// How a disk has been doing. Members send it to each other as JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +34,24 @@ struct Samples {
     next: usize,
     started: Option<Instant>,
     ended: Option<Instant>,
+    slow: Option<SlowRun>,
+    /// A vote waits for the disk.
+    is_voting: bool,
+}
+
+/// The last flushes, all of them slow.
+#[derive(Clone, Copy)]
+struct SlowRun {
+    total: Duration,
+    /// A flush that begins later does not belong to it: the disk was idle for longer than its last flush took.
+    until: Instant,
+}
+
+impl Samples {
+    /// The total of the slow flushes that one which begins at `start` continues.
+    fn slow_before(&self, start: Instant) -> Duration {
+        self.slow.filter(|run| start <= run.until).map_or(Duration::ZERO, |run| run.total)
+    }
 }
 
 /// A ring of durations, and all of them in a histogram.
@@ -60,6 +82,8 @@ impl Latency {
         let ended = Instant::now();
         samples.ended = Some(ended);
         let taken = ended - started;
+        let total = samples.slow_before(started) + taken;
+        samples.slow = (taken >= SLOW_FLUSH).then(|| SlowRun { total, until: ended + taken });
         self.histogram.observe(taken.as_secs_f64());
         let micros = u32::try_from(taken.as_micros()).unwrap_or(u32::MAX);
         if samples.micros.len() < SAMPLES {
@@ -78,6 +102,18 @@ impl Latency {
 
     pub(super) fn pending(&self) -> Duration {
         self.samples.lock().started.map_or(Duration::ZERO, |started| started.elapsed())
+    }
+
+    pub(super) fn set_voting(&self, is_voting: bool) {
+        self.samples.lock().is_voting = is_voting;
+    }
+
+    /// Whether slow flushes have followed each other for long, or hold up a vote.
+    pub(super) fn is_stalled(&self) -> bool {
+        let (samples, now) = (self.samples.lock(), Instant::now());
+        let start = samples.started.unwrap_or(now);
+        let pending = Some(now - start).filter(|pending| *pending >= SLOW_FLUSH).unwrap_or_default();
+        samples.slow_before(start) + pending >= if samples.is_voting { SLOW_FLUSH } else { STALL }
     }
 
     pub(super) fn flushes(&self, assumed: Duration) -> Flushes {
@@ -104,5 +140,36 @@ impl Latency {
         let rank = (micros.len() * 99 / 100).min(micros.len() - 1);
         let (_, value, _) = micros.select_nth_unstable(rank);
         Duration::from_micros(u64::from(*value))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stall_spans_consecutive_slow_flushes() {
+        // Flushes and the pause after each, in milliseconds.
+        type Steps = &'static [(u64, u64)];
+        let cases: [(Steps, bool, bool, &str); 7] = [
+            (&[(900, 500)], false, false, "one slow flush"),
+            (&[(500, 0), (500, 10)], false, true, "two in a row"),
+            (&[(500, 600), (500, 10)], false, false, "with a pause between them"),
+            (&[(500, 0), (500, 600)], false, false, "idle since"),
+            (&[(900, 0), (900, 0), (5, 0)], false, false, "fast again"),
+            (&[(500, 0)], true, true, "a vote waits"),
+            (&[(300, 0), (300, 0), (300, 0), (300, 0)], true, false, "none is slow"),
+        ];
+        for (steps, is_voting, expected, what) in cases {
+            let latency = Latency::default();
+            latency.set_voting(is_voting);
+            for (flush, pause) in steps {
+                latency.begin();
+                tokio::time::advance(Duration::from_millis(*flush)).await;
+                latency.end();
+                tokio::time::advance(Duration::from_millis(*pause)).await;
+            }
+            assert_eq!(latency.is_stalled(), expected, "{what}");
+        }
     }
 }
