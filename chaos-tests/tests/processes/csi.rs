@@ -11,9 +11,13 @@ use chaos_tests::{
     cluster::{Kubectl, TIMEOUT},
     command::{run, succeed},
 };
+use nix::sys::signal::{Signal, kill};
 use testing::eventually_blocking;
 
-use crate::program;
+use crate::{
+    program,
+    without_masters::{logged, process, started},
+};
 use driver::Driver;
 
 const OBJECTS: &str = r#"
@@ -65,7 +69,8 @@ fn create_pod(kubectl: &Kubectl, name: &str, source: &str) {
     let pod = format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}}}\nspec: {{nodeName: w1, terminationGracePeriodSeconds: 1, \
          securityContext: {{fsGroup: 2000}}, volumes: [{{name: v, {source}}}], \
-         containers: [{{name: c, image: 'kontiki.io/demo:1', volumeMounts: [{{name: v, mountPath: /v}}]}}]}}"
+         containers: [{{name: c, image: 'kontiki.io/demo:1', env: [{{name: WHO, value: {name}}}], \
+         volumeMounts: [{{name: v, mountPath: /v}}]}}]}}"
     );
     kubectl.with_input("create -f -", &pod);
 }
@@ -196,6 +201,29 @@ impl Scene<'_> {
         assert_eq!([&publish.map(8)["csi.storage.k8s.io/ephemeral"], &publish.map(7)["password"]], ["true", "made-up"]);
         assert_eq!(publish.number(6), 1, "read-only");
     }
+
+    /// A mount that is there serves a restarted container, and no new one is made.
+    fn goes_on_without_a_master(&self) {
+        // When a later pod has come and gone, the checkpoint has all of this one.
+        create_pod(&self.kubectl, "later", "emptyDir: {}");
+        let uid = self.kubectl.ok("get pod later -o jsonpath={.metadata.uid}");
+        let record = self.cluster.host_dir("w1", "agent").join(format!("state/checkpoint/pod-{uid}"));
+        eventually_blocking(TIMEOUT, || record.exists().then_some(()).ok_or("not recorded"));
+        self.kubectl.ok("delete pod later");
+        eventually_blocking(TIMEOUT, || (!record.exists()).then_some(()).ok_or("still recorded"));
+        self.cluster.signal("m1", "server", Signal::SIGKILL);
+        succeed(&mut self.cluster.chaos(&["kill", "w1"]));
+        let former = started(self.cluster, "inline", None);
+        kill(former, Signal::SIGKILL).expect("the container is killed");
+        self.restart();
+        let pid = started(self.cluster, "inline", Some(former));
+        assert_eq!(fs::read_to_string(format!("/proc/{pid}/root/v/rows")).expect("the data"), "42");
+
+        self.cluster.power_off_keeping_run_dir("w1");
+        self.cluster.power_on("w1");
+        logged(self.cluster, &["inline", "may be in use on another node"]);
+        assert_eq!((process(self.cluster, "inline"), self.calls()), (None, String::new()));
+    }
 }
 
 #[test]
@@ -220,6 +248,8 @@ fn a_csi_driver_gets_its_calls_in_order_whenever_the_agent_is_killed() {
     scene.unmounts_and_detaches();
     scene.publishes_an_inline_volume();
     assert_eq!(scene.driver.seen().violations, Vec::<String>::new());
+
+    scene.goes_on_without_a_master();
 
     cluster.kontiki("down", &[]);
     assert_eq!(fs::read_to_string(&rows).expect("nothing is deleted through a mount"), "42");

@@ -29,7 +29,7 @@ const STARTED: [&str; 3] = ["web", "guarded", "willing-0"];
 const HELD: [&str; 3] = ["db-0", "fenced", "single"];
 
 /// The process of the pod with this name.
-fn process(cluster: &Cluster, pod: &str) -> Option<Pid> {
+pub(crate) fn process(cluster: &Cluster, pod: &str) -> Option<Pid> {
     let (tag, variable) = (cluster.tag(), format!("WHO={pod}\0"));
     let has = |pid: &i32, file: &str, text: &str| {
         fs::read(format!("/proc/{pid}/{file}")).is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains(text))
@@ -39,13 +39,13 @@ fn process(cluster: &Cluster, pod: &str) -> Option<Pid> {
 }
 
 #[track_caller]
-fn started(cluster: &Cluster, pod: &str, not_as: Option<Pid>) -> Pid {
+pub(crate) fn started(cluster: &Cluster, pod: &str, not_as: Option<Pid>) -> Pid {
     let found = || process(cluster, pod).filter(|pid| Some(*pid) != not_as);
     eventually_blocking(TIMEOUT, || found().ok_or(format!("{pod} does not run")))
 }
 
 #[track_caller]
-fn logged(cluster: &Cluster, texts: &[&str]) {
+pub(crate) fn logged(cluster: &Cluster, texts: &[&str]) {
     eventually_blocking(TIMEOUT, || {
         let log = fs::read_to_string(cluster.dir().join("hosts/w1/agent.log")).expect("the agent's log");
         let has_line = log.lines().any(|line| texts.iter().all(|text| line.contains(text)));

@@ -251,4 +251,18 @@ mod tests {
             assert_eq!(check_affinity(&spec, Some(&node)).is_ok(), fits);
         }
     }
+
+    #[test]
+    fn only_local_and_shared_volumes_are_mounted_without_a_master() {
+        let nfs = |mode| json!({ "nfs": { "server": "files", "path": "/" }, "accessModes": [mode] });
+        let csi =
+            |driver| json!({ "csi": { "driver": driver, "volumeHandle": "a" }, "accessModes": ["ReadWriteMany"] });
+        let iscsi = json!({ "iscsi": { "iqn": "a", "lun": 0, "targetPortal": "disks" } });
+        let safe = [nfs("ReadWriteMany"), csi(client::local_storage::DRIVER), json!({ "local": { "path": "/data" } })];
+        let is_safe = |source| {
+            is_safe_alone(&VolumeSpec { source: serde_json::from_value(source).unwrap(), ..VolumeSpec::default() })
+        };
+        assert_eq!(safe.map(is_safe), [true; 3]);
+        assert_eq!([nfs("ReadWriteOnce"), csi("disk.example.com"), iscsi].map(is_safe), [false; 3]);
+    }
 }
