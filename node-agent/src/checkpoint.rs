@@ -1,6 +1,6 @@
 //! The node's last known job, on its disk: the lists that it follows, its pods, and what each pod has read from the API.
 //!
-//! Nothing is read from it while a master responds, except a status that could not be reported. See docs/decisions/0077.
+//! It is used only while contact with the masters is lost, except for the last status of a pod. See docs/decisions/0077.
 
 mod directory;
 mod file;
@@ -60,7 +60,7 @@ impl Checkpoint {
 
     /// Writes changes until it is dropped.
     pub(crate) async fn keep(self) {
-        self.directory.keep().await;
+        self.directory.keep(&self.contact).await;
     }
 
     /// Writes all changes now.
@@ -146,7 +146,8 @@ impl Checkpoint {
             },
         };
         match result {
-            Err(error) if error.is_unavailable() => self.get(uid, name).await.ok_or(error),
+            Err(error) if error.is_unavailable() && self.contact.is_lost() => self.get(uid, name).await.ok_or(error),
+            Err(error) if error.is_unavailable() => Err(error),
             Ok(value) if wanted(&value) => {
                 self.put(uid, name, &value);
                 Ok(value)

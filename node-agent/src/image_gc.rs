@@ -11,6 +11,7 @@ use node_agent_runtime::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
+use crate::pod::table::PodTable;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// Above this share of the disk in use, images are collected; well before the disk counts as under pressure.
@@ -22,6 +23,7 @@ pub(crate) struct Inputs {
     pub(crate) config: Arc<Config>,
     pub(crate) runtime: Runtime,
     pub(crate) images: Images,
+    pub(crate) table: PodTable,
 }
 
 /// Looks at the disk once a minute until `shutdown`.
@@ -55,6 +57,11 @@ fn in_use(inputs: &Inputs) -> HashSet<String> {
     for sandbox in inputs.runtime.pods() {
         ids.extend(mounted_images(&inputs.config.pod_dir(&sandbox.spec.uid)));
         ids.extend(sandbox.containers.into_iter().map(|record| record.image_id));
+    }
+    // A pod that waits for a master after a reboot has no sandbox.
+    for entry in inputs.table.all().iter().filter(|entry| !entry.is_finished()) {
+        let lists = entry.pod.status.iter().flat_map(|it| [&it.container_statuses, &it.init_container_statuses]);
+        ids.extend(lists.flatten().flatten().map(|container| container.image_id.clone()));
     }
     ids
 }

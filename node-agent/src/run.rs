@@ -207,7 +207,12 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
 /// Starts what measures the node's resources and keeps them from running out.
 fn start_housekeeping(tasks: &mut Tasks, context: &Context, log_limits: retention::Limits) -> Arc<Sampler> {
     let Context { config, runtime, table, recorder, amounts, .. } = context;
-    let images = image_gc::Inputs { config: config.clone(), runtime: runtime.clone(), images: context.images.clone() };
+    let images = image_gc::Inputs {
+        config: config.clone(),
+        runtime: runtime.clone(),
+        images: context.images.clone(),
+        table: table.clone(),
+    };
     tasks.spawn("image gc", image_gc::run(images.clone(), tasks.stop_token()));
     let logs = retention::Inputs {
         limits: log_limits,

@@ -17,11 +17,12 @@ use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 
 use super::file::{self, Entries, Key, UNFINISHED};
+use crate::contact::Contact;
 
 /// Changes are collected for this long.
 const DELAY: Duration = Duration::from_millis(300);
 /// A large file that keeps changing is written less often, to spare the disk.
-const BYTES_PER_SECOND: u32 = 256 << 10;
+const BYTES_PER_SECOND: u32 = 64 << 10;
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// After a write has failed.
 const RETRY: Duration = Duration::from_secs(10);
@@ -48,6 +49,15 @@ impl Changes {
         }
         entries
     }
+}
+
+/// Which files are written although they should pause.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Hurry {
+    None,
+    /// Those whose last write has succeeded.
+    Sound,
+    All,
 }
 
 #[derive(Default)]
@@ -137,30 +147,31 @@ impl Directory {
         read.await.unwrap_or_default()
     }
 
-    /// Runs until it is dropped.
-    pub(super) async fn keep(self: Arc<Self>) {
+    /// Runs until it is dropped. Once contact is lost nothing is delayed: what is on disk then may have to last.
+    pub(super) async fn keep(self: Arc<Self>, contact: &Contact) {
         loop {
             if self.changes.lock().is_empty() {
                 self.changed.notified().await;
             }
             tokio::time::sleep(DELAY).await;
-            let this = self.clone();
-            spawn_blocking(move || this.write_all(false)).await.ok();
+            let (this, hurry) = (self.clone(), if contact.is_lost() { Hurry::Sound } else { Hurry::None });
+            spawn_blocking(move || this.write_all(hurry)).await.ok();
         }
     }
 
     pub(super) async fn flush(self: &Arc<Self>) {
         let this = self.clone();
-        spawn_blocking(move || this.write_all(true)).await.ok();
+        spawn_blocking(move || this.write_all(Hurry::All)).await.ok();
     }
 
-    fn write_all(&self, is_last: bool) {
+    fn write_all(&self, hurry: Hurry) {
         let files: Vec<String> = self.changes.lock().keys().cloned().collect();
         let mut has_written = false;
         for file in files {
             let mut writer = self.writer.lock();
-            writer.pauses.retain(|_, until| !is_last && Instant::now() < *until);
-            if !writer.pauses.contains_key(&file) {
+            writer.pauses.retain(|_, until| Instant::now() < *until);
+            let is_hurried = hurry == Hurry::All || (hurry == Hurry::Sound && !writer.failing.contains(&file));
+            if is_hurried || !writer.pauses.contains_key(&file) {
                 has_written |= self.write(&mut writer, file);
             }
         }
@@ -173,6 +184,19 @@ impl Directory {
     fn write(&self, writer: &mut Writer, file: String) -> bool {
         let Some(changes) = self.changes.lock().remove(&file) else { return false };
         let stored = self.key.load(&self.path, &file);
+        match &stored {
+            Err(file::Error::Io(error)) if error.kind() == io::ErrorKind::NotFound => {}
+            // It may pass, as a lack of descriptors does, and the changes alone are not the file.
+            Err(error @ file::Error::Io(_)) if !changes.replaces => {
+                writer.failed(&file, error);
+                self.put_back(file, changes);
+                return false;
+            }
+            Err(error) => {
+                tracing::warn!(%error, file, "a file of the checkpoint is lost, until the agent has read it again")
+            }
+            Ok(_) => {}
+        }
         let (is_unreadable, stored) = (stored.is_err(), stored.unwrap_or_default());
         let entries = changes.apply(&stored);
         if entries == stored && !is_unreadable {
@@ -190,23 +214,33 @@ impl Directory {
                 writer.pauses.extend((file != POLICIES).then(|| (file, Instant::now() + pause.min(PAUSE_MAX))));
             }
             Err(error) => {
-                if writer.failing.is_empty() {
-                    tracing::warn!(%error, file, "cannot write the checkpoint; after a restart this node may need a master");
-                }
-                self.put_back(&file, &entries);
-                writer.failing.insert(file.clone());
-                writer.pauses.insert(file, Instant::now() + RETRY);
+                writer.failed(&file, &error);
+                // An outdated file would be worse than none.
+                fs::remove_file(self.path.join(&file)).ok();
+                let entries = entries.into_iter().map(|(name, value)| (name, Some(value))).collect();
+                self.put_back(file, Changes { replaces: true, entries });
             }
         }
         true
     }
 
-    /// Keeps a file that cannot be written in memory. An outdated one on disk would be worse than none.
-    fn put_back(&self, file: &str, entries: &Entries) {
-        fs::remove_file(self.path.join(file)).ok();
+    /// Keeps changes that could not be written, before those that have come since.
+    fn put_back(&self, file: String, mut changes: Changes) {
         let mut all = self.changes.lock();
-        let entries = all.remove(file).unwrap_or_default().apply(entries);
-        let entries = entries.into_iter().map(|(name, value)| (name, Some(value))).collect();
-        all.insert(file.to_owned(), Changes { replaces: true, entries });
+        let later = all.entry(file).or_default();
+        if !later.replaces {
+            changes.entries.append(&mut later.entries);
+            *later = changes;
+        }
+    }
+}
+
+impl Writer {
+    fn failed(&mut self, file: &str, error: &dyn std::error::Error) {
+        if self.failing.is_empty() {
+            tracing::warn!(%error, file, "cannot update the checkpoint; after a restart this node may need a master");
+        }
+        self.failing.insert(file.to_owned());
+        self.pauses.insert(file.to_owned(), Instant::now() + RETRY);
     }
 }

@@ -90,10 +90,17 @@ async fn the_fixture_of_format_3_opens() {
 async fn a_pod_gets_only_what_it_has_read_and_a_master_has_not_refused() {
     let dir = written().await;
     let checkpoint = open(dir.path(), "n1");
-    assert_eq!(secret(&checkpoint, "u1", Err(error(503))).await.unwrap(), PASSWORD);
-    assert_eq!(secret(&checkpoint, "u2", Err(error(503))).await, None);
+    let while_lost = async |uid| {
+        checkpoint.contact.observe(&Err::<(), _>(error(503)));
+        let last = secret(&checkpoint, uid, Err(error(503))).await;
+        checkpoint.contact.observe(&Ok(()));
+        last
+    };
+    assert_eq!(secret(&checkpoint, "u1", Err(error(503))).await, None, "one failure is no outage");
+    assert_eq!(while_lost("u1").await.unwrap(), PASSWORD);
+    assert_eq!(while_lost("u2").await, None);
     assert_eq!(secret(&checkpoint, "u1", Err(error(403))).await, None);
-    assert_eq!(secret(&checkpoint, "u1", Err(error(503))).await, None);
+    assert_eq!(while_lost("u1").await, None);
     checkpoint.retain_pods(&BTreeSet::new());
     checkpoint.flush().await;
     assert!(!dir.path().join("checkpoint/pod-u1").exists());
@@ -156,4 +163,18 @@ fn a_named_key_is_created_but_never_overwritten() {
     fs::write(&key, "short").unwrap();
     assert!(open(&key).unwrap_err().to_string().contains("32 to 4096 random bytes"));
     assert!(open(&dir.path().join("not-mounted/key")).is_err());
+}
+
+#[tokio::test]
+async fn a_file_that_cannot_be_read_for_a_while_loses_nothing() {
+    let dir = written().await;
+    let (checkpoint, list) = (open(dir.path(), "n1"), dir.path().join("checkpoint/list-services"));
+    let bytes = fs::read(&list).unwrap();
+    fs::remove_file(&list).unwrap();
+    std::os::unix::fs::symlink(&list, &list).unwrap();
+    record(&checkpoint, vec![SourceEvent::Applied(service("new"))]).await;
+    fs::remove_file(&list).unwrap();
+    fs::write(&list, bytes).unwrap();
+    checkpoint.flush().await;
+    assert_eq!(recalled_services(&without_masters(dir.path())).await.unwrap(), ["db", "new", "web"]);
 }

@@ -54,6 +54,8 @@ pub(crate) struct Memory {
     /// The image that each container was last tried with, by name.
     pub(crate) images: BTreeMap<String, String>,
     pub(crate) resize: Resize,
+    /// The pod's object comes from the checkpoint, and may be older than its containers.
+    pub(crate) is_recalled: bool,
     /// Nothing of the pod is left on the node.
     pub(crate) torn_down: bool,
 }

@@ -97,8 +97,7 @@ pub(crate) async fn run(
             Some(_) = worker.stopping.join_next() => {}
             () = tokio::time::sleep(pause) => {}
             () = tokio::time::sleep_until(refresh) => worker.refresh().await,
-            // Tokens may have expired meanwhile.
-            () = contact.found(), if contact.is_lost() => worker.refresh_at = Instant::now(),
+            () = contact.found(), if worker.record.is_outdated => worker.refresh_soon(),
             () = shutdown.cancelled() => return,
         }
     }
@@ -193,7 +192,7 @@ impl Worker {
             stopping: JoinSet::new(),
             turns: BTreeMap::new(),
             volumes: volumes::VolumeState::default(),
-            refresh_at: Instant::now() + if record.lacks_references { Duration::ZERO } else { REFRESH },
+            refresh_at: Instant::now() + if record.references_at.is_some() { Duration::ZERO } else { REFRESH },
             record,
             seen: pod,
             is_judged: false,
@@ -309,6 +308,12 @@ impl Worker {
         let pod = &desired.pod;
         self.reporter.seen(pod);
         self.reporter.is_withheld = desired.is_recalled;
+        // The checkpoint may have missed the pod's end.
+        if std::mem::replace(&mut self.memory.is_recalled, desired.is_recalled)
+            && let Some(ended) = pod.status.as_ref().filter(|listed| status::is_final(listed))
+        {
+            self.status = ended.clone();
+        }
         status::adopt_foreign(&mut self.status, pod.status.as_ref().unwrap_or(&PodStatus::default()));
         let (old, new) = (&self.seen.metadata, &pod.metadata);
         if (&old.labels, &old.annotations) != (&new.labels, &new.annotations) {
@@ -497,11 +502,11 @@ impl Worker {
         self.refresh_at = Instant::now() + REFRESH;
         let pod = self.memory.resize.granted.applied_to(&self.desired.borrow().pod);
         let is_up = self.context.runtime.pod(&self.uid).is_some_and(|sandbox| sandbox.state == SandboxState::Ready);
-        if is_up && self.memory.stopping_since.is_none() && !self.context.contact.is_lost() {
+        if self.context.contact.is_lost() {
+            self.record.is_outdated = true;
+        } else if is_up && self.memory.stopping_since.is_none() {
             self.set_up_volumes(&pod).await;
-            if std::mem::take(&mut self.record.lacks_references) {
-                self.record_references(&pod).await;
-            }
+            self.record_references(&pod).await;
         }
     }
 

@@ -25,15 +25,12 @@ pub(super) async fn run(context: Arc<Context>) {
     }
 }
 
-/// With a master, only a failure is worth hurrying. Without one, the endpoints may also lag behind the pods' objects.
+/// With a master, only a failure is worth hurrying. Without one, the endpoints may differ from the pods' objects too: a
+/// node that shuts down reports its pods as not ready, and does not see the result.
 fn corrections(pods: &[Entry], is_unsettled: bool) -> Corrections {
     let correction = |entry: &Entry| {
         let reported = entry.pod.status.as_ref().filter(|status| !crate::pod::status::is_final(status))?;
-        let is_needed = match (is_ready(reported), is_ready(&entry.status)) {
-            (true, true) => false,
-            (true, false) => true,
-            (false, _) => is_unsettled,
-        };
+        let is_needed = is_unsettled || (is_ready(reported) && !is_ready(&entry.status));
         is_needed.then(|| (PodId::of(crate::pod::uid(&entry.pod)), is_ready(&entry.status)))
     };
     pods.iter().filter(|entry| entry.pod.metadata.deletion_timestamp.is_none()).filter_map(correction).collect()
@@ -50,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_recovery_is_announced_only_without_a_master() {
+    fn readiness_is_announced_only_without_a_master() {
         let status = |ready| json!({ "conditions": [{ "type": "Ready", "status": ready }] });
         let entry = |(uid, reported, own)| Entry {
             pod: serde_json::from_value(json!({ "metadata": { "uid": uid }, "status": status(reported) }))
@@ -61,6 +58,6 @@ mod tests {
         let pods = [("well", "True", "True"), ("crashed", "True", "False"), ("back", "False", "True")].map(entry);
         let (crashed, back) = ((PodId::of("crashed"), false), (PodId::of("back"), true));
         assert_eq!(corrections(&pods, false), [crashed].into());
-        assert_eq!(corrections(&pods, true), [crashed, back].into());
+        assert_eq!(corrections(&pods, true), [crashed, back, (PodId::of("well"), true)].into());
     }
 }

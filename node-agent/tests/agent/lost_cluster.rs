@@ -82,3 +82,43 @@ fn fenced_pods_are_killed_and_start_again_only_if_the_api_still_has_them() {
         host.end().await;
     });
 }
+
+#[test]
+fn an_outdated_checkpoint_neither_revives_nor_replaces_a_container() {
+    on_a_host(|| async {
+        let mut host = Host::new();
+        host.api.serve_policies();
+        for name in ["changed", "witness"] {
+            host.create(name, json!({ "terminationGracePeriodSeconds": 1, "containers": [demo(&["serve"])] }));
+            host.until(name, "ready", is_ready).await;
+        }
+        host.stop().await;
+        let (checkpoint, old) = (host.dir.path().join("state/checkpoint"), host.dir.path().join("old"));
+        std::fs::rename(&checkpoint, &old).unwrap();
+        let mut container = demo(&["serve"]);
+        container["image"] = json!("kontiki.io/demo:2");
+        host.start();
+        host.create("later", json!({ "terminationGracePeriodSeconds": 1, "containers": [demo(&["serve"])] }));
+        host.until("later", "ready", is_ready).await;
+        host.api.patch(&path("changed"), &json!({ "spec": { "containers": [container] } }));
+        let restarts = |pod: &Value| pod["status"]["containerStatuses"][0]["restartCount"].clone();
+        host.until("changed", "restarted", |pod| is_ready(pod) && restarts(pod) == 1).await;
+        host.stop().await;
+        std::fs::remove_dir_all(&checkpoint).unwrap();
+        std::fs::rename(&old, &checkpoint).unwrap();
+
+        host.api.set_reachable(false);
+        host.api.patch(&path("witness"), &json!({ "status": { "phase": "Failed" } }));
+        host.start();
+        // The pod's worker records a status that it cannot report.
+        let record = checkpoint.join("pod-uid-of-changed");
+        let before = std::fs::read(&record).unwrap();
+        until("the agent starts from the checkpoint", async || std::fs::read(&record).unwrap() != before).await;
+        host.api.set_reachable(true);
+        until("the pod that has ended is stopped", async || !serves(&host, "witness").await).await;
+        assert_eq!(host.pod("witness")["status"]["phase"], "Failed");
+        assert!(serves(&host, "changed").await && serves(&host, "later").await);
+        assert_eq!([restarts(&host.pod("changed")), restarts(&host.pod("later"))], [1, 0]);
+        host.end().await;
+    });
+}

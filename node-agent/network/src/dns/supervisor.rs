@@ -32,6 +32,8 @@ const START_MAX: Duration = Duration::from_secs(30);
 const START_INTERVAL: Duration = Duration::from_millis(500);
 /// In the run directory.
 const LOG: &str = "dns.log";
+/// A longer log is emptied when a process starts.
+const LOG_BYTES_MAX: u64 = 1 << 20;
 
 /// Keeps a DNS process running, which goes on when this is dropped.
 pub struct Supervisor {
@@ -80,23 +82,35 @@ impl Supervisor {
 
     async fn supervise(mut self, inputs: Inputs, zone: Zone) {
         // An outdated process serves until its successor does.
-        let mut former = None;
+        let (mut former, mut logged) = (None, None);
         loop {
             let began = Instant::now();
             let process = match self.adopted.take() {
                 Some(adopted) => Ok(adopted),
                 None => self.start(self.settings(&inputs, &zone)).await,
             };
-            match process {
+            let result = match process {
                 Ok(process) => self.keep(process, &mut former, &inputs, &zone).await,
-                Err(error) => tracing::error!(%error, "cannot start the DNS process; pods cannot resolve names"),
+                Err(error) => Err(error),
+            };
+            let failure = result.err().map(|error| error.to_string());
+            if let Some(error) = failure.as_ref().filter(|_| failure != logged || began.elapsed() > SILENCE_MAX) {
+                let log = self.run_dir.join(LOG);
+                tracing::warn!(error, log = %log.display(), "the DNS process has failed; starting another");
             }
+            logged = failure;
             tokio::time::sleep_until(began + START_INTERVAL).await;
         }
     }
 
-    /// Returns when the process has been killed, or has become the `former` one.
-    async fn keep(&mut self, process: Process, former: &mut Option<Handle>, inputs: &Inputs, zone: &Zone) {
+    /// Returns when the process has become the `former` one, or has failed and been killed.
+    async fn keep(
+        &mut self,
+        process: Process,
+        former: &mut Option<Handle>,
+        inputs: &Inputs,
+        zone: &Zone,
+    ) -> io::Result<()> {
         let Process { handle, mut control, settings } = process;
         let (signs, updates) = control.split();
         let is_current = settings == Some(self.settings(inputs, zone));
@@ -105,12 +119,11 @@ impl Supervisor {
             failure = feed(updates, &inputs.network, zone), if is_current => failure,
             () = self.wait_until_outdated(is_current, &inputs.network, zone) => {
                 *former = Some(handle);
-                return;
+                return Ok(());
             }
         };
-        let log = self.run_dir.join(LOG);
-        tracing::warn!(%error, log = %log.display(), "the DNS process has failed; starting another");
         handle.kill().await;
+        Err(error)
     }
 
     fn settings(&self, inputs: &Inputs, zone: &Zone) -> Settings {
@@ -127,6 +140,9 @@ impl Supervisor {
         let (own, theirs) = std::os::unix::net::UnixStream::pair()?;
         // DNS has to start on a full disk too.
         let log = File::options().create(true).append(true).open(self.run_dir.join(LOG));
+        if let Some(log) = log.iter().find(|log| log.metadata().is_ok_and(|file| file.len() > LOG_BYTES_MAX)) {
+            log.set_len(0).ok();
+        }
         let child = tokio::process::Command::new(&self.program)
             .arg0("kontiki")
             .arg("node-dns")

@@ -225,10 +225,13 @@ impl Election {
         self.peers.iter().filter(|(node, peer)| is_dead(*node, peer)).map(|(node, _)| node.clone()).collect()
     }
 
-    /// What the other nodes report of their pods.
+    /// What the other nodes report of their pods. With a master, its verdict that a pod is not ready stands.
     pub(super) fn reported_pods(&self) -> ByNode {
-        let reports = self.reports.iter().filter(|(_, (pods, _))| !pods.is_empty());
-        reports.map(|(node, (pods, _))| (node.clone(), pods.clone())).collect()
+        let believed = |node: &String, mut pods: Corrections| {
+            pods.retain(|_, is_ready| !*is_ready || self.neighbours.contains_key(node));
+            (!pods.is_empty()).then(|| (node.clone(), pods))
+        };
+        self.reports.iter().filter_map(|(node, (pods, _))| believed(node, pods.clone())).collect()
     }
 
     /// Takes in another node's report.

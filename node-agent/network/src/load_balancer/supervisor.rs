@@ -223,7 +223,8 @@ impl Supervisor {
         let others = self.inputs.state.is_unwatched().then(|| network.other_nodes());
         let mut neighbours = others.filter(|others| others.len() < NEIGHBOURS_MAX).unwrap_or_default();
         neighbours.retain(|_, address| interfaces.towards(*address).is_some_and(|to| to.index() == link.index()));
-        let pods = network.pod_health.borrow().get(&self.inputs.node_name).cloned().unwrap_or_default();
+        let mut pods = network.pod_health.borrow().get(&self.inputs.node_name).cloned().unwrap_or_default();
+        pods.retain(|_, is_ready| !*is_ready || !neighbours.is_empty());
         Orders { own: interfaces.addresses(link), addresses: BTreeMap::new(), pods, neighbours }
     }
 

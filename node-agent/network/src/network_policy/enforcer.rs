@@ -72,6 +72,8 @@ pub(super) struct Enforcer {
     knows_own_pods: bool,
     watches_namespaces: bool,
     peer_watch: Option<PeerWatch>,
+    /// When to drop the lists of an earlier agent that this one has not come to follow.
+    forget_at: Option<Instant>,
     /// The resources that the master refuses to list or watch.
     refused: BTreeSet<String>,
     /// Whether the table is still the one that an earlier agent left.
@@ -102,6 +104,7 @@ impl Enforcer {
             knows_own_pods: false,
             watches_namespaces: false,
             peer_watch: None,
+            forget_at: Some(Instant::now() + PEERS_LINGER),
             refused: BTreeSet::new(),
             failure: None,
             reported: None,
@@ -182,6 +185,14 @@ impl Enforcer {
             self.inputs.push(self.watches.namespaces());
         }
         let now = Instant::now();
+        if self.forget_at.take_if(|at| now >= *at).is_some() {
+            if !self.watches_namespaces {
+                self.watches.forget_namespaces();
+            }
+            if self.peer_watch.is_none() {
+                self.watches.forget_peers();
+            }
+        }
         match (&mut self.peer_watch, self.state.needs_peers()) {
             (None, true) => {
                 let (peers, handle) = stream::abortable(self.watches.peers());

@@ -84,6 +84,10 @@ impl Watches {
         Self { client, inputs, lists }
     }
 
+    pub(super) fn forget_namespaces(&self) {
+        self.lists.forget(&NAMESPACES.plural);
+    }
+
     pub(super) fn forget_peers(&self) {
         self.lists.forget(&PODS.plural);
     }

@@ -75,7 +75,7 @@ pub(super) fn replace(view: &View, container: &Container, record: &ContainerStat
             true => ("failed liveness probe", container.liveness_probe.as_ref(), comes_back),
             false => ("failed startup probe", container.startup_probe.as_ref(), comes_back),
         }
-    } else if is_outdated(record, container) {
+    } else if is_outdated(record, container) && !view.memory.is_recalled {
         ("definition changed", None, true)
     } else {
         return;

@@ -1,10 +1,13 @@
 //! A pod's part of the checkpoint, and which pods may start from it.
 
+use std::time::Duration;
+
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, PodStatus, Secret};
 use k8s_openapi::api::node::v1::RuntimeClass;
 use kube::Api;
 use node_agent_runtime::runtime::SandboxState;
 use serde::de::IgnoredAny;
+use tokio::time::Instant;
 
 use super::report::Reported;
 use super::{Desired, Worker};
@@ -18,6 +21,10 @@ const ANNOTATION: &str = "kontiki.io/start-without-masters";
 const INTERCHANGEABLE: [&str; 3] = ["ReplicaSet", "ReplicationController", "DaemonSet"];
 /// The entry with a status that the API has not taken.
 const UNREPORTED: &str = "status";
+/// How old the recorded objects behind a pod's variables may get.
+const REFERENCES_INTERVAL: Duration = Duration::from_mins(10);
+/// The pods' refreshes after an outage are spread over 256 of these, so that they do not all hit the first master.
+const REFRESH_SLOT: Duration = Duration::from_millis(20);
 
 /// What a worker knows of its pod's record.
 #[derive(Debug, Default)]
@@ -27,8 +34,10 @@ pub(super) struct Record {
     has_unreported_status: bool,
     /// The pod comes from the checkpoint, and starts only once a master has listed it.
     pub(super) is_held: bool,
-    /// It runs already, and what it refers to has not been recorded.
-    pub(super) lacks_references: bool,
+    /// When the objects behind its variables are to be read again; at once if it runs already and has no record.
+    pub(super) references_at: Option<Instant>,
+    /// Its volumes have gone without a refresh, for lack of a master. Its tokens may have expired.
+    pub(super) is_outdated: bool,
 }
 
 /// Reads what an earlier agent has recorded. Returns the status to go on from, if that is newer than the API's.
@@ -36,9 +45,9 @@ pub(super) async fn open(context: &Context, desired: &Desired) -> (Record, Optio
     let (pod, uid) = (&*desired.pod, crate::pod::uid(&desired.pod));
     let runs = context.runtime.pod(uid).is_some_and(|sandbox| sandbox.state == SandboxState::Ready);
     if !context.checkpoint.had_pod(uid) {
-        return (Record { lacks_references: runs, ..Record::default() }, None);
+        return (Record { references_at: runs.then(Instant::now), ..Record::default() }, None);
     }
-    let mut record = Record::default();
+    let mut record = Record { is_outdated: desired.is_recalled, ..Record::default() };
     // A pod that has kept its sandbox has never been gone, so nobody can have taken it for dead.
     if desired.is_recalled
         && !runs
@@ -91,10 +100,14 @@ impl Worker {
         if desired.gone {
             return self.context.checkpoint.forget_pod(&self.uid);
         }
-        let is_first = !std::mem::replace(&mut self.record.has_pod, true);
-        if !is_first && std::sync::Arc::ptr_eq(&self.seen, &desired.pod) {
+        let is_first = !self.record.has_pod;
+        // A pod gets its sandbox only when the policies that apply to it have been read, and so recorded.
+        let may_begin = || self.context.checkpoint.had_pod(&self.uid) || self.context.runtime.pod(&self.uid).is_some();
+        let is_due = if is_first { may_begin() } else { !std::sync::Arc::ptr_eq(&self.seen, &desired.pod) };
+        if !is_due {
             return;
         }
+        self.record.has_pod = true;
         self.context.checkpoint.put_pod(&desired.pod);
         let value = annotation(&desired.pod);
         if (is_first || value != annotation(&self.seen)) && !matches!(value, None | Some("true" | "false")) {
@@ -104,22 +117,31 @@ impl Worker {
         }
     }
 
-    /// Keeps a status that the API has not taken: without it, a pod that has finished would run again after a restart.
+    /// Keeps a status that the recorded object may lack: without it, a pod that has finished would run again after a restart.
     pub(super) fn record_status(&mut self, reported: Option<Reported>) {
-        match reported {
-            Some(Reported::Refused) => {
-                self.record.has_unreported_status = true;
-                self.context.checkpoint.put(&self.uid, UNREPORTED, &self.status);
-            }
-            Some(Reported::Accepted) if std::mem::take(&mut self.record.has_unreported_status) => {
-                self.context.checkpoint.remove(&self.uid, UNREPORTED);
-            }
-            Some(Reported::Accepted) | None => {}
+        let ends_unseen = status::is_final(&self.status) && !self.seen.status.as_ref().is_some_and(status::is_final);
+        if reported == Some(Reported::Refused) || ends_unseen {
+            self.record.has_unreported_status = true;
+            self.context.checkpoint.put(&self.uid, UNREPORTED, &self.status);
+        } else if reported.is_some() && std::mem::take(&mut self.record.has_unreported_status) {
+            self.context.checkpoint.remove(&self.uid, UNREPORTED);
         }
     }
 
-    /// Reads what a start would, apart from volumes, so that it is in the checkpoint.
-    pub(super) async fn record_references(&self, pod: &Pod) {
+    /// Called when a master responds again.
+    pub(super) fn refresh_soon(&mut self) {
+        let slot = self.uid.bytes().fold(0_u8, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte));
+        self.refresh_at = Instant::now() + REFRESH_SLOT * u32::from(slot);
+        (self.record.is_outdated, self.record.references_at) = (false, Some(Instant::now()));
+    }
+
+    /// Reads what a start would, apart from volumes, if that is due. A reboot then brings no long outdated Secret back.
+    pub(super) async fn record_references(&mut self, pod: &Pod) {
+        let (now, next) = (Instant::now(), Instant::now() + REFERENCES_INTERVAL);
+        if now < *self.record.references_at.get_or_insert(next) {
+            return;
+        }
+        self.record.references_at = Some(next);
         for container in init_containers(pod).iter().chain(containers(pod)) {
             self.sources(pod, container).await.ok();
         }

@@ -249,3 +249,14 @@ fn the_others_answer_for_a_holder_without_an_agent() {
     link.run(375);
     assert_eq!(answer(&mut link), None);
 }
+
+#[test]
+fn only_a_node_without_masters_believes_that_a_pod_is_ready() {
+    let mut link = Link::new(3);
+    let ready = Corrections::from([(PodId::of("web"), true)]);
+    link.lose_masters(0, &ready);
+    link.lose_masters(1, &Corrections::new());
+    link.run(100);
+    assert_eq!(link.node(1).0.reported_pods(), [("n0".to_owned(), ready)].into());
+    assert!(link.node(2).0.reported_pods().is_empty());
+}
