@@ -13,6 +13,7 @@ mod credentials;
 mod csi;
 mod disk_errors;
 mod disk_full;
+mod dns_process;
 mod doctor;
 mod drain;
 mod egress;
@@ -43,6 +44,7 @@ mod smoke;
 mod stateful_set;
 mod streaming;
 mod up_and_down;
+mod without_masters;
 mod workloads;
 
 use std::path::Path;
