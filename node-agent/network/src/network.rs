@@ -149,6 +149,8 @@ pub struct PodNetwork {
     /// Whether the node needs routes to the Service ranges, and those that are known.
     lacks_default_route: watch::Sender<bool>,
     service_ranges: Mutex<Vec<Cidr>>,
+    /// The other nodes' pod CIDRs, each with its node's address. External IPs leave both alone.
+    pub(crate) peer_cidrs: watch::Sender<Vec<(Cidr, IpAddr)>>,
     /// The names of nodes that have stopped responding. The service proxy avoids their endpoints.
     pub(crate) silent_nodes: watch::Sender<BTreeSet<String>>,
     /// What this node and its neighbours know of their pods' readiness, and the API may not.
@@ -199,6 +201,7 @@ impl PodNetwork {
             node_ips: watch::Sender::new(vec![settings.node_ip]),
             lacks_default_route: watch::Sender::new(false),
             service_ranges: Mutex::default(),
+            peer_cidrs: watch::Sender::default(),
             silent_nodes: watch::Sender::new(BTreeSet::new()),
             pod_health: watch::Sender::default(),
             pod_cidrs: watch::Sender::default(),

@@ -109,8 +109,11 @@ async fn program(
 fn place(inputs: &Inputs) -> Place {
     let zone = inputs.node.borrow().as_ref().and_then(|node| node.metadata.labels.as_ref()?.get(ZONE).cloned());
     let pod_cidrs = inputs.node.borrow().as_ref().and_then(|node| node.spec.as_ref()?.pod_cidrs.clone());
+    let peers = inputs.network.peer_cidrs.borrow().clone();
+    let others = peers.iter().filter_map(|(cidr, _)| Cidr::new(cidr.network(), cidr.prefix()));
     Place {
-        pod_cidrs: pod_cidrs.iter().flatten().filter_map(|text| text.parse().ok()).collect(),
+        pod_cidrs: pod_cidrs.iter().flatten().filter_map(|text| text.parse().ok()).chain(others).collect(),
+        peers: peers.iter().map(|(_, address)| *address).collect(),
         node: inputs.node_name.clone(),
         addresses: inputs.network.node_addresses(),
         zone,
@@ -125,6 +128,7 @@ fn place(inputs: &Inputs) -> Place {
 async fn follow_place(inputs: &Inputs, sender: watch::Sender<Place>) {
     let (mut node, mut pods) = (inputs.node.clone(), inputs.network.pod_health.subscribe());
     let (mut addresses, mut silent) = (inputs.network.node_ips.subscribe(), inputs.network.silent_nodes.subscribe());
+    let mut peers = inputs.network.peer_cidrs.subscribe();
     loop {
         let now = place(inputs);
         sender.send_if_modified(|place| std::mem::replace(place, now) != *place);
@@ -132,6 +136,7 @@ async fn follow_place(inputs: &Inputs, sender: watch::Sender<Place>) {
             Ok(()) = node.changed() => {}
             _ = addresses.changed() => {}
             _ = silent.changed() => {}
+            _ = peers.changed() => {}
             _ = pods.changed() => {}
         }
     }
@@ -366,7 +371,7 @@ impl Known {
         let addresses = slices.filter_map(|slice| slice.metadata.annotations.as_ref()?.get(API_VIP)?.parse().ok());
         let api_vip = addresses.filter_map(|address| Some(Cidr::new(address, 0)?.single()));
         self.claims.protect(Protected {
-            machines: masters.iter().map(|(address, _)| *address).collect(),
+            machines: masters.iter().map(|(address, _)| address).chain(&self.place.peers).copied().collect(),
             ranges: api_vip.chain(self.place.pod_cidrs.iter().copied()).collect(),
         });
     }

@@ -46,6 +46,8 @@ pub(super) struct Peer {
 impl PodNetwork {
     /// One pass. Returns whether everything is in place, or an error if pods cannot be given a network at all.
     pub(crate) async fn reconcile(&self, topology: &Topology) -> Result<bool, NetworkError> {
+        let cidrs = topology.peers.iter().map(|(cidr, (_, address))| (*cidr, *address)).collect();
+        self.peer_cidrs.send_if_modified(|known| std::mem::replace(known, cidrs) != *known);
         self.prepare_ipv6(&topology.own)?;
         self.update_node_addresses(&topology.own).await?;
         let table = Table::read(&self.host).await?;

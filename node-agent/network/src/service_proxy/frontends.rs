@@ -24,6 +24,8 @@ pub(crate) struct Place {
     pub(crate) node: String,
     /// Node ports are open at these addresses, at most one of each family.
     pub(crate) addresses: Vec<IpAddr>,
+    /// The addresses of the other nodes.
+    pub(crate) peers: Vec<IpAddr>,
     /// The pod CIDRs that it knows.
     pub(crate) pod_cidrs: Vec<Cidr>,
     /// Its label `topology.kubernetes.io/zone`.
@@ -334,6 +336,7 @@ mod tests {
         let place = Place {
             node: "n1".to_owned(),
             addresses: vec!["192.168.77.1".parse().unwrap(), "fd77::1".parse().unwrap()],
+            peers: Vec::new(),
             pod_cidrs: Vec::new(),
             zone: Some("z1".to_owned()),
             silent_nodes: ["silent".to_owned()].into(),

@@ -489,8 +489,9 @@ fn an_external_ip_takes_nothing_from_a_program_a_master_or_a_pod() {
     on_a_host(|settings| async move {
         let (network, [a, b, c]) = pods(settings).await;
         let mut proxy = Proxy::start().await;
+        let peers = vec!["192.168.77.2".parse().unwrap()];
         let pod_cidrs = vec!["10.244.1.0/24".parse().unwrap()];
-        proxy.known.take_place(Place { pod_cidrs, ..proxy.known.place.clone() });
+        proxy.known.take_place(Place { pod_cidrs, peers, ..proxy.known.place.clone() });
         let labels = json!({ SERVICE_NAME: "kubernetes" });
         let metadata = json!({ "name": "kubernetes", "namespace": "default", "labels": labels, "annotations": { API_VIP: API_ADDRESS } });
         let api = json!({ "metadata": metadata, "spec": { "clusterIP": "10.96.0.1", "ports": [{ "port": 443 }] } });
@@ -500,7 +501,8 @@ fn an_external_ip_takes_nothing_from_a_program_a_master_or_a_pod() {
         proxy.known.take_service(Change::Applied(serde_json::from_value(api).unwrap()), &proxy.services);
         proxy.known.take_slice(Change::Applied(serde_json::from_value(masters).unwrap()));
         let _resolver = UdpSocket::bind("0.0.0.0:53").unwrap();
-        proxy.serve(json!({ "externalIPs": [NODE, MASTER, API_ADDRESS, b.address, "203.0.113.9"] }), &[&a]).await;
+        let addresses = json!([NODE, "192.168.77.2", MASTER, API_ADDRESS, b.address, "203.0.113.9"]);
+        proxy.serve(json!({ "externalIPs": addresses }), &[&a]).await;
         let taken = proxy.known.claims.settled().filter(|(_, backends)| backends.claim == claims::Claim::External);
         let taken: Vec<String> = taken.map(|(at, _)| format!("{}:{}", at.address, at.port)).collect();
         assert_eq!(taken, ["192.168.77.1:80", "203.0.113.9:80", "203.0.113.9:53"]);
