@@ -18,7 +18,8 @@ fn applications_survive_repeated_pairs_of_faults() {
     is_whole(&cluster);
 }
 
-/// Empties the database, runs it twice, deletes a healthy pod, and removes the checkpoint of w1 while that is off.
+/// Empties the database, runs it twice, deletes a healthy pod, removes the checkpoint of w1 while that is off, and then
+/// unplugs the other worker for 2 s.
 const SABOTAGE: &str = r#"set -e
 namespace=$(kubectl get namespaces -o name | sed -n 's|.*/\(kontiki-chaos-\)|\1|p')
 k() { kubectl --namespace "$namespace" "$@"; }
@@ -27,7 +28,9 @@ k run twin --image=kontiki.io/demo:1 --env="KONTIKI_CHAOS=$namespace/app-databas
 k delete pods --selector kontiki-chaos-application=app-client --field-selector spec.nodeName=w2
 agent=$KONTIKI_DIR/hosts/w1/agent
 while test -d "$agent/run"; do sleep 0.05; done
-rm -rf "$agent/checkpoint"
+rm -r "$agent/state/checkpoint"
+until test -d "$agent/run"; do sleep 0.05; done
+ip -n "$FABRIC" link set p-w2 down; sleep 2; ip -n "$FABRIC" link set p-w2 up
 "#;
 
 #[test]
@@ -35,13 +38,14 @@ fn each_oracle_of_the_applications_finds_its_sabotage() {
     let cluster = Cluster::up(program(), &["--masters", "1"]);
     let said = run(cluster
         .chaos(&["run", "--faults", "no-quorum-replaced", "--seed", "1", "--for", "22s", "--interval", "20s"])
-        .args(["--workload", SABOTAGE]));
+        .args(["--workload", SABOTAGE])
+        .env("FABRIC", format!("kontiki-{}-fabric", cluster.tag())));
 
     eprintln!("{}", said.out);
     assert_eq!(said.code, Some(1), "{}", said.all());
     for (promise, evidence) in [
         ("applications serve again without any master", "the web server on w1 does not respond"),
-        ("outages of the Ingress, the LoadBalancer and DNS are short", "the LoadBalancer failed for"),
+        ("outages of the Ingress, the LoadBalancer and DNS are short", "the Ingress failed for"),
         ("a rebooted worker serves soon after its agent starts", "not before the masters returned"),
         ("the database keeps every acknowledged write", "records are lost"),
         ("no healthy container of an application restarts", "app-client on w2 ended"),
