@@ -28,7 +28,7 @@ fn main() -> ExitCode {
     let number = |text: &str| text.parse::<u64>().map_err(|error| format!("{text}: {error}"));
     let result = match *words.as_slice() {
         [] | ["serve"] => serve(echo),
-        ["records", path] => records::serve(path),
+        ["records", path] => records::handler(path).and_then(serve),
         ["exit", code] => return code.parse().map_or(ExitCode::FAILURE, |code: u8| ExitCode::from(code)),
         ["cat"] => io::copy(&mut io::stdin(), &mut io::stdout()).map(drop).map_err(|error| error.to_string()),
         ["cat", ref paths @ ..] => paths.iter().try_for_each(|path| cat(path)),

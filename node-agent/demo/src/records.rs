@@ -6,12 +6,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Serves the records in this file, which is created if it is missing.
-pub(crate) fn serve(path: &str) -> Result<(), String> {
+/// The handler of requests for the records in this file, which is created if it is missing.
+pub(crate) fn handler(path: &str) -> Result<impl Fn(&str, &str, &str) -> io::Result<String> + use<>, String> {
     let located = |error| format!("{path}: {error}");
     let path: PathBuf = std::path::absolute(path).map_err(located)?;
     let file = open(&path).map_err(located)?;
-    crate::serve(move |method: &str, target: &str, _: &str| {
+    Ok(move |method: &str, target: &str, _: &str| {
         match (method, target, target.strip_prefix('/').and_then(|number| number.parse::<u64>().ok())) {
             ("GET", "/", _) => fs::read_to_string(&path),
             ("PUT", _, Some(number)) => {
