@@ -173,6 +173,8 @@ pub(super) struct Election {
     next_heartbeat: Duration,
     /// The nodes that this one watches itself, because no master does.
     neighbours: BTreeMap<String, IpAddr>,
+    /// It has run while masters did. Otherwise it may have missed the death of a neighbour.
+    has_known_masters: bool,
     own_pods: Corrections,
     /// They have changed since the last report.
     has_news: bool,
@@ -192,6 +194,7 @@ impl Election {
 
     /// Sets what to report of this node's pods, and the nodes to watch in place of the masters.
     pub(super) fn set_health(&mut self, pods: &Corrections, neighbours: &BTreeMap<String, IpAddr>) {
+        self.has_known_masters |= neighbours.is_empty();
         self.has_news |= self.own_pods != *pods;
         (self.own_pods, self.neighbours) = (pods.clone(), neighbours.clone());
     }
@@ -325,7 +328,8 @@ impl Election {
     fn probe(&mut self, now: Duration, actions: &mut Vec<Action>) {
         for (node, address) in &self.neighbours {
             if !self.peers.contains_key(node) {
-                self.peers.insert(node.clone(), Peer::new(BROADCAST, *address, now));
+                let has_died = !self.has_known_masters;
+                self.peers.insert(node.clone(), Peer { has_died, ..Peer::new(BROADCAST, *address, now) });
             }
         }
         self.peers.retain(|node, peer| {

@@ -260,3 +260,16 @@ fn only_a_node_without_masters_believes_that_a_pod_is_ready() {
     assert_eq!(link.node(1).0.reported_pods(), [("n0".to_owned(), ready)].into());
     assert!(link.node(2).0.reported_pods().is_empty());
 }
+
+#[test]
+fn a_node_that_starts_without_masters_avoids_neighbours_without_an_agent() {
+    let mut link = Link::new(3);
+    link.node(1).1 = Condition::AgentStopped;
+    link.node(0).0 = Election::new("n0");
+    link.prefer(0, Preference::Full);
+    for node in [0, 2] {
+        link.lose_masters(node, &Corrections::new());
+    }
+    link.run(1000);
+    assert_eq!(link.dead_for(0), ["n1"]);
+}
