@@ -4,6 +4,7 @@
 //! web.shop.svc.cluster.local              A    the Service's address, or those of its ready pods when it is headless
 //! db-0.db.shop.svc.cluster.local          A    a pod of a headless Service, by its host name or by its address with dashes
 //! _http._tcp.web.shop.svc.cluster.local   SRV  a named port
+//! db.shop.svc.cluster.local               SRV  every port, at each ready pod when the Service is headless
 //! 10-244-1-7.shop.pod.cluster.local       A    what it says
 //! 7.0.96.10.in-addr.arpa                  PTR  back to the name
 //! ```
@@ -94,12 +95,19 @@ struct PodName {
     ports: Vec<Port>,
 }
 
-/// A named port, as `_name._protocol`.
+/// A port, as `_name._protocol`. The name may be empty.
 #[derive(Clone, Serialize, Deserialize)]
 struct Port {
     name: String,
     protocol: String,
     number: u16,
+}
+
+/// Where a port is served.
+struct Host<'a> {
+    name: Name,
+    address: IpAddr,
+    port: &'a Port,
 }
 
 /// What the zone says to a question.
@@ -253,57 +261,50 @@ impl Zone {
     /// The name of a Service itself, of one of its pods, or of a port.
     fn find_below(&self, name: &Name, kind: RecordType, before: &[&str], key: &Key, entry: &Entry) -> Found {
         let at = |found: BTreeSet<IpAddr>| if found.is_empty() { Found::NoName } else { addresses(name, kind, &found) };
-        match (before, &entry.at) {
+        let found = match (before, &entry.at) {
             ([], At::Address { addresses, .. }) => self::addresses(name, kind, addresses),
-            ([], At::Alias(target)) => Found::Alias(target.0.clone()),
+            ([], At::Alias(target)) => return Found::Alias(target.0.clone()),
             ([], At::Pods) => at(entry.pods.iter().map(|pod| pod.address).collect()),
-            ([protocol], _) if protocol.starts_with('_') => Found::Nothing,
+            ([protocol], _) if protocol.starts_with('_') => return Found::Nothing,
             ([label], _) => at(entry.pods.iter().filter(|pod| pod.label == *label).map(|pod| pod.address).collect()),
             ([port, protocol], _) => {
                 let (Some(port), Some(protocol)) = (port.strip_prefix('_'), protocol.strip_prefix('_')) else {
                     return Found::NoName;
                 };
-                self.find_port(name, kind, (port, protocol), key, entry)
+                let mut hosts = self.hosts(key, entry, None);
+                hosts.retain(|host| !port.is_empty() && host.port.name == port && host.port.protocol == protocol);
+                return match kind {
+                    _ if hosts.is_empty() => Found::NoName,
+                    RecordType::SRV | RecordType::ANY => locations(name, &hosts),
+                    _ => Found::Nothing,
+                };
             }
             _ => Found::NoName,
+        };
+        // Beyond the specification, as in CoreDNS: clustered databases find their peers this way.
+        match found {
+            Found::Nothing if kind == RecordType::SRV => {
+                locations(name, &self.hosts(key, entry, before.first().copied()))
+            }
+            found => found,
         }
     }
 
-    /// Where a named port is, with the addresses of the hosts that it names.
-    fn find_port(&self, name: &Name, kind: RecordType, port: (&str, &str), key: &Key, entry: &Entry) -> Found {
-        let is_asked = |own: &&Port| (own.name.as_str(), own.protocol.as_str()) == port;
-        let (namespace, service) = (key.0.as_str(), key.1.as_str());
+    /// Every port of a Service, or of its pod with this label, at each address.
+    fn hosts<'a>(&self, (namespace, service): &Key, entry: &'a Entry, label: Option<&str>) -> Vec<Host<'a>> {
         let mut hosts = Vec::new();
-        match &entry.at {
-            At::Address { addresses, ports } => {
-                let host =
-                    ports.iter().find(is_asked).map(|port| port.number).zip(self.name(&[service, namespace, "svc"]));
-                hosts.extend(addresses.iter().filter_map(|address| host.clone().zip(Some(*address))));
+        let mut add = |labels: &[&str], address: IpAddr, ports: &'a [Port]| {
+            if let Some(name) = self.name(labels) {
+                hosts.extend(ports.iter().map(|port| Host { name: name.clone(), address, port }));
             }
-            At::Pods => {
-                for pod in &entry.pods {
-                    let number = pod.ports.iter().find(is_asked).map(|port| port.number);
-                    let host = self.name(&[&pod.label, service, namespace, "svc"]);
-                    hosts.extend(number.zip(host).zip(Some(pod.address)));
-                }
-            }
-            At::Alias(_) => {}
-        }
-        if hosts.is_empty() {
-            return Found::NoName;
-        }
-        if !matches!(kind, RecordType::SRV | RecordType::ANY) {
-            return Found::Nothing;
-        }
-        // A host with an address of each family is named once.
-        let mut seen = BTreeSet::new();
-        let named: Vec<&(u16, Name)> = hosts.iter().map(|(host, _)| host).filter(|host| seen.insert(*host)).collect();
-        let weight = u16::try_from(100 / named.len()).unwrap_or(1).max(1);
-        let answer = |(port, host): &(u16, Name)| {
-            Record::from_rdata(name.clone(), TTL, RData::SRV(SRV::new(0, weight, *port, host.clone())))
         };
-        let further = hosts.iter().map(|((_, host), address)| address_record(host, *address)).collect();
-        Found::Records { answers: named.into_iter().map(answer).collect(), further }
+        if let (At::Address { addresses, ports }, None) = (&entry.at, label) {
+            addresses.iter().for_each(|address| add(&[service, namespace, "svc"], *address, ports));
+        } else {
+            let pods = entry.pods.iter().filter(|pod| label.is_none_or(|label| pod.label == label));
+            pods.for_each(|pod| add(&[&pod.label, service, namespace, "svc"], pod.address, &pod.ports));
+        }
+        hosts
     }
 
     fn find_pointer(&self, name: &Name, kind: RecordType) -> Found {
@@ -394,6 +395,20 @@ fn one(answer: Record) -> Found {
     Found::Records { answers: vec![answer], further: Vec::new() }
 }
 
+/// The SRV records of `hosts`, with their addresses. A host with several addresses or protocols is named once for a port.
+fn locations(name: &Name, hosts: &[Host<'_>]) -> Found {
+    let (mut targets, mut addresses) = (BTreeSet::new(), BTreeSet::new());
+    let named = Vec::from_iter(hosts.iter().filter(|host| targets.insert((&host.name, host.port.number))));
+    let Some(share) = 100_usize.checked_div(named.len()) else { return Found::Nothing };
+    let weight = u16::try_from(share).unwrap_or(1).max(1);
+    let answer = |host: &Host<'_>| {
+        Record::from_rdata(name.clone(), TTL, RData::SRV(SRV::new(0, weight, host.port.number, host.name.clone())))
+    };
+    let distinct = hosts.iter().filter(|host| addresses.insert((&host.name, host.address)));
+    let further = distinct.map(|host| address_record(&host.name, host.address)).collect();
+    Found::Records { answers: named.into_iter().map(answer).collect(), further }
+}
+
 /// The addresses of the family that is asked for.
 fn addresses(name: &Name, kind: RecordType, addresses: &BTreeSet<IpAddr>) -> Found {
     let records = addresses.iter().map(|address| address_record(name, *address));
@@ -426,9 +441,8 @@ fn is_ready(endpoint: &Endpoint) -> bool {
     endpoint.conditions.as_ref().and_then(|conditions| conditions.ready).unwrap_or(true)
 }
 
-/// Only ports with a name have a name.
 fn port(name: Option<&str>, protocol: Option<&str>, number: i32) -> Option<Port> {
-    let name = name.filter(|name| !name.is_empty())?.to_owned();
+    let name = name.unwrap_or_default().to_owned();
     Some(Port { name, protocol: protocol.unwrap_or("TCP").to_lowercase(), number: u16::try_from(number).ok()? })
 }
 
@@ -523,6 +537,40 @@ mod tests {
             ("nonsense.cluster.local.", A, "NoName"),
         ] {
             assert_eq!(said(&zone, name, kind), expected, "{name} {kind}");
+        }
+    }
+
+    #[test]
+    fn a_name_without_a_port_has_the_srv_records_of_all_ports() {
+        let zone = zone();
+        let slice = |ports: Value| {
+            let endpoints = json!([{ "addresses": ["10.244.3.1"], "hostname": "p" }]);
+            [json!({ "addressType": "IPv4", "ports": ports, "endpoints": endpoints })]
+        };
+        put(&zone, "unnamed", json!({ "clusterIP": "None" }), &slice(json!([{ "name": "", "port": 4567 }])));
+        put(&zone, "portless", json!({ "clusterIP": "None" }), &slice(json!([])));
+        put(&zone, "empty", json!({ "clusterIP": "None" }), &[]);
+        let ports = json!([{ "name": "a", "port": 53 }, { "name": "b", "port": 53, "protocol": "UDP" }]);
+        put(&zone, "dns", json!({ "clusterIP": "10.96.0.9", "ports": ports }), &slice(json!([{ "port": 5353 }])));
+        for (name, expected) in [
+            ("db", "0 50 5432 db-0.db, 0 50 5432 10-244-2-3.db + 10.244.1.2, 10.244.2.3"),
+            ("db-0.db", "0 100 5432 db-0.db + 10.244.1.2"),
+            ("db-2.db", "NoName"),
+            ("web", "0 50 80 web, 0 50 53 web + 10.96.0.7"),
+            ("dns", "0 100 53 dns + 10.96.0.9"),
+            ("p.dns", "0 100 5353 p.dns + 10.244.3.1"),
+            ("unnamed", "0 100 4567 p.unnamed + 10.244.3.1"),
+            ("_._tcp.unnamed", "NoName"),
+            ("portless", "Nothing"),
+            ("empty", "NoName"),
+            ("outside", "alias of example.com."),
+        ] {
+            let domain = ".shop.svc.cluster.local.";
+            assert_eq!(
+                said(&zone, &format!("{name}{domain}"), RecordType::SRV).replace(domain, ""),
+                expected,
+                "{name}"
+            );
         }
     }
 
