@@ -23,6 +23,7 @@ use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::meta;
 
 mod allocation;
+mod annotations;
 mod node_addresses;
 
 pub use crate::address_pool::{Options, Pool};
@@ -121,6 +122,8 @@ fn endpoints(caches: &Caches, service: &Key) -> Vec<Endpoint> {
 /// The write that brings the status to `outcome`, if it differs.
 fn publish(service: &Service, outcome: Outcome, now: Timestamp) -> Option<Act> {
     let Outcome { ingress, reason, message, is_lacking } = outcome;
+    let ignored = annotations::not_honoured(service);
+    let message = ignored.iter().fold(message, |message, sentence| format!("{message}. {sentence}"));
     let truth = if ingress.is_empty() { "False" } else { "True" };
     let former = status::condition(service).filter(|condition| condition.status == truth);
     if former.is_some_and(|it| it.reason == reason && it.message == message) && status::ingress(service) == ingress {
@@ -136,7 +139,11 @@ fn publish(service: &Service, outcome: Outcome, now: Timestamp) -> Option<Act> {
         return Some(act);
     }
     let about = meta::reference("v1", "Service", &service.metadata);
-    Some(act.say(if is_lacking { warning(&about, reason, message) } else { normal(&about, reason, message) }))
+    Some(act.say(match (is_lacking, ignored.is_empty()) {
+        (true, _) => warning(&about, reason, message),
+        (false, false) => warning(&about, "AnnotationNotHonoured", message),
+        (false, true) => normal(&about, reason, message),
+    }))
 }
 
 /// Removes what this controller has written from a Service that is no longer its own.

@@ -8,22 +8,36 @@ use std::net::IpAddr;
 use client::load_balancer::{self as status, POOL_ADDRESS};
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, Service};
 
+use super::annotations::METALLB_ADDRESSES;
 use super::{Outcome, Pool, key};
 
 /// Asks for addresses as `loadBalancerIP` does, but for one of each family.
 const ANNOTATION: &str = "kontiki.io/load-balancer-ips";
+/// A condition whose message begins otherwise is from a release that ignored MetalLB's annotations, or keeps that one's address.
+const ASSIGNED: &str = "Assigned from the pool:";
 
 /// A reason and a message.
-type Refusal = (&'static str, String);
+pub(super) type Refusal = (&'static str, String);
 
 /// The addresses that a Service asks for.
 pub(super) fn requested(service: &Service) -> Result<Vec<IpAddr>, Refusal> {
-    let field = service.spec.as_ref().and_then(|spec| spec.load_balancer_ip.as_deref()).unwrap_or_default();
-    let annotation =
-        service.metadata.annotations.as_ref().and_then(|all| all.get(ANNOTATION)).map_or("", String::as_str);
-    let invalid = |why: String| ("InvalidAddress", format!("{why}: correct spec.loadBalancerIP or {ANNOTATION}"));
+    parse(service, &METALLB_ADDRESSES)
+}
+
+/// The same without MetalLB's annotations.
+pub(super) fn requested_natively(service: &Service) -> Result<Vec<IpAddr>, Refusal> {
+    parse(service, &[])
+}
+
+fn parse(service: &Service, further: &[&'static str]) -> Result<Vec<IpAddr>, Refusal> {
+    let field = service.spec.as_ref().and_then(|spec| spec.load_balancer_ip.as_deref());
+    let annotation = |name: &&'static str| Some((*name, service.metadata.annotations.as_ref()?.get(*name)?.as_str()));
+    let annotations = [ANNOTATION].iter().chain(further).filter_map(annotation);
+    let sources = Vec::from_iter(annotations.chain(field.map(|text| ("spec.loadBalancerIP", text))));
+    let names = Vec::from_iter(sources.iter().map(|(name, _)| *name)).join(" or ");
+    let invalid = |why: String| ("InvalidAddress", format!("{why}: correct {names}"));
     let mut addresses: Vec<IpAddr> = Vec::new();
-    for text in annotation.split(',').chain([field]).map(str::trim).filter(|text| !text.is_empty()) {
+    for text in sources.iter().flat_map(|(_, list)| list.split(',')).map(str::trim).filter(|text| !text.is_empty()) {
         let shown: String = text.chars().take(64).collect();
         let address: IpAddr = text.parse().map_err(|_| invalid(format!("{shown:?} is not an IP address")))?;
         let family = status::family(address);
@@ -52,13 +66,27 @@ fn published(service: &Service) -> Vec<IpAddr> {
     if status::reason(service) == POOL_ADDRESS { status::addresses(service) } else { Vec::new() }
 }
 
+/// Whether MetalLB's annotation would cost a Service the address that it got while the annotation was ignored.
+fn keeps_earlier_address(service: &Service, pool: &Pool) -> bool {
+    let (held, native) = (published(service), requested_natively(service));
+    let is_current = status::condition(service).is_some_and(|condition| condition.message.starts_with(ASSIGNED));
+    if is_current || !held.iter().any(|address| pool.is_empty() || pool.contains(*address)) {
+        return false;
+    }
+    let Ok(native) = native else { return false };
+    !requested(service).is_ok_and(|all| all.iter().all(|address| held.contains(address) || native.contains(address)))
+}
+
+fn effective_request(service: &Service, pool: &Pool) -> Result<Vec<IpAddr>, Refusal> {
+    if keeps_earlier_address(service, pool) { requested_natively(service) } else { requested(service) }
+}
+
 /// The outcome for each of `services`, which are sorted by age. `users` are the addresses that others have.
 pub(super) fn assign(services: &[&Service], pool: &Pool, users: BTreeMap<IpAddr, String>) -> Vec<Outcome> {
     let mut allocator = Allocator { pool, users };
     // What is published comes first, then what is asked for by name.
-    let asked_for = |service: &Service| requested(service).unwrap_or_default();
-    let claims: [fn(&Service) -> Vec<IpAddr>; 2] = [published, asked_for];
-    for claimed in claims {
+    let asked_for = |service: &Service| effective_request(service, pool).unwrap_or_default();
+    for claimed in [&published as &dyn Fn(&Service) -> Vec<IpAddr>, &asked_for] {
         for &service in services {
             for address in claimed(service) {
                 allocator.users.entry(address).or_insert_with(|| user(service));
@@ -70,7 +98,7 @@ pub(super) fn assign(services: &[&Service], pool: &Pool, users: BTreeMap<IpAddr,
 
 impl Allocator<'_> {
     fn outcome(&mut self, service: &Service) -> Outcome {
-        let requested = match requested(service) {
+        let requested = match effective_request(service, self.pool) {
             Ok(requested) => requested,
             Err((reason, message)) => return Outcome::pending(reason, message),
         };
@@ -82,8 +110,15 @@ impl Allocator<'_> {
                 Err(why) => refusal = refusal.or(Some(why)),
             }
         }
-        let mut message = format!("Assigned {}", addresses.join(" and "));
-        let is_lacking = refusal.is_some();
+        let (listed, keeps) = (addresses.join(" and "), keeps_earlier_address(service, self.pool));
+        let mut message = format!("{ASSIGNED} {listed}");
+        if keeps {
+            message = format!(
+                "MetalLB's annotation loadBalancerIPs is not honoured, so that the upgrade does not move this Service: \
+                 remove it, or ask for the same with {ANNOTATION}. Kept {listed}"
+            );
+        }
+        let is_lacking = keeps || refusal.is_some();
         match refusal {
             Some((reason, why)) if addresses.is_empty() => return Outcome::pending(reason, why),
             Some((_, why)) => message = format!("{message} only. {why}"),

@@ -74,10 +74,10 @@ fn outcome<'a>(
     offers: &[(&str, IpAddr)],
     caches: &Caches,
 ) -> Outcome {
-    let requested = allocation::requested(service).map(|all| all.first().copied().map(allocation::not_in_pool));
-    if let Ok(Some((reason, message))) | Err((reason, message)) = requested {
-        return Outcome::pending(reason, message);
-    }
+    let unmet = match unmet_request(service) {
+        Ok(unmet) => unmet,
+        Err((reason, message)) => return Outcome::pending(reason, message),
+    };
     let own = format!("Service {}", key(service));
     let (mut granted, mut conflict) = (Vec::new(), None);
     for (protocol, port) in ports(service) {
@@ -119,9 +119,23 @@ fn outcome<'a>(
     };
     let port_status = |(protocol, port): Port<'_>| PortStatus { protocol: protocol.to_owned(), port, error: None };
     first.ports = Some(granted.into_iter().map(port_status).collect());
-    let is_lacking = conflict.is_some();
+    let is_lacking = conflict.is_some() || unmet.is_some();
     let message = conflict.unwrap_or_else(|| "Published at the addresses of the ready nodes".to_owned());
+    let message = unmet.iter().fold(message, |message, unmet| format!("{message}. {unmet}"));
     Outcome { ingress, reason: NODE_ADDRESSES, message, is_lacking }
+}
+
+/// No address can be asked for without a pool. MetalLB's annotation only earns a warning for a Service that has its ports already.
+fn unmet_request(service: &Service) -> Result<Option<String>, allocation::Refusal> {
+    let refusal = |requested: Result<Vec<IpAddr>, allocation::Refusal>| {
+        requested.map_or_else(Some, |all| all.first().copied().map(allocation::not_in_pool))
+    };
+    let Some((reason, why)) = refusal(allocation::requested(service)) else { return Ok(None) };
+    let has_ports = [NODE_ADDRESSES, NO_NODES].contains(&status::reason(service));
+    if has_ports && refusal(allocation::requested_natively(service)).is_none() {
+        return Ok(Some(format!("MetalLB's annotation loadBalancerIPs is not honoured. {why}")));
+    }
+    Err((reason, why))
 }
 
 fn node_port_user(caches: &Caches, service: &Service, port: i32) -> Option<String> {

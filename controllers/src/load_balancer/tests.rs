@@ -46,6 +46,17 @@ impl Cluster {
         self.shown(name)
     }
 
+    /// Replaces a Service's annotations, and returns the Event that this causes.
+    fn annotate(&self, name: &str, annotations: Value) -> String {
+        let mut service = self.stored(name);
+        service["metadata"]["annotations"] = annotations;
+        self.store(service);
+        let acts = plan_for(&self.0, &CONTROLLER, "services all").steps.into_iter().flat_map(|step| step.acts);
+        acts.filter_map(|act| act.on_success)
+            .map(|it| format!("{:?} {}: {}", it.severity, it.reason, it.message))
+            .collect()
+    }
+
     fn delete(&self, name: &str) {
         let object = self.0.get(&SERVICES, &Key::new("a", name)).unwrap().object.clone();
         self.0.of(&SERVICES).apply(SourceEvent::Deleted(object, self.0.of(&SERVICES).revision() + 1));
@@ -122,7 +133,7 @@ fn a_local_service_is_published_where_its_endpoints_are_and_keeps_its_port_meanw
 #[test]
 fn a_pool_gives_each_service_its_own_address_until_it_is_empty() {
     let cluster = Cluster::new("10.0.0.3-10.0.0.5");
-    assert_eq!(cluster.apply("web", &json!({})), "[10.0.0.4] PoolAddress: Assigned 10.0.0.4");
+    assert_eq!(cluster.apply("web", &json!({})), "[10.0.0.4] PoolAddress: Assigned from the pool: 10.0.0.4");
     begins(&cluster.apply("blog", &json!({"ports": [{"port": 22}]})), "[10.0.0.5] PoolAddress");
     begins(&cluster.apply("api", &json!({})), "[] PoolExhausted: The pool has no free IPv4 address: add a range to");
     assert_eq!(cluster.apply("web", &json!({"type": "ClusterIP"})), "[] : ");
@@ -149,7 +160,7 @@ fn an_address_is_given_on_request_if_it_is_free_and_in_the_pool() {
     }
     begins(&cluster.apply("web", &json!({"ipFamilies": ["IPv4", "IPv6"]})), "[10.0.0.9, fd00::1]");
     cluster.set_pool("10.0.0.0/28");
-    begins(&cluster.shown("web"), "[10.0.0.9] PoolAddress: Assigned 10.0.0.9 only. The pool has no free IPv6");
+    begins(&cluster.shown("web"), "[10.0.0.9] PoolAddress: Assigned from the pool: 10.0.0.9 only. The pool has no");
 }
 
 #[test]
@@ -177,4 +188,69 @@ fn a_port_that_another_namespace_has_at_an_external_ip_of_a_node_is_refused() {
     begins(&cluster.apply("web", &json!({})), refusal);
     begins(&cluster.apply("web", &json!({"ports": [{"port": 82}]})), "[10.0.0.1, 10.0.0.2]");
     begins(&cluster.shown("old"), "[10.0.0.1, 10.0.0.2]");
+}
+
+#[test]
+fn metallb_s_annotations_ask_for_addresses() {
+    for name in annotations::METALLB_ADDRESSES {
+        let cluster = Cluster::new("10.0.0.8/29,fd00::/120");
+        begins(&cluster.apply("web", &json!({"ipFamilies": ["IPv4", "IPv6"]})), "[10.0.0.8, fd00::1]");
+        for (value, expected) in [
+            ("10.0.0.12, fd00::7", "[10.0.0.12, fd00::7] PoolAddress"),
+            ("10.0.0.13", "[10.0.0.13, fd00::7] PoolAddress"),
+            ("ten", &format!("[] InvalidAddress: \"ten\" is not an IP address: correct {name}")),
+        ] {
+            cluster.annotate("web", json!({name: value}));
+            begins(&cluster.shown("web"), expected);
+        }
+        cluster.annotate("blog", json!({name: "10.0.0.12"}));
+        begins(&cluster.shown("blog"), "[10.0.0.12]");
+        begins(&cluster.apply("blog", &json!({"loadBalancerIP": "10.0.0.14"})), "[] InvalidAddress: Two IPv4");
+    }
+}
+
+#[test]
+fn an_upgrade_moves_no_service_that_has_metallb_s_annotation() {
+    let name = annotations::METALLB_ADDRESSES[0];
+    let cluster = Cluster::new("10.0.0.8/29");
+    let mut service = cluster.stored("web");
+    let condition = json!({"type": CONDITION, "status": "True", "reason": POOL_ADDRESS, "message": "Assigned 10.0.0.9",
+        "lastTransitionTime": "2026-01-01T00:00:00Z"});
+    service["status"] = json!({"loadBalancer": {"ingress": [{"ip": "10.0.0.9"}]}, "conditions": [condition]});
+    cluster.store(service);
+    begins(&cluster.annotate("web", json!({name: "10.0.0.12"})), "Warning PoolAddress: MetalLB's annotation");
+    for value in ["ten", "192.0.2.1", "10.0.0.12"] {
+        cluster.annotate("web", json!({name: value}));
+        begins(&cluster.shown("web"), "[10.0.0.9] PoolAddress: MetalLB's annotation loadBalancerIPs is not honoured");
+    }
+    cluster.annotate("web", json!({name: "10.0.0.12", "kontiki.io/load-balancer-ips": "10.0.0.12"}));
+    begins(&cluster.shown("web"), "[10.0.0.12] PoolAddress: Assigned");
+
+    let cluster = Cluster::new("");
+    begins(&cluster.apply("web", &json!({})), "[10.0.0.1, 10.0.0.2]");
+    begins(&cluster.annotate("web", json!({name: "10.0.0.12"})), "Warning NodeAddresses");
+    begins(&cluster.shown("web"), "[10.0.0.1, 10.0.0.2]");
+    begins(&cluster.annotate("new", json!({name: "10.0.0.13"})), "Warning AddressNotInPool");
+}
+
+#[test]
+fn an_event_names_the_annotations_that_are_not_honoured() {
+    let cluster = Cluster::new("10.0.0.8/29");
+    begins(&cluster.apply("web", &json!({})), "[10.0.0.8]");
+    for (name, value, is_named) in [
+        ("metallb.io/ip-allocated-from-pool", "first", false),
+        ("service.beta.kubernetes.io/azure-load-balancer-internal", "false", false),
+        ("service.beta.kubernetes.io/aws-load-balancer-scheme", "internet-facing", false),
+        ("service.beta.kubernetes.io/aws-load-balancer-internal", "0.0.0.0/0", true),
+        ("networking.gke.io/load-balancer-type", "Internal", true),
+        ("metallb.io/address-pool", "private", true),
+        ("metallb.universe.tf/allow-shared-ip", "dns", true),
+        ("metallb.io/loadBalancerIP", "10.0.0.9", true),
+    ] {
+        let event = cluster.annotate("web", json!({name: value}));
+        let expected =
+            format!("Warning AnnotationNotHonoured: Assigned from the pool: 10.0.0.8. {name} is not honoured");
+        assert!(if is_named { event.starts_with(&expected) } else { event.is_empty() }, "{name}: {event}");
+        begins(&cluster.shown("web"), "[10.0.0.8] PoolAddress");
+    }
 }

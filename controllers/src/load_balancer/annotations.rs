@@ -1,0 +1,50 @@
+//! The annotations that Services have for other load balancers.
+
+use k8s_openapi::api::core::v1::Service;
+
+/// MetalLB's annotations that ask for addresses, with its present and its former prefix.
+pub(super) const METALLB_ADDRESSES: [&str; 2] = ["metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs"];
+/// A message names at most this many annotations.
+const NAMED_MAX: usize = 6;
+/// The annotations that keep a cloud's load balancer private, each with the value that does so; `None` is any but `false`.
+const INTERNAL: [(&str, Option<&str>); 15] = [
+    ("cloud.google.com/load-balancer-type", Some("internal")),
+    ("load-balancer.hetzner.cloud/disable-public-network", None),
+    ("networking.gke.io/load-balancer-type", Some("internal")),
+    ("oci-network-load-balancer.oraclecloud.com/internal", None),
+    ("service.beta.kubernetes.io/alibaba-cloud-loadbalancer-address-type", Some("intranet")),
+    ("service.beta.kubernetes.io/aws-load-balancer-internal", None),
+    ("service.beta.kubernetes.io/aws-load-balancer-scheme", Some("internal")),
+    ("service.beta.kubernetes.io/azure-load-balancer-internal", None),
+    ("service.beta.kubernetes.io/cce-load-balancer-internal-vpc", None),
+    ("service.beta.kubernetes.io/do-loadbalancer-network", Some("internal")),
+    ("service.beta.kubernetes.io/oci-load-balancer-internal", None),
+    ("service.beta.kubernetes.io/openstack-internal-load-balancer", None),
+    ("service.beta.kubernetes.io/scw-loadbalancer-private", None),
+    ("service.kubernetes.io/ibm-load-balancer-cloud-provider-ip-type", Some("private")),
+    ("service.kubernetes.io/qcloud-loadbalancer-internal-subnetid", None),
+];
+
+/// A sentence for each annotation that has no effect here. Those about privacy come first.
+pub(super) fn not_honoured(service: &Service) -> Vec<String> {
+    let all = || service.metadata.annotations.iter().flatten();
+    let fix = "everybody who can reach the address is served, unless spec.loadBalancerSourceRanges restricts them";
+    let internal = all().filter(|(name, value)| is_internal(name, value)).map(|(name, _)| (name, fix));
+    let metallb = all().filter_map(|(name, _)| Some((name, of_metallb(name)?)));
+    internal.chain(metallb).take(NAMED_MAX).map(|(name, fix)| format!("{name} is not honoured: {fix}")).collect()
+}
+
+fn is_internal(name: &str, value: &str) -> bool {
+    let is = |word: &str| value.eq_ignore_ascii_case(word);
+    INTERNAL.iter().any(|(known, private)| *known == name && private.map_or(!is("false") && !is(""), is))
+}
+
+fn of_metallb(name: &str) -> Option<&'static str> {
+    match name.strip_prefix("metallb.io/").or_else(|| name.strip_prefix("metallb.universe.tf/"))? {
+        // The second is what MetalLB has noted itself.
+        "loadBalancerIPs" | "ip-allocated-from-pool" => None,
+        "address-pool" => Some("pools have no names here, so ask for an address with metallb.io/loadBalancerIPs"),
+        "allow-shared-ip" => Some("Services cannot share a pool address, so put their ports into one Service"),
+        _ => Some("remove it"),
+    }
+}
