@@ -236,13 +236,14 @@ fn reconcile_status(proxy: &Proxy<'_>, classes: &Classes, key: &Key) -> Option<P
     let mut plan = Plan::default();
     let entry = proxy.caches.get(&INGRESSES, key)?;
     let (ingress, whole): (Ingress, Value) = (entry.decode().ok()?, entry.decode().ok()?);
-    if let Some(why) = classes.why_unserved(&ingress) {
-        plan.notes.push(warning(&subject(&ingress.metadata), "NotServed", why));
-    }
     let mut managers = whole["metadata"]["managedFields"].as_array().into_iter().flatten();
     let wrote_status = managers
         .any(|entry| entry["manager"] == crate::framework::IDENTITY.component && entry["subresource"] == "status");
     let present = &whole["status"]["loadBalancer"]["ingress"];
+    let has_foreign_address = !wrote_status && !present[0].is_null();
+    if let Some(why) = classes.why_unserved(&ingress, has_foreign_address) {
+        plan.notes.push(warning(&subject(&ingress.metadata), "NotServed", why));
+    }
     let addresses = match (classes.serves(&ingress), wrote_status) {
         // Scripts wait for the address, so it first appears when it serves.
         (true, _) if present.is_null() && proxy.state().why_unavailable.is_some() => return Some(plan),

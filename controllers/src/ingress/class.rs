@@ -78,16 +78,19 @@ impl Classes {
     }
 
     /// Why no controller at all serves an Ingress, where that is certain enough to say.
-    pub(super) fn why_unserved(&self, ingress: &Ingress) -> Option<String> {
-        let name = ingress.class_field()?;
+    /// A controller that goes by the annotation needs no IngressClass, and shows itself only by giving an address.
+    pub(super) fn why_unserved(&self, ingress: &Ingress, has_foreign_address: bool) -> Option<String> {
+        let name = ingress.class_field().or(ingress.class().filter(|_| !has_foreign_address))?;
+        let setting =
+            ingress.class_field().map_or("the annotation kubernetes.io/ingress.class", |_| "ingressClassName");
         let class = self.named(name);
         match class {
             _ if self.disabled && class.map_or(name == NAME, Class::is_built_in) => {
                 Some(format!("IngressClass {name} is switched off by --disable ingress"))
             }
-            None if !self.disabled => Some(format!(
-                "IngressClass {name} does not exist: install its controller, or set ingressClassName to {NAME}"
-            )),
+            None if !self.disabled => {
+                Some(format!("IngressClass {name} does not exist: install its controller, or set {setting} to {NAME}"))
+            }
             Some(class) if class.is_built_in() && !class.spec.parameters.is_null() => {
                 Some(format!("IngressClass {name} has parameters, but its controller takes none: remove them"))
             }

@@ -102,6 +102,18 @@ fn an_ingress_of_a_class_that_does_not_exist_is_told_so() {
 }
 
 #[test]
+fn so_is_one_that_names_it_in_the_annotation_unless_a_controller_serves_it() {
+    let given =
+        |status| own_class(DEFAULT) + &ingress("annotations: {kubernetes.io/ingress.class: traefik}", "", status);
+    let expected = expect![[r"
+        say Warning NotServed on web: IngressClass traefik does not exist: install its controller, or set the annotation kubernetes.io/ingress.class to kontiki
+    "]];
+    check(&CONTROLLER, "ingresses a/web", &given(""), expected);
+    let served = given("loadBalancer: {ingress: [{ip: 192.0.2.1}]}");
+    check(&CONTROLLER, "ingresses a/web", &served, expect!["nothing to do\n"]);
+}
+
+#[test]
 fn a_warning_is_reported_once_and_a_users_object_is_never_overwritten() {
     let given = own_class(DEFAULT) + &ingress("", "defaultBackend: {service: {name: gone, port: {number: 80}}}", "");
     let settled = caches(&given);
