@@ -3,6 +3,7 @@
 //! **The proxy knows only the route [`table`], never an Ingress or a route object.**
 
 pub mod feed;
+mod passwords;
 pub mod proxy;
 pub mod table;
 pub mod translate;

@@ -6,6 +6,8 @@
 
 mod access_log;
 mod admin;
+mod authentication;
+mod basic;
 mod body;
 mod compile;
 mod connection;
@@ -17,6 +19,8 @@ mod headers;
 mod hosts;
 mod listener;
 mod metrics;
+mod origin;
+mod passthrough;
 mod path;
 mod request;
 mod routes;
@@ -37,6 +41,7 @@ use std::{
 };
 
 use arc_swap::ArcSwap;
+use ipnet::IpNet;
 use parking_lot::Mutex;
 use tokio::{net::TcpStream, sync::Semaphore};
 use tokio_rustls::TlsStream;
@@ -68,6 +73,10 @@ pub struct Options {
     pub shutdown_delay: Duration,
     /// How long running requests may take after that.
     pub drain_timeout: Duration,
+    /// The front proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` are believed.
+    pub trusted_proxies: Vec<IpNet>,
+    /// The peers whose connections must begin with a header of the PROXY protocol. Others must not send one.
+    pub proxy_protocol_from: Vec<IpNet>,
 }
 
 impl Default for Options {
@@ -80,6 +89,8 @@ impl Default for Options {
             header_timeout: Duration::from_secs(30),
             shutdown_delay: Duration::from_secs(5),
             drain_timeout: Duration::from_secs(25),
+            trusted_proxies: Vec::new(),
+            proxy_protocol_from: Vec::new(),
         }
     }
 }
@@ -106,6 +117,7 @@ struct State {
 struct Shared {
     routes: ArcSwap<routes::Routes>,
     tls: tls::Tls,
+    passwords: basic::Passwords,
     metrics: metrics::Metrics,
     log: Option<access_log::AccessLog>,
     connections: Arc<Semaphore>,
@@ -115,6 +127,8 @@ struct Shared {
     is_stopping: AtomicBool,
     address: Option<IpAddr>,
     header_timeout: Duration,
+    trusted_proxies: Vec<IpNet>,
+    proxy_protocol_from: Vec<IpNet>,
 }
 
 /// A connection, with or without TLS.
@@ -129,6 +143,7 @@ impl Proxy {
         let shared = Arc::new(Shared {
             routes: ArcSwap::default(),
             tls: tls::Tls::new().map_err(io::Error::other)?,
+            passwords: basic::Passwords::new().map_err(io::Error::other)?,
             metrics: metrics::Metrics::default(),
             log: options.access_log.map(access_log::AccessLog::start).transpose()?,
             connections: Arc::new(Semaphore::new(options.connections_max.min(Semaphore::MAX_PERMITS))),
@@ -137,6 +152,8 @@ impl Proxy {
             is_stopping: AtomicBool::new(false),
             address: options.address,
             header_timeout: options.header_timeout,
+            trusted_proxies: options.trusted_proxies,
+            proxy_protocol_from: options.proxy_protocol_from,
         });
         let closing = CancellationToken::new();
         tokio::spawn(closing.clone().run_until_cancelled_owned(admin::serve(admin, Arc::clone(&shared))));
@@ -153,6 +170,7 @@ impl Proxy {
     pub fn apply(&self, table: &Table, certificates: &Certificates) {
         let (mut state, shared) = (self.state.lock(), &self.shared);
         shared.tls.update(certificates);
+        shared.passwords.update(certificates);
         if let Some(routes) = state.compiler.update(table, &shared.metrics) {
             shared.routes.store(Arc::new(routes));
         }

@@ -11,6 +11,8 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) mod guard;
+
 /// The port of a proxy's `/readyz`, `/healthz` and `/metrics`. No listener may use it.
 pub const ADMIN_PORT: u16 = 10254;
 /// The most memory that one compiled regular expression may take, in bytes.
@@ -26,7 +28,8 @@ pub struct Table {
     pub endpoints: BTreeMap<String, Vec<SocketAddr>>,
 }
 
-/// The certificates of one proxy, by the `NAMESPACE/NAME` of their Secret.
+/// The certificates of one proxy, by the `NAMESPACE/NAME` of their Secret. It also holds the users of basic
+/// authentication, under keys that begin with `users:`.
 pub type Certificates = BTreeMap<String, Certificate>;
 
 /// A certificate chain and its private key.
@@ -104,7 +107,8 @@ pub struct Rule {
     pub source: String,
     /// The condition.
     pub matches: Match,
-    /// If not empty, clients outside these CIDR ranges get 403. Checked first.
+    /// If it has CIDR ranges, clients outside them get 403. Checked first. Its entries in JSON are further conditions,
+    /// such as authentication.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub allow_sources: Vec<String>,
     /// Clients in these CIDR ranges get 403.

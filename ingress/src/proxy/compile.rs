@@ -7,6 +7,7 @@ use ipnet::IpNet;
 use regex::{Regex, RegexBuilder};
 
 use super::{
+    authentication::External,
     cors::Cors,
     endpoint::{Endpoint, Service},
     headers::{self, Changes},
@@ -14,11 +15,11 @@ use super::{
     metrics::{Metrics, Source},
     path,
     routes::{
-        Action, Backend, Backends, Forward, Handling, Listener, Match, PathChange, PathMatch, Redirect, Routes, Rule,
-        ValueMatch, VirtualHost,
+        Action, Backend, Backends, Forward, Guard, Handling, Listener, Match, PathChange, PathMatch, Redirect, Routes,
+        Rule, ValueMatch, VirtualHost,
     },
 };
-use crate::table::{self, REGEX_SIZE_MAX, Table};
+use crate::table::{self, REGEX_SIZE_MAX, Table, guard};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,6 +29,8 @@ pub(super) struct Compiler {
     /// What the current routes were made from.
     listeners: Vec<table::Listener>,
     regexes: Cache<Regex>,
+    /// Of the table that is being compiled.
+    guards: HashMap<String, Arc<Guard>>,
     services: Cache<Service>,
     sources: Cache<Source>,
     endpoints: HashMap<SocketAddr, Arc<Endpoint>>,
@@ -96,6 +99,7 @@ impl Compiler {
         self.services.begin();
         self.sources.begin();
         let routes = Routes(listeners.iter().map(|listener| self.listener(listener)).collect());
+        self.guards = HashMap::new();
         self.regexes.end();
         self.services.end();
         self.sources.end();
@@ -110,11 +114,13 @@ impl Compiler {
             let rules = host.rules.iter().filter_map(|rule| self.rule(rule)).collect();
             (&host.host, VirtualHost { rules, fall_through: host.fall_through })
         });
+        let hosts: Vec<_> = hosts.collect();
         Listener {
+            has_tunnels: hosts.iter().any(|(_, host)| host.tunnel().is_some()),
             port: listener.port,
             tls: listener.tls,
             certificates: HostMap::new(certificates),
-            hosts: HostMap::new(hosts),
+            hosts: HostMap::new(hosts.into_iter()),
         }
     }
 
@@ -172,13 +178,33 @@ impl Compiler {
             })),
             table::Action::Respond(code) => Action::Respond(status(*code)?),
         };
+        let (guards, allowed): (Vec<_>, Vec<_>) = rule.allow_sources.iter().partition(|it| guard::Guard::is_one(it));
         Ok(Handling {
-            allow_sources: ranges(&rule.allow_sources)?,
+            allow_sources: ranges(allowed)?,
             deny_sources: ranges(&rule.deny_sources)?,
+            guards: guards.into_iter().map(|text| self.guard(text)).collect::<Result<_, _>>()?,
             cors: rule.cors.as_deref().map(Cors::new).transpose()?,
             response_headers: Changes::new(&rule.response_headers)?,
             action,
         })
+    }
+
+    fn guard(&mut self, text: &str) -> Result<Arc<Guard>, String> {
+        if let Some(guard) = self.guards.get(text) {
+            return Ok(Arc::clone(guard));
+        }
+        let guard = Arc::new(match serde_json::from_str(text).map_err(|error| format!("unknown guard: {error}"))? {
+            guard::Guard::Basic { challenge, users } => {
+                Guard::Basic { challenge: headers::parse_value(&challenge)?, users }
+            }
+            guard::Guard::External(how) => {
+                let service = self.services.get(&how.service, Service::default);
+                Guard::External(Box::new(External::new(how, service)?))
+            }
+            guard::Guard::Passthrough => Guard::Passthrough,
+        });
+        self.guards.insert(text.to_owned(), Arc::clone(&guard));
+        Ok(guard)
     }
 
     fn forward(&mut self, forward: &table::Forward, matched: &PathMatch) -> Result<Forward, String> {
@@ -229,6 +255,6 @@ fn status(code: u16) -> Result<StatusCode, String> {
     status.ok_or_else(|| format!("{code} is not a final status code"))
 }
 
-fn ranges(texts: &[String]) -> Result<Vec<IpNet>, String> {
-    texts.iter().map(|text| text.parse().map_err(|_| format!("{text:?} is not a CIDR range"))).collect()
+fn ranges<'a>(texts: impl IntoIterator<Item = &'a String>) -> Result<Vec<IpNet>, String> {
+    texts.into_iter().map(|text| text.parse().map_err(|_| format!("{text:?} is not a CIDR range"))).collect()
 }

@@ -2,7 +2,6 @@
 
 use std::{
     io::{self, IoSlice},
-    net::IpAddr,
     pin::{Pin, pin},
     sync::{
         Arc,
@@ -12,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use http::{HeaderValue, Request};
+use http::Request;
 use hyper::{
     body::Incoming,
     server::conn::{http1, http2},
@@ -26,10 +25,15 @@ use tokio::{
     sync::OwnedSemaphorePermit,
     time::timeout,
 };
-use tokio_rustls::TlsAcceptor;
+use tokio_rustls::{TlsAcceptor, server::StartHandshake};
 use tokio_util::sync::CancellationToken;
 
-use super::{Shared, Stream, request, tls};
+use super::{
+    Shared, Stream,
+    origin::{self, Origin},
+    passthrough::{self, Tunnel},
+    request, tls,
+};
 
 /// The request line and all headers.
 const HEAD_BYTES_MAX: u16 = 32 << 10;
@@ -45,12 +49,10 @@ const TIMED_OUT: &[u8] = b"HTTP/1.1 408 Request Timeout\r\nConnection: close\r\n
 /// What the requests of one connection share.
 pub(super) struct Client {
     pub(super) shared: Arc<Shared>,
-    pub(super) address: IpAddr,
-    pub(super) address_text: HeaderValue,
+    /// The peer, or the client that it names with the PROXY protocol.
+    pub(super) origin: Origin,
     /// The listener's port.
     pub(super) port: u16,
-    pub(super) port_text: HeaderValue,
-    pub(super) is_tls: bool,
     begun: AtomicU64,
     ended: AtomicU64,
     /// The parts of response bodies that were offered to the connection, and those that it has room for.
@@ -62,21 +64,12 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn new(
-        shared: Arc<Shared>,
-        address: IpAddr,
-        port: u16,
-        is_tls: bool,
-        permit: OwnedSemaphorePermit,
-    ) -> Self {
+    fn new(shared: Arc<Shared>, origin: Origin, port: u16, permit: OwnedSemaphorePermit) -> Self {
         shared.metrics.connections.inc();
         Self {
             shared,
-            address,
-            address_text: HeaderValue::try_from(address.to_string()).unwrap_or(HeaderValue::from_static("unknown")),
+            origin,
             port,
-            port_text: port.into(),
-            is_tls,
             begun: AtomicU64::new(0),
             ended: AtomicU64::new(0),
             offered: AtomicU64::new(0),
@@ -84,10 +77,6 @@ impl Client {
             head: Mutex::default(),
             _permit: permit,
         }
-    }
-
-    pub(super) fn scheme(&self) -> &'static str {
-        if self.is_tls { "https" } else { "http" }
     }
 
     pub(super) fn begin_request(&self) {
@@ -131,37 +120,73 @@ impl Drop for Client {
     }
 }
 
+/// A connection of which nothing has been read.
+pub(super) struct Accepted {
+    pub(super) stream: TcpStream,
+    pub(super) peer: Origin,
+    pub(super) permit: OwnedSemaphorePermit,
+}
+
+/// What a connection turns out to carry.
+enum Opened {
+    Http1(Stream),
+    Http2(Stream),
+    Tunnel(Box<Tunnel>),
+}
+
 /// Serves the connection to its end. After `closing`, that is the end of its running requests.
 pub(super) async fn serve(
-    stream: TcpStream,
+    Accepted { stream, peer, permit }: Accepted,
     acceptor: Option<TlsAcceptor>,
-    client: Arc<Client>,
+    shared: Arc<Shared>,
     closing: CancellationToken,
 ) {
-    let handshake = Box::pin(timeout(client.shared.header_timeout, handshake(stream, acceptor)));
-    let result = match closing.run_until_cancelled(handshake).await {
-        Some(Ok(Ok((stream, true)))) => Box::pin(serve_http2(stream, &client, &closing)).await,
-        Some(Ok(Ok((stream, false)))) => serve_http1(stream, &client, &closing).await,
+    let (limit, port) = (shared.header_timeout, peer.port);
+    let mut client = Client::new(shared, peer, port, permit);
+    let opened = closing.run_until_cancelled(Box::pin(timeout(limit, handshake(stream, acceptor, &mut client)))).await;
+    let client = Arc::new(client);
+    let result = match opened {
+        Some(Ok(Ok(Opened::Http2(stream)))) => Box::pin(serve_http2(stream, &client, &closing)).await,
+        Some(Ok(Ok(Opened::Http1(stream)))) => serve_http1(stream, &client, &closing).await,
+        Some(Ok(Ok(Opened::Tunnel(tunnel)))) => return Box::pin(tunnel.serve(&client)).await,
         Some(Ok(Err(error))) => Err(error),
         Some(Err(elapsed)) => Err(elapsed.into()),
         None => Ok(()),
     };
     if let Err(error) = result {
         client.shared.metrics.connection_errors.inc();
-        tracing::debug!(client = %client.address, ?error, "a connection failed");
+        tracing::debug!(client = %client.origin.address, ?error, "a connection failed");
     }
 }
 
-/// Returns the stream, and whether the client speaks HTTP/2.
-async fn handshake(stream: TcpStream, acceptor: Option<TlsAcceptor>) -> io::Result<(Stream, bool)> {
-    if let Some(acceptor) = acceptor {
-        let stream = acceptor.accept(stream).await?;
-        let is_http2 = stream.get_ref().1.alpn_protocol() == Some(tls::H2);
-        return Ok((Stream::Right(Box::new(stream.into())), is_http2));
+async fn handshake(mut stream: TcpStream, acceptor: Option<TlsAcceptor>, client: &mut Client) -> io::Result<Opened> {
+    if origin::is_in(&client.shared.proxy_protocol_from, client.origin.address)
+        && let Some((address, port)) = origin::read_proxy_header(&mut stream).await?
+    {
+        client.origin = Origin::new(address, port, client.origin.is_tls);
     }
-    let mut first = [0; 4];
-    stream.peek(&mut first).await?;
-    Ok((Stream::Left(stream), first == *b"PRI "))
+    let Some(acceptor) = acceptor else {
+        let mut first = [0; 4];
+        stream.peek(&mut first).await?;
+        let stream = Stream::Left(stream);
+        return Ok(if first == *b"PRI " { Opened::Http2(stream) } else { Opened::Http1(stream) });
+    };
+    let routes = &client.shared.routes;
+    let has_tunnels = routes.load().listener(client.port).is_some_and(|listener| listener.has_tunnels);
+    let stream = if has_tunnels {
+        let (accepted, hello) = passthrough::read_hello(&mut stream).await?;
+        let name = accepted.client_hello().server_name().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
+        let rule = routes.load().listener(client.port).and_then(|listener| listener.tunnel(&name));
+        if let Some(rule) = rule {
+            return Ok(Opened::Tunnel(Box::new(Tunnel { stream, hello, name, rule })));
+        }
+        StartHandshake::from_parts(accepted, stream).into_stream(Arc::clone(acceptor.config())).await?
+    } else {
+        acceptor.accept(stream).await?
+    };
+    let is_http2 = stream.get_ref().1.alpn_protocol() == Some(tls::H2);
+    let stream = Stream::Right(Box::new(stream.into()));
+    Ok(if is_http2 { Opened::Http2(stream) } else { Opened::Http1(stream) })
 }
 
 async fn serve_http1(stream: Stream, client: &Arc<Client>, closing: &CancellationToken) -> io::Result<()> {

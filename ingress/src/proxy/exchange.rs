@@ -14,7 +14,7 @@ use http::{
 };
 use tokio::time::Instant;
 
-use super::{access_log::Text, connection::Client, metrics::Source};
+use super::{access_log::Text, connection::Client, metrics::Source, origin::Origin};
 
 /// Recorded if the client leaves before the response, as nginx does.
 const CLIENT_CLOSED: u16 = 499;
@@ -26,6 +26,7 @@ pub(super) struct Refusal(pub(super) StatusCode, pub(super) &'static str);
 /// Recorded when it is dropped.
 pub(super) struct Exchange {
     pub(super) client: Arc<Client>,
+    pub(super) origin: Origin,
     pub(super) began: Instant,
     /// Whether the method is HEAD, whose response has no body.
     pub(super) is_head: bool,
@@ -41,12 +42,13 @@ pub(super) struct Exchange {
 }
 
 impl Exchange {
-    pub(super) fn begin(client: Arc<Client>, request: &Parts) -> Self {
+    pub(super) fn begin(client: Arc<Client>, origin: Origin, request: &Parts) -> Self {
         client.begin_request();
-        let line = client.shared.log.as_ref().and_then(|_| describe(&client, request).ok()).unwrap_or_default();
+        let line = client.shared.log.as_ref().and_then(|_| describe(&origin, request).ok()).unwrap_or_default();
         let (began, is_head) = (Instant::now(), request.method == Method::HEAD);
         Self {
             client,
+            origin,
             began,
             is_head,
             source: None,
@@ -84,7 +86,7 @@ impl Exchange {
 }
 
 /// The query is left out, since it often holds credentials.
-fn describe(client: &Client, request: &Parts) -> Result<String, fmt::Error> {
+fn describe(client: &Origin, request: &Parts) -> Result<String, fmt::Error> {
     let header = |name| request.headers.get(name).map(HeaderValue::as_bytes).unwrap_or_default();
     let host = request.uri.host().map_or_else(|| header(HOST), str::as_bytes);
     let mut line = String::with_capacity(384);

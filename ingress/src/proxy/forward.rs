@@ -12,15 +12,15 @@ use hyper::{
     body::{Body as _, Incoming},
     upgrade::OnUpgrade,
 };
-use tokio::time::timeout;
+use tokio::{net::TcpStream, time::timeout};
 
 use super::{
     Shared,
     body::{Content, Download, RequestBody, TOO_LARGE, Timeouts},
-    connection::Client,
     endpoint::{Endpoint, Lease, QUICK_CONNECT, SILENCE, Service},
     exchange::{Exchange, Refusal},
     headers,
+    origin::Origin,
     request::{Asked, BAD_HOST, BAD_PATH},
     routes::{self, Backend, Forward},
 };
@@ -30,7 +30,8 @@ const ATTEMPTS_MAX: u32 = 5;
 /// The longest pause between two tests of an endpoint that is silent about a request.
 const TEST_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
-const INVALID_BACKEND: Refusal = Refusal(StatusCode::INTERNAL_SERVER_ERROR, "the route's backend is invalid");
+pub(super) const INVALID_BACKEND: Refusal =
+    Refusal(StatusCode::INTERNAL_SERVER_ERROR, "the route's backend is invalid");
 const NO_ENDPOINTS: Refusal = Refusal(StatusCode::SERVICE_UNAVAILABLE, "the backend has no ready endpoints");
 const CONNECT_FAILED: Refusal = Refusal(StatusCode::BAD_GATEWAY, "cannot connect to the backend");
 const CONNECT_TIMED_OUT: Refusal = Refusal(StatusCode::GATEWAY_TIMEOUT, "cannot connect to the backend in time");
@@ -51,11 +52,16 @@ pub(super) async fn forward(
     let service = backend.service.as_deref().ok_or(INVALID_BACKEND)?;
     let upgrade = head.extensions.remove::<OnUpgrade>().filter(|_| asked.upgrade.is_some());
     let body = RequestBody::new(body, how.body_bytes_max);
-    prepare(&mut head, &body, how, backend, asked, &exchange.client)?;
+    prepare(&mut head, &body, how, backend, asked, &exchange.origin)?;
 
     let deadline = how.request_timeout.and_then(|limit| exchange.began.checked_add(limit));
     let timeouts = Timeouts { idle: how.idle_timeout, deadline, upload: body.upload() };
-    let delivery = Delivery { shared: &exchange.client.shared, how, service, protocol: backend.protocol };
+    let delivery = Delivery {
+        shared: &exchange.client.shared,
+        connect_timeout: how.connect_timeout,
+        service,
+        protocol: backend.protocol,
+    };
     let result = tokio::select! {
         biased;
         result = delivery.run(Request::from_parts(head, body), &mut exchange.endpoint) => result,
@@ -86,12 +92,12 @@ fn prepare(
     how: &Forward,
     backend: &Backend,
     asked: Asked,
-    client: &Client,
+    client: &Origin,
 ) -> Result<(), Refusal> {
+    let path = asked.path(head, how.path.is_some());
     let target = match head.uri.path_and_query() {
-        Some(same) if how.path.is_none() && asked.path.is_none() && head.uri.authority().is_none() => same.clone(),
+        Some(same) if how.path.is_none() && path == head.uri.path() && head.uri.authority().is_none() => same.clone(),
         _ => {
-            let path = asked.path.as_deref().unwrap_or(head.uri.path());
             let target = routes::target(how.path.as_ref(), path, head.uri.query()).ok_or(BAD_PATH)?;
             PathAndQuery::try_from(target).map_err(|_| BAD_PATH)?
         }
@@ -110,11 +116,18 @@ fn prepare(
         if body.size_hint().exact().is_none() {
             head.headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
         }
+    }
+    address(head, backend.protocol, target)
+}
+
+/// Puts the target and the `Host` header where the protocol has them.
+pub(super) fn address(head: &mut Parts, protocol: Protocol, target: PathAndQuery) -> Result<(), Refusal> {
+    if matches!(protocol, Protocol::Http1 | Protocol::Http1Tls) {
         (head.version, head.uri) = (Version::HTTP_11, target.into());
     } else {
         let host = head.headers.remove(HOST).ok_or(BAD_HOST)?;
         let authority = Authority::try_from(host.as_bytes()).map_err(|_| BAD_HOST)?;
-        let scheme = if backend.protocol == Protocol::Http2Tls { Scheme::HTTPS } else { Scheme::HTTP };
+        let scheme = if protocol == Protocol::Http2Tls { Scheme::HTTPS } else { Scheme::HTTP };
         let uri = Uri::builder().scheme(scheme).authority(authority).path_and_query(target).build();
         (head.version, head.uri) = (Version::HTTP_2, uri.map_err(|_| BAD_PATH)?);
     }
@@ -122,16 +135,16 @@ fn prepare(
 }
 
 /// The attempts to get a response from one of a Service's endpoints.
-struct Delivery<'a> {
-    shared: &'a Shared,
-    how: &'a Forward,
-    service: &'a Service,
-    protocol: Protocol,
+pub(super) struct Delivery<'a> {
+    pub(super) shared: &'a Shared,
+    pub(super) connect_timeout: Duration,
+    pub(super) service: &'a Service,
+    pub(super) protocol: Protocol,
 }
 
 impl Delivery<'_> {
     /// Any request moves on while nothing of it was sent. After that only an idempotent one without a body does, once.
-    async fn run(
+    pub(super) async fn run(
         &self,
         mut request: Request<RequestBody>,
         last: &mut Option<SocketAddr>,
@@ -181,29 +194,50 @@ impl Delivery<'_> {
         Err(refusal)
     }
 
+    /// A TCP connection to any endpoint.
+    pub(super) async fn open_any(&self, last: &mut Option<SocketAddr>) -> Result<TcpStream, Refusal> {
+        let (mut failed, mut refusal) = (Vec::new(), NO_ENDPOINTS);
+        for attempt in 1..=ATTEMPTS_MAX {
+            let Some(endpoint) = self.service.choose(&failed) else { break };
+            *last = Some(endpoint.address);
+            match self.open(&endpoint, attempt < ATTEMPTS_MAX, &mut failed).await {
+                Ok(stream) => return Ok(stream),
+                Err(why) => refusal = why,
+            }
+        }
+        Err(refusal)
+    }
+
     /// An endpoint that is only slow to accept does not count as `failed`: it gets its full time if no other serves.
+    async fn open(
+        &self,
+        endpoint: &Endpoint,
+        can_move: bool,
+        failed: &mut Vec<SocketAddr>,
+    ) -> Result<TcpStream, Refusal> {
+        let full = self.connect_timeout;
+        let is_quick = can_move && QUICK_CONNECT < full && self.service.has_other(endpoint, failed);
+        let (refusal, is_final) = match timeout(if is_quick { QUICK_CONNECT } else { full }, endpoint.connect()).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(_)) => (CONNECT_FAILED, true),
+            Err(_) => (CONNECT_TIMED_OUT, !is_quick),
+        };
+        endpoint.avoid();
+        failed.extend(is_final.then_some(endpoint.address));
+        Err(refusal)
+    }
+
     async fn connect(
         &self,
         endpoint: &Arc<Endpoint>,
         can_move: bool,
         failed: &mut Vec<SocketAddr>,
     ) -> Result<Lease, Refusal> {
-        let full = self.how.connect_timeout;
-        let is_quick = can_move && QUICK_CONNECT < full && self.service.has_other(endpoint, failed);
-        let refusal = match timeout(if is_quick { QUICK_CONNECT } else { full }, endpoint.connect()).await {
-            Ok(Ok(stream)) => {
-                let tls = self.shared.tls.connector(self.protocol);
-                match timeout(full, endpoint.handshake(stream, self.protocol, tls)).await {
-                    Ok(Ok(lease)) => return Ok(lease),
-                    Ok(Err(_)) => HANDSHAKE_FAILED,
-                    Err(_) => CONNECT_TIMED_OUT,
-                }
-            }
-            Ok(Err(_)) => CONNECT_FAILED,
-            Err(_) if is_quick => {
-                endpoint.avoid();
-                return Err(CONNECT_TIMED_OUT);
-            }
+        let stream = self.open(endpoint, can_move, failed).await?;
+        let tls = self.shared.tls.connector(self.protocol);
+        let refusal = match timeout(self.connect_timeout, endpoint.handshake(stream, self.protocol, tls)).await {
+            Ok(Ok(lease)) => return Ok(lease),
+            Ok(Err(_)) => HANDSHAKE_FAILED,
             Err(_) => CONNECT_TIMED_OUT,
         };
         endpoint.avoid();

@@ -5,13 +5,13 @@ use http::{
     header::{CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, TE, TRANSFER_ENCODING, UPGRADE},
 };
 
-use super::connection::Client;
+use super::origin::Origin;
 use crate::table::HeaderChanges;
 
-const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+pub(super) const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const X_FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
-const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub(super) const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const X_REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
 /// [`HeaderChanges`], parsed.
@@ -23,11 +23,7 @@ pub(super) struct Changes {
 
 impl Changes {
     pub(super) fn new(changes: &HeaderChanges) -> Result<Self, String> {
-        let name = |text: &String| {
-            let name = parse_name(text)?;
-            let frames = [CONTENT_LENGTH, TRANSFER_ENCODING, CONNECTION, UPGRADE].contains(&name);
-            if frames { Err(format!("the header {name} cannot be changed")) } else { Ok(name) }
-        };
+        let name = |text: &String| changeable_name(text);
         let pair = |(key, value): &(String, String)| Ok::<_, String>((name(key)?, parse_value(value)?));
         Ok(Self {
             remove: changes.remove.iter().map(name).collect::<Result<_, _>>()?,
@@ -51,6 +47,24 @@ impl Changes {
 
 pub(super) fn parse_name(text: &str) -> Result<HeaderName, String> {
     HeaderName::from_bytes(text.as_bytes()).map_err(|_| format!("{text:?} is not a header name"))
+}
+
+/// The name of a header that does not frame the message.
+pub(super) fn changeable_name(text: &str) -> Result<HeaderName, String> {
+    let name = parse_name(text)?;
+    let frames = [CONTENT_LENGTH, TRANSFER_ENCODING, CONNECTION, UPGRADE].contains(&name);
+    if frames { Err(format!("the header {name} cannot be changed")) } else { Ok(name) }
+}
+
+/// Removes a header, also where it has other punctuation, which backends with CGI's names do not tell apart.
+pub(super) fn remove_spellings(headers: &mut HeaderMap, name: &HeaderName) {
+    fn letters(name: &HeaderName) -> impl Iterator<Item = u8> {
+        name.as_str().bytes().map(|byte| if byte.is_ascii_alphanumeric() { byte } else { b'-' })
+    }
+    let spellings: Vec<_> = headers.keys().filter(|other| letters(other).eq(letters(name))).cloned().collect();
+    for spelling in spellings {
+        headers.remove(spelling);
+    }
 }
 
 pub(super) fn parse_value(text: &str) -> Result<HeaderValue, String> {
@@ -126,7 +140,7 @@ pub(super) fn clean_response(headers: &mut HeaderMap) {
 }
 
 /// Tells the backend who the client is, and what it asked for.
-pub(super) fn set_forwarded(headers: &mut HeaderMap, client: &Client, authority: HeaderValue) {
+pub(super) fn set_forwarded(headers: &mut HeaderMap, client: &Origin, authority: HeaderValue) {
     headers.reserve(5);
     headers.insert(X_FORWARDED_FOR, client.address_text.clone());
     headers.insert(X_REAL_IP, client.address_text.clone());

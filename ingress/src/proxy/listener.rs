@@ -11,7 +11,7 @@ use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{Shared, connection, connection::Client, tls};
+use super::{Shared, connection, origin::Origin, tls};
 
 const BACKLOG: u32 = 4096;
 const BIND_RETRY: Duration = Duration::from_secs(1);
@@ -93,8 +93,8 @@ async fn serve(mut bound: io::Result<TcpListener>, shared: Arc<Shared>, port: u1
         let (stream, peer) = accept(&socket).await;
         let Ok(permit) = Arc::clone(&shared.connections).acquire_owned().await else { return };
         let Some(is_tls) = shared.routes.load().listener(port).map(|listener| listener.tls) else { continue };
-        let client = Client::new(Arc::clone(&shared), peer.ip().to_canonical(), port, is_tls, permit);
-        let acceptor = is_tls.then(|| acceptor.clone());
-        shared.tasks.spawn(connection::serve(stream, acceptor, Arc::new(client), closing.child_token()));
+        let (peer, acceptor) = (Origin::new(peer.ip(), port, is_tls), is_tls.then(|| acceptor.clone()));
+        let accepted = connection::Accepted { stream, peer, permit };
+        shared.tasks.spawn(connection::serve(accepted, acceptor, Arc::clone(&shared), closing.child_token()));
     }
 }

@@ -1,4 +1,4 @@
-//! Request paths. The proxy matches and forwards one normal form, so that a backend sees the path that was routed.
+//! Request paths. The proxy matches one normal form, and checks how else a backend could read the path that it gets.
 
 use std::borrow::Cow;
 
@@ -32,6 +32,18 @@ pub(super) fn normalize(path: &str) -> Option<Cow<'_, str>> {
 /// A path of the table, encoded as [`normalize`] encodes that of a request.
 pub(super) fn literal(path: &str) -> String {
     recode(path, is_unreserved).unwrap_or_else(|| path.to_owned())
+}
+
+/// The path as a backend reads it that normalizes nothing. `None` if it has a `..` segment: backends that merge slashes
+/// or decode dots at another step resolve that to other paths.
+pub(super) fn strict(path: &str) -> Option<String> {
+    let climbs = recode(path, is_unreserved)?.split('/').any(|segment| segment == "..");
+    recode(path, |_| false).filter(|_| !climbs)
+}
+
+/// What is left of the normal form for a backend whose URL parser reads `//a/b` as the host `a` and the path `/b`.
+pub(super) fn after_host<'a>(sent: &str, normal: &'a str) -> Option<&'a str> {
+    sent.starts_with("//").then(|| normal.match_indices('/').nth(1).map_or("/", |(slash, _)| &normal[slash..]))
 }
 
 /// The path as a lenient backend reads it: all punctuation decoded, `\` as `/`, and without `;parameters`.

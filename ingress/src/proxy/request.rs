@@ -14,22 +14,26 @@ use http::{
 use hyper::body::Incoming;
 
 use super::{
+    authentication::{self, Additions},
     body::{Content, ResponseBody},
     connection::Client,
     cors,
     exchange::{Exchange, Refusal},
-    forward, headers, hosts, path,
+    forward, headers, hosts,
+    origin::Origin,
+    path,
     routes::{self, Action, Redirect, Rule},
 };
 
 pub(super) const BAD_HOST: Refusal = Refusal(StatusCode::BAD_REQUEST, "the request needs one valid Host header");
 pub(super) const BAD_PATH: Refusal = Refusal(StatusCode::BAD_REQUEST, "the path is malformed or leaves its directory");
+const AMBIGUOUS_PATH: Refusal = Refusal(StatusCode::BAD_REQUEST, "the path can be read as that of a protected route");
 const AMBIGUOUS_LENGTH: Refusal =
     Refusal(StatusCode::BAD_REQUEST, "the request has both Content-Length and Transfer-Encoding");
 const UNKNOWN_ENCODING: Refusal = Refusal(StatusCode::NOT_IMPLEMENTED, "the only transfer encoding is chunked");
 const NO_TUNNELS: Refusal = Refusal(StatusCode::METHOD_NOT_ALLOWED, "this is not a forward proxy");
 const NO_ROUTE: Refusal = Refusal(StatusCode::NOT_FOUND, "no route matches the request");
-const FORBIDDEN: Refusal = Refusal(StatusCode::FORBIDDEN, "the route is closed to this address");
+pub(super) const FORBIDDEN: Refusal = Refusal(StatusCode::FORBIDDEN, "the route is closed to this address");
 const INVALID_ROUTE: Refusal = Refusal(StatusCode::INTERNAL_SERVER_ERROR, "the route is invalid");
 
 /// What a request asked for, beside its cleaned head.
@@ -37,9 +41,18 @@ pub(super) struct Asked {
     /// As the client wrote it.
     pub(super) authority: HeaderValue,
     /// The normal form of the path, if the client's differs from it.
-    pub(super) path: Option<String>,
+    normal: Option<String>,
+    /// Whether the client's path belongs to the rule however a backend normalizes it.
+    is_unambiguous: bool,
     /// The protocol to switch to.
     pub(super) upgrade: Option<HeaderValue>,
+}
+
+impl Asked {
+    /// The path to pass on: the client's, unless that is ambiguous or the rule changes it.
+    pub(super) fn path<'a>(&'a self, request: &'a Parts, is_changed: bool) -> &'a str {
+        self.normal.as_deref().filter(|_| is_changed || !self.is_unambiguous).unwrap_or(request.uri.path())
+    }
 }
 
 pub(super) async fn respond(
@@ -48,8 +61,12 @@ pub(super) async fn respond(
 ) -> Result<Response<ResponseBody>, Infallible> {
     let (mut request, body) = request.into_parts();
     let is_http1 = request.version < Version::HTTP_2;
-    let mut exchange = Exchange::begin(client, &request);
-    let (mut response, is_malformed) = match route(&mut request, &exchange.client) {
+    let (origin, fault) = match client.origin.of_request(&request, &client.shared.trusted_proxies) {
+        Ok(origin) => (origin, Ok(())),
+        Err(refusal) => (client.origin.clone(), Err(refusal)),
+    };
+    let mut exchange = Exchange::begin(client, origin, &request);
+    let (mut response, is_malformed) = match fault.and_then(|()| route(&mut request, &exchange)) {
         Ok((rule, asked)) => (follow(&rule, asked, request, body, &mut exchange).await, false),
         Err(refusal) => (refuse(refusal, &mut exchange), refusal.0 != StatusCode::NOT_FOUND),
     };
@@ -63,7 +80,8 @@ pub(super) async fn respond(
 }
 
 /// Checks and cleans the request's head, and finds its rule.
-fn route(request: &mut Parts, client: &Client) -> Result<(Arc<Rule>, Asked), Refusal> {
+fn route(request: &mut Parts, exchange: &Exchange) -> Result<(Arc<Rule>, Asked), Refusal> {
+    let Exchange { client, origin, .. } = exchange;
     if request.method == Method::CONNECT {
         return Err(NO_TUNNELS);
     }
@@ -76,17 +94,33 @@ fn route(request: &mut Parts, client: &Client) -> Result<(Arc<Rule>, Asked), Ref
     let host = authority.to_str().ok().and_then(hosts::name).ok_or(BAD_HOST)?;
     let path = path::normalize(request.uri.path()).ok_or(BAD_PATH)?;
     let routes = client.shared.routes.load();
-    let listener = routes.listener(client.port).filter(|listener| listener.tls == client.is_tls).ok_or(NO_ROUTE)?;
-    let mut rule = listener.rule(&host, &path, request);
+    let listener = routes.listener(client.port).filter(|it| it.tls == client.origin.is_tls).ok_or(NO_ROUTE)?;
+    let rule_for = |path: &str| routes.rule(listener, origin.is_tls, &host, path, request);
+    let mut rule = rule_for(&path);
     if let Cow::Owned(lenient) = path::lenient(&path) {
         if path::has_dot_segment(&lenient) {
             return Err(BAD_PATH);
         }
         // `/admin%2Fusers` must not reach through the rule of `/` what the rule of `/admin` protects.
-        rule = listener.rule(&host, &lenient, request).filter(|rule| rule.refuses(client.address)).or(rule);
+        match (rule_for(&lenient), &rule) {
+            (Some(other), _) if other.refuses(origin.address) => rule = Some(other),
+            (Some(other), Some(own)) if !has_guards_of(own, &other) => return Err(AMBIGUOUS_PATH),
+            _ => {}
+        }
     }
-    let path = (path != request.uri.path()).then(|| path.into_owned());
-    Ok((rule.ok_or(NO_ROUTE)?, Asked { authority, path, upgrade }))
+    let rule = rule.ok_or(NO_ROUTE)?;
+    let normal = (path != request.uri.path()).then(|| path.into_owned());
+    // Nor may `/admin//open` reach it through the rule of `/admin/open`, at a backend that merges no slashes.
+    let is_own = |path: &str| rule_for(path).is_some_and(|other| Arc::ptr_eq(&other, &rule));
+    let is_unambiguous = normal.as_deref().is_none_or(|normal| {
+        let sent = request.uri.path();
+        path::strict(sent).is_some_and(|strict| is_own(&strict)) && path::after_host(sent, normal).is_none_or(is_own)
+    });
+    Ok((rule, Asked { authority, normal, is_unambiguous, upgrade }))
+}
+
+fn has_guards_of(rule: &Rule, other: &Rule) -> bool {
+    other.guards().iter().all(|guard| rule.guards().iter().any(|own| Arc::ptr_eq(own, guard)))
 }
 
 /// Every body is framed again for the backend. Still, a request that two servers could read differently is refused.
@@ -113,24 +147,34 @@ fn authority(request: &Parts) -> Result<HeaderValue, Refusal> {
 async fn follow(
     rule: &Rule,
     asked: Asked,
-    request: Parts,
+    mut request: Parts,
     body: Incoming,
     exchange: &mut Exchange,
 ) -> Response<Content> {
     exchange.source = Some(Arc::clone(&rule.source));
     let Some(handling) = &rule.handling else { return refuse(INVALID_ROUTE, exchange) };
-    if !handling.admits(exchange.client.address) {
+    if !handling.admits(exchange.origin.address) {
         return refuse(FORBIDDEN, exchange);
     }
     let grant = handling.cors.as_ref().map(|cors| cors.grant(&request));
-    let result = match &handling.action {
-        _ if grant.is_some() && cors::is_preflight(&request) => Ok(empty(StatusCode::NO_CONTENT)),
-        Action::Forward(how) => forward::forward(how, asked, request, body, exchange).await,
-        Action::Redirect(how) => redirect(how, &asked, &request, &exchange.client),
-        Action::Respond(status) if status.as_u16() < 400 => Ok(empty(*status)),
-        Action::Respond(status) => Err(Refusal(*status, "the route does not serve this request")),
+    let is_preflight = grant.is_some() && cors::is_preflight(&request);
+    let mut additions = Additions::default();
+    // A client is sent to HTTPS before it is asked for a password.
+    let admitted = if handling.guards.is_empty() || is_preflight || rule.https_port().is_some() {
+        Ok(())
+    } else {
+        Box::pin(authentication::check(&handling.guards, &asked, &mut request, exchange, &mut additions)).await
+    };
+    let result = match admitted.map(|()| &handling.action) {
+        Err(refusal) => Err(refusal),
+        _ if is_preflight => Ok(empty(StatusCode::NO_CONTENT)),
+        Ok(Action::Forward(how)) => forward::forward(how, asked, request, body, exchange).await,
+        Ok(Action::Redirect(how)) => redirect(how, &asked, &request, &exchange.origin),
+        Ok(Action::Respond(status)) if status.as_u16() < 400 => Ok(empty(*status)),
+        Ok(Action::Respond(status)) => Err(Refusal(*status, "the route does not serve this request")),
     };
     let mut response = result.unwrap_or_else(|refusal| refuse(refusal, exchange));
+    additions.apply(&mut response);
     if let Some(grant) = grant {
         grant.apply(response.headers_mut());
     }
@@ -138,7 +182,7 @@ async fn follow(
     response
 }
 
-fn redirect(how: &Redirect, asked: &Asked, request: &Parts, client: &Client) -> Result<Response<Content>, Refusal> {
+fn redirect(how: &Redirect, asked: &Asked, request: &Parts, client: &Origin) -> Result<Response<Content>, Refusal> {
     let location = match &how.location {
         Some(location) => location.clone(),
         None => {
@@ -148,7 +192,7 @@ fn redirect(how: &Redirect, asked: &Asked, request: &Parts, client: &Client) -> 
             let port = how.port.or(how.scheme.is_none().then_some(client.port));
             let port = port.filter(|port| !matches!((scheme, *port), ("http", 80) | ("https", 443)));
             let port = port.map(|port| format!(":{port}")).unwrap_or_default();
-            let path = asked.path.as_deref().unwrap_or(request.uri.path());
+            let path = asked.path(request, how.path.is_some());
             let target = routes::target(how.path.as_ref(), path, request.uri.query()).ok_or(BAD_PATH)?;
             HeaderValue::try_from(format!("{scheme}://{host}{port}{target}")).map_err(|_| BAD_PATH)?
         }

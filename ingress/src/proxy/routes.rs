@@ -14,7 +14,10 @@ use http::{HeaderName, HeaderValue, StatusCode, request::Parts};
 use ipnet::IpNet;
 use regex::Regex;
 
-use super::{cors::Cors, endpoint::Service, headers::Changes, hosts::HostMap, metrics::Source, path};
+use super::{
+    authentication::External, cors::Cors, endpoint::Service, headers::Changes, hosts::HostMap, metrics::Source,
+    origin::is_in, path,
+};
 use crate::table::Protocol;
 
 #[derive(Default)]
@@ -26,6 +29,8 @@ pub(super) struct Listener {
     /// The names of certificates.
     pub(super) certificates: HostMap<String>,
     pub(super) hosts: HostMap<VirtualHost>,
+    /// Whether a host has TLS passthrough.
+    pub(super) has_tunnels: bool,
 }
 
 pub(super) struct VirtualHost {
@@ -62,9 +67,17 @@ pub(super) enum ValueMatch {
 pub(super) struct Handling {
     pub(super) allow_sources: Vec<IpNet>,
     pub(super) deny_sources: Vec<IpNet>,
+    pub(super) guards: Vec<Arc<Guard>>,
     pub(super) cors: Option<Cors>,
     pub(super) response_headers: Changes,
     pub(super) action: Action,
+}
+
+/// Rules with equal guards share them.
+pub(super) enum Guard {
+    Basic { challenge: HeaderValue, users: String },
+    External(Box<External>),
+    Passthrough,
 }
 
 pub(super) enum Action {
@@ -118,10 +131,45 @@ impl Routes {
     pub(super) fn listener(&self, port: u16) -> Option<&Listener> {
         self.0.iter().find(|listener| listener.port == port)
     }
+
+    /// The rule for a request that came to `listener`. If a front proxy changed the scheme, the redirect to HTTPS
+    /// follows the client's.
+    pub(super) fn rule(
+        &self,
+        listener: &Listener,
+        is_tls: bool,
+        host: &str,
+        path: &str,
+        request: &Parts,
+    ) -> Option<Arc<Rule>> {
+        let rule = listener.rule(host, path, request);
+        match (is_tls, listener.tls) {
+            (true, false) => match rule.as_ref().and_then(|rule| self.listener(rule.https_port()?)) {
+                Some(secure) => secure.rule(host, path, request),
+                None => rule,
+            },
+            (false, true) => {
+                let mut plain = self.0.iter().filter(|it| !it.tls).filter_map(|it| it.rule(host, path, request));
+                plain.find(|rule| rule.https_port() == Some(listener.port)).or(rule)
+            }
+            _ => rule,
+        }
+    }
+}
+
+impl VirtualHost {
+    pub(super) fn tunnel(&self) -> Option<&Arc<Rule>> {
+        self.rules.first().filter(|rule| matches!(rule.guards(), [only] if matches!(**only, Guard::Passthrough)))
+    }
 }
 
 impl Listener {
-    pub(super) fn rule(&self, host: &str, path: &str, request: &Parts) -> Option<Arc<Rule>> {
+    /// The rule that takes the connections for a server name. A wildcard's never takes those of a more specific host.
+    pub(super) fn tunnel(&self, name: &str) -> Option<Arc<Rule>> {
+        self.hosts.matching(name).next()?.tunnel().cloned()
+    }
+
+    fn rule(&self, host: &str, path: &str, request: &Parts) -> Option<Arc<Rule>> {
         for candidate in self.hosts.matching(host) {
             let rule = candidate.rules.iter().find(|rule| rule.matches.holds(path, request));
             if rule.is_some() || !candidate.fall_through {
@@ -133,6 +181,17 @@ impl Listener {
 }
 
 impl Rule {
+    pub(super) fn guards(&self) -> &[Arc<Guard>] {
+        self.handling.as_ref().map_or(&[], |handling| &handling.guards)
+    }
+
+    /// The port that it sends clients to, if all it does is redirect them to HTTPS.
+    pub(super) fn https_port(&self) -> Option<u16> {
+        let Action::Redirect(how) = &self.handling.as_ref()?.action else { return None };
+        let is_upgrade = how.scheme.as_deref() == Some("https") && how.host.is_none() && how.path.is_none();
+        is_upgrade.then_some(how.port.unwrap_or(443))
+    }
+
     /// Whether the rule keeps this client from its backend or redirect.
     pub(super) fn refuses(&self, client: IpAddr) -> bool {
         let handling = self.handling.as_ref();
@@ -142,8 +201,7 @@ impl Rule {
 
 impl Handling {
     pub(super) fn admits(&self, client: IpAddr) -> bool {
-        let is_in = |ranges: &[IpNet]| ranges.iter().any(|range| range.contains(&client));
-        (self.allow_sources.is_empty() || is_in(&self.allow_sources)) && !is_in(&self.deny_sources)
+        (self.allow_sources.is_empty() || is_in(&self.allow_sources, client)) && !is_in(&self.deny_sources, client)
     }
 }
 
@@ -220,7 +278,7 @@ pub(super) fn target(change: Option<&PathChange>, path: &str, query: Option<&str
     if !target.starts_with('/') {
         target.insert(0, '/');
     }
-    if path::has_dot_segment(&path::lenient(target.split('?').next().unwrap_or_default())) {
+    if change.is_some() && path::has_dot_segment(&path::lenient(target.split('?').next().unwrap_or_default())) {
         return None;
     }
     if let Some(query) = query {

@@ -2,6 +2,8 @@
 
 mod backends;
 mod bad_input;
+mod front_proxies;
+mod guards;
 mod life_cycle;
 mod protocols;
 mod routing;
@@ -111,6 +113,15 @@ impl Fixture {
 
     async fn ask(&self, line: &str, headers: &str, body: &str) -> Reply {
         send(self.http, &format!("{line} HTTP/1.1\r\n{headers}Connection: close\r\n\r\n{body}")).await
+    }
+
+    /// Sends `preamble`, and then the request over TLS to a server of that name.
+    async fn over_tls(&self, preamble: &str, name: &'static str, request: &str) -> io::Result<Reply> {
+        let trusting = self.proxy.shared.tls.connector(Protocol::Http1Tls).unwrap();
+        let connecting = trusting.connect(name.try_into().unwrap(), open(self.https, preamble).await);
+        let mut stream = timeout(TIMEOUT, connecting).await.unwrap()?;
+        stream.write_all(request.as_bytes()).await?;
+        Ok(Reply::read(&mut stream).await)
     }
 
     async fn admin(&self, path: &str) -> Reply {

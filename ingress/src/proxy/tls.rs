@@ -13,7 +13,7 @@ use rustls::{
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::Shared;
-use crate::table::{Certificate, Certificates, Protocol};
+use crate::table::{Certificate, Certificates, Protocol, guard::USERS};
 
 type Failure = Box<dyn Error + Send + Sync>;
 /// The key is `None` if the certificate is invalid.
@@ -48,7 +48,7 @@ impl Tls {
     pub(super) fn update(&self, certificates: &Certificates) {
         let previous = Arc::clone(&self.loaded.lock());
         let mut loaded = Loaded::new();
-        for (name, certificate) in certificates {
+        for (name, certificate) in certificates.iter().filter(|(name, _)| !name.starts_with(USERS)) {
             let key = match previous.get(name) {
                 Some((known, key)) if known == certificate => key.clone(),
                 _ => load(certificate, &self.provider)

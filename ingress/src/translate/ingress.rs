@@ -2,8 +2,9 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
-use self::annotations::{Canary, Options};
+use self::annotations::{Authentication, Canary, Options};
 use self::certificates::Offer;
 pub use self::claims::Claims;
 use self::claims::{DEFAULT_BACKEND, Owners};
@@ -23,6 +24,7 @@ mod certificates;
 mod claims;
 mod fall_through;
 mod foreign;
+mod guards;
 mod objects;
 
 /// The proxy's port for HTTP.
@@ -102,7 +104,10 @@ pub fn translate_with<'a>(
 }
 
 fn options_of(ingress: &Ingress) -> Options {
-    let options = Options::read(&ingress.metadata.annotations);
+    let mut options = Options::read(&ingress.metadata.annotations);
+    if options.passthrough {
+        options.refusals.extend(guards::passthrough_refusal(ingress));
+    }
     let rules: usize = ingress.spec.rules.iter().map(|rule| rule.paths().len() + 1).sum();
     if options.bytes.saturating_mul(rules) <= OBJECT_BYTES_MAX {
         return options;
@@ -128,6 +133,10 @@ struct Route<'a> {
     bytes: usize,
     has_canary: bool,
     redirects_to_https: bool,
+    /// Becomes the rules' guards when all routes are known.
+    authentication: Option<Rc<Authentication>>,
+    /// With TLS passthrough, the one rule of the host for HTTPS.
+    tunnel: Option<Rule>,
 }
 
 impl<'a> Route<'a> {
@@ -135,7 +144,15 @@ impl<'a> Route<'a> {
         let regex = if matches!(rule.matches.path, PathMatch::Regex(_)) { REGEX_BYTES } else { 0 };
         // Both listeners have it.
         let bytes = 2 * (RULE_BYTES + annotation_bytes + rule.source.len() + path_text(&rule.matches.path).len());
-        Self { owner, rules: vec![rule], bytes: bytes + regex, has_canary: false, redirects_to_https: false }
+        Self {
+            owner,
+            rules: vec![rule],
+            bytes: bytes + regex,
+            has_canary: false,
+            redirects_to_https: false,
+            authentication: None,
+            tunnel: None,
+        }
     }
 }
 
@@ -265,6 +282,10 @@ impl<'a> Builder<'a, '_> {
         let has_tls = |tls: &objects::Tls| tls.hosts.is_empty() || tls.hosts.iter().any(|name| covers(name, host));
         route.redirects_to_https =
             options.force_ssl_redirect || (options.ssl_redirect && ingress.spec.tls.iter().any(has_tls));
+        route.authentication = options.authentication.clone().filter(|_| options.refusals.is_empty());
+        if options.passthrough {
+            self.pass_through(host, &mut route);
+        }
         self.hosts.entry(host.clone()).or_default().insert(rank, route);
     }
 
@@ -321,9 +342,10 @@ impl<'a> Builder<'a, '_> {
     /// A canary changes the routes of the Ingress in its namespace that has the same host and path.
     fn add_canary(&mut self, ingress: &'a Ingress, options: &Options, canary: &Canary) {
         let about = &ingress.metadata;
-        if !options.allow_sources.is_empty() || !options.deny_sources.is_empty() {
-            let message = "This canary gets no requests: source ranges belong on the main Ingress".to_owned();
-            return self.warn(about, "RouteRefused", message);
+        let has_ranges = !options.allow_sources.is_empty() || !options.deny_sources.is_empty();
+        if has_ranges || options.authentication.is_some() || options.passthrough {
+            let why = "source ranges, authentication and passthrough belong on the main Ingress";
+            return self.warn(about, "RouteRefused", format!("This canary gets no requests: {why}"));
         }
         if ingress.spec.default_backend.is_some() {
             self.warn(about, "RouteConflict", "The default backend of a canary is not used".to_owned());
@@ -338,7 +360,8 @@ impl<'a> Builder<'a, '_> {
                 let routes = self.hosts.get_mut(&host);
                 let main = routes.and_then(|routes| {
                     let (rank, _) = ranks.into_iter().flatten().find(|(rank, _)| routes.contains_key(rank))?;
-                    routes.get_mut(&rank).filter(|route| route.owner.namespace == about.namespace && !route.has_canary)
+                    let free = routes.get_mut(&rank).filter(|route| !route.has_canary && route.tunnel.is_none());
+                    free.filter(|route| route.owner.namespace == about.namespace)
                 });
                 if let Some(main) = main {
                     let bytes = CANARY_RULES_MAX * (main.bytes + 2 * options.bytes);
@@ -349,7 +372,7 @@ impl<'a> Builder<'a, '_> {
                     main.rules = main.rules.iter().flat_map(|rule| with_canary(rule, canary, &backend)).collect();
                 } else {
                     let message = format!(
-                        "Path {} of host {} needs a main Ingress in this namespace that has no other canary",
+                        "Path {} of host {} needs a main Ingress in this namespace that has no other canary, and no passthrough",
                         quoted(&path.path),
                         host_text(&host)
                     );
@@ -371,10 +394,14 @@ impl<'a> Builder<'a, '_> {
             routes.entry(Rank::DefaultBackend).or_insert_with(|| Route::new(about, refusal, 0));
         }
         let certificates = self.server_names();
-        let all = std::mem::take(&mut self.hosts);
+        let mut all = std::mem::take(&mut self.hosts);
+        self.add_guards(&mut all);
         let rests = fall_through::rests(&all, &mut self);
         let listener = |port: u16, tls: bool| {
             let hosts = all.iter().map(|(host, routes)| {
+                if let Some(tunnel) = routes.values().find_map(|route| route.tunnel.clone()).filter(|_| tls) {
+                    return VirtualHost { host: host.clone(), rules: vec![tunnel], fall_through: false };
+                }
                 let (copies, fall_through) = match &rests[host] {
                     Rest::All => (&[][..], true),
                     Rest::Only(copies) => (copies.as_slice(), false),

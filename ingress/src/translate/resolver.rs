@@ -8,10 +8,13 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
 
 use super::{Cluster, Configuration, checks};
+use crate::passwords::{self, Hash};
+use crate::table::guard::{Guard, USERS};
 use crate::table::{Action, Certificate, Listener, Protocol};
 
 /// What an endpoint takes in a table, between the sizes for IPv4 and IPv6.
 const ENDPOINT_BYTES: usize = 32;
+const INVALID_USERS_REPORTED_MAX: usize = 4;
 
 /// A port of a Service.
 #[derive(Clone, Copy)]
@@ -107,16 +110,24 @@ impl<'a> Resolver<'a> {
 
     /// The configuration with these listeners, without the certificates and endpoints that they do not use.
     pub(super) fn finish(mut self, listeners: Vec<Listener>) -> Configuration {
+        let rules = listeners.iter().flat_map(|listener| &listener.hosts).flat_map(|host| &host.rules);
+        let guards: BTreeSet<&String> =
+            rules.clone().flat_map(|rule| &rule.allow_sources).filter(|it| Guard::is_one(it)).collect();
+        let of_guard = |text: &&String| match serde_json::from_str(text).ok()? {
+            Guard::Basic { users, .. } => Some(users),
+            Guard::External(external) => Some(external.service),
+            Guard::Passthrough => None,
+        };
+        let of_guards: BTreeSet<String> = guards.iter().filter_map(of_guard).collect();
         let names = listeners.iter().flat_map(|listener| &listener.certificates);
         let used: BTreeSet<&String> = names.map(|name| &name.certificate).collect();
-        self.found.certificates.retain(|name, _| used.contains(name));
-        let rules = listeners.iter().flat_map(|listener| &listener.hosts).flat_map(|host| &host.rules);
+        self.found.certificates.retain(|name, _| used.contains(name) || of_guards.contains(name));
         let backends = rules.flat_map(|rule| match &rule.action {
             Action::Forward(forward) => forward.backends.as_slice(),
             Action::Redirect(_) | Action::Respond(_) => &[],
         });
         let used: BTreeSet<&String> = backends.filter_map(|backend| backend.service.as_ref()).collect();
-        self.found.table.endpoints.retain(|name, _| used.contains(name));
+        self.found.table.endpoints.retain(|name, _| used.contains(name) || of_guards.contains(name));
         self.found.table.listeners = listeners;
         self.found
     }
@@ -179,18 +190,55 @@ impl<'a> Resolver<'a> {
         chosen.into_iter().collect()
     }
 
+    fn text_files(&self, namespace: &str, name: &str) -> Result<BTreeMap<String, String>, String> {
+        let json = self.cluster.secret(namespace, name);
+        let secret = json.and_then(|json| serde_json::from_slice::<Secret>(&json).ok());
+        let data = secret.ok_or_else(|| format!("Secret {namespace}/{name} does not exist"))?.data.unwrap_or_default();
+        let text = |encoded: Option<String>| String::from_utf8(STANDARD.decode(encoded?).ok()?).ok();
+        Ok(data.into_iter().filter_map(|(file, encoded)| Some((file, text(encoded)?))).collect())
+    }
+
+    /// The key of the users in a Secret and, the first time, why some are left out.
+    pub(super) fn users(&mut self, namespace: &str, name: &str, is_map: bool) -> Result<(String, Vec<String>), String> {
+        let key = format!("{USERS}{namespace}/{name}{}", if is_map { "/map" } else { "" });
+        if self.found.certificates.contains_key(&key) {
+            return Ok((key, Vec::new()));
+        }
+        let mut files = self.text_files(namespace, name)?;
+        let file = if is_map {
+            files.iter().flat_map(|(user, hash)| [user.as_str(), ":", hash.trim(), "\n"]).collect()
+        } else {
+            let missing = || format!("Secret {namespace}/{name} has no htpasswd file in the key \"auth\"");
+            files.remove("auth").ok_or_else(missing)?
+        };
+        let (mut usable, mut left_out) = (String::new(), Vec::new());
+        for (user, hash) in passwords::users(&file) {
+            match Hash::parse(hash) {
+                Ok(_) => usable.extend([user, ":", hash, "\n"]),
+                Err(why) if left_out.len() < INVALID_USERS_REPORTED_MAX => left_out.push(format!(
+                    "User {} of Secret {namespace}/{name} cannot sign in, since {why}: use htpasswd -B",
+                    checks::quoted(user)
+                )),
+                Err(_) => {}
+            }
+        }
+        if usable.is_empty() {
+            return Err(left_out.pop().unwrap_or_else(|| format!("Secret {namespace}/{name} has no line USER:HASH")));
+        }
+        self.bytes += key.len() + usable.len();
+        self.found.certificates.insert(key.clone(), Certificate { chain: String::new(), key: usable });
+        Ok((key, left_out))
+    }
+
     /// The key of the certificate in a Secret.
     pub(super) fn certificate(&mut self, namespace: &str, name: &str) -> Result<String, String> {
         let key = format!("{namespace}/{name}");
         if self.found.certificates.contains_key(&key) {
             return Ok(key);
         }
-        let json = self.cluster.secret(namespace, name);
-        let secret = json.and_then(|json| serde_json::from_slice::<Secret>(&json).ok());
-        let data = secret.ok_or_else(|| format!("Secret {key} does not exist"))?.data.unwrap_or_default();
+        let files = self.text_files(namespace, name)?;
         let file = |file: &str| {
-            let bytes = data.get(file).and_then(|text| STANDARD.decode(text.as_ref()?).ok());
-            let text = bytes.and_then(|bytes| String::from_utf8(bytes).ok()).filter(|text| !text.is_empty());
+            let text = files.get(file).filter(|text| !text.is_empty()).cloned();
             text.ok_or_else(|| format!("Secret {key} has no PEM text in {file}"))
         };
         let certificate = Certificate { chain: file("tls.crt")?, key: file("tls.key")? };

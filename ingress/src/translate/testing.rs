@@ -64,6 +64,9 @@ impl Cluster for Given {
     }
 
     fn secret(&self, _namespace: &str, name: &str) -> Option<Bytes> {
+        if let Some(given) = self.named("Secret", name).pop() {
+            return Some(given);
+        }
         let pair = || rcgen::generate_simple_self_signed(vec!["a.test".to_owned()]).unwrap();
         let own = pair();
         let key = match name {
@@ -113,7 +116,7 @@ impl Served {
         let port: u16 = authority.split_once(':').map_or(80, |(_, port)| port.parse().unwrap());
         let mut text = format!("{method} /{target} HTTP/1.0\r\nHost: {authority}\r\n");
         for header in words {
-            write!(text, "{}\r\n", header.replacen('=', ": ", 1)).unwrap();
+            write!(text, "{}\r\n", header.replacen('=', ": ", 1).replacen("Basic+", "Basic ", 1)).unwrap();
         }
         text.push_str("\r\n");
         let mut stream = TcpStream::connect(self.ports[&port]).await.unwrap();
@@ -163,6 +166,20 @@ impl Served {
     }
 }
 
+/// What a Service whose name begins with `auth` responds: the status in the cookie, or else 401.
+fn verdict(request: &Request<Incoming>) -> Response<Full<Bytes>> {
+    let header = |name| request.headers().get(name).map(|value| value.to_str().unwrap());
+    let about = ["host", "x-original-method", "x-original-url", "x-real-ip"].map(|name| header(name).unwrap());
+    Response::builder()
+        .status(header("cookie").unwrap_or("401"))
+        .header("x-asked", format!("{} {} {}", request.method(), request.uri(), about.join(" ")))
+        .header("x-user", "ann")
+        .header("set-cookie", "fresh")
+        .header("www-authenticate", "Bearer")
+        .body(Full::from("a verdict"))
+        .unwrap()
+}
+
 async fn backend(name: String) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -170,6 +187,9 @@ async fn backend(name: String) -> SocketAddr {
         while let Ok((stream, _)) = listener.accept().await {
             let name = name.clone();
             let describe = service_fn(move |request: Request<Incoming>| {
+                if name.starts_with("auth") {
+                    return std::future::ready(Ok(verdict(&request)));
+                }
                 let mut text = format!("{name} {}\n{:?}\n", request.uri().path_and_query().unwrap(), request.version());
                 for (name, value) in request.headers() {
                     writeln!(text, "saw {name}: {}", value.to_str().unwrap()).unwrap();

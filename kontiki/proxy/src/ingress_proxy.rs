@@ -9,6 +9,7 @@ use ingress::{
     proxy::{Options, Proxy},
     table::{ADMIN_PORT, Certificates, Table},
 };
+use ipnet::IpNet;
 use kontiki_host::{machine, shutdown};
 use serde::Deserialize;
 use tokio::sync::watch;
@@ -35,6 +36,23 @@ pub struct IngressProxyArgs {
     #[arg(long, value_name = "on|off", env = "KONTIKI_ACCESS_LOG", default_value = "on")]
     #[arg(action = ArgAction::Set, value_parser = BoolishValueParser::new())]
     access_log: bool,
+    /// The front proxies whose X-Forwarded-For and X-Forwarded-Proto are believed: addresses and ranges, with commas
+    #[arg(long, value_name = "RANGES", env = "KONTIKI_TRUSTED_PROXIES", value_parser = ranges)]
+    trusted_proxies: Option<Ranges>,
+    /// The load balancers whose connections begin with the PROXY protocol: addresses and ranges, with commas
+    #[arg(long, value_name = "RANGES", env = "KONTIKI_PROXY_PROTOCOL_FROM", value_parser = ranges)]
+    proxy_protocol_from: Option<Ranges>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Ranges(Vec<IpNet>);
+
+fn ranges(text: &str) -> Result<Ranges, String> {
+    let range = |item: &str| {
+        let range = item.parse().or_else(|_| item.parse::<IpAddr>().map(IpNet::from));
+        range.map_err(|_| format!("{item:?} is neither an address nor a range such as 192.0.2.0/24"))
+    };
+    text.split([',', ' ', '\n']).filter(|item| !item.is_empty()).map(range).collect::<Result<_, _>>().map(Ranges)
 }
 
 #[derive(Deserialize)]
@@ -56,6 +74,8 @@ async fn serve(args: &IngressProxyArgs) -> Result<()> {
     let stop = shutdown::on_signal();
     let mut options = Options::default();
     (options.address, options.admin_port) = (args.address, args.admin_port);
+    options.trusted_proxies = args.trusted_proxies.clone().unwrap_or_default().0;
+    options.proxy_protocol_from = args.proxy_protocol_from.clone().unwrap_or_default().0;
     if args.access_log {
         options.access_log = Some(Box::new(std::io::stdout()));
     }
@@ -89,4 +109,15 @@ async fn serve(args: &IngressProxyArgs) -> Result<()> {
 
 fn read(path: &std::path::Path) -> Result<TableFile> {
     Ok(serde_json::from_slice(&std::fs::read(path)?)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_of_ranges_may_be_empty_but_not_misspelt() {
+        assert_eq!(format!("{:?}", ranges("10.0.0.0/8, ::1").unwrap().0), "[10.0.0.0/8, ::1/128]");
+        assert!(ranges("").unwrap().0.is_empty() && ranges("10.0.0.0/8,cdn").is_err());
+    }
 }

@@ -54,6 +54,7 @@ async fn no_spelling_of_a_path_gets_around_its_rule() {
     let mut fixture = Fixture::new();
     fixture.backend("web");
     fixture.rules(vec![
+        prefix("/admin/open", to("web")),
         Rule { allow_sources: vec!["192.0.2.0/24".into()], ..prefix("/admin", to("web")) },
         Rule { deny_sources: vec!["127.0.0.0/8".into()], ..prefix("/denied", to("web")) },
         Rule { allow_sources: vec!["::1/128".into(), "127.0.0.1/32".into()], ..prefix("/local", to("web")) },
@@ -65,7 +66,8 @@ async fn no_spelling_of_a_path_gets_around_its_rule() {
         ("400", "/.. /a/../../b /%2e%2e/b /a/..%2fadmin /a/..;/admin /a%5c..%5cadmin /a%00 /a%zz"),
         ("500", "/invalid"),
         ("web GET /local/", "/local/ /admin/../local/ /local//x/%2e%2e"),
-        ("web GET /a%2Fb;c", "/a%2fb;c"),
+        ("web GET /admin/open", "/admin//open /admin/./open /admin/%6Fpen"),
+        ("web GET /x/admin", "//x/admin ///x/admin /x/y//../admin"),
     ] {
         for target in targets.split(' ') {
             let reply = fixture.ask(&format!("GET {target}"), "Host: a\r\nX-Forwarded-For: 192.0.2.1\r\n", "").await;

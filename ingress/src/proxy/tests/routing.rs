@@ -70,6 +70,21 @@ async fn paths_methods_headers_and_queries_match() {
 }
 
 #[tokio::test]
+async fn a_backend_and_a_redirect_get_the_path_that_the_client_sent() {
+    let mut fixture = Fixture::new();
+    fixture.backend("web");
+    let redirect = Redirect { status: 308, scheme: Some("https".into()), ..Redirect::default() };
+    fixture.rules(vec![prefix("/old", Action::Redirect(redirect)), prefix("/café", to("web")), prefix("", to("web"))]);
+    let targets = "/bucket//key /resize/https://example.org/a.png?x=//y /a%7eb%2fc;d //key /a/./b /caf%c3%a9//";
+    for target in targets.split(' ') {
+        for form in ["", "http://a.test"] {
+            assert_eq!(fixture.get(&format!("{form}{target}")).await.summary(), format!("web GET {target}"));
+        }
+    }
+    assert_eq!(fixture.get("/old//%7e").await.header("location"), Some("https://a.test/old//%7e"));
+}
+
+#[tokio::test]
 async fn paths_are_rewritten_and_keep_their_query() {
     let mut fixture = Fixture::new();
     fixture.backend("web");

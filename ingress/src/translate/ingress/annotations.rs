@@ -1,16 +1,24 @@
 //! The annotations of an Ingress: those of ingress-nginx that are supported, and what happens to all others.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
+pub(super) use self::authentication::{Authentication, Basic, Place};
 use super::foreign::{self, Meaning};
 use crate::table::{Cors, PathChange, Protocol, Redirect, Timeouts};
 use crate::translate::checks::{self, quoted};
+
+mod authentication;
 
 const NGINX: &str = "nginx.ingress.kubernetes.io/";
 /// Names the namespaces that may add paths to the hosts of this Ingress.
 pub(super) const SHARE: &str = "kontiki.io/share-hosts-with";
 /// With an invalid value, ignoring one of these would expose something or send requests to the wrong place.
-const ESSENTIAL_WORDS: &[&str] = &["source-range", "redirect", "rewrite", "regex", "protocol", "vhost", "canary"];
+const ESSENTIAL_WORDS: &[&str] =
+    &["source-range", "redirect", "rewrite", "regex", "protocol", "vhost", "canary", "auth-", "passthrough"];
+/// The annotations that mean something beside `ssl-passthrough`, or that it makes true.
+const PASSTHROUGH_WORDS: &[&str] =
+    &["source-range", "ssl-redirect", "passthrough", "backend-protocol", "connect-timeout", "canary"];
 const TIMEOUT_SECONDS_MAX: u64 = 365 * 24 * 3600;
 
 /// What the annotations ask for.
@@ -35,6 +43,8 @@ pub(super) struct Options {
     pub(super) forwarded_prefix: Option<String>,
     pub(super) allow_sources: Vec<String>,
     pub(super) deny_sources: Vec<String>,
+    pub(super) authentication: Option<Rc<Authentication>>,
+    pub(super) passthrough: bool,
     pub(super) cors: Option<Cors>,
     pub(super) canary: Option<Canary>,
     /// Namespaces, or `*` for all.
@@ -58,7 +68,7 @@ struct Reader<'a> {
     options: Options,
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
     fn take<T>(&mut self, name: &str, parse: fn(&str) -> Result<T, String>) -> Option<T> {
         let value = self.unread.remove(name)?;
         self.options.bytes += value.len();
@@ -110,6 +120,14 @@ impl Reader<'_> {
         }
     }
 
+    /// Returns the annotations about requests, which cannot be honoured with passthrough.
+    fn passthrough(&mut self) -> Vec<(&'a str, &'a str)> {
+        self.options.passthrough = self.unread.get("ssl-passthrough") != Some(&"") && self.flag("ssl-passthrough");
+        let is_passthrough = self.options.passthrough;
+        let is_moot = |name: &str| is_passthrough && !PASSTHROUGH_WORDS.iter().any(|word| name.contains(word));
+        self.unread.extract_if(.., |name, _| is_moot(name)).collect()
+    }
+
     fn cors(&mut self) {
         if !self.flag("enable-cors") {
             return;
@@ -154,11 +172,19 @@ impl Options {
     pub(super) fn read(annotations: &BTreeMap<String, String>) -> Self {
         let nginx = annotations.iter().filter_map(|(key, value)| Some((key.strip_prefix(NGINX)?, value.as_str())));
         let mut reader = Reader { unread: nginx.collect(), options: Self::default() };
+        let moot = reader.passthrough();
+        reader.authentication();
         reader.routing();
         reader.forwarding();
         reader.cors();
         reader.canary();
         let Reader { unread, mut options } = reader;
+        for (name, value) in moot {
+            let key = format!("{NGINX}{name}");
+            let is_essential = matches!(foreign::meaning(&key, value), Meaning::Restricts(_));
+            let list = if is_essential { &mut options.refusals } else { &mut options.ignored };
+            list.push(format!("annotation {key} cannot work with ssl-passthrough: remove one of them"));
+        }
         for (key, value) in annotations {
             if key.strip_prefix(NGINX).is_none_or(|name| unread.contains_key(name)) {
                 options.read_other(key, value);
@@ -177,6 +203,9 @@ impl Options {
         match (foreign::meaning(key, value), switch) {
             (Meaning::None, _) => {}
             (Meaning::HttpsOnly, _) => self.force_ssl_redirect = true,
+            (Meaning::Restricts(_), _) if self.authentication.is_none() && name.starts_with("auth-s") => {
+                self.refusals.push(format!("annotation {key} needs a valid {NGINX}auth-url or auth-type"));
+            }
             (Meaning::Restricts(why), _) => self.refusals.push(format!("annotation {key} {why}")),
             (Meaning::Unsupported, None) => self.ignored.push(format!("annotation {key} is not supported")),
             (Meaning::Unsupported, Some((_, switch))) => {

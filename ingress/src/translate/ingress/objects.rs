@@ -119,6 +119,7 @@ impl Ingress {
         let backends = paths.map(|path| &path.backend).chain(&self.spec.default_backend);
         let services = backends.filter_map(|backend| backend.service.as_ref());
         let services = services.map(|service| Reference::new("Service", namespace, &service.name));
-        services.chain(self.spec.tls.iter().map(|tls| Reference::new("Secret", namespace, &tls.secret_name))).collect()
+        let secrets = self.spec.tls.iter().map(|tls| Reference::new("Secret", namespace, &tls.secret_name));
+        services.chain(secrets).chain(super::guards::references(&self.metadata)).collect()
     }
 }

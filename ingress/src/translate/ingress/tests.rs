@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::translate::testing::{Given, Served};
 
+mod guards;
 mod tenants;
 
 /// An Ingress with nginx annotations. Each path is `HOST TYPE PATH SERVICE`; the host `-` is none.
@@ -126,7 +127,7 @@ async fn a_faulty_route_gets_503_and_the_others_go_on() {
 async fn protection_that_cannot_be_honoured_refuses_the_route() {
     let large = format!("{}::1", "10.0.0.0/8,".repeat(2000));
     for annotation in [
-        ("auth-url", "http://auth.test"),
+        ("auth-signin", "http://auth.test"),
         ("auth-type", "basic"),
         ("auth-tls-secret", "a/ca"),
         ("configuration-snippet", "deny all;"),

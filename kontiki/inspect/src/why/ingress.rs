@@ -36,9 +36,10 @@ impl Referenced<'_> {
     }
 
     /// Whether a warning is only that an object does not exist, which is reported as that object's finding or is not known.
-    fn explains(&self, message: &str) -> bool {
+    fn explains(&self, own: &str, message: &str) -> bool {
         self.0.iter().any(|(Reference { kind, namespace, name }, found)| {
-            (*kind == "Service" || matches!(found, Found::Unknown | Found::Object(Object::Undecodable(..))))
+            (*kind == "Service" && namespace == own
+                || matches!(found, Found::Unknown | Found::Object(Object::Undecodable(..))))
                 && message.ends_with(&format!("{kind} {namespace}/{name} does not exist"))
         })
     }
@@ -99,7 +100,8 @@ pub(super) fn diagnose(world: &World, object: &Ingress) -> Finding {
             Finding::new(&it, Cause::IngressClass, message).fix(format!("install an Ingress controller for it{fix}")),
         );
     }
-    let services: BTreeSet<Reference> = ingress.references().into_iter().filter(|it| it.kind == "Service").collect();
+    let services: BTreeSet<Reference> =
+        ingress.references().into_iter().filter(|to| to.kind == "Service" && to.namespace == it.namespace).collect();
     let missing =
         || (Cause::MissingService, format!("create it in namespace {}, or correct the backend's name", it.namespace));
     let backends = services
@@ -155,7 +157,7 @@ fn warnings(world: &World, it: &Subject, object: &Ingress, ingress: Routes) -> V
     let warnings = translate_with(&together, &referenced, &claims, 0).warnings;
     let own =
         warnings.into_iter().filter(|warning| warning.about.name == it.name && warning.about.namespace == it.namespace);
-    let findings = own.filter(|warning| !referenced.explains(&warning.message)).filter_map(|warning| {
+    let findings = own.filter(|warning| !referenced.explains(&it.namespace, &warning.message)).filter_map(|warning| {
         let (cause, message, fix) = match warning.reason {
             "InvalidBackend" => (
                 Cause::InvalidBackend,

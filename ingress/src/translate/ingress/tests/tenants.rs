@@ -3,10 +3,10 @@
 use super::*;
 use crate::feed::parts;
 
-const SHARE: &str = "kontiki.io/share-hosts-with";
+pub(super) const SHARE: &str = "kontiki.io/share-hosts-with";
 
 /// An Ingress that has the name of its namespace.
-fn of(namespace: &str, annotations: &[(&str, &str)], paths: &[&str]) -> Value {
+pub(super) fn of(namespace: &str, annotations: &[(&str, &str)], paths: &[&str]) -> Value {
     let mut object = ingress(namespace, annotations, paths);
     object["metadata"]["namespace"] = namespace.into();
     object
