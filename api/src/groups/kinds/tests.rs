@@ -86,3 +86,12 @@ fn versions_and_groups_are_slices_of_the_table() {
     assert_eq!(kind::in_version("apps", "v1").len(), 5);
     assert!(kind::in_version("apps", "v2").is_empty());
 }
+
+/// A bookmark in a watch of tables is such an object.
+#[test]
+fn every_kind_has_a_row_for_an_empty_object() {
+    for kind in KINDS.iter().filter(|kind| kind.verbs.contains(&"watch")) {
+        let object = Object::new(&kind.api_version(), kind.kind, kind.ty);
+        assert_eq!(kind.table_row(&object, super::testing::now()).cells.len(), kind.columns.len(), "{kind:?}");
+    }
+}

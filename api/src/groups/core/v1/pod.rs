@@ -217,6 +217,14 @@ fn on_create(pod: &mut Object) {
     app_armor::copy_annotations(pod);
 }
 
+/// The permission for a subresource of the spec covers neither the status nor the metadata.
+fn keep_all_but_spec(new: &mut Object, old: &Object) {
+    crate::strategy::copy_field(&mut new.body, &old.body, "status");
+    for field in ["labels", "annotations", "finalizers", "ownerReferences"] {
+        crate::meta::copy(new, old, field);
+    }
+}
+
 fn on_status_update(new: &mut Object, old: &Object) {
     if new.str_at("status.qosClass").is_empty() {
         let class = quality_of_service_class(old);
@@ -260,6 +268,17 @@ fn check_status_update(new: &Object, old: &Object, errors: &mut Errors) {
     let class = |pod: &Object| pod.str_at("status.qosClass").to_owned();
     if !class(old).is_empty() && class(new) != class(old) {
         errors.invalid(&path.field("qosClass"), class(new), "field is immutable");
+    }
+    let nominated = new.str_at("status.nominatedNodeName");
+    if !nominated.is_empty() && nominated != old.str_at("status.nominatedNodeName") {
+        let path = path.field("nominatedNodeName");
+        errors.invalid_each(&path, nominated, crate::names::dns1123_subdomain(nominated));
+        if !old.str_at("spec.nodeName").is_empty() {
+            errors.forbidden(&path, "may not be set on pods that are already bound to a node");
+        }
+    }
+    if let Some(generation) = new.body.i64_at("status.observedGeneration").filter(|generation| *generation < 0) {
+        errors.invalid(&path.field("observedGeneration"), generation, "must be a non-negative integer");
     }
     for (index, address) in new.body.items_at("status.podIPs").iter().enumerate() {
         let problems = crate::names::ip(address.str_at("ip"));

@@ -33,6 +33,8 @@ use container::Pod;
 
 /// The largest number of seconds a pod may be active.
 const DEADLINE_MAX: i64 = i32::MAX as i64;
+/// The kernel's limit on a host name.
+const HOSTNAME_MAX: usize = 64;
 
 /// Checks an integer that may not be negative.
 pub(crate) fn check_not_negative(value: Option<i64>, path: &Path<'_>, errors: &mut Errors) {
@@ -83,6 +85,7 @@ pub(crate) fn check(spec: &Struct, name: &str, path: &Path<'_>, errors: &mut Err
     scheduling::check_spreading(spreading, &path.field("topologySpreadConstraints"), errors);
     security::check_host_users(spec, path, errors);
     check_names(spec, path, errors);
+    check_hostname_override(spec, &path.field("hostnameOverride"), errors);
     if let Some(seconds) = spec.i64_at("activeDeadlineSeconds")
         && !(1..=DEADLINE_MAX).contains(&seconds)
     {
@@ -114,6 +117,19 @@ fn check_names(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
             errors.invalid_each(&path.field(field), value, rule(value));
         }
     }
+}
+
+fn check_hostname_override(spec: &Struct, path: &Path<'_>, errors: &mut Errors) {
+    let Some(name) = spec.get("hostnameOverride").and_then(Node::as_str) else { return };
+    for rival in ["setHostnameAsFQDN", "hostNetwork"] {
+        if spec.bool_at(rival) == Some(true) {
+            errors.forbidden(path, format!("may not be specified when {rival} is true"));
+        }
+    }
+    if name.len() > HOSTNAME_MAX {
+        errors.too_long(path, HOSTNAME_MAX);
+    }
+    errors.invalid_each(path, name, names::dns1123_subdomain(name));
 }
 
 fn check_host_aliases(aliases: &[Node], path: &Path<'_>, errors: &mut Errors) {

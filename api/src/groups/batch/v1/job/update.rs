@@ -2,10 +2,11 @@
 
 use crate::meta::{check_immutable, shown};
 use crate::object::Object;
+use crate::strategy::copy_field;
 use crate::validation::{Errors, Path};
 use crate::value::{Node, Struct};
 
-/// Where pods run may change until the first of them does.
+/// Where pods run may change while the Job [`is_at_rest`].
 const SCHEDULING: [&str; 6] = [
     "spec.nodeSelector",
     "spec.tolerations",
@@ -26,16 +27,36 @@ pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
     for field in ["completionMode", "podFailurePolicy", "backoffLimitPerIndex", "managedBy", "successPolicy"] {
         immutable(field);
     }
-    let suspended = old.body.bool_at("spec.suspend") == Some(true);
     let mut template = old.at("spec.template").and_then(Node::as_struct).cloned();
-    if suspended && old.at("status.startTime").is_none() {
+    if is_at_rest(old) {
         let new = new.at("spec.template").and_then(Node::as_struct);
         if let (Some(template), Some(new)) = (&mut template, new) {
             SCHEDULING.iter().for_each(|field| take_over(template, new, field));
+            take_over_resources(template, new);
         }
     }
     let template = template.map(Node::Struct);
     check_immutable(new.at("spec.template"), template.as_ref(), &path.field("template"), errors);
+}
+
+/// Whether the Job is suspended and has no active pods, so that a queue may place and size it anew.
+fn is_at_rest(job: &Object) -> bool {
+    let mut conditions = job.body.items_at("status.conditions").iter();
+    let is_noticed = conditions.any(|it| it.str_at("type") == "Suspended" && it.str_at("status") == "True");
+    job.body.bool_at("spec.suspend") == Some(true)
+        && (job.at("status.startTime").is_none() || is_noticed)
+        && job.body.i64_at("status.active").unwrap_or(0) == 0
+}
+
+fn take_over_resources(template: &mut Struct, new: &Struct) {
+    for list in ["containers", "initContainers"] {
+        let containers = template.struct_at("spec").get_mut(list).and_then(Node::as_list_mut).into_iter().flatten();
+        for (container, wanted) in containers.zip(new.items_at(&format!("spec.{list}"))) {
+            if let (Some(container), Some(wanted)) = (container.as_struct_mut(), wanted.as_struct()) {
+                copy_field(container, wanted, "resources");
+            }
+        }
+    }
 }
 
 fn take_over(template: &mut Struct, new: &Struct, path: &str) {

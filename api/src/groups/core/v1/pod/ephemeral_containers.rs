@@ -17,7 +17,7 @@ pub(super) fn prepare(new: &mut Object, old: &Object) {
         Some(containers) => spec.set(LIST, containers),
         None => drop(spec.remove_field(LIST)),
     }
-    crate::strategy::copy_field(&mut new.body, &old.body, "status");
+    super::keep_all_but_spec(new, old);
 }
 
 /// Those that are there stay as they are; a new one may look at a container that there is.

@@ -8,7 +8,7 @@ use crate::value::{Map, Node, Struct};
 const LISTS: [&str; 2] = ["containers", "initContainers"];
 const ONLY: &str = "only cpu and memory resources are mutable";
 
-/// Nothing but the resources of containers is taken from the draft.
+/// Nothing but the resources of the pod and its containers is taken from the draft.
 pub(super) fn prepare(new: &mut Object, old: &Object) {
     let draft = new.body.struct_at("spec").clone();
     let spec = new.body.struct_at("spec");
@@ -17,21 +17,24 @@ pub(super) fn prepare(new: &mut Object, old: &Object) {
     }
     copy_field(spec, &draft, "resources");
     for list in LISTS {
-        // Where containers came or went, validation says so.
-        if draft.items_at(list).len() != spec.items_at(list).len() {
+        // Where containers came, went or moved, validation says so.
+        if !names(&draft, list).eq(names(spec, list)) {
             copy_field(spec, &draft, list);
             continue;
         }
-        for container in spec.get_mut(list).and_then(Node::as_list_mut).into_iter().flatten() {
-            let name = container.str_at("name").to_owned();
-            let wanted = draft.items_at(list).iter().find(|wanted| wanted.str_at("name") == name);
-            if let (Some(container), Some(wanted)) = (container.as_struct_mut(), wanted.and_then(Node::as_struct)) {
+        let containers = spec.get_mut(list).and_then(Node::as_list_mut).into_iter().flatten();
+        for (container, wanted) in containers.zip(draft.items_at(list)) {
+            if let (Some(container), Some(wanted)) = (container.as_struct_mut(), wanted.as_struct()) {
                 copy_field(container, wanted, "resources");
                 copy_field(container, wanted, "resizePolicy");
             }
         }
     }
-    copy_field(&mut new.body, &old.body, "status");
+    super::keep_all_but_spec(new, old);
+}
+
+fn names<'a>(spec: &'a Struct, list: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    spec.items_at(list).iter().map(|container| container.str_at("name"))
 }
 
 /// What may be resized, and how.
@@ -40,21 +43,30 @@ pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
     if old.annotation(super::MIRROR).is_some() {
         return errors.forbidden(&Path::Root, "static pods cannot be resized");
     }
+    if old.str_at("spec.os.name") == "windows" {
+        return errors.forbidden(&Path::Root, "windows pods cannot be resized");
+    }
     let (Some(spec), Some(before)) = (spec_of(new), spec_of(old)) else { return };
+    check_resources(spec, before, Level::Pod, &path.field("resources"), errors);
     for list in LISTS {
         let list_path = path.field(list);
         if spec.items_at(list).len() != before.items_at(list).len() {
-            return errors.forbidden(&list_path, "pod updates may not add or remove containers");
+            return errors.forbidden(&list_path, format!("{list} may not be added or removed on resize"));
         }
         for (index, (now, then)) in spec.items_at(list).iter().zip(before.items_at(list)).enumerate() {
             let (Some(now), Some(then)) = (now.as_struct(), then.as_struct()) else { continue };
             let path = list_path.index(index);
-            let runs = list == "containers" || then.str_at("restartPolicy") == "Always";
-            if !runs && now.get("resources") != then.get("resources") {
-                errors
-                    .forbidden(&path.field("resources"), "only sidecar containers are resizable among init containers");
+            if now.str_at("name") != then.str_at("name") {
+                let detail = format!("{list} may not be renamed or reordered on resize");
+                return errors.forbidden(&path.field("name"), detail);
             }
-            check_resources(now, then, &path.field("resources"), errors);
+            let runs_once = list == "initContainers" && then.str_at("restartPolicy") != "Always";
+            let restarts = |policy: &Node| policy.str_at("restartPolicy") == "RestartContainer";
+            if runs_once && now != then && now.items_at("resizePolicy").iter().any(restarts) {
+                let detail = "non-sidecar init containers with a resize policy of RestartContainer cannot be resized";
+                errors.forbidden(&path, detail);
+            }
+            check_resources(now, then, Level::Container, &path.field("resources"), errors);
         }
     }
     let class = super::quality_of_service_class(new);
@@ -67,29 +79,40 @@ fn spec_of(pod: &Object) -> Option<&Struct> {
     pod.at("spec").and_then(Node::as_struct)
 }
 
-fn check_resources(now: &Struct, then: &Struct, path: &Path<'_>, errors: &mut Errors) {
-    let amounts = |container: &Struct, list: &str| -> Map {
-        container.at(&format!("resources.{list}")).and_then(Node::as_map).cloned().unwrap_or_default()
+/// Whose `resources` are checked.
+#[derive(Clone, Copy)]
+enum Level {
+    Pod,
+    Container,
+}
+
+fn check_resources(now: &Struct, then: &Struct, level: Level, path: &Path<'_>, errors: &mut Errors) {
+    let (only, resource) = match level {
+        Level::Pod => (format!("{ONLY} at pod-level"), "pod-level resource"),
+        Level::Container => (ONLY.to_owned(), "resource"),
+    };
+    let amounts = |holder: &Struct, list: &str| -> Map {
+        holder.at(&format!("resources.{list}")).and_then(Node::as_map).cloned().unwrap_or_default()
     };
     for list in ["limits", "requests"] {
         let (now, then) = (amounts(now, list), amounts(then, list));
-        let names = now.iter().chain(then.iter()).map(|(name, _)| name);
-        if names.into_iter().any(|name| !matches!(name, "cpu" | "memory") && now.get(name) != then.get(name)) {
-            errors.forbidden(path, ONLY);
+        let mut names = now.iter().chain(then.iter()).map(|(name, _)| name);
+        if names.any(|name| !matches!(name, "cpu" | "memory") && now.get(name) != then.get(name)) {
+            errors.forbidden(path, &only);
         }
         if ["cpu", "memory"].iter().any(|name| then.get(name).is_some() && now.get(name).is_none()) {
-            errors.forbidden(&path.field(list), format!("resource {list} cannot be removed"));
+            errors.forbidden(&path.field(list), format!("{resource} {list} cannot be removed"));
         }
     }
     if now.at("resources.claims") != then.at("resources.claims") {
-        errors.forbidden(path, ONLY);
+        errors.forbidden(path, only);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use crate::core::v1::pod::KIND;
-    use crate::groups::kinds::testing::defaulted;
+    use crate::groups::kinds::testing::{defaulted, errors};
     use crate::object::Object;
 
     fn pod(resources: &str) -> Object {
@@ -128,6 +151,59 @@ mod tests {
             assert_eq!(new.str_at("spec.containers.0.image"), "i");
             let errors = KIND.validate_part_update("resize", &new, &old);
             assert_eq!(errors.iter().map(ToString::to_string).collect::<Vec<_>>(), want);
+        }
+    }
+
+    fn resized(old: &str, new: &str) -> Vec<String> {
+        let [old, mut new] = [old, new].map(|spec| defaulted(&KIND, &format!("spec: {{{spec}}}")));
+        KIND.prepare_for_part_update("resize", &mut new, &old);
+        KIND.validate_part_update("resize", &new, &old).iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn pod_level_resources_change_but_do_not_go() {
+        let spec = |resources: &str| format!("containers: [{{name: c, image: i}}], resources: {resources}");
+        let old = spec("{requests: {cpu: 1}, limits: {cpu: 2}}");
+        assert_eq!(resized(&old, &spec("{requests: {cpu: 2}, limits: {cpu: 3, memory: 1Gi}}")), [""; 0]);
+        assert_eq!(
+            resized(&old, &spec("{requests: {cpu: 1}}")),
+            ["spec.resources.limits: Forbidden: pod-level resource limits cannot be removed"]
+        );
+        let huge = resized(&old, &spec("{requests: {cpu: 1}, limits: {cpu: 2, hugepages-2Mi: 2Mi}}"));
+        assert_eq!(huge[0], "spec.resources: Forbidden: only cpu and memory resources are mutable at pod-level");
+    }
+
+    #[test]
+    fn an_init_container_is_resized_unless_that_would_restart_it() {
+        let spec = |cpu: u32, policy: &str| {
+            let policy = format!("resizePolicy: [{{resourceName: cpu, restartPolicy: {policy}}}]");
+            let init = format!("{{name: i, image: i, {policy}, resources: {{requests: {{cpu: {cpu}}}}}}}");
+            format!("containers: [{{name: c, image: i}}], initContainers: [{init}]")
+        };
+        assert_eq!(resized(&spec(1, "NotRequired"), &spec(2, "NotRequired")), [""; 0]);
+        let stored = resized(&spec(1, "RestartContainer"), &spec(2, "RestartContainer"));
+        assert!(stored.len() == 1 && stored[0].ends_with("RestartContainer cannot be resized"), "{stored:?}");
+        let new = errors(&KIND, &format!("spec: {{{}}}", spec(1, "RestartContainer")));
+        assert!(new.len() == 1 && new[0].ends_with("for non-sidecar initContainers"), "{new:?}");
+    }
+
+    #[test]
+    fn containers_keep_their_names_and_order() {
+        let [ab, ba] = ["{name: a, image: i}, {name: b, image: i}", "{name: b, image: i}, {name: a, image: i}"]
+            .map(|containers| format!("containers: [{containers}]"));
+        let want = "spec.containers[0].name: Forbidden: containers may not be renamed or reordered on resize";
+        assert_eq!(resized(&ab, &ba), [want]);
+    }
+
+    #[test]
+    fn a_subresource_is_no_way_to_change_metadata() {
+        for part in ["resize", "ephemeralcontainers"] {
+            let (old, mut new) = (pod("{}"), pod("{}"));
+            new.set("metadata.labels.app", "other");
+            new.set_annotation("a", "b");
+            new.set("metadata.finalizers", vec!["example.com/hold"]);
+            KIND.prepare_for_part_update(part, &mut new, &old);
+            assert_eq!(new.metadata(), old.metadata(), "{part}");
         }
     }
 }

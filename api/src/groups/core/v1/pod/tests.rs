@@ -428,3 +428,37 @@ fn finished_pods_are_marked_in_the_table() {
     let row = KIND.table_row(&pod, crate::groups::kinds::testing::now());
     assert_eq!(row.conditions[0].reason, "Succeeded");
 }
+
+#[test]
+fn a_host_name_override_is_a_short_subdomain_and_the_only_source_of_the_name() {
+    let long = format!("hostnameOverride: {}.{}", "a".repeat(32), "b".repeat(32));
+    for (fields, want) in [
+        ("hostnameOverride: a.example, hostname: b, subdomain: c", None),
+        ("hostnameOverride: Not-RFC1123", Some("Invalid value: \"Not-RFC1123\": a lowercase RFC 1123 subdomain")),
+        ("hostnameOverride: ''", Some("Invalid value")),
+        (long.as_str(), Some("Too long")),
+        ("hostnameOverride: a, setHostnameAsFQDN: true", Some("Forbidden: may not be specified when setHostname")),
+        ("hostnameOverride: a, hostNetwork: true", Some("Forbidden: may not be specified when hostNetwork")),
+    ] {
+        let pod = format!("spec: {{{fields}, containers: [{{name: c, image: i}}]}}");
+        let found = errors(&KIND, &pod);
+        assert_eq!(found.len(), usize::from(want.is_some()), "{found:?}");
+        assert!(want.is_none_or(|want| found[0].starts_with(&format!("spec.hostnameOverride: {want}"))), "{found:?}");
+    }
+}
+
+#[test]
+fn only_a_pod_without_a_node_is_nominated() {
+    for (node, field, value, errors) in [
+        ("''", "status.nominatedNodeName", crate::Node::from("n1"), 0),
+        ("''", "status.nominatedNodeName", crate::Node::from("No name"), 1),
+        ("n2", "status.nominatedNodeName", crate::Node::from("n1"), 1),
+        ("n2", "status.observedGeneration", crate::Node::from(-1_i64), 1),
+    ] {
+        let pod = format!("spec: {{nodeName: {node}, containers: [{{name: c, image: i}}]}}");
+        let old = created(&KIND, &pod);
+        let mut new = old.clone();
+        new.set(field, value);
+        assert_eq!(KIND.validate_status_update(&new, &old).len(), errors, "{node} {field}");
+    }
+}

@@ -124,6 +124,9 @@ fn check_life(container: &Struct, role: Role, pod: &Pod<'_>, path: &Path<'_>, er
             probe::check(value, field, &path, errors);
         }
     }
+    if role == Role::Init && !sidecar {
+        restart::check_resize_of_init(container, &path.field("resizePolicy"), errors);
+    }
     match role {
         Role::Main | Role::Init => restart::check(container, pod.spec, path, errors),
         Role::Ephemeral => {

@@ -67,3 +67,13 @@ fn check_resize(policies: &[Node], never: bool, path: &Path<'_>, errors: &mut Er
         }
     }
 }
+
+/// An init container that is no sidecar runs once, so a resize must not restart it.
+pub(super) fn check_resize_of_init(container: &Struct, path: &Path<'_>, errors: &mut Errors) {
+    for (index, policy) in container.items_at("resizePolicy").iter().enumerate() {
+        if policy.str_at("restartPolicy") == "RestartContainer" {
+            let detail = "must not be set to 'RestartContainer' for non-sidecar initContainers";
+            errors.invalid(&path.index(index).field("restartPolicy"), "RestartContainer", detail);
+        }
+    }
+}

@@ -103,6 +103,33 @@ fn jobs_know_their_pods_and_change_only_where_they_run() {
 }
 
 #[test]
+fn a_suspended_job_without_pods_may_be_placed_and_sized_anew() {
+    let kind = &job::KIND;
+    let started = "startTime: '2026-11-23T11:59:00Z'";
+    let noticed = format!("{started}, conditions: [{{type: Suspended, status: 'True'}}]");
+    for (suspend, status, is_mutable) in [
+        (true, "", true),
+        (true, noticed.as_str(), true),
+        (true, started, false),
+        (true, "active: 1", false),
+        (false, "", false),
+    ] {
+        let mut old = created(kind, &job_of(&format!("suspend: {suspend}")));
+        let reported = crate::groups::kinds::testing::written(kind, &format!("status: {{{status}}}"));
+        crate::strategy::copy_field(&mut old.body, &reported.body, "status");
+        for (field, value, is_allowed) in [
+            ("containers.0.resources.requests.cpu", "2", is_mutable),
+            ("nodeSelector.disk", "ssd", is_mutable),
+            ("containers.0.image", "other", false),
+        ] {
+            let mut new = old.clone();
+            new.set(&format!("spec.template.spec.{field}"), value);
+            assert_eq!(kind.validate_update(&new, &old).is_empty(), is_allowed, "{suspend} {status}: {field}");
+        }
+    }
+}
+
+#[test]
 fn the_status_of_a_job_tells_a_consistent_story() {
     let kind = &job::KIND;
     let old = created(kind, &job_of(""));
