@@ -202,14 +202,23 @@ fn without_metadata(object: &StoredObject) -> Option<Pod> {
     Some(pod)
 }
 
-/// During a resize a container holds the larger of what it asks for and what it has. If the node has found the resize
-/// infeasible, it holds only what it has.
+/// During a resize a container, or a pod with its own requests, holds the larger of what it asks for and what it has.
+/// If the node has found the resize infeasible, it holds only what it has.
 fn hold_allocated_requests(pod: &mut Pod) {
     let (Some(spec), Some(status)) = (&mut pod.spec, &pod.status) else { return };
     let mut conditions = status.conditions.iter().flatten();
     let infeasible = conditions
         .any(|condition| condition.type_ == "PodResizePending" && condition.reason.as_deref() == Some("Infeasible"));
     let milli = |text: &str| text.parse::<Quantity>().map_or(0, |amount| amount.milli_value());
+    let applied = status.resources.as_ref().and_then(|resources| resources.requests.as_ref());
+    // The pod's allocated resources include its overhead, which is added later.
+    let allocated = status.allocated_resources.as_ref().filter(|_| spec.overhead.is_none());
+    for (resource, asked) in spec.resources.iter_mut().flat_map(|resources| &mut resources.requests).flatten() {
+        let held = [applied, allocated].into_iter().filter_map(|all| all?.get(resource)).max_by_key(|it| milli(&it.0));
+        if let Some(held) = held.filter(|held| infeasible || milli(&held.0) > milli(&asked.0)) {
+            asked.clone_from(held);
+        }
+    }
     for container in status.container_statuses.iter().chain(&status.init_container_statuses).flatten() {
         let applied = container.resources.iter().flat_map(|resources| &resources.requests);
         for (resource, held) in applied.chain(&container.allocated_resources).flatten() {

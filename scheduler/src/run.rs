@@ -306,8 +306,9 @@ impl Writer {
         self.advise(job, waiting);
         let Some(node) = &waiting.nominated else { return };
         for (victim_uid, victim) in &waiting.victims {
+            let version = (&**victim_uid, victim.generation);
             let victim = Key::new(&*victim.placed.namespace, &*victim.name);
-            match writes::preempt(client, &victim, victim_uid, &job.info.scheduler, shared.surroundings.now()).await {
+            match writes::preempt(client, &victim, version, &job.info.scheduler, shared.surroundings.now()).await {
                 Ok(()) => {
                     tracing::info!(%victim, preemptor = %key, %node, "preempted a pod");
                     let message = format!("Preempted by pod {uid} on node {node}");

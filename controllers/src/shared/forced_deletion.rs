@@ -68,6 +68,7 @@ pub(crate) fn disrupted(pod: &Pod, reason: &str, message: &str, now: Timestamp) 
         reason: Some(reason.to_owned()),
         message: Some(message.to_owned()),
         last_transition_time: Some(Time(now)),
+        observed_generation: pod.metadata.generation,
         ..PodCondition::default()
     });
     json!({"conditions": to_json(&conditions)})

@@ -63,13 +63,14 @@ pub(super) async fn explain(
 pub(super) async fn preempt(
     client: &kube::Client,
     key: &Key,
-    uid: &str,
+    (uid, generation): (&str, i64),
     scheduler: &str,
     now: Timestamp,
 ) -> Result<(), kube::Error> {
     let condition = json!({
         "type": "DisruptionTarget", "status": "True", "reason": PREEMPTION_REASON, "lastTransitionTime": Time(now),
         "message": format!("{scheduler}: preempting to accommodate a higher priority pod"),
+        "observedGeneration": generation,
     });
     set_condition(client, key, uid, condition).await?;
     let options = json!({"apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid}});
@@ -107,6 +108,7 @@ fn status_patch(pod: &Pod, message: &str, nominated: Option<&str>, now: Timestam
         before.status == "False"
             && before.reason.as_deref() == Some("Unschedulable")
             && before.message.as_deref() == Some(message)
+            && before.observed_generation == pod.metadata.generation
     };
     let was_nominated = pod.status.as_ref().and_then(|status| status.nominated_node_name.as_deref());
     if before.as_ref().is_some_and(same) && was_nominated == nominated {
@@ -119,6 +121,7 @@ fn status_patch(pod: &Pod, message: &str, nominated: Option<&str>, now: Timestam
         reason: Some("Unschedulable".to_owned()),
         message: Some(message.to_owned()),
         last_transition_time: Some(since.unwrap_or(Time(now))),
+        observed_generation: pod.metadata.generation,
         ..PodCondition::default()
     });
     // The list is replaced whole, so the patch holds for this revision only.
@@ -149,7 +152,7 @@ mod tests {
     #[test]
     fn the_condition_is_written_once_for_each_message() {
         let mut pod: Pod = serde_json::from_value(json!({
-            "metadata": {"name": "a", "resourceVersion": "7"}, "spec": {"containers": []},
+            "metadata": {"name": "a", "resourceVersion": "7", "generation": 1}, "spec": {"containers": []},
         }))
         .unwrap();
         let patch = status_patch(&pod, "0/1 nodes", None, Timestamp::UNIX_EPOCH).unwrap();
@@ -158,5 +161,8 @@ mod tests {
         assert_eq!(status_patch(&pod, "0/1 nodes", None, Timestamp::UNIX_EPOCH), None);
         assert!(status_patch(&pod, "0/2 nodes", None, Timestamp::UNIX_EPOCH).is_some());
         assert!(status_patch(&pod, "0/1 nodes", Some("n"), Timestamp::UNIX_EPOCH).is_some());
+        pod.metadata.generation = Some(2);
+        let patch = status_patch(&pod, "0/1 nodes", None, Timestamp::UNIX_EPOCH).unwrap();
+        assert_eq!(patch["status"]["conditions"][0]["observedGeneration"], 2);
     }
 }

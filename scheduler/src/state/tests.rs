@@ -161,6 +161,16 @@ fn a_pod_that_shrinks_keeps_its_room_until_the_node_has_resized_it() {
 }
 
 #[test]
+fn so_does_a_pod_whose_pod_level_requests_shrink() {
+    let old = pod("old", "100m", "nodeName: a, resources: {requests: {cpu: 500m}}");
+    let mut cluster = cluster("", &[nodes("a"), old, pod("new", "1", "")]);
+    cluster.edit("Pod", "old", |pod| pod["status"]["resources"] = json!({"requests": {"cpu": "2"}}));
+    assert!(cluster.settle().contains("Insufficient cpu"));
+    cluster.edit("Pod", "old", |pod| pod["status"]["resources"] = json!({"requests": {"cpu": "500m"}}));
+    assert_eq!(cluster.settle(), "new -> a\n");
+}
+
+#[test]
 fn profiles_choose_plugins_by_scheduler_name() {
     let config = "profiles:
 - schedulerName: default-scheduler
