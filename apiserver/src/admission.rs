@@ -30,7 +30,9 @@ mod no_effect;
 pub(crate) mod node_restriction;
 pub(crate) mod options;
 pub(crate) mod persistent_volume_claim_resize;
+mod pod_resize;
 pub(crate) mod pod_security;
+pub(crate) mod pod_topology_labels;
 mod policy_params;
 pub(crate) mod priority;
 pub(crate) mod resource_quota;
@@ -155,6 +157,7 @@ pub(crate) async fn mutate(change: &Change<'_>, object: &mut Object) -> Result<(
     storage_object_in_use::admit(change, object);
     runtime_class::admit(change, object).await?;
     default_ingress_class::admit(change, object);
+    pod_topology_labels::admit(change, object);
     Ok(())
 }
 
@@ -176,6 +179,7 @@ pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()>
     certificates::validate(change, object)?;
     deny_service_external_ips::admit(change, object)?;
     external_ips::admit(change, object).await?;
+    pod_resize::admit(change, object).await?;
     role_escalation::admit(change, object).await?;
     policy_params::admit(change, object).await?;
     fence::admit(change, object)?;

@@ -125,10 +125,9 @@ fn count_one(
         used.insert(counted, resource_list::count(view.count(prefix.as_bytes())));
         return Ok(());
     }
-    let is_pod = resource.kind.group.is_empty() && resource.kind.plural == "pods";
     for row in view.prefix(prefix.as_bytes(), b"", usize::MAX, 0)?.kvs {
         let object = encode::decode(resource, &storage.decode(resource, &row)?)?;
-        if scope::matches(&quota.spec, &object, is_pod) {
+        if scope::matches(&quota.spec, resource.kind, &object) {
             let own = usage::of(resource.kind, &object).into_iter().filter(|(name, _)| used.contains_key(name));
             resource_list::add(used, &own.collect());
         }

@@ -11,8 +11,9 @@ const DENY_SERVICE_EXTERNAL_IPS: &str = "DenyServiceExternalIPs";
 const ALWAYS_ENABLED: &str = "\
     CertificateApproval CertificateSigning CertificateSubjectRestriction DefaultIngressClass DefaultStorageClass \
     DefaultTolerationSeconds LimitRanger MutatingAdmissionPolicy MutatingAdmissionWebhook NamespaceLifecycle \
-    NodeRestriction PersistentVolumeClaimResize PodSecurity Priority ResourceQuota RuntimeClass ServiceAccount \
-    StorageObjectInUseProtection TaintNodesByCondition ValidatingAdmissionPolicy ValidatingAdmissionWebhook";
+    NodeRestriction PersistentVolumeClaimResize PodResizeValidator PodSecurity PodTopologyLabels Priority \
+    ResourceQuota RuntimeClass ServiceAccount StorageObjectInUseProtection TaintNodesByCondition \
+    ValidatingAdmissionPolicy ValidatingAdmissionWebhook";
 
 /// The settings of admission.
 #[derive(Clone, Debug, Default)]

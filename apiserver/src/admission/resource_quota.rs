@@ -76,9 +76,8 @@ fn has_quotas(change: &Change<'_>) -> bool {
 
 /// What the change uses more of what a quota limits.
 fn increase(change: &Change<'_>, object: &Object, quota: &Quota, hard: &Amounts) -> Amounts {
-    let is_pod = change.kind.group.is_empty() && change.kind.plural == "pods";
     let used = |object: Option<&Object>| {
-        let counted = object.filter(|object| scope::matches(&quota.spec, object, is_pod));
+        let counted = object.filter(|object| scope::matches(&quota.spec, change.kind, object));
         counted.map(|object| quota::only(&usage::of(change.kind.storage(), object), hard)).unwrap_or_default()
     };
     let before = used(change.old);
@@ -98,7 +97,7 @@ pub(super) fn constraints(change: &Change<'_>, object: &Object) -> Result<()> {
     for quota in quota::all(change.storage, &change.storage.view(), change.namespace)? {
         let hard = quota.hard();
         let limited: Vec<&str> = hard.keys().map(String::as_str).collect();
-        if scope::matches(&quota.spec, object, true)
+        if scope::matches(&quota.spec, change.kind, object)
             && let Some(unsaid) = usage::unsaid(object, &limited)
         {
             return Err(refuse(change, object, &format!("failed quota: {}: {unsaid}", quota.name)));

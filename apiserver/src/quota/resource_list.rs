@@ -58,11 +58,30 @@ fn raise(all: &mut Amounts, other: &Amounts) {
 /// What a pod asks for (`list` is `requests`) or may use at most (`limits`), with its overhead. What the pod says for itself counts
 /// instead of what its containers say.
 pub(crate) fn of_pod(pod: &Object, list: &str) -> Amounts {
-    let of = |container: &Node| amounts(container.at(&format!("resources.{list}")));
+    total(pod, list, None)
+}
+
+/// The same, but a pod that shrinks holds its old amounts until its node reports the new ones.
+pub(crate) fn held_by_pod(pod: &Object, list: &str) -> Amounts {
+    total(pod, list, pod.at("status"))
+}
+
+fn total(pod: &Object, list: &str, status: Option<&Node>) -> Amounts {
+    let path = format!("resources.{list}");
+    let statuses = |name| status.map_or(&[][..], |status| status.items_at(name));
+    let statuses = statuses("containerStatuses").iter().chain(statuses("initContainerStatuses"));
+    let reported: BTreeMap<&str, &Node> = statuses.map(|status| (status.str_at("name"), status)).collect();
+    let of = |container: &Node| {
+        let mut own = amounts(container.at(&path));
+        raise(&mut own, &amounts(reported.get(container.str_at("name")).and_then(|status| status.at(&path))));
+        own
+    };
     let init = pod.body.items_at("spec.initContainers").iter();
     let init = init.map(|container| (container.str_at("restartPolicy") == "Always", of(container)));
     let mut all = at_most(init, pod.body.items_at("spec.containers").iter().map(of), add, raise);
-    for (name, amount) in amounts(pod.at(&format!("spec.resources.{list}"))) {
+    let actual = amounts(status.and_then(|status| status.at(&path)));
+    for (name, amount) in amounts(pod.at(&format!("spec.{path}"))) {
+        let amount = actual.get(&name).map_or(amount, |actual| amount.max(*actual));
         all.insert(name, amount);
     }
     let overhead = amounts(pod.at("spec.overhead"));
@@ -109,5 +128,11 @@ mod tests {
         }
         let limited = pod("spec: {containers: [{resources: {limits: {cpu: 1}}}], overhead: {cpu: 100m, memory: 1Mi}}");
         assert_eq!(text(&of_pod(&limited, "limits")), "cpu=1100m");
+        let shrinking = pod(
+            "spec: {containers: [{name: c, resources: {requests: {cpu: 1}}}], resources: {requests: {memory: 1Gi}}}
+status: {containerStatuses: [{name: c, resources: {requests: {cpu: 2}}}], resources: {requests: {memory: 2Gi}}}",
+        );
+        assert_eq!(text(&of_pod(&shrinking, "requests")), "cpu=1,memory=1Gi");
+        assert_eq!(text(&held_by_pod(&shrinking, "requests")), "cpu=2,memory=2Gi");
     }
 }

@@ -1,18 +1,29 @@
 //! Quota scopes: which objects a quota applies to.
 
-use api::{Object, core::v1::pod::quality_of_service_class};
+use api::{Object, core::v1::pod::quality_of_service_class, kind::Kind};
 use serde_json::Value;
 
-/// True when a quota with this `spec` is about the object, which is a pod if `pod`.
-pub(crate) fn matches(spec: &Value, object: &Object, is_pod: bool) -> bool {
+/// Where a claim names volume attributes classes: the wanted one, the present one, and the one it is changing to.
+const CLAIM_CLASSES: [&str; 3] = [
+    "spec.volumeAttributesClassName",
+    "status.currentVolumeAttributesClassName",
+    "status.modifyVolumeStatus.targetVolumeAttributesClassName",
+];
+
+/// True when a quota with this `spec` is about the object.
+pub(crate) fn matches(spec: &Value, kind: &Kind, object: &Object) -> bool {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let plain = list(&spec["scopes"]);
     let selected = list(&spec["scopeSelector"]["matchExpressions"]);
     if plain.is_empty() && selected.is_empty() {
         return true;
     }
-    is_pod
-        && plain.iter().all(|scope| holds(scope.as_str().unwrap_or_default(), "Exists", &[], object))
+    let holds: fn(&str, &str, &[&str], &Object) -> bool = match (kind.group, kind.plural) {
+        ("", "pods") => holds_for_pod,
+        ("", "persistentvolumeclaims") => holds_for_claim,
+        _ => return false,
+    };
+    plain.iter().all(|scope| holds(scope.as_str().unwrap_or_default(), "Exists", &[], object))
         && selected.iter().all(|one| {
             let values: Vec<Value> = list(&one["values"]);
             let values: Vec<&str> = values.iter().filter_map(Value::as_str).collect();
@@ -21,7 +32,26 @@ pub(crate) fn matches(spec: &Value, object: &Object, is_pod: bool) -> bool {
         })
 }
 
-fn holds(scope: &str, operator: &str, values: &[&str], pod: &Object) -> bool {
+fn holds_for_claim(scope: &str, operator: &str, values: &[&str], claim: &Object) -> bool {
+    let mut classes = CLAIM_CLASSES.into_iter().map(|path| claim.str_at(path)).filter(|it| !it.is_empty()).peekable();
+    match classes.peek() {
+        _ if scope != "VolumeAttributesClass" => false,
+        None => selects(operator, values, ""),
+        Some(_) => classes.any(|class| selects(operator, values, class)),
+    }
+}
+
+/// Whether a selector's expression holds for a class; an empty name is none.
+fn selects(operator: &str, values: &[&str], class: &str) -> bool {
+    match operator {
+        "In" => values.contains(&class),
+        "NotIn" => !values.contains(&class),
+        "DoesNotExist" => class.is_empty(),
+        _ => !class.is_empty(),
+    }
+}
+
+fn holds_for_pod(scope: &str, operator: &str, values: &[&str], pod: &Object) -> bool {
     let ends = pod.body.i64_at("spec.activeDeadlineSeconds").is_some();
     let best_effort = || quality_of_service_class(pod) == "BestEffort";
     match scope {
@@ -30,15 +60,7 @@ fn holds(scope: &str, operator: &str, values: &[&str], pod: &Object) -> bool {
         "BestEffort" => best_effort(),
         "NotBestEffort" => !best_effort(),
         "CrossNamespacePodAffinity" => crosses_namespaces(pod),
-        "PriorityClass" => {
-            let class = pod.str_at("spec.priorityClassName");
-            match operator {
-                "In" => values.contains(&class),
-                "NotIn" => !values.contains(&class),
-                "DoesNotExist" => class.is_empty(),
-                _ => !class.is_empty(),
-            }
-        }
+        "PriorityClass" => selects(operator, values, pod.str_at("spec.priorityClassName")),
         _ => false,
     }
 }
@@ -83,8 +105,10 @@ mod tests {
             (selector("Exists", &[]), true),
             (selector("DoesNotExist", &[]), false),
         ] {
-            assert_eq!(matches(&spec, &pod, true), expected, "{spec}");
+            assert_eq!(matches(&spec, kind, &pod), expected, "{spec}");
         }
-        assert!(!matches(&json!({ "scopes": ["Terminating"] }), &pod, false));
+        let claims = api::kind::lookup("", "v1", "persistentvolumeclaims").unwrap();
+        assert!(!matches(&json!({ "scopes": ["Terminating"] }), claims, &pod));
+        assert!(!matches(&json!({ "scopes": ["VolumeAttributesClass"] }), kind, &pod));
     }
 }

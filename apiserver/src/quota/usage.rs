@@ -54,7 +54,7 @@ fn pod(pod: &Object, used: &mut Amounts) {
         return;
     }
     used.insert("pods".into(), count(1));
-    compute(&resource_list::of_pod(pod, "requests"), &resource_list::of_pod(pod, "limits"), used);
+    compute(&resource_list::held_by_pod(pod, "requests"), &resource_list::held_by_pod(pod, "limits"), used);
 }
 
 fn is_overdue(pod: &Object) -> bool {

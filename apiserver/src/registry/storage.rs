@@ -300,7 +300,7 @@ impl Storage {
         Ok(id)
     }
 
-    fn local(&self, group: &str, plural: &str, namespace: &str, name: &str) -> Option<StoredObject> {
+    pub(crate) fn local(&self, group: &str, plural: &str, namespace: &str, name: &str) -> Option<StoredObject> {
         let resource = self.0.resources.get(group, plural)?;
         let row = self.view().get(resource.key(namespace, name).as_bytes())?;
         self.decode(&resource, &row).ok()

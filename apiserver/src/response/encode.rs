@@ -145,18 +145,6 @@ pub(crate) fn body(object: &Object, encoding: Encoding) -> Vec<u8> {
     }
 }
 
-/// The body of a bookmark event.
-pub(crate) fn bookmark(resource: &Resource, object: Object, encoding: Encoding) -> Vec<u8> {
-    match encoding.target {
-        Target::Table(version) => {
-            let head = table::Head { version, revision: object.resource_version(), next: "", remaining: None };
-            let show = Show { columns_known: true, ..Show::default() };
-            table::table(resource.kind, &head, std::iter::empty(), show)
-        }
-        _ => object_as(resource, object, encoding, Show::default()),
-    }
-}
-
 /// A Status as protobuf, from its JSON.
 pub(crate) fn status_protobuf(json: &[u8]) -> Vec<u8> {
     let message = object_type("", "v1", "Status").and_then(|ty| protobuf::message(ty, json).ok());

@@ -211,6 +211,7 @@ async fn attempt(
     let name = renamed.as_deref().unwrap_or(name);
     let change = Change { name, ..change };
     admission::complete(&change, &mut object).await?;
+    let is_copy = old.is_none() && call.info.verb == "create" && !matches!(object.resource_version(), "" | "0");
     prepare_admitted(call, name, &mut object, old, owned);
     prepare::validate(call, &object, old)?;
     if call.info.subresource.is_empty() {
@@ -219,6 +220,10 @@ async fn attempt(
     admission::validate(&change, &object).await?;
     if let Some(dynamic) = &dynamic {
         Box::pin(dynamic.validate(&change, &object, fresh)).await?;
+    }
+    // As in Kubernetes this comes last: mutating admission may remove the version, and a denial takes precedence.
+    if is_copy {
+        return Err(Status::bad_request("resourceVersion should not be set on objects to be created").into());
     }
     commit(call, &change, live.as_ref(), object, within, options, *fresh).await
 }

@@ -11,7 +11,7 @@ use crate::{
     error::Result,
     registry::{resource::Resource, storage::read::Selection},
     request::negotiation::{Encoding, MediaType, Target},
-    response::encode::{self, Show},
+    response::encode::{self, Include, Show},
 };
 
 /// What an event means to one watcher.
@@ -101,14 +101,24 @@ pub(crate) fn frame(
 }
 
 /// A bookmark: every event up to `revision` has been told.
-pub(crate) fn bookmark(resource: &Resource, revision: i64, initial_end: bool, encoding: Encoding) -> Bytes {
+pub(crate) fn bookmark(
+    resource: &Resource,
+    revision: i64,
+    initial_end: bool,
+    encoding: Encoding,
+    mut show: Show,
+) -> Bytes {
     let kind = resource.kind;
     let mut object = Object::new(&kind.api_version(), kind.kind, kind.ty);
     object.set_resource_version(revision);
     if initial_end {
         object.set_annotation("k8s.io/initial-events-end", "true");
+        // In a table the annotation is in the row's object, so that is never left out.
+        if show.include == Include::None {
+            show.include = Include::Metadata;
+        }
     }
-    let body = encode::bookmark(resource, object, encoding);
+    let body = encode::object_as(resource, object, encoding, show);
     wrap("BOOKMARK", &body, encoding)
 }
 

@@ -74,3 +74,44 @@ async fn a_gated_pod_gets_no_node() {
     api.merge(path, &json!({ "spec": { "schedulingGates": null } })).await.expect(200);
     api.post(&format!("{path}/binding"), &binding).await.expect(201);
 }
+
+const ZONE: &str = "topology.kubernetes.io/zone";
+
+async fn node(api: &Fixture) {
+    let node = json!({ "metadata": { "name": "n1", "labels": { ZONE: "north", "rack": "7" } } });
+    api.post("/api/v1/nodes", &node).await.expect(201);
+    let status = json!({ "status": { "allocatable": { "cpu": "2", "memory": "4Gi" } } });
+    api.merge("/api/v1/nodes/n1/status", &status).await.expect(200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pod_gets_the_zone_of_its_node_and_the_labels_of_its_binding_and_loses_its_nomination() {
+    let (api, _) = start().await;
+    node(&api).await;
+    api.merge(&format!("{POD}/status"), &json!({ "status": { "nominatedNodeName": "n1" } })).await.expect(200);
+    let binding = |value: &str| json!({ "metadata": { "labels": { "a": value } }, "target": { "name": "n1" } });
+    assert!(api.post(&format!("{POD}/binding"), &binding("no value")).await.refusal(422).contains("metadata.labels"));
+    api.post(&format!("{POD}/binding"), &binding("b")).await.expect(201);
+    let bound = api.get(POD).await.expect(200);
+    assert_eq!(bound["metadata"]["labels"], json!({ ZONE: "north", "a": "b" }));
+    assert!(bound["status"]["nominatedNodeName"].is_null());
+    let placed = json!({
+        "metadata": { "name": "placed", "labels": { ZONE: "south" } },
+        "spec": { "nodeName": "n1", "containers": [{ "name": "c", "image": "i" }] },
+    });
+    let placed = api.post("/api/v1/namespaces/default/pods", &placed).await.expect(201);
+    assert_eq!(placed["metadata"]["labels"], json!({ ZONE: "north" }));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resize_beyond_the_node_is_refused() {
+    let (api, _) = start().await;
+    node(&api).await;
+    api.post(&format!("{POD}/binding"), &json!({ "target": { "name": "n1" } })).await.expect(201);
+    let cpu = |amount: &str| json!({ "containers": [{ "name": "c", "resources": { "requests": { "cpu": amount } } }] });
+    let refused = strategic(&api, "resize", cpu("3")).await.expect(403);
+    let why = "node didn't have enough allocatable resources: cpu, requested: 3000, allocatable: 2000";
+    assert_eq!(refused["message"], format!("pods \"p\" is forbidden: {why}"));
+    assert_eq!(refused["details"]["causes"][0]["reason"], "NodeCapacity");
+    strategic(&api, "resize", cpu("2")).await.expect(200);
+}

@@ -305,3 +305,14 @@ async fn a_policy_rewrites_where_a_connection_leads() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_policy_sees_a_new_object_before_its_resource_version_is_refused() {
+    let api = Fixture::start().await;
+    let spec = "validations: [{expression: \"object.metadata.name != 'denied'\", message: not this one}]";
+    enforce(&api, &policy("names", "/v1/configmaps", spec), "{}").await;
+    let copy = |name: &str| json!({"metadata": {"name": name, "resourceVersion": "7"}});
+    assert!(message(&settles_at(&api, CONFIG_MAPS, &copy("denied"), 422).await).ends_with("not this one"));
+    let refusal = api.post(CONFIG_MAPS, &copy("allowed")).await.refusal(400);
+    assert_eq!(refusal, "resourceVersion should not be set on objects to be created");
+}

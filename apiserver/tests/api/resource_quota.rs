@@ -135,3 +135,27 @@ async fn an_old_version_is_no_way_around_a_quota() {
     api.post(path, &deployment).await.expect(201);
     assert!(api.post(path, &deployment).await.refusal(403).contains("exceeded quota"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_claim_counts_for_each_attributes_class_that_it_names() {
+    const CLAIMS: &str = "/api/v1/namespaces/default/persistentvolumeclaims";
+    let api = Fixture::start().await;
+    let gold = json!({ "scopeName": "VolumeAttributesClass", "operator": "In", "values": ["gold"] });
+    let hard = json!({ "persistentvolumeclaims": "1" });
+    quota(&api, json!({ "hard": hard, "scopeSelector": { "matchExpressions": [gold] } })).await;
+    let claim = |name: &str, class: &str| {
+        let spec = json!({
+            "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } },
+            "storageClassName": "", "volumeAttributesClassName": class,
+        });
+        json!({ "metadata": { "name": name }, "spec": spec })
+    };
+    let has = |class: &str| json!({ "status": { "phase": "Bound", "currentVolumeAttributesClassName": class } });
+    api.post(CLAIMS, &claim("a", "gold")).await.expect(201);
+    api.post(CLAIMS, &claim("b", "silver")).await.expect(201);
+    assert!(api.post(CLAIMS, &claim("c", "gold")).await.refusal(403).contains("exceeded quota"));
+    api.merge(&format!("{CLAIMS}/b/status"), &has("gold")).await.expect(200);
+    used(&api, json!({ "persistentvolumeclaims": "2" })).await;
+    api.merge(&format!("{CLAIMS}/b/status"), &has("silver")).await.expect(200);
+    used(&api, hard).await;
+}

@@ -137,6 +137,19 @@ async fn a_streamed_list_ends_with_a_bookmark() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_streamed_table_ends_with_a_row_that_says_so() {
+    let api = Fixture::start().await;
+    let query = "watch=1&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
+    let accept = [("accept", "application/json;as=Table;v=v1;g=meta.k8s.io")];
+    let path = format!("{CONFIG_MAPS}?{query}&includeObject=None&labelSelector=none&timeoutSeconds=1");
+    let text = api.get_with(&path, &accept).await.text();
+    let event: serde_json::Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
+    assert_eq!(event["type"], "BOOKMARK");
+    assert_eq!(event["object"]["columnDefinitions"][0]["name"], "Name");
+    assert_eq!(event["object"]["rows"][0]["object"]["metadata"]["annotations"]["k8s.io/initial-events-end"], "true");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_forgotten_revision_is_an_error_event() {
     let api = Fixture::start().await;
     api.post(CONFIG_MAPS, &config_map("x", "1")).await.expect(201);

@@ -1,11 +1,17 @@
 //! `binding`: assigns a pod to a node, once.
 
-use api::{Node, Object, env::Planted, status::Status};
+use api::{
+    Node, Object,
+    env::Planted,
+    status::{Grouped, Status},
+    validation::{Errors, Path},
+};
 use axum::{body::Body, response::Response};
 use jiff::Timestamp;
 
 use super::expected;
 use crate::{
+    admission::pod_topology_labels,
     error::{Result, status_response},
     handlers::verbs,
     request::options::{FieldValidation, WriteOptions},
@@ -20,7 +26,10 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     let options = WriteOptions::parse(call.query(), "CreateOptions")?;
     let Some(subresource) = call.subresource else { return Err(Status::no_such_resource().into()) };
     let mut binding = verbs::decode_as(call, body, &expected(subresource)?, FieldValidation::Ignore).await?;
+    let node = binding.str_at("target.name").to_owned();
+    pod_topology_labels::copy(&call.server.storage, &node, &mut binding);
     admit::create(call, &mut binding).await?;
+    check_labels(&binding, &call.info.name)?;
     let target = binding.str_at("target.kind");
     if !matches!(target, "" | "Node") || binding.str_at("target.name").is_empty() {
         return Err(Status::bad_request("a binding must have a target of kind Node with a name").into());
@@ -52,11 +61,22 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     Ok(status_response(&Status::created()))
 }
 
+/// They become the pod's, which is not validated again.
+fn check_labels(binding: &Object, name: &str) -> Result<()> {
+    let mut errors = Errors::default();
+    apimachinery::meta::check_labels(binding.labels(), &Path::Root.field("metadata").field("labels"), &mut errors);
+    if errors.is_empty() { Ok(()) } else { Err(Status::invalid(Grouped::new("", "Binding"), name, &errors).into()) }
+}
+
 fn bind(pod: &mut Object, binding: &Object, now: Timestamp) {
     pod.set("spec.nodeName", binding.str_at("target.name"));
     for (key, value) in binding.annotations().into_iter().flat_map(api::Map::iter) {
         pod.set_annotation(key, value.as_str().unwrap_or_default());
     }
+    for (key, value) in binding.labels().into_iter().flat_map(api::Map::iter) {
+        pod_topology_labels::set_label(pod, key, value.clone());
+    }
+    pod.body.struct_at("status").remove("nominatedNodeName");
     let conditions = pod.body.list_at("status.conditions");
     conditions.retain(|condition| condition.str_at("type") != "PodScheduled");
     if let Some(mut condition) = pod.body.struct_at("status").new_item("conditions") {

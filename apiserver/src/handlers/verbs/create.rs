@@ -22,9 +22,6 @@ pub(super) async fn create(call: &Call, body: Body) -> Result<Response> {
     let options = WriteOptions::parse(call.query(), "CreateOptions")?;
     let mut object = decode(call, body, &options).await?;
     check_namespace(call, &mut object)?;
-    if !object.resource_version().is_empty() {
-        return Err(Status::bad_request("resourceVersion should not be set on objects to be created").into());
-    }
     call.resource.kind.default(&mut object);
     let mut name = object.name().to_owned();
     let base = object.str_at("metadata.generateName");

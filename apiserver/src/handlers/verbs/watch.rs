@@ -236,7 +236,7 @@ impl Watcher {
         if page.about.next.is_empty() {
             self.stage = Stage::Live;
             if self.streamed {
-                out.extend_from_slice(&frame::bookmark(&self.resource, start, true, self.encoding));
+                out.extend_from_slice(&frame::bookmark(&self.resource, start, true, self.encoding, self.show));
             }
         } else {
             let next = ContinueToken::decode(&page.about.next).map_err(Status::internal)?.start;
@@ -327,7 +327,7 @@ impl Watcher {
     fn bookmark(&mut self) -> Bytes {
         let ahead = self.server.config.surroundings.has(Planted::BookmarkAhead);
         let reached = if ahead { self.server.storage.view().revision() + 1 } else { self.cursor.reached() };
-        frame::bookmark(&self.resource, reached, false, self.encoding)
+        frame::bookmark(&self.resource, reached, false, self.encoding, self.show)
     }
 
     /// Waits for memory first if the frames are a large copy.
