@@ -107,6 +107,7 @@ impl Server {
 
 fn router(api: Api, further: Router<Api>) -> Router {
     Router::new()
+        .route("/healthz", get(|| async { "ok" }))
         .route("/pods", get(pods))
         .route("/metrics", get(metrics))
         .route("/containerLogs/{namespace}/{pod}/{container}", get(container_logs::get))
@@ -115,7 +116,6 @@ fn router(api: Api, further: Router<Api>) -> Router {
             Authorizer::new(api.config.clone()),
             authorization::authorize,
         ))
-        .route("/healthz", get(|| async { "ok" }))
         .with_state(api)
 }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 
+use super::resources::inherited_limit;
 use super::{Rejection, containers, init_containers, runs};
 
 /// The resources of a pod's containers, and those of the pod as a whole.
@@ -35,7 +36,10 @@ impl Sizes {
                 size.clone_from(reported);
             }
         }
-        sizes.pod = status.resources.clone().or(sizes.pod);
+        // Beside `allocatedResources`, no `resources` means that the pod has none, though a resize may ask for some.
+        if status.resources.is_some() || status.allocated_resources.is_some() {
+            sizes.pod.clone_from(&status.resources);
+        }
         sizes
     }
 
@@ -79,14 +83,23 @@ impl Resize {
 /// The amounts whose change restarts the container, by its `resizePolicy`, as text to compare.
 pub(crate) fn restarting_amounts(container: &Container) -> String {
     let resources = container.resources.clone().unwrap_or_default();
-    let policies = container.resize_policy.iter().flatten();
-    let amounts = policies.filter(|policy| policy.restart_policy == "RestartContainer").map(|policy| {
-        let name = &policy.resource_name;
+    let amounts = restarting(container).map(|name| {
         let [request, limit] = [&resources.requests, &resources.limits]
             .map(|amounts| amounts.as_ref().and_then(|amounts| amounts.get(name)).map_or("", |amount| &amount.0));
         format!("{name}={request}/{limit};")
     });
     amounts.collect()
+}
+
+/// The same for the limits that the container takes from its pod.
+pub(crate) fn restarting_pod_limits(pod: &Pod, container: &Container) -> String {
+    let limit = |name| Some(format!("{name}={};", inherited_limit(pod, container, name)?));
+    restarting(container).filter_map(limit).collect()
+}
+
+fn restarting(container: &Container) -> impl Iterator<Item = &str> {
+    let policies = container.resize_policy.iter().flatten();
+    policies.filter(|policy| policy.restart_policy == "RestartContainer").map(|policy| policy.resource_name.as_str())
 }
 
 #[cfg(test)]
@@ -108,5 +121,12 @@ mod tests {
         let granted = resize.granted.applied_to(&pod);
         assert_eq!(json!(containers(&granted)[0].resources), cpu("1"));
         assert_eq!(Sizes::wanted(&granted), resize.granted);
+    }
+
+    #[test]
+    fn pod_level_resources_that_were_never_granted_are_asked_for_again() {
+        let mut pod = pod(json!({ "containers": [{ "name": "a" }], "resources": { "requests": { "cpu": "64" } } }));
+        pod.status = serde_json::from_value(json!({ "allocatedResources": { "cpu": "1" } })).unwrap();
+        assert_eq!(Resize::new(&pod).granted.pod, None);
     }
 }

@@ -1,6 +1,7 @@
 //! Converts requests and limits to the runtime's values, according to the pod's QoS class.
 
 use std::collections::BTreeMap;
+use std::ops::Add;
 
 use apimachinery::pod_resources::{Qos, at_most};
 use apimachinery::quantity::Quantity;
@@ -154,6 +155,39 @@ pub(crate) fn of_pod(pod: &Pod) -> Resources {
         cpu_limit: whole("cpu"),
         ..Resources::default()
     }
+}
+
+/// What the node sets aside for the pod, as in `status.allocatedResources`: its own requests, else those of its
+/// containers, and its overhead.
+pub(crate) fn allocated(pod: &Pod) -> Option<Amounts> {
+    type Parsed<'a> = BTreeMap<&'a str, Quantity>;
+    fn parsed(amounts: Option<&Amounts>) -> Parsed<'_> {
+        amounts.into_iter().flatten().filter_map(|(name, text)| Some((name.as_str(), text.0.parse().ok()?))).collect()
+    }
+    fn requests(resources: Option<&ResourceRequirements>) -> Parsed<'_> {
+        parsed(resources.and_then(|own| own.requests.as_ref()))
+    }
+    fn merge<'a>(all: &mut Parsed<'a>, more: &Parsed<'a>, with: fn(Quantity, Quantity) -> Quantity) {
+        for (name, amount) in more {
+            all.entry(name).and_modify(|present| *present = with(*present, *amount)).or_insert(*amount);
+        }
+    }
+    let spec = pod.spec.as_ref()?;
+    let init = super::init_containers(pod).iter().map(|it| (super::is_sidecar(it), requests(it.resources.as_ref())));
+    let mut all = at_most(
+        init,
+        spec.containers.iter().map(|it| requests(it.resources.as_ref())),
+        |all, more| merge(all, more, Quantity::add),
+        |all, other| merge(all, other, Quantity::max),
+    );
+    all.extend(requests(spec.resources.as_ref()));
+    merge(&mut all, &parsed(spec.overhead.as_ref()), Quantity::add);
+    (!all.is_empty()).then(|| all.into_iter().map(|(name, sum)| (name.to_owned(), Text(sum.to_string()))).collect())
+}
+
+/// The pod's limit, if it applies to a container because that has none.
+pub(crate) fn inherited_limit(pod: &Pod, container: &Container, name: &str) -> Option<u64> {
+    limit(pod_level(pod), name).filter(|_| limit(container.resources.as_ref(), name).is_none())
 }
 
 /// The most that the pod needs at a time, by what each container does; `None` when one has no amount.

@@ -13,7 +13,7 @@ use node_agent_runtime::runtime::SandboxState;
 
 use super::admission::fields;
 use super::plan::{Plan, View, is_finished, is_stopping, should_restart};
-use super::resources::qos;
+use super::resources::{allocated, qos};
 use super::{init_containers, is_host_network, is_sidecar};
 
 pub(crate) use patch::{adopt_foreign, patch};
@@ -33,7 +33,9 @@ pub(crate) fn status(view: &View, plan: &Plan, around: &Surroundings) -> PodStat
     let mut status = view.previous.clone();
     status.observed_generation = view.pod.metadata.generation;
     status.start_time.get_or_insert(Time(now));
-    status.qos_class = Some(qos(view.pod).name().to_owned());
+    // The API server sets the class, and refuses a status with another.
+    let class = view.pod.status.as_ref().and_then(|listed| listed.qos_class.clone());
+    status.qos_class = class.or_else(|| Some(qos(view.pod).name().to_owned()));
     addresses(view, around, &mut status);
     // A finished pod keeps its last word; what the runtime forgets of it changes nothing.
     if is_finished(view) {
@@ -54,6 +56,7 @@ pub(crate) fn status(view: &View, plan: &Plan, around: &Surroundings) -> PodStat
     let mut statuses = containers::statuses(view, plan);
     let outcome = phase(view, &statuses);
     status.conditions = Some(conditions::conditions(view, plan, &statuses, outcome, now));
+    status.allocated_resources = allocated(view.pod);
     status.resources.clone_from(&view.memory.resize.applied.pod);
     // A pod has not ended while its sidecars run: whoever waits for its end takes over what it had.
     if !matches!(outcome, "Succeeded" | "Failed") || !is_anything_alive(view) {

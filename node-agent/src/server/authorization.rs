@@ -20,7 +20,7 @@ const ADMINISTRATORS: &str = "system:masters";
 const ACTING: [&str; 4] = ["/exec/", "/attach/", "/portForward/", "/podConnect/"];
 
 /// Paths below these have a subresource of their own; `nodes/proxy` allows them too.
-const SUBRESOURCES: [&str; 3] = ["metrics", "pods", "stats"];
+const SUBRESOURCES: [&str; 4] = ["healthz", "metrics", "pods", "stats"];
 const PROXY: &str = "proxy";
 
 /// What decides about requests.
@@ -72,6 +72,10 @@ pub(super) async fn authorize(State(authorizer): State<Arc<Authorizer>>, request
     let identity = match request.extensions().get::<Identity>().cloned() {
         Some(identity) if identity.is_trusted() => return next.run(request).await,
         Some(identity) => identity,
+        // Probes and load balancers have no credentials.
+        None if request.uri().path() == "/healthz" && !request.headers().contains_key(header::AUTHORIZATION) => {
+            return next.run(request).await;
+        }
         None => {
             let token = bearer_token(request.headers()).unwrap_or_default().to_owned();
             match authorizer.tokens.authenticate(&token).await {
@@ -157,10 +161,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_metrics_stats_and_pods_have_their_own_subresource() {
+    fn only_health_metrics_stats_and_pods_have_their_own_subresource() {
         let paths =
             ["/metrics", "/metrics/cadvisor", "/stats/summary", "/pods", "/exec/metrics/a/b", "/podConnect/a/b"];
         assert_eq!(paths.map(subresource), ["metrics", "metrics", "stats", "pods", "proxy", "proxy"]);
+        assert_eq!(subresource("/healthz"), "healthz");
     }
 
     #[test]

@@ -128,6 +128,8 @@ async fn certificates_decide_who_may_ask() {
     }
     for (identity, path, status) in [
         (None, "/healthz", 200),
+        (Some(("metrics", "tools")), "/healthz", 200),
+        (Some(("stranger", "tools")), "/healthz", 403),
         (None, "/pods", 401),
         (None, "/nothing", 404),
         (Some(("kontiki:kubelet-client", "masters")), "/pods", 200),

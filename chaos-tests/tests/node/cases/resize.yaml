@@ -40,7 +40,7 @@
   expect: 64Mi 64Mi 1 0 limit=64
 
 - name: infeasible
-  about: A resize beyond the node stays pending as Infeasible and changes nothing, until it is taken back.
+  about: A resize beyond the node is refused and changes nothing.
   run: |
     pod p <<'E'
     containers: [{name: c, image: "busybox:1", command: [sleep, "300"], resources: {requests: {cpu: 10m}}}]
@@ -48,11 +48,13 @@
     up p
     resize() { k patch pod p --subresource=resize -p "{\"spec\":{\"containers\":[{\"name\":\"c\",\"resources\":{\"requests\":{\"cpu\":\"$1\"}}}]}}" >/dev/null; }
     seen='[{.status.conditions[?(@.type=="PodResizePending")].reason}] {.status.containerStatuses[0].allocatedResources.cpu} {.status.containerStatuses[0].resources.requests.cpu} {.status.phase}'
-    resize 2000; within 60 is p "$seen" '.Infeasible.*'; field p "$seen"; echo
+    (resize 2000 2>&1 || true) | grep -o 'enough allocatable resources: cpu'; field p "$seen"; echo
     resize 20m; within 60 is p "$seen" '.. 20m 20m.*'; field p "$seen"
   expect: |
-    [Infeasible] 10m 10m Running
+    enough allocatable resources: cpu
+    [] 10m 10m Running
     [] 20m 20m Running
+  stock: Kubernetes 1.34 accepts the resize, and its kubelet reports it as Infeasible.
 
 - name: deferred
   about: A resize that fits the node but not beside its other pods is Deferred, and happens when they are gone.
@@ -116,3 +118,44 @@
     within 60 is p "$why" '.+'
     field p "$why {.status.containerStatuses[0].resources.limits.memory} restarts={.status.containerStatuses[0].restartCount}"
   expect: Error 100Mi restarts=0
+
+- name: pod-level
+  about: A pod-level limit reaches the containers that have none, in place or by the restart that their policy asks for.
+  run: |
+    pod p <<'E'
+    terminationGracePeriodSeconds: 1
+    resources: {requests: {cpu: 10m, memory: 16Mi}, limits: {cpu: 500m, memory: 64Mi}}
+    containers:
+    - {name: a, image: "busybox:1", command: [sleep, "300"], resizePolicy: [{resourceName: memory, restartPolicy: RestartContainer}]}
+    - {name: b, image: "busybox:1", command: [sleep, "300"]}
+    E
+    up p
+    field p '{.status.allocatedResources.cpu} {.status.allocatedResources.memory}'; echo
+    k patch pod p --subresource=resize -p '{"spec":{"resources":{"requests":{"cpu":"20m"},"limits":{"cpu":"800m","memory":"128Mi"}}}}' >/dev/null
+    seen='{.status.allocatedResources.cpu} {.status.resources.limits.memory} {.status.containerStatuses[*].restartCount} {.status.containerStatuses[*].ready}'
+    within 60 is p "$seen" '20m 128Mi 1 0 true true'; field p "$seen"; echo
+    for c in a b; do
+      k exec p -c $c -- sh -c 'cd /sys/fs/cgroup; cat memory.max cpu.max memory/memory.limit_in_bytes cpu/cpu.cfs_quota_us 2>/dev/null; true' | cut -d' ' -f1 | paste -sd' '
+    done
+  expect: |
+    10m 16Mi
+    20m 128Mi 1 0 true true
+    134217728 80000
+    134217728 80000
+  stock: Kubernetes 1.34 cannot resize pod-level resources.
+
+- name: init-container
+  about: A running init container is resized in place.
+  run: |
+    pod p <<'E'
+    terminationGracePeriodSeconds: 1
+    initContainers: [{name: i, image: "busybox:1", command: [sleep, "300"], resources: {limits: {memory: 32Mi}}}]
+    containers: [{name: c, image: "busybox:1", resources: {limits: {memory: 32Mi}}}]
+    E
+    within 90 is p '{.status.initContainerStatuses[0].state.running.startedAt}' '.+'
+    k patch pod p --subresource=resize -p '{"spec":{"initContainers":[{"name":"i","resources":{"limits":{"memory":"64Mi"}}}]}}' >/dev/null
+    within 60 is p '{.status.initContainerStatuses[0].resources.limits.memory}' 64Mi
+    field p 'restarts={.status.initContainerStatuses[0].restartCount} '
+    k exec p -c i -- sh -c 'cd /sys/fs/cgroup; cat memory.max memory/memory.limit_in_bytes 2>/dev/null; true'
+  expect: restarts=0 67108864
+  stock: Kubernetes 1.34 resizes only sidecars among init containers.

@@ -131,5 +131,5 @@ fn check_usage(cgroups: &Cgroups, group: &Path, wanted: &Resources, whose: &str)
     if usage <= limit {
         return Ok(());
     }
-    Err(Error::Invalid(format!("cannot set the memory limit of {whose} ({limit}) below current usage ({usage})")))
+    Err(Error::Invalid(format!("{whose}: cannot set the memory limit ({limit}) below current usage ({usage})")))
 }

@@ -71,7 +71,7 @@ async fn a_memory_limit_below_the_usage_is_an_error_and_changes_nothing() {
     node.wrote(&spec, "waiting").await;
     let tiny = Resources { memory_limit: Some(8192), cpu_limit: Some(100), ..Resources::default() };
     let error = resize(&node, &tiny).await.unwrap_err();
-    assert!(error.contains("container \"main\" (8192) below current usage"), "{error}");
+    assert!(error.contains("container \"main\": cannot set the memory limit (8192) below current usage"), "{error}");
     assert!(node.runtime.limit_pods(&tiny).await.is_err());
     assert_eq!(limits(&node, "podp"), (Some(64), None));
     assert_eq!(node.runtime.pod("p").unwrap().containers[0].state, started.state);

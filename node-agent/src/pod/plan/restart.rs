@@ -2,32 +2,42 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Container, ContainerRestartRule};
+use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, Pod};
 use node_agent_runtime::image::Reference;
 use node_agent_runtime::runtime::{ContainerState, ContainerStatus};
 
 use super::{Action, Plan, View, stop};
-use crate::pod::resize::restarting_amounts;
+use crate::pod::resize::{restarting_amounts, restarting_pod_limits};
 use crate::pod::runs::{self, Run};
 use crate::pod::{containers, init_containers, is_sidecar};
 
 /// Labels of a container's record: the parts of its definition that can change only by a restart.
 const IMAGE: &str = "kontiki.io/image";
 const AMOUNTS: &str = "kontiki.io/restarting-amounts";
+/// Containers that an older release started lack this one, and take a new pod limit in place.
+const POD_LIMITS: &str = "kontiki.io/restarting-pod-limits";
 
 const RESTART_ALL: &str = "RestartAllContainers";
 
 /// The labels that a container is started with.
-pub(crate) fn definition(container: &Container) -> BTreeMap<String, String> {
+pub(crate) fn definition(pod: &Pod, container: &Container) -> BTreeMap<String, String> {
     let image = container.image.clone().unwrap_or_default();
-    BTreeMap::from([(IMAGE.to_owned(), image), (AMOUNTS.to_owned(), restarting_amounts(container))])
+    BTreeMap::from([
+        (IMAGE.to_owned(), image),
+        (AMOUNTS.to_owned(), restarting_amounts(container)),
+        (POD_LIMITS.to_owned(), restarting_pod_limits(pod, container)),
+    ])
 }
 
 /// Whether the container was started from another definition than its present one.
-pub(crate) fn is_outdated(record: &ContainerStatus, container: &Container) -> bool {
+pub(crate) fn is_outdated(record: &ContainerStatus, pod: &Pod, container: &Container) -> bool {
     let image = container.image.as_deref().unwrap_or_default();
     match record.labels.get(IMAGE) {
-        Some(started) => started != image || record.labels.get(AMOUNTS) != Some(&restarting_amounts(container)),
+        Some(started) => {
+            started != image
+                || record.labels.get(AMOUNTS) != Some(&restarting_amounts(container))
+                || record.labels.get(POD_LIMITS).is_some_and(|then| *then != restarting_pod_limits(pod, container))
+        }
         // A record of format 1 has no labels, only the image's normalized name.
         None => Reference::parse(image).is_ok_and(|wanted| {
             let started = Reference::parse(&record.image);
@@ -75,7 +85,7 @@ pub(super) fn replace(view: &View, container: &Container, record: &ContainerStat
             true => ("failed liveness probe", container.liveness_probe.as_ref(), comes_back),
             false => ("failed startup probe", container.startup_probe.as_ref(), comes_back),
         }
-    } else if is_outdated(record, container) && !view.memory.is_recalled {
+    } else if is_outdated(record, view.pod, container) && !view.memory.is_recalled {
         ("definition changed", None, true)
     } else {
         return;

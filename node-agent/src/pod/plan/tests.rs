@@ -283,7 +283,8 @@ fn a_changed_image_or_an_amount_with_that_policy_restarts_the_container() {
             "resizePolicy": [{ "resourceName": "memory", "restartPolicy": "RestartContainer" }],
         }] }))
     };
-    let labels = definition(&containers(&defined("demo", "1", "1Gi"))[0]);
+    let started = defined("demo", "1", "1Gi");
+    let labels = definition(&started, &containers(&started)[0]);
     for (changed, labels, restarts) in [
         (defined("demo", "2", "1Gi"), labels.clone(), false),
         (defined("demo", "1", "2Gi"), labels.clone(), true),
@@ -295,6 +296,30 @@ fn a_changed_image_or_an_amount_with_that_policy_restarts_the_container() {
         let world = World::new(changed, Some(sandbox(vec![ContainerStatus { labels, ..running("a", 0) }])));
         let plan = plan(&world.view());
         assert_eq!((plan.actions.len(), plan.must_restart.len()), (restarts.into(), restarts.into()));
+    }
+}
+
+#[test]
+fn a_new_pod_limit_restarts_the_containers_that_inherit_it_and_have_that_policy() {
+    let limited = |own: Option<&str>, cpu: &str, memory: &str| {
+        let resources = own.map(|own| json!({ "limits": { "memory": own } }));
+        pod(json!({ "resources": { "limits": { "cpu": cpu, "memory": memory } }, "containers": [{
+            "name": "a", "image": "demo", "resources": resources,
+            "resizePolicy": [{ "resourceName": "memory", "restartPolicy": "RestartContainer" }],
+        }] }))
+    };
+    for (own, cpu, memory, is_older, restarts) in [
+        (None, "1", "2Gi", false, true),
+        (None, "2", "1Gi", false, false),
+        (Some("1Mi"), "1", "2Gi", false, false),
+        (None, "1", "1Gi", true, false),
+    ] {
+        let started = limited(own, "1", "1Gi");
+        let mut labels = definition(&started, &containers(&started)[0]);
+        labels.retain(|key, _| !(is_older && key.ends_with("pod-limits")));
+        let sandbox = sandbox(vec![ContainerStatus { labels, ..running("a", 0) }]);
+        let world = World::new(limited(own, cpu, memory), Some(sandbox));
+        assert_eq!(actions(&world).len(), usize::from(restarts), "{own:?} {cpu} {memory}");
     }
 }
 

@@ -147,7 +147,7 @@ fn absent(view: &View, plan: &Plan, container: &Container, role: Role, status: &
         status.state = Some(waiting(&why.reason, &why.message));
         return;
     }
-    if is_stopping(view) {
+    if is_stopping(view) && !is_blocked(view, container, role) {
         if status.state.as_ref().is_none_or(|state| state.terminated.is_none()) {
             status.state = Some(vanished(view, status));
         }
@@ -173,6 +173,21 @@ fn absent(view: &View, plan: &Plan, container: &Container, role: Role, status: &
         None if init_containers(view.pod).is_empty() => waiting("ContainerCreating", ""),
         None => waiting("PodInitializing", ""),
     });
+}
+
+/// Whether the init containers never let it come to this container. It then stays a waiting one to the pod's end.
+fn is_blocked(view: &View, container: &Container, role: Role) -> bool {
+    let latest = |container: &Container| runs::latest(view.sandbox, view.previous, &container.name);
+    let (init, regular) = (init_containers(view.pod), crate::pod::containers(view.pod));
+    let position = init.iter().position(|it| it.name == container.name).unwrap_or(init.len());
+    let (before, rest) = init.split_at(position);
+    let is_through = |it: &Container| match latest(it) {
+        run if is_sidecar(it) => !run.is_never(),
+        run => matches!(run, Run::Ended { code: 0, .. }),
+    };
+    role != Role::Ephemeral
+        && before.last().is_some_and(|last| !is_through(last))
+        && rest.iter().chain(regular).all(|it| latest(it).is_never())
 }
 
 /// Moves what the container last did into `lastState` before it becomes a waiting one.

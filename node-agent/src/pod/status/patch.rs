@@ -6,7 +6,8 @@ use serde_json::{Map, Value, json};
 use super::conditions::{ALWAYS, is_own};
 
 /// The fields that the node decides, each with its merge key if it is a list that the API server merges.
-const OWN_FIELDS: [(&str, Option<&str>); 15] = [
+const OWN_FIELDS: [(&str, Option<&str>); 16] = [
+    ("allocatedResources", None),
     ("conditions", Some("type")),
     ("containerStatuses", None),
     ("ephemeralContainerStatuses", None),

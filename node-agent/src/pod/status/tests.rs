@@ -261,3 +261,46 @@ fn the_user_is_reported_and_outlasts_the_agent_but_not_the_container() {
     world.sandbox = Some(sandbox(vec![running("a", 1)]));
     assert!(user(&world).is_null());
 }
+
+#[test]
+fn containers_that_were_never_reached_wait_to_the_end() {
+    let spec = json!({ "initContainers": [{ "name": "i" }, { "name": "j" }], "containers": [{ "name": "a" }] });
+    for (records, expected) in [
+        (vec![], [true, false, false]),
+        (vec![exited("i", 0, 1, 5)], [true, false, false]),
+        (vec![exited("i", 0, 0, 5)], [true, true, false]),
+        (vec![exited("i", 0, 0, 5), exited("j", 0, 0, 6)], [true, true, true]),
+    ] {
+        let status = said(&World::new(deleted(pod(spec.clone()), 30), Some(sandbox(records))));
+        assert_eq!(status.phase.as_deref(), Some("Failed"));
+        let all = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
+        let ended: Vec<bool> = all.map(|it| it.state.as_ref().unwrap().terminated.is_some()).collect();
+        assert_eq!(ended, expected);
+        assert!(expected[2] || states(&status) == ("PodInitializing".to_owned(), "-".to_owned()));
+    }
+}
+
+#[test]
+fn the_pod_reports_what_is_allocated_to_it() {
+    let requests = |cpu: &str, memory: &str| json!({ "requests": { "cpu": cpu, "memory": memory } });
+    let mut spec = json!({
+        "initContainers": [{ "name": "i", "resources": requests("2", "1Mi") }],
+        "containers": [{ "name": "a", "resources": requests("1", "1Gi") }, { "name": "b", "resources": requests("5m", "1Gi") }],
+    });
+    let allocated = |spec: &serde_json::Value| {
+        let status = said(&World::new(pod(spec.clone()), None));
+        patch("u1", &PodStatus::default(), &status).unwrap()["status"]["allocatedResources"].take()
+    };
+    assert_eq!(allocated(&spec), json!({ "cpu": "2", "memory": "2Gi" }));
+    (spec["resources"], spec["overhead"]) = (json!({ "requests": { "cpu": "3" } }), json!({ "cpu": "100m" }));
+    assert_eq!(allocated(&spec), json!({ "cpu": "3100m", "memory": "2Gi" }));
+    assert!(allocated(&json!({ "containers": [{ "name": "a" }] })).is_null());
+}
+
+#[test]
+fn the_class_is_the_one_that_the_api_has() {
+    let container = json!({ "name": "a", "resources": { "requests": { "cpu": "1" } } });
+    let mut world = World::new(pod(json!({ "containers": [container], "resources": {} })), None);
+    world.pod.status = serde_json::from_value(json!({ "qosClass": "BestEffort" })).unwrap();
+    assert_eq!(said(&world).qos_class.as_deref(), Some("BestEffort"));
+}

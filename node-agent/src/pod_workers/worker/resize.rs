@@ -50,7 +50,8 @@ impl Worker {
         if let Some(sandbox) = self.context.runtime.pod(&self.uid).filter(|it| it.state == SandboxState::Ready) {
             // A container whose policy asks for a restart stops under its old limits.
             let mut running = sandbox.containers.iter().filter(|it| matches!(it.state, ContainerState::Running { .. }));
-            if running.any(|record| crate::pod::container(pod, &record.name).is_some_and(|it| is_outdated(record, it)))
+            if running
+                .any(|record| crate::pod::container(pod, &record.name).is_some_and(|it| is_outdated(record, pod, it)))
             {
                 return;
             }

@@ -202,7 +202,7 @@ impl Worker {
             terminal: container.tty.unwrap_or(false),
             resources: self.container_resources(pod, container),
             security: security::of_container(pod, container)?,
-            labels: plan::definition(container),
+            labels: plan::definition(pod, container),
             ..ContainerSpec::new(&container.name, attempt, image, logs.join(format!("{attempt}.log")))
         })
     }
