@@ -19,7 +19,7 @@ pub struct Config {
     pub dir: PathBuf,
     /// State of this boot: sockets, network namespaces, the runtime's records.
     pub run_dir: PathBuf,
-    /// Container logs stand in `<log_dir>/pods`.
+    /// Container logs, or links to them, are in `<log_dir>/pods`. See [`crate::Options::var_log`].
     pub log_dir: PathBuf,
     /// Archives in this directory are imported at start.
     pub images_dir: PathBuf,

@@ -1,6 +1,7 @@
-//! The log files of containers: their format, reading them, and keeping them bounded.
+//! The log files of containers: where they are, their format, reading them, and keeping them bounded.
 
 pub(crate) mod format;
+pub(crate) mod layout;
 pub(crate) mod reader;
 pub(crate) mod retention;
 

@@ -17,6 +17,7 @@ mod fence;
 mod grpc;
 mod image_gc;
 mod lease;
+mod metrics;
 mod node_status;
 mod options;
 mod pod;
@@ -30,6 +31,7 @@ mod volumes;
 
 pub use checkpoint::remove_checkpoint;
 pub use config::{Config, ServerTls};
+pub use container_logs::layout::VAR_LOG;
 pub use node_agent_network::dns::process::run as serve_dns;
 pub use node_agent_network::network::{self, PodRouting};
 pub use node_agent_network::service_proxy::{Destinations, observe_services};

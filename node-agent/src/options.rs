@@ -21,7 +21,7 @@ pub struct Options {
     /// Sysctls beyond the safe set that pods may set; names, or prefixes that end in `*`
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub allowed_unsafe_sysctls: Vec<String>,
-    /// Other nodes run on this machine: report only the usage of this agent and its pods as this node's
+    /// Other nodes run on this machine: report only the usage of this agent and its pods, and leave the machine's /var/log alone
     #[arg(long)]
     pub shared_machine: bool,
     /// The key of the node's checkpoint, which holds its pods' Secrets; created if missing [default: beside the checkpoint]
@@ -48,6 +48,10 @@ pub struct Options {
     /// Where a new node keeps what pods see as [`crate::KUBELET_DIR`]; by default in [`crate::Config::dir`].
     #[arg(skip)]
     pub kubelet_dir: Option<std::path::PathBuf>,
+    /// The machine's [`crate::VAR_LOG`], which then gets the container logs. Without it, they are in [`crate::Config::log_dir`],
+    /// and so are `hostPath` volumes below that path.
+    #[arg(skip)]
+    pub var_log: Option<std::path::PathBuf>,
     /// The taints that the Node object is created with. A node may not change them afterwards.
     #[arg(skip)]
     pub register_with_taints: Vec<k8s_openapi::api::core::v1::Taint>,

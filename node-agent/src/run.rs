@@ -27,7 +27,7 @@ use tokio_util::sync::CancellationToken;
 use crate::checkpoint::{Checkpoint, remove_checkpoint};
 use crate::config::Config;
 use crate::contact::Contact;
-use crate::container_logs::retention;
+use crate::container_logs::{layout, retention};
 use crate::eviction::{self, EvictionManager};
 use crate::fence::Fences;
 use crate::node_status::{self, Readiness};
@@ -108,9 +108,14 @@ async fn open(
     recorder: EventRecorder,
     node: watch::Receiver<Option<Node>>,
 ) -> Result<Context, RunError> {
-    for path in [config.pods_dir(), config.run_dir.clone(), config.log_dir.join("pods")] {
+    for path in [config.pods_dir(), config.run_dir.clone()] {
         std::fs::create_dir_all(&path).map_err(|source| RunError::Directory { path, source })?;
     }
+    layout::create_root(&config.log_dir).map_err(failed(&config.log_dir))?;
+    if let Some(Err(error)) = options.var_log.as_deref().map(layout::create_root) {
+        tracing::warn!(%error, "log shippers will find no logs: make /var/log writable");
+    }
+    let var_log = options.var_log.clone().unwrap_or_else(|| config.log_dir.clone());
     let eviction = EvictionManager::new(&config, &options.protection).map_err(invalid_option)?;
     let admission = Admission::new(&options.allowed_unsafe_sysctls).map_err(invalid_option)?;
     let (contact, key) = (Contact::default(), options.checkpoint_key.as_deref());
@@ -130,7 +135,7 @@ async fn open(
         runtime,
         images: options.images.open(&config).await?,
         network: Arc::new(open_network(&config, &options.network).await?),
-        volumes: Volumes::new(config.client.clone(), checkpoint.clone(), kubelet_dir),
+        volumes: Volumes::new(config.client.clone(), checkpoint.clone(), kubelet_dir, var_log),
         policies: NetworkPolicies::new(config.client.clone(), !options.disabled.contains(Component::NetworkPolicy)),
         services: Services::default(),
         table: PodTable::default(),
@@ -279,9 +284,8 @@ pub async fn clean_up(config: &Config) -> Result<(), RunError> {
     let policies = network_policy::clean_up(&agent).await.map_err(|error| RunError::Network(error.into()));
     let pods_dir = config.pods_dir();
     node_agent_host::mount_point::unmount_below(&pods_dir).map_err(failed(&pods_dir))?;
-    for path in [pods_dir, config.log_dir.join("pods")] {
-        node_agent_host::files::remove_all(&path).map_err(failed(&path))?;
-    }
+    node_agent_host::files::remove_all(&pods_dir).map_err(failed(&pods_dir))?;
+    layout::remove_root(&config.log_dir).map_err(failed(&config.log_dir))?;
     // The rest goes also where the packet filter gives no answer.
     services.and(policies)
 }

@@ -5,6 +5,7 @@
 
 mod authorization;
 mod container_logs;
+mod metrics;
 mod tls;
 mod tokens;
 
@@ -109,7 +110,9 @@ fn router(api: Api, further: Router<Api>) -> Router {
     Router::new()
         .route("/healthz", get(|| async { "ok" }))
         .route("/pods", get(pods))
-        .route("/metrics", get(metrics))
+        .route("/metrics", get(metrics::kubelet))
+        .route("/metrics/probes", get(metrics::probes))
+        .route("/metrics/slis", get(metrics::health))
         .route("/containerLogs/{namespace}/{pod}/{container}", get(container_logs::get))
         .merge(further)
         .route_layer(axum::middleware::from_fn_with_state(
@@ -198,23 +201,6 @@ async fn pods(State(api): State<Api>) -> impl IntoResponse {
         })
         .collect();
     axum::Json(serde_json::json!({ "kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items }))
-}
-
-/// Running pods and containers, and the usage of claims, under the kubelet's names.
-async fn metrics(State(api): State<Api>) -> impl IntoResponse {
-    let entries = api.pods.all();
-    let containers = entries.iter().flat_map(|entry| entry.status.container_statuses.iter().flatten());
-    let running =
-        containers.filter(|status| status.state.as_ref().is_some_and(|state| state.running.is_some())).count();
-    format!(
-        "# HELP kubelet_running_pods Number of pods that have a running pod sandbox\n\
-         # TYPE kubelet_running_pods gauge\nkubelet_running_pods {}\n\
-         # HELP kubelet_running_containers Number of containers currently running\n\
-         # TYPE kubelet_running_containers gauge\nkubelet_running_containers{{container_state=\"running\"}} {running}\n",
-        entries.iter().filter(|entry| entry.status.phase.as_deref() == Some("Running")).count()
-    ) + &api.volumes.metrics()
-        + &client::readable::metrics_text()
-        + &node_agent_network::network_policy::metrics_text()
 }
 
 #[cfg(test)]

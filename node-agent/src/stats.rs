@@ -132,6 +132,14 @@ impl Sampler {
     }
 }
 
+/// The agent's CPU time in seconds and its resident memory in bytes.
+pub(crate) fn own_usage() -> (f64, u64) {
+    let read = |file: &str| std::fs::read_to_string(file).unwrap_or_default();
+    let status = read("/proc/self/status");
+    let (cpu_nanos, _) = sample::process_usage(&read("/proc/self/stat"), &status);
+    (Duration::from_nanos(cpu_nanos).as_secs_f64(), sample::memory_field(&status, "VmRSS:"))
+}
+
 async fn serve_summary(State(sampler): State<Arc<Sampler>>, RawQuery(query): RawQuery) -> Response {
     let Some(sample) = sampler.sample().await else { return unreadable() };
     let config = &sampler.inputs.config;

@@ -17,6 +17,7 @@ mod payload;
 mod plugin;
 mod plugins;
 mod pod_certificate;
+mod pod_view;
 mod projected;
 mod service_account_token;
 mod statistics;
@@ -46,6 +47,7 @@ pub(crate) use usage::{Readings, VolumeUsage};
 
 use crate::api_errors::Unavailable;
 use crate::checkpoint::Checkpoint;
+use crate::container_logs::layout::VAR_LOG;
 use crate::pod::field_ref::Facts;
 
 /// Why a volume cannot be had; shown in a `FailedMount` event.
@@ -93,15 +95,23 @@ pub(crate) struct Volumes {
     tokens: service_account_token::Tokens,
     certificates: pod_certificate::Certificates,
     kubelet_dir: Arc<KubeletDir>,
+    /// What pods get as `/var/log`.
+    var_log: PathBuf,
 }
 
 impl Volumes {
-    pub(crate) fn new(client: kube::Client, checkpoint: Checkpoint, kubelet_dir: Arc<KubeletDir>) -> Self {
+    pub(crate) fn new(
+        client: kube::Client,
+        checkpoint: Checkpoint,
+        kubelet_dir: Arc<KubeletDir>,
+        var_log: PathBuf,
+    ) -> Self {
         let tokens = service_account_token::Tokens::new(client.clone());
         Self {
             tokens,
             certificates: pod_certificate::Certificates::new(client.clone()),
             kubelet_dir,
+            var_log,
             client,
             checkpoint,
         }
@@ -117,6 +127,10 @@ impl Volumes {
     ) -> Result<PathBuf, VolumeError> {
         if let Some(mut source) = volume.host_path.clone() {
             let kubelet_dir = self.kubelet_dir.clone();
+            if let Ok(relative) = Path::new(&source.path).strip_prefix(VAR_LOG) {
+                let path = PathBuf::from_iter(self.var_log.iter().chain(relative));
+                source.path = path.to_string_lossy().into_owned();
+            }
             return blocking(move || {
                 if let Some(path) = kubelet_dir.on_node(Path::new(&source.path)) {
                     kubelet_dir.share().map_err(VolumeError::io(&path))?;
@@ -160,12 +174,21 @@ impl Volumes {
         .await
     }
 
+    /// Shows the pod in `/var/lib/kubelet/pods`, with those of its volumes that [`Self::set_up`] has made.
+    pub(crate) async fn show(&self, pod: &Pod, directories: &Directories) -> Result<(), VolumeError> {
+        let shown = |volume| Some((pod_view::relative_path(volume)?, directories.get(&volume.name)?.clone()));
+        let volumes = Vec::from_iter(declared(pod).iter().filter_map(shown));
+        let (kubelet_dir, uid) = (self.kubelet_dir.clone(), crate::pod::uid(pod).to_owned());
+        blocking(move || pod_view::create(&kubelet_dir, &uid, &volumes)).await
+    }
+
     /// Removes the pod's volumes. What lies in `hostPath` volumes stays.
     pub(crate) async fn tear_down(&self, uid: &str, pod_dir: &Path) -> Result<(), VolumeError> {
         self.tokens.forget(uid);
         self.certificates.forget(uid);
-        let pod_dir = pod_dir.to_owned();
+        let (kubelet_dir, uid, pod_dir) = (self.kubelet_dir.clone(), uid.to_owned(), pod_dir.to_owned());
         let remove = move || {
+            pod_view::remove(&kubelet_dir, &uid).map_err(VolumeError::io(&kubelet_dir.pod(&uid)))?;
             node_agent_host::mount_point::unmount_below(&pod_dir).map_err(VolumeError::io(&pod_dir))?;
             node_agent_host::files::remove_all(&pod_dir).map_err(VolumeError::io(&pod_dir))
         };

@@ -128,6 +128,9 @@ fn mistakes_install_nothing(site: &Site) {
 fn pods_answer_across_the_router(site: &Site) {
     let placed = site.kubectl("get pods -o 'jsonpath={range .items[*]}{.metadata.name} {.spec.nodeName} {end}'");
     assert!(placed.contains(" m3 ") || placed.contains(" w1 "), "{placed}");
+    let node = placed.split_whitespace().nth(1).expect("a node");
+    site.host(node)
+        .ok("cat /var/log/containers/web-*_default_*.log; ls /var/lib/kubelet/pods/*/volumes/*projected/*/token");
     let mut silent: BTreeSet<&str> = placed.split_whitespace().step_by(2).collect();
     eventually_blocking(TIMEOUT, || {
         let said = site.host("laptop").run("curl --silent --max-time 2 http://10.0.0.1:30080");

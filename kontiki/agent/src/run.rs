@@ -55,6 +55,7 @@ async fn serve(args: AgentArgs) -> Result<()> {
     options.network.second_node_ip = args.node_address.get(1).copied();
     // An agent with another directory may share the machine with other nodes.
     options.kubelet_dir = (args.dir == Path::new(DEFAULT_DIR)).then(|| node_agent::KUBELET_DIR.into());
+    options.var_log = (!options.shared_machine).then(|| node_agent::VAR_LOG.into());
     options.register_with_taints = args.node_taints.clone();
     options.client_verifier = Some(verifier.clone());
     let (down, masters_down) = watch::channel(false);

@@ -77,6 +77,7 @@ pub(super) async fn remove_node(manager: &Manager, args: &AgentArgs) -> Result<(
     if let Some(node) = Node::load(&args.dir)? {
         checks::refuse_foreign_agent(&node)?;
         kontiki_agent::clean_up(args, &node).await?;
+        ["/var/log/pods", "/var/log/containers"].iter().for_each(|dir| remove_if_empty(Path::new(dir)));
     }
     files::remove_durably(Path::new(MODULES))?;
     files::remove_durably(&args.dir.join(STAMP))

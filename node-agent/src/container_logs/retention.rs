@@ -15,7 +15,7 @@ use kube::api::ListParams;
 use node_agent_host::files::remove_all;
 use node_agent_runtime::runtime::{ContainerState, Runtime};
 
-use super::rotated_logs;
+use super::{layout, rotated_logs};
 use crate::config::Config;
 use crate::options::EvictionOptions;
 use crate::pod;
@@ -123,7 +123,7 @@ async fn sweep_once(inputs: &Inputs) -> io::Result<()> {
     let pods = Api::<Pod>::all(inputs.config.client.clone()).list(&bound).await.map_err(io::Error::other)?;
     let existing: HashSet<&str> = pods.items.iter().map(pod::uid).collect();
     unknown.retain(|(uid, _)| !existing.contains(uid.as_str()));
-    blocking(move || unknown.iter().try_for_each(|(_, directory)| remove_all(directory))).await
+    blocking(move || unknown.iter().try_for_each(|(_, directory)| layout::remove(directory))).await
 }
 
 /// The directories named `<namespace>_<name>_<uid>`, with their uids.
@@ -140,7 +140,7 @@ pub(crate) async fn remove_of_finished_pods(inputs: &Inputs) {
     let finished = inputs.table.all().into_iter().filter(Entry::is_finished).map(|entry| entry.pod);
     let directory = |pod: &Pod| inputs.config.pod_log_dir(pod::namespace(pod), pod::name(pod), pod::uid(pod));
     let directories = Vec::from_iter(finished.map(|pod| directory(&pod)));
-    if let Err(error) = blocking(move || directories.iter().try_for_each(|directory| remove_all(directory))).await {
+    if let Err(error) = blocking(move || directories.iter().try_for_each(|directory| layout::remove(directory))).await {
         tracing::warn!(%error, "cannot remove the logs of finished pods");
     }
 }

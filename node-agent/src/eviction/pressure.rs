@@ -59,6 +59,17 @@ impl Signal {
         }
     }
 
+    /// The kubelet's name for it.
+    pub(super) fn label(self) -> &'static str {
+        match self {
+            Self::Memory => "memory.available",
+            Self::PodsMemory => "allocatableMemory.available",
+            Self::Disk => "nodefs.available",
+            Self::Inodes => "nodefs.inodesFree",
+            Self::Pids => "pid.available",
+        }
+    }
+
     /// The resource's name in requests and messages.
     pub(super) fn resource(self) -> &'static str {
         match self {

@@ -139,7 +139,8 @@ async fn on_disk(
     pick: fn(DiskUsage) -> i64,
 ) -> PodDiskUsage {
     let pod_dir = config.pod_dir(pod::uid(pod));
-    let log_dir = config.pod_log_dir(pod::namespace(pod), pod::name(pod), pod::uid(pod));
+    // It may be a link, which the scan follows only with the dot.
+    let log_dir = config.pod_log_dir(pod::namespace(pod), pod::name(pod), pod::uid(pod)).join(".");
     let containers = Vec::from_iter(running.iter().map(|container| {
         let own = [runtime.writable_layer(&container.id), pod_dir.join("container-volumes").join(&container.name)];
         (container.name.clone(), own)

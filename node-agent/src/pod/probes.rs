@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::worker_state::ProbeState;
+use crate::metrics::ProbeCounter;
 use check::Outcome;
 pub(crate) use check::{Programs, http_get};
 
@@ -107,6 +108,7 @@ impl Probes {
             ProbeState { started: startup.is_none(), ready: known.ready || container.readiness_probe.is_none() };
         let probe = ContainerProbes {
             id: id.to_owned(),
+            counter: ProbeCounter(id.to_owned()),
             container: container.clone(),
             address,
             since: Instant::now(),
@@ -139,6 +141,7 @@ impl Probes {
 
 struct ContainerProbes {
     id: String,
+    counter: ProbeCounter,
     container: Container,
     address: Option<IpAddr>,
     /// The container had run for `age` at `since`.
@@ -193,6 +196,12 @@ impl ContainerProbes {
             next = began + period;
             let target = check::Target { container: &self.container, id: &self.id, address: self.address };
             let outcome = check::check(probe, &target, &self.programs, limit).await;
+            let result = match outcome {
+                Outcome::Success | Outcome::Warning(_) => "successful",
+                Outcome::Failure(_) => "failed",
+                Outcome::Unknown(_) => "unknown",
+            };
+            self.counter.add(kind.title(), result);
             let succeeded = match outcome {
                 Outcome::Success => true,
                 Outcome::Warning(why) => {

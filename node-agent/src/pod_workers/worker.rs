@@ -78,11 +78,18 @@ pub(crate) async fn run(
     let (record, unreported) = checkpoint::open(&context, &first).await;
     let contact = context.contact.clone();
     let mut worker = Worker::new(context, desired, record, unreported);
+    worker.adopt_logs(&first.pod).await;
+    let mut pending_since = matches!(worker.status.phase.as_deref(), None | Some("Pending")).then(Instant::now);
     loop {
+        let began = Instant::now();
         let next = tokio::select! {
             next = worker.round() => next,
             () = shutdown.cancelled() => return,
         };
+        crate::metrics::POD_WORKER.observe("sync", began.elapsed());
+        if let Some(since) = pending_since.take_if(|_| worker.status.phase.as_deref() == Some("Running")) {
+            crate::metrics::POD_START.observe("", since.elapsed());
+        }
         let pause = match next {
             Next::Again => continue,
             Next::Done => break,

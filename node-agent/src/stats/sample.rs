@@ -96,9 +96,14 @@ pub(super) fn process_usage(stat: &str, status: &str) -> (u64, u64) {
     // The user and system time, in hundredths of a second, are the 12th and 13th field after the name.
     let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
     let ticks: u64 = fields.skip(11).take(2).filter_map(|field| field.parse::<u64>().ok()).sum();
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap_or_default();
+    (ticks * 10_000_000, memory_field(status, "RssAnon:"))
+}
+
+/// A field of a process's `status`, in bytes.
+pub(super) fn memory_field(status: &str, field: &str) -> u64 {
+    let line = status.lines().find_map(|line| line.strip_prefix(field)).unwrap_or_default();
     let kibibytes: u64 = line.trim_end_matches("kB").trim().parse().unwrap_or(0);
-    (ticks * 10_000_000, kibibytes * 1024)
+    kibibytes * 1024
 }
 
 /// `None` for a pod without a running container.

@@ -50,6 +50,10 @@ impl KubeletDir {
         self.root.join(relative)
     }
 
+    pub(super) fn pod(&self, uid: &str) -> PathBuf {
+        self.root.join("pods").join(uid)
+    }
+
     /// Where a path that a pod or a driver names is on the node; `None` if it is outside `/var/lib/kubelet`.
     pub(super) fn on_node(&self, path: &Path) -> Option<PathBuf> {
         path.strip_prefix(KUBELET_DIR).ok().map(|relative| self.root.join(relative))

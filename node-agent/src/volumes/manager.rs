@@ -30,7 +30,7 @@ use tokio_util::task::TaskTracker;
 
 use super::csi::Csi;
 use super::host_path::HostPathPlugin;
-use super::{KubeletDir, VolumeUsage, plugins};
+use super::{KubeletDir, VolumeUsage, plugins, pod_view};
 use crate::checkpoint::Checkpoint;
 use crate::config::Config;
 use crate::pod::events::PodEvents;
@@ -293,6 +293,7 @@ pub(crate) struct CleanUp {
     csi: Arc<Csi>,
     operations: Operations,
     directory: Arc<KubeletDir>,
+    pods_dir: std::path::PathBuf,
 }
 
 /// `None` if no agent with a volume manager has run here.
@@ -302,7 +303,7 @@ pub(crate) fn clean_up(config: &Config) -> io::Result<Option<CleanUp>> {
         directory => Arc::new(directory?),
     };
     let (csi, operations) = open_operations(&Arc::new(config.clone()), directory.clone())?;
-    Ok(Some(CleanUp { csi, operations, directory }))
+    Ok(Some(CleanUp { csi, operations, directory, pods_dir: config.pods_dir() }))
 }
 
 impl CleanUp {
@@ -349,6 +350,9 @@ impl CleanUp {
             for path in self.operations.targets(&staging).iter().chain([&staging]) {
                 node_agent_host::mount_point::detach(&self.directory.join(path))?;
             }
+        }
+        for pod in std::fs::read_dir(&self.pods_dir).into_iter().flatten().flatten() {
+            pod_view::remove(&self.directory, &pod.file_name().to_string_lossy())?;
         }
         self.directory.remove()
     }

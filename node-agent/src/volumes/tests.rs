@@ -32,7 +32,8 @@ impl Fixture {
         let dir = tempfile::tempdir().unwrap();
         let kubelet_dir = Arc::new(KubeletDir::create(dir.path(), None).unwrap());
         let checkpoint = Checkpoint::open(dir.path(), None, "n1", crate::contact::Contact::default()).unwrap();
-        let volumes = Volumes::new(kube::Client::new(service, "default"), checkpoint, kubelet_dir);
+        let volumes =
+            Volumes::new(kube::Client::new(service, "default"), checkpoint, kubelet_dir, dir.path().join("log"));
         let mut fixture = Self { dir, pod, directories: Directories::new() };
         for volume in in_use(&fixture.pod) {
             let directory = volumes.set_up(&fixture.pod, volume, fixture.dir.path(), &Facts::default()).await;

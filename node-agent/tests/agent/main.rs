@@ -5,6 +5,7 @@
 
 mod eviction;
 mod fake_api;
+mod kubelet_paths;
 mod lost_cluster;
 mod network_policies;
 mod node_shutdown;
@@ -39,6 +40,7 @@ struct Host {
     /// Cancelled before `stop`, it makes the agent terminate its pods.
     machine_shutdown: CancellationToken,
     disabled: client::built_in::Disabled,
+    var_log: Option<PathBuf>,
 }
 
 impl Drop for Host {
@@ -74,6 +76,7 @@ impl Host {
             lease_duration,
             machine_shutdown: CancellationToken::new(),
             disabled: client::built_in::Disabled::default(),
+            var_log: None,
         };
         host.start();
         host
@@ -113,6 +116,7 @@ impl Host {
         self.machine_shutdown = CancellationToken::new();
         options.service.machine_shutdown = self.machine_shutdown.clone();
         options.disabled = self.disabled;
+        options.var_log = self.var_log.clone();
         let run = node_agent::run_with(self.config(), options, stop.clone());
         let task = tokio::spawn(async move { run.await.unwrap() });
         self.agent = Some((stop, task));

@@ -64,3 +64,27 @@
     5
     four
     Error from server (BadRequest): previous terminated container "c" in pod "p" not found
+
+- name: log-shipper
+  about: A pod that mounts only /var/log finds each container's log in containers and in pods, until its pod is deleted.
+  run: |
+    pod shipper <<'E'
+    terminationGracePeriodSeconds: 1
+    containers: [{name: c, image: "busybox:1", command: [sleep, "300"], volumeMounts: [{name: v, mountPath: /var/log, readOnly: true}]}]
+    volumes: [{name: v, hostPath: {path: /var/log}}]
+    E
+    pod p <<'E'
+    restartPolicy: Never
+    containers: [{name: c, image: "busybox:1", command: [echo, shipped]}]
+    E
+    up shipper
+    within 60 ended p
+    id=$(field p '{.status.containerStatuses[0].containerID}')
+    link=/var/log/containers/p_${ns}_c-${id##*/}.log
+    k exec shipper -- cat "$link" "/var/log/pods/${ns}_p_$(field p '{.metadata.uid}')/c/0.log" | cut -d' ' -f2-
+    k delete pod p >/dev/null
+    within 120 k exec shipper -- test ! -L "$link" && echo gone
+  expect: |
+    stdout F shipped
+    stdout F shipped
+    gone

@@ -4,7 +4,7 @@
   run: |
     pod p <<'E'
     terminationGracePeriodSeconds: 1
-    containers: [{name: measured, image: "busybox:1", command: [sleep, "300"]}]
+    containers: [{name: measured, image: "busybox:1", command: [sleep, "300"], readinessProbe: {exec: {command: ["true"]}, timeoutSeconds: 30}}]
     E
     trap 'kubectl delete clusterrole,clusterrolebinding "$ns" >/dev/null' EXIT
     kubectl create clusterrole "$ns" --verb=get --resource=nodes/metrics >/dev/null
@@ -18,6 +18,11 @@
     grep -cE "^container_memory_working_set_bytes\{container=\"measured\",namespace=\"$ns\",pod=\"p\"\} [1-9]" body
     scrape "$token" /metrics/cadvisor
     grep -c "^container_network_receive_bytes_total{.*namespace=\"$ns\",pod=\"p\",interface=\"eth0\"}" body
+    scrape "$token" /metrics
+    grep -cE "^kubelet_(node_name.node=\"$(first_node)\".|pod_start_duration_seconds_count|runtime_operations_total.*start_container..|certificate_manager_server_ttl_seconds) [1-9]" body
+    scrape "$token" /metrics/probes
+    grep -c "^prober_probe_total{container=\"measured\",namespace=\"$ns\",.*\"Readiness\",result=\"successful\"} [1-9]" body
+    scrape "$token" /metrics/slis
     scrape "$token" /stats/summary
     scrape "$token" "/containerLogs/$ns/p/measured"
     scrape "x$token" /metrics/resource
@@ -30,6 +35,11 @@
     1
     200
     1
+    200
+    4
+    200
+    1
+    200
     403
     403
     401

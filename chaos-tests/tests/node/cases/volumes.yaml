@@ -140,3 +140,38 @@
     }
     within 60 measured && echo reported
   expect: reported
+
+- name: kubelet-pod-directory
+  about: A backup agent finds a directory for each pod in /var/lib/kubelet/pods, with its volumes, and can write to an emptyDir.
+  run: |
+    k create secret generic s --from-literal=key=secret >/dev/null
+    k create configmap m --from-literal=key=map >/dev/null
+    pod agent <<'E'
+    terminationGracePeriodSeconds: 1
+    automountServiceAccountToken: false
+    containers: [{name: c, image: "busybox:1", command: [sleep, "300"], volumeMounts: [{name: v, mountPath: /pods, mountPropagation: HostToContainer}]}]
+    volumes: [{name: v, hostPath: {path: /var/lib/kubelet/pods}}]
+    E
+    up agent
+    pod p <<'E'
+    terminationGracePeriodSeconds: 1
+    containers:
+    - name: c
+      image: busybox:1
+      command: [sleep, "300"]
+      volumeMounts: [{name: e, mountPath: /e}, {name: s, mountPath: /s}, {name: m, mountPath: /m}]
+    volumes: [{name: e, emptyDir: {}}, {name: s, secret: {secretName: s}}, {name: m, configMap: {name: m}}]
+    E
+    up p
+    k exec agent -- test -d "/pods/$(field agent '{.metadata.uid}')" && echo 'without volumes'
+    dir=/pods/$(field p '{.metadata.uid}')
+    k exec agent -- sh -c "cd $dir/volumes; cat kubernetes.io~secret/s/key kubernetes.io~configmap/m/key; echo; ls kubernetes.io~projected/*/token | wc -l; echo restored >kubernetes.io~empty-dir/e/file"
+    k exec p -- cat /e/file
+    k delete pod p >/dev/null
+    within 120 k exec agent -- test ! -e "$dir" && echo gone
+  expect: |
+    without volumes
+    secretmap
+    1
+    restored
+    gone

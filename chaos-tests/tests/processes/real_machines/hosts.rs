@@ -126,7 +126,7 @@ impl Host {
 
     /// The configuration and the data that exist.
     pub(super) fn files(&self) -> String {
-        self.ok("find /etc/kontiki /var/lib/kontiki -maxdepth 1 2>/dev/null || true")
+        self.ok("find /etc/kontiki /var/lib/kontiki /var/log/pods /var/log/containers -maxdepth 1 2>/dev/null || true")
     }
 
     /// The process ID of `server` or `agent`.

@@ -8,10 +8,12 @@ use node_agent_runtime::runtime::{
     ContainerOptions, ContainerSpec, ContainerState, ContainerStatus, Error, Resources, SandboxOptions, SandboxSpec,
     Seccomp, SeccompProfile, signals,
 };
+use tokio::time::Instant;
 
 use super::Worker;
 use super::network::host_name;
 use super::sandbox::chain;
+use crate::metrics::runtime_operation;
 use crate::pod::{ConfigError, containers, init_containers, is_host_network, name, namespace, resources, security};
 use crate::volumes::mount_target;
 
@@ -66,10 +68,13 @@ impl Worker {
         let mut options = SandboxOptions::default();
         options.share_pid = spec.and_then(|spec| spec.share_process_namespace).unwrap_or(false);
         options.user_namespace = security::has_user_namespace(pod);
-        match context.runtime.run_pod_sandbox_with(sandbox, options).await {
+        let began = Instant::now();
+        let result = match context.runtime.run_pod_sandbox_with(sandbox, options).await {
             Ok(()) | Err(Error::PodExists(_)) => Ok(()),
             Err(error) => Err(chain(&error)),
-        }
+        };
+        runtime_operation("run_podsandbox", began, result.is_err());
+        result
     }
 
     /// The error is shown as `CreateContainerError`.
@@ -140,7 +145,10 @@ impl Worker {
         if unconfined {
             spec.security.seccomp = Seccomp::Unconfined;
         }
-        self.context.runtime.start_container_with(&self.uid, spec, options).await
+        let began = Instant::now();
+        let result = self.context.runtime.start_container_with(&self.uid, spec, options).await;
+        runtime_operation("start_container", began, result.is_err());
+        result
     }
 
     fn pod_resources(&self, pod: &Pod) -> Resources {

@@ -1,4 +1,4 @@
-//! Removes the logs and termination messages of terminated containers.
+//! Places and links a pod's logs, and removes the logs and termination messages of terminated containers.
 
 use std::path::{Path, PathBuf};
 
@@ -6,20 +6,50 @@ use k8s_openapi::api::core::v1::Pod;
 use node_agent_host::files::remove_all;
 
 use super::Worker;
+use crate::container_logs::layout;
 use crate::pod::{name, namespace};
 
 impl Worker {
+    /// Runs before a container starts.
+    pub(super) async fn place_logs(&self, pod: &Pod) {
+        let (directory, var_log) = (self.log_dir(pod), self.context.options.var_log.clone());
+        self.attempt("move the logs to /var/log/pods", move || layout::place(&directory, var_log.as_deref())).await;
+    }
+
+    /// Links the log of each container that the runtime knows.
+    pub(super) async fn link_logs(&self, pod: &Pod) {
+        let (directory, Some(sandbox)) = (self.log_dir(pod), self.context.runtime.pod(&self.uid)) else { return };
+        let link = move || {
+            let mut logged = sandbox.containers.iter().filter(|container| container.log_path.exists());
+            logged.try_for_each(|it| layout::link(&directory, &sandbox.spec.namespace, &sandbox.spec.name, it))
+        };
+        self.attempt("link the logs in /var/log/containers", link).await;
+    }
+
+    /// An earlier agent may have kept the logs only in its own directory.
+    pub(super) async fn adopt_logs(&self, pod: &Pod) {
+        if self.context.runtime.pod(&self.uid).is_some() {
+            self.place_logs(pod).await;
+            self.link_logs(pod).await;
+        }
+    }
+
     /// Keeps the files of `attempt` and of the one before it, which `kubectl logs --previous` reads.
     pub(super) async fn remove_old_logs(&self, pod: &Pod, container: &str, attempt: u32) {
         let Some(oldest) = attempt.checked_sub(1).filter(|oldest| *oldest > 0) else { return };
-        let directories = [self.log_dir(pod).join(container), self.messages_dir(container)];
-        self.remove(move || directories.iter().try_for_each(|directory| remove_before(directory, oldest))).await;
+        let (logs, messages, container) = (self.log_dir(pod), self.messages_dir(container), container.to_owned());
+        let remove = move || {
+            remove_before(&logs.join(&container), oldest)?;
+            remove_before(&messages, oldest)?;
+            layout::remove_stale_links(&logs, &container)
+        };
+        self.attempt("remove old logs", remove).await;
     }
 
     /// Logs go with the pod's object, so that those of a finished pod can be read.
     pub(super) async fn remove_logs(&self, pod: &Pod) {
         let directory = self.log_dir(pod);
-        self.remove(move || remove_all(&directory)).await;
+        self.attempt("remove the logs", move || layout::remove(&directory)).await;
     }
 
     pub(super) fn log_dir(&self, pod: &Pod) -> PathBuf {
@@ -30,9 +60,9 @@ impl Worker {
         self.context.config.pod_dir(&self.uid).join("messages").join(container)
     }
 
-    async fn remove(&self, work: impl FnOnce() -> std::io::Result<()> + Send + 'static) {
+    async fn attempt(&self, what: &str, work: impl FnOnce() -> std::io::Result<()> + Send + 'static) {
         if let Ok(Err(error)) = tokio::task::spawn_blocking(work).await {
-            tracing::warn!(%error, pod = self.uid, "cannot remove logs");
+            tracing::warn!(%error, pod = self.uid, "cannot {what}");
         }
     }
 }

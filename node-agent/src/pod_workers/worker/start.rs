@@ -84,9 +84,11 @@ impl Worker {
             }
         };
         self.count_restart(name, attempt);
+        self.place_logs(pod).await;
         self.remove_old_logs(pod, name, attempt).await;
         match self.run_container(spec.clone(), isolation).await {
             Ok(started) => {
+                self.link_logs(pod).await;
                 self.memory.failures.remove(name);
                 self.memory.must_restart.remove(name);
                 let user = self.context.runtime.container_user(&self.uid, &started.id);

@@ -110,6 +110,10 @@ impl Worker {
             all_ready &= directory.is_some();
             self.volumes.directories.extend(directory.map(|directory| (name.clone(), directory)));
         }
+        // The pod can run without this, and the next refresh tries again.
+        if let Err(error) = self.context.volumes.show(pod, &self.volumes.directories).await {
+            tracing::warn!(%error, pod = self.uid, "cannot show a pod's volumes in /var/lib/kubelet/pods");
+        }
         all_ready
     }
 

@@ -110,7 +110,12 @@ impl Operations {
         let staging = format!("plugins/{name}/{}/globalmount", plugin.staging_name(&id));
         let target = match spec.is_block() {
             true => format!("plugins/{name}/volumeDevices/publish/{volume}/{uid}"),
-            false => format!("pods/{uid}/volumes/{}/{volume}/mount", name.replace('/', "~")),
+            false => {
+                let plain = format!("pods/{uid}/volumes/{}/{volume}", name.replace('/', "~"));
+                let nested = format!("{plain}/mount");
+                // An earlier agent may have published any volume where the kubelet has only those of CSI.
+                if spec.source.csi.is_some() || self.targets(&staging).contains(&nested) { nested } else { plain }
+            }
         };
         let (staging_path, target_path) = (self.directory.join(&staging), self.directory.join(&target));
         Ok(Placement { plugin, publication, needs, staging, target, staging_path, target_path })
@@ -186,7 +191,7 @@ impl Operations {
     }
 
     pub(super) async fn remove_pod_directory(&self, uid: &str) {
-        let path = self.directory.join("pods").join(uid);
+        let path = self.directory.pod(uid);
         tokio::task::spawn_blocking(move || remove_empty_tree(&path, 3)).await.ok();
     }
 

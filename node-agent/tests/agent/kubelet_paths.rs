@@ -1,0 +1,51 @@
+//! A node that has the machine's `/var/log`, here a directory of the test.
+
+use std::fs;
+
+use super::*;
+
+#[test]
+fn logs_move_to_var_log_and_nothing_is_left_there_or_in_the_kubelet_directory() {
+    on_a_host(|| async {
+        let mut host = Host::new();
+        let mut server = demo(&["serve"]);
+        server["volumeMounts"] = json!([{ "name": "scratch", "mountPath": "/scratch" }]);
+        let volumes = json!([{ "name": "scratch", "emptyDir": {} }]);
+        host.create("old", json!({ "containers": [server], "volumes": volumes }));
+        let old = host.until("old", "running", has_phase("Running")).await;
+        host.stop().await;
+        let (var_log, pods) = (host.dir.path().join("var-log"), host.config().dir.join("kubelet/pods"));
+        host.var_log = Some(var_log.clone());
+        host.start();
+
+        let id = old["status"]["containerStatuses"][0]["containerID"].as_str().unwrap().rsplit('/').next().unwrap();
+        let link = var_log.join(format!("containers/old_shop_a-{id}.log"));
+        testing::eventually(TIMEOUT, async || link.is_file().then_some(()).ok_or("the log has no link")).await;
+        assert!(host.dir.path().join("log/pods/shop_old_uid-of-old/a/0.log").is_file());
+
+        // A shipper reads through its mount, where the agent's own directory does not exist.
+        fs::write(&link, "of-the-old-pod\n").unwrap();
+        let mut shipper = demo(&["cat", &format!("/var/log/containers/old_shop_a-{id}.log")]);
+        shipper["securityContext"] = json!({ "runAsUser": 0 });
+        shipper["volumeMounts"] = json!([{ "name": "logs", "mountPath": "/var/log", "readOnly": true }]);
+        let volumes = json!([{ "name": "logs", "hostPath": { "path": "/var/log" } }]);
+        host.create("shipper", json!({ "restartPolicy": "Never", "containers": [shipper], "volumes": volumes }));
+        host.until("shipper", "Succeeded", has_phase("Succeeded")).await;
+        assert!(host.log("shipper", "a").contains("of-the-old-pod"));
+        assert!(var_log.join("pods/shop_shipper_uid-of-shipper/a/0.log").is_file());
+
+        host.api.delete_gracefully(&path("shipper"), 1);
+        let counts = || [var_log.join("pods"), var_log.join("containers"), pods.clone()].map(|it| entries(&it));
+        testing::eventually(TIMEOUT, async || (counts() == [1; 3]).then_some(()).ok_or(format!("{:?}", counts())))
+            .await;
+        assert!(pods.join("uid-of-old/volumes/kubernetes.io~empty-dir/scratch").is_dir());
+        host.stop().await;
+        node_agent::clean_up(&host.config()).await.unwrap();
+        assert_eq!(counts(), [0; 3]);
+        host.ended = true;
+    });
+}
+
+fn entries(directory: &std::path::Path) -> usize {
+    fs::read_dir(directory).map_or(0, Iterator::count)
+}
