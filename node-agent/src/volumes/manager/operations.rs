@@ -110,12 +110,8 @@ impl Operations {
         let staging = format!("plugins/{name}/{}/globalmount", plugin.staging_name(&id));
         let target = match spec.is_block() {
             true => format!("plugins/{name}/volumeDevices/publish/{volume}/{uid}"),
-            false => {
-                let plain = format!("pods/{uid}/volumes/{}/{volume}", name.replace('/', "~"));
-                let nested = format!("{plain}/mount");
-                // An earlier agent may have published any volume where the kubelet has only those of CSI.
-                if spec.source.csi.is_some() || self.targets(&staging).contains(&nested) { nested } else { plain }
-            }
+            // The kubelet has `mount` only for CSI. But an agent of 0.1.1 looks there, and must not find a pod's own symbolic link.
+            false => format!("pods/{uid}/volumes/{}/{volume}/mount", name.replace('/', "~")),
         };
         let (staging_path, target_path) = (self.directory.join(&staging), self.directory.join(&target));
         Ok(Placement { plugin, publication, needs, staging, target, staging_path, target_path })

@@ -158,28 +158,12 @@ async fn data_survives_a_plugin_that_does_not_unmount() {
     let (fixture, data) = (Fixture::new(), tempfile::tempdir().unwrap());
     std::fs::write(data.path().join("rows"), "1").unwrap();
     fixture.mount("a", spec("data", "ReadWriteOnce")).await.unwrap();
-    let target = fixture.dir.path().join("kubelet/pods/a/volumes/example.com~test/data");
+    let target = fixture.dir.path().join("kubelet/pods/a/volumes/example.com~test/data/mount");
     node_agent_host::mount_point::bind(data.path(), &target).unwrap();
     assert!(fixture.release("a").await.unwrap_err().to_string().contains("is still mounted"));
     fixture.operations.remove_pod_directory("a").await;
     assert!(target.join("rows").exists());
     assert_eq!(fixture.operations.pods().len(), 1);
-}
-
-#[tokio::test]
-async fn targets_are_the_kubelet_s_unless_an_earlier_agent_has_chosen_another() {
-    let mut fixture = Fixture::new();
-    let (mut csi, plain) = (spec("disk", "ReadWriteOnce"), spec("files", "ReadWriteMany"));
-    csi.source.csi = Some(Default::default());
-    fixture.mount("old", plain.clone()).await.unwrap();
-    let file = std::fs::read_dir(&fixture.plugin.records_dir).unwrap().next().unwrap().unwrap().path();
-    std::fs::write(&file, std::fs::read_to_string(&file).unwrap().replace("~test/files", "~test/files/mount")).unwrap();
-    fixture.operations = open(fixture.dir.path(), &fixture.plugin);
-    for (uid, spec, end) in [("new", csi, "disk/mount"), ("new", plain.clone(), "files"), ("old", plain, "files/mount")]
-    {
-        let expected = format!("pods/{uid}/volumes/example.com~test/{end}");
-        assert!(fixture.place(uid, spec).await.published().target.ends_with(&expected), "{expected}");
-    }
 }
 
 #[test]
