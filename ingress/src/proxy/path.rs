@@ -62,6 +62,23 @@ pub(super) fn lenient(path: &str) -> Cow<'_, str> {
     Cow::Owned(result)
 }
 
+/// What lenient backends may make of a path with the normal form `normal`; nothing for a plain one.
+pub(super) fn lenient_readings(sent: &str, normal: &str) -> Vec<String> {
+    let Cow::Owned(decoded_first) = lenient(normal) else { return Vec::new() };
+    let mut readings = vec![decoded_first];
+    // Servlet containers drop parameters before they decode, so an escaped slash in one goes with it.
+    if normal.contains(';') {
+        let segments = normal.split('/').filter_map(|segment| segment.split(';').next());
+        let kept: String = segments.filter(|it| !it.is_empty()).flat_map(|segment| ["/", segment]).collect();
+        readings.push(lenient(if kept.is_empty() { "/" } else { &kept }).into_owned());
+    }
+    // A WHATWG URL parser takes `\` for a slash also where it looks for a host.
+    if sent.contains('\\') && sent.get(1..).is_some_and(|rest| rest.starts_with(['/', '\\'])) {
+        readings.extend(after_host("//", &readings[0]).map(str::to_owned));
+    }
+    readings
+}
+
 pub(super) fn has_dot_segment(path: &str) -> bool {
     path.split('/').any(|segment| matches!(segment, "." | ".."))
 }

@@ -1,7 +1,6 @@
 //! One request: its checks, the choice of a rule, and the responses that the proxy gives itself.
 
 use std::{
-    borrow::Cow,
     convert::Infallible,
     sync::{Arc, atomic::Ordering},
 };
@@ -97,7 +96,7 @@ fn route(request: &mut Parts, exchange: &Exchange) -> Result<(Arc<Rule>, Asked),
     let listener = routes.listener(client.port).filter(|it| it.tls == client.origin.is_tls).ok_or(NO_ROUTE)?;
     let rule_for = |path: &str| routes.rule(listener, origin.is_tls, &host, path, request);
     let mut rule = rule_for(&path);
-    if let Cow::Owned(lenient) = path::lenient(&path) {
+    for lenient in path::lenient_readings(request.uri.path(), &path) {
         if path::has_dot_segment(&lenient) {
             return Err(BAD_PATH);
         }

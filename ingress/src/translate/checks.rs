@@ -75,6 +75,11 @@ pub(super) fn header_name(name: &str) -> Result<String, String> {
     Ok(parsed.as_str().to_owned())
 }
 
+/// Each variable can stand for most of a request's head, so their number bounds what one request costs the shared proxy.
+pub(super) fn few_variables(text: &str) -> Result<(), String> {
+    if text.matches('$').count() > 16 { Err("it has too many variables: use at most 16".to_owned()) } else { Ok(()) }
+}
+
 pub(super) fn header_value(value: &str) -> Result<String, String> {
     HeaderValue::try_from(value).map_err(|_| format!("{} is not a valid header value", quoted(value)))?;
     Ok(value.to_owned())

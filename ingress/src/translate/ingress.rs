@@ -407,8 +407,9 @@ impl<'a> Builder<'a, '_> {
                     Rest::Only(copies) => (copies.as_slice(), false),
                 };
                 let rules = routes.values().chain(copies.iter().copied()).flat_map(|route| {
-                    let redirected = !tls && route.redirects_to_https;
-                    route.rules.iter().map(move |rule| if redirected { to_https(rule) } else { rule.clone() })
+                    // A refusal stays one, so that it also covers other spellings of its path.
+                    let is_redirected = move |rule: &Rule| !tls && route.redirects_to_https && rule.action != REFUSED;
+                    route.rules.iter().map(move |rule| if is_redirected(rule) { to_https(rule) } else { rule.clone() })
                 });
                 VirtualHost { host: host.clone(), rules: rules.collect(), fall_through }
             });

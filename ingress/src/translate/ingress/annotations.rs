@@ -297,6 +297,7 @@ fn rewrite(text: &str) -> Result<PathChange, String> {
     if !text.contains(['$', '?']) {
         return Ok(PathChange::Full(text.to_owned()));
     }
+    checks::few_variables(text)?;
     let mut pieces = text.split('$');
     let mut template = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::annotations::{Authentication, Basic, Options, Place};
-use super::{Builder, Hosts, Ingress, REFUSED, Route, host, host_text};
+use super::{Builder, Hosts, Ingress, REFUSED, Rank, Route, host, host_text};
 use crate::table::guard::{External, Guard};
 use crate::table::{Action, Backend, Host, PathMatch, Protocol, Rule};
 use crate::translate::checks::quoted;
@@ -53,17 +53,19 @@ pub(super) fn passthrough_refusal(ingress: &Ingress) -> Option<String> {
 /// The backend that an Ingress of `namespace` has for a path of a host, if it serves that without more ado.
 fn backend_at<'h>(hosts: &'h Hosts<'_>, host: &Host, path: &str, namespace: &str, is_own: bool) -> Option<&'h Backend> {
     let mut has_regex = false;
-    let route = hosts.get(host)?.values().find(|route| match route.rules.last().map(|rule| &rule.matches.path) {
-        Some(PathMatch::Exact(exact)) => exact == path,
-        Some(PathMatch::Prefix(prefix)) => {
-            path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        }
-        Some(PathMatch::StartsWith(prefix)) => path.starts_with(prefix),
-        Some(PathMatch::Regex(_)) | None => {
-            has_regex = true;
-            false
-        }
-    })?;
+    let rules = hosts.get(host)?.iter().filter(|(rank, _)| **rank != Rank::DefaultBackend);
+    let route =
+        rules.map(|(_, route)| route).find(|route| match route.rules.last().map(|rule| &rule.matches.path) {
+            Some(PathMatch::Exact(exact)) => exact == path,
+            Some(PathMatch::Prefix(prefix)) => {
+                path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+            }
+            Some(PathMatch::StartsWith(prefix)) => path.starts_with(prefix),
+            Some(PathMatch::Regex(_)) | None => {
+                has_regex = true;
+                false
+            }
+        })?;
     let Some(Rule { matches, action: Action::Forward(forward), .. }) = route.rules.last() else { return None };
     // An application that responds to every path with 200 must not stand in for a missing authenticator.
     let is_doubtful = matches.path == PathMatch::default() && (is_own || has_regex);
@@ -77,7 +79,9 @@ impl<'a> Builder<'a, '_> {
         let Some(rule) = route.rules.first_mut().filter(|rule| matches!(rule.action, Action::Forward(_))) else {
             return;
         };
-        if !self.owners.holds(&host_text(host), &route.owner.namespace) {
+        // A host that was shared before claims were recorded has several holders.
+        let (name, namespace) = (host_text(host), &route.owner.namespace);
+        if !self.owners.holds(&name, namespace) || self.owners.holders(&name).any(|holder| holder != namespace) {
             rule.action = REFUSED;
             let why = "ssl-passthrough would take it from the namespace that shares it: use a host of your own";
             return self.warn(route.owner, "RouteRefused", format!("Requests for {} get 503: {why}", host_text(host)));

@@ -116,6 +116,7 @@ fn parameter(text: &str) -> Result<String, String> {
 }
 
 fn template(text: &str) -> Result<String, String> {
+    checks::few_variables(text)?;
     guard::expand(text, &Variables::default()).map_err(|name| {
         format!(
             "the variable {} is not supported: use $scheme, $host, $http_host, $request_method, $request_uri or \

@@ -40,6 +40,10 @@ async fn basic_authentication_admits_the_users_of_a_secret() {
         a.test//admin -> 401
         a.test/admin%2Fx -> 400
         a.test/admin;x -> 400
+        a.test/;%2Fx/admin -> 400
+        a.test/open;next=%2Fadmin -> web
+        a.test//a\\admin -> 400
+        a.test/\\a/admin -> 400
         a.test/admin/a%2Fb {ann} -> web
         b.test/admin -> 308 https://b.test/admin
         b.test/admin%2Fx -> 400
@@ -129,7 +133,8 @@ async fn the_manifests_of_authelia_work_with_the_consent_of_its_service() {
 
 #[tokio::test]
 async fn authentication_that_is_incomplete_or_anothers_admits_nobody() {
-    let url = |url| vec![("auth-url", url)];
+    let (url, many) = (|url| vec![("auth-url", url)], "/$1".repeat(17));
+    let many_uris = "/$request_uri".repeat(17);
     for (annotations, expected) in [
         (vec![BASIC[0], ("auth-secret", "other/users")], "must be in namespace a"),
         (vec![BASIC[0], ("auth-secret", "absent")], "Secret a/absent does not exist"),
@@ -138,6 +143,10 @@ async fn authentication_that_is_incomplete_or_anothers_admits_nobody() {
         (vec![("auth-type", "digest"), BASIC[1]], "use \"basic\""),
         (vec![BASIC[1]], "needs a valid"),
         (vec![BASIC[0], BASIC[1], ("ssl-passthrough", "true")], "cannot work with ssl-passthrough"),
+        (vec![BASIC[0], ("auth-secret", "absent"), ("force-ssl-redirect", "true")], "does not exist"),
+        (vec![("auth-url", "http://auth"), ("auth-signin", &many_uris)], "at most 16"),
+        (vec![("rewrite-target", &many)], "at most 16"),
+        (url("https://sso.test/verify"), "NoAuthenticator"),
         (url("http://missing"), "Service a/missing does not exist"),
         (url("http://web.other.svc"), "of another namespace"),
         (url("https://other.test/auth"), "NoAuthenticator"),
@@ -153,6 +162,7 @@ async fn authentication_that_is_incomplete_or_anothers_admits_nobody() {
     ] {
         let objects = [
             with(ingress("open", &[], &["a.test Prefix / web"]), "defaultBackend", to("web")),
+            with(ingress("sso", &[], &["sso.test Prefix /login auth"]), "defaultBackend", to("auth")),
             of("other", &[], &["other.test Prefix / auth"]),
             ingress("admin", &annotations, &["a.test Prefix /admin web"]),
             secret("users", "auth", &format!("ann:{HASH}")),

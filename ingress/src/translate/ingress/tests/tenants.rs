@@ -179,6 +179,11 @@ async fn what_a_table_without_a_record_shares_goes_on() {
     assert_eq!(leaders.certificates(), "a.w.test=ops/cert k.test=keys/cert *.w.test=ops/cert ");
     assert_eq!(leaders.warnings, "");
     leaders.serve("a.w.test/ -> shop\n a.w.test/blog -> blog\n k.test/blog -> blog\n x.w.test/shop -> shop").await;
+
+    let mut objects = objects.to_vec();
+    objects[2] = of("shop", &[("ssl-passthrough", "true")], &["a.w.test Prefix / shop"]);
+    leaders.see(&objects);
+    leaders.serve("a.w.test:443/ -> 503\n a.w.test:443/blog -> blog").await;
 }
 
 #[tokio::test]
