@@ -73,12 +73,13 @@ async fn act(server: Arc<Server>) {
 async fn ensure(writer: &Writer, server: &Server) -> bool {
     let namespaces =
         NAMESPACES.map(|name| json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": name } }));
-    // Nothing can be made in a namespace before the namespace.
-    if !all(writer, namespaces.into()).await {
+    // Nothing can be made in a namespace before the namespace. Roles come first too, since what follows makes a master ready.
+    let first = namespaces.into_iter().chain(policy::cluster_roles()).collect();
+    let aggregated = join_all(policy::aggregated_roles().into_iter().map(|role| writer.create(role)));
+    if !tokio::join!(all(writer, first), aggregated).0 {
         return false;
     }
-    let mut objects = policy::cluster_roles();
-    objects.extend(policy::cluster_role_bindings());
+    let mut objects = policy::cluster_role_bindings();
     objects.extend(service(server));
     objects.push(policy::authentication_reader());
     objects.extend(client_authority(server));
