@@ -39,7 +39,7 @@ pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
     check_immutable(new.at("spec.template"), template.as_ref(), &path.field("template"), errors);
 }
 
-/// Whether the Job is suspended and has no active pods, so that a queue may place and size it anew.
+/// Whether the Job is suspended and has no active pods, so that a queue may place and size it again.
 fn is_at_rest(job: &Object) -> bool {
     let mut conditions = job.body.items_at("status.conditions").iter();
     let is_noticed = conditions.any(|it| it.str_at("type") == "Suspended" && it.str_at("status") == "True");

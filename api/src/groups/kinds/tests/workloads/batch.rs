@@ -103,7 +103,7 @@ fn jobs_know_their_pods_and_change_only_where_they_run() {
 }
 
 #[test]
-fn a_suspended_job_without_pods_may_be_placed_and_sized_anew() {
+fn a_suspended_job_without_pods_may_be_placed_and_sized_again() {
     let kind = &job::KIND;
     let started = "startTime: '2026-11-23T11:59:00Z'";
     let noticed = format!("{started}, conditions: [{{type: Suspended, status: 'True'}}]");
