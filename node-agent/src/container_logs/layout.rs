@@ -3,13 +3,14 @@
 //! The agent finds every pod's logs at `Config::pod_log_dir`. On a node that has the machine's `/var/log`, that is a link to the
 //! directory there, and the agent removes only what it has such a link to (decision 83). All functions block.
 
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use node_agent_host::files::remove_all;
 use node_agent_runtime::runtime::ContainerStatus;
-use rustix::fs::{CWD, RenameFlags, renameat_with};
+use rustix::fs::{CWD, Mode, OFlags, RenameFlags, ResolveFlags, openat2, renameat_with};
 
 /// The path in log shippers' manifests.
 pub const VAR_LOG: &str = "/var/log";
@@ -59,6 +60,33 @@ pub(crate) fn place(pod_dir: &Path, var_log: Option<&Path>) -> io::Result<()> {
 fn linked(pod_dir: &Path) -> Option<PathBuf> {
     let expected = Path::new(PODS).join(pod_dir.file_name()?);
     fs::read_link(pod_dir).ok().filter(|real| real.is_absolute() && real.ends_with(expected))
+}
+
+/// Opens `POD_DIR/CONTAINER/FILE` for reading. A pod with a writable `/var/log` can plant links and devices below `pods`, so this
+/// follows only the link that [`place`] has made, and opens only a regular file.
+pub(crate) fn open_log(log: &Path) -> io::Result<fs::File> {
+    let refused = || {
+        let log = log.display();
+        io::Error::other(format!(
+            "{log} is not a regular file, or is reached through a symbolic link: \
+             recreate the pod, and mount /var/log read-only in other pods"
+        ))
+    };
+    let pod_dir = log.ancestors().nth(2).ok_or_else(refused)?;
+    let real = linked(pod_dir).unwrap_or_else(|| pod_dir.to_owned());
+    let (pods, below) =
+        real.parent().zip(pod_dir.parent().and_then(|it| log.strip_prefix(it).ok())).ok_or_else(refused)?;
+    // `PATH` opens no device, and waits for no writer of a pipe.
+    let flags = OFlags::PATH | OFlags::CLOEXEC;
+    let pods = rustix::fs::open(pods, flags | OFlags::DIRECTORY, Mode::empty())?;
+    let found = match openat2(pods, below, flags, Mode::empty(), ResolveFlags::NO_SYMLINKS) {
+        Err(rustix::io::Errno::LOOP) => return Err(refused()),
+        found => fs::File::from(found?),
+    };
+    if !found.metadata()?.is_file() {
+        return Err(refused());
+    }
+    fs::File::open(format!("/proc/self/fd/{}", found.as_raw_fd()))
 }
 
 /// The directory with the links to a pod's logs, and the pod's directory as seen from there.

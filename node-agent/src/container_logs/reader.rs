@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::format::{Formatter, Selection};
+use super::layout::open_log;
 use super::rotated_logs;
 
 const BLOCK: usize = 64 * 1024;
@@ -27,8 +28,11 @@ impl LogReader {
     /// Opens the log at its last `tail` lines, or at its beginning.
     pub(crate) fn open(path: &Path, tail: Option<u64>, formatter: Formatter) -> io::Result<Self> {
         // In the middle of a rotation the log has only its new name.
-        let renamed = |error| rotated_logs(path).last().map_or(Err(error), File::open);
-        let mut file = File::open(path).or_else(renamed)?;
+        let renamed = |error: io::Error| match rotated_logs(path).last() {
+            Some(rotated) if error.kind() == io::ErrorKind::NotFound => open_log(rotated),
+            _ => Err(error),
+        };
+        let mut file = open_log(path).or_else(renamed)?;
         if let Some(lines) = tail {
             let start = tail_start(&mut file, lines)?;
             file.seek(SeekFrom::Start(start))?;
@@ -86,7 +90,7 @@ impl LogReader {
         // Old files are removed first: if the open one is gone, all that are left came after it.
         let rotated = rotated_logs(&self.path);
         let next = rotated.iter().position(|path| is_open(path).unwrap_or(false)).map_or(0, |at| at + 1);
-        Ok(File::open(rotated.get(next).unwrap_or(&self.path)).ok())
+        Ok(open_log(rotated.get(next).unwrap_or(&self.path)).ok())
     }
 }
 
@@ -134,14 +138,17 @@ fn tail_start(file: &mut File, lines: u64) -> io::Result<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::container_logs::layout;
     use std::io::Write;
+    use std::os::unix::fs::symlink;
 
-    fn log(lines: usize) -> tempfile::NamedTempFile {
-        let mut file = tempfile::NamedTempFile::new().unwrap();
-        for number in 0..lines {
-            writeln!(file, "2026-11-23T04:00:00Z stdout F line {number}").unwrap();
-        }
-        file
+    /// Where an agent finds a container's first log, which is in `var_log` if there is one.
+    fn log_path(dir: &tempfile::TempDir, var_log: Option<&Path>) -> PathBuf {
+        layout::create_root(dir.path()).unwrap();
+        let pod_dir = dir.path().join("pods/shop_web_u1");
+        layout::place(&pod_dir, var_log).unwrap();
+        std::fs::create_dir_all(pod_dir.join("c")).unwrap();
+        pod_dir.join("c/0.log")
     }
 
     fn drain(reader: &mut LogReader) -> String {
@@ -158,9 +165,12 @@ mod tests {
 
     #[test]
     fn tails_across_blocks() {
-        let file = log(5000);
+        let dir = tempfile::tempdir().unwrap();
+        let path = log_path(&dir, None);
+        let lines = (0..5000).map(|number| format!("2026-11-23T04:00:00Z stdout F line {number}\n"));
+        std::fs::write(&path, String::from_iter(lines)).unwrap();
         for (tail, lines) in [(None, 5000), (Some(0), 0), (Some(1), 1), (Some(3000), 3000), (Some(9999), 5000)] {
-            let text = drain(&mut open(file.path(), tail));
+            let text = drain(&mut open(&path, tail));
             assert_eq!(text.lines().count(), lines, "tail {tail:?}");
             assert!(lines == 0 || text.ends_with("line 4999\n"));
         }
@@ -169,14 +179,14 @@ mod tests {
     #[test]
     fn goes_on_with_what_is_appended_and_with_a_new_file() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("0.log");
+        let path = log_path(&dir, None);
         std::fs::write(&path, "2026-11-23T04:00:00Z stdout F one\n2026-11-23T04:00:00Z std").unwrap();
         let mut reader = open(&path, None);
         assert_eq!(drain(&mut reader), "one\n");
         let mut file = std::fs::OpenOptions::new().append(true).open(&path).unwrap();
         writeln!(file, "out F two").unwrap();
         assert_eq!(drain(&mut reader), "two\n");
-        std::fs::rename(&path, dir.path().join("0.log.1")).unwrap();
+        std::fs::rename(&path, path.with_added_extension("1")).unwrap();
         std::fs::write(&path, "2026-11-23T04:00:01Z stdout F three\n").unwrap();
         assert_eq!(drain(&mut reader), "three\n");
     }
@@ -184,7 +194,7 @@ mod tests {
     #[test]
     fn a_slow_reader_misses_no_rotated_file() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("0.log");
+        let path = log_path(&dir, None);
         let write = |text: &str| std::fs::write(&path, format!("2026-11-23T04:00:00Z stdout F {text}\n")).unwrap();
         let rotate = |suffix: &str| std::fs::rename(&path, path.with_added_extension(suffix)).unwrap();
         write("before");
@@ -198,5 +208,43 @@ mod tests {
         write("three");
         assert_eq!(drain(&mut follower), "one\ntwo\nthree\n");
         assert_eq!(drain(&mut plain), "one\n");
+    }
+
+    fn refusal(path: &Path) -> String {
+        let opened = LogReader::open(path, None, Formatter::new(Selection::default()));
+        opened.err().expect("the log is refused").to_string()
+    }
+
+    #[test]
+    fn no_link_below_the_directory_of_the_pods_is_followed() {
+        for is_shared_machine in [true, false] {
+            let dir = tempfile::tempdir().unwrap();
+            let (other, var_log) = (dir.path().join("other"), dir.path().join("var/log"));
+            std::fs::create_dir_all(other.join("c")).unwrap();
+            std::fs::write(other.join("c/0.log"), "2026-11-23T04:00:00Z stdout F not a log\n").unwrap();
+            let path = log_path(&dir, (!is_shared_machine).then_some(&var_log));
+            std::fs::write(&path, "2026-11-23T04:00:00Z stdout F own\n").unwrap();
+            let (real, mut follower) = (path.canonicalize().unwrap(), open(&path, None));
+            assert_eq!(drain(&mut follower), "own\n");
+
+            // The file, the container's directory, and the pod's.
+            for (planted, target) in real.ancestors().zip(other.join("c/0.log").ancestors()).take(3) {
+                node_agent_host::files::remove_all(planted).unwrap();
+                symlink(target, planted).unwrap();
+                assert!(refusal(&path).contains("symbolic link"), "{planted:?}");
+                assert_eq!(drain(&mut follower), "", "{planted:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_rotated_link_and_a_pipe_are_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, other) = (log_path(&dir, None), dir.path().join("other"));
+        std::fs::write(&other, "2026-11-23T04:00:00Z stdout F not a log\n").unwrap();
+        symlink(other, path.with_added_extension("1")).unwrap();
+        assert!(refusal(&path).contains("symbolic link"));
+        rustix::fs::mkfifoat(rustix::fs::CWD, &path, rustix::fs::Mode::RWXU).unwrap();
+        assert!(refusal(&path).contains("not a regular file"));
     }
 }
