@@ -28,6 +28,24 @@ const SECONDS: [f64; 23] = [
     45.0, 60.0,
 ];
 
+/// Kubernetes' classes of a client certificate's remaining lifetime, in seconds: from half an hour to a year.
+const LIFETIMES: [f64; 14] = [
+    0.0,
+    1800.0,
+    3600.0,
+    7200.0,
+    21600.0,
+    43200.0,
+    86400.0,
+    172_800.0,
+    345_600.0,
+    604_800.0,
+    2_592_000.0,
+    7_776_000.0,
+    15_552_000.0,
+    31_104_000.0,
+];
+
 /// What every count of requests is told apart by.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct Target {
@@ -80,6 +98,12 @@ struct ApiService {
     name: String,
 }
 
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct Outage {
+    name: String,
+    reason: &'static str,
+}
+
 #[derive(Clone)]
 struct Classes;
 
@@ -101,6 +125,9 @@ pub(crate) struct Metrics {
     healthy: Family<Check, Gauge>,
     build: Family<Build, Gauge>,
     unavailable: Family<ApiService, Gauge>,
+    /// It only grows. As a counter, its name in OpenMetrics would be that of `unavailable`.
+    outages: Family<Outage, Gauge>,
+    lifetimes: Histogram,
 }
 
 /// One request that stays open, counted until dropped.
@@ -125,10 +152,16 @@ impl Metrics {
             healthy: Family::default(),
             build: Family::default(),
             unavailable: Family::default(),
+            outages: Family::default(),
+            lifetimes: Histogram::new(LIFETIMES),
         };
         registry.register("apiserver_request", "Completed requests", metrics.requests.clone());
         let help = "Request latency in seconds, excluding long-running requests";
         registry.register("apiserver_request_duration_seconds", help, metrics.durations.clone());
+        // Kubernetes leaves the time in webhooks and queues out of this one. Alerts on the API's error budget read it.
+        registry.register("apiserver_request_sli_duration_seconds", help, metrics.durations.clone());
+        let help = "The remaining lifetime of the client certificates of requests, in seconds";
+        registry.register("apiserver_client_certificate_expiration_seconds", help, metrics.lifetimes.clone());
         let help = "Requests that the server terminated to protect itself";
         registry.register("apiserver_request_terminations", help, metrics.terminations.clone());
         let help = "Long-running requests, such as watches";
@@ -140,6 +173,8 @@ impl Metrics {
         metrics.build.get_or_create(&Build { git_version: version::git_version() }).set(1);
         let help = "1 if this master's last check of an aggregated API server failed";
         registry.register("aggregator_unavailable_apiservice", help, metrics.unavailable.clone());
+        let help = "How often an aggregated API server has become unavailable";
+        registry.register("aggregator_unavailable_apiservice_total", help, metrics.outages.clone());
         let help = "Whether a health check passes";
         indicators.register("kubernetes_healthcheck", help, metrics.healthy.clone());
         metrics
@@ -187,6 +222,16 @@ impl Metrics {
         for (name, available) in services {
             self.unavailable.get_or_create(&ApiService { name }).set(i64::from(!available));
         }
+    }
+
+    /// Records that an aggregated API server has become unavailable.
+    pub(crate) fn api_service_failed(&self, name: String, reason: &'static str) {
+        self.outages.get_or_create(&Outage { name, reason }).inc();
+    }
+
+    /// Records a request whose client certificate expires in so many seconds.
+    pub(crate) fn certificate_used(&self, seconds_left: i64) {
+        self.lifetimes.observe(seconds_left as f64);
     }
 
     /// Takes down whether the checks of an endpoint pass.

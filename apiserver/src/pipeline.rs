@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::{
     audit::{self, Record},
-    authentication::{self, impersonation},
+    authentication::{self, impersonation, peers::Peer},
     authorization::{Attributes, node::view},
     error::Result,
     flow_control::{Cost, Ticket},
@@ -92,6 +92,9 @@ async fn caller(
     parts: &mut Parts,
     record: &mut Option<Box<Record>>,
 ) -> Result<Arc<UserInfo>> {
+    if let Some(peer) = parts.extensions.get::<Arc<Peer>>() {
+        server.metrics.certificate_used(peer.certificate().not_after - server.config.surroundings.now().as_second());
+    }
     let mut user = server.authenticator.authenticate(parts);
     if let Err(error) = user {
         user = Box::pin(server.authenticator.retry(parts, error)).await;

@@ -63,6 +63,8 @@ async fn metrics_have_the_names_that_dashboards_ask_for() {
     for (name, labels) in [
         ("apiserver_request_total", &["verb=\"LIST\"", "resource=\"namespaces\"", "code=\"200\"", "dry_run=\"\""][..]),
         ("apiserver_request_duration_seconds_bucket", &["verb=\"LIST\"", "scope=\"cluster\"", "le=\"0.05\""]),
+        ("apiserver_request_sli_duration_seconds_bucket", &["verb=\"LIST\"", "scope=\"cluster\"", "le=\"30.0\""]),
+        ("apiserver_client_certificate_expiration_seconds_bucket", &["le=\"604800.0\""]),
         ("apiserver_longrunning_requests", &["verb=\"WATCH\"", "component=\"apiserver\""]),
         ("apiserver_current_inflight_requests", &["request_kind=\"readOnly\""]),
         ("process_resident_memory_bytes", &[]),

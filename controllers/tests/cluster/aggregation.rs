@@ -242,6 +242,9 @@ async fn an_unavailable_api_blocks_only_the_namespaces_that_it_has_objects_in() 
     cluster.delete(&format!("{SERVICES}/wardle")).await;
     reports(&cluster, NAME, "ServiceNotFound").await;
     await_unavailable_metric(&cluster, NAME, Some("1")).await;
+    let metrics = to_bytes(open(&cluster, admin(), "/metrics", &[]).await.into_body(), usize::MAX).await.unwrap();
+    let outage = format!("aggregator_unavailable_apiservice_total{{name={NAME:?},reason=");
+    assert!(str::from_utf8(&metrics).unwrap().contains(&outage));
     cluster.delete("/api/v1/namespaces/used").await;
     cluster.delete("/api/v1/namespaces/unused").await;
     cluster.post(MAPS, &json!({ "metadata": owned("orphan", "v1", "ConfigMap", &json!("gone")) })).await;

@@ -50,7 +50,7 @@ async fn keep_checking(server: &Server, backend: &Backend, available: &watch::Se
         if let Some(result) = result {
             let passed = result.is_ok();
             passed_at = passed.then(Instant::now);
-            if record(backend, result) {
+            if record(server, backend, result) {
                 publish(server);
             }
             available.send_if_modified(|known| std::mem::replace(known, passed) != passed);
@@ -62,7 +62,7 @@ async fn keep_checking(server: &Server, backend: &Backend, available: &watch::Se
 }
 
 /// Keeps the result of a check; true if it is news.
-fn record(backend: &Backend, result: Result<Bytes, Verdict>) -> bool {
+fn record(server: &Server, backend: &Backend, result: Result<Bytes, Verdict>) -> bool {
     let mut state = backend.state.lock();
     let (verdict, resources) = match result {
         Ok(resources) => (Verdict::passed(), resources),
@@ -74,6 +74,7 @@ fn record(backend: &Backend, result: Result<Bytes, Verdict>) -> bool {
     if state.remote.is_current && !verdict.is_available() {
         let api = version_path(&backend.spec.group, &backend.spec.version);
         tracing::warn!(api, reason = verdict.reason, why = verdict.message, "an aggregated API is unavailable");
+        server.metrics.api_service_failed(format!("{}.{}", backend.spec.version, backend.spec.group), verdict.reason);
         // A server that hangs, or whose node is dead, closes no connections.
         std::mem::replace(&mut state.requests, backend.retired.child_token()).cancel();
     }

@@ -83,6 +83,7 @@ pub struct Certificate {
     /// See [`key_id`].
     pub key: String,
     not_before: i64,
+    pub(crate) not_after: i64,
     subject: Vec<u8>,
     issuer: Vec<u8>,
     key_row: String,
@@ -101,6 +102,7 @@ impl Certificate {
             name: name.to_owned(),
             key,
             not_before: parsed.validity().not_before.timestamp(),
+            not_after: parsed.validity().not_after.timestamp(),
             subject: parsed.subject().as_raw().to_vec(),
             issuer: parsed.issuer().as_raw().to_vec(),
         })
