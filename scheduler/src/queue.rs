@@ -53,6 +53,8 @@ pub struct Queued {
     /// How often it was tried.
     pub attempts: u32,
     arrival: u64,
+    /// When it was first tried.
+    pub(crate) first_tried: Option<Instant>,
 }
 
 /// See the module's documentation.
@@ -104,8 +106,8 @@ impl Queue {
         }
         let before = self.detach(uid);
         self.arrivals += 1;
-        let attempts = before.map_or(0, |(queued, _)| queued.attempts);
-        let queued = Queued { key, uid: uid.into(), priority, attempts, arrival: self.arrivals };
+        let (attempts, first_tried) = before.map_or((0, None), |(queued, _)| (queued.attempts, queued.first_tried));
+        let queued = Queued { key, uid: uid.into(), priority, attempts, arrival: self.arrivals, first_tried };
         self.activate(queued);
     }
 
@@ -121,6 +123,7 @@ impl Queue {
         let (queued, place) = self.pods.get_mut(&uid)?;
         *place = Place::InFlight(self.changes);
         queued.attempts += 1;
+        queued.first_tried.get_or_insert(now);
         // If it comes back, it goes behind the pods that are here now: pods that fit nowhere must not starve new ones.
         self.arrivals += 1;
         queued.arrival = self.arrivals;

@@ -139,7 +139,7 @@ pub(crate) struct Job {
 
 impl Job {
     fn ended(&self, attempt: Attempt) {
-        metrics::attempt_ended(&self.info.scheduler, attempt, self.queued.attempts, self.began.elapsed());
+        metrics::attempt_ended(&self.info.scheduler, attempt, &self.queued, self.began.elapsed());
     }
 }
 
