@@ -32,6 +32,7 @@ mod volumes;
 pub use checkpoint::remove_checkpoint;
 pub use config::{Config, ServerTls};
 pub use container_logs::layout::VAR_LOG;
+pub use metrics::{record_api_request, record_certificate};
 pub use node_agent_network::dns::process::run as serve_dns;
 pub use node_agent_network::network::{self, PodRouting};
 pub use node_agent_network::service_proxy::{Destinations, observe_services};

@@ -1,7 +1,7 @@
 //! Registers the Node, and patches its status on every change and every five minutes.
 
 mod images;
-mod system;
+pub(crate) mod system;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

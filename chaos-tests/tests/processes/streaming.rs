@@ -316,7 +316,17 @@ fn proxies(kubectl: &Kubectl) {
     assert!(answer.contains("path: /by-pod?x=1"), "{answer}");
     let answer = proxied("namespaces/default/pods/web:8080/proxy/by-port");
     assert!(answer.contains("path: /by-port"), "{answer}");
-    assert!(proxied("nodes/w1/proxy/metrics").contains("kubelet_running_pods"));
+    let metrics = proxied("nodes/w1/proxy/metrics");
+    for series in [
+        "kubelet_running_pods ",
+        "kubelet_certificate_manager_client_ttl_seconds ",
+        "kubelet_server_expiration_renew_errors 0",
+        "kubernetes_build_info{",
+        "rest_client_requests_total{code=\"200\",method=\"GET\"}",
+        "volume_manager_total_volumes{state=\"actual_state_of_world\"} 0",
+    ] {
+        assert!(metrics.lines().any(|line| line.starts_with(series)), "{series} in\n{metrics}");
+    }
     // What a pod on its node's network is asked by HTTPS is the agent, whose certificate names no address.
     let probe = json!({ "httpGet": { "scheme": "HTTPS", "port": 10250, "path": "/healthz" }, "periodSeconds": 1 });
     let container = json!({ "name": "c", "image": "kontiki.io/demo:1", "readinessProbe": probe });

@@ -52,7 +52,12 @@ impl Link {
         let balancer = self.balancer.clone();
         let send = move |request: http::Request<kube::client::Body>| {
             let balancer = balancer.lock().clone();
-            balancer.oneshot(request)
+            async move {
+                let (method, began) = (request.method().clone(), Instant::now());
+                let response = balancer.oneshot(request).await;
+                node_agent::record_api_request(&method, response.as_ref().ok().map(|it| it.status()), began.elapsed());
+                response
+            }
         };
         client::kube_client::over(tower::service_fn(send), "kontiki-agent")
     }
@@ -163,6 +168,7 @@ impl Certificates {
     pub(crate) async fn keep(mut self, link: Link, server: Arc<ServerCertificate>, verifier: Arc<ClientVerifier>) {
         let (kube, mut renew_after) = (link.client(), Instant::now());
         let (mut valid, mut issuer) = (self.validity(&self.trust).unwrap_or(Validity::NEVER), self.issuer());
+        node_agent::record_certificate(valid.until, false);
         loop {
             // A refusal is reported by the rest of the agent, which gets it too.
             if let Err(error) = self.follow_trust(&kube, &issuer, &link, &verifier).await {
@@ -177,13 +183,15 @@ impl Certificates {
                     self.validity(&self.trust)
                 };
                 let former = issuer.clone();
-                match renewed.await {
+                let renewed = renewed.await;
+                match &renewed {
                     Ok(validity) => {
-                        (valid, issuer) = (validity, self.issuer());
+                        (valid, issuer) = (*validity, self.issuer());
                         tracing::info!(until = %valid.until, "certificates renewed");
                     }
-                    Err(error) => warn(valid, &error),
+                    Err(error) => warn(valid, error),
                 }
+                node_agent::record_certificate(valid.until, renewed.is_err());
                 if valid.is_due(clock::now()) {
                     renew_after = Instant::now() + TRY_AGAIN;
                 }

@@ -30,7 +30,7 @@ pub(super) async fn run(inputs: &Inputs) {
     let mut monitor = Monitor::new(&settings.thresholds, settings.transition_period);
     // A rate shows the first eviction only if the series was there before.
     for signal in [Signal::Memory, Signal::PodsMemory, Signal::Disk, Signal::Inodes, Signal::Pids] {
-        EVICTIONS.add(signal.label(), 0);
+        EVICTIONS.add(&[signal.label()], 0);
     }
     for pressure in inputs.manager.pressures() {
         announce(inputs, pressure, true);
@@ -52,7 +52,7 @@ pub(super) async fn run(inputs: &Inputs) {
         let grace = grace(&pod, shortage.is_soft, settings.max_pod_grace);
         let message = message(&pod, &usage, &shortage);
         tracing::warn!(namespace = pod::namespace(&pod), pod = pod::name(&pod), message, "evicting a pod");
-        EVICTIONS.add(shortage.signal.label(), 1);
+        EVICTIONS.add(&[shortage.signal.label()], 1);
         inputs.table.evict(pod::uid(&pod), Eviction { message, grace, is_disruption: true });
         wait_for_release(inputs, &mut monitor, pod::uid(&pod), grace, shortage.is_soft).await;
     }

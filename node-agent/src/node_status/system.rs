@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::NodeSystemInfo;
 
 /// The version of Kubernetes whose API the agent speaks.
-const KUBERNETES_VERSION: &str = concat!("v1.37.0+kontiki.", env!("CARGO_PKG_VERSION"));
+pub(crate) const KUBERNETES_VERSION: &str = concat!("v1.37.0+kontiki.", env!("CARGO_PKG_VERSION"));
 const RUNTIME_VERSION: &str = concat!("kontiki://", env!("CARGO_PKG_VERSION"));
 
 /// Names and versions.

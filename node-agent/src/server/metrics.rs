@@ -4,6 +4,7 @@ use axum::extract::State;
 
 use super::Api;
 use crate::metrics::{self, header};
+use crate::node_status::system::KUBERNETES_VERSION;
 use crate::pod;
 
 fn single(name: &str, help: &str, labels: &str, value: impl std::fmt::Display) -> String {
@@ -21,13 +22,25 @@ pub(super) async fn kubelet(State(api): State<Api>) -> String {
     let help = "The time until the serving certificate expires.";
     let expiry =
         seconds_left(&api).map(|left| single("kubelet_certificate_manager_server_ttl_seconds", help, "", left));
+    let client_expiry = metrics::client_certificate_expiry().map(|expiry| {
+        let left = expiry.as_second() - apimachinery::clock::now().as_second();
+        single(
+            "kubelet_certificate_manager_client_ttl_seconds",
+            "The time until the client certificate expires.",
+            "",
+            left,
+        )
+    });
+    let version = format!("{{git_version=\"{KUBERNETES_VERSION}\"}}");
     [
+        single("kubernetes_build_info", "Always 1; the version is in the labels.", &version, 1),
         single("kubelet_node_name", "The node's name; always 1.", &format!("{{node=\"{}\"}}", api.config.node_name), 1),
         single("kubelet_running_pods", "Running pods.", "", pods),
         single("kubelet_running_containers", "Running containers.", "{container_state=\"running\"}", running),
         single("process_cpu_seconds_total", "The agent's CPU time.", "", cpu_seconds),
         single("process_resident_memory_bytes", "The agent's resident memory.", "", resident),
         expiry.unwrap_or_default(),
+        client_expiry.unwrap_or_default(),
         metrics::text(),
         api.volumes.metrics(),
         client::readable::metrics_text(),

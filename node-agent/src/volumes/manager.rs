@@ -33,6 +33,7 @@ use super::host_path::HostPathPlugin;
 use super::{KubeletDir, VolumeUsage, plugins, pod_view};
 use crate::checkpoint::Checkpoint;
 use crate::config::Config;
+use crate::metrics::VOLUMES;
 use crate::pod::events::PodEvents;
 use operations::Operations;
 use retry::Retry;
@@ -142,11 +143,19 @@ impl VolumeManager {
                 false
             });
             if let Some(released) = released {
+                self.count_volumes();
                 let (manager, pod, volume, events) = (self.clone(), pod.clone(), volume.clone(), events.clone());
                 let job = job::Job { manager, pod, volume, key, events, released };
                 self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(job.run()));
             }
         }
+    }
+
+    fn count_volumes(&self) {
+        let pods = self.pods.borrow();
+        let jobs = || pods.values().flat_map(|pod| pod.jobs.values());
+        VOLUMES.set(&["desired_state_of_world"], jobs().count() as u64);
+        VOLUMES.set(&["actual_state_of_world"], jobs().filter(|job| job.ready.is_some()).count() as u64);
     }
 
     fn new_pod(&self) -> PodVolumes {
@@ -246,6 +255,7 @@ impl VolumeManager {
         let (mut pods, mut records) = (self.pods.subscribe(), self.operations.subscribe());
         let (mut running, mut tasks) = (BTreeSet::new(), JoinSet::new());
         loop {
+            self.count_volumes();
             for staging in self.unused() {
                 if running.insert(staging.clone()) {
                     tasks.spawn(self.clone().unstage(staging));

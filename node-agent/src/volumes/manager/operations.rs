@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::records::{self, Publication, Record, Records};
 use super::source;
+use crate::metrics::storage_operation;
 use crate::volumes::kubelet_dir::{create_private, remove_empty_tree};
 use crate::volumes::plugin::{Needs, Plugin, Published, Staged, VolumeSpec};
 use crate::volumes::{KubeletDir, VolumeError, blocking};
@@ -130,16 +131,17 @@ impl Operations {
         released: &CancellationToken,
     ) -> Result<(), VolumeError> {
         let _turn = self.lock(&placement.staging).await;
-        let volume = placement.published();
+        let (volume, plugin) = (placement.published(), &placement.plugin);
         if !self.record(&placement.staging).is_some_and(|record| record.is_staged) {
             self.announce(placement, false, released).await?;
             self.create_directory(volume.staging).await?;
-            placement.plugin.stage(Staged { spec: volume.spec, staging: volume.staging }, pod).await?;
+            let stage = plugin.stage(Staged { spec: volume.spec, staging: volume.staging }, pod);
+            storage_operation("mount_device", plugin.name(), stage).await?;
             self.change(&placement.staging, |record| record.is_staged = true);
         }
         self.announce(placement, true, released).await?;
         self.create_directory(volume.target.parent().unwrap_or(volume.target)).await?;
-        let result = placement.plugin.publish(volume, pod).await;
+        let result = storage_operation("volume_mount", plugin.name(), plugin.publish(volume, pod)).await;
         if result.is_err() {
             // The staged mount may be the cause.
             self.change(&placement.staging, |record| record.is_staged = false);
@@ -159,7 +161,8 @@ impl Operations {
         let Some(Publication { spec, read_only, .. }) = record.publications.get(target) else { return Ok(()) };
         let (staging_path, target_path) = (self.directory.join(staging), self.directory.join(target));
         let volume = Published { spec, staging: &staging_path, target: &target_path, read_only: *read_only };
-        self.plugin(&record)?.unpublish(volume).await?;
+        let plugin = self.plugin(&record)?;
+        storage_operation("volume_unmount", plugin.name(), plugin.unpublish(volume)).await?;
         blocking(move || remove_mount_point(&target_path)).await?;
         self.change(staging, |record| drop(record.publications.remove(target)));
         // A stale record only repeats a call, and a full disk must not keep a pod from ending.
@@ -175,7 +178,9 @@ impl Operations {
         let Some(record) = self.record(staging).filter(|record| record.publications.is_empty()) else { return Ok(()) };
         self.change(staging, |record| record.is_staged = false);
         let path = self.directory.join(staging);
-        self.plugin(&record)?.unstage(Staged { spec: &record.spec, staging: &path }).await?;
+        let plugin = self.plugin(&record)?;
+        let unstage = plugin.unstage(Staged { spec: &record.spec, staging: &path });
+        storage_operation("unmount_device", plugin.name(), unstage).await?;
         let directory = self.records_dir.clone();
         blocking(move || {
             remove_mount_point(&path)?;
