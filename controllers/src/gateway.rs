@@ -1,22 +1,24 @@
-//! The Gateway API controller: keeps the built-in class, a proxy for each Gateway, and the statuses of routes.
+//! The Gateway API controller: keeps the built-in class, a proxy for each Gateway, and the statuses of what is attached to it.
 //!
 //! It does nothing until the user has applied the CRDs, and uses whichever version of them is served.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ::ingress::translate::Metadata;
 use ::ingress::translate::gateway::{
-    self as api, BackendTlsPolicy, CONTROLLER_NAME, GROUP, Gateway, GatewayClass, Input, Output, ProxyState,
-    ReferenceGrant, Route,
+    self as api, BackendTlsPolicy, CONTROLLER_NAME, GROUP, Gateway, GatewayClass, Input, ListenerSet, Outcome,
+    ProxyState, ReferenceGrant, Route,
 };
+use ::ingress::translate::{Metadata, Reference};
 use client::built_in::Component;
 use client::{Key, Resource};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::framework::caches::references::term;
 use crate::framework::caches::resources::{
-    CUSTOM_RESOURCE_DEFINITIONS, DEPLOYMENTS, ENDPOINT_SLICES, NAMESPACES, NODES, ROLE_BINDINGS, ROLES, SECRETS,
-    SERVICE_ACCOUNTS, SERVICES,
+    CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS, DEPLOYMENTS, ENDPOINT_SLICES, NAMESPACES, NODES, ROLE_BINDINGS, ROLES,
+    SECRETS, SERVICE_ACCOUNTS, SERVICES,
 };
 use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::{Act, Action, Pace, Plan, Step};
@@ -30,7 +32,14 @@ use crate::meta::{at_revision, fnv1a};
 /// The resources of queue keys. Requests use the version that is served.
 const GATEWAYS: Resource = Resource::new(GROUP, "v1", "gateways");
 const GATEWAY_CLASSES: Resource = Resource::new(GROUP, "v1", "gatewayclasses");
-const ROUTES: [(&str, &str); 2] = [("httproutes", "HTTPRoute"), ("grpcroutes", "GRPCRoute")];
+const LISTENER_SETS: Resource = Resource::new(GROUP, "v1", "listenersets");
+const ROUTES: [(&str, &str); 5] = [
+    ("httproutes", "HTTPRoute"),
+    ("grpcroutes", "GRPCRoute"),
+    ("tlsroutes", "TLSRoute"),
+    ("tcproutes", "TCPRoute"),
+    ("udproutes", "UDPRoute"),
+];
 const GRANTS: &str = "referencegrants";
 const POLICIES: &str = "backendtlspolicies";
 const NAME_LABEL: &str = "gateway.networking.k8s.io/gateway-name";
@@ -53,6 +62,7 @@ pub static CONTROLLER: Controller = Controller {
         Watch { resource: Some(SERVICES), keys: of_referenced },
         Watch { resource: Some(ENDPOINT_SLICES), keys: of_referenced },
         Watch { resource: Some(SECRETS), keys: of_referenced },
+        Watch { resource: Some(CONFIG_MAPS), keys: of_config_map },
         Watch { resource: Some(DEPLOYMENTS), keys: of_owned },
         Watch { resource: Some(SERVICE_ACCOUNTS), keys: of_owned },
         Watch { resource: Some(ROLES), keys: of_owned },
@@ -79,10 +89,33 @@ fn wake_gateways(caches: &Caches, term: Option<&str>, wake: &mut dyn FnMut(Item)
     }
 }
 
-fn wake_parents(route: &Cached, wake: &mut dyn FnMut(Item)) {
-    let references = route.decode::<Route>().map(|route| route.references()).unwrap_or_default();
-    for parent in references.into_iter().filter(|reference| reference.kind == "Gateway") {
-        wake(Item::new(GATEWAYS, Key::new(parent.namespace, parent.name)));
+fn wake_listener_sets(caches: &Caches, term: Option<&str>, wake: &mut dyn FnMut(Item)) {
+    for entry in entries(caches, &LISTENER_SETS.plural, term) {
+        wake(Item::new(LISTENER_SETS, Key::of(&entry.object)));
+    }
+}
+
+fn wake_gateway(gateway: Reference, wake: &mut dyn FnMut(Item)) {
+    wake(Item::new(GATEWAYS, Key::new(gateway.namespace, gateway.name)));
+}
+
+fn wake_gateway_of(set: &Cached, wake: &mut dyn FnMut(Item)) {
+    if let Some(parent) = set.decode::<ListenerSet>().ok().and_then(|set| set.parent()) {
+        wake_gateway(parent, wake);
+    }
+}
+
+fn wake_parents(caches: &Caches, route: &Cached, wake: &mut dyn FnMut(Item)) {
+    for parent in route.decode::<Route>().map(|route| route.references()).unwrap_or_default() {
+        if parent.kind == "Gateway" {
+            wake_gateway(parent, wake);
+        } else if parent.kind == "ListenerSet" {
+            let key = Key::new(parent.namespace, parent.name);
+            if let Some((_, set)) = find(caches, &LISTENER_SETS.plural, &key) {
+                wake_gateway_of(&set, wake);
+            }
+            wake(Item::new(LISTENER_SETS, key));
+        }
     }
 }
 
@@ -90,14 +123,31 @@ fn of_gateway_api(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     if occurrence.resource.group != GROUP {
         return;
     }
+    let (caches, key) = (occurrence.caches, occurrence.key);
     match &*occurrence.resource.plural {
-        "gateways" => wake(Item::new(GATEWAYS, occurrence.key.clone())),
-        "httproutes" | "grpcroutes" => occurrence.both().for_each(|route| wake_parents(route, wake)),
-        "gatewayclasses" => {
-            wake(Item::new(GATEWAY_CLASSES, occurrence.key.clone()));
-            wake_gateways(occurrence.caches, None, wake);
+        "gateways" => {
+            wake(Item::new(GATEWAYS, key.clone()));
+            wake_listener_sets(caches, Some(&term("Gateway", &key.namespace, &key.name)), wake);
         }
-        GRANTS | POLICIES => wake_gateways(occurrence.caches, None, wake),
+        "listenersets" => {
+            wake(Item::new(LISTENER_SETS, key.clone()));
+            occurrence.both().for_each(|set| wake_gateway_of(set, wake));
+        }
+        "gatewayclasses" => {
+            wake(Item::new(GATEWAY_CLASSES, key.clone()));
+            wake_gateways(caches, None, wake);
+            wake_listener_sets(caches, None, wake);
+        }
+        GRANTS => wake_gateways(caches, None, wake),
+        POLICIES => {
+            wake_gateways(caches, None, wake);
+            // Those that were deleted while no leader ran.
+            let policy = occurrence.after.and_then(|entry| entry.decode::<BackendTlsPolicy>().ok());
+            policy.iter().flat_map(BackendTlsPolicy::ancestors).for_each(|gateway| wake_gateway(gateway, wake));
+        }
+        plural if ROUTES.iter().any(|(routes, _)| *routes == plural) => {
+            occurrence.both().for_each(|route| wake_parents(caches, route, wake));
+        }
         _ => {}
     }
 }
@@ -105,8 +155,17 @@ fn of_gateway_api(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
 fn of_definition(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     if occurrence.key.name.ends_with(GROUP) {
         wake(Item::new(GATEWAY_CLASSES, Key::new("", CLASS)));
+        for class in entries(occurrence.caches, &GATEWAY_CLASSES.plural, None) {
+            wake(Item::new(GATEWAY_CLASSES, Key::of(&class.object)));
+        }
         wake_gateways(occurrence.caches, None, wake);
     }
+}
+
+fn of_config_map(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    let term = term("ConfigMap", &occurrence.key.namespace, &occurrence.key.name);
+    let concerns_policy = !entries(occurrence.caches, POLICIES, Some(&term)).is_empty();
+    wake_gateways(occurrence.caches, (!concerns_policy).then_some(&term), wake);
 }
 
 fn of_namespace(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
@@ -143,8 +202,11 @@ fn of_referenced(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     of_owned(occurrence, wake);
     for term in touched_terms(occurrence) {
         wake_gateways(occurrence.caches, Some(&term), wake);
-        for (plural, _) in ROUTES {
-            entries(occurrence.caches, plural, Some(&term)).iter().for_each(|route| wake_parents(route, wake));
+        entries(occurrence.caches, &LISTENER_SETS.plural, Some(&term))
+            .iter()
+            .for_each(|set| wake_gateway_of(set, wake));
+        for route in ROUTES.iter().flat_map(|(plural, _)| entries(occurrence.caches, plural, Some(&term))) {
+            wake_parents(occurrence.caches, &route, wake);
         }
     }
 }
@@ -159,12 +221,31 @@ fn proxy_name(gateway: &str) -> String {
     }
 }
 
-/// Whether every kind that has a CRD is in the caches. A table without one of them would drop traffic.
+fn definition(caches: &Caches, plural: &str) -> Option<Value> {
+    caches.get(&CUSTOM_RESOURCE_DEFINITIONS, &Key::new("", format!("{plural}.{GROUP}")))?.decode().ok()
+}
+
+fn served_versions(definition: &Value) -> impl Iterator<Item = &Value> {
+    definition["spec"]["versions"].as_array().into_iter().flatten().filter(|version| version["served"] == true)
+}
+
+/// Whether every kind whose CRD serves a version is in the caches. A table without one of them would drop traffic.
 fn is_complete(caches: &Caches) -> bool {
-    ["gatewayclasses", "gateways", ROUTES[0].0, ROUTES[1].0, GRANTS, POLICIES].into_iter().all(|plural| {
-        caches.get(&CUSTOM_RESOURCE_DEFINITIONS, &Key::new("", format!("{plural}.{GROUP}"))).is_none()
-            || caches.served_resource(GROUP, plural).is_some_and(|resource| caches.of(&resource).has_synced())
+    let others = ["gatewayclasses", "gateways", "listenersets", GRANTS, POLICIES];
+    others.into_iter().chain(ROUTES.map(|(plural, _)| plural)).all(|plural| {
+        caches.served_resource(GROUP, plural).is_some_and(|resource| caches.of(&resource).has_synced())
+            || definition(caches, plural).is_none_or(|definition| served_versions(&definition).next().is_none())
     })
+}
+
+/// `status.supportedFeatures`, unless the CRD lacks the field or has its earlier form, a list of strings.
+fn supported_features(caches: &Caches, classes: &Resource) -> Option<Value> {
+    const ITEM_TYPE: &str = "/schema/openAPIV3Schema/properties/status/properties/supportedFeatures/items/type";
+    let definition = definition(caches, &classes.plural)?;
+    let version = served_versions(&definition).find(|version| version["name"] == *classes.version)?;
+    version.pointer(ITEM_TYPE).filter(|it| *it == "object")?;
+    let names = api::supported_features(|plural| caches.served_resource(GROUP, plural).is_some());
+    Some(names.into_iter().map(|name| json!({"name": name})).collect())
 }
 
 fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
@@ -174,6 +255,8 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
     let now = context.now.strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
     let plan = if item.resource == GATEWAY_CLASSES {
         reconcile_class(context.caches, &item.key, &now)
+    } else if item.resource == LISTENER_SETS {
+        reconcile_listener_set(context.caches, &item.key, &now)
     } else {
         reconcile_gateway(context, &item.key, &now)
     };
@@ -213,75 +296,144 @@ fn reconcile_class(caches: &Caches, key: &Key, now: &str) -> Option<Plan> {
     } else {
         api::class_conditions(&class, now)
     };
-    if conditions != class.status["conditions"] {
-        plan.act(status_patch(&resource, &class.metadata, &json!({"conditions": conditions})));
+    let features = supported_features(caches, &resource).filter(|_| !disabled).unwrap_or_default();
+    if conditions != class.status["conditions"] || features != class.status["supportedFeatures"] {
+        let status = json!({"conditions": conditions, "supportedFeatures": features});
+        plan.act(status_patch(&resource, &class.metadata, &status));
     }
     Some(plan)
 }
 
-/// The routes whose spec or status names a Gateway.
-struct Routes {
-    objects: Vec<Route>,
+/// Objects of one kind or of several, each with its resource.
+struct Objects<T> {
+    objects: Vec<T>,
     resources: Vec<Resource>,
 }
 
-impl Routes {
-    fn of(caches: &Caches, gateway: &Key) -> Self {
+impl<T: DeserializeOwned> Objects<T> {
+    fn of(caches: &Caches, plural: &str, found: impl IntoIterator<Item = Cached>) -> Self {
+        let resource = caches.served_resource(GROUP, plural);
+        let (objects, resources) =
+            found.into_iter().filter_map(|entry| entry.decode().ok().zip(resource.clone())).unzip();
+        Self { objects, resources }
+    }
+
+    /// `statuses` has the new status of each object, where it changes.
+    fn patches(&self, metadata: fn(&T) -> &Metadata, statuses: impl Iterator<Item = Option<Value>>) -> Vec<Act> {
+        let all = self.objects.iter().zip(&self.resources).zip(statuses);
+        let acts =
+            all.filter_map(|((object, resource), status)| Some(status_patch(resource, metadata(object), &status?)));
+        acts.take(STATUSES_PER_PLAN).collect()
+    }
+}
+
+impl Objects<Route> {
+    /// The routes whose spec or status names a parent with one of these index terms.
+    fn naming(caches: &Caches, terms: &[String]) -> Self {
         let mut routes = Self { objects: Vec::new(), resources: Vec::new() };
-        let term = term("Gateway", &gateway.namespace, &gateway.name);
         for (plural, kind) in ROUTES {
-            let Some(resource) = caches.served_resource(GROUP, plural) else { continue };
-            for mut route in caches.of(&resource).by_term(&term).iter().filter_map(|entry| entry.decode::<Route>().ok())
-            {
+            let found = terms.iter().flat_map(|term| entries(caches, plural, Some(term)));
+            let distinct: BTreeMap<Key, Cached> = found.map(|entry| (Key::of(&entry.object), entry)).collect();
+            let Self { objects, resources } = Self::of(caches, plural, distinct.into_values());
+            routes.objects.extend(objects.into_iter().map(|mut route| {
                 kind.clone_into(&mut route.kind);
-                routes.objects.push(route);
-                routes.resources.push(resource.clone());
-            }
+                route
+            }));
+            routes.resources.extend(resources);
         }
         routes
     }
 
-    /// `parents` has the new `status.parents` of each route, where it changes.
-    fn statuses(&self, parents: Vec<Option<Vec<Value>>>) -> Vec<Act> {
-        let all = self.objects.iter().zip(&self.resources).zip(parents);
-        let acts = all.filter_map(|((route, resource), parents)| {
-            parents.map(|parents| status_patch(resource, &route.metadata, &json!({"parents": parents})))
-        });
-        acts.take(STATUSES_PER_PLAN).collect()
+    fn statuses(&self, parents: impl IntoIterator<Item = Option<Vec<Value>>>) -> Vec<Act> {
+        self.patches(|route| &route.metadata, parents.into_iter().map(|new| Some(json!({"parents": new?}))))
     }
+}
+
+impl Objects<BackendTlsPolicy> {
+    fn statuses(&self, ancestors: impl IntoIterator<Item = Option<Vec<Value>>>) -> Vec<Act> {
+        self.patches(|policy| &policy.metadata, ancestors.into_iter().map(|new| Some(json!({"ancestors": new?}))))
+    }
+}
+
+/// The objects whose status a Gateway concerns.
+struct Attached {
+    sets: Objects<ListenerSet>,
+    routes: Objects<Route>,
+    policies: Objects<BackendTlsPolicy>,
+}
+
+impl Attached {
+    fn to(caches: &Caches, gateway: &Key) -> Self {
+        let own = term("Gateway", &gateway.namespace, &gateway.name);
+        let sets = entries(caches, &LISTENER_SETS.plural, Some(&own));
+        let sets = Objects::<ListenerSet>::of(caches, &LISTENER_SETS.plural, sets);
+        let of_sets = sets.objects.iter().map(|set| term("ListenerSet", &set.metadata.namespace, &set.metadata.name));
+        let routes = Objects::naming(caches, &of_sets.chain([own]).collect::<Vec<_>>());
+        Self { sets, routes, policies: Objects::of(caches, POLICIES, entries(caches, POLICIES, None)) }
+    }
+}
+
+/// Whether a Gateway is served, or will be once the built-in class has been created again.
+fn is_served(caches: &Caches, gateway: &Key) -> bool {
+    let entry = find(caches, &GATEWAYS.plural, gateway).filter(|(_, entry)| !entry.object.header().deleting);
+    let Some(gateway) = entry.and_then(|(_, entry)| entry.decode::<Gateway>().ok()) else { return false };
+    !caches.is_disabled(Component::Gateway)
+        && match find(caches, &GATEWAY_CLASSES.plural, &Key::new("", gateway.class())) {
+            Some((_, class)) => class.decode::<GatewayClass>().is_ok_and(|class| class.is_built_in()),
+            None => gateway.class() == CLASS,
+        }
+}
+
+/// Takes back the statuses of a ListenerSet and its routes, unless its Gateway keeps them.
+fn reconcile_listener_set(caches: &Caches, key: &Key, now: &str) -> Option<Plan> {
+    let entry = find(caches, &LISTENER_SETS.plural, key).map(|(_, entry)| entry);
+    let sets = Objects::<ListenerSet>::of(caches, &LISTENER_SETS.plural, entry);
+    let parent = sets.objects.first().and_then(ListenerSet::parent);
+    if parent.is_some_and(|parent| is_served(caches, &Key::new(parent.namespace, parent.name))) {
+        return None;
+    }
+    let routes = Objects::naming(caches, &[term("ListenerSet", &key.namespace, &key.name)]);
+    let own = Reference { kind: "ListenerSet", namespace: key.namespace.to_string(), name: key.name.to_string() };
+    let mut acts = routes.statuses(routes.objects.iter().map(|route| api::detached_from(route, own.clone())));
+    acts.extend(sets.patches(|set| &set.metadata, sets.objects.iter().map(|set| set.detached(now))));
+    let mut plan = Plan::default();
+    plan.step(Pace::Together, acts);
+    Some(plan)
 }
 
 fn reconcile_gateway(context: &Context<'_>, key: &Key, now: &str) -> Option<Plan> {
     let caches = context.caches;
     let proxy = Proxy { caches, key: Key::new(key.namespace.clone(), proxy_name(&key.name)) };
-    let routes = Routes::of(caches, key);
+    let attached = Attached::to(caches, key);
     let found = find(caches, &GATEWAYS.plural, key).filter(|(_, entry)| !entry.object.header().deleting);
-    let Some((resource, entry)) = found else { return Some(withdraw(&proxy, key, &routes, None)) };
+    let Some((resource, entry)) = found else { return Some(withdraw(&proxy, key, &attached, None)) };
     let gateway: Gateway = entry.decode().ok()?;
     let class = find(caches, &GATEWAY_CLASSES.plural, &Key::new("", gateway.class()));
     let class: Option<GatewayClass> = class.map(|(_, entry)| entry.decode()).transpose().ok()?;
     let disabled = caches.is_disabled(Component::Gateway);
     let why = match &class {
-        Some(class) if !class.is_built_in() => return Some(withdraw(&proxy, key, &routes, None)),
-        Some(class) if !disabled => return Some(serve(context, &proxy, (&resource, &gateway, class), &routes, now)),
+        Some(class) if !class.is_built_in() => return Some(withdraw(&proxy, key, &attached, None)),
+        Some(class) if !disabled => return Some(serve(context, &proxy, (&resource, &gateway, class), &attached, now)),
         // The class is about to be created again, and the Gateway must not lose its address meanwhile.
         None if !disabled && gateway.class() == CLASS => return None,
         _ if disabled => DISABLED,
         _ => "the GatewayClass does not exist",
     };
     let conditions = api::unserved_conditions(&gateway.status["conditions"], gateway.metadata.generation, now, why);
-    let status = json!({"conditions": conditions, "addresses": null, "listeners": null});
-    Some(withdraw(&proxy, key, &routes, Some(status_patch(&resource, &gateway.metadata, &status))))
+    let status = json!({"conditions": conditions, "addresses": null, "listeners": null, "attachedListenerSets": null});
+    Some(withdraw(&proxy, key, &attached, Some(status_patch(&resource, &gateway.metadata, &status))))
 }
 
-/// Removes the proxy and the routes' statuses. `last_status` is written only if there was a proxy.
-fn withdraw(proxy: &Proxy<'_>, gateway: &Key, routes: &Routes, last_status: Option<Act>) -> Plan {
+/// Removes the proxy and the statuses of routes and policies. `last_status` is written only if there was a proxy.
+fn withdraw(proxy: &Proxy<'_>, gateway: &Key, attached: &Attached, last_status: Option<Act>) -> Plan {
+    let Attached { routes, policies, .. } = attached;
     let mut plan = Plan::default();
     let removal = proxy.removal();
     plan.step(Pace::Together, last_status.into_iter().filter(|_| !removal.is_empty()).collect());
     plan.step(Pace::Together, removal);
     let parents = routes.objects.iter().map(|route| api::detached(route, &gateway.namespace, &gateway.name));
-    plan.step(Pace::Together, routes.statuses(parents.collect()));
+    let ancestors = policies.objects.iter().map(|policy| policy.detached(&gateway.namespace, &gateway.name));
+    plan.step(Pace::Together, routes.statuses(parents).into_iter().chain(policies.statuses(ancestors)).collect());
     plan
 }
 
@@ -289,46 +441,41 @@ fn serve(
     context: &Context<'_>,
     proxy: &Proxy<'_>,
     (resource, gateway, class): (&Resource, &Gateway, &GatewayClass),
-    routes: &Routes,
+    Attached { sets, routes, policies }: &Attached,
     now: &str,
 ) -> Plan {
     let caches = context.caches;
     let grants: Vec<ReferenceGrant> =
         entries(caches, GRANTS, None).iter().filter_map(|entry| entry.decode().ok()).collect();
-    let policies: Vec<BackendTlsPolicy> =
-        entries(caches, POLICIES, None).iter().filter_map(|entry| entry.decode().ok()).collect();
     let cluster = CachedCluster::new(caches);
-    let translate = |state: &ProxyState| {
-        let routes = routes.objects.as_slice();
-        api::translate(&Input {
-            gateway,
-            class,
-            routes,
-            grants: &grants,
-            policies: &policies,
-            cluster: &cluster,
-            proxy: state,
-            now,
-        })
+    let translate = |proxy: &ProxyState| {
+        let (routes, policies) = (routes.objects.as_slice(), policies.objects.as_slice());
+        let input = Input { gateway, class, routes, grants: &grants, policies, cluster: &cluster, proxy, now };
+        api::translate_with(&input, &sets.objects)
     };
     let state = proxy.state();
-    let mut output = translate(&state);
+    let mut outcome = translate(&state);
     let mut plan = Plan::default();
-    if output.ports.is_empty() {
+    if outcome.output.ports.is_empty() && outcome.udp_ports.is_empty() {
         plan.step(Pace::Together, proxy.removal());
     } else {
         let about = event_subject(&resource.api_version(), "Gateway", &gateway.metadata);
-        let spec = spec(proxy, resource, gateway, &output);
-        if let Err(why) = proxy.ensure(&mut plan, &spec, &output.configuration, Some(&about)) {
-            output = translate(&ProxyState { why_unavailable: Some(why), ..state });
+        let spec = spec(proxy, resource, gateway, &outcome);
+        if let Err(why) = proxy.ensure(&mut plan, &spec, &outcome.output.configuration, Some(&about)) {
+            outcome = translate(&ProxyState { why_unavailable: Some(why), ..state });
         }
     }
+    let Outcome { mut output, set_statuses, policy_ancestors, .. } = outcome;
     let mut acts = routes.statuses(output.route_parents);
+    acts.extend(sets.patches(|set| &set.metadata, set_statuses.into_iter()));
+    acts.extend(policies.statuses(policy_ancestors));
     let differs = |field: &str| {
         let (new, old) = (&output.status[field], &gateway.status[field]);
         new != old && !(old.is_null() && *new == json!([]))
     };
-    if ["addresses", "conditions", "listeners"].into_iter().any(differs) {
+    if ["addresses", "attachedListenerSets", "conditions", "listeners"].into_iter().any(differs) {
+        // Only an explicit null removes it.
+        output.status["attachedListenerSets"] = output.status["attachedListenerSets"].clone();
         acts.push(status_patch(resource, &gateway.metadata, &output.status));
     }
     if !acts.is_empty() {
@@ -337,7 +484,8 @@ fn serve(
     plan
 }
 
-fn spec(proxy: &Proxy<'_>, resource: &Resource, gateway: &Gateway, output: &Output) -> Spec {
+fn spec(proxy: &Proxy<'_>, resource: &Resource, gateway: &Gateway, outcome: &Outcome) -> Spec {
+    let Outcome { output, udp_ports, .. } = outcome;
     let Metadata { name, uid, .. } = &gateway.metadata;
     let mut labels = gateway.infrastructure().labels.clone();
     if name.len() <= LABEL_BYTES_MAX {
@@ -351,6 +499,7 @@ fn spec(proxy: &Proxy<'_>, resource: &Resource, gateway: &Gateway, output: &Outp
         labels,
         annotations: gateway.infrastructure().annotations.clone(),
         ports: output.ports.clone(),
+        udp_ports: udp_ports.clone(),
         addresses: output.addresses.clone(),
         critical: false,
     }

@@ -170,6 +170,7 @@ fn reconcile_proxy(context: &Context<'_>, proxy: &Proxy<'_>, classes: &Classes) 
         labels: Strings::new(),
         annotations: Strings::new(),
         ports: BTreeSet::from([HTTP_PORT, HTTPS_PORT]),
+        udp_ports: BTreeSet::new(),
         addresses: Vec::new(),
         critical: true,
     };

@@ -1,8 +1,9 @@
-//! The HTTP proxy that serves a route [`Table`].
+//! The proxy that serves a route [`Table`].
 //!
 //! A request passes `listener`, `connection`, `request` (checks and routing), `forward` and `endpoint` (the pool); its
 //! response returns through `body`. `compile` turns a table into `routes`, which are swapped as a whole, so a request
-//! sees one table and no change closes a connection. The limits are in docs/reference/ingress-proxy.md.
+//! sees one table and no change closes a connection. Other protocols than HTTP pass `tunnel` or `udp`. The limits are
+//! in docs/reference/ingress-proxy.md.
 
 mod access_log;
 mod admin;
@@ -19,17 +20,20 @@ mod headers;
 mod hosts;
 mod listener;
 mod metrics;
+mod mirror;
 mod origin;
-mod passthrough;
 mod path;
 mod request;
 mod routes;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod tunnel;
+mod udp;
+mod verification;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io::{self, Write},
     net::IpAddr,
     pin::pin,
@@ -67,6 +71,8 @@ pub struct Options {
     pub access_log: Option<Box<dyn Write + Send>>,
     /// The most client connections. Further clients wait in the kernel's queue.
     pub connections_max: usize,
+    /// The most UDP sessions. The ports have equal shares, and each ends its least active sessions to make room.
+    pub udp_sessions_max: usize,
     /// How long a client may take for the TLS handshake or a request's head, and how long it may stay idle.
     pub header_timeout: Duration,
     /// How long the proxy goes on accepting after it is told to stop, while the nodes learn of that.
@@ -86,6 +92,7 @@ impl Default for Options {
             admin_port: ADMIN_PORT,
             access_log: None,
             connections_max: 10_000,
+            udp_sessions_max: 8192,
             header_timeout: Duration::from_secs(30),
             shutdown_delay: Duration::from_secs(5),
             drain_timeout: Duration::from_secs(25),
@@ -108,8 +115,9 @@ pub struct Proxy {
 #[derive(Default)]
 struct State {
     compiler: compile::Compiler,
-    /// The open ports. Dropping a guard closes the port, and its connections once they are idle.
-    ports: BTreeMap<u16, DropGuard>,
+    /// The open ports, by number and whether they are for UDP. Dropping a guard closes the port, and its connections
+    /// once they are idle.
+    ports: BTreeMap<(u16, bool), DropGuard>,
     is_closed: bool,
 }
 
@@ -121,6 +129,9 @@ struct Shared {
     metrics: metrics::Metrics,
     log: Option<access_log::AccessLog>,
     connections: Arc<Semaphore>,
+    /// What the copies for mirrors may still take.
+    mirrors: mirror::Room,
+    udp_sessions_max: usize,
     /// The tasks that a shutdown waits for.
     tasks: TaskTracker,
     has_table: AtomicBool,
@@ -147,6 +158,8 @@ impl Proxy {
             metrics: metrics::Metrics::default(),
             log: options.access_log.map(access_log::AccessLog::start).transpose()?,
             connections: Arc::new(Semaphore::new(options.connections_max.min(Semaphore::MAX_PERMITS))),
+            mirrors: mirror::Room::default(),
+            udp_sessions_max: options.udp_sessions_max,
             tasks: TaskTracker::new(),
             has_table: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
@@ -169,17 +182,21 @@ impl Proxy {
     /// Serves this table from now on. Running requests finish as they began. Needs a Tokio runtime.
     pub fn apply(&self, table: &Table, certificates: &Certificates) {
         let (mut state, shared) = (self.state.lock(), &self.shared);
-        shared.tls.update(certificates);
+        let routes = state.compiler.update(table, &shared.metrics);
+        shared.tls.update(certificates, routes.is_some());
         shared.passwords.update(certificates);
-        if let Some(routes) = state.compiler.update(table, &shared.metrics) {
+        if let Some(routes) = routes {
             shared.routes.store(Arc::new(routes));
         }
         if state.is_closed {
             return;
         }
-        state.ports.retain(|port, _| table.listeners.iter().any(|listener| listener.port == *port));
-        for port in table.listeners.iter().map(|listener| listener.port) {
-            state.ports.entry(port).or_insert_with(|| listener::open(shared, port));
+        let routes = shared.routes.load();
+        let wanted: BTreeSet<(u16, bool)> = routes.0.iter().map(|it| (it.port, it.is_udp())).collect();
+        state.ports.retain(|port, _| wanted.contains(port));
+        for (port, is_udp) in wanted {
+            let open = if is_udp { udp::open } else { listener::open };
+            state.ports.entry((port, is_udp)).or_insert_with(|| open(shared, port));
         }
         shared.metrics.table_updates.inc();
         shared.has_table.store(true, Ordering::Relaxed);

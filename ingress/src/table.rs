@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) mod extension;
 pub(crate) mod guard;
 
 /// The port of a proxy's `/readyz`, `/healthz` and `/metrics`. No listener may use it.
@@ -22,14 +23,14 @@ pub const REGEX_SIZE_MAX: usize = 256 << 10;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Table {
-    /// At most one for each port.
+    /// At most one for each TCP port, and after them at most one for each UDP port.
     pub listeners: Vec<Listener>,
     /// The endpoints that take new requests, by `NAMESPACE/SERVICE:PORT`.
     pub endpoints: BTreeMap<String, Vec<SocketAddr>>,
 }
 
 /// The certificates of one proxy, by the `NAMESPACE/NAME` of their Secret. It also holds the users of basic
-/// authentication, under keys that begin with `users:`.
+/// authentication, under keys that begin with `users:`, and CA certificates, under keys that begin with `ca:`.
 pub type Certificates = BTreeMap<String, Certificate>;
 
 /// A certificate chain and its private key.
@@ -47,13 +48,13 @@ impl fmt::Debug for Certificate {
     }
 }
 
-/// One TCP port.
+/// One port.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Listener {
     /// The port that the proxy binds, which is also the one that clients connect to.
     pub port: u16,
-    /// Whether it serves HTTPS.
+    /// Whether its connections begin with a TLS handshake.
     pub tls: bool,
     /// The most specific host that matches the client's SNI wins; among equals, the first. If there is none, or its
     /// certificate has not arrived, the proxy presents a self-signed one.
@@ -227,10 +228,10 @@ pub struct Timeouts {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Backend {
-    /// Above 0.
+    /// Above 0, except for a mirror.
     pub weight: u32,
     /// A key of [`Table::endpoints`]; without endpoints there, the response is 503. `None` is an invalid reference,
-    /// whose share gets 500.
+    /// whose share gets 500. In JSON, it is such a key with further settings, such as TLS.
     pub service: Option<String>,
     /// What the endpoints speak.
     pub protocol: Protocol,
@@ -311,6 +312,7 @@ impl HeaderChanges {
 pub struct Cors {
     /// Each is `*`, an origin, or an origin with a wildcard for one or more labels, as `https://*.example.com`. A
     /// request's origin that matches is echoed, except that `*` is sent as `*` and never with credentials.
+    /// `*://*` matches every origin but `null`.
     pub origins: Vec<String>,
     /// `Access-Control-Allow-Methods`.
     pub methods: String,

@@ -31,6 +31,10 @@ pub trait Cluster {
     fn endpoint_slices(&self, namespace: &str, service: &str) -> Vec<Bytes>;
     /// A Secret.
     fn secret(&self, namespace: &str, name: &str) -> Option<Bytes>;
+    /// A ConfigMap. Only Gateway API refers to them.
+    fn config_map(&self, _namespace: &str, _name: &str) -> Option<Bytes> {
+        None
+    }
     /// The labels of a namespace.
     fn namespace_labels(&self, name: &str) -> BTreeMap<String, String>;
 }
@@ -74,7 +78,7 @@ impl Metadata {
 /// An object that another one refers to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reference {
-    /// `Service`, `Secret` or `Gateway`.
+    /// `Service`, `Secret`, `ConfigMap`, `Gateway` or `ListenerSet`.
     pub kind: &'static str,
     /// Its namespace.
     pub namespace: String,

@@ -29,7 +29,9 @@ pub(crate) struct Spec {
     pub(crate) owners: Vec<Value>,
     pub(crate) labels: Strings,
     pub(crate) annotations: Strings,
+    /// For TCP.
     pub(crate) ports: BTreeSet<u16>,
+    pub(crate) udp_ports: BTreeSet<u16>,
     pub(crate) addresses: Vec<IpAddr>,
     /// Whether it is a component of the cluster, and not of a tenant.
     pub(crate) critical: bool,
@@ -74,9 +76,9 @@ impl Spec {
 
     /// The policy `Local` keeps the client's address, for source ranges and `X-Forwarded-For`.
     pub(super) fn service(&self) -> (Resource, Value) {
-        let port =
-            |port: &u16| json!({"name": format!("port-{port}"), "port": port, "targetPort": port, "protocol": "TCP"});
-        let ports: Vec<Value> = self.ports.iter().map(port).collect();
+        let port = |prefix: &str, protocol: &str, port: &u16| json!({"name": format!("{prefix}-{port}"), "port": port, "targetPort": port, "protocol": protocol});
+        let tcp = self.ports.iter().map(|number| port("port", "TCP", number));
+        let ports: Vec<Value> = tcp.chain(self.udp_ports.iter().map(|number| port("udp", "UDP", number))).collect();
         let spec = json!({
             "type": "LoadBalancer", "externalTrafficPolicy": "Local", "ipFamilyPolicy": "PreferDualStack",
             "selector": {PROXY_LABEL: &*self.key.name}, "ports": ports,

@@ -207,7 +207,8 @@ impl Proxy<'_> {
         // A merge patch replaces the list of ports, whose node ports must not change.
         for port in patch.pointer_mut("/spec/ports").and_then(Value::as_array_mut).into_iter().flatten() {
             let mut old = present["spec"]["ports"].as_array().into_iter().flatten();
-            if let Some(node_port) = old.find(|old| old["port"] == port["port"]).and_then(|old| old.get("nodePort")) {
+            let same = old.find(|old| old["port"] == port["port"] && old["protocol"] == port["protocol"]);
+            if let Some(node_port) = same.and_then(|old| old.get("nodePort")) {
                 port["nodePort"] = node_port.clone();
             }
         }

@@ -10,7 +10,7 @@ use client::{Key, Resource};
 use crate::framework::Occurrence;
 use crate::framework::caches::Caches;
 use crate::framework::caches::references::term;
-use crate::framework::caches::resources::{ENDPOINT_SLICES, NAMESPACES, SECRETS, SERVICES};
+use crate::framework::caches::resources::{CONFIG_MAPS, ENDPOINT_SLICES, NAMESPACES, SECRETS, SERVICES};
 
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 
@@ -69,6 +69,10 @@ impl Cluster for CachedCluster<'_> {
 
     fn secret(&self, namespace: &str, name: &str) -> Option<Bytes> {
         self.json(&SECRETS, namespace, name)
+    }
+
+    fn config_map(&self, namespace: &str, name: &str) -> Option<Bytes> {
+        self.json(&CONFIG_MAPS, namespace, name)
     }
 
     fn namespace_labels(&self, name: &str) -> BTreeMap<String, String> {

@@ -34,6 +34,8 @@ const DENIED: Refusal = Refusal(StatusCode::FORBIDDEN, "the authenticator denies
 const NO_VERDICT: Refusal = Refusal(StatusCode::INTERNAL_SERVER_ERROR, "the authenticator does not respond");
 const BAD_VERDICT: Refusal =
     Refusal(StatusCode::INTERNAL_SERVER_ERROR, "the authenticator's status is none of 2xx, 401 and 403");
+/// The status tells the client to try a new connection, whose handshake asks for the certificate.
+const UNCERTIFIED: Refusal = Refusal(StatusCode::MISDIRECTED_REQUEST, "the connection has no valid client certificate");
 const MISDIRECTED: Refusal = Refusal(StatusCode::MISDIRECTED_REQUEST, "the host needs a TLS connection of its own");
 
 /// [`guard::External`], parsed.
@@ -85,7 +87,9 @@ pub(super) async fn check(
                 request.headers.remove(AUTHORIZATION);
             }
             Guard::External(external) => external.check(asked, request, exchange, additions).await?,
-            Guard::Passthrough => return Err(MISDIRECTED),
+            Guard::Passthrough | Guard::Stream { .. } => return Err(MISDIRECTED),
+            Guard::ClientCertificate if exchange.client.is_certified() => {}
+            Guard::ClientCertificate => return Err(UNCERTIFIED),
         }
     }
     Ok(())
@@ -117,7 +121,7 @@ impl External {
         let variables = Variables { scheme, host: &host, authority, method, target: &target };
         let question = self.question(asked, request, exchange, &variables)?;
         let (shared, service, protocol) = (&*exchange.client.shared, &*self.service, self.how.protocol);
-        let delivery = Delivery { shared, connect_timeout: CONNECT_TIMEOUT, service, protocol };
+        let delivery = Delivery { shared, connect_timeout: CONNECT_TIMEOUT, service, protocol, tls: None };
         let result = timeout(RESPONSE_TIMEOUT, delivery.run(question, &mut None)).await;
         let (response, _lease) = result.ok().and_then(Result::ok).ok_or(NO_VERDICT)?;
         let (verdict, body) = response.into_parts();

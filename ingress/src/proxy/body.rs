@@ -21,9 +21,11 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use super::{
     endpoint::Lease,
     exchange::{Exchange, Refusal},
+    headers,
+    mirror::{CopyReader, CopyWriter},
 };
 
-type Polled = Poll<Option<io::Result<Frame<Bytes>>>>;
+pub(super) type Polled = Poll<Option<io::Result<Frame<Bytes>>>>;
 
 pub(super) const TOO_LARGE: Refusal = Refusal(StatusCode::PAYLOAD_TOO_LARGE, "the body exceeds the route's limit");
 const BROKEN: Refusal = Refusal(StatusCode::BAD_REQUEST, "the body is malformed or incomplete");
@@ -37,24 +39,32 @@ pub(super) struct Upload {
     fault: Option<Refusal>,
 }
 
-/// A request's body on its way to an endpoint. The default is none.
+/// A request's body on its way to an endpoint.
 #[derive(Default)]
-pub(super) struct RequestBody {
-    body: Option<(Incoming, Arc<Mutex<Upload>>)>,
-    bytes_left: u64,
+pub(super) enum RequestBody {
+    #[default]
+    Empty,
+    Client {
+        body: Incoming,
+        upload: Arc<Mutex<Upload>>,
+        bytes_left: u64,
+        copies: Vec<CopyWriter>,
+    },
+    /// For a mirror.
+    Copy(CopyReader),
 }
 
 impl RequestBody {
     pub(super) fn new(body: Incoming, bytes_max: u64) -> Self {
         if body.is_end_stream() {
-            return Self::default();
+            return Self::Empty;
         }
         let upload = Upload { advanced: Instant::now(), waits_for_client: false, fault: None };
-        Self { body: Some((body, Arc::new(Mutex::new(upload)))), bytes_left: bytes_max }
+        Self::Client { body, upload: Arc::new(Mutex::new(upload)), bytes_left: bytes_max, copies: Vec::new() }
     }
 
     pub(super) fn upload(&self) -> Option<Arc<Mutex<Upload>>> {
-        self.body.as_ref().map(|(_, upload)| Arc::clone(upload))
+        if let Self::Client { upload, .. } = self { Some(Arc::clone(upload)) } else { None }
     }
 }
 
@@ -63,31 +73,53 @@ impl Body for RequestBody {
     type Error = io::Error;
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled {
-        let this = self.get_mut();
-        let Some((body, upload)) = &mut this.body else { return Poll::Ready(None) };
-        let polled = Pin::new(body).poll_frame(context);
+        let (body, upload, bytes_left, copies) = match self.get_mut() {
+            Self::Empty => return Poll::Ready(None),
+            Self::Copy(copy) => return copy.poll(context),
+            Self::Client { body, upload, bytes_left, copies } => (body, upload, bytes_left, copies),
+        };
+        let polled = Pin::new(&mut *body).poll_frame(context);
         let mut upload = upload.lock();
         upload.waits_for_client = polled.is_pending();
-        let Some(frame) = ready!(polled) else { return Poll::Ready(None) };
+        let Some(frame) = ready!(polled) else {
+            copies.drain(..).for_each(CopyWriter::finish);
+            return Poll::Ready(None);
+        };
         upload.advanced = Instant::now();
-        let frame = frame.map_err(|_| BROKEN).and_then(|frame| {
-            this.bytes_left = this.bytes_left.checked_sub(length(&frame)).ok_or(TOO_LARGE)?;
+        let frame = frame.map_err(|_| BROKEN).and_then(|mut frame| {
+            *bytes_left = bytes_left.checked_sub(length(&frame)).ok_or(TOO_LARGE)?;
+            if let Some(trailers) = frame.trailers_mut() {
+                headers::clean_trailers(trailers);
+            }
             Ok(frame)
         });
+        copies.retain(|copy| frame.as_ref().is_ok_and(|frame| copy.write(frame)));
+        // hyper does not ask for more after the last frame.
+        if body.is_end_stream() || frame.as_ref().is_ok_and(Frame::is_trailers) {
+            copies.drain(..).for_each(CopyWriter::finish);
+        }
         upload.fault = frame.as_ref().err().copied();
         Poll::Ready(Some(frame.map_err(|refusal| io::Error::other(refusal.1))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.as_ref().is_none_or(|(body, _)| body.is_end_stream())
+        match self {
+            Self::Empty => true,
+            Self::Client { body, .. } => body.is_end_stream(),
+            Self::Copy(_) => false,
+        }
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.as_ref().map_or(SizeHint::with_exact(0), |(body, _)| body.size_hint())
+        match self {
+            Self::Empty => SizeHint::with_exact(0),
+            Self::Client { body, .. } => body.size_hint(),
+            Self::Copy(copy) => copy.bytes_left.map(SizeHint::with_exact).unwrap_or_default(),
+        }
     }
 }
 
-fn length(frame: &Frame<Bytes>) -> u64 {
+pub(super) fn length(frame: &Frame<Bytes>) -> u64 {
     frame.data_ref().map_or(0, |data| data.len() as u64)
 }
 

@@ -13,13 +13,18 @@ use super::{
     headers::{self, Changes},
     hosts::HostMap,
     metrics::{Metrics, Source},
+    mirror::Mirror,
     path,
     routes::{
         Action, Backend, Backends, Forward, Guard, Handling, Listener, Match, PathChange, PathMatch, Redirect, Routes,
         Rule, ValueMatch, VirtualHost,
     },
 };
-use crate::table::{self, REGEX_SIZE_MAX, Table, guard};
+use crate::table::{
+    self, REGEX_SIZE_MAX, Table,
+    extension::{Port, Upstream},
+    guard,
+};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -98,7 +103,7 @@ impl Compiler {
         self.regexes.begin();
         self.services.begin();
         self.sources.begin();
-        let routes = Routes(listeners.iter().map(|listener| self.listener(listener)).collect());
+        let routes = Routes(listeners.iter().filter_map(|listener| self.listener(listener)).collect());
         self.guards = HashMap::new();
         self.regexes.end();
         self.services.end();
@@ -108,20 +113,17 @@ impl Compiler {
         routes
     }
 
-    fn listener(&mut self, listener: &table::Listener) -> Listener {
+    /// A port whose settings are unknown stays closed.
+    fn listener(&mut self, listener: &table::Listener) -> Option<Listener> {
+        let warn = |error| tracing::warn!(port = listener.port, %error, "a port's settings are unknown");
+        let settings = Port::of(listener).map_err(warn).ok()?;
         let certificates = listener.certificates.iter().map(|name| (&name.host, name.certificate.clone()));
         let hosts = listener.hosts.iter().map(|host| {
             let rules = host.rules.iter().filter_map(|rule| self.rule(rule)).collect();
             (&host.host, VirtualHost { rules, fall_through: host.fall_through })
         });
-        let hosts: Vec<_> = hosts.collect();
-        Listener {
-            has_tunnels: hosts.iter().any(|(_, host)| host.tunnel().is_some()),
-            port: listener.port,
-            tls: listener.tls,
-            certificates: HostMap::new(certificates),
-            hosts: HostMap::new(hosts.into_iter()),
-        }
+        let (certificates, hosts) = (HostMap::new(certificates), HostMap::new(hosts));
+        Some(Listener { port: listener.port, tls: listener.tls, certificates, hosts, settings })
     }
 
     /// The controller sends only valid rules. Should one be invalid all the same, the others still serve.
@@ -202,25 +204,37 @@ impl Compiler {
                 Guard::External(Box::new(External::new(how, service)?))
             }
             guard::Guard::Passthrough => Guard::Passthrough,
+            guard::Guard::Stream { terminates } => Guard::Stream { terminates },
+            guard::Guard::ClientCertificate => Guard::ClientCertificate,
         });
         self.guards.insert(text.to_owned(), Arc::clone(&guard));
         Ok(guard)
     }
 
     fn forward(&mut self, forward: &table::Forward, matched: &PathMatch) -> Result<Forward, String> {
-        let mut backends = Vec::with_capacity(forward.backends.len());
+        let (mut backends, mut mirrors) = (Vec::with_capacity(forward.backends.len()), Vec::new());
         for backend in &forward.backends {
-            backends.push(Backend {
+            let upstream = backend.service.as_deref().map(Upstream::decode).transpose();
+            let upstream = upstream.map_err(|error| format!("unknown settings of a backend: {error}"))?;
+            let service = upstream.as_ref().map(|upstream| self.services.get(&upstream.service, Service::default));
+            let Upstream { tls, mirror, .. } = upstream.unwrap_or_default();
+            let backend = Backend {
                 weight: backend.weight,
-                service: backend.service.as_ref().map(|name| self.services.get(name, Service::default)),
+                service,
                 protocol: backend.protocol,
+                tls,
                 request_headers: Changes::new(&backend.request_headers)?,
                 response_headers: Changes::new(&backend.response_headers)?,
-            });
+            };
+            match mirror {
+                Some(share) => mirrors.push(Mirror::new(backend, share)),
+                None => backends.push(backend),
+            }
         }
         let limit = |millis: u64| (millis > 0).then_some(Duration::from_millis(millis));
         Ok(Forward {
             backends: Backends::new(backends),
+            mirrors,
             host: forward.host.as_deref().map(headers::parse_value).transpose()?,
             path: self.path_change(forward.path.as_ref(), matched)?,
             request_headers: Changes::new(&forward.request_headers)?,

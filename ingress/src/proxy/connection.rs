@@ -19,21 +19,25 @@ use hyper::{
 };
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf},
     net::TcpStream,
     sync::OwnedSemaphorePermit,
     time::timeout,
 };
-use tokio_rustls::{TlsAcceptor, server::StartHandshake};
+use tokio_rustls::server::StartHandshake;
 use tokio_util::sync::CancellationToken;
 
 use super::{
     Shared, Stream,
     origin::{self, Origin},
-    passthrough::{self, Tunnel},
-    request, tls,
+    request,
+    routes::Guard,
+    tls::{self, Trust},
+    tunnel::{self, Tunnel},
 };
+use crate::table::extension::Transport;
 
 /// The request line and all headers.
 const HEAD_BYTES_MAX: u16 = 32 << 10;
@@ -53,6 +57,12 @@ pub(super) struct Client {
     pub(super) origin: Origin,
     /// The listener's port.
     pub(super) port: u16,
+    /// In lower case. Empty if the client sent none.
+    pub(super) server_name: String,
+    /// The client's own, the leaf first.
+    certificates: Vec<CertificateDer<'static>>,
+    /// What they were last found valid for.
+    trust: Mutex<Trust>,
     begun: AtomicU64,
     ended: AtomicU64,
     /// The parts of response bodies that were offered to the connection, and those that it has room for.
@@ -70,6 +80,9 @@ impl Client {
             shared,
             origin,
             port,
+            server_name: String::new(),
+            certificates: Vec::new(),
+            trust: Mutex::default(),
             begun: AtomicU64::new(0),
             ended: AtomicU64::new(0),
             offered: AtomicU64::new(0),
@@ -77,6 +90,18 @@ impl Client {
             head: Mutex::default(),
             _permit: permit,
         }
+    }
+
+    /// Whether the client has a certificate that its port accepts now. The CAs may have changed since the handshake.
+    pub(super) fn is_certified(&self) -> bool {
+        let offer = self.shared.routes.load().listener(self.port).map(|it| it.offer(&self.server_name, true));
+        let server = offer.filter(|offer| offer.clients.is_some()).and_then(|it| self.shared.tls.server(&it).ok());
+        let (Some(server), Some((leaf, others))) = (server, self.certificates.split_first()) else { return false };
+        let mut trust = self.trust.lock();
+        if *trust != server.trust && server.verifier.verify_client_cert(leaf, others, UnixTime::now()).is_ok() {
+            *trust = server.trust;
+        }
+        *trust == server.trust
     }
 
     pub(super) fn begin_request(&self) {
@@ -137,13 +162,12 @@ enum Opened {
 /// Serves the connection to its end. After `closing`, that is the end of its running requests.
 pub(super) async fn serve(
     Accepted { stream, peer, permit }: Accepted,
-    acceptor: Option<TlsAcceptor>,
     shared: Arc<Shared>,
     closing: CancellationToken,
 ) {
     let (limit, port) = (shared.header_timeout, peer.port);
     let mut client = Client::new(shared, peer, port, permit);
-    let opened = closing.run_until_cancelled(Box::pin(timeout(limit, handshake(stream, acceptor, &mut client)))).await;
+    let opened = closing.run_until_cancelled(Box::pin(timeout(limit, handshake(stream, &mut client)))).await;
     let client = Arc::new(client);
     let result = match opened {
         Some(Ok(Ok(Opened::Http2(stream)))) => Box::pin(serve_http2(stream, &client, &closing)).await,
@@ -159,34 +183,59 @@ pub(super) async fn serve(
     }
 }
 
-async fn handshake(mut stream: TcpStream, acceptor: Option<TlsAcceptor>, client: &mut Client) -> io::Result<Opened> {
+async fn handshake(mut stream: TcpStream, client: &mut Client) -> io::Result<Opened> {
     if origin::is_in(&client.shared.proxy_protocol_from, client.origin.address)
         && let Some((address, port)) = origin::read_proxy_header(&mut stream).await?
     {
         client.origin = Origin::new(address, port, client.origin.is_tls);
     }
-    let Some(acceptor) = acceptor else {
-        let mut first = [0; 4];
-        stream.peek(&mut first).await?;
-        let stream = Stream::Left(stream);
-        return Ok(if first == *b"PRI " { Opened::Http2(stream) } else { Opened::Http1(stream) });
+    if client.origin.is_tls {
+        return handshake_tls(stream, client).await;
+    }
+    let routes = client.shared.routes.load_full();
+    if let Some(listener) = routes.listener(client.port).filter(|it| it.settings.transport == Transport::Tcp) {
+        let rule = listener.tunnel("").ok_or(io::ErrorKind::NotFound)?;
+        return Ok(Opened::Tunnel(Box::new(Tunnel { stream: Stream::Left(stream), hello: Vec::new(), rule })));
+    }
+    drop(routes);
+    let mut first = [0; 4];
+    stream.peek(&mut first).await?;
+    let stream = Stream::Left(stream);
+    Ok(if first == *b"PRI " { Opened::Http2(stream) } else { Opened::Http1(stream) })
+}
+
+async fn handshake_tls(mut stream: TcpStream, client: &mut Client) -> io::Result<Opened> {
+    let (accepted, hello) = tunnel::read_hello(&mut stream).await?;
+    let name = accepted.client_hello().server_name().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
+    let (rule, offer) = {
+        let routes = client.shared.routes.load();
+        let listener = routes.listener(client.port).ok_or(io::ErrorKind::NotFound)?;
+        let rule = listener.tunnel(&name);
+        let offer = listener.offer(&name, rule.is_none());
+        (rule, offer)
     };
-    let routes = &client.shared.routes;
-    let has_tunnels = routes.load().listener(client.port).is_some_and(|listener| listener.has_tunnels);
-    let stream = if has_tunnels {
-        let (accepted, hello) = passthrough::read_hello(&mut stream).await?;
-        let name = accepted.client_hello().server_name().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
-        let rule = routes.load().listener(client.port).and_then(|listener| listener.tunnel(&name));
-        if let Some(rule) = rule {
-            return Ok(Opened::Tunnel(Box::new(Tunnel { stream, hello, name, rule })));
+    client.server_name = name;
+    let rule = match rule {
+        Some(rule) if !matches!(rule.stream_guard(), Some(Guard::Stream { terminates: true })) => {
+            return Ok(Opened::Tunnel(Box::new(Tunnel { stream: Stream::Left(stream), hello, rule })));
         }
-        StartHandshake::from_parts(accepted, stream).into_stream(Arc::clone(acceptor.config())).await?
-    } else {
-        acceptor.accept(stream).await?
+        other => other,
     };
-    let is_http2 = stream.get_ref().1.alpn_protocol() == Some(tls::H2);
+    let server = client.shared.tls.server(&offer).map_err(io::Error::other)?;
+    let stream = StartHandshake::from_parts(accepted, stream).into_stream(Arc::clone(&server.config)).await?;
+    let (_, session) = stream.get_ref();
+    client.certificates = session.peer_certificates().unwrap_or_default().to_vec();
+    // A resumed session's certificate may have expired since.
+    if session.handshake_kind() != Some(rustls::HandshakeKind::Resumed) {
+        *client.trust.get_mut() = server.trust;
+    }
+    let is_http2 = session.alpn_protocol() == Some(tls::H2);
     let stream = Stream::Right(Box::new(stream.into()));
-    Ok(if is_http2 { Opened::Http2(stream) } else { Opened::Http1(stream) })
+    Ok(match rule {
+        Some(rule) => Opened::Tunnel(Box::new(Tunnel { stream, hello: Vec::new(), rule })),
+        None if is_http2 => Opened::Http2(stream),
+        None => Opened::Http1(stream),
+    })
 }
 
 async fn serve_http1(stream: Stream, client: &Arc<Client>, closing: &CancellationToken) -> io::Result<()> {
@@ -256,7 +305,7 @@ async fn serve_http2(stream: Stream, client: &Arc<Client>, closing: &Cancellatio
 }
 
 /// Returns once `state` has had the same value for a whole period.
-async fn lasts(period: Duration, state: impl Fn() -> Option<u64>) {
+pub(super) async fn lasts(period: Duration, state: impl Fn() -> Option<u64>) {
     loop {
         let before = state();
         tokio::time::sleep(period).await;

@@ -61,8 +61,10 @@ impl Cors {
         headers.push((ACCESS_CONTROL_EXPOSE_HEADERS, self.expose.clone()));
         if is_preflight(request) {
             // With credentials, browsers take `*` for a name and not for a wildcard.
-            let allowed = |value: &HeaderValue, asked: HeaderName| {
-                request.headers.get(asked).filter(|_| self.credentials && value == "*").unwrap_or(value).clone()
+            let allowed = |value: &HeaderValue, asked: HeaderName| match request.headers.get(asked) {
+                _ if !self.credentials || value != "*" => value.clone(),
+                Some(asked) => asked.clone(),
+                None => HeaderValue::from_static(""),
             };
             headers.push((ACCESS_CONTROL_ALLOW_METHODS, allowed(&self.methods, ACCESS_CONTROL_REQUEST_METHOD)));
             headers.push((ACCESS_CONTROL_ALLOW_HEADERS, allowed(&self.headers, ACCESS_CONTROL_REQUEST_HEADERS)));
@@ -86,6 +88,9 @@ impl Grant {
 
 /// Whether an origin is the pattern's, whose `*` stands for one or more labels. `*` alone is not handled here.
 fn is_match(pattern: &str, origin: &str) -> bool {
+    if pattern == "*://*" {
+        return origin.contains("://");
+    }
     let Some((before, after)) = pattern.split_once('*') else { return pattern == origin };
     let labels = origin.strip_prefix(before).and_then(|rest| rest.strip_suffix(after)).unwrap_or_default();
     !before.is_empty()

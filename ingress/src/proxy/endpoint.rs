@@ -25,13 +25,13 @@ use tokio::{
     net::TcpStream,
     time::{Instant, timeout},
 };
-use tokio_rustls::TlsConnector;
 
 use super::{
     Stream,
     body::RequestBody,
     connection::{BUFFER_BYTES_MAX, STREAM_WINDOW},
     listener,
+    tls::Trust,
 };
 use crate::table::Protocol;
 
@@ -52,7 +52,13 @@ const STREAMS_MAX: u16 = 100;
 pub(super) struct Service {
     endpoints: ArcSwap<Vec<Arc<Endpoint>>>,
     turn: AtomicUsize,
+    /// Each mirrored request on its way to the Service holds one count.
+    pub(super) mirrored: Arc<()>,
 }
+
+/// What a connection speaks, and what its endpoint was verified against. Only requests for the same may share it.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct Kind(pub(super) Protocol, pub(super) Option<Trust>);
 
 impl Service {
     pub(super) fn set(&self, endpoints: Vec<Arc<Endpoint>>) {
@@ -60,6 +66,10 @@ impl Service {
         if !self.endpoints.load().iter().map(address).eq(endpoints.iter().map(address)) {
             self.endpoints.store(Arc::new(endpoints));
         }
+    }
+
+    pub(super) fn has(&self, address: SocketAddr) -> bool {
+        self.endpoints.load().iter().any(|endpoint| endpoint.address == address)
     }
 
     /// The next in turn, except those that have `failed`. An avoided one only if there is no other.
@@ -99,7 +109,7 @@ struct State {
 }
 
 struct Pooled {
-    protocol: Protocol,
+    kind: Kind,
     sender: Sender,
     used: Instant,
 }
@@ -176,8 +186,8 @@ impl Endpoint {
     }
 
     /// A connection from the pool.
-    pub(super) fn reuse(self: &Arc<Self>, protocol: Protocol, can_retry: bool) -> Option<Lease> {
-        let fits = |pooled: &Pooled| pooled.protocol == protocol && pooled.sender.streams() < usize::from(STREAMS_MAX);
+    pub(super) fn reuse(self: &Arc<Self>, kind: Kind, can_retry: bool) -> Option<Lease> {
+        let fits = |pooled: &Pooled| pooled.kind == kind && pooled.sender.streams() < usize::from(STREAMS_MAX);
         let mut state = self.state.lock();
         loop {
             let index = state.pool.iter().rposition(fits)?;
@@ -186,52 +196,42 @@ impl Endpoint {
                 state.pool.remove(index);
             } else if let Some(sender) = pooled.sender.share() {
                 pooled.used = Instant::now();
-                return Some(self.lease(protocol, sender));
+                return Some(self.lease(kind, sender));
             } else {
                 let pooled = state.pool.remove(index);
                 let is_fresh = can_retry || pooled.used.elapsed() < IDLE_MAX_WITHOUT_RETRY;
-                return is_fresh.then(|| self.lease(protocol, pooled.sender));
+                return is_fresh.then(|| self.lease(kind, pooled.sender));
             }
         }
     }
 
-    fn lease(self: &Arc<Self>, protocol: Protocol, sender: Sender) -> Lease {
-        Lease { endpoint: Arc::clone(self), protocol, sender: Some(sender) }
+    fn lease(self: &Arc<Self>, kind: Kind, sender: Sender) -> Lease {
+        Lease { endpoint: Arc::clone(self), kind, sender: Some(sender) }
     }
 
-    fn put(&self, protocol: Protocol, sender: Sender) {
+    fn put(&self, kind: Kind, sender: Sender) {
         let mut state = self.state.lock();
         if state.pool.len() >= POOL_MAX {
             state.pool.remove(0);
         }
-        state.pool.push(Pooled { protocol, sender, used: Instant::now() });
+        state.pool.push(Pooled { kind, sender, used: Instant::now() });
     }
 
     pub(super) async fn connect(&self) -> io::Result<TcpStream> {
         listener::socket(self.address.ip())?.connect(self.address).await
     }
 
-    /// Begins TLS and HTTP on a new connection. Its task ends when the pool and all requests have let go of it.
-    pub(super) async fn handshake(
-        self: &Arc<Self>,
-        stream: TcpStream,
-        protocol: Protocol,
-        tls: Option<&TlsConnector>,
-    ) -> io::Result<Lease> {
-        self.heard();
-        let stream = match tls {
-            Some(tls) => Stream::Right(Box::new(tls.connect(self.address.ip().into(), stream).await?.into())),
-            None => Stream::Left(stream),
-        };
-        let sender = match protocol {
+    /// Begins HTTP on a new connection. Its task ends when the pool and all requests have let go of it.
+    pub(super) async fn handshake(self: &Arc<Self>, stream: Stream, kind: Kind) -> io::Result<Lease> {
+        let sender = match kind.0 {
             Protocol::Http1 | Protocol::Http1Tls => begin_http1(stream).await,
             Protocol::Http2 | Protocol::Http2Tls => begin_http2(stream).await,
         };
         let sender = sender.map_err(io::Error::other)?;
         if let Some(shared) = sender.share() {
-            self.put(protocol, shared);
+            self.put(kind, shared);
         }
-        Ok(self.lease(protocol, sender))
+        Ok(self.lease(kind, sender))
     }
 }
 
@@ -260,7 +260,7 @@ async fn begin_http2(stream: Stream) -> hyper::Result<Sender> {
 /// The use of a connection for one request. Dropping it returns the connection to the pool, if it can serve another.
 pub(super) struct Lease {
     endpoint: Arc<Endpoint>,
-    protocol: Protocol,
+    kind: Kind,
     sender: Option<Sender>,
 }
 
@@ -286,14 +286,14 @@ impl Drop for Lease {
     fn drop(&mut self) {
         let Some(Sender::Http1(mut sender)) = self.sender.take() else { return };
         if sender.is_ready() {
-            self.endpoint.put(self.protocol, Sender::Http1(sender));
+            self.endpoint.put(self.kind, Sender::Http1(sender));
         } else if !sender.is_closed()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            let (endpoint, protocol) = (Arc::clone(&self.endpoint), self.protocol);
+            let (endpoint, kind) = (Arc::clone(&self.endpoint), self.kind);
             runtime.spawn(async move {
                 if sender.ready().await.is_ok() {
-                    endpoint.put(protocol, Sender::Http1(sender));
+                    endpoint.put(kind, Sender::Http1(sender));
                 }
             });
         }

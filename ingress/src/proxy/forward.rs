@@ -15,14 +15,15 @@ use hyper::{
 use tokio::{net::TcpStream, time::timeout};
 
 use super::{
-    Shared,
+    Shared, Stream,
     body::{Content, Download, RequestBody, TOO_LARGE, Timeouts},
-    endpoint::{Endpoint, Lease, QUICK_CONNECT, SILENCE, Service},
+    endpoint::{Endpoint, Kind, Lease, QUICK_CONNECT, SILENCE, Service},
     exchange::{Exchange, Refusal},
-    headers,
+    headers, mirror,
     origin::Origin,
     request::{Asked, BAD_HOST, BAD_PATH},
     routes::{self, Backend, Forward},
+    tls::Connector,
 };
 use crate::table::Protocol;
 
@@ -35,7 +36,9 @@ pub(super) const INVALID_BACKEND: Refusal =
 const NO_ENDPOINTS: Refusal = Refusal(StatusCode::SERVICE_UNAVAILABLE, "the backend has no ready endpoints");
 const CONNECT_FAILED: Refusal = Refusal(StatusCode::BAD_GATEWAY, "cannot connect to the backend");
 const CONNECT_TIMED_OUT: Refusal = Refusal(StatusCode::GATEWAY_TIMEOUT, "cannot connect to the backend in time");
-const HANDSHAKE_FAILED: Refusal = Refusal(StatusCode::BAD_GATEWAY, "the handshake with the backend failed");
+const NO_CERTIFICATES: Refusal =
+    Refusal(StatusCode::SERVICE_UNAVAILABLE, "the certificates for the backend are missing");
+pub(super) const HANDSHAKE_FAILED: Refusal = Refusal(StatusCode::BAD_GATEWAY, "the handshake with the backend failed");
 const NO_RESPONSE: Refusal = Refusal(StatusCode::BAD_GATEWAY, "the backend sent no valid response");
 
 pub(super) async fn forward(
@@ -49,19 +52,23 @@ pub(super) async fn forward(
         return Err(TOO_LARGE);
     }
     let backend = how.backends.choose().ok_or(INVALID_BACKEND)?;
-    let service = backend.service.as_deref().ok_or(INVALID_BACKEND)?;
+    let shared = &exchange.client.shared;
+    let delivery = Delivery::to(shared, how, backend)?;
     let upgrade = head.extensions.remove::<OnUpgrade>().filter(|_| asked.upgrade.is_some());
-    let body = RequestBody::new(body, how.body_bytes_max);
-    prepare(&mut head, &body, how, backend, asked, &exchange.origin)?;
+    let mut body = RequestBody::new(body, how.body_bytes_max);
+    let target = prepare(&mut head, how, &asked, &exchange.origin)?;
+    if asked.upgrade.is_none() {
+        mirror::send_copies(shared, how, &head, &target, &mut body);
+    }
+    backend.request_headers.apply(&mut head.headers);
+    if let Some(protocol) = asked.upgrade.filter(|_| matches!(backend.protocol, Protocol::Http1 | Protocol::Http1Tls)) {
+        headers::set_upgrade(&mut head.headers, protocol);
+    }
+    set_framing(&mut head, backend.protocol, &body);
+    address(&mut head, backend.protocol, target)?;
 
     let deadline = how.request_timeout.and_then(|limit| exchange.began.checked_add(limit));
     let timeouts = Timeouts { idle: how.idle_timeout, deadline, upload: body.upload() };
-    let delivery = Delivery {
-        shared: &exchange.client.shared,
-        connect_timeout: how.connect_timeout,
-        service,
-        protocol: backend.protocol,
-    };
     let result = tokio::select! {
         biased;
         result = delivery.run(Request::from_parts(head, body), &mut exchange.endpoint) => result,
@@ -70,6 +77,10 @@ pub(super) async fn forward(
     let (response, lease) = result.map_err(|refusal| timeouts.upload_fault().unwrap_or(refusal))?;
 
     let (mut head, body) = response.into_parts();
+    // hyper decodes only `chunked`, and the header that names any other encoding is not passed on.
+    if !headers::is_chunked_or_plain(&head.headers) {
+        return Err(NO_RESPONSE);
+    }
     head.version = Version::HTTP_11;
     let switched = (head.status == StatusCode::SWITCHING_PROTOCOLS).then(|| head.headers.remove(UPGRADE));
     headers::clean_response(&mut head.headers);
@@ -85,15 +96,8 @@ pub(super) async fn forward(
     Ok(Response::from_parts(head, content))
 }
 
-/// Turns the client's head into the backend's.
-fn prepare(
-    head: &mut Parts,
-    body: &RequestBody,
-    how: &Forward,
-    backend: &Backend,
-    asked: Asked,
-    client: &Origin,
-) -> Result<(), Refusal> {
+/// Changes the client's head as the rule asks, whichever backend gets it. Returns the path and the query.
+fn prepare(head: &mut Parts, how: &Forward, asked: &Asked, client: &Origin) -> Result<PathAndQuery, Refusal> {
     let path = asked.path(head, how.path.is_some());
     let target = match head.uri.path_and_query() {
         Some(same) if how.path.is_none() && path == head.uri.path() && head.uri.authority().is_none() => same.clone(),
@@ -102,22 +106,19 @@ fn prepare(
             PathAndQuery::try_from(target).map_err(|_| BAD_PATH)?
         }
     };
-    headers::set_forwarded(&mut head.headers, client, asked.authority);
+    headers::set_forwarded(&mut head.headers, client, asked.authority.clone());
     if let Some(host) = &how.host {
         head.headers.insert(HOST, host.clone());
     }
     how.request_headers.apply(&mut head.headers);
-    backend.request_headers.apply(&mut head.headers);
-    if matches!(backend.protocol, Protocol::Http1 | Protocol::Http1Tls) {
-        if let Some(protocol) = asked.upgrade {
-            headers::set_upgrade(&mut head.headers, protocol);
-        }
-        // Without it, hyper would drop the body of a GET.
-        if body.size_hint().exact().is_none() {
-            head.headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
-        }
+    Ok(target)
+}
+
+/// Without it, hyper would drop the body of a GET.
+pub(super) fn set_framing(head: &mut Parts, protocol: Protocol, body: &RequestBody) {
+    if matches!(protocol, Protocol::Http1 | Protocol::Http1Tls) && body.size_hint().exact().is_none() {
+        head.headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
     }
-    address(head, backend.protocol, target)
 }
 
 /// Puts the target and the `Host` header where the protocol has them.
@@ -140,9 +141,22 @@ pub(super) struct Delivery<'a> {
     pub(super) connect_timeout: Duration,
     pub(super) service: &'a Service,
     pub(super) protocol: Protocol,
+    /// If the endpoints are verified.
+    pub(super) tls: Option<Arc<Connector>>,
 }
 
-impl Delivery<'_> {
+impl<'a> Delivery<'a> {
+    pub(super) fn to(shared: &'a Shared, how: &Forward, backend: &'a Backend) -> Result<Self, Refusal> {
+        let (service, protocol) = (backend.service.as_deref().ok_or(INVALID_BACKEND)?, backend.protocol);
+        let tls = backend.tls.as_ref().map(|tls| shared.tls.verifying(tls, protocol)).transpose();
+        let tls = tls.map_err(|_| NO_CERTIFICATES)?;
+        Ok(Self { shared, connect_timeout: how.connect_timeout, service, protocol, tls })
+    }
+
+    fn kind(&self) -> Kind {
+        Kind(self.protocol, self.tls.as_ref().map(|tls| tls.trust))
+    }
+
     /// Any request moves on while nothing of it was sent. After that only an idempotent one without a body does, once.
     pub(super) async fn run(
         &self,
@@ -155,7 +169,7 @@ impl Delivery<'_> {
             let Some(endpoint) = self.service.choose(&failed) else { break };
             *last = Some(endpoint.address);
             let pooled = if attempt == 1 {
-                endpoint.reuse(self.protocol, can_repeat)
+                endpoint.reuse(self.kind(), can_repeat)
             } else {
                 // The pool may hold more connections with the same fault.
                 self.shared.metrics.retries.inc();
@@ -234,13 +248,29 @@ impl Delivery<'_> {
         failed: &mut Vec<SocketAddr>,
     ) -> Result<Lease, Refusal> {
         let stream = self.open(endpoint, can_move, failed).await?;
-        let tls = self.shared.tls.connector(self.protocol);
-        let refusal = match timeout(self.connect_timeout, endpoint.handshake(stream, self.protocol, tls)).await {
-            Ok(Ok(lease)) => return Ok(lease),
-            Ok(Err(_)) => HANDSHAKE_FAILED,
-            Err(_) => CONNECT_TIMED_OUT,
+        endpoint.heard();
+        let handshake = async {
+            let stream = match (&self.tls, self.shared.tls.connector(self.protocol)) {
+                (Some(tls), _) => tls.connect(stream).await?,
+                (None, Some(tls)) => {
+                    Stream::Right(Box::new(tls.connect(endpoint.address.ip().into(), stream).await?.into()))
+                }
+                (None, None) => Stream::Left(stream),
+            };
+            endpoint.handshake(stream, self.kind()).await
         };
-        endpoint.avoid();
+        let (refusal, is_at_fault) = match timeout(self.connect_timeout, handshake).await {
+            Ok(Ok(lease)) => return Ok(lease),
+            Ok(Err(error)) => {
+                tracing::debug!(endpoint = %endpoint.address, %error, "a handshake failed");
+                // Other routes may verify the same endpoint against other names.
+                (HANDSHAKE_FAILED, self.tls.is_none())
+            }
+            Err(_) => (CONNECT_TIMED_OUT, true),
+        };
+        if is_at_fault {
+            endpoint.avoid();
+        }
         failed.push(endpoint.address);
         Err(refusal)
     }

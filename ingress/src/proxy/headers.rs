@@ -2,7 +2,7 @@
 
 use http::{
     HeaderMap, HeaderName, HeaderValue,
-    header::{CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, TE, TRANSFER_ENCODING, UPGRADE},
+    header::{CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, HOST, MAX_FORWARDS, TE, TRANSFER_ENCODING, UPGRADE},
 };
 
 use super::origin::Origin;
@@ -130,6 +130,26 @@ pub(super) fn clean_request(headers: &mut HeaderMap) {
             headers.insert(COOKIE, joined);
         }
     }
+}
+
+/// Removes what a request could not have in its head, and what only a head may have.
+pub(super) fn clean_trailers(trailers: &mut HeaderMap) {
+    remove(trailers, |name| is_of_one_hop(name) || is_reserved(name) || [CONTENT_LENGTH, HOST].contains(name));
+}
+
+/// Whether a message has no other transfer encoding than `chunked`.
+pub(super) fn is_chunked_or_plain(headers: &HeaderMap) -> bool {
+    let mut encodings = headers.get_all(TRANSFER_ENCODING).iter();
+    encodings.next().is_none_or(|first| first.as_bytes().eq_ignore_ascii_case(b"chunked")) && encodings.next().is_none()
+}
+
+/// Counts this proxy in `Max-Forwards`. Returns whether the request may go on.
+pub(super) fn count_hop(headers: &mut HeaderMap) -> bool {
+    let hops = headers.get(MAX_FORWARDS).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+    if let Some(left) = hops.and_then(|hops| hops.checked_sub(1)) {
+        headers.insert(MAX_FORWARDS, left.into());
+    }
+    hops != Some(0)
 }
 
 pub(super) fn clean_response(headers: &mut HeaderMap) {

@@ -11,7 +11,7 @@ use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{Shared, connection, origin::Origin, tls};
+use super::{Shared, connection, origin::Origin};
 
 const BACKLOG: u32 = 4096;
 const BIND_RETRY: Duration = Duration::from_secs(1);
@@ -68,33 +68,31 @@ pub(super) async fn accept(socket: &TcpListener) -> (TcpStream, SocketAddr) {
 /// Serves a port until the result is dropped. The port is open at the return, unless it is taken.
 pub(super) fn open(shared: &Arc<Shared>, port: u16) -> DropGuard {
     let closing = CancellationToken::new();
-    let serving = serve(bind(shared.address, port), Arc::clone(shared), port, closing.clone());
+    let (address, first) = (shared.address, bind(shared.address, port));
+    let (owner, token) = (Arc::clone(shared), closing.clone());
+    let serving = async move { serve(bound(first, port, move || bind(address, port)).await, owner, port, token).await };
     shared.tasks.spawn(closing.clone().run_until_cancelled_owned(serving));
     closing.drop_guard()
 }
 
-async fn serve(mut bound: io::Result<TcpListener>, shared: Arc<Shared>, port: u16, closing: CancellationToken) {
-    let socket = loop {
-        match bound {
-            Ok(socket) => break socket,
+/// The socket of the first attempt that succeeds.
+pub(super) async fn bound<T>(mut attempt: io::Result<T>, port: u16, again: impl Fn() -> io::Result<T>) -> T {
+    loop {
+        match attempt {
+            Ok(socket) => return socket,
             Err(error) => tracing::warn!(port, %error, "cannot listen"),
         }
         tokio::time::sleep(BIND_RETRY).await;
-        bound = bind(shared.address, port);
-    };
-    let acceptor = match tls::acceptor(&shared, port) {
-        Ok(acceptor) => acceptor,
-        Err(error) => {
-            tracing::error!(port, %error, "cannot set up TLS");
-            return;
-        }
-    };
+        attempt = again();
+    }
+}
+
+async fn serve(socket: TcpListener, shared: Arc<Shared>, port: u16, closing: CancellationToken) {
     loop {
         let (stream, peer) = accept(&socket).await;
         let Ok(permit) = Arc::clone(&shared.connections).acquire_owned().await else { return };
         let Some(is_tls) = shared.routes.load().listener(port).map(|listener| listener.tls) else { continue };
-        let (peer, acceptor) = (Origin::new(peer.ip(), port, is_tls), is_tls.then(|| acceptor.clone()));
-        let accepted = connection::Accepted { stream, peer, permit };
-        shared.tasks.spawn(connection::serve(accepted, acceptor, Arc::clone(&shared), closing.child_token()));
+        let accepted = connection::Accepted { stream, peer: Origin::new(peer.ip(), port, is_tls), permit };
+        shared.tasks.spawn(connection::serve(accepted, Arc::clone(&shared), closing.child_token()));
     }
 }

@@ -24,6 +24,9 @@ pub(super) struct Metrics {
     pub(super) unrouted: Arc<Source>,
     pub(super) connections: Gauge,
     pub(super) connection_errors: Counter,
+    pub(super) udp_sessions: Gauge,
+    pub(super) dropped_datagrams: Counter,
+    pub(super) mirror_failures: Counter,
     pub(super) retries: Counter,
     pub(super) table_updates: Counter,
     pub(super) dropped_log_lines: Counter,
@@ -63,8 +66,11 @@ impl Metrics {
     pub(super) fn text(&self) -> Result<String, fmt::Error> {
         let mut registry = Registry::with_prefix("kontiki_ingress");
         registry.register("connections", "Open client connections", self.connections.clone());
+        registry.register("udp_sessions", "Open UDP sessions", self.udp_sessions.clone());
         for (name, help, counter) in [
             ("connection_errors", "Client connections that failed or sent no valid request", &self.connection_errors),
+            ("dropped_datagrams", "Clients' datagrams that were not passed on", &self.dropped_datagrams),
+            ("mirror_failures", "Copies of requests that were not sent or got no response", &self.mirror_failures),
             ("retries", "Further attempts to reach an endpoint", &self.retries),
             ("table_updates", "Route tables that were applied", &self.table_updates),
             ("dropped_log_lines", "Lines of the access log that were not written", &self.dropped_log_lines),

@@ -7,8 +7,9 @@ use std::{
 
 use http::{
     HeaderValue, Method, Request, Response, StatusCode, Version,
-    header::{CONNECTION, CONTENT_TYPE, HOST, LOCATION, TRANSFER_ENCODING},
+    header::{ALLOW, CONNECTION, CONTENT_TYPE, HOST, LOCATION, TRANSFER_ENCODING},
     request::Parts,
+    uri::Scheme,
 };
 use hyper::body::Incoming;
 
@@ -31,6 +32,11 @@ const AMBIGUOUS_LENGTH: Refusal =
     Refusal(StatusCode::BAD_REQUEST, "the request has both Content-Length and Transfer-Encoding");
 const UNKNOWN_ENCODING: Refusal = Refusal(StatusCode::NOT_IMPLEMENTED, "the only transfer encoding is chunked");
 const NO_TUNNELS: Refusal = Refusal(StatusCode::METHOD_NOT_ALLOWED, "this is not a forward proxy");
+const NO_TRACE: Refusal = Refusal(StatusCode::METHOD_NOT_ALLOWED, "the proxy does not respond to TRACE itself");
+/// The response to `OPTIONS *`.
+const ABOUT_THE_PROXY: Refusal = Refusal(StatusCode::OK, "this is a reverse proxy");
+const WRONG_SCHEME: Refusal = Refusal(StatusCode::MISDIRECTED_REQUEST, "the connection is not for the URL's scheme");
+const WRONG_LISTENER: Refusal = Refusal(StatusCode::MISDIRECTED_REQUEST, "the connection was made for another host");
 const NO_ROUTE: Refusal = Refusal(StatusCode::NOT_FOUND, "no route matches the request");
 pub(super) const FORBIDDEN: Refusal = Refusal(StatusCode::FORBIDDEN, "the route is closed to this address");
 const INVALID_ROUTE: Refusal = Refusal(StatusCode::INTERNAL_SERVER_ERROR, "the route is invalid");
@@ -71,7 +77,9 @@ pub(super) async fn respond(
     };
     exchange.status = response.status().as_u16();
     // While the proxy stops, clients move to another one between two requests.
-    let closes = is_malformed || exchange.client.shared.is_stopping.load(Ordering::Relaxed);
+    let closes = is_malformed
+        || response.status() == StatusCode::MISDIRECTED_REQUEST && exchange.error.is_some()
+        || exchange.client.shared.is_stopping.load(Ordering::Relaxed);
     if closes && is_http1 && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
@@ -91,9 +99,20 @@ fn route(request: &mut Parts, exchange: &Exchange) -> Result<(Arc<Rule>, Asked),
     request.headers.insert(HOST, authority.clone());
 
     let host = authority.to_str().ok().and_then(hosts::name).ok_or(BAD_HOST)?;
+    if request.method == Method::OPTIONS && request.uri.path() == "*" {
+        return Err(ABOUT_THE_PROXY);
+    }
+    // Front proxies that end TLS send `https` over HTTP/2 without it.
+    let fits = |scheme: &Scheme| *scheme == Scheme::HTTP || (*scheme == Scheme::HTTPS && origin.is_tls);
+    if request.version < Version::HTTP_2 && !request.uri.scheme().is_none_or(fits) {
+        return Err(WRONG_SCHEME);
+    }
     let path = path::normalize(request.uri.path()).ok_or(BAD_PATH)?;
     let routes = client.shared.routes.load();
     let listener = routes.listener(client.port).filter(|it| it.tls == client.origin.is_tls).ok_or(NO_ROUTE)?;
+    if listener.is_misdirected(&client.server_name, &host) {
+        return Err(WRONG_LISTENER);
+    }
     let rule_for = |path: &str| routes.rule(listener, origin.is_tls, &host, path, request);
     let mut rule = rule_for(&path);
     for lenient in path::lenient_readings(request.uri.path(), &path) {
@@ -124,18 +143,19 @@ fn has_guards_of(rule: &Rule, other: &Rule) -> bool {
 
 /// Every body is framed again for the backend. Still, a request that two servers could read differently is refused.
 fn check_framing(request: &Parts, client: &Client) -> Result<(), Refusal> {
-    let mut encodings = request.headers.get_all(TRANSFER_ENCODING).iter();
-    match (encodings.next(), encodings.next()) {
-        (None, _) => Ok(()),
-        _ if client.sent_content_length() => Err(AMBIGUOUS_LENGTH),
-        (Some(only), None) if only.as_bytes().eq_ignore_ascii_case(b"chunked") => Ok(()),
-        _ => Err(UNKNOWN_ENCODING),
+    if request.headers.contains_key(TRANSFER_ENCODING) && client.sent_content_length() {
+        Err(AMBIGUOUS_LENGTH)
+    } else if headers::is_chunked_or_plain(&request.headers) {
+        Ok(())
+    } else {
+        Err(UNKNOWN_ENCODING)
     }
 }
 
 fn authority(request: &Parts) -> Result<HeaderValue, Refusal> {
     let mut hosts = request.headers.get_all(HOST).iter();
     match (request.uri.authority(), hosts.next(), hosts.next()) {
+        (_, None, _) if request.version == Version::HTTP_11 => Err(BAD_HOST),
         (Some(authority), _, None) => HeaderValue::from_str(authority.as_str()).map_err(|_| BAD_HOST),
         (None, Some(host), None) => Ok(host.clone()),
         (None, None, _) if request.version == Version::HTTP_10 => Ok(HeaderValue::from_static("")),
@@ -164,9 +184,13 @@ async fn follow(
     } else {
         Box::pin(authentication::check(&handling.guards, &asked, &mut request, exchange, &mut additions)).await
     };
+    let is_last_hop =
+        matches!(request.method, Method::OPTIONS | Method::TRACE) && !headers::count_hop(&mut request.headers);
     let result = match admitted.map(|()| &handling.action) {
         Err(refusal) => Err(refusal),
         _ if is_preflight => Ok(empty(StatusCode::NO_CONTENT)),
+        Ok(Action::Forward(_)) if is_last_hop && request.method == Method::TRACE => Err(NO_TRACE),
+        Ok(Action::Forward(_)) if is_last_hop => Ok(empty(StatusCode::NO_CONTENT)),
         Ok(Action::Forward(how)) => forward::forward(how, asked, request, body, exchange).await,
         Ok(Action::Redirect(how)) => redirect(how, &asked, &request, &exchange.origin),
         Ok(Action::Respond(status)) if status.as_u16() < 400 => Ok(empty(*status)),
@@ -212,5 +236,8 @@ fn refuse(Refusal(status, reason): Refusal, exchange: &mut Exchange) -> Response
     let text = (!exchange.is_head).then(|| format!("{status}: {reason}\n").into());
     let mut response = empty(status).map(|_| Content::Text(text));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    if status == StatusCode::METHOD_NOT_ALLOWED {
+        response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS"));
+    }
     response
 }

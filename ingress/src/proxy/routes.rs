@@ -16,9 +16,12 @@ use regex::Regex;
 
 use super::{
     authentication::External, cors::Cors, endpoint::Service, headers::Changes, hosts::HostMap, metrics::Source,
-    origin::is_in, path,
+    mirror::Mirror, origin::is_in, path, tls::Offer,
 };
-use crate::table::Protocol;
+use crate::table::{
+    Protocol,
+    extension::{BackendTls, Port, Transport},
+};
 
 #[derive(Default)]
 pub(super) struct Routes(pub(super) Vec<Listener>);
@@ -29,8 +32,7 @@ pub(super) struct Listener {
     /// The names of certificates.
     pub(super) certificates: HostMap<String>,
     pub(super) hosts: HostMap<VirtualHost>,
-    /// Whether a host has TLS passthrough.
-    pub(super) has_tunnels: bool,
+    pub(super) settings: Port,
 }
 
 pub(super) struct VirtualHost {
@@ -78,6 +80,8 @@ pub(super) enum Guard {
     Basic { challenge: HeaderValue, users: String },
     External(Box<External>),
     Passthrough,
+    Stream { terminates: bool },
+    ClientCertificate,
 }
 
 pub(super) enum Action {
@@ -88,6 +92,7 @@ pub(super) enum Action {
 
 pub(super) struct Forward {
     pub(super) backends: Backends,
+    pub(super) mirrors: Vec<Mirror>,
     pub(super) host: Option<HeaderValue>,
     pub(super) path: Option<PathChange>,
     pub(super) request_headers: Changes,
@@ -107,6 +112,7 @@ pub(super) struct Backend {
     pub(super) weight: u32,
     pub(super) service: Option<Arc<Service>>,
     pub(super) protocol: Protocol,
+    pub(super) tls: Option<BackendTls>,
     pub(super) request_headers: Changes,
     pub(super) response_headers: Changes,
 }
@@ -128,8 +134,9 @@ pub(super) enum PathChange {
 }
 
 impl Routes {
+    /// The listener of a TCP port.
     pub(super) fn listener(&self, port: u16) -> Option<&Listener> {
-        self.0.iter().find(|listener| listener.port == port)
+        self.0.iter().find(|listener| listener.port == port && !listener.is_udp())
     }
 
     /// The rule for a request that came to `listener`. If a front proxy changed the scheme, the redirect to HTTPS
@@ -157,16 +164,28 @@ impl Routes {
     }
 }
 
-impl VirtualHost {
-    pub(super) fn tunnel(&self) -> Option<&Arc<Rule>> {
-        self.rules.first().filter(|rule| matches!(rule.guards(), [only] if matches!(**only, Guard::Passthrough)))
-    }
-}
-
 impl Listener {
+    pub(super) fn is_udp(&self) -> bool {
+        self.settings.transport == Transport::Udp
+    }
+
     /// The rule that takes the connections for a server name. A wildcard's never takes those of a more specific host.
     pub(super) fn tunnel(&self, name: &str) -> Option<Arc<Rule>> {
-        self.hosts.matching(name).next()?.tunnel().cloned()
+        self.hosts.matching(name).next()?.rules.first().filter(|rule| rule.stream_guard().is_some()).cloned()
+    }
+
+    pub(super) fn offer(&self, server_name: &str, is_http: bool) -> Offer {
+        let certificate = self.certificates.matching(server_name).next().cloned();
+        Offer { certificate, is_http, clients: self.settings.clients.clone().filter(|_| is_http) }
+    }
+
+    /// Whether a request is for another listener of the Gateway than its connection.
+    pub(super) fn is_misdirected(&self, server_name: &str, host: &str) -> bool {
+        let owner = |name| self.hosts.matching(name).find(|host| !host.fall_through).map(std::ptr::from_ref);
+        self.settings.detects_misdirection
+            && !server_name.is_empty()
+            && server_name != host
+            && owner(host).is_some_and(|own| owner(server_name) != Some(own))
     }
 
     fn rule(&self, host: &str, path: &str, request: &Parts) -> Option<Arc<Rule>> {
@@ -183,6 +202,12 @@ impl Listener {
 impl Rule {
     pub(super) fn guards(&self) -> &[Arc<Guard>] {
         self.handling.as_ref().map_or(&[], |handling| &handling.guards)
+    }
+
+    /// The guard that makes it take connections instead of requests.
+    pub(super) fn stream_guard(&self) -> Option<&Guard> {
+        let [only] = self.guards() else { return None };
+        matches!(**only, Guard::Passthrough | Guard::Stream { .. }).then_some(only)
     }
 
     /// The port that it sends clients to, if all it does is redirect them to HTTPS.
@@ -249,6 +274,10 @@ impl Backends {
         let total_weight = all.iter().map(|backend| u64::from(backend.weight)).sum();
         // A random start, or frequent changes of the table would favour the first backend.
         Self { all, total_weight, turn: AtomicU64::new(RandomState::new().hash_one(0)) }
+    }
+
+    pub(super) fn services(&self) -> impl Iterator<Item = &Service> {
+        self.all.iter().filter_map(|backend| backend.service.as_deref())
     }
 
     /// Steps of the golden ratio keep the shares close to the weights, even over a few requests.

@@ -21,6 +21,13 @@ pub(crate) enum Guard {
     External(External),
     /// TLS for the host goes to the backend unopened. Only as the first rule of a host.
     Passthrough,
+    /// The rule takes whole connections or UDP sessions, and no requests. Only as the first rule of a host.
+    Stream {
+        /// Whether the proxy ends the client's TLS.
+        terminates: bool,
+    },
+    /// The client must have a certificate that the port's CAs have signed.
+    ClientCertificate,
 }
 
 /// A Service that is asked about each request.

@@ -8,6 +8,7 @@ use http::{HeaderName, HeaderValue};
 use ipnet::IpNet;
 use parking_lot::Mutex;
 use ring::digest::{Context, SHA256};
+use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 
 use crate::table::{Certificate, REGEX_SIZE_MAX};
 
@@ -66,6 +67,17 @@ pub(super) fn certificate(certificate: &Certificate) -> Verdict {
             client::tls::Error::Tls(cause) => format!("tls.crt and tls.key are not a usable pair: {cause}"),
             _ => "tls.crt or tls.key is not in PEM format, or the key is encrypted".to_owned(),
         })
+    })
+}
+
+pub(super) fn authorities(bundle: &str) -> Verdict {
+    remembered(&["CA", "", bundle], &|| {
+        let mut roots = rustls::RootCertStore::empty();
+        for certificate in CertificateDer::pem_slice_iter(bundle.as_bytes()) {
+            let added = certificate.ok().and_then(|certificate| roots.add(certificate).ok());
+            added.ok_or("has a malformed certificate in ca.crt")?;
+        }
+        if roots.is_empty() { Err("has no PEM certificate in the key ca.crt".to_owned()) } else { Ok(()) }
     })
 }
 

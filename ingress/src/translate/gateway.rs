@@ -1,4 +1,4 @@
-//! Translates one Gateway and the routes that name it to the table of its proxy, and to their statuses.
+//! Translates one Gateway, its ListenerSets and their routes to the table of its proxy, and to their statuses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -6,22 +6,31 @@ use std::net::IpAddr;
 use serde_json::{Value, json};
 
 use self::conditions::{Condition, Fault};
-use self::listeners::Listener;
+pub use self::features::supported_features;
+use self::listeners::{Listener, Owner, Protocol};
 use self::matches::Rank;
-pub use self::objects::{BackendTlsPolicy, Gateway, GatewayClass, Infrastructure, ReferenceGrant, Route};
+pub use self::objects::{Gateway, GatewayClass, Infrastructure, ListenerSet, ReferenceGrant, Route};
+pub use self::policies::BackendTlsPolicy;
+use self::policies::Policies;
 use self::rules::Rules;
 use super::budget::{self, Budget};
 use super::checks::quoted;
 use super::resolver::Resolver;
 use super::{Cluster, Configuration, Reference};
-use crate::table::{self, Host, Rule, ServerName, VirtualHost};
+use crate::table::extension::{Port, Transport};
+use crate::table::guard::Guard;
+use crate::table::{self, Action, Host, Rule, ServerName, VirtualHost};
 
 mod conditions;
+mod features;
 mod filters;
+mod listener_sets;
 mod listeners;
 mod matches;
 mod objects;
+mod policies;
 mod rules;
+mod status;
 
 /// The API group.
 pub const GROUP: &str = "gateway.networking.k8s.io";
@@ -34,13 +43,13 @@ pub struct Input<'a> {
     pub gateway: &'a Gateway,
     /// Its class.
     pub class: &'a GatewayClass,
-    /// The routes whose spec or status names it.
+    /// The routes whose spec or status names it, or one of its ListenerSets.
     pub routes: &'a [Route],
     /// All ReferenceGrants.
     pub grants: &'a [ReferenceGrant],
     /// All BackendTLSPolicies.
     pub policies: &'a [BackendTlsPolicy],
-    /// Services, Secrets and namespaces.
+    /// Services, Secrets, ConfigMaps and namespaces.
     pub cluster: &'a dyn Cluster,
     /// The state of its proxy.
     pub proxy: &'a ProxyState,
@@ -64,21 +73,35 @@ pub struct ProxyState {
 pub struct Output {
     /// What the proxy serves.
     pub configuration: Configuration,
-    /// The ports of its Service. Without any, the Gateway needs no proxy.
+    /// The TCP ports of its Service. Without ports, the Gateway needs no proxy.
     pub ports: BTreeSet<u16>,
     /// The addresses that the Gateway asks for.
     pub addresses: Vec<IpAddr>,
-    /// The Gateway's `addresses`, `conditions` and `listeners`.
+    /// The Gateway's `addresses`, `conditions`, `listeners` and, if there are any, `attachedListenerSets`.
     pub status: Value,
     /// For each route of the input, its new `status.parents` if that changes.
     pub route_parents: Vec<Option<Vec<Value>>>,
+}
+
+/// The result of [`translate_with`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Outcome {
+    /// What [`translate`] returns.
+    pub output: Output,
+    /// The UDP ports of the proxy's Service.
+    pub udp_ports: BTreeSet<u16>,
+    /// For each ListenerSet, its new status if that changes.
+    pub set_statuses: Vec<Option<Value>>,
+    /// For each policy of the input, its new `status.ancestors` if that changes.
+    pub policy_ancestors: Vec<Option<Vec<Value>>>,
 }
 
 /// What references are resolved against.
 struct Scope<'a> {
     resolver: Resolver<'a>,
     grants: &'a [ReferenceGrant],
-    policies: &'a [BackendTlsPolicy],
+    policies: Policies<'a>,
 }
 
 impl Scope<'_> {
@@ -97,45 +120,74 @@ impl Scope<'_> {
 
 struct Builder<'a> {
     input: &'a Input<'a>,
+    sets: &'a [ListenerSet],
     scope: Scope<'a>,
     budget: &'a mut Budget,
+    /// In their order of precedence.
     listeners: Vec<Listener<'a>>,
     rejected: Option<Fault>,
     /// By the index of the listener, with the oldest route first.
     hosts: BTreeMap<(usize, Host), Vec<(Rank, Rule)>>,
 }
 
-/// Translates a Gateway of a built-in class.
+/// Translates a Gateway of a built-in class that has no ListenerSets.
 pub fn translate(input: &Input<'_>) -> Output {
-    budget::fit(|budget| translate_within(input, budget), |output| &output.configuration)
+    translate_with(input, &[]).output
 }
 
-fn translate_within(input: &Input<'_>, budget: &mut Budget) -> Output {
-    let mut scope = Scope { resolver: Resolver::new(input.cluster), grants: input.grants, policies: input.policies };
-    let listeners = listeners::validate(input.gateway, &mut scope);
-    // The listeners' certificates do not count toward the share of a route's namespace.
+/// Translates a Gateway of a built-in class, and the ListenerSets that name it.
+pub fn translate_with(input: &Input<'_>, sets: &[ListenerSet]) -> Outcome {
+    budget::fit(|budget| translate_within(input, sets, budget), |outcome| &outcome.output.configuration)
+}
+
+fn translate_within(input: &Input<'_>, sets: &[ListenerSet], budget: &mut Budget) -> Outcome {
+    let Input { gateway, cluster, grants, now, .. } = *input;
+    let mut scope = Scope { resolver: Resolver::new(cluster), grants, policies: Policies::new(input.policies) };
+    let owner = Owner { kind: "Gateway", metadata: &gateway.metadata };
+    let identity = gateway.spec.tls.backend.client_certificate_ref.as_ref();
+    scope.policies.identity =
+        identity.map(|to| listeners::secret(owner, to, "InvalidClientCertificateRef", &mut scope)).transpose();
+    let new = |spec| Listener::new(gateway, owner, spec, &mut scope);
+    let mut listeners: Vec<_> = gateway.spec.listeners.iter().map(new).collect();
+    listeners::find_conflicts(&mut listeners, &[]);
+    // The Gateway's own certificates do not count toward the share of a namespace.
     scope.resolver.take_bytes();
-    let addresses = addresses(input.gateway);
-    let rejected = rejection(input).or_else(|| addresses.as_ref().err().cloned());
-    let mut builder = Builder { input, scope, budget, listeners, rejected, hosts: BTreeMap::new() };
+    let (mut addresses, unsupported) = addresses(gateway).map_or_else(|why| (Vec::new(), Some(why)), |it| (it, None));
+    let rejected = rejection(input).or(unsupported);
+    let mut builder = Builder { input, sets, scope, budget, listeners, rejected, hosts: BTreeMap::new() };
+    builder.add_listener_sets();
+
+    let of_sets = sets.iter().map(|set| Reference::new("ListenerSet", &set.metadata.namespace, &set.metadata.name));
+    let own = Reference::new("Gateway", &gateway.metadata.namespace, &gateway.metadata.name);
+    let parents: BTreeSet<Reference> = of_sets.chain([own]).collect();
     let mut by_age: Vec<(usize, &Route)> = input.routes.iter().enumerate().collect();
     by_age.sort_by(|(_, one), (_, other)| one.metadata.seniority().cmp(&other.metadata.seniority()));
     let mut route_parents = vec![None; input.routes.len()];
-    let (namespace, name) = (&input.gateway.metadata.namespace, &input.gateway.metadata.name);
     for (index, route) in by_age {
-        route_parents[index] = with_entries(route, namespace, name, builder.attach(route), input.now);
+        route_parents[index] = with_entries(route, &parents, builder.attach(route, &parents), now);
     }
-    let ports =
-        builder.listeners.iter().filter(|_| builder.rejected.is_none()).filter_map(|listener| listener.port).collect();
-    let status = builder.status();
+
+    let claimed = builder.listeners.iter().filter(|_| builder.rejected.is_none()).filter_map(|listener| listener.port);
+    let of_kind =
+        |wanted: bool| claimed.clone().filter(|(_, is_udp)| *is_udp == wanted).map(|(port, _)| port).collect();
+    let (ports, udp_ports) = (of_kind(false), of_kind(true));
+    let unusable = drop_surplus(&mut addresses);
+    let (status, set_statuses) = builder.statuses(unusable);
     let served = builder.served();
-    let configuration = builder.scope.resolver.finish(served);
-    Output { configuration, ports, addresses: addresses.unwrap_or_default(), status, route_parents }
+    let Scope { mut resolver, policies, .. } = builder.scope;
+    let policy_ancestors = policies.ancestors(&gateway.metadata, &mut resolver, now);
+    let output = Output { configuration: resolver.finish(served), ports, addresses, status, route_parents };
+    Outcome { output, udp_ports, set_statuses, policy_ancestors }
 }
 
 /// The new `status.parents` of a route, without this controller's entries for a Gateway that it no longer serves.
 pub fn detached(route: &Route, namespace: &str, name: &str) -> Option<Vec<Value>> {
-    with_entries(route, namespace, name, Vec::new(), "")
+    detached_from(route, Reference::new("Gateway", namespace, name))
+}
+
+/// The same for a Gateway or a ListenerSet.
+pub fn detached_from(route: &Route, parent: Reference) -> Option<Vec<Value>> {
+    with_entries(route, &BTreeSet::from([parent]), Vec::new(), "")
 }
 
 /// The `conditions` of a built-in class.
@@ -163,10 +215,8 @@ fn rejection(input: &Input<'_>) -> Option<Fault> {
     let unsupported = |field: &str| Some(Fault::new("Invalid", format!("{field} is not supported: remove it")));
     if !spec.infrastructure.parameters_ref.is_null() {
         Some(Fault::new("InvalidParameters", "a Gateway takes no parameters: remove infrastructure.parametersRef"))
-    } else if !spec.tls.is_empty() {
-        unsupported("spec.tls (client certificates)")
-    } else if spec.allowed_listeners["namespaces"]["from"].as_str().is_some_and(|from| from != "None") {
-        unsupported("spec.allowedListeners (ListenerSets)")
+    } else if !spec.backend_tls.is_null() {
+        Some(Fault::new("Invalid", "spec.backendTLS is not supported: use spec.tls.backend, of newer CRDs"))
     } else if spec.default_scope.as_deref().is_some_and(|scope| scope != "None") {
         unsupported("spec.defaultScope")
     } else {
@@ -188,19 +238,23 @@ fn addresses(gateway: &Gateway) -> Result<Vec<IpAddr>, Fault> {
             .value
             .parse()
             .map_err(|_| unsupported(format!("{} is not an IP address", quoted(&address.value))))?;
-        if wanted.iter().any(|other| other.is_ipv6() == parsed.is_ipv6()) {
-            return Err(unsupported("a Gateway can have only one address of each IP family".to_owned()));
-        }
         wanted.push(parsed);
     }
     Ok(wanted)
 }
 
-/// Replaces this controller's entries for one Gateway in place, and leaves all others as they are.
+/// Keeps the first address of each family. Returns why the Gateway is not programmed if it asks for more.
+fn drop_surplus(addresses: &mut Vec<IpAddr>) -> Option<Fault> {
+    let (count, mut families) = (addresses.len(), BTreeSet::new());
+    addresses.retain(|address| families.insert(address.is_ipv6()));
+    let message = "a Gateway can have only one address of each IP family: remove the others";
+    (addresses.len() < count).then(|| Fault::new("AddressNotUsable", message))
+}
+
+/// Replaces this controller's entries for these parents in place, and leaves all others as they are.
 fn with_entries(
     route: &Route,
-    namespace: &str,
-    name: &str,
+    served: &BTreeSet<Reference>,
     mut own: Vec<(&Value, Vec<Condition>)>,
     now: &str,
 ) -> Option<Vec<Value>> {
@@ -210,7 +264,8 @@ fn with_entries(
     };
     let mut parents = Vec::new();
     for old in route.parent_statuses() {
-        if old["controllerName"] != CONTROLLER_NAME || route.parent(&old["parentRef"], namespace, name).is_none() {
+        let is_served = route.parent(&old["parentRef"]).is_some_and(|(parent, _)| served.contains(&parent));
+        if old["controllerName"] != CONTROLLER_NAME || !is_served {
             parents.push(old.clone());
         } else if let Some(index) = own.iter().position(|(parent, _)| **parent == old["parentRef"]) {
             let (parent, new) = own.remove(index);
@@ -222,20 +277,23 @@ fn with_entries(
 }
 
 impl Builder<'_> {
-    /// Adds a route's rules. Returns the conditions for each of its references to this Gateway.
-    fn attach<'r>(&mut self, route: &'r Route) -> Vec<(&'r Value, Vec<Condition>)> {
-        let gateway = &self.input.gateway.metadata;
+    /// Adds a route's rules. Returns the conditions for each of its references to one of `parents`.
+    fn attach<'r>(&mut self, route: &'r Route, parents: &BTreeSet<Reference>) -> Vec<(&'r Value, Vec<Condition>)> {
         let mut places: BTreeSet<(usize, Host)> = BTreeSet::new();
         let mut verdicts: Vec<(&Value, Option<Fault>)> = Vec::new();
         for written in &route.spec.parent_refs {
-            let Some(parent) = route.parent(written, &gateway.namespace, &gateway.name) else { continue };
+            let Some((parent, section)) = route.parent(written).filter(|(it, _)| parents.contains(it)) else {
+                continue;
+            };
             if verdicts.iter().all(|(known, _)| *known != written) {
-                verdicts.push((written, self.places(route, &parent).map(|found| places.extend(found)).err()));
+                verdicts.push((written, self.places(route, &parent, &section).map(|found| places.extend(found)).err()));
             }
         }
         if verdicts.is_empty() {
             return Vec::new();
         }
+        let is_opened = |protocol| !matches!(protocol, Some(Protocol::TlsPassthrough | Protocol::Udp));
+        self.scope.policies.apply = places.iter().any(|(index, _)| is_opened(self.listeners[*index].protocol));
         let rules = self.rules(route, places.len()).unwrap_or_else(|fault| {
             places.clear();
             for (_, verdict) in &mut verdicts {
@@ -275,7 +333,8 @@ impl Builder<'_> {
     /// A route's rules for so many hosts, unless they exceed its namespace's share of the table.
     fn rules(&mut self, route: &Route, copies: usize) -> Result<Rules, Fault> {
         if copies == 0 {
-            let mut apart = Scope { resolver: Resolver::new(self.input.cluster), ..self.scope };
+            let (resolver, policies) = (Resolver::new(self.input.cluster), Policies::new(&[]));
+            let mut apart = Scope { resolver, policies, grants: self.scope.grants };
             return Ok(rules::translate(route, copies, &mut apart));
         }
         let namespace = &route.metadata.namespace;
@@ -289,7 +348,12 @@ impl Builder<'_> {
     }
 
     /// The listeners and hosts that one parent reference attaches a route to.
-    fn places(&self, route: &Route, parent: &objects::ObjectRef) -> Result<Vec<(usize, Host)>, Fault> {
+    fn places(
+        &self,
+        route: &Route,
+        parent: &Reference,
+        section: &objects::ObjectRef,
+    ) -> Result<Vec<(usize, Host)>, Fault> {
         if let Some(fault) = &self.rejected {
             return Err(Fault::new("NoMatchingParent", format!("the Gateway is not accepted: {}", fault.message)));
         }
@@ -297,14 +361,19 @@ impl Builder<'_> {
         let hosts = hosts.map_err(|why| Fault::new("UnsupportedValue", why))?;
         let hosts = if hosts.is_empty() { vec![Host::Any] } else { hosts };
         let mut candidates: Vec<_> = self.listeners.iter().enumerate().collect();
+        candidates.retain(|(_, listener)| listener.owner.is(parent));
+        if candidates.is_empty() && parent.kind == "ListenerSet" {
+            return Err(Fault::new("NoMatchingParent", "the ListenerSet is not accepted: see its status"));
+        }
         candidates.retain(|(_, listener)| {
-            parent.section_name.as_ref().is_none_or(|name| *name == listener.spec.name)
-                && parent.port.is_none_or(|port| port == listener.spec.port)
+            section.section_name.as_ref().is_none_or(|name| *name == listener.spec.name)
+                && section.port.is_none_or(|port| port == listener.spec.port)
         });
         if candidates.is_empty() {
-            return Err(Fault::new("NoMatchingParent", "the Gateway has no listener with this sectionName and port"));
+            let message = format!("the {} has no listener with this sectionName and port", parent.kind);
+            return Err(Fault::new("NoMatchingParent", message));
         }
-        candidates.retain(|(_, listener)| listener.allows(self.input.gateway, route, &self.scope));
+        candidates.retain(|(_, listener)| listener.allows(route, self.input.cluster));
         if candidates.is_empty() {
             let message = "no listener's allowedRoutes admits this kind from this namespace";
             return Err(Fault::new("NotAllowedByListeners", message));
@@ -322,83 +391,59 @@ impl Builder<'_> {
         Ok(places)
     }
 
-    /// The listeners of the table. A host falls through to less specific ones only within its own listener.
+    /// The listeners of the table, those for UDP last.
     fn served(&mut self) -> Vec<table::Listener> {
-        let mut ports: BTreeMap<u16, table::Listener> = BTreeMap::new();
-        for (index, listener) in self.listeners.iter().enumerate() {
-            let Some(port) = listener.port.filter(|_| self.rejected.is_none() && listener.fault().is_none()) else {
-                continue;
-            };
-            let served =
-                ports.entry(port).or_insert_with(|| table::Listener { port, tls: listener.tls, ..Default::default() });
+        let mut ports: BTreeMap<(bool, u16), Vec<usize>> = BTreeMap::new();
+        for (index, listener) in self.listeners.iter().enumerate().filter(|_| self.rejected.is_none()) {
+            if let Some((port, is_udp)) = listener.port {
+                ports.entry((is_udp, port)).or_default().push(index);
+            }
+        }
+        ports.into_iter().filter_map(|((_, port), indices)| self.port(port, &indices)).collect()
+    }
+
+    /// A host falls through to less specific ones only within its own listener. `None` if no listener serves.
+    fn port(&mut self, port: u16, indices: &[usize]) -> Option<table::Listener> {
+        let (valid, broken): (Vec<usize>, Vec<usize>) =
+            indices.iter().partition(|index| self.listeners[**index].fault().is_none());
+        let (transport, tls) = self.listeners[*valid.first()?].protocol?.wire();
+        let mut served = table::Listener { port, tls, ..table::Listener::default() };
+        let mut settings = Port { transport, ..Port::default() };
+        let refusal = || {
+            let allow_sources = vec![Guard::Stream { terminates: false }.encode()];
+            vec![Rule { allow_sources, action: Action::Respond(404), ..Rule::default() }]
+        };
+        for index in valid {
+            let listener = &self.listeners[index];
+            if listener.protocol == Some(Protocol::Https) {
+                (settings.detects_misdirection, settings.clients) = (true, listener.clients.clone());
+            }
             let name = |certificate: String| ServerName { host: listener.host.clone(), certificate };
             served.certificates.extend(listener.certificate.clone().map(name));
+            let (guard, takes_streams) = (listener.guard().map(|it| it.encode()), listener.takes_streams());
             self.hosts.entry((index, listener.host.clone())).or_default();
-            for ((_, host), ranked) in self.hosts.iter_mut().filter(|((owner, _), _)| *owner == index) {
+            let own = self.hosts.range_mut((index, Host::Exact(String::new()))..=(index, Host::Any));
+            for ((_, host), ranked) in own {
                 ranked.sort_by_key(|(rank, _)| *rank);
-                let rules = ranked.drain(..).map(|(_, rule)| rule).collect();
+                // Of the routes for the same connections, the oldest gets them all.
+                let rules = ranked.drain(..).take(if takes_streams { 1 } else { usize::MAX });
+                let guarded = |(_, rule): (Rank, Rule)| Rule { allow_sources: guard.iter().cloned().collect(), ..rule };
+                let rules: Vec<Rule> = rules.map(guarded).collect();
+                let rules = if takes_streams && rules.is_empty() { refusal() } else { rules };
                 served.hosts.push(VirtualHost { host: host.clone(), rules, fall_through: *host != listener.host });
             }
         }
-        // Requests for a broken listener must not reach the routes of a wider one.
-        for listener in self.listeners.iter().filter(|listener| listener.fault().is_some()) {
-            if let Some(served) = listener.port.and_then(|port| ports.get_mut(&port))
-                && served.hosts.iter().all(|known| known.host != listener.host)
-            {
-                served.hosts.push(VirtualHost { host: listener.host.clone(), ..VirtualHost::default() });
+        // What is meant for a broken listener must not reach the routes of a wider one.
+        let broken = broken.iter().map(|index| &self.listeners[*index]).map(|it| (&it.host, it.takes_streams()));
+        let has_only_streams = transport == Transport::Named && tls && !settings.detects_misdirection;
+        for (host, takes_streams) in broken.chain(has_only_streams.then_some((&Host::Any, true))) {
+            if served.hosts.iter().all(|known| known.host != *host) {
+                let rules = if takes_streams { refusal() } else { Vec::new() };
+                served.hosts.push(VirtualHost { host: host.clone(), rules, fall_through: false });
             }
         }
-        ports.into_values().collect()
-    }
-
-    fn accepted(&self) -> (Condition, Option<Fault>) {
-        let broken = self.listeners.iter().filter_map(|listener| {
-            Some(format!("listener {}: {}", quoted(&listener.spec.name), listener.fault()?.message))
-        });
-        let broken: Vec<String> = broken.collect();
-        let message = if self.listeners.is_empty() { "there is no listener".to_owned() } else { broken.join("; ") };
-        let invalid = (broken.len() == self.listeners.len()).then(|| Fault::new("Invalid", message.as_str()));
-        let accepted = self.listeners.iter().filter(|listener| listener.is_accepted()).count();
-        match &self.rejected {
-            Some(fault) => {
-                (Condition::unless("Accepted", Some(fault)), Some(Fault::new("Invalid", fault.message.as_str())))
-            }
-            None if accepted > 0 && accepted == self.listeners.len() => (Condition::unless("Accepted", None), invalid),
-            None => (Condition::new("Accepted", accepted > 0, "ListenersNotValid", message), invalid),
-        }
-    }
-
-    fn status(&self) -> Value {
-        let Input { gateway, proxy, now, .. } = *self.input;
-        let (accepted, invalid) = self.accepted();
-        let no_address = proxy.addresses.is_empty().then(|| {
-            let asks = gateway.spec.addresses.iter().any(|address| !address.value.is_empty());
-            let reason = if asks && proxy.why_no_address.is_some() { "AddressNotUsable" } else { "AddressNotAssigned" };
-            Fault::new(reason, proxy.why_no_address.as_deref().unwrap_or("the proxy's Service has no address yet"))
-        });
-        let unavailable = proxy.why_unavailable.as_deref().map(|why| Fault::new("Pending", why));
-        let pending = invalid.or(unavailable).or(no_address);
-        let generation = gateway.metadata.generation;
-        let listeners = self.listeners.iter().map(|listener| {
-            let mut known = gateway.status["listeners"].as_array().into_iter().flatten();
-            let old =
-                known.find(|old| old["name"] == listener.spec.name).map_or(&Value::Null, |old| &old["conditions"]);
-            let kinds: Vec<Value> = listener.kinds.iter().map(|kind| json!({"group": GROUP, "kind": kind})).collect();
-            json!({
-                "name": listener.spec.name, "supportedKinds": kinds, "attachedRoutes": listener.attached_routes,
-                "conditions": conditions::merged(old, &listener.conditions(pending.as_ref()), generation, now),
-            })
-        });
-        let listeners: Vec<Value> = listeners.collect();
-        // The CRD allows 16.
-        let addresses = proxy.addresses.iter().take(16).map(|address| {
-            let kind = if address.parse::<IpAddr>().is_ok() { "IPAddress" } else { "Hostname" };
-            json!({"type": kind, "value": address})
-        });
-        let addresses: Vec<Value> = addresses.collect();
-        let own = [accepted, Condition::unless("Programmed", pending.as_ref())];
-        let conditions = conditions::merged(&gateway.status["conditions"], &own, generation, now);
-        json!({"addresses": addresses, "conditions": conditions, "listeners": listeners})
+        settings.add_to(&mut served);
+        Some(served)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Resolves references to Services and Secrets, and collects the endpoints and certificates that a table needs.
+//! Resolves references to Services, Secrets and ConfigMaps, and collects the endpoints and certificates that a table needs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -9,6 +9,7 @@ use serde::Deserialize;
 
 use super::{Cluster, Configuration, checks};
 use crate::passwords::{self, Hash};
+use crate::table::extension::{self, AUTHORITIES, Upstream};
 use crate::table::guard::{Guard, USERS};
 use crate::table::{Action, Certificate, Listener, Protocol};
 
@@ -21,6 +22,7 @@ const INVALID_USERS_REPORTED_MAX: usize = 4;
 pub(super) enum Port<'a> {
     Number(i64),
     Name(&'a str),
+    Udp(i64),
 }
 
 /// A port of a Service that exists.
@@ -29,6 +31,7 @@ pub(super) struct Target {
     pub(super) service: String,
     /// By its `appProtocol`.
     pub(super) protocol: Protocol,
+    pub(super) port_name: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -76,6 +79,7 @@ struct Conditions {
     terminating: Option<bool>,
 }
 
+/// Also a ConfigMap.
 #[derive(Deserialize)]
 struct Secret {
     data: Option<BTreeMap<String, Option<String>>>,
@@ -86,8 +90,8 @@ impl NamedPort {
         self.name.as_deref().unwrap_or_default()
     }
 
-    fn is_tcp(&self) -> bool {
-        self.protocol.as_deref().is_none_or(|protocol| protocol == "TCP")
+    fn protocol(&self) -> &str {
+        self.protocol.as_deref().unwrap_or("TCP")
     }
 }
 
@@ -116,18 +120,25 @@ impl<'a> Resolver<'a> {
         let of_guard = |text: &&String| match serde_json::from_str(text).ok()? {
             Guard::Basic { users, .. } => Some(users),
             Guard::External(external) => Some(external.service),
-            Guard::Passthrough => None,
+            Guard::Passthrough | Guard::Stream { .. } | Guard::ClientCertificate => None,
         };
-        let of_guards: BTreeSet<String> = guards.iter().filter_map(of_guard).collect();
-        let names = listeners.iter().flat_map(|listener| &listener.certificates);
-        let used: BTreeSet<&String> = names.map(|name| &name.certificate).collect();
-        self.found.certificates.retain(|name, _| used.contains(name) || of_guards.contains(name));
+        let mut used: BTreeSet<String> = guards.iter().filter_map(of_guard).collect();
+        for listener in &listeners {
+            used.extend(listener.certificates.iter().map(|name| name.certificate.clone()));
+            let clients = extension::Port::of(listener).ok().and_then(|port| port.clients);
+            used.extend(clients.into_iter().flat_map(|clients| clients.authorities));
+        }
         let backends = rules.flat_map(|rule| match &rule.action {
             Action::Forward(forward) => forward.backends.as_slice(),
             Action::Redirect(_) | Action::Respond(_) => &[],
         });
-        let used: BTreeSet<&String> = backends.filter_map(|backend| backend.service.as_ref()).collect();
-        self.found.table.endpoints.retain(|name, _| used.contains(name) || of_guards.contains(name));
+        let backends: BTreeSet<&String> = backends.filter_map(|backend| backend.service.as_ref()).collect();
+        for Upstream { service, tls, .. } in backends.into_iter().filter_map(|text| Upstream::decode(text).ok()) {
+            used.insert(service);
+            used.extend(tls.into_iter().flat_map(|tls| tls.authorities.into_iter().chain(tls.identity)));
+        }
+        self.found.certificates.retain(|name, _| used.contains(name));
+        self.found.table.endpoints.retain(|name, _| used.contains(name));
         self.found.table.listeners = listeners;
         self.found
     }
@@ -142,18 +153,22 @@ impl<'a> Resolver<'a> {
                  use a Service without a selector, and an EndpointSlice"
             ));
         }
-        let found = spec.ports.iter().flatten().filter(|known| known.is_tcp()).find(|known| match port {
-            Port::Number(number) => known.port == Some(number),
-            Port::Name(name) => known.name() == name,
-        });
+        let (transport, suffix) = if matches!(port, Port::Udp(_)) { ("UDP", "/UDP") } else { ("TCP", "") };
+        let found =
+            spec.ports.iter().flatten().filter(|known| known.protocol() == transport).find(|known| match port {
+                Port::Number(number) | Port::Udp(number) => known.port == Some(number),
+                Port::Name(name) => known.name() == name,
+            });
         let found = found.ok_or_else(|| match port {
-            Port::Number(number) => format!("Service {namespace}/{name} has no TCP port {number}"),
+            Port::Number(number) | Port::Udp(number) => {
+                format!("Service {namespace}/{name} has no {transport} port {number}")
+            }
             Port::Name(port) => format!("Service {namespace}/{name} has no TCP port named {port:?}"),
         })?;
-        let key = format!("{namespace}/{name}:{}", found.port.unwrap_or_default());
+        let key = format!("{namespace}/{name}:{}{suffix}", found.port.unwrap_or_default());
         if !self.found.table.endpoints.contains_key(&key) {
             let ipv6 = spec.ip_families.iter().flatten().next().is_some_and(|family| family == "IPv6");
-            let endpoints = self.endpoints(namespace, name, found.name(), ipv6);
+            let endpoints = self.endpoints(namespace, name, found, ipv6);
             self.bytes += key.len() + endpoints.len() * ENDPOINT_BYTES;
             self.found.table.endpoints.insert(key.clone(), endpoints);
         }
@@ -162,15 +177,21 @@ impl<'a> Resolver<'a> {
             Some("kubernetes.io/wss" | "https") => Protocol::Http1Tls,
             _ => Protocol::Http1,
         };
-        Ok(Target { service: key, protocol })
+        Ok(Target { service: key, protocol, port_name: found.name().to_owned() })
+    }
+
+    pub(super) fn has_port(&self, namespace: &str, service: &str, name: &str) -> bool {
+        let service = self.cluster.service(namespace, service).and_then(|json| serde_json::from_slice(&json).ok());
+        service.is_some_and(|Service { spec }| spec.ports.iter().flatten().any(|port| port.name() == name))
     }
 
     /// The ready endpoints or, as with kube-proxy, those that are terminating but still serve if there are none.
-    fn endpoints(&self, namespace: &str, service: &str, port_name: &str, ipv6: bool) -> Vec<SocketAddr> {
+    fn endpoints(&self, namespace: &str, service: &str, wanted: &NamedPort, ipv6: bool) -> Vec<SocketAddr> {
         let (mut ready, mut draining) = (BTreeSet::new(), BTreeSet::new());
         for json in self.cluster.endpoint_slices(namespace, service) {
             let slice: EndpointSlice = serde_json::from_slice(&json).unwrap_or_default();
-            let port = slice.ports.iter().flatten().find(|port| port.is_tcp() && port.name() == port_name);
+            let is_wanted = |port: &&NamedPort| (port.protocol(), port.name()) == (wanted.protocol(), wanted.name());
+            let port = slice.ports.iter().flatten().find(is_wanted);
             let Some(port) = port.and_then(|port| u16::try_from(port.port?).ok()) else { continue };
             for Endpoint { addresses, conditions } in slice.endpoints.into_iter().flatten() {
                 let first = addresses.iter().flatten().next();
@@ -228,6 +249,22 @@ impl<'a> Resolver<'a> {
         self.bytes += key.len() + usable.len();
         self.found.certificates.insert(key.clone(), Certificate { chain: String::new(), key: usable });
         Ok((key, left_out))
+    }
+
+    /// The key of the CA certificates in a ConfigMap.
+    pub(super) fn authorities(&mut self, namespace: &str, name: &str) -> Result<String, String> {
+        let key = format!("{AUTHORITIES}{namespace}/{name}");
+        if self.found.certificates.contains_key(&key) {
+            return Ok(key);
+        }
+        let map =
+            self.cluster.config_map(namespace, name).and_then(|json| serde_json::from_slice::<Secret>(&json).ok());
+        let map = map.ok_or_else(|| format!("ConfigMap {namespace}/{name} does not exist"))?;
+        let chain = map.data.and_then(|mut data| data.remove("ca.crt")).flatten().unwrap_or_default();
+        checks::authorities(&chain).map_err(|why| format!("ConfigMap {namespace}/{name} {why}"))?;
+        self.bytes += key.len() + chain.len();
+        self.found.certificates.insert(key.clone(), Certificate { chain, key: String::new() });
+        Ok(key)
     }
 
     /// The key of the certificate in a Secret.

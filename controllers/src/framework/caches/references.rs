@@ -1,7 +1,7 @@
-//! The index of Ingresses, Gateways and routes by the objects that they refer to.
+//! The index of Ingresses and Gateway API's objects by the objects that they refer to.
 
 use ::ingress::translate::Reference;
-use ::ingress::translate::gateway::{GROUP, Gateway, Route};
+use ::ingress::translate::gateway::{BackendTlsPolicy, GROUP, Gateway, ListenerSet, Route};
 use ::ingress::translate::ingress::Ingress;
 use client::Resource;
 use client::cache::{Entry, Terms};
@@ -19,7 +19,9 @@ pub(super) fn terms_of(resource: &Resource) -> Option<Terms<Digest>> {
     let terms: Terms<Digest> = match &*resource.plural {
         _ if *resource == INGRESSES => of_ingress,
         "gateways" if resource.group == GROUP => of_gateway,
-        "httproutes" | "grpcroutes" if resource.group == GROUP => of_route,
+        "listenersets" if resource.group == GROUP => of_listener_set,
+        "backendtlspolicies" if resource.group == GROUP => of_policy,
+        "httproutes" | "grpcroutes" | "tlsroutes" | "tcproutes" | "udproutes" if resource.group == GROUP => of_route,
         _ => return None,
     };
     Some(terms)
@@ -31,6 +33,14 @@ fn of_ingress(entry: &Entry<Digest>) -> Vec<String> {
 
 fn of_gateway(entry: &Entry<Digest>) -> Vec<String> {
     terms(entry.decode::<Gateway>().map(|gateway| gateway.references()))
+}
+
+fn of_listener_set(entry: &Entry<Digest>) -> Vec<String> {
+    terms(entry.decode::<ListenerSet>().map(|set| set.references()))
+}
+
+fn of_policy(entry: &Entry<Digest>) -> Vec<String> {
+    terms(entry.decode::<BackendTlsPolicy>().map(|policy| policy.references()))
 }
 
 fn of_route(entry: &Entry<Digest>) -> Vec<String> {

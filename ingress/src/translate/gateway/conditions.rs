@@ -5,7 +5,15 @@ use serde_json::{Value, json};
 /// The CRDs allow 32,768.
 const MESSAGE_CHARACTERS_MAX: usize = 2000;
 /// The types that this controller writes. Those of other writers are kept.
-const OWN_TYPES: &[&str] = &["Accepted", "Conflicted", "PartiallyInvalid", "Programmed", "ResolvedRefs"];
+const OWN_TYPES: &[&str] = &[
+    "Accepted",
+    "Conflicted",
+    "InsecureFrontendValidationMode",
+    "OverlappingTLSConfig",
+    "PartiallyInvalid",
+    "Programmed",
+    "ResolvedRefs",
+];
 
 /// Why a condition does not hold.
 #[derive(Clone, Debug)]

@@ -1,11 +1,13 @@
 //! Translates the filters of a rule or a backend. Whatever cannot be honoured is an error; no filter is skipped.
 
-use super::objects::{CorsFilter, Filter, HeaderFilter, Pair, PathModifier, UrlFilter};
+use super::objects::{CorsFilter, Filter, HeaderFilter, MirrorFilter, ObjectRef, Pair, PathModifier, UrlFilter};
 use crate::table::{Cors, HeaderChanges, PathChange, Redirect};
 use crate::translate::checks::{self, quoted};
 
 /// The proxy sets these itself; changing them could make a backend misread where a message ends.
 const RESERVED_HEADERS: &[&str] = &["connection", "content-length", "host", "te", "transfer-encoding", "upgrade"];
+
+const MIRRORS_MAX: usize = 16;
 
 #[derive(Default)]
 pub(super) struct Filters {
@@ -17,9 +19,17 @@ pub(super) struct Filters {
     pub(super) cors: Option<Cors>,
 }
 
+/// Where filters are written.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Place {
+    HttpRule,
+    GrpcRule,
+    Backend,
+}
+
 impl Filters {
-    /// With `headers_only`, only the header modifiers are allowed.
-    pub(super) fn read(filters: &[Filter], headers_only: bool) -> Result<Self, String> {
+    /// A mirror's settings are read by [`mirrors`].
+    pub(super) fn read(filters: &[Filter], place: Place) -> Result<Self, String> {
         let mut read = Self::default();
         let mut seen: Vec<&str> = Vec::new();
         for filter in filters {
@@ -32,7 +42,11 @@ impl Filters {
                 "ResponseHeaderModifier" => {
                     read.response_headers = headers(filter.response_header_modifier.as_ref().ok_or_else(missing)?)?;
                 }
-                "RequestRedirect" | "URLRewrite" | "CORS" if headers_only => {
+                "RequestMirror" if place == Place::Backend => {
+                    return Err(format!("filter {kind} is supported only on a rule"));
+                }
+                "RequestMirror" => continue,
+                "RequestRedirect" | "URLRewrite" | "CORS" if place != Place::HttpRule => {
                     return Err(format!("filter {kind} is supported only on a rule of an HTTPRoute"));
                 }
                 "RequestRedirect" => {
@@ -60,6 +74,29 @@ impl Filters {
     pub(super) fn replaces_prefix(&self) -> bool {
         let of_redirect = self.redirect.as_ref().and_then(|redirect| redirect.path.as_ref());
         matches!(self.path.as_ref().or(of_redirect), Some(PathChange::Prefix(_)))
+    }
+}
+
+/// A mirror's backend, and the numerator and the denominator of its share.
+type Mirror<'a> = (&'a ObjectRef, (u32, u32));
+
+pub(super) fn mirrors(filters: &[Filter]) -> Result<Vec<Mirror<'_>>, String> {
+    let mut mirrors = Vec::new();
+    for filter in filters.iter().filter(|filter| filter.r#type == "RequestMirror") {
+        let MirrorFilter { backend_ref, percent, fraction } =
+            filter.request_mirror.as_ref().ok_or("filter RequestMirror lacks its settings")?;
+        let (part, whole) = match (percent, fraction) {
+            (Some(_), Some(_)) => return Err("a mirror cannot have both percent and fraction".to_owned()),
+            (None, Some(fraction)) => (fraction.numerator, fraction.denominator.unwrap_or(100)),
+            (percent, None) => (percent.unwrap_or(100), 100),
+        };
+        let share = u32::try_from(part).ok().zip(u32::try_from(whole).ok()).filter(|_| part <= whole && whole > 0);
+        mirrors.push((backend_ref, share.ok_or("a mirror's share must be between none and all of the requests")?));
+    }
+    if mirrors.len() > MIRRORS_MAX {
+        Err(format!("a rule can have at most {MIRRORS_MAX} mirrors"))
+    } else {
+        Ok(mirrors)
     }
 }
 
@@ -116,12 +153,20 @@ fn path_change(modifier: &PathModifier) -> Result<PathChange, String> {
 }
 
 fn cors(filter: &CorsFilter) -> Result<Cors, String> {
-    let lists = [&filter.allow_origins, &filter.allow_methods, &filter.allow_headers, &filter.expose_headers];
-    if filter.allow_credentials && lists.into_iter().flatten().any(|item| item == "*") {
-        return Err("a CORS filter with allowCredentials cannot use \"*\": list the values".to_owned());
+    if filter.allow_credentials && filter.expose_headers.iter().any(|name| name == "*") {
+        return Err("a CORS filter with allowCredentials cannot expose \"*\": list the headers".to_owned());
     }
+    let origin = |origin: &String| match origin.as_str() {
+        "*" if filter.allow_credentials => Ok("*://*".to_owned()),
+        "http://*" | "https://*" => Ok(origin.clone()),
+        // Browsers leave out the default port.
+        _ => checks::origin(origin).map(|origin| {
+            let default = if origin.starts_with("https:") { ":443" } else { ":80" };
+            origin.strip_suffix(default).unwrap_or(&origin).to_owned()
+        }),
+    };
     Ok(Cors {
-        origins: filter.allow_origins.iter().map(|origin| checks::origin(origin)).collect::<Result<_, _>>()?,
+        origins: filter.allow_origins.iter().map(origin).collect::<Result<_, _>>()?,
         methods: checks::header_value(&filter.allow_methods.join(", "))?,
         headers: checks::header_value(&filter.allow_headers.join(", "))?,
         expose: checks::header_value(&filter.expose_headers.join(", "))?,

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{CONTROLLER_NAME, GROUP};
-use crate::translate::{Metadata, Reference};
+use crate::translate::{Cluster, Metadata, Reference};
 
 /// A GatewayClass.
 #[derive(Debug, Default, Deserialize)]
@@ -47,9 +47,75 @@ pub(super) struct GatewaySpec {
     pub(super) listeners: Vec<Listener>,
     pub(super) addresses: Vec<Address>,
     pub(super) infrastructure: Infrastructure,
-    pub(super) tls: BTreeMap<String, Value>,
-    pub(super) allowed_listeners: Value,
+    pub(super) tls: GatewayTls,
+    pub(super) allowed_listeners: AllowedListeners,
     pub(super) default_scope: Option<String>,
+    /// Where experimental releases had `tls.backend`.
+    #[serde(rename = "backendTLS")]
+    pub(super) backend_tls: Value,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct AllowedListeners {
+    pub(super) namespaces: Namespaces,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct GatewayTls {
+    pub(super) frontend: FrontendTls,
+    pub(super) backend: BackendIdentity,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct BackendIdentity {
+    pub(super) client_certificate_ref: Option<ObjectRef>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct FrontendTls {
+    default: ClientTls,
+    per_port: Vec<PortTls>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct PortTls {
+    port: i64,
+    tls: ClientTls,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct ClientTls {
+    validation: Option<ClientValidation>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct ClientValidation {
+    pub(super) ca_certificate_refs: Vec<ObjectRef>,
+    mode: Option<String>,
+}
+
+/// A ListenerSet.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct ListenerSet {
+    /// Its metadata.
+    pub metadata: Metadata,
+    pub(super) spec: ListenerSetSpec,
+    pub(super) status: Value,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct ListenerSetSpec {
+    parent_ref: ObjectRef,
+    pub(super) listeners: Vec<Listener>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -87,18 +153,20 @@ pub(super) struct ListenerTls {
     pub(super) mode: Option<String>,
     pub(super) certificate_refs: Vec<ObjectRef>,
     pub(super) options: BTreeMap<String, Value>,
+    /// Where experimental releases had the Gateway's `tls.frontend`.
+    pub(super) frontend_validation: Value,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct AllowedRoutes {
-    pub(super) namespaces: RouteNamespaces,
+    pub(super) namespaces: Namespaces,
     pub(super) kinds: Vec<ObjectRef>,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct RouteNamespaces {
+pub(super) struct Namespaces {
     pub(super) from: Option<String>,
     pub(super) selector: Option<Selector>,
 }
@@ -137,11 +205,11 @@ pub(super) struct ObjectRef {
     pub(super) filters: Vec<Filter>,
 }
 
-/// An HTTPRoute or a GRPCRoute.
+/// A route of any kind.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Route {
-    /// Which of the two.
+    /// `HTTPRoute`, `GRPCRoute`, `TLSRoute`, `TCPRoute` or `UDPRoute`.
     pub kind: String,
     /// Its metadata.
     pub metadata: Metadata,
@@ -204,6 +272,22 @@ pub(super) struct Filter {
     pub(super) request_redirect: Option<UrlFilter>,
     pub(super) url_rewrite: Option<UrlFilter>,
     pub(super) cors: Option<CorsFilter>,
+    pub(super) request_mirror: Option<MirrorFilter>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct MirrorFilter {
+    pub(super) backend_ref: ObjectRef,
+    pub(super) percent: Option<i64>,
+    pub(super) fraction: Option<Fraction>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Fraction {
+    pub(super) numerator: i64,
+    pub(super) denominator: Option<i64>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -259,20 +343,6 @@ struct GrantSpec {
     to: Vec<ObjectRef>,
 }
 
-/// A BackendTLSPolicy. It is read only to keep plain text away from the Services that it names.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct BackendTlsPolicy {
-    pub(super) metadata: Metadata,
-    spec: PolicySpec,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct PolicySpec {
-    target_refs: Vec<ObjectRef>,
-}
-
 impl GatewayClass {
     /// Whether it names the built-in controller.
     pub fn is_built_in(&self) -> bool {
@@ -291,25 +361,68 @@ impl Gateway {
         &self.spec.infrastructure
     }
 
-    /// The Secrets that it names.
+    /// The Secrets and ConfigMaps that it names.
     pub fn references(&self) -> Vec<Reference> {
-        let all = self.spec.listeners.iter().flat_map(|listener| &listener.tls).flat_map(|tls| &tls.certificate_refs);
-        all.map(|secret| Reference::new("Secret", secret.namespace_or(&self.metadata), &secret.name)).collect()
+        let GatewayTls { frontend, backend } = &self.spec.tls;
+        let secrets = certificates(&self.spec.listeners).chain(&backend.client_certificate_ref);
+        let maps = frontend.all().flat_map(|validation| &validation.ca_certificate_refs);
+        let secrets = secrets.map(|secret| secret.to("Secret", &self.metadata));
+        secrets.chain(maps.map(|map| map.to("ConfigMap", &self.metadata))).collect()
+    }
+}
+
+fn certificates(listeners: &[Listener]) -> impl Iterator<Item = &ObjectRef> {
+    listeners.iter().flat_map(|listener| &listener.tls).flat_map(|tls| &tls.certificate_refs)
+}
+
+impl FrontendTls {
+    /// A port's own entry counts even if it asks for nothing.
+    pub(super) fn of_port(&self, port: i64) -> Option<&ClientValidation> {
+        self.per_port.iter().find(|own| own.port == port).map_or(&self.default, |own| &own.tls).validation.as_ref()
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &ClientValidation> {
+        self.per_port.iter().map(|own| &own.tls).chain([&self.default]).flat_map(|tls| &tls.validation)
+    }
+}
+
+impl ClientValidation {
+    /// Any other mode is the strict one.
+    pub(super) fn is_optional(&self) -> bool {
+        self.mode.as_deref() == Some("AllowInsecureFallback")
+    }
+}
+
+impl ListenerSet {
+    /// The Gateway that it asks to be attached to.
+    pub fn parent(&self) -> Option<Reference> {
+        let parent = &self.spec.parent_ref;
+        parent.is(GROUP, "Gateway").then(|| parent.to("Gateway", &self.metadata))
+    }
+
+    /// Its Gateway, and the Secrets that it names.
+    pub fn references(&self) -> Vec<Reference> {
+        let secrets = certificates(&self.spec.listeners).map(|secret| secret.to("Secret", &self.metadata));
+        secrets.chain(self.parent()).collect()
     }
 }
 
 impl Route {
-    /// The Services and Gateways that it names, and the Gateways that its status still names.
+    /// The Services, Gateways and ListenerSets that it names, and the parents that its status still names.
     pub fn references(&self) -> Vec<Reference> {
-        let backends = self.spec.rules.iter().flat_map(|rule| &rule.backend_refs);
-        let services =
-            backends.map(|backend| Reference::new("Service", backend.namespace_or(&self.metadata), &backend.name));
+        let backends = self.spec.rules.iter().flat_map(|rule| {
+            let mirrors = rule.filters.iter().flat_map(|filter| &filter.request_mirror);
+            rule.backend_refs.iter().chain(mirrors.map(|mirror| &mirror.backend_ref))
+        });
+        let services = backends.map(|backend| backend.to("Service", &self.metadata));
         let reported = self.parent_statuses().iter().filter(|entry| entry["controllerName"] == CONTROLLER_NAME);
         let parents = self.spec.parent_refs.iter().chain(reported.map(|entry| &entry["parentRef"]));
-        let gateways = parents.filter_map(gateway_ref);
-        let gateways =
-            gateways.map(|parent| Reference::new("Gateway", parent.namespace_or(&self.metadata), &parent.name));
-        services.chain(gateways).collect()
+        services.chain(parents.filter_map(|written| Some(self.parent(written)?.0))).collect()
+    }
+
+    /// Whether it takes whole connections or UDP sessions.
+    pub(super) fn is_stream(&self) -> bool {
+        matches!(self.kind.as_str(), "TLSRoute" | "TCPRoute" | "UDPRoute")
     }
 
     pub(super) fn is_grpc(&self) -> bool {
@@ -320,14 +433,12 @@ impl Route {
         self.status["parents"].as_array().map(Vec::as_slice).unwrap_or_default()
     }
 
-    /// The reference, if it names the Gateway `namespace/name`.
-    pub(super) fn parent(&self, parent: &Value, namespace: &str, name: &str) -> Option<ObjectRef> {
-        gateway_ref(parent).filter(|parent| parent.name == name && parent.namespace_or(&self.metadata) == namespace)
+    /// The Gateway or ListenerSet that a parent reference names.
+    pub(super) fn parent(&self, written: &Value) -> Option<(Reference, ObjectRef)> {
+        let parent = ObjectRef::deserialize(written).ok()?;
+        let kind = ["Gateway", "ListenerSet"].into_iter().find(|kind| parent.is(GROUP, kind))?;
+        Some((parent.to(kind, &self.metadata), parent))
     }
-}
-
-fn gateway_ref(parent: &Value) -> Option<ObjectRef> {
-    ObjectRef::deserialize(parent).ok().filter(|parent| parent.is(GROUP, "Gateway"))
 }
 
 impl ObjectRef {
@@ -336,8 +447,21 @@ impl ObjectRef {
         self.group.as_deref().is_none_or(|own| own == group) && self.kind.as_deref().is_none_or(|own| own == kind)
     }
 
-    pub(super) fn namespace_or<'a>(&'a self, owner: &'a Metadata) -> &'a str {
-        self.namespace.as_deref().unwrap_or(&owner.namespace)
+    /// The object that it names in a field of `owner`.
+    pub(super) fn to(&self, kind: &'static str, owner: &Metadata) -> Reference {
+        Reference::new(kind, self.namespace.as_deref().unwrap_or(&owner.namespace), &self.name)
+    }
+}
+
+impl Namespaces {
+    /// Whether an object in the namespace `own` admits one in `other`. `default` stands for a missing `from`.
+    pub(super) fn admit(&self, default: &str, own: &str, other: &str, cluster: &dyn Cluster) -> bool {
+        match self.from.as_deref().unwrap_or(default) {
+            "All" => true,
+            "Same" => own == other,
+            "Selector" => self.selector.as_ref().is_some_and(|it| it.selects(&cluster.namespace_labels(other))),
+            _ => false,
+        }
     }
 }
 
@@ -372,13 +496,6 @@ impl ReferenceGrant {
         self.metadata.namespace == to.namespace
             && self.spec.from.iter().any(is_source)
             && self.spec.to.iter().any(is_target)
-    }
-}
-
-impl BackendTlsPolicy {
-    pub(super) fn targets(&self, service: &Reference) -> bool {
-        self.metadata.namespace == service.namespace
-            && self.spec.target_refs.iter().any(|target| target.is("", "Service") && target.name == service.name)
     }
 }
 

@@ -2,16 +2,19 @@
 
 use super::Scope;
 use super::conditions::Fault;
-use super::filters::Filters;
+use super::filters::{self, Filters, Place};
 use super::matches::{self, Rank};
 use super::objects::{ObjectRef, Route, RouteMatch, RouteRule, RuleTimeouts};
+use crate::table::extension::Upstream;
 use crate::table::{Action, Backend, Forward, Match, PathMatch, Protocol, Rule, Timeouts, ValueMatch};
 use crate::translate::budget::REGEX_BYTES;
 use crate::translate::checks::quoted;
-use crate::translate::resolver::{Port, Target};
-use crate::translate::{OBJECT_BYTES_MAX, RULE_BYTES, Reference};
+use crate::translate::resolver::Port;
+use crate::translate::{OBJECT_BYTES_MAX, RULE_BYTES};
 
 const WEIGHT_MAX: u32 = 1_000_000;
+/// How long a connection of a TCPRoute or a TLSRoute may be idle.
+const STREAM_IDLE_MILLISECONDS: u64 = 3_600_000;
 const TOO_LARGE: &str = "the rules, repeated for each match, hostname and listener, exceed 4 MiB: split the route";
 
 #[derive(Default)]
@@ -47,6 +50,10 @@ pub(super) fn translate(route: &Route, copies: usize, scope: &mut Scope<'_>) -> 
     let source = format!("{}/{}/{}", route.kind, route.metadata.namespace, route.metadata.name);
     let mut budget = OBJECT_BYTES_MAX / copies.max(1);
     for (index, spec) in specs.iter().enumerate() {
+        if route.is_stream() && index > 0 {
+            rules.invalid.push(format!("spec.rules[{index}]: a {} can have only one rule", route.kind));
+            continue;
+        }
         let conditions = if spec.matches.is_empty() { default_match.as_slice() } else { spec.matches.as_slice() };
         let (mut usable, mut fault) = (Vec::new(), None);
         for condition in conditions {
@@ -104,7 +111,20 @@ fn template(
 ) -> Result<Rule, String> {
     let backends: Vec<_> = spec.backend_refs.iter().map(|to| backend(route, to, scope, unresolved)).collect();
     let backends = backends.into_iter().collect::<Result<Vec<_>, _>>()?;
-    let filters = Filters::read(&spec.filters, route.is_grpc())?;
+    let filters = Filters::read(&spec.filters, if route.is_grpc() { Place::GrpcRule } else { Place::HttpRule })?;
+    let mut mirrors = Vec::new();
+    for (to, share) in filters::mirrors(&spec.filters)? {
+        match resolve(route, to, scope) {
+            Ok((upstream, protocol)) => {
+                let service = Some(Upstream { mirror: Some(share), ..upstream }.encode());
+                mirrors.push(Backend { weight: 0, service, protocol, ..Backend::default() });
+            }
+            Err(fault) => *unresolved = unresolved.take().or(Some(fault)),
+        }
+    }
+    if spec.backend_refs.is_empty() && !mirrors.is_empty() {
+        return Err("a rule with a RequestMirror filter needs backendRefs".to_owned());
+    }
     for (name, value) in [("retry", &spec.retry), ("sessionPersistence", &spec.session_persistence)] {
         if !value.is_null() {
             return Err(format!("{name} is not supported"));
@@ -115,9 +135,13 @@ fn template(
     {
         return Err("ReplacePrefixMatch needs matches of the type PathPrefix".to_owned());
     }
-    let timeouts = timeouts(&spec.timeouts, route.is_grpc())?;
+    let timeouts = if route.is_stream() {
+        Timeouts { idle: Some(STREAM_IDLE_MILLISECONDS), ..Timeouts::default() }
+    } else {
+        timeouts(&spec.timeouts, route.is_grpc())?
+    };
     let Filters { request_headers, response_headers, redirect, host, path, cors } = filters;
-    let backends: Vec<Backend> = backends.into_iter().filter(|backend| backend.weight > 0).collect();
+    let mut backends: Vec<Backend> = backends.into_iter().filter(|backend| backend.weight > 0).collect();
     let action = match redirect {
         Some(_) if !spec.backend_refs.is_empty() => {
             return Err("a rule with a RequestRedirect filter cannot have backendRefs".to_owned());
@@ -125,6 +149,7 @@ fn template(
         Some(redirect) => Action::Redirect(redirect),
         None if backends.is_empty() => Action::Respond(500),
         None => {
+            backends.extend(mirrors);
             Action::Forward(Box::new(Forward { backends, host, path, request_headers, body_bytes_max: None, timeouts }))
         }
     };
@@ -147,30 +172,34 @@ fn backend(
     };
     let weight = u32::try_from(to.weight.unwrap_or(1)).ok().filter(|weight| *weight <= WEIGHT_MAX);
     let weight = weight.ok_or("a weight must be between 0 and 1000000")?;
-    let Filters { request_headers, response_headers, .. } = Filters::read(&to.filters, true)?;
-    let protocol = match (target.as_ref().map(|target| target.protocol).unwrap_or_default(), route.is_grpc()) {
-        (Protocol::Http1, true) => Protocol::Http2,
-        (Protocol::Http1Tls, true) => Protocol::Http2Tls,
-        (protocol, _) => protocol,
-    };
-    Ok(Backend { weight, service: target.map(|target| target.service), protocol, request_headers, response_headers })
+    let Filters { request_headers, response_headers, .. } = Filters::read(&to.filters, Place::Backend)?;
+    let protocol = target.as_ref().map(|(_, protocol)| *protocol).unwrap_or_default();
+    let service = target.map(|(upstream, _)| upstream.encode());
+    Ok(Backend { weight, service, protocol, request_headers, response_headers })
 }
 
-fn resolve(route: &Route, to: &ObjectRef, scope: &mut Scope<'_>) -> Result<Target, Fault> {
+fn resolve(route: &Route, to: &ObjectRef, scope: &mut Scope<'_>) -> Result<(Upstream, Protocol), Fault> {
     if !to.is("", "Service") {
         let message = format!("backend {} is not a Service of the core group", quoted(&to.name));
         return Err(Fault::new("InvalidKind", message));
     }
-    let service = Reference::new("Service", to.namespace_or(&route.metadata), &to.name);
+    let service = to.to("Service", &route.metadata);
     scope.permit(&route.kind, &route.metadata.namespace, &service)?;
-    let name = format!("Service {}/{}", service.namespace, service.name);
-    if let Some(policy) = scope.policies.iter().find(|policy| policy.targets(&service)) {
-        let message = format!("{name} has the BackendTLSPolicy {}, which is not supported", policy.metadata.name);
-        return Err(Fault::new("UnsupportedProtocol", message));
-    }
-    let port = to.port.ok_or_else(|| Fault::new("BackendNotFound", format!("the reference to {name} needs a port")))?;
-    let target = scope.resolver.service(&service.namespace, &service.name, Port::Number(port));
-    target.map_err(|why| Fault::new("BackendNotFound", why))
+    let portless = || format!("the reference to Service {}/{} needs a port", service.namespace, service.name);
+    let port = to.port.ok_or_else(|| Fault::new("BackendNotFound", portless()))?;
+    let port = if route.kind == "UDPRoute" { Port::Udp(port) } else { Port::Number(port) };
+    let target = scope.resolver.service(&service.namespace, &service.name, port);
+    let target = target.map_err(|why| Fault::new("BackendNotFound", why))?;
+    let tls = scope.policies.tls(&service, &target.port_name, &mut scope.resolver)?;
+    let is_http2 = route.is_grpc() || target.protocol == Protocol::Http2;
+    let protocol = match (is_http2, tls.is_some() || target.protocol == Protocol::Http1Tls) {
+        _ if route.is_stream() => Protocol::default(),
+        (false, false) => Protocol::Http1,
+        (false, true) => Protocol::Http1Tls,
+        (true, false) => Protocol::Http2,
+        (true, true) => Protocol::Http2Tls,
+    };
+    Ok((Upstream { service: target.service, tls, mirror: None }, protocol))
 }
 
 /// A request that reached a backend is not sent again, so both timeouts bound the same exchange. A gRPC stream may

@@ -192,7 +192,7 @@ async fn a_faulty_listener_is_reported_and_the_others_serve() {
         {name: kind, port: 447, protocol: HTTPS, tls: {certificateRefs: [{name: cert, kind: ConfigMap}]}},
         {name: bare, port: 448, protocol: HTTPS},
         {name: through, port: 449, protocol: HTTPS, tls: {mode: Passthrough, certificateRefs: [{name: cert}]}},
-        {name: tcp, port: 22, protocol: TCP},
+        {name: sctp, port: 22, protocol: SCTP},
         {name: admin, port: 10254, protocol: HTTP},
         {name: kinds, port: 80, protocol: HTTP, allowedRoutes: {kinds: [{kind: HTTPRoute}, {kind: TCPRoute}]}},
         {name: twin-1, port: 81, protocol: HTTP},
@@ -204,7 +204,7 @@ async fn a_faulty_listener_is_reported_and_the_others_serve() {
         &[route("a", "web", ""), grant("b", "kind: Gateway, namespace: a", "kind: Secret")].concat(),
     );
     case.reports(expect![[r"
-        gateway Accepted=True/ListenersNotValid
+        gateway Accepted=True/ListenersNotValid ResolvedRefs=False/ListenersNotResolved
         listener good (1) ok
         listener granted (1) ok
         listener denied (1) Programmed=False/Invalid ResolvedRefs=False/RefNotPermitted
@@ -213,13 +213,13 @@ async fn a_faulty_listener_is_reported_and_the_others_serve() {
         listener kind (1) Programmed=False/Invalid ResolvedRefs=False/InvalidCertificateRef
         listener bare (1) Programmed=False/Invalid ResolvedRefs=False/InvalidCertificateRef
         listener through (1) Accepted=False/UnsupportedValue Programmed=False/Invalid
-        listener tcp (0) Accepted=False/UnsupportedProtocol Programmed=False/Invalid
+        listener sctp (0) Accepted=False/UnsupportedProtocol Programmed=False/Invalid
         listener admin (1) Accepted=False/PortUnavailable Programmed=False/Invalid
         listener kinds (1) ResolvedRefs=False/InvalidRouteKinds
-        listener twin-1 (1) Accepted=False/HostnameConflict Programmed=False/Invalid Conflicted=True/HostnameConflict
-        listener twin-2 (1) Accepted=False/HostnameConflict Programmed=False/Invalid Conflicted=True/HostnameConflict
-        listener plain (1) Accepted=False/ProtocolConflict Programmed=False/Invalid Conflicted=True/ProtocolConflict
-        listener secure (1) Accepted=False/ProtocolConflict Programmed=False/Invalid Conflicted=True/ProtocolConflict
+        listener twin-1 (1) Accepted=False/HostnameConflict Programmed=False/HostnameConflict Conflicted=True/HostnameConflict
+        listener twin-2 (1) Accepted=False/HostnameConflict Programmed=False/HostnameConflict Conflicted=True/HostnameConflict
+        listener plain (1) Accepted=False/ProtocolConflict Programmed=False/ProtocolConflict Conflicted=True/ProtocolConflict
+        listener secure (1) Accepted=False/ProtocolConflict Programmed=False/ProtocolConflict Conflicted=True/ProtocolConflict
         web ok
     "]]);
     let Configuration { table, certificates } = &case.output.configuration;
@@ -232,11 +232,11 @@ async fn a_faulty_listener_is_reported_and_the_others_serve() {
 fn a_gateway_that_cannot_be_honoured_gets_no_proxy() {
     for (spec, reason) in [
         (format!("{HTTP}, infrastructure: {{parametersRef: {{kind: X, name: x}}}}"), "InvalidParameters"),
-        (format!("{HTTP}, tls: {{frontend: {{}}}}"), "Invalid"),
-        (format!("{HTTP}, allowedListeners: {{namespaces: {{from: All}}}}"), "Invalid"),
+        (format!("{HTTP}, backendTLS: {{}}"), "Invalid"),
+        (format!("{HTTP}, defaultScope: All"), "Invalid"),
         (format!("{HTTP}, addresses: [{{type: Hostname, value: a.test}}]"), "UnsupportedAddress"),
-        (format!("{HTTP}, addresses: [{{value: 192.0.2.1}}, {{value: 192.0.2.2}}]"), "UnsupportedAddress"),
-        ("listeners: [{name: udp, port: 53, protocol: UDP}]".to_owned(), "ListenersNotValid"),
+        (format!("{HTTP}, addresses: [{{value: 192.0.2}}]"), "UnsupportedAddress"),
+        ("listeners: [{name: udp, port: 53, protocol: UDP, hostname: a.test}]".to_owned(), "ListenersNotValid"),
         ("listeners: [{name: big, port: 65536, protocol: HTTP}]".to_owned(), "ListenersNotValid"),
         (String::new(), "ListenersNotValid"),
     ] {
@@ -253,7 +253,7 @@ async fn a_rule_that_cannot_be_honoured_gets_500_and_is_named_in_the_status() {
     let filters = [
         "{type: ExtensionRef, extensionRef: {kind: Auth, name: x}}".to_owned(),
         "{type: ExternalAuth}".to_owned(),
-        "{type: RequestMirror, requestMirror: {backendRef: {name: web, port: 80}}}".to_owned(),
+        "{type: RequestMirror, requestMirror: {backendRef: {name: web, port: 80}, percent: 101}}".to_owned(),
         "{type: URLRewrite}".to_owned(),
         "{type: URLRewrite, urlRewrite: {path: {type: ReplaceFullPath, replaceFullPath: 'a b'}}}".to_owned(),
         "{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /x}}}".to_owned(),
