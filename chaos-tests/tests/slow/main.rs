@@ -16,6 +16,7 @@ mod lost_nodes;
 mod pod_network;
 mod rotation;
 mod scheduler;
+mod stack;
 mod upgrade;
 
 use std::path::Path;
