@@ -21,7 +21,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use super::{
     endpoint::Lease,
     exchange::{Exchange, Refusal},
-    headers,
+    headers::ConnectionOptions,
     mirror::{CopyReader, CopyWriter},
 };
 
@@ -49,18 +49,19 @@ pub(super) enum RequestBody {
         upload: Arc<Mutex<Upload>>,
         bytes_left: u64,
         copies: Vec<CopyWriter>,
+        options: ConnectionOptions,
     },
     /// For a mirror.
     Copy(CopyReader),
 }
 
 impl RequestBody {
-    pub(super) fn new(body: Incoming, bytes_max: u64) -> Self {
+    pub(super) fn new(body: Incoming, bytes_max: u64, options: ConnectionOptions) -> Self {
         if body.is_end_stream() {
             return Self::Empty;
         }
         let upload = Upload { advanced: Instant::now(), waits_for_client: false, fault: None };
-        Self::Client { body, upload: Arc::new(Mutex::new(upload)), bytes_left: bytes_max, copies: Vec::new() }
+        Self::Client { body, upload: Arc::new(Mutex::new(upload)), bytes_left: bytes_max, copies: Vec::new(), options }
     }
 
     pub(super) fn upload(&self) -> Option<Arc<Mutex<Upload>>> {
@@ -73,10 +74,10 @@ impl Body for RequestBody {
     type Error = io::Error;
 
     fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Polled {
-        let (body, upload, bytes_left, copies) = match self.get_mut() {
+        let (body, upload, bytes_left, copies, options) = match self.get_mut() {
             Self::Empty => return Poll::Ready(None),
             Self::Copy(copy) => return copy.poll(context),
-            Self::Client { body, upload, bytes_left, copies } => (body, upload, bytes_left, copies),
+            Self::Client { body, upload, bytes_left, copies, options } => (body, upload, bytes_left, copies, options),
         };
         let polled = Pin::new(&mut *body).poll_frame(context);
         let mut upload = upload.lock();
@@ -89,7 +90,7 @@ impl Body for RequestBody {
         let frame = frame.map_err(|_| BROKEN).and_then(|mut frame| {
             *bytes_left = bytes_left.checked_sub(length(&frame)).ok_or(TOO_LARGE)?;
             if let Some(trailers) = frame.trailers_mut() {
-                headers::clean_trailers(trailers);
+                options.clean_request_trailers(trailers);
             }
             Ok(frame)
         });
@@ -161,6 +162,7 @@ pub(super) struct Download {
     body: Incoming,
     /// Dropped after the body, which frees the connection.
     _lease: Lease,
+    options: ConnectionOptions,
     timeouts: Timeouts,
     silent_since: Option<Instant>,
     /// Made only if the backend keeps the proxy waiting.
@@ -168,16 +170,19 @@ pub(super) struct Download {
 }
 
 impl Download {
-    pub(super) fn new(body: Incoming, lease: Lease, timeouts: Timeouts) -> Self {
-        Self { body, _lease: lease, timeouts, silent_since: None, timer: None }
+    pub(super) fn new(body: Incoming, lease: Lease, options: ConnectionOptions, timeouts: Timeouts) -> Self {
+        Self { body, _lease: lease, options, timeouts, silent_since: None, timer: None }
     }
 
     fn poll(&mut self, context: &mut Context<'_>) -> Polled {
         if self.timeouts.deadline.is_some_and(|deadline| deadline <= Instant::now()) {
             return Poll::Ready(Some(Err(io::ErrorKind::TimedOut.into())));
         }
-        if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) {
+        if let Poll::Ready(mut frame) = Pin::new(&mut self.body).poll_frame(context) {
             self.silent_since = None;
+            if let Some(trailers) = frame.as_mut().and_then(|frame| frame.as_mut().ok()?.trailers_mut()) {
+                self.options.clean_response_trailers(trailers);
+            }
             return Poll::Ready(frame.map(|frame| frame.map_err(io::Error::other)));
         }
         let since = *self.silent_since.get_or_insert_with(Instant::now);

@@ -237,7 +237,7 @@ impl Endpoint {
 
 async fn begin_http1(stream: Stream) -> hyper::Result<Sender> {
     let mut builder = http1::Builder::new();
-    builder.max_buf_size(BUFFER_BYTES_MAX).title_case_headers(true);
+    builder.max_buf_size(BUFFER_BYTES_MAX).title_case_headers(true).allow_spaces_after_header_name_in_responses(true);
     let (mut sender, connection) = builder.handshake::<_, RequestBody>(TokioIo::new(stream)).await?;
     tokio::spawn(connection.with_upgrades());
     sender.ready().await?;

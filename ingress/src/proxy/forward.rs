@@ -51,18 +51,20 @@ pub(super) async fn forward(
     if body.size_hint().lower() > how.body_bytes_max {
         return Err(TOO_LARGE);
     }
+    let is_http1 = head.version < Version::HTTP_2;
     let backend = how.backends.choose().ok_or(INVALID_BACKEND)?;
     let shared = &exchange.client.shared;
     let delivery = Delivery::to(shared, how, backend)?;
     let upgrade = head.extensions.remove::<OnUpgrade>().filter(|_| asked.upgrade.is_some());
-    let mut body = RequestBody::new(body, how.body_bytes_max);
     let target = prepare(&mut head, how, &asked, &exchange.origin)?;
+    let mut body = RequestBody::new(body, how.body_bytes_max, asked.options);
     if asked.upgrade.is_none() {
         mirror::send_copies(shared, how, &head, &target, &mut body);
     }
     backend.request_headers.apply(&mut head.headers);
-    if let Some(protocol) = asked.upgrade.filter(|_| matches!(backend.protocol, Protocol::Http1 | Protocol::Http1Tls)) {
-        headers::set_upgrade(&mut head.headers, protocol);
+    let offered = asked.upgrade.filter(|_| matches!(backend.protocol, Protocol::Http1 | Protocol::Http1Tls));
+    if let Some(protocol) = &offered {
+        headers::set_upgrade(&mut head.headers, protocol.clone());
     }
     set_framing(&mut head, backend.protocol, &body);
     address(&mut head, backend.protocol, target)?;
@@ -82,17 +84,22 @@ pub(super) async fn forward(
         return Err(NO_RESPONSE);
     }
     head.version = Version::HTTP_11;
-    let switched = (head.status == StatusCode::SWITCHING_PROTOCOLS).then(|| head.headers.remove(UPGRADE));
-    headers::clean_response(&mut head.headers);
+    let needs_protocol = matches!(head.status, StatusCode::SWITCHING_PROTOCOLS | StatusCode::UPGRADE_REQUIRED);
+    let protocol = needs_protocol.then(|| head.headers.remove(UPGRADE)).flatten();
+    let options = headers::clean_response(&mut head.headers, head.status);
     backend.response_headers.apply(&mut head.headers);
-    let content = match (switched, upgrade) {
-        (None, _) => Content::Download(Download::new(body, lease, timeouts)),
-        (Some(Some(protocol)), Some(client)) => {
-            headers::set_upgrade(&mut head.headers, protocol);
-            Content::Tunnel(client, head.extensions.remove::<OnUpgrade>().ok_or(NO_RESPONSE)?)
-        }
-        (Some(_), _) => return Err(NO_RESPONSE),
+    let content = if head.status == StatusCode::SWITCHING_PROTOCOLS {
+        // Any other protocol could be HTTP, whose requests would bypass the routes.
+        let both = protocol.as_ref().zip(offered.as_ref());
+        let is_offered = both.is_some_and(|(one, other)| one.as_bytes().eq_ignore_ascii_case(other.as_bytes()));
+        let client = upgrade.filter(|_| is_offered).ok_or(NO_RESPONSE)?;
+        Content::Tunnel(client, head.extensions.remove::<OnUpgrade>().ok_or(NO_RESPONSE)?)
+    } else {
+        Content::Download(Download::new(body, lease, options, timeouts))
     };
+    if let Some(protocol) = protocol.filter(|_| is_http1) {
+        headers::set_upgrade(&mut head.headers, protocol);
+    }
     Ok(Response::from_parts(head, content))
 }
 
@@ -125,6 +132,7 @@ pub(super) fn set_framing(head: &mut Parts, protocol: Protocol, body: &RequestBo
 pub(super) fn address(head: &mut Parts, protocol: Protocol, target: PathAndQuery) -> Result<(), Refusal> {
     if matches!(protocol, Protocol::Http1 | Protocol::Http1Tls) {
         (head.version, head.uri) = (Version::HTTP_11, target.into());
+        headers::declare_te(&mut head.headers);
     } else {
         let host = head.headers.remove(HOST).ok_or(BAD_HOST)?;
         let authority = Authority::try_from(host.as_bytes()).map_err(|_| BAD_HOST)?;

@@ -1,7 +1,7 @@
 //! Headers: those of one hop, those that name the client, and the changes that a route asks for.
 
 use http::{
-    HeaderMap, HeaderName, HeaderValue,
+    HeaderMap, HeaderName, HeaderValue, StatusCode,
     header::{CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, HOST, MAX_FORWARDS, TE, TRANSFER_ENCODING, UPGRADE},
 };
 
@@ -13,6 +13,8 @@ const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host")
 const X_FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 pub(super) const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const X_REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+/// Of the names in `Connection`, those that also apply to trailers.
+const OPTIONS_KEPT_MAX: usize = 16;
 
 /// [`HeaderChanges`], parsed.
 pub(super) struct Changes {
@@ -72,9 +74,9 @@ pub(super) fn parse_value(text: &str) -> Result<HeaderValue, String> {
 }
 
 /// The items of a header that is a comma-separated list.
-fn items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &str> {
-    let values = headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok());
-    values.flat_map(|value| value.split(',')).map(str::trim)
+fn items(headers: &HeaderMap, name: HeaderName) -> impl Iterator<Item = &[u8]> {
+    let values = headers.get_all(name).into_iter();
+    values.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii)
 }
 
 /// The protocol that a request wants to switch to. Never HTTP itself: its further requests would bypass the routes.
@@ -82,13 +84,25 @@ pub(super) fn upgrade(headers: &HeaderMap) -> Option<HeaderValue> {
     let protocol = headers.get(UPGRADE)?;
     let text = protocol.to_str().ok()?.to_ascii_lowercase();
     let is_http = text.contains(',') || ["h2", "http", "tls"].iter().any(|prefix| text.starts_with(prefix));
-    let is_asked = items(headers, CONNECTION).any(|item| item.eq_ignore_ascii_case("upgrade"));
+    let is_asked = items(headers, CONNECTION).any(|item| item.eq_ignore_ascii_case(b"upgrade"));
     (is_asked && !is_http).then(|| protocol.clone())
 }
 
 pub(super) fn set_upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
     headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(UPGRADE, protocol);
+}
+
+/// HTTP/1 asks the sender of `TE` to name it in `Connection`.
+pub(super) fn declare_te(headers: &mut HeaderMap) {
+    if headers.contains_key(TE) {
+        headers.append(CONNECTION, HeaderValue::from_static("TE"));
+    }
+}
+
+/// Whether a request expects nothing, or only `100 Continue`.
+pub(super) fn has_known_expectations(headers: &HeaderMap) -> bool {
+    items(headers, EXPECT).all(|item| item.is_empty() || item.eq_ignore_ascii_case(b"100-continue"))
 }
 
 fn is_of_one_hop(name: &HeaderName) -> bool {
@@ -107,20 +121,45 @@ fn is_reserved(name: &HeaderName) -> bool {
     matches!(name, "forwarded" | "proxy") || begins("x-forwarded-") || begins("x-real-ip")
 }
 
-/// Removes the headers that `is_unwanted` accepts, and those that `Connection` names.
-fn remove(headers: &mut HeaderMap, is_unwanted: fn(&HeaderName) -> bool) {
-    let named = items(headers, CONNECTION).filter(|item| !item.eq_ignore_ascii_case("keep-alive"));
-    let named = named.filter_map(|item| HeaderName::from_bytes(item.as_bytes()).ok());
-    let unwanted: Vec<_> = headers.keys().filter(|name| is_unwanted(name)).cloned().chain(named).collect();
-    for name in unwanted {
-        headers.remove(name);
+/// The fields that a message's `Connection` header names. They are for one hop, in its head and in its trailers.
+pub(super) struct ConnectionOptions(Vec<HeaderName>);
+
+impl ConnectionOptions {
+    fn of(headers: &HeaderMap) -> Self {
+        let named = items(headers, CONNECTION).filter(|item| !item.eq_ignore_ascii_case(b"keep-alive"));
+        Self(named.filter_map(|item| HeaderName::from_bytes(item).ok()).collect())
+    }
+
+    /// Removes these fields, those that are always for one hop, and those that `is_unwanted` accepts.
+    fn remove(&self, fields: &mut HeaderMap, is_unwanted: fn(&HeaderName) -> bool) {
+        let unwanted: Vec<_> = fields.keys().filter(|name| is_of_one_hop(name) || is_unwanted(name)).cloned().collect();
+        for name in unwanted.iter().chain(&self.0) {
+            fields.remove(name);
+        }
+    }
+
+    /// What is remembered while the body passes.
+    fn kept(mut self) -> Self {
+        self.0.truncate(OPTIONS_KEPT_MAX);
+        self.0.shrink_to(OPTIONS_KEPT_MAX);
+        self
+    }
+
+    /// Removes what a request could not have in its head, and what only a head may have.
+    pub(super) fn clean_request_trailers(&self, trailers: &mut HeaderMap) {
+        self.remove(trailers, |name| is_reserved(name) || [CONTENT_LENGTH, HOST].contains(name));
+    }
+
+    pub(super) fn clean_response_trailers(&self, trailers: &mut HeaderMap) {
+        self.remove(trailers, |name| *name == CONTENT_LENGTH);
     }
 }
 
 /// Removes what must not reach a backend, and joins the cookies that HTTP/2 sends one by one.
-pub(super) fn clean_request(headers: &mut HeaderMap) {
-    let takes_trailers = items(headers, TE).any(|item| item.eq_ignore_ascii_case("trailers"));
-    remove(headers, |name| is_of_one_hop(name) || is_reserved(name) || *name == EXPECT);
+pub(super) fn clean_request(headers: &mut HeaderMap) -> ConnectionOptions {
+    let takes_trailers = items(headers, TE).any(|item| item.eq_ignore_ascii_case(b"trailers"));
+    let options = ConnectionOptions::of(headers);
+    options.remove(headers, |name| is_reserved(name) || *name == EXPECT);
     if takes_trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
@@ -130,11 +169,7 @@ pub(super) fn clean_request(headers: &mut HeaderMap) {
             headers.insert(COOKIE, joined);
         }
     }
-}
-
-/// Removes what a request could not have in its head, and what only a head may have.
-pub(super) fn clean_trailers(trailers: &mut HeaderMap) {
-    remove(trailers, |name| is_of_one_hop(name) || is_reserved(name) || [CONTENT_LENGTH, HOST].contains(name));
+    options.kept()
 }
 
 /// Whether a message has no other transfer encoding than `chunked`.
@@ -152,11 +187,26 @@ pub(super) fn count_hop(headers: &mut HeaderMap) -> bool {
     hops != Some(0)
 }
 
-pub(super) fn clean_response(headers: &mut HeaderMap) {
-    if headers.contains_key(TRANSFER_ENCODING) {
+/// Removes what must not reach a client, and leaves at most one valid `Content-Length`.
+pub(super) fn clean_response(headers: &mut HeaderMap, status: StatusCode) -> ConnectionOptions {
+    let has_no_length = status.is_informational() || status == StatusCode::NO_CONTENT;
+    let is_number = |text: &[u8]| !text.is_empty() && text.iter().all(u8::is_ascii_digit);
+    let mut lengths = headers.get_all(CONTENT_LENGTH).iter();
+    let is_plain = lengths.next().is_none_or(|first| is_number(first.as_bytes())) && lengths.next().is_none();
+    if has_no_length || headers.contains_key(TRANSFER_ENCODING) {
         headers.remove(CONTENT_LENGTH);
+    } else if !is_plain {
+        // hyper accepts a repeated length, and checks none in a response without a body.
+        let first = items(headers, CONTENT_LENGTH).next().filter(|first| is_number(first));
+        let agreed = first.filter(|first| items(headers, CONTENT_LENGTH).all(|other| other == *first));
+        match agreed.and_then(|length| HeaderValue::from_bytes(length).ok()) {
+            Some(length) => headers.insert(CONTENT_LENGTH, length),
+            None => headers.remove(CONTENT_LENGTH),
+        };
     }
-    remove(headers, is_of_one_hop);
+    let options = ConnectionOptions::of(headers);
+    options.remove(headers, |_| false);
+    options.kept()
 }
 
 /// Tells the backend who the client is, and what it asked for.

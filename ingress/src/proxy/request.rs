@@ -31,6 +31,7 @@ const AMBIGUOUS_PATH: Refusal = Refusal(StatusCode::BAD_REQUEST, "the path can b
 const AMBIGUOUS_LENGTH: Refusal =
     Refusal(StatusCode::BAD_REQUEST, "the request has both Content-Length and Transfer-Encoding");
 const UNKNOWN_ENCODING: Refusal = Refusal(StatusCode::NOT_IMPLEMENTED, "the only transfer encoding is chunked");
+const UNKNOWN_EXPECTATION: Refusal = Refusal(StatusCode::EXPECTATION_FAILED, "the only expectation is 100-continue");
 const NO_TUNNELS: Refusal = Refusal(StatusCode::METHOD_NOT_ALLOWED, "this is not a forward proxy");
 const NO_TRACE: Refusal = Refusal(StatusCode::METHOD_NOT_ALLOWED, "the proxy does not respond to TRACE itself");
 /// The response to `OPTIONS *`.
@@ -51,6 +52,7 @@ pub(super) struct Asked {
     is_unambiguous: bool,
     /// The protocol to switch to.
     pub(super) upgrade: Option<HeaderValue>,
+    pub(super) options: headers::ConnectionOptions,
 }
 
 impl Asked {
@@ -81,7 +83,7 @@ pub(super) async fn respond(
         || response.status() == StatusCode::MISDIRECTED_REQUEST && exchange.error.is_some()
         || exchange.client.shared.is_stopping.load(Ordering::Relaxed);
     if closes && is_http1 && response.status() != StatusCode::SWITCHING_PROTOCOLS {
-        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        response.headers_mut().append(CONNECTION, HeaderValue::from_static("close"));
     }
     Ok(response.map(|content| ResponseBody::new(content, exchange)))
 }
@@ -95,7 +97,10 @@ fn route(request: &mut Parts, exchange: &Exchange) -> Result<(Arc<Rule>, Asked),
     check_framing(request, client)?;
     let authority = authority(request)?;
     let upgrade = headers::upgrade(&request.headers).filter(|_| request.version == Version::HTTP_11);
-    headers::clean_request(&mut request.headers);
+    if !headers::has_known_expectations(&request.headers) {
+        return Err(UNKNOWN_EXPECTATION);
+    }
+    let options = headers::clean_request(&mut request.headers);
     request.headers.insert(HOST, authority.clone());
 
     let host = authority.to_str().ok().and_then(hosts::name).ok_or(BAD_HOST)?;
@@ -134,7 +139,7 @@ fn route(request: &mut Parts, exchange: &Exchange) -> Result<(Arc<Rule>, Asked),
         let sent = request.uri.path();
         path::strict(sent).is_some_and(|strict| is_own(&strict)) && path::after_host(sent, normal).is_none_or(is_own)
     });
-    Ok((rule, Asked { authority, normal, is_unambiguous, upgrade }))
+    Ok((rule, Asked { authority, normal, is_unambiguous, upgrade, options }))
 }
 
 fn has_guards_of(rule: &Rule, other: &Rule) -> bool {
@@ -156,6 +161,7 @@ fn authority(request: &Parts) -> Result<HeaderValue, Refusal> {
     let mut hosts = request.headers.get_all(HOST).iter();
     match (request.uri.authority(), hosts.next(), hosts.next()) {
         (_, None, _) if request.version == Version::HTTP_11 => Err(BAD_HOST),
+        (Some(_), Some(host), _) if host.to_str().ok().and_then(hosts::name).is_none() => Err(BAD_HOST),
         (Some(authority), _, None) => HeaderValue::from_str(authority.as_str()).map_err(|_| BAD_HOST),
         (None, Some(host), None) => Ok(host.clone()),
         (None, None, _) if request.version == Version::HTTP_10 => Ok(HeaderValue::from_static("")),

@@ -7,6 +7,7 @@ mod guards;
 mod life_cycle;
 mod protocols;
 mod routing;
+mod semantics;
 
 use std::{
     convert::Infallible,

@@ -34,7 +34,7 @@ async fn connect(fixture: &Fixture, name: &'static str, trusted: &Certificate, p
     Ok(Stream::Right(Box::new(stream.await?.into())))
 }
 
-async fn http2_client(stream: Stream) -> http2::SendRequest<TestBody> {
+pub(super) async fn http2_client(stream: Stream) -> http2::SendRequest<TestBody> {
     let (sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
     tokio::spawn(connection);
     sender
