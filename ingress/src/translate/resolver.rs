@@ -98,13 +98,15 @@ impl NamedPort {
 pub(super) struct Resolver<'a> {
     pub(super) cluster: &'a dyn Cluster,
     found: Configuration,
+    /// By the key of the users, why some are left out.
+    left_out: BTreeMap<String, Vec<String>>,
     /// The size of what was found since [`Self::take_bytes`].
     bytes: usize,
 }
 
 impl<'a> Resolver<'a> {
     pub(super) fn new(cluster: &'a dyn Cluster) -> Self {
-        Self { cluster, found: Configuration::default(), bytes: 0 }
+        Self { cluster, found: Configuration::default(), left_out: BTreeMap::new(), bytes: 0 }
     }
 
     /// How much the endpoints and certificates have grown since the last call.
@@ -219,11 +221,11 @@ impl<'a> Resolver<'a> {
         Ok(data.into_iter().filter_map(|(file, encoded)| Some((file, text(encoded)?))).collect())
     }
 
-    /// The key of the users in a Secret and, the first time, why some are left out.
+    /// The key of the users in a Secret, and why some are left out.
     pub(super) fn users(&mut self, namespace: &str, name: &str, is_map: bool) -> Result<(String, Vec<String>), String> {
         let key = format!("{USERS}{namespace}/{name}{}", if is_map { "/map" } else { "" });
-        if self.found.certificates.contains_key(&key) {
-            return Ok((key, Vec::new()));
+        if let Some(left_out) = self.left_out.get(&key) {
+            return Ok((key, left_out.clone()));
         }
         let mut files = self.text_files(namespace, name)?;
         let file = if is_map {
@@ -248,6 +250,7 @@ impl<'a> Resolver<'a> {
         }
         self.bytes += key.len() + usable.len();
         self.found.certificates.insert(key.clone(), Certificate { chain: String::new(), key: usable });
+        self.left_out.insert(key.clone(), left_out.clone());
         Ok((key, left_out))
     }
 

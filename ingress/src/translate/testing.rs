@@ -79,33 +79,53 @@ impl Cluster for Given {
         Some(json!({"data": data}).to_string().into())
     }
 
+    fn config_map(&self, _namespace: &str, name: &str) -> Option<Bytes> {
+        self.named("ConfigMap", name).pop()
+    }
+
     fn namespace_labels(&self, name: &str) -> BTreeMap<String, String> {
         BTreeMap::from([("team".to_owned(), name.to_owned())])
     }
 }
 
-/// A proxy on the loopback interface, without TLS. Each Service is a backend that describes the request.
+/// A proxy on the loopback interface.
 pub(super) struct Served {
-    _proxy: Proxy,
-    ports: BTreeMap<u16, SocketAddr>,
+    proxy: Proxy,
+    /// What stands in for each port of the table.
+    pub(super) ports: BTreeMap<u16, SocketAddr>,
 }
 
 impl Served {
+    /// Without TLS. Each Service is a backend that describes the request.
     pub(super) async fn new(configuration: &Configuration) -> Self {
+        let (mut table, certificates) = (configuration.table.clone(), configuration.certificates.clone());
+        table.listeners.iter_mut().for_each(|listener| listener.tls = false);
+        let mut served = Self::empty(|_| {});
+        served.apply(&Configuration { table, certificates }, &[]).await;
+        served
+    }
+
+    pub(super) fn empty(change: impl FnOnce(&mut Options)) -> Self {
+        let admin = free_address();
+        let mut options = Options { address: Some(admin.ip()), admin_port: admin.port(), ..Options::default() };
+        change(&mut options);
+        Self { proxy: Proxy::start(options).unwrap(), ports: BTreeMap::new() }
+    }
+
+    /// A Service without one of these endpoints is a backend that describes the request.
+    pub(super) async fn apply(&mut self, configuration: &Configuration, given: &[(&str, SocketAddr)]) {
         let mut table = configuration.table.clone();
-        for (name, endpoints) in &mut table.endpoints {
-            *endpoints = vec![backend(name.split(['/', ':']).nth(1).unwrap().to_owned()).await];
+        for (key, endpoints) in &mut table.endpoints {
+            let name = key.split(['/', ':']).nth(1).unwrap();
+            *endpoints = given.iter().filter(|(own, _)| *own == name).map(|(_, address)| *address).collect();
+            if endpoints.is_empty() {
+                endpoints.push(backend(name.to_owned()).await);
+            }
         }
-        let (admin, mut ports) = (free_address(), BTreeMap::new());
         for listener in &mut table.listeners {
-            let address = free_address();
-            ports.insert(listener.port, address);
-            (listener.port, listener.tls) = (address.port(), false);
+            listener.port = self.ports.entry(listener.port).or_insert_with(free_address).port();
         }
-        let options = Options { address: Some(admin.ip()), admin_port: admin.port(), ..Options::default() };
-        let proxy = Proxy::start(options).unwrap();
-        proxy.apply(&table, &configuration.certificates);
-        Self { _proxy: proxy, ports }
+        self.proxy.apply(&table, &configuration.certificates);
     }
 
     /// The whole response to `[METHOD] HOST[:PORT]/TARGET [HEADER=VALUE]...`, with its head in lower case.

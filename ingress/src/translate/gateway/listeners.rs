@@ -89,13 +89,16 @@ impl Owner<'_> {
 
 /// Finds the conflicts of one owner's listeners. They lose to `earlier` ones; of two among themselves, neither wins.
 pub(super) fn find_conflicts(own: &mut [Listener<'_>], earlier: &[Listener<'_>]) {
+    // Only those with a port are limited in number.
+    let earlier: Vec<_> = earlier.iter().filter(|listener| listener.port.is_some()).collect();
     for listener in own.iter_mut() {
-        listener.conflict = listener.conflict_among(earlier);
+        listener.conflict = listener.conflict_among(&earlier);
         if listener.conflict.is_some() {
             listener.port = None;
         }
     }
-    let among_themselves: Vec<_> = own.iter().map(|listener| listener.conflict_among(own)).collect();
+    let siblings: Vec<_> = own.iter().collect();
+    let among_themselves: Vec<_> = own.iter().map(|listener| listener.conflict_among(&siblings)).collect();
     for (listener, conflict) in own.iter_mut().zip(among_themselves).filter(|(_, conflict)| conflict.is_some()) {
         listener.conflict = conflict;
         // The Gateway's own keep their port and hostname from ListenerSets.
@@ -162,7 +165,7 @@ impl<'a> Listener<'a> {
     }
 
     /// A message names no listener of another owner.
-    fn conflict_among(&self, all: &[Listener<'_>]) -> Option<Fault> {
+    fn conflict_among(&self, all: &[&Listener<'_>]) -> Option<Fault> {
         let (port, _) = self.port?;
         let others = || all.iter().filter(|other| !std::ptr::eq(other.spec, self.spec) && other.port == self.port);
         if others().any(|other| other.protocol.map(Protocol::wire) != self.protocol.map(Protocol::wire)) {
@@ -217,7 +220,7 @@ impl<'a> Listener<'a> {
             Condition::unless("ResolvedRefs", self.unresolved.as_ref()),
             conflicted,
         ];
-        if all.iter().any(|other| self.overlaps(other) || other.overlaps(self)) {
+        if self.port.is_some() && all.iter().any(|other| self.overlaps(other) || other.overlaps(self)) {
             let message = "its hostname overlaps another's on the port: requests on the other's connections get 421";
             conditions.push(Condition::new("OverlappingTLSConfig", true, "OverlappingHostnames", message));
         }
@@ -255,7 +258,8 @@ impl<'a> Listener<'a> {
     /// Whether requests for `host` come to this listener, and not to a more specific one on its port.
     pub(super) fn receives(&self, host: &Host, all: &[Self]) -> bool {
         let is_narrower = |other: &Self| other.host != self.host && covers(&self.host, &other.host);
-        !all.iter().any(|other| other.port == self.port && is_narrower(other) && covers(&other.host, host))
+        self.port.is_some()
+            && !all.iter().any(|other| other.port == self.port && is_narrower(other) && covers(&other.host, host))
     }
 }
 

@@ -1,21 +1,34 @@
 //! Gateway API's objects in; statuses, and responses of a real proxy, out. The cases cover the API's core features.
 
 use std::fmt::Write as _;
+use std::net::SocketAddr;
+use std::time::Duration;
 
 use expect_test::{Expect, expect};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
 
 use super::*;
 use crate::translate::testing::{Given, Served};
 
+mod listener_sets;
+mod mirrors;
 mod routing;
+mod streams;
+mod tls;
 
 const NOW: &str = "2026-02-02T00:00:00Z";
+const TIMEOUT: Duration = Duration::from_secs(30);
 const HTTP: &str = "listeners: [{name: http, port: 80, protocol: HTTP}]";
 
 struct Case {
     gateway: Gateway,
     routes: Vec<Route>,
     output: Output,
+    udp_ports: BTreeSet<u16>,
+    /// The new statuses of ListenerSets and policies, by name.
+    others: Vec<(String, Value)>,
 }
 
 impl Case {
@@ -28,17 +41,23 @@ impl Case {
         }
         let gateway: Gateway = given.all("Gateway").remove(0);
         let routes: Vec<Route> = given.all("Route");
-        let output = translate(&Input {
+        let (sets, policies) = (given.all::<ListenerSet>("ListenerSet"), given.all::<BackendTlsPolicy>("TLSPolicy"));
+        let input = Input {
             gateway: &gateway,
             class: &GatewayClass::default(),
             routes: &routes,
             grants: &given.all::<ReferenceGrant>("ReferenceGrant"),
-            policies: &given.all::<BackendTlsPolicy>("BackendTLSPolicy"),
+            policies: &policies,
             cluster: &given,
             proxy: &ProxyState { addresses: vec!["192.0.2.1".to_owned()], ..ProxyState::default() },
             now: NOW,
-        });
-        Self { gateway, routes, output }
+        };
+        let Outcome { output, udp_ports, set_statuses, policy_ancestors } = translate_with(&input, &sets);
+        let of_sets = sets.iter().map(|set| &set.metadata).zip(set_statuses);
+        let of_policies = policy_ancestors.into_iter().map(|entries| entries?.pop());
+        let others = of_sets.chain(policies.iter().map(|policy| &policy.metadata).zip(of_policies));
+        let others = others.filter_map(|(about, status)| Some((about.name.clone(), status?))).collect();
+        Self { gateway, routes, output, udp_ports, others }
     }
 
     /// One HTTPRoute with these rules, on a plain listener.
@@ -50,11 +69,18 @@ impl Case {
         Served::new(&self.output.configuration).await
     }
 
+    /// With TLS, and with these endpoints for some Services.
+    async fn served_by(&self, endpoints: &[(&str, SocketAddr)]) -> Served {
+        let mut served = Served::empty(|_| {});
+        served.apply(&self.output.configuration, endpoints).await;
+        served
+    }
+
     async fn serves(&self, cases: &str) {
         self.served().await.expect(cases).await;
     }
 
-    /// A line for the Gateway, each listener and each parent of a route, with the conditions that are not the good ones.
+    /// A line for each object, listener and parent of a route, with the conditions that are not the good ones.
     fn statuses(&self) -> String {
         let faults = |status: &Value| {
             let mut text = String::new();
@@ -66,10 +92,14 @@ impl Case {
             }
             if text.is_empty() { " ok".to_owned() } else { text }
         };
-        let mut text = format!("gateway{}\n", faults(&self.output.status));
-        for listener in self.output.status["listeners"].as_array().unwrap() {
-            let name = listener["name"].as_str().unwrap();
-            writeln!(text, "listener {name} ({}){}", listener["attachedRoutes"], faults(listener)).unwrap();
+        let mut text = String::new();
+        let others = self.others.iter().map(|(name, status)| (name.as_str(), status));
+        for (name, status) in [("gateway", &self.output.status)].into_iter().chain(others) {
+            writeln!(text, "{name}{}", faults(status)).unwrap();
+            for listener in status["listeners"].as_array().into_iter().flatten() {
+                let name = listener["name"].as_str().unwrap();
+                writeln!(text, "listener {name} ({}){}", listener["attachedRoutes"], faults(listener)).unwrap();
+            }
         }
         for (route, parents) in self.routes.iter().zip(&self.output.route_parents) {
             for parent in parents.iter().flatten() {
@@ -87,8 +117,33 @@ impl Case {
 
 /// An HTTPRoute that sends everything to the Service of its own name.
 fn route(namespace: &str, name: &str, spec: &str) -> String {
+    route_of("HTTPRoute", namespace, name, spec)
+}
+
+fn route_of(kind: &str, namespace: &str, name: &str, spec: &str) -> String {
     let rules = format!("rules: [{{backendRefs: [{{name: {name}, port: 80}}]}}]");
-    format!("{{kind: HTTPRoute, metadata: {{name: {name}, namespace: {namespace}}}, spec: {{{rules}, {spec}}}}},")
+    format!("{{kind: {kind}, metadata: {{name: {name}, namespace: {namespace}}}, spec: {{{rules}, {spec}}}}},")
+}
+
+async fn listen() -> (TcpListener, SocketAddr) {
+    let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = socket.local_addr().unwrap();
+    (socket, address)
+}
+
+/// What arrives until the connection ends or breaks.
+async fn rest(mut stream: impl AsyncRead + Unpin) -> String {
+    let mut bytes = Vec::new();
+    timeout(TIMEOUT, stream.read_to_end(&mut bytes)).await.unwrap().ok();
+    String::from_utf8(bytes).unwrap()
+}
+
+async fn read_until(stream: &mut (impl AsyncRead + Unpin), end: &str) -> String {
+    let mut text = String::new();
+    while !text.ends_with(end) {
+        text.push(timeout(TIMEOUT, stream.read_u8()).await.unwrap().unwrap().into());
+    }
+    text
 }
 
 fn grant(namespace: &str, from: &str, to: &str) -> String {
@@ -167,6 +222,7 @@ async fn a_backend_that_cannot_be_resolved_gets_500() {
     case.reports(expect![[r"
         gateway ok
         listener http (7) ok
+        p Accepted=False/Invalid
         absent ResolvedRefs=False/BackendNotFound
         portless ResolvedRefs=False/BackendNotFound
         kind ResolvedRefs=False/InvalidKind
@@ -245,6 +301,20 @@ fn a_gateway_that_cannot_be_honoured_gets_no_proxy() {
         assert!(case.statuses().starts_with(&expected), "{spec}: {}", case.statuses());
         assert!(case.output.ports.is_empty() && case.output.configuration.table.listeners.is_empty(), "{spec}");
     }
+}
+
+#[test]
+fn a_second_address_of_a_family_is_not_used() {
+    let case = Case::new(&format!("{HTTP}, addresses: [{{value: 192.0.2.1}}, {{value: 192.0.2.2}}]"), "");
+    assert!(case.statuses().starts_with("gateway Programmed=False/AddressNotUsable\n"));
+    assert_eq!(json!(case.output.addresses), json!(["192.0.2.1"]));
+}
+
+#[test]
+fn a_class_lists_only_the_features_whose_kinds_are_served() {
+    let (all, few) = (supported_features(|_| true), supported_features(|plural| plural == "udproutes"));
+    assert!(all.is_sorted_by(|one, other| one < other) && all.contains(&"HTTPRouteCORS") && !all.contains(&""));
+    assert_eq!(few, ["UDPRoute"]);
 }
 
 #[tokio::test]
