@@ -19,6 +19,7 @@ use crate::{
 mod cluster;
 mod fields;
 mod finding;
+mod gateway;
 mod ingress;
 mod object;
 mod overview;
@@ -173,6 +174,9 @@ fn diagnose(world: &World, subject: &Subject, object: &Object) -> Finding {
         Object::Job(job) => workload::job(world, job),
         Object::CronJob(cron_job) => workload::cron_job(world, cron_job),
         Object::ApiService(service) => cluster::api_service(world, service),
+        Object::Other(other) if subject.r#type.group() == ::ingress::translate::gateway::GROUP => {
+            gateway::diagnose(world, subject, other)
+        }
         Object::Other(other) => cluster::conditions(subject, &other.status),
         Object::Event(_)
         | Object::Secret(_)

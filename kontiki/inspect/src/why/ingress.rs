@@ -142,13 +142,26 @@ fn warnings(world: &World, it: &Subject, object: &Ingress, ingress: Routes) -> V
         _ if world.is_thorough => world.get(&Subject::new(&SECRETS, &reference.namespace, &reference.name)),
         _ => Found::Unknown,
     };
-    let referenced =
-        Referenced(ingress.references().into_iter().map(|reference| (reference.clone(), find(&reference))).collect());
-    let all = world.list::<Ingress>("").or_else(|| world.list(&it.namespace)).unwrap_or_default();
-    let is_rival =
-        |other: &&Ingress| hosts(other).any(|host| hosts(object).any(|own| own == host)) && subject(*other) != *it;
-    let rivals = all.into_iter().filter(is_rival).filter_map(|other| routes(other).ok());
+    let mut references = ingress.references();
+    let all = world.list::<Ingress>("").or_else(|| world.list(&it.namespace));
+    let is_listed = all.is_some();
+    // An `auth-url` may lead to a rule of any Ingress of the namespace.
+    let asks = ingress.metadata.annotations.keys().any(|key| key.ends_with("/auth-url"));
+    let is_rival = |other: &&Ingress| {
+        let (about, shares_host) = (subject(*other), hosts(other).any(|host| hosts(object).any(|own| own == host)));
+        about != *it && (shares_host || asks && about.namespace == it.namespace)
+    };
+    let rivals = all.into_iter().flatten().filter(is_rival).filter_map(|other| routes(other).ok());
     let mut together: Vec<Routes> = rivals.filter(|other| other.class() == ingress.class()).collect();
+    if asks {
+        let of_others = together.iter().flat_map(Routes::references);
+        references.extend(of_others.filter(|to| to.kind == "Service" && to.namespace == it.namespace));
+    }
+    let referenced =
+        Referenced(references.into_iter().map(|reference| (reference.clone(), find(&reference))).collect());
+    // What cannot be read may be the authenticator.
+    let is_complete =
+        is_listed && referenced.0.iter().all(|(to, found)| to.kind != "Service" || !matches!(found, Found::Unknown));
     together.push(ingress);
     let claims = match world.get(&Subject::new(&CONFIG_MAPS, "kube-system", RECORD)) {
         Found::Object(Object::Other(record)) => Claims::parse(record.data[RECORD_KEY].as_str().unwrap_or_default()),
@@ -169,6 +182,17 @@ fn warnings(world: &World, it: &Subject, object: &Ingress, ingress: Routes) -> V
             }
             "RouteRefused" => {
                 (Cause::RouteRefused, "has a route that is refused", "correct or remove that annotation or path")
+            }
+            "TableFull" => {
+                (Cause::RouteRefused, "exceeds its namespace's share of the table", "remove or shorten rules")
+            }
+            "NoAuthenticator" if is_complete => (
+                Cause::NoAuthenticator,
+                "cannot reach its authenticator",
+                "name the authenticator's Service in auth-url, or give it an Ingress in this namespace",
+            ),
+            "InvalidUser" => {
+                (Cause::InvalidUser, "has a user who cannot sign in", "hash that password again with `htpasswd -B`")
             }
             "HostConflict" | "RouteConflict" | "CertificateConflict" => {
                 (Cause::RouteConflict, "conflicts with another Ingress", "change the host or path of one of them")

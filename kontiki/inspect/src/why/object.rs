@@ -34,7 +34,8 @@ pub(super) trait Kind: Metadata<Ty = ObjectMeta> + 'static {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Generic {
-    metadata: ObjectMeta,
+    pub(super) metadata: ObjectMeta,
+    pub(super) spec: Value,
     pub(super) status: Value,
     pub(super) data: Value,
 }

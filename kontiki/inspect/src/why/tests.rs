@@ -22,7 +22,10 @@ struct Case {
 
 fn types() -> Vec<Type> {
     let known = object::TYPED.iter().copied().chain([&object::CONFIG_MAPS]);
-    known.cloned().chain([Type::new("example.com/v1", "Widget", "widgets", true)]).collect()
+    let gateway_api =
+        [("Gateway", "gateways"), ("HTTPRoute", "httproutes"), ("BackendTLSPolicy", "backendtlspolicies")];
+    let gateway_api = gateway_api.map(|(kind, plural)| Type::new("gateway.networking.k8s.io/v1", kind, plural, true));
+    known.cloned().chain(gateway_api).chain([Type::new("example.com/v1", "Widget", "widgets", true)]).collect()
 }
 
 fn type_of(kind: &str) -> Option<Type> {
