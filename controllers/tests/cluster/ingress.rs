@@ -53,6 +53,9 @@ async fn define_gateway_api(cluster: &Fixture) {
         ("GatewayClass", "gatewayclasses", "Cluster", "v1"),
         ("Gateway", "gateways", "Namespaced", "v1"),
         ("HTTPRoute", "httproutes", "Namespaced", "v1"),
+        ("UDPRoute", "udproutes", "Namespaced", "v1"),
+        ("ListenerSet", "listenersets", "Namespaced", "v1"),
+        ("BackendTLSPolicy", "backendtlspolicies", "Namespaced", "v1"),
         ("ReferenceGrant", "referencegrants", "Namespaced", "v1beta1"),
     ] {
         let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
@@ -157,6 +160,48 @@ async fn a_gateway_gets_a_proxy_once_the_crds_exist_and_leaves_nothing_behind() 
     cluster.none_left("/apis/apps/v1/namespaces/default/deployments").await;
     cluster.none_left("/apis/rbac.authorization.k8s.io/v1/namespaces/default/roles").await;
     cluster.none_left("/api/v1/namespaces/default/secrets").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn listener_sets_and_policies_are_followed_and_lose_their_status_with_the_gateway() {
+    const SERVICE: &str = "/api/v1/namespaces/default/services/gw-kontiki";
+    let path = |rest: &str| format!("{GATEWAY_API}/namespaces/default/{rest}");
+    let cluster = Fixture::start(NODE_GRACE_LONG, &[]).await;
+    define_gateway_api(&cluster).await;
+    add_backend(&cluster, "default", "10.1.1.1").await;
+    let listeners = |protocol: &str| json!([{"name": "own", "port": 53, "protocol": protocol}]);
+    let allowed = json!({"namespaces": {"from": "Same"}});
+    let rules = json!([{"backendRefs": [{"name": "web", "port": 80}]}]);
+    let validation = json!({"hostname": "web.test", "caCertificateRefs": [{"kind": "ConfigMap", "name": "ca"}]});
+    for (plural, spec) in [
+        (
+            "gateways",
+            json!({"gatewayClassName": "kontiki", "listeners": listeners("HTTP"), "allowedListeners": allowed}),
+        ),
+        ("listenersets", json!({"parentRef": {"name": "gw"}, "listeners": listeners("UDP")})),
+        ("udproutes", json!({"parentRefs": [{"kind": "ListenerSet", "name": "gw"}], "rules": rules})),
+        ("httproutes", json!({"parentRefs": [{"name": "gw"}], "rules": rules})),
+        ("backendtlspolicies", json!({"targetRefs": [{"kind": "Service", "name": "web"}], "validation": validation})),
+    ] {
+        cluster.post(&path(plural), &json!({"metadata": {"name": "gw"}, "spec": spec})).await;
+    }
+    let (set, policy) = (path("listenersets/gw"), path("backendtlspolicies/gw"));
+    shows(&cluster, &set, "/status/listeners/0/attachedRoutes", json!(1)).await;
+    shows(&cluster, &path("gateways/gw"), "/status/attachedListenerSets", json!(1)).await;
+    shows(&cluster, SERVICE, "/spec/ports/1/protocol", json!("UDP")).await;
+    shows(&cluster, &policy, "/status/ancestors/0/conditions/0/reason", json!("NoValidCACertificate")).await;
+
+    let ca = rcgen::generate_simple_self_signed(vec!["web.test".to_owned()]).unwrap().cert.pem();
+    let map = json!({"metadata": {"name": "ca"}, "data": {"ca.crt": ca}});
+    cluster.post("/api/v1/namespaces/default/configmaps", &map).await;
+    shows(&cluster, &policy, "/status/ancestors/0/conditions/0/reason", json!("Accepted")).await;
+    let snapshots = follow(cluster.client_of("system:serviceaccount:default:gw-kontiki"), "default", "gw-kontiki");
+    receives(&snapshots, &json!(ca).to_string()).await;
+
+    cluster.delete(&path("gateways/gw")).await;
+    shows(&cluster, &set, "/status/conditions/0/reason", json!("ParentNotAccepted")).await;
+    shows(&cluster, &path("udproutes/gw"), "/status/parents", json!([])).await;
+    shows(&cluster, &policy, "/status/ancestors", json!([])).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
