@@ -1,6 +1,8 @@
 //! PodSecurity: enforces, or warns about, the Pod Security Standards level in a namespace's labels. An unlabelled
 //! namespace is unrestricted.
 
+use std::collections::BTreeMap;
+
 use api::{
     Object,
     kind::Kind,
@@ -16,6 +18,8 @@ mod checks;
 
 const PREFIX: &str = "pod-security.kubernetes.io/";
 const LEVELS: [&str; 3] = ["privileged", "baseline", "restricted"];
+/// How many of a namespace's pods are checked when its level changes.
+const EXISTING_PODS_MAX: usize = 3000;
 
 /// How much pods may dare.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,7 +54,9 @@ impl Level {
 /// Refuses pods that dare more than their namespace allows, and warns of those that dare more than it likes.
 pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     if change.is("", "namespaces") {
-        return labels(object);
+        labels(object)?;
+        warn_about_existing_pods(change, object);
+        return Ok(());
     }
     let is_pod = change.is("", "pods") || change.is_part("pods", "ephemeralcontainers");
     let Some(path) = pod_path(change.kind).filter(|_| is_pod || change.subresource.is_empty()) else {
@@ -65,7 +71,8 @@ pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
         let level = Level::parse(label(format!("{PREFIX}{mode}"))?);
         Some((level, label(format!("{PREFIX}{mode}-version")).unwrap_or("latest")))
     };
-    let (enforce, warn) = (wanted("enforce").filter(|_| is_pod), wanted("warn"));
+    // Whoever writes a Deployment is told that its pods will be refused.
+    let (enforce, warn) = (wanted("enforce").filter(|_| is_pod), wanted("warn").or_else(|| wanted("enforce")));
     if is_pod {
         let (level, version) = enforce.unwrap_or((Level::Privileged, "latest"));
         change.annotations.add(|| (format!("{PREFIX}enforce-policy"), format!("{}:{version}", level.name())));
@@ -77,23 +84,59 @@ pub(super) fn admit(change: &Change<'_>, object: &Object) -> Result<()> {
     let json: Value = serde_json::from_slice(&api::json::encode(object)).unwrap_or_default();
     let pod = path.iter().fold(&json, |json, step| &json[*step]);
     if let Some((level, version)) = audit
-        && let Some(violations) = checks::violations(level, &pod["spec"])
+        && let Some(violations) = checks::violations(level, version, &pod["spec"])
     {
         let text = format!("would violate PodSecurity \"{}:{version}\": {violations}", level.name());
         change.annotations.add(|| (format!("{PREFIX}audit-violations"), text));
     }
     if let Some((level, version)) = enforce
-        && let Some(violations) = checks::violations(level, &pod["spec"])
+        && let Some(violations) = checks::violations(level, version, &pod["spec"])
     {
         let why = format!("violates PodSecurity \"{}:{version}\": {violations}", level.name());
         return Err(Status::forbidden(Grouped::new("", "pods"), object.name(), &why).into());
     }
     if let Some((level, version)) = warn
-        && let Some(violations) = checks::violations(level, &pod["spec"])
+        && let Some(violations) = checks::violations(level, version, &pod["spec"])
     {
         change.warnings.add(format!("would violate PodSecurity \"{}:{version}\": {violations}", level.name()));
     }
     Ok(())
+}
+
+/// Names the pods that a namespace's new `enforce` level would refuse. They keep running.
+fn warn_about_existing_pods(change: &Change<'_>, namespace: &Object) {
+    fn enforced(namespace: &Object) -> Option<(Level, &str)> {
+        let level = Level::parse(namespace.label(&format!("{PREFIX}enforce"))?);
+        Some((level, namespace.label(&format!("{PREFIX}enforce-version")).unwrap_or("latest")))
+    }
+    let is_new = |policy: &(Level, &str)| change.old.is_some_and(|old| enforced(old) != Some(*policy));
+    let Some((level, version)) = enforced(namespace).filter(is_new) else { return };
+    let (mut pods, mut left) = (BTreeMap::<String, (String, usize)>::new(), EXISTING_PODS_MAX);
+    change.storage.visit_local("", "pods", namespace.name(), |_, pod| {
+        let json: Value = serde_json::from_slice(pod.json()).unwrap_or_default();
+        if let Some(violations) = checks::violations(level, version, &json["spec"]) {
+            pods.entry(violations).or_insert_with(|| (pod.header().name.to_string(), 0)).1 += 1;
+        }
+        left -= 1;
+        left > 0
+    });
+    if !pods.is_empty() {
+        let (name, level) = (namespace.name(), level.name());
+        change.warnings.add(format!(
+            "existing pods in namespace \"{name}\" violate the new PodSecurity enforce level \"{level}:{version}\""
+        ));
+    }
+    for (violations, (first, count)) in pods {
+        let others = match count {
+            1 => String::new(),
+            2 => " (and 1 other pod)".to_owned(),
+            _ => format!(" (and {} other pods)", count - 1),
+        };
+        change.warnings.add(format!("{first}{others}: {violations}"));
+    }
+    if left == 0 {
+        change.warnings.add(format!("only the first {EXISTING_PODS_MAX} pods were checked against the new level"));
+    }
 }
 
 /// Where an object of the kind holds a pod.

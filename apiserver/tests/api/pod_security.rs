@@ -43,9 +43,14 @@ async fn pods_that_dare_too_much_are_refused_and_others_warned_of() {
     let told = api.post("/apis/apps/v1/namespaces/told/deployments", &deployment).await;
     told.expect(201);
     assert_eq!(told.warnings.len(), 1);
-    let quiet = api.post("/apis/apps/v1/namespaces/base/deployments", &deployment).await;
-    quiet.expect(201);
-    assert!(quiet.warnings.is_empty());
+    for (namespace, warnings) in [("base", 1), ("free", 0)] {
+        let made = api.post(&format!("/apis/apps/v1/namespaces/{namespace}/deployments"), &deployment).await;
+        made.expect(201);
+        assert_eq!(made.warnings.len(), warnings, "{namespace}");
+    }
+    let stricter = json!({ "metadata": { "labels": label("enforce", "baseline") } });
+    let warnings = api.merge("/api/v1/namespaces/free?dryRun=All", &stricter).await.warnings;
+    assert!(warnings.len() == 2 && warnings[1].contains("bold: privileged"), "{warnings:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,17 +8,19 @@ use super::Level;
 type Check = fn(&Pod<'_>) -> Option<(&'static str, String)>;
 
 /// What even a pod of average trust may not dare.
-const BASELINE: [Check; 10] = [
+const BASELINE: [Check; 12] = [
     app_armor,
     capabilities,
     host_namespaces,
     host_path_volumes,
     host_ports,
+    host_probes,
     privileged,
-    proc_mount,
+    baseline_proc_mount,
     se_linux,
     seccomp,
     sysctls,
+    host_process,
 ];
 /// What a pod of no trust may not dare besides; where it says more of the same, it says it alone.
 const RESTRICTED: [Check; 6] = [
@@ -29,8 +31,8 @@ const RESTRICTED: [Check; 6] = [
     run_as_user,
     restricted_seccomp,
 ];
-const RESTRICTED_BASELINE: [Check; 7] =
-    [app_armor, host_namespaces, host_ports, privileged, proc_mount, se_linux, sysctls];
+const RESTRICTED_BASELINE: [Check; 9] =
+    [app_armor, host_namespaces, host_ports, host_probes, privileged, proc_mount, se_linux, sysctls, host_process];
 
 const DEFAULT_CAPABILITIES: [&str; 13] = [
     "AUDIT_WRITE",
@@ -73,9 +75,10 @@ const SAFE_VOLUMES: [&str; 9] = [
     "secret",
 ];
 
-/// Everything by which a pod dares more than the level allows.
-pub(super) fn violations(level: Level, spec: &Value) -> Option<String> {
-    let pod = Pod { spec };
+/// The violations of a level in a version of the standards, which is `latest` or `v1.N`.
+pub(super) fn violations(level: Level, version: &str, spec: &Value) -> Option<String> {
+    let minor = version.strip_prefix("v1.").and_then(|minor| minor.parse().ok()).unwrap_or(u16::MAX);
+    let pod = Pod { spec, minor };
     let checks: Vec<Check> = match level {
         Level::Privileged => return None,
         Level::Baseline => BASELINE.to_vec(),
@@ -93,6 +96,8 @@ pub(super) fn violations(level: Level, spec: &Value) -> Option<String> {
 
 struct Pod<'a> {
     spec: &'a Value,
+    /// The Kubernetes minor version whose standards apply.
+    minor: u16,
 }
 
 impl<'a> Pod<'a> {
@@ -111,6 +116,11 @@ impl<'a> Pod<'a> {
 
     fn volumes(&self) -> impl Iterator<Item = &'a Value> {
         self.spec["volumes"].as_array().into_iter().flatten()
+    }
+
+    /// Root in a user namespace has no rights on the node, which the standards recognise from 1.35.
+    fn may_be_root(&self) -> bool {
+        self.minor >= 35 && self.spec["hostUsers"] == false
     }
 
     fn is_windows(&self) -> bool {
@@ -201,6 +211,36 @@ fn restricted_capabilities(pod: &Pod<'_>) -> Option<(&'static str, String)> {
     let keeps = pod.bad(|context| !drops_all(context));
     let keeps = keeps.map(|names| format!("{names} must set securityContext.capabilities.drop=[\"ALL\"]"));
     Some(("unrestricted capabilities", both(keeps, forbidden_capabilities(pod, &["NET_BIND_SERVICE"]))?))
+}
+
+/// Probes and hooks with a `host` would let a pod send requests from the node to any address.
+fn host_probes(pod: &Pod<'_>) -> Option<(&'static str, String)> {
+    fn hosts(container: &Value) -> impl Iterator<Item = &str> {
+        ["/livenessProbe", "/readinessProbe", "/startupProbe", "/lifecycle/postStart", "/lifecycle/preStop"]
+            .into_iter()
+            .filter_map(|handler| container.pointer(handler))
+            .flat_map(|handler| [&handler["httpGet"]["host"], &handler["tcpSocket"]["host"]])
+            .filter_map(Value::as_str)
+            .filter(|host| !host.is_empty())
+    }
+    const HEADLINE: &str = "probe or lifecycle host";
+    let has_host = |container: &&Value| pod.minor >= 34 && hosts(container).next().is_some();
+    let mut names: Vec<&str> = pod.containers().filter(has_host).map(name).collect();
+    names.sort_unstable();
+    let all: std::collections::BTreeSet<&str> = pod.containers().flat_map(hosts).collect();
+    let verb = if names.len() > 1 { "use" } else { "uses" };
+    Some((HEADLINE, format!("{} {verb} {}", told("container", names)?, told(HEADLINE, all.into_iter().collect())?)))
+}
+
+fn host_process(pod: &Pod<'_>) -> Option<(&'static str, String)> {
+    let is_set = |context: &Value| context["windowsOptions"]["hostProcess"] == true;
+    let setters = is_set(&pod.spec["securityContext"]).then(|| "pod".to_owned()).into_iter().chain(pod.bad(is_set));
+    let setters = setters.reduce(|first, second| format!("{first} and {second}"))?;
+    Some(("hostProcess", format!("{setters} must not set securityContext.windowsOptions.hostProcess=true")))
+}
+
+fn baseline_proc_mount(pod: &Pod<'_>) -> Option<(&'static str, String)> {
+    proc_mount(pod).filter(|_| !pod.may_be_root())
 }
 
 fn proc_mount(pod: &Pod<'_>) -> Option<(&'static str, String)> {
@@ -313,6 +353,9 @@ fn restricted_volumes(pod: &Pod<'_>) -> Option<(&'static str, String)> {
 
 fn run_as_non_root(pod: &Pod<'_>) -> Option<(&'static str, String)> {
     const HEADLINE: &str = "runAsNonRoot != true";
+    if pod.may_be_root() {
+        return None;
+    }
     let own = &pod.spec["securityContext"]["runAsNonRoot"];
     let as_root = |context: &Value| context["runAsNonRoot"] == false;
     let whole = (*own == false).then(|| "pod must not set securityContext.runAsNonRoot=false".to_owned());
@@ -328,6 +371,9 @@ fn run_as_non_root(pod: &Pod<'_>) -> Option<(&'static str, String)> {
 }
 
 fn run_as_user(pod: &Pod<'_>) -> Option<(&'static str, String)> {
+    if pod.may_be_root() {
+        return None;
+    }
     let whole = (pod.spec["securityContext"]["runAsUser"] == 0).then(|| "pod must not set runAsUser=0".to_owned());
     let containers = pod.bad(|context| context["runAsUser"] == 0);
     Some(("runAsUser=0", both(whole, containers.map(|names| format!("{names} must not set runAsUser=0")))?))
@@ -359,18 +405,18 @@ mod tests {
             ],
             "volumes": [{ "name": "v", "hostPath": { "path": "/" } }],
         });
-        assert_eq!(violations(Level::Privileged, &bold), None);
-        assert_eq!(violations(Level::Baseline, &plain), None);
-        assert_eq!(violations(Level::Restricted, &safe), None);
+        assert_eq!(violations(Level::Privileged, "latest", &bold), None);
+        assert_eq!(violations(Level::Baseline, "latest", &plain), None);
+        assert_eq!(violations(Level::Restricted, "latest", &safe), None);
         assert_eq!(
-            violations(Level::Restricted, &plain).unwrap(),
+            violations(Level::Restricted, "latest", &plain).unwrap(),
             "allowPrivilegeEscalation != false (container \"a\" must set securityContext.allowPrivilegeEscalation=false), \
              unrestricted capabilities (container \"a\" must set securityContext.capabilities.drop=[\"ALL\"]), \
              runAsNonRoot != true (pod or container \"a\" must set securityContext.runAsNonRoot=true), \
              seccompProfile (pod or container \"a\" must set securityContext.seccompProfile.type to \"RuntimeDefault\" or \"Localhost\")"
         );
         assert_eq!(
-            violations(Level::Baseline, &bold).unwrap(),
+            violations(Level::Baseline, "latest", &bold).unwrap(),
             "non-default capabilities (container \"a\" must not include \"NET_ADMIN\", \"SYS_ADMIN\" in securityContext.capabilities.add), \
              host namespaces (hostNetwork=true, hostPID=true), hostPath volumes (volume \"v\"), \
              hostPort (container \"a\" uses hostPort 80), \
@@ -378,8 +424,38 @@ mod tests {
              seccompProfile (container \"b\" must not set securityContext.seccompProfile.type to \"Unconfined\"), \
              forbidden sysctls (kernel.msgmax)"
         );
-        let restricted = violations(Level::Restricted, &bold).unwrap();
+        let restricted = violations(Level::Restricted, "latest", &bold).unwrap();
         assert!(restricted.contains("restricted volume types (volume \"v\" uses restricted volume type \"hostPath\")"));
         assert!(restricted.contains("runAsUser=0 (pod must not set runAsUser=0)"));
+    }
+
+    #[test]
+    fn a_probe_or_hook_may_not_name_a_host_from_1_34() {
+        let spec = json!({ "containers": [
+            { "name": "b", "readinessProbe": { "httpGet": { "host": "10.0.0.1" } } },
+            { "name": "a", "lifecycle": { "preStop": { "tcpSocket": { "host": "db" } } } },
+            { "name": "c", "livenessProbe": { "httpGet": { "host": "" } } },
+        ] });
+        let want = r#"probe or lifecycle host (containers "a", "b" use probe or lifecycle hosts "10.0.0.1", "db")"#;
+        assert_eq!(violations(Level::Baseline, "v1.34", &spec).unwrap(), want);
+        assert!(violations(Level::Restricted, "latest", &spec).unwrap().starts_with(want));
+        assert_eq!(violations(Level::Baseline, "v1.33", &spec), None);
+    }
+
+    #[test]
+    fn a_pod_in_a_user_namespace_may_be_root_from_1_35() {
+        let mut spec = json!({
+            "hostUsers": false, "securityContext": { "runAsUser": 0, "seccompProfile": { "type": "RuntimeDefault" } },
+            "containers": [{ "name": "a", "securityContext": {
+                "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] },
+            } }],
+        });
+        assert_eq!(violations(Level::Restricted, "latest", &spec), None);
+        assert!(violations(Level::Restricted, "v1.34", &spec).unwrap().contains("runAsUser=0"));
+        spec["containers"][0]["securityContext"]["procMount"] = "Unmasked".into();
+        assert_eq!(violations(Level::Baseline, "latest", &spec), None);
+        assert!(violations(Level::Restricted, "latest", &spec).unwrap().starts_with("procMount"));
+        spec["hostUsers"] = true.into();
+        assert!(violations(Level::Baseline, "latest", &spec).unwrap().starts_with("procMount"));
     }
 }
