@@ -179,11 +179,12 @@ pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()>
     certificates::validate(change, object)?;
     deny_service_external_ips::admit(change, object)?;
     external_ips::admit(change, object).await?;
+    service_address::ranges::admit(change, object)?;
     pod_resize::admit(change, object).await?;
     role_escalation::admit(change, object).await?;
     policy_params::admit(change, object).await?;
     fence::admit(change, object)?;
-    no_effect::warn(change, object);
+    no_effect::warn(change);
     ingress_hosts::warn(change, object);
     // Comes last, for it books what is written.
     resource_quota::constraints(change, object)

@@ -35,6 +35,7 @@
 //! | [`root_ca_publisher`] | namespaces, config maps | `kube-root-ca.crt` |
 //! | [`service_account`] | namespaces, service accounts | `default` |
 //! | [`service_account_token`] | secrets for tokens, service accounts | these secrets, and what accounts say of them |
+//! | [`service_cidr`] | ServiceCIDRs, services | the ServiceCIDRs' condition and finalizer |
 //! | [`stateful_set`] | stateful sets, their pods, revisions and claims | pods, claims, revisions, stateful set status |
 //! | [`ttl_after_finished`] | jobs | deletes those that ended long enough ago |
 //! | [`vac_protection`] | classes of volume attributes, claims, volumes | the finalizer of those that are used |
@@ -83,6 +84,7 @@ pub mod root_ca_publisher;
 pub mod runtime;
 pub mod service_account;
 pub mod service_account_token;
+pub mod service_cidr;
 mod shared;
 pub mod stateful_set;
 #[cfg(test)]

@@ -5,7 +5,7 @@ use crate::{
     attach_detach, cluster_role_aggregation, cron_job, csr_cleaner, daemon_set, deployment, disruption, endpoint_slice,
     endpoints, ephemeral_volume, garbage_collector, gateway, ingress, job, load_balancer, local_storage, namespace,
     node_ipam, node_lifecycle, persistent_volume, pod_gc, pv_protection, pvc_protection, replica_set,
-    replication_controller, root_ca_publisher, service_account, service_account_token, stateful_set,
+    replication_controller, root_ca_publisher, service_account, service_account_token, service_cidr, stateful_set,
     ttl_after_finished, vac_protection,
 };
 
@@ -41,6 +41,7 @@ pub static ALL: &[&Controller] = &[
     &root_ca_publisher::CONTROLLER,
     &service_account::CONTROLLER,
     &service_account_token::CONTROLLER,
+    &service_cidr::CONTROLLER,
     &stateful_set::CONTROLLER,
     &ttl_after_finished::CONTROLLER,
     &vac_protection::CONTROLLER,

@@ -109,10 +109,11 @@ pub(super) async fn admit(change: &Change<'_>, service: &Object) -> Result<()> {
 /// Addresses that are taken on every port.
 fn check_ranges(change: &Change<'_>, findings: &mut Findings<'_>) {
     let is_old = findings.new.ports.is_subset(&findings.old.ports);
+    let services = super::service_address::ranges::all(change);
     for address in findings.new.addresses.clone() {
         let what = match () {
             () if change.options.virtual_address == Some(address) => "the API's virtual address",
-            () if change.config.service_cidrs.iter().any(|range| range.contains(address)) => "in the range of Services",
+            () if services.iter().any(|range| range.contains(address)) => "in the range of Services",
             () if change.options.pod_cidrs.iter().any(|range| range.contains(address)) => "in the range of pods",
             () => continue,
         };

@@ -1,23 +1,18 @@
 //! Warns whoever writes an object that Kubernetes would act on and Kontiki only stores.
 
-use api::Object;
-
 use super::Change;
 
-pub(super) fn warn(change: &Change<'_>, object: &Object) {
+pub(super) fn warn(change: &Change<'_>) {
     let kind = change.kind.storage();
-    if let Some(reason) = reason(kind.group, kind.plural, object.name()).filter(|_| change.subresource.is_empty()) {
+    if let Some(reason) = reason(kind.group, kind.plural).filter(|_| change.subresource.is_empty()) {
         change.warnings.add(format!("Kontiki stores this {} but does not act on it: {reason}", kind.kind));
     }
 }
 
-fn reason(group: &str, plural: &str, name: &str) -> Option<&'static str> {
+fn reason(group: &str, plural: &str) -> Option<&'static str> {
     Some(match (group, plural) {
         ("resource.k8s.io", _) => "dynamic resource allocation is not implemented",
         ("networking.k8s.io", "ipaddresses") => "it reserves nothing; to hold an address, create a Service with it",
-        ("networking.k8s.io", "servicecidrs") if name != "kubernetes" => {
-            "Services get their addresses only from the masters' --service-cidr"
-        }
         ("coordination.k8s.io", "leasecandidates") => "coordinated leader election is not implemented",
         ("scheduling.k8s.io", "podgroups" | "workloads") => "the scheduler places pods one by one",
         _ => return None,
@@ -42,7 +37,7 @@ mod tests {
         CertificateSigningRequest ClusterTrustBundle PodCertificateRequest Lease EndpointSlice FlowSchema \
         PriorityLevelConfiguration Ingress IngressClass NetworkPolicy RuntimeClass PodDisruptionBudget ClusterRole \
         ClusterRoleBinding Role RoleBinding PriorityClass CSIDriver CSINode CSIStorageCapacity StorageClass \
-        VolumeAttachment VolumeAttributesClass StorageVersionMigration";
+        VolumeAttachment VolumeAttributesClass StorageVersionMigration ServiceCIDR";
 
     #[test]
     fn every_stored_kind_has_an_effect_or_a_warning_that_the_docs_name() {
@@ -51,7 +46,7 @@ mod tests {
         let documented: BTreeSet<&str> = section.split(|letter: char| !letter.is_alphanumeric()).collect();
         let mut silent = BTreeSet::new();
         for kind in KINDS.iter().filter(|kind| kind.stored).map(|kind| kind.storage()) {
-            match reason(kind.group, kind.plural, "example") {
+            match reason(kind.group, kind.plural) {
                 Some(_) => assert!(documented.contains(kind.kind), "differences.md does not name {}", kind.kind),
                 None => drop(silent.insert(kind.kind)),
             }

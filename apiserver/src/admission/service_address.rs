@@ -15,6 +15,7 @@ use apimachinery::cidr::Cidr;
 use crate::{error::Result, registry::allocator};
 
 mod families;
+pub(super) mod ranges;
 
 /// Random picks before the range is walked through.
 const PICKS: usize = 64;
@@ -65,28 +66,40 @@ fn addresses(change: &Change<'_>, service: &mut Object) -> Result<()> {
     Ok(())
 }
 
-fn free_address(change: &Change<'_>, range: &Cidr) -> Result<String> {
+/// An address from the first range of this one's family that is not full.
+fn free_address(change: &Change<'_>, first: &Cidr) -> Result<String> {
+    let added = || ranges::all(change).into_iter().filter(|range| range != first && range.is_ipv4() == first.is_ipv4());
+    free_address_in(change, first).or_else(|| added().find_map(|range| free_address_in(change, &range))).ok_or_else(
+        || {
+            let why =
+                format!("failed to allocate a serviceIP: range {first} is full; add a range by creating a ServiceCIDR");
+            Status::internal(why).into()
+        },
+    )
+}
+
+fn free_address_in(change: &Change<'_>, range: &Cidr) -> Option<String> {
     let view = change.storage.view();
     let free = |place: u128| {
         let address = range.nth(place)?.to_string();
         view.get(allocator::address(&address).as_bytes()).is_none().then_some(address)
     };
     // The first address names the range, the second is the API server's; in IPv4 the last one is broadcast.
-    let last = range.size() - u128::from(range.is_ipv4());
-    if last <= 2 {
-        return Err(Status::internal(format!("service address range {range} is too small")).into());
-    }
+    let last = Some(range.size() - u128::from(range.is_ipv4())).filter(|last| *last > 2)?;
     let picked = (0..PICKS).find_map(|_| free(change.config.surroundings.pick(2..last)));
-    picked
-        .or_else(|| (2..last).take(1 << 20).find_map(free))
-        .ok_or_else(|| Status::internal(format!("failed to allocate a serviceIP: range {range} is full")).into())
+    picked.or_else(|| (2..last).take(1 << 20).find_map(free))
 }
 
-/// Addresses a client chose must be in a range.
+/// Addresses a client chose must be in a range. A Service keeps the ones it has.
 fn check(change: &Change<'_>, service: &Object, ips: &[String]) -> Result<()> {
-    let ranges = &change.config.service_cidrs;
+    let had = change.old.map_or(&[][..], |old| old.body.items_at("spec.clusterIPs"));
+    let is_in = |ranges: &[Cidr], ip: &str| ip.parse().is_ok_and(|ip| ranges.iter().any(|range| range.contains(ip)));
+    let is_new = |ip: &&String| !had.iter().any(|had| had.as_str() == Some(ip));
+    let outside: Vec<&String> =
+        ips.iter().filter(is_new).filter(|ip| !is_in(&change.config.service_cidrs, ip)).collect();
+    let ranges = if outside.is_empty() { Vec::new() } else { ranges::all(change) };
     let mut errors = Errors::default();
-    for ip in ips.iter().filter(|ip| !ip.parse().is_ok_and(|ip| ranges.iter().any(|range| range.contains(ip)))) {
+    for ip in outside.into_iter().filter(|ip| !is_in(&ranges, ip)) {
         let known = ranges.iter().map(Cidr::to_string).collect::<Vec<_>>().join(", ");
         let detail = format!(
             "failed to allocate IP {ip}: the provided IP ({ip}) is not in the valid range. The range of valid IPs is {known}"

@@ -44,7 +44,7 @@ const ALWAYS: &[(&str, &str, &[&str])] = &[
     // Beyond the kubelet's rights: the agent is also kube-proxy and the cluster's DNS, and enforces NetworkPolicies.
     ("discovery.k8s.io", "endpointslices", &["list", "watch"]),
     ("networking.k8s.io", "networkpolicies", &["list", "watch"]),
-    ("networking.k8s.io", "servicecidrs", &["get"]),
+    ("networking.k8s.io", "servicecidrs", &["get", "list"]),
 ];
 
 /// Decides for agents.

@@ -99,3 +99,30 @@ async fn what_a_load_balancer_needs_comes_and_goes_with_the_type() {
     }
     api.post(SERVICES, &other).await.expect(201);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_cidr_adds_addresses() {
+    const RANGES: &str = "/apis/networking.k8s.io/v1/servicecidrs";
+    let api = Fixture::start().await;
+    let more = json!({ "metadata": { "name": "more" }, "spec": { "cidrs": ["10.97.0.0/29"] } });
+    let made = api.post(RANGES, &more).await;
+    made.expect(201);
+    assert_eq!(made.warnings, [""; 0]);
+    api.post(SERVICES, &service("chosen", json!({ "clusterIP": "10.97.0.3" }))).await.expect(201);
+    let mut addresses = Vec::new();
+    let refusal = loop {
+        let made = api.post(SERVICES, &service(&format!("s{}", addresses.len()), json!({}))).await;
+        match made.json()["spec"]["clusterIP"].as_str() {
+            Some(address) => addresses.push(address.to_owned()),
+            None => break made.refusal(500),
+        }
+    };
+    assert!(refusal.contains("creating a ServiceCIDR"), "{refusal}");
+    let is_added = |address: &&String| address.starts_with("10.97.0.");
+    assert_eq!(addresses.iter().filter(is_added).count(), 4);
+    assert_eq!(addresses.iter().rev().take_while(is_added).count(), 4, "the configured range is filled first");
+
+    api.delete(&format!("{RANGES}/more")).await.expect(200);
+    api.merge(&format!("{SERVICES}/chosen"), &json!({ "spec": { "sessionAffinity": "ClientIP" } })).await.expect(200);
+    api.post(SERVICES, &service("late", json!({ "clusterIP": "10.97.0.1" }))).await.refusal(422);
+}

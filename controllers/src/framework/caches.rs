@@ -104,6 +104,8 @@ pub mod resources {
     pub const SERVICES: Resource = Resource::new("", "v1", "services");
     /// discovery.k8s.io/v1
     pub const ENDPOINT_SLICES: Resource = Resource::new("discovery.k8s.io", "v1", "endpointslices");
+    /// networking.k8s.io/v1
+    pub const SERVICE_CIDRS: Resource = Resource::new("networking.k8s.io", "v1", "servicecidrs");
     /// policy/v1
     pub const POD_DISRUPTION_BUDGETS: Resource = Resource::new("policy", "v1", "poddisruptionbudgets");
     /// storage.k8s.io/v1
@@ -251,6 +253,7 @@ impl Caches {
             resources::ROLES,
             SECRETS,
             SERVICE_ACCOUNTS,
+            resources::SERVICE_CIDRS,
             SERVICES,
             STATEFUL_SETS,
             resources::CSI_DRIVERS,

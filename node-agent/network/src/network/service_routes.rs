@@ -18,7 +18,7 @@ use super::{NetworkError, PodNetwork, veth};
 use crate::lists::Lists;
 
 const SERVICE_CIDRS: Resource = Resource::new("networking.k8s.io", "v1", "servicecidrs");
-/// The ranges are read this often, since a second one may be added.
+/// The ranges are read this often, since more may be added.
 const REFRESH: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_secs(5);
 
@@ -38,16 +38,25 @@ pub fn run(network: Arc<PodNetwork>, client: kube::Client, lists: &dyn Lists) ->
     })
 }
 
-/// A node may read this one object, but not list or watch it.
+/// Masters of version 0.1 let a node read only the object `kubernetes`.
 async fn read_when_needed(network: &PodNetwork, client: &kube::Client) -> SourceEvent {
-    let read = async || -> Result<_, Box<dyn std::error::Error + Send + Sync>> {
-        let request = http::Request::get(format!("{}/kubernetes", SERVICE_CIDRS.path(""))).body(Vec::new())?;
-        Ok(wire::stored_object(&client.request_text(request).await?)?)
+    let read = async || -> Result<Vec<_>, Box<dyn std::error::Error + Send + Sync>> {
+        let get = async |path: String| -> Result<_, Box<dyn std::error::Error + Send + Sync>> {
+            Ok(client.request_text(http::Request::get(path).body(Vec::new())?).await?)
+        };
+        let texts = match get(SERVICE_CIDRS.path("")).await {
+            Ok(list) => {
+                let list: k8s_openapi::List<ServiceCIDR> = serde_json::from_str(&list)?;
+                list.items.iter().map(serde_json::to_string).collect::<Result<_, _>>()?
+            }
+            Err(_) => vec![get(format!("{}/kubernetes", SERVICE_CIDRS.path(""))).await?],
+        };
+        texts.iter().map(|text| Ok(Arc::new(wire::stored_object(text)?))).collect()
     };
     loop {
         network.lacks_default_route.subscribe().wait_for(|is_needed| *is_needed).await.ok();
         match read().await {
-            Ok(object) => return SourceEvent::Reset(vec![Arc::new(object)], 0),
+            Ok(objects) => return SourceEvent::Reset(objects, 0),
             Err(error) => tracing::debug!(%error, "cannot read the Service ranges"),
         }
         sleep(RETRY).await;
