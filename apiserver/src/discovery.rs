@@ -16,11 +16,12 @@ use std::collections::BTreeMap;
 use api::kind::{Kind, Scope};
 use axum::body::Body;
 use axum::response::Response;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use serde_json::{Value, json};
-use sha2::{Digest, Sha512};
+use sha2::{Digest, Sha256, Sha512};
 
 use crate::discovery::catalog::Catalog;
 use crate::discovery::listing::Origin;
@@ -206,6 +207,9 @@ fn resource_list(group: &str, version: &str, kinds: &[&Kind]) -> Value {
             "verbs": kind.verbs,
         });
         add_names(&mut resource, kind);
+        if kind.stored {
+            resource["storageVersionHash"] = storage_version_hash(kind.stored_as.unwrap_or(kind)).into();
+        }
         resources.push(resource);
         for subresource in kind.subresources {
             let mut value = json!({
@@ -230,6 +234,12 @@ fn resource_list(group: &str, version: &str, kinds: &[&Kind]) -> Value {
         list["apiVersion"] = "v1".into();
     }
     list
+}
+
+/// An opaque value that changes with the version in which objects are stored. Migration tools compare it.
+fn storage_version_hash(stored: &Kind) -> String {
+    let digest = Sha256::digest(format!("{}/{}/{}", stored.group, stored.version, stored.kind));
+    BASE64_STANDARD.encode(&digest[..8])
 }
 
 fn add_names(resource: &mut Value, kind: &Kind) {
@@ -378,6 +388,7 @@ mod tests {
             ]
         );
         assert_eq!(list["resources"][4]["group"], "autoscaling");
+        assert_eq!(list["resources"][3]["storageVersionHash"], "8aSe+NMegvE=", "as kube-apiserver has it");
         assert!(api::kind::KINDS.iter().all(|kind| !kind.verbs.is_empty()));
     }
 }
