@@ -58,7 +58,8 @@ pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
             let path = list_path.index(index);
             if now.str_at("name") != then.str_at("name") {
                 let detail = format!("{list} may not be renamed or reordered on resize");
-                return errors.forbidden(&path.field("name"), detail);
+                errors.forbidden(&path.field("name"), detail);
+                continue;
             }
             let runs_once = list == "initContainers" && then.str_at("restartPolicy") != "Always";
             let restarts = |policy: &Node| policy.str_at("restartPolicy") == "RestartContainer";
@@ -191,8 +192,9 @@ mod tests {
     fn containers_keep_their_names_and_order() {
         let [ab, ba] = ["{name: a, image: i}, {name: b, image: i}", "{name: b, image: i}, {name: a, image: i}"]
             .map(|containers| format!("containers: [{containers}]"));
-        let want = "spec.containers[0].name: Forbidden: containers may not be renamed or reordered on resize";
-        assert_eq!(resized(&ab, &ba), [want]);
+        let want =
+            |at| format!("spec.containers[{at}].name: Forbidden: containers may not be renamed or reordered on resize");
+        assert_eq!(resized(&ab, &ba), [0, 1].map(want));
     }
 
     #[test]

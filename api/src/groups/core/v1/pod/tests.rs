@@ -128,6 +128,10 @@ fn every_part_of_a_container_is_checked() {
             "env[0].valueFrom: Invalid value: \"\": may not be specified when `value` is not empty",
         ),
         ("env: [{name: A, valueFrom: {secretKeyRef: {name: s}}}]", "env[0].valueFrom.secretKeyRef.key: Required value"),
+        (
+            "env: [{name: A, valueFrom: {fileKeyRef: {volumeName: v, path: p, key: K}}}]",
+            "env[0].valueFrom.fileKeyRef.volumeName: Not found: \"v\"",
+        ),
         ("volumeMounts: [{name: v, mountPath: /x}]", "volumeMounts[0].name: Not found: \"v\""),
         (
             "volumeMounts: [{name: data, mountPath: /x, subPath: ../y}]",

@@ -81,7 +81,7 @@ fn check(container: &Struct, pod: &Pod<'_>, path: &Path<'_>, errors: &mut Errors
         errors,
     );
     check_ports(container.items_at("ports"), &path.field("ports"), errors);
-    environment::check(container, path, errors);
+    environment::check(container, pod, path, errors);
     mount::check(container, pod, path, errors);
     check_choice(
         container.str_at("imagePullPolicy"),

@@ -1,5 +1,6 @@
 //! Validation of environment variables and downward API field references.
 
+use super::container::{Pod, check_no_parent};
 use crate::names;
 use crate::quantity::Quantity;
 use crate::validation::{Errors, Path};
@@ -36,7 +37,7 @@ const BYTES: &str = "1, 1k, 1M, 1G, 1T, 1P, 1E, 1Ki, 1Mi, 1Gi, 1Ti, 1Pi, 1Ei";
 const SOURCES: [&str; 5] = ["fieldRef", "resourceFieldRef", "configMapKeyRef", "secretKeyRef", "fileKeyRef"];
 
 /// Checks `env` and `envFrom`.
-pub(super) fn check(container: &Struct, path: &Path<'_>, errors: &mut Errors) {
+pub(super) fn check(container: &Struct, pod: &Pod<'_>, path: &Path<'_>, errors: &mut Errors) {
     for (index, variable) in container.items_at("env").iter().enumerate() {
         let path = path.field("env");
         let path = path.index(index);
@@ -48,6 +49,7 @@ pub(super) fn check(container: &Struct, path: &Path<'_>, errors: &mut Errors) {
         }
         if let Some(source) = variable.get("valueFrom") {
             check_source(source, variable.str_at("value"), &path.field("valueFrom"), errors);
+            check_file_volume(source.str_at("fileKeyRef.volumeName"), pod, &path.field("valueFrom"), errors);
         }
     }
     let list = path.field("envFrom");
@@ -72,6 +74,18 @@ pub(super) fn check(container: &Struct, path: &Path<'_>, errors: &mut Errors) {
             1 => {}
             _ => errors.invalid(&list, "", "may not have more than one field specified at a time"),
         }
+    }
+}
+
+/// A file of variables is in an `emptyDir` of the pod.
+fn check_file_volume(name: &str, pod: &Pod<'_>, path: &Path<'_>, errors: &mut Errors) {
+    let path = path.field("fileKeyRef");
+    let path = path.field("volumeName");
+    match pod.volume(name) {
+        _ if name.is_empty() => {}
+        None => errors.not_found(&path, name),
+        Some(volume) if volume.get("emptyDir").is_some() => {}
+        Some(_) => errors.invalid(&path, name, "referenced volume must be of type emptyDir"),
     }
 }
 
@@ -102,6 +116,11 @@ fn check_reference(field: &str, reference: &Node, path: &Path<'_>, errors: &mut 
         "fileKeyRef" => {
             for name in ["volumeName", "path", "key"] {
                 require(reference, name, &path.field(name), errors);
+            }
+            check_no_parent(reference.str_at("path"), &path.field("path"), errors);
+            let key = reference.str_at("key");
+            if !key.is_empty() {
+                errors.invalid_each(&path.field("key"), key, names::environment_variable(key));
             }
         }
         _ => {
