@@ -3,10 +3,12 @@
 //! Recording never blocks and never fails, because Events are best-effort. A repeated Event increments the count of the
 //! first. As in Kubernetes, each object is rate-limited to a burst and then one Event every five minutes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use apimachinery::env::Surroundings;
+use futures_util::future::join_all;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use kube::api::{Api, Patch, PatchParams, PostParams};
@@ -19,6 +21,11 @@ use tokio_util::sync::CancellationToken;
 const QUEUE_EVENTS_MAX: usize = 1024;
 /// As upstream's correlator; the oldest are forgotten first.
 const REMEMBERED_MAX: usize = 4096;
+/// So many waiting Events are looked at together, and those of different objects are written at the same time.
+const BATCH_MAX: usize = 32;
+/// A write is tried this often while no master completes it, which outlasts a failover.
+const ATTEMPTS: usize = 5;
+const RETRY: Duration = Duration::from_secs(1);
 const BURST: f64 = 25.0;
 const REFILL: Duration = Duration::from_secs(300);
 
@@ -57,17 +64,19 @@ pub struct Note {
 /// The cheap handle components hold.
 #[derive(Clone)]
 pub struct EventRecorder {
-    sender: mpsc::Sender<Note>,
+    sender: mpsc::Sender<(Instant, Note)>,
 }
 
 /// Writes what the recorders note. Its owner runs it.
 pub struct EventWriter {
-    notes: mpsc::Receiver<Note>,
+    notes: mpsc::Receiver<(Instant, Note)>,
     component: String,
     host: String,
     surroundings: Surroundings,
     remembered: BTreeMap<Identity, Remembered>,
     buckets: BTreeMap<String, Bucket>,
+    /// The time of the latest Event. Names are made from it, and sort in the order of recording.
+    latest: Timestamp,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -107,13 +116,14 @@ impl EventRecorder {
             surroundings: Surroundings::real(),
             remembered: BTreeMap::new(),
             buckets: BTreeMap::new(),
+            latest: Timestamp::MIN,
         };
         (Self { sender }, writer)
     }
 
     /// Notes it; drops it when too much is waiting already.
     pub fn record(&self, note: Note) {
-        if let Err(error) = self.sender.try_send(note) {
+        if let Err(error) = self.sender.try_send((Instant::now(), note)) {
             tracing::debug!(%error, "an event was dropped");
         }
     }
@@ -128,52 +138,53 @@ impl EventWriter {
 
     /// Writes through `client` until `shutdown`, or until all recorders are gone.
     pub async fn run(mut self, client: kube::Client, shutdown: CancellationToken) {
-        loop {
-            let note = tokio::select! {
-                note = self.notes.recv() => note,
-                () = shutdown.cancelled() => None,
-            };
-            let Some(note) = note else { return };
-            tokio::select! {
-                () = self.write(&client, note) => {}
-                () = shutdown.cancelled() => return,
+        let writing = async {
+            let mut waiting = Vec::new();
+            loop {
+                if waiting.is_empty() || !self.notes.is_empty() {
+                    let room = BATCH_MAX - waiting.len();
+                    self.notes.recv_many(&mut waiting, room).await;
+                }
+                if waiting.is_empty() {
+                    return;
+                }
+                // An object's Events are written in their order.
+                let mut objects = BTreeSet::new();
+                let is_first = |(_, note): &mut (Instant, Note)| {
+                    objects.insert((note.about.namespace.clone(), note.about.name.clone()))
+                };
+                self.write(&client, waiting.extract_if(.., is_first).collect()).await;
             }
+        };
+        shutdown.run_until_cancelled(writing).await;
+    }
+
+    async fn write(&mut self, client: &kube::Client, notes: Vec<(Instant, Note)>) {
+        let mut writes = Vec::new();
+        for (last, note) in notes {
+            if self.allowed(&note.about, note.severity, last) {
+                let identity = Identity::of(&note);
+                let known = self.remembered.get(&identity).map(|it| (it.name.clone(), it.count.saturating_add(1)));
+                let event = self.event(note, last);
+                writes.push(async move {
+                    let (name, count) = write_or_retry(client, &event, known).await?;
+                    Some((identity, Remembered { name, count, last }))
+                });
+            }
+        }
+        for (identity, event) in join_all(writes).await.into_iter().flatten() {
+            self.remember(identity, event);
         }
     }
 
-    async fn write(&mut self, client: &kube::Client, note: Note) {
-        let now = Instant::now();
-        if !self.allowed(&note.about, note.severity, now) {
-            return;
-        }
-        let namespace = note.about.namespace.clone().unwrap_or_else(|| "default".to_owned());
-        let events: Api<Event> = Api::namespaced(client.clone(), &namespace);
-        let identity = Identity::of(&note);
-        if let Some(known) = self.remembered.get_mut(&identity) {
-            known.count = known.count.saturating_add(1);
-            known.last = now;
-            let patch = json!({"count": known.count, "lastTimestamp": Time(self.surroundings.now())});
-            match events.patch(&known.name, &PatchParams::default(), &Patch::Merge(patch)).await {
-                Ok(_) => return,
-                // It expired, or its namespace went: begin again.
-                Err(kube::Error::Api(status)) if status.code == 404 => {}
-                Err(error) => return tracing::debug!(%error, "an event was not counted"),
-            }
-        }
-        let event = self.event(note, &namespace);
-        let name = event.metadata.name.clone().unwrap_or_default();
-        match events.create(&PostParams::default(), &event).await {
-            Ok(_) => self.remember(identity, Remembered { name, count: 1, last: now }),
-            Err(error) => tracing::debug!(%error, "an event was not written"),
-        }
-    }
-
-    fn event(&self, note: Note, namespace: &str) -> Event {
-        let now = self.surroundings.now();
+    fn event(&mut self, note: Note, recorded: Instant) -> Event {
+        let now = self.surroundings.now().saturating_sub(recorded.elapsed()).unwrap_or(self.latest);
+        self.latest = now.max(self.latest.saturating_add(Duration::from_nanos(1)).unwrap_or(now));
+        let namespace = note.about.namespace.as_deref().unwrap_or("default");
         let object = note.about.name.as_deref().unwrap_or_default();
         Event {
             metadata: ObjectMeta {
-                name: Some(format!("{object}.{:x}", now.as_nanosecond())),
+                name: Some(format!("{object}.{:x}", self.latest.as_nanosecond())),
                 namespace: Some(namespace.to_owned()),
                 ..ObjectMeta::default()
             },
@@ -210,6 +221,39 @@ impl EventWriter {
         }
         allowed
     }
+}
+
+/// Returns the name and the count of the stored Event. Writing twice does no harm, since both are fixed.
+async fn write_or_retry(
+    client: &kube::Client,
+    event: &Event,
+    mut known: Option<(String, i32)>,
+) -> Option<(String, i32)> {
+    let events: Api<Event> = Api::namespaced(client.clone(), event.metadata.namespace.as_deref()?);
+    for attempt in 0..ATTEMPTS {
+        let written = match &known {
+            Some((name, count)) => {
+                let patch = json!({"count": count, "lastTimestamp": event.last_timestamp});
+                events.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await
+            }
+            None => events.create(&PostParams::default(), event).await,
+        };
+        let code = match &written {
+            Ok(_) => 200,
+            Err(kube::Error::Api(status)) => status.code,
+            Err(_) => 503,
+        };
+        match code {
+            200 => return known.or(Some((event.metadata.name.clone()?, 1))),
+            409 if attempt > 0 && known.is_none() => return Some((event.metadata.name.clone()?, 1)),
+            // It expired, or its namespace went: begin again.
+            404 if known.is_some() => known = None,
+            429 | 500.. => tokio::time::sleep(RETRY).await,
+            _ => break,
+        }
+    }
+    tracing::debug!(name = event.metadata.name, "an event was not written");
+    None
 }
 
 /// Drops the older half of a full map, so that the cost of an Event does not grow with the number of Events.
@@ -270,6 +314,36 @@ mod tests {
         }
         assert!(writer.buckets.len() <= REMEMBERED_MAX);
         assert_eq!(allowed, 25);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_master_and_a_failover_lose_no_event_and_keep_each_objects_order() {
+        let (begin, (written, mut stored)) = (Instant::now(), mpsc::unbounded_channel());
+        let master = tower::service_fn(move |request: http::Request<kube::client::Body>| {
+            let written = written.clone();
+            async move {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                if begin.elapsed() < Duration::from_secs(2) {
+                    return Err(std::io::Error::other("no master"));
+                }
+                let body = request.into_body().collect_bytes().await.unwrap();
+                written.send(serde_json::from_slice::<Event>(&body).unwrap()).unwrap();
+                Ok(http::Response::new(kube::client::Body::from(body)))
+            }
+        });
+        let (recorder, writer) = EventRecorder::new("test", "host");
+        for (pod, reason) in (0..50).flat_map(|pod| [(pod, "Created"), (pod, "Started")]) {
+            let about = ObjectReference { name: Some(format!("p{pod}")), ..ObjectReference::default() };
+            recorder.record(Note { about, severity: Severity::Normal, reason: reason.into(), message: String::new() });
+        }
+        drop(recorder);
+        writer.run(kube::Client::new(master, "default"), CancellationToken::new()).await;
+        let mut reasons = BTreeMap::<_, Vec<String>>::new();
+        while let Ok(event) = stored.try_recv() {
+            reasons.entry(event.involved_object.name).or_default().extend(event.reason);
+        }
+        assert_eq!(Vec::from_iter(reasons.into_values()), vec![["Created", "Started"]; 50]);
+        assert!(begin.elapsed() < Duration::from_secs(15), "in simulated time; one by one takes 100 s");
     }
 
     #[tokio::test]
