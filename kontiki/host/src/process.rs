@@ -83,14 +83,16 @@ fn is_killed(pid: i32) -> bool {
     masks.filter_map(|mask| u64::from_str_radix(mask.trim(), 16).ok()).any(|mask| mask & (KILL_BIT) != 0)
 }
 
-/// Starts a command in a network namespace, detached from this terminal, with its output in `log`.
-pub fn spawn_in_netns(netns: &Path, mut command: Command, log: &Path) -> Result<Child> {
+/// Starts a command in a network namespace and under a host name, detached from this terminal, with its output in `log`.
+pub fn spawn_in_netns(netns: &Path, host_name: String, mut command: Command, log: &Path) -> Result<Child> {
     let namespace = File::open(netns).with_context(|| format!("no network namespace {}", netns.display()))?;
     let output = OpenOptions::new().create(true).append(true).open(log)?;
     command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).process_group(0);
     // Only the thread that starts the child enters the namespace, and it ends with that.
     let start = move || -> Result<Child> {
         setns(&namespace, CloneFlags::CLONE_NEWNET).context("cannot enter the network namespace")?;
+        nix::sched::unshare(CloneFlags::CLONE_NEWUTS).context("cannot create a UTS namespace")?;
+        nix::unistd::sethostname(host_name).context("cannot set the host name")?;
         command.spawn().context("cannot start the process")
     };
     std::thread::spawn(start).join().map_err(|_| anyhow::anyhow!("the thread that starts a process panicked"))?
@@ -99,6 +101,16 @@ pub fn spawn_in_netns(netns: &Path, mut command: Command, log: &Path) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_host_name_is_the_childs_alone() {
+        let (dir, before) = (tempfile::tempdir().unwrap(), nix::unistd::gethostname().unwrap());
+        let (mut command, log) = (Command::new("cat"), dir.path().join("log"));
+        command.arg("/proc/sys/kernel/hostname");
+        spawn_in_netns(Path::new("/proc/self/ns/net"), "w7".to_owned(), command, &log).unwrap().wait().unwrap();
+        assert_eq!(fs::read_to_string(log).unwrap(), "w7\n");
+        assert_eq!(nix::unistd::gethostname().unwrap(), before);
+    }
 
     #[test]
     fn a_process_is_itself_only_while_it_runs() {
