@@ -7,6 +7,7 @@ use std::sync::Arc;
 use apimachinery::cidr::Cidr;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::claims::Claim;
 use super::health_checks::HealthCheck;
@@ -135,6 +136,11 @@ struct Candidate {
 
 type Candidates = BTreeMap<(IpAddr, u16), Candidate>;
 
+/// A Service with this label is left to another proxy.
+const PROXY_NAME: &str = "service.kubernetes.io/service-proxy-name";
+/// A slice with this label is for DNS only.
+const HEADLESS: &str = "service.kubernetes.io/headless";
+
 /// Reads a Service and its slices.
 pub(crate) fn of<'a>(
     service: &Service,
@@ -146,7 +152,11 @@ pub(crate) fn of<'a>(
     let Some(spec) = service.spec.as_ref().filter(|spec| spec.type_.as_deref() != Some("ExternalName")) else {
         return proxied;
     };
-    let slices: Vec<&EndpointSlice> = slices.collect();
+    let has = |metadata: &ObjectMeta, label| metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(label));
+    if has(&service.metadata, PROXY_NAME) {
+        return proxied;
+    }
+    let slices: Vec<&EndpointSlice> = slices.filter(|slice| !has(&slice.metadata, HEADLESS)).collect();
     let listed = spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip);
     for address in listed.filter_map(|address| address.parse::<IpAddr>().ok()) {
         if !proxied.addresses.insert(address) {
@@ -367,6 +377,18 @@ mod tests {
             })
             .collect();
         json!({ "addressType": "IPv4", "ports": ports, "endpoints": endpoints })
+    }
+
+    #[test]
+    fn labels_leave_a_service_to_another_proxy_and_a_slice_to_dns() {
+        let mut service = service(json!([{ "port": 80 }]), json!({}));
+        let mut slices = [slice(json!([{ "port": 8080 }]), &[("10.244.1.2", "n1", true, true, false)])];
+        let endpoints = |proxied: Proxied| Vec::from_iter(proxied.frontends.values().map(|it| it.endpoints.len()));
+        assert_eq!(endpoints(read(service.clone(), &slices)), [1]);
+        slices[0]["metadata"] = json!({ "labels": { HEADLESS: "" } });
+        assert_eq!(endpoints(read(service.clone(), &slices)), [0]);
+        service["metadata"]["labels"] = json!({ PROXY_NAME: "other" });
+        assert_eq!(read(service, &slices), Proxied::default());
     }
 
     /// `address:port/protocol -> endpoints`, one a line, with what is special.
