@@ -22,6 +22,8 @@ pub(crate) struct LogReader {
     formatter: Formatter,
     /// Whether to go on with the next file after a rotation.
     follows: bool,
+    /// The bytes up to where the log ended when it was opened. Only a follower reads on, so that a tail has no more lines than asked for.
+    left: u64,
 }
 
 impl LogReader {
@@ -33,11 +35,10 @@ impl LogReader {
             _ => Err(error),
         };
         let mut file = open_log(path).or_else(renamed)?;
-        if let Some(lines) = tail {
-            let start = tail_start(&mut file, lines)?;
-            file.seek(SeekFrom::Start(start))?;
-        }
-        Ok(Self { path: path.to_owned(), file, pending: Vec::new(), formatter, follows: false })
+        let end = file.metadata()?.len();
+        let start = tail.map_or(Ok(0), |lines| tail_start(&mut file, end, lines))?;
+        file.seek(SeekFrom::Start(start))?;
+        Ok(Self { path: path.to_owned(), file, pending: Vec::new(), formatter, follows: false, left: end - start })
     }
 
     /// Makes the reader go on across rotations.
@@ -48,7 +49,8 @@ impl LogReader {
     /// The next piece of output. `None` at the present end of the log.
     pub(crate) fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
         let mut block = vec![0; BLOCK];
-        let mut read = self.file.read(&mut block)?;
+        let mut read = (&self.file).take(if self.follows { u64::MAX } else { self.left }).read(&mut block)?;
+        self.left = self.left.saturating_sub(read as u64);
         while read == 0 && self.follows {
             let Some(next) = self.next_file()? else { break };
             // The writer may have added to the old file since it was last read.
@@ -106,9 +108,8 @@ pub(crate) fn last_lines(path: &Path, limit: usize) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&all[start..]).into_owned())
 }
 
-/// The offset at which the last `lines` lines begin.
-fn tail_start(file: &mut File, lines: u64) -> io::Result<u64> {
-    let mut end = file.seek(SeekFrom::End(0))?;
+/// The offset at which the last `lines` lines before `end` begin.
+fn tail_start(file: &mut File, mut end: u64, lines: u64) -> io::Result<u64> {
     if lines == 0 {
         return Ok(end);
     }
@@ -189,6 +190,17 @@ mod tests {
         std::fs::rename(&path, path.with_added_extension("1")).unwrap();
         std::fs::write(&path, "2026-11-23T04:00:01Z stdout F three\n").unwrap();
         assert_eq!(drain(&mut reader), "three\n");
+    }
+
+    #[test]
+    fn a_tail_leaves_out_what_is_written_while_it_is_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = log_path(&dir, None);
+        std::fs::write(&path, "2026-11-23T04:00:00Z stdout F one\n").unwrap();
+        let mut reader = open(&path, Some(1)).following(false);
+        let mut file = std::fs::OpenOptions::new().append(true).open(&path).unwrap();
+        writeln!(file, "2026-11-23T04:00:01Z stdout F two").unwrap();
+        assert_eq!(drain(&mut reader), "one\n");
     }
 
     #[test]
