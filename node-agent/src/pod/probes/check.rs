@@ -62,9 +62,9 @@ async fn over_the_network(probe: &Probe, at: &Target<'_>) -> Result<Outcome, Str
     }
     if let Some(action) = &probe.http_get {
         return Ok(match http::get(action, &endpoint(action.host.as_deref(), &action.port)?).await {
-            Ok(200..300) => Outcome::Success,
-            Ok(status @ 300..400) => Outcome::Warning(format!("Probe terminated redirects, status code {status}")),
-            Ok(status) => Outcome::Failure(format!("HTTP probe failed with statuscode: {status}")),
+            Ok((200..300, _)) => Outcome::Success,
+            Ok((300..400, body)) => Outcome::Warning(format!("Probe terminated redirects, Response body: {body}")),
+            Ok((status, _)) => Outcome::Failure(format!("HTTP probe failed with statuscode: {status}")),
             Err(why) => Outcome::Failure(why),
         });
     }
@@ -90,7 +90,7 @@ pub(crate) async fn http_get(
     container: &Container,
     pod: Option<IpAddr>,
 ) -> Result<u16, String> {
-    http::get(action, &Endpoint::of(action.host.as_deref(), &action.port, container, pod)?).await
+    Ok(http::get(action, &Endpoint::of(action.host.as_deref(), &action.port, container, pod)?).await?.0)
 }
 
 /// For tests of checks that run none.

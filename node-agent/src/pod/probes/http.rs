@@ -2,7 +2,7 @@
 
 use http::header::{ACCEPT, CONNECTION, HOST, LOCATION, USER_AGENT};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
-use http_body_util::Empty;
+use http_body_util::{BodyExt as _, Empty};
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -12,9 +12,11 @@ use url::{Position, Url};
 use super::connection::{Endpoint, USER_AGENT_NAME};
 
 const REDIRECTS_MAX: usize = 10;
+/// How much of a redirect's body is read, for the Event about it.
+const BODY_MAX: usize = 512;
 
-/// Makes the request and returns the status code. Redirects are followed on the same host; one to another host is returned.
-pub(super) async fn get(action: &HTTPGetAction, endpoint: &Endpoint) -> Result<u16, String> {
+/// Makes the request and returns the status code, and the body if it is a redirect. Only those to the same host are followed.
+pub(super) async fn get(action: &HTTPGetAction, endpoint: &Endpoint) -> Result<(u16, String), String> {
     let scheme = if action.scheme.as_deref() == Some("HTTPS") { "https" } else { "http" };
     let path = action.path.as_deref().unwrap_or_default();
     let text = format!("{scheme}://{endpoint}/{}", path.strip_prefix('/').unwrap_or(path));
@@ -28,11 +30,11 @@ pub(super) async fn get(action: &HTTPGetAction, endpoint: &Endpoint) -> Result<u
         let response = send(&url, &endpoint, &headers, is_http2).await.map_err(failed)?;
         let status = response.status().as_u16();
         let location = response.headers().get(LOCATION).filter(|_| matches!(status, 301..=303 | 307 | 308));
-        let Some(location) = location else { return Ok(status) };
+        let Some(location) = location else { return Ok((status, response.into_body())) };
         let next = url.join(&String::from_utf8_lossy(location.as_bytes()));
         let next = next.map_err(|error| failed(format!("failed to parse Location header: {error}")))?;
         if next.host() != url.host() || !matches!(next.scheme(), "http" | "https") {
-            return Ok(status);
+            return Ok((status, response.into_body()));
         }
         url = next;
     }
@@ -56,12 +58,7 @@ fn headers(action: &HTTPGetAction) -> Result<HeaderMap, String> {
     Ok(headers)
 }
 
-async fn send(
-    url: &Url,
-    endpoint: &Endpoint,
-    headers: &HeaderMap,
-    is_http2: bool,
-) -> Result<Response<Incoming>, String> {
+async fn send(url: &Url, endpoint: &Endpoint, headers: &HeaderMap, is_http2: bool) -> Result<Response<String>, String> {
     let io = TokioIo::new(endpoint.connect(url.scheme() == "https", is_http2).await?);
     let mut request = Request::new(Empty::<Bytes>::new());
     *request.headers_mut() = headers.clone();
@@ -89,8 +86,18 @@ async fn send(
 async fn exchange(
     response: impl Future<Output = hyper::Result<Response<Incoming>>>,
     connection: impl Future<Output = hyper::Result<()>>,
-) -> hyper::Result<Response<Incoming>> {
-    let mut response = std::pin::pin!(response);
+) -> hyper::Result<Response<String>> {
+    let mut response = std::pin::pin!(async {
+        let (head, mut body) = response.await?.into_parts();
+        let mut text = Vec::new();
+        while head.status.is_redirection()
+            && text.len() < BODY_MAX
+            && let Some(Ok(frame)) = body.frame().await
+        {
+            text.extend(frame.data_ref().into_iter().flatten().take(BODY_MAX - text.len()));
+        }
+        Ok(Response::from_parts(head, String::from_utf8_lossy(&text).into_owned()))
+    });
     tokio::select! {
         biased;
         response = response.as_mut() => response,
@@ -124,7 +131,7 @@ mod tests {
         let router = axum::Router::new()
             .route("/moved", route(|| async { Redirect::to("down") }))
             .route("/down", route(|| async { StatusCode::SERVICE_UNAVAILABLE }))
-            .route("/away", route(|| async { Redirect::temporary("http://elsewhere.invalid/") }))
+            .route("/away", route(|| async { (Redirect::temporary("http://elsewhere.invalid/"), "x".repeat(9999)) }))
             .route("/loop", route(|| async { Redirect::to("/loop") }))
             .route("/check", route(check))
             .route("/version", route(version));
@@ -135,14 +142,14 @@ mod tests {
             action["port"] = json!(1);
             get(&serde_json::from_value(action).unwrap(), &endpoint).await
         };
-        assert_eq!(ask(json!({ "path": "/moved" })).await, Ok(503));
-        assert_eq!(ask(json!({ "path": "/away" })).await, Ok(307));
+        assert_eq!(ask(json!({ "path": "/moved" })).await, Ok((503, String::new())));
+        assert_eq!(ask(json!({ "path": "/away" })).await, Ok((307, "x".repeat(BODY_MAX))));
         assert!(ask(json!({ "path": "/loop" })).await.unwrap_err().ends_with("stopped after 10 redirects"));
         let headers = [("User-Agent", "mine"), ("Accept", ""), ("Host", "shop")];
         let headers = headers.map(|(name, value)| json!({ "name": name, "value": value }));
-        assert_eq!(ask(json!({ "path": "check?a=b c", "httpHeaders": headers })).await, Ok(200));
-        assert_eq!(ask(json!({ "path": "/version" })).await, Ok(200));
-        assert_eq!(ask(json!({ "path": "/version", "protocol": "HTTP2" })).await, Ok(202));
+        assert_eq!(ask(json!({ "path": "check?a=b c", "httpHeaders": headers })).await, Ok((200, String::new())));
+        assert_eq!(ask(json!({ "path": "/version" })).await, Ok((200, String::new())));
+        assert_eq!(ask(json!({ "path": "/version", "protocol": "HTTP2" })).await, Ok((202, String::new())));
         server.abort();
     }
 }
