@@ -16,12 +16,12 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
-use axum::response::IntoResponse;
 use axum::routing::get;
 use client::listener::{Listener, Trust};
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use k8s_openapi::api::core::v1::PodStatus;
 use rustls::server::danger::ClientCertVerifier;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -109,7 +109,8 @@ impl Server {
 fn router(api: Api, further: Router<Api>) -> Router {
     Router::new()
         .route("/healthz", get(|| async { "ok" }))
-        .route("/pods", get(pods))
+        .route("/pods", get(async |State(api): State<Api>| pods(&api, |_| true)))
+        .route("/runningpods/", get(async |State(api): State<Api>| pods(&api, has_running_container)))
         .route("/metrics", get(metrics::kubelet))
         .route("/metrics/probes", get(metrics::probes))
         .route("/metrics/slis", get(metrics::health))
@@ -188,12 +189,18 @@ async fn requests(
     }
 }
 
-/// The pods of this node as one PodList.
-async fn pods(State(api): State<Api>) -> impl IntoResponse {
+fn has_running_container(status: &PodStatus) -> bool {
+    let containers = status.init_container_statuses.iter().chain(&status.container_statuses).flatten();
+    containers.filter_map(|container| container.state.as_ref()).any(|state| state.running.is_some())
+}
+
+/// The pods of this node that have a `wanted` status, as one PodList.
+fn pods(api: &Api, wanted: fn(&PodStatus) -> bool) -> axum::Json<serde_json::Value> {
     let items: Vec<serde_json::Value> = api
         .pods
         .all()
         .into_iter()
+        .filter(|entry| wanted(&entry.status))
         .filter_map(|entry| {
             let mut pod = entry.pod.as_ref().clone();
             pod.status = Some(entry.status.as_ref().clone());

@@ -120,6 +120,7 @@ fn bearer_token(headers: &HeaderMap) -> Option<&str> {
 
 fn subresource(path: &str) -> &'static str {
     let first = path.split('/').nth(1).unwrap_or_default();
+    let first = if first == "runningpods" { "pods" } else { first };
     SUBRESOURCES.into_iter().find(|name| *name == first).unwrap_or(PROXY)
 }
 
