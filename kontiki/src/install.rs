@@ -207,7 +207,9 @@ impl Installation<'_> {
                     let node = plan.agent.as_ref().filter(|_| self.is_new_node);
                     has_left = self.is_new_master && uninstall::leave(&args.dir, node).await.is_ok();
                     uninstall::remove_master(self.manager, args).await?;
-                    if !self.is_new_master {
+                    if has_left && args.join.is_some() {
+                        outcome = "Nothing was installed. This master had joined, and has left again.".to_owned();
+                    } else if !self.is_new_master {
                         outcome.push_str(" This master is still a member of its cluster, and is down.");
                     }
                 }

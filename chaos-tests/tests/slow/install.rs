@@ -1,4 +1,4 @@
-//! `kontiki install` when a service does not start, when a node's address changes, and after `kontiki uninstall`.
+//! `kontiki install` when a service does not start, when a machine moves or is replaced, and after `kontiki uninstall`.
 
 use chaos_tests::offline::close_network;
 
@@ -42,4 +42,34 @@ fn a_failed_install_is_undone_and_a_node_can_move_and_return() {
     w1.ok("ip address add 10.0.1.13/24 dev eth0; kontiki install agent --node-address 10.0.1.13");
     assert_eq!(addresses(), "10.0.1.13 w1");
     assert_eq!(m1.ok("kubectl get --raw /api/v1/nodes/w1/proxy/healthz").trim(), "ok");
+}
+
+#[test]
+fn a_lost_master_is_restored_or_replaced_under_its_name() {
+    close_network();
+    let (m1, m2) = (Host::boot("m1", 0, 1), Host::boot("m2", 0, 2));
+    m1.ok("kontiki install server --init");
+    let join = |master: &Host, address: &str| {
+        let token = master.ok("kontiki token create --role master");
+        format!("kontiki install server --join https://{address}:6443 --token {}", token.trim())
+    };
+    m2.ok(&join(&m1, "10.0.0.1"));
+    let safe = tempfile::tempdir().expect("a directory");
+    let safe = safe.path().display();
+    m1.ok(&format!("kontiki snapshot save {safe}/backup; cp -a /var/lib/kontiki/server/{{master.*,pki}} {safe}"));
+    drop((m1, m2));
+
+    let first = Host::boot("new1", 0, 31);
+    first.ok(&format!("kontiki snapshot restore {safe}/backup --keys-from {safe} --name m1; kontiki install server"));
+    let addresses = |node: &str| first.ok(&format!("kubectl get node {node} -o 'jsonpath={{.status.addresses}}'"));
+    assert!(addresses("m1").contains("10.0.0.31"));
+
+    let second = Host::boot("new2", 0, 32);
+    let line = format!("{} --name m2", join(&first, "10.0.0.31"));
+    let said = second.run(&line);
+    assert!(!said.success && said.err.contains("kontiki revoke node m2"), "{}", said.all());
+    assert!(!said.out.contains("Starting"), "it joined before it was refused: {}", said.all());
+    first.ok("kontiki revoke node m2");
+    second.ok(&line);
+    assert!(addresses("m2").contains("10.0.0.32"));
 }

@@ -194,6 +194,13 @@ impl Admin {
         Ok(token)
     }
 
+    /// Revokes all certificates of a node, which frees its name for a machine with a token. Its Node object stays.
+    pub async fn revoke_node(&self, name: &str) -> Result<()> {
+        let mut record = revocation::Record::default();
+        record.revoked_at = Some(api::clock::now().as_second());
+        self.write(vec![records::put(&format!("{}{name}", revocation::NODES), record.encode())]).await
+    }
+
     fn client_authority(&self) -> Result<Authority> {
         Authority::from_pair(self.keys().for_clients().cluster.clone())
     }

@@ -87,7 +87,7 @@ fn revoke_key(id: &str, name: &str) -> RequestOp {
 /// Revokes all certificates of a node, and returns what to print.
 pub async fn node(admin: &Admin, name: &str) -> Result<String> {
     machine::check_name(name)?;
-    admin.write(vec![revoke(&format!("{}{name}", revocation::NODES), "")]).await?;
+    admin.revoke_node(name).await?;
     let object = match admin.get(&format!("{NODE_OBJECTS}{name}")).await? {
         Some(_) => "Its Node object stays.",
         None => "There is no Node of that name.",

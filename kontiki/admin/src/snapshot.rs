@@ -89,8 +89,8 @@ pub async fn run(args: SnapshotArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         SnapshotCommand::Restore(args) => {
             let master = restore(&args, say).await?;
             say(&format!(
-                "{} holds the new master {}. Start it with `kontiki server --dir {}`; further masters join it \
-                 with a token.",
+                "{} holds the new master {}. Start it with `kontiki install server --dir {}`; further masters \
+                 join it with a token.",
                 args.dir.display(),
                 master.name,
                 args.dir.display()

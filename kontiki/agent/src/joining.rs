@@ -62,6 +62,16 @@ impl Via {
         }
     }
 
+    /// A restored master succeeds the master of its name, whose Node is in the backup and whose node's keys are not.
+    async fn inherit(&self, name: &str) -> Result<()> {
+        let Self::Local(local) = self else { return Ok(()) };
+        let master = &local.master;
+        if master.first && !master.settings.predecessors.is_empty() && master.name == name {
+            Admin::connect(&[&local.dir]).await?.revoke_node(name).await?;
+        }
+        Ok(())
+    }
+
     async fn url_and_token(&self, args: &AgentArgs) -> Result<(String, Token)> {
         let local = match self {
             Self::Url(url) => return Ok((url.clone(), token(args)?)),
@@ -195,6 +205,9 @@ async fn join(args: &AgentArgs, via: &Via, former: Option<&Node>, keys: Keys) ->
     let address = given_address(args, Some(via))?.or(former.map(|node| node.address));
     let address = address.map_or_else(machine::address, Ok)?;
     let (url, token) = via.url_and_token(args).await?;
+    if former.is_none() {
+        via.inherit(&name).await?;
+    }
     let pki = args.dir.join("pki");
     let created: Vec<&Path> = [pki.as_path(), &args.dir].into_iter().filter(|dir| !dir.exists()).collect();
     files::private_folder(&pki)?;

@@ -23,6 +23,8 @@ pub const MASTER_PATH: &str = "/kontiki/v1/join/master";
 pub const FOLLOWS_ROTATIONS: &str = "rotations=true";
 /// Where nodes are admitted.
 pub const NODE_PATH: &str = "/kontiki/v1/join/node";
+/// Where a future master asks whether its node could join.
+pub(crate) const NAME_PATH: &str = "/kontiki/v1/join/name";
 
 /// Where nodes that were admitted get their next certificates.
 pub const RENEWAL_PATH: &str = "/kontiki/v1/renew/node";
@@ -68,6 +70,14 @@ pub struct MasterResponse {
     /// How far the keys above are rotated.
     #[serde(default)]
     pub rotation: Rotation,
+}
+
+/// A machine asks whether a new node could have a name. The response is the refusal, or `null`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct NameRequest {
+    /// A token for a master, which is not used up.
+    token: String,
+    name: String,
 }
 
 /// A machine asks to be a node.

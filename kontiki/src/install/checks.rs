@@ -109,6 +109,10 @@ async fn node(
         if args.dir != Path::new(DATA_DIR).join("agent") {
             check_empty(&args.dir, OF_NEW_NODE, if master.is_some() { "--agent-dir" } else { "--dir" })?;
         }
+        let joining = master.filter(|master| !master.dir.join("master.json").exists());
+        if let Some((url, token)) = joining.and_then(|master| master.join.as_deref()).zip(token) {
+            join::client::check_node_name(url, token, &machine::name(args.name.as_deref())?).await?;
+        }
         if master.is_none() {
             ensure!(args.join.is_some(), "say which cluster: --join https://<master>:6443 --token <token>");
             let toward_master = reach(args.join.as_deref(), token).await?;

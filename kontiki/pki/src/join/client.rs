@@ -19,7 +19,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::{net::TcpStream, task::JoinSet, time::Instant};
 use tokio_rustls::client::TlsStream;
 
-use super::token::{Token, authority_hash};
+use super::{
+    NAME_PATH, NameRequest,
+    token::{Token, authority_hash},
+};
 
 /// How long one attempt may take.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -106,6 +109,16 @@ pub async fn probe(url: &str, token: &Token) -> Result<IpAddr> {
     let (_, stream) =
         connected.map_err(|_| anyhow!("{url} did not respond within {ATTEMPT_TIMEOUT:?}: {UNREACHABLE}"))??;
     Ok(stream.get_ref().0.local_addr()?.ip())
+}
+
+/// Fails if the node of a new master could not have this name. Whatever else is wrong is left to the join itself, because an older
+/// master does not have the route.
+pub async fn check_node_name(url: &str, token: &Token, name: &str) -> Result<()> {
+    let request = NameRequest { token: token.to_string(), name: name.to_owned() };
+    match attempt::<Option<String>>(url, NAME_PATH, token, &request).await {
+        Ok(Answer::Admitted(Some(reason))) => Err(Refused { url: url.to_owned(), reason }.into()),
+        Ok(Answer::Admitted(None) | Answer::Refused(_)) | Err(_) => Ok(()),
+    }
 }
 
 /// The URL's host, and a verified connection to it.

@@ -14,7 +14,7 @@ use kontiki_host::machine;
 use store::Proposal;
 
 use super::{
-    NodeRequest, NodeResponse, RenewalRequest, RenewalResponse, Trust, TrustRequest,
+    NameRequest, NodeRequest, NodeResponse, RenewalRequest, RenewalResponse, Trust, TrustRequest,
     service::{JoinService, RACES_MAX},
     serving_names::{self, Reserved},
     token::{Role, Token},
@@ -58,6 +58,18 @@ impl JoinService {
         })
     }
 
+    /// Why a node with new keys could not have this name, if it could not.
+    pub(super) async fn name_refusal(&self, NameRequest { token, name }: NameRequest) -> Result<Option<String>> {
+        machine::check_name(&name)?;
+        self.store.read_index().await?;
+        let view = self.store.view();
+        token.parse::<Token>()?.spend(&view, Role::Master, 1)?;
+        let row = view.get(format!("{}{name}", revocation::NODES).as_bytes());
+        let is_released = row.as_ref().map(records::revocation).transpose()?.is_some_and(|it| it.keys.is_empty());
+        let exists = view.get(format!("{NODE_OBJECTS}{name}").as_bytes()).is_some();
+        Ok((exists && !is_released).then(|| name_is_taken(&name)))
+    }
+
     /// Ties the name to the claim's keys and takes one use from the token, both or neither. `was_node`: the machine has shown an
     /// earlier certificate for this name and key.
     async fn claim_name(&self, name: &str, token: &Token, claim: &Record, was_node: bool) -> Result<()> {
@@ -78,11 +90,7 @@ impl JoinService {
             let object = format!("{NODE_OBJECTS}{name}");
             let node = view.get(object.as_bytes());
             let may_have_it = present.map_or(was_node, |present| present.keys.is_empty() || present.keys == claim.keys);
-            ensure!(
-                node.is_none() || may_have_it,
-                "a Node named {name} exists already. Join under another --name or, if this machine replaces that node, first run \
-                 `kubectl delete node {name}` or `kontiki revoke node {name}`"
-            );
+            ensure!(node.is_none() || may_have_it, name_is_taken(name));
             txn.compare.extend([records::unchanged(&key, row.as_ref()), records::unchanged(&object, node.as_ref())]);
             txn.success.push(records::put(&key, claim.encode()));
             if self.store.txn(txn, Proposal::default()).await?.succeeded {
@@ -172,6 +180,13 @@ impl JoinService {
         }
         Ok((trust.version()? != request.version).then_some(trust))
     }
+}
+
+fn name_is_taken(name: &str) -> String {
+    format!(
+        "a Node named {name} exists already. Join under another --name or, if this machine replaces that node, first run \
+         `kubectl delete node {name}` or `kontiki revoke node {name}` on a running master"
+    )
 }
 
 /// The node's name and its present serving certificate.

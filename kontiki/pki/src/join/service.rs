@@ -24,7 +24,7 @@ use store::{JoinOptions, Member, Proposal, Store, mvccpb::KeyValue};
 use tokio::sync::watch;
 
 use super::{
-    FOLLOWS_ROTATIONS, MASTER_PATH, MasterRequest, MasterResponse, NODE_PATH, RENEWAL_PATH, TRUST_PATH,
+    FOLLOWS_ROTATIONS, MASTER_PATH, MasterRequest, MasterResponse, NAME_PATH, NODE_PATH, RENEWAL_PATH, TRUST_PATH,
     token::{Role, Token},
 };
 use crate::{
@@ -68,6 +68,7 @@ pub fn routes(service: Arc<JoinService>) -> Router {
     Router::new()
         .route(MASTER_PATH, post(master))
         .route(NODE_PATH, post(node))
+        .route(NAME_PATH, post(name))
         .route(RENEWAL_PATH, post(renewal))
         .route(TRUST_PATH, post(trust))
         .layer(DefaultBodyLimit::max(REQUEST_BYTES_MAX))
@@ -86,6 +87,10 @@ async fn node(State(service): State<Arc<JoinService>>, body: Bytes) -> Response 
         }
         admitted => answer(admitted),
     }
+}
+
+async fn name(State(service): State<Arc<JoinService>>, body: Bytes) -> Response {
+    answer(async { service.name_refusal(decode(&body)?).await }.await)
 }
 
 async fn renewal(State(service): State<Arc<JoinService>>, request: Extensions, body: Bytes) -> Response {
