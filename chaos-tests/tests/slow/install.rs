@@ -73,3 +73,17 @@ fn a_lost_master_is_restored_or_replaced_under_its_name() {
     second.ok(&line);
     assert!(addresses("m2").contains("10.0.0.32"));
 }
+
+#[test]
+fn a_master_follows_its_interface_and_no_other() {
+    close_network();
+    let m1 = Host::boot("m1", 0, 1);
+    m1.ok("kontiki install server --init; kontiki uninstall; ip address flush dev eth0");
+    m1.ok("ip link add eth1 type veth peer name wire; ip link set wire up; ip link set eth1 up");
+    m1.ok("ip address add 10.0.5.1/24 dev eth1; ip route replace default via 10.0.5.254");
+    let said = m1.run("kontiki install server");
+    assert!(!said.success && said.err.contains("--advertise-address"), "{}", said.all());
+
+    m1.ok("ip address add 10.0.0.2/24 dev eth0; kontiki install server");
+    assert_eq!(m1.ok("kubectl get nodes -o 'jsonpath={.items[*].status.addresses[*].address}'"), "10.0.0.2 m1");
+}

@@ -123,7 +123,8 @@ fn given_address(args: &AgentArgs, via: Option<&Via>) -> Result<Option<IpAddr>> 
     };
     anyhow::ensure!(is_valid, "--node-address: give one address, or one IPv4 and one IPv6 address");
     let given = args.node_address.first().copied().or_else(|| Some(via?.master()?.address));
-    given.map(|address| machine::check_local(address, "--node-address").map(|()| address)).transpose()
+    let flag = if args.node_address.is_empty() { "the master's --advertise-address" } else { "--node-address" };
+    given.map(|address| machine::check_local(address, flag).map(|()| address)).transpose()
 }
 
 /// The node at its present address: the given one, or else a new one if this machine no longer has the stored one.

@@ -48,6 +48,17 @@ pub fn address_toward(peer: SocketAddr) -> Result<IpAddr> {
     Ok(socket.local_addr()?.ip())
 }
 
+/// The name of the interface that has this address.
+pub fn interface_of(address: IpAddr) -> Option<String> {
+    let has_it = |interface: &nix::ifaddrs::InterfaceAddress| {
+        interface.address.is_some_and(|own| match address {
+            IpAddr::V4(address) => own.as_sockaddr_in().is_some_and(|own| own.ip() == address),
+            IpAddr::V6(address) => own.as_sockaddr_in6().is_some_and(|own| own.ip() == address),
+        })
+    };
+    nix::ifaddrs::getifaddrs().ok()?.find(has_it).map(|interface| interface.interface_name)
+}
+
 /// Refuses an address that no interface of this machine has, such as a cloud's public one. `flag` is where it came from.
 pub fn check_local(address: IpAddr, flag: &str) -> Result<()> {
     ensure!(

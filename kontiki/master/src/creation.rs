@@ -17,6 +17,7 @@ use kontiki_pki::{
 use store::command::{FEATURE_LEVEL, FIRST_FEATURE_LEVEL};
 
 use crate::{
+    address::current_address,
     args::{self, MasterArgs, ServerArgs},
     certificates::issue_all,
 };
@@ -154,11 +155,12 @@ pub(crate) fn accept(dir: &Path, mut master: Master, admission: MasterResponse) 
     Ok(master)
 }
 
-/// The master, at the address that was given to this start: others are told, and its certificates name it.
+/// The master, at the address of this start: others are told, and its certificates name it.
 pub(crate) fn at_address(args: &ServerArgs, mut master: Master) -> Result<Master> {
-    let Some(address) = args.master.advertise_address.filter(|address| *address != master.address) else {
+    let address = current_address(args, &master)?;
+    if address == master.address {
         return Ok(master);
-    };
+    }
     tracing::info!(former = %master.address, now = %address, "this master's address has changed");
     master.address = address;
     let pki = args.dir.join("pki");

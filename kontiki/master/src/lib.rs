@@ -1,5 +1,6 @@
 //! `kontiki server`: creates or joins a cluster, and runs the store, API server, controllers and scheduler as one master.
 
+mod address;
 mod admin_routes;
 mod api_vip;
 mod args;
@@ -18,6 +19,7 @@ mod signer;
 mod snapshot_schedule;
 mod systemd;
 
+pub use address::current_address;
 pub use args::{CLUSTER_CIDR, MasterArgs, SERVICE_CIDR, ServerArgs};
 pub use certificates::renew_authorities;
 pub use checks::{check_access_flags, check_flags, check_pool};

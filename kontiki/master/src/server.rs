@@ -28,7 +28,7 @@ use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    admin_routes, api_vip,
+    address, admin_routes, api_vip,
     args::ServerArgs,
     certificates::{self, store_tls},
     checks::check_flags,
@@ -77,6 +77,7 @@ async fn serve_and_rejoin(args: ServerArgs) -> Result<()> {
     // Whoever waits to be admitted can be told to end, too.
     let Some(found) = stop.run_until_cancelled(own_master(&args)).await else { return Ok(()) };
     let mut master = found?;
+    address::remember(&args.dir, master.address);
     let was_to_leave = leaving::is_requested(&args.dir);
     loop {
         master.extra_names = args.extra_names();

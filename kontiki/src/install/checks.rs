@@ -83,6 +83,7 @@ async fn master(
         return Ok(());
     };
     kontiki_master::check_unchanged(args, &master)?;
+    args.master.advertise_address = Some(kontiki_master::current_address(args, &master)?);
     ensure!(
         !leaving::is_requested(&args.dir),
         "this master has left its cluster: run `kontiki uninstall --purge` first"

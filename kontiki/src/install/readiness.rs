@@ -78,10 +78,12 @@ pub(super) async fn master(
         let connection = Connection::open(&args.dir, "admin", vec![address])?;
         let deadline = Instant::now() + Duration::from_secs(2);
         while !connection.masters.list().into_iter().any(|found| found == (address, Health::Ready)) {
-            ensure!(
-                Instant::now() < deadline,
-                "it has no quorum: a majority of the masters must run, and reach each other on TCP port {peer} in both directions"
-            );
+            if Instant::now() > deadline {
+                kontiki_host::machine::check_local(address.ip(), "--advertise-address")?;
+                bail!(
+                    "it has no quorum: a majority of the masters must run, and reach each other on TCP port {peer} in both directions"
+                );
+            }
             sleep(PAUSE / 10).await;
         }
         ensure!(!master.first || args.dir.join("tokens/node").exists(), "it has not written its join tokens");
