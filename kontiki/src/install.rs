@@ -25,6 +25,7 @@ mod output;
 mod plan;
 mod readiness;
 mod services;
+mod shared_flags;
 pub(crate) mod uninstall;
 
 use plan::Plan;

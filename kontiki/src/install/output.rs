@@ -4,7 +4,7 @@ use std::{fs, os::unix::fs::MetadataExt as _, path::Path};
 
 use anyhow::{Context as _, Result};
 use kontiki_access::admin::Admin;
-use kontiki_config::Service;
+use kontiki_config::{Config, Service};
 use kontiki_host::files;
 use kontiki_master::ServerArgs;
 use kontiki_pki::{
@@ -20,6 +20,7 @@ use super::{
     Manager, Plan,
     readiness::{Connection, REQUEST_TIMEOUT},
     services::LOG_DIR,
+    shared_flags,
 };
 
 const KUBECONFIG: &str = "/etc/kontiki/kubeconfig";
@@ -59,7 +60,7 @@ pub(super) async fn finish(plan: &Plan, manager: &Manager, say: &mut dyn FnMut(&
         if write_kubeconfig(&args.dir, &master)? { String::new() } else { format!(" --kubeconfig {KUBECONFIG}") };
     say(&format!("\nUse the cluster on this machine:\n  sudo kubectl{flag} get nodes"));
     say("Or from another machine, with this file:\n  sudo kontiki kubeconfig > admin.yaml");
-    say(&join_lines(args, &master).await);
+    say(&join_lines(&plan.config, args, &master).await);
     Ok(())
 }
 
@@ -97,16 +98,14 @@ pub(super) fn remove_kubeconfig() -> Result<()> {
 }
 
 /// The commands for further machines. The shell's own `echo` keeps the token out of the process list.
-async fn join_lines(args: &ServerArgs, master: &Master) -> String {
-    // Every master needs the same.
-    let names = args.tls_san.iter().map(|name| format!(" --tls-san '{name}'"));
-    let shared: String = names.chain(args.api_vip.map(|address| format!(" --api-vip {address}"))).collect();
+async fn join_lines(config: &Config, args: &ServerArgs, master: &Master) -> String {
     let url = master.url(master.ports.api);
     let mut text = String::new();
-    for (role, file, service, flags, what) in [
-        (Role::Master, "master", "server", shared.as_str(), "Add a master (three tolerate one failure)"),
-        (Role::Node, "node", "agent", "", "Add a node"),
+    for (role, file, service, what) in [
+        (Role::Master, "master", Service::Server, "Add a master (three tolerate one failure)"),
+        (Role::Node, "node", Service::Agent, "Add a node"),
     ] {
+        let (flags, service) = (shared_flags::flags(config, service), service.name());
         let line = |token: &str| format!("echo {token} | sudo kontiki install {service} --join {url} --token -{flags}");
         text.push_str(&match first_token(&args.dir, file, role).await {
             Some(token) => format!("\n{what}:\n  {}", line(&token.to_string())),
@@ -114,6 +113,10 @@ async fn join_lines(args: &ServerArgs, master: &Master) -> String {
                 format!("\n{what}, with a TOKEN from `sudo kontiki token create --role {file}`:\n  {}", line("TOKEN"))
             }
         });
+    }
+    let files = shared_flags::files(config);
+    if !files.is_empty() {
+        text.push_str(&format!("\nFirst copy these files to a new master: {}", files.join(", ")));
     }
     text
 }
