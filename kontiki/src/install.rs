@@ -23,12 +23,14 @@ pub(crate) mod args;
 mod checks;
 mod output;
 mod plan;
+mod proxies;
 mod readiness;
 mod services;
 mod shared_flags;
 pub(crate) mod uninstall;
 
 use plan::Plan;
+use proxies::Proxies;
 use readiness::Exited;
 use services::Manager;
 
@@ -43,6 +45,8 @@ pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<
     let _lock = lock()?;
     let manager = Manager::of_this_machine()?;
     let mut plan = Plan::new(args)?;
+    let former_proxies = Proxies::stored();
+    let proxies = former_proxies.clone().with(|name| std::env::var(name).ok())?;
     checks::run(&mut plan, &manager, say).await?;
     let modules = if plan.agent.is_some() { kontiki_preflight::load_modules()? } else { Vec::new() };
     let (stop, mut hangup) = (shutdown::on_signal(), signal(SignalKind::hangup())?);
@@ -51,6 +55,8 @@ pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<
         is_new_node: plan.agent.as_ref().is_some_and(|args| !args.dir.join("node.json").exists()),
         former_files: Service::ALL.map(|service| plan.dir(service).map(names_in).unwrap_or_default()),
         modules,
+        proxies,
+        former_proxies,
         plan: &plan,
         manager: &manager,
         started: Vec::new(),
@@ -104,6 +110,8 @@ struct Installation<'a> {
     former_files: [Vec<OsString>; 2],
     /// The kernel modules to load at boot.
     modules: Vec<&'static str>,
+    proxies: Proxies,
+    former_proxies: Proxies,
     /// The services that it started, each with its former stamp if it was installed before.
     started: Vec<(Service, Option<String>)>,
 }
@@ -160,7 +168,12 @@ impl Installation<'_> {
         if fs::read_to_string(kontiki_config::PATH).ok().as_ref() != Some(&self.plan.text) {
             write(kontiki_config::PATH, &self.plan.text, 0o600)?;
         }
+        if Proxies::stored() != self.proxies {
+            self.proxies.store()?;
+            say(&format!("Stored this shell's proxy variables for the services in {}", proxies::PATH));
+        }
         let mut inputs = self.plan.config.flags_of(service);
+        inputs.extend(self.proxies.lines());
         inputs.push(self.manager.program_identity()?);
         let master = self.plan.server.as_ref().filter(|_| service == Service::Server);
         inputs.extend(master.and_then(|args| args.master.advertise_address).map(|address| address.to_string()));
@@ -196,6 +209,7 @@ impl Installation<'_> {
             Some(text) => write(kontiki_config::PATH, text, 0o600)?,
             None => files::remove_durably(Path::new(kontiki_config::PATH))?,
         }
+        self.former_proxies.store()?;
         let mut outcome = "Nothing was installed or changed.".to_owned();
         let mut has_left = false;
         for (service, former) in self.started.iter().rev() {

@@ -151,7 +151,7 @@ impl Manager {
         fs::create_dir_all(RUN_DIR).with_context(|| format!("cannot create {RUN_DIR}"))?;
         let log = OpenOptions::new().create(true).append(true).mode(0o600).open(log_file(service))?;
         let mut command = Command::new(&self.program);
-        command.arg(service.name()).current_dir("/").process_group(0);
+        command.arg(service.name()).envs(super::Proxies::stored().0).current_dir("/").process_group(0);
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         // Their values are in the configuration file now, except for the token.
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"KONTIKI_")) {
