@@ -109,7 +109,7 @@ impl Certificates {
     /// An error where no master would take them.
     pub(crate) fn check(&self) -> Result<()> {
         let until = self.validity(&self.trust)?.until;
-        ensure!(clock::now() < until, "they expired at {until}");
+        ensure!(clock::now() < until, "they expired at {until}, and this machine's clock says {:.0}", clock::now());
         Ok(())
     }
 
@@ -265,7 +265,9 @@ async fn post<T: DeserializeOwned>(kube: &kube::Client, path: &str, body: &impl 
 
 fn warn(valid: Validity, error: &anyhow::Error) {
     let (until, error) = (valid.until, format!("{error:#}"));
-    if until.duration_since(clock::now()) < MONTH {
+    if let Some(warning) = valid.clock_warning(clock::now()) {
+        tracing::warn!(error, "{warning}");
+    } else if until.duration_since(clock::now()) < MONTH {
         tracing::warn!(%until, error, "this node's certificates expire soon, and no master renews them");
     } else {
         tracing::debug!(%until, error, "could not renew this node's certificates yet");
@@ -279,6 +281,14 @@ mod tests {
         Authority, Leaf,
         join::token::{Role, Token},
     };
+
+    #[test]
+    fn a_clock_before_the_certificates_is_named() {
+        let (from, day) = (clock::now(), SignedDuration::from_hours(24));
+        let valid = Validity { from, until: from + day };
+        assert!(valid.clock_warning(from - day).unwrap().contains("set the clock"));
+        assert_eq!((valid.clock_warning(from), Validity::NEVER.clock_warning(from)), (None, None));
+    }
 
     #[test]
     fn a_token_of_the_old_ca_does_not_name_the_ca_of_a_node_that_has_moved() {

@@ -82,7 +82,12 @@ fn renew_one(stem: &str, authority: &Authority, leaf: &Leaf, pki: &Path) -> Resu
         Ok((validity, pair)) if !validity.is_due(clock::now()) && has_names(&pair, authority, leaf) => {
             return Ok(validity);
         }
-        Ok((_, pair)) => authority.renew(leaf, &pair)?,
+        Ok((validity, pair)) => {
+            if let Some(warning) = validity.clock_warning(clock::now()) {
+                tracing::warn!(certificate = stem, "{warning}");
+            }
+            authority.renew(leaf, &pair)?
+        }
         // With a new key: whoever copied the old CA's key has the old one too.
         Err(reason) => {
             tracing::info!(certificate = stem, reason = format!("{reason:#}"), "replacing a certificate");

@@ -48,6 +48,17 @@ impl Validity {
         Self { from: self.from.max(other.from), until: self.until.min(other.until) }
     }
 
+    /// What to tell the operator of a machine whose clock says a time before the beginning.
+    pub fn clock_warning(self, now: Timestamp) -> Option<String> {
+        (now < self.from && self != Self::NEVER).then(|| {
+            format!(
+                "this machine's clock says {now:.0}, but its certificates are not valid before {}: set the clock, for example \
+                 with `timedatectl set-ntp true`",
+                self.from
+            )
+        })
+    }
+
     /// Whether to sign it again: it ends before long, or begins only later, because a clock was ahead when it was signed.
     pub fn is_due(self, now: Timestamp) -> bool {
         now < self.from || self.until.duration_since(now) <= RESERVE
