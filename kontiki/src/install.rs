@@ -3,7 +3,7 @@
 //! The join happens in this process, before anything is installed: a wrong token or address leaves nothing behind, and no token is
 //! stored. A service that then fails to start is removed again, or gets its former configuration back.
 
-use std::{ffi::OsString, fs, path::Path};
+use std::{ffi::OsString, fs, os::unix::fs::MetadataExt as _, path::Path};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use kontiki_agent::AgentArgs;
@@ -19,6 +19,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::args::InstallArgs;
 
+mod apparmor;
 pub(crate) mod args;
 mod checks;
 mod output;
@@ -78,12 +79,28 @@ pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<
 }
 
 /// Lets one `install` or `uninstall` run at a time.
-fn lock() -> Result<Flock<fs::File>> {
+fn lock() -> Result<Lock> {
     ensure!(nix::unistd::geteuid().is_root(), "this command changes the machine, which needs root: run it with `sudo`");
     fs::create_dir_all("/run/lock").context("cannot create /run/lock")?;
     let file = fs::File::create(LOCK).with_context(|| format!("cannot write {LOCK}"))?;
-    Flock::lock(file, FlockArg::LockExclusiveNonblock)
-        .map_err(|_| anyhow!("another `kontiki install` or `kontiki uninstall` is running: wait until it ends"))
+    let inode = file.metadata()?.ino();
+    let locked = Flock::lock(file, FlockArg::LockExclusiveNonblock).ok();
+    // The former holder may have removed the file since it was opened.
+    let locked = locked.filter(|_| fs::metadata(LOCK).is_ok_and(|present| present.ino() == inode));
+    Ok(Lock {
+        _file: locked.context("another `kontiki install` or `kontiki uninstall` is running: wait until it ends")?,
+    })
+}
+
+/// Removes its file before it lets go.
+struct Lock {
+    _file: Flock<fs::File>,
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        drop(fs::remove_file(LOCK));
+    }
 }
 
 /// The entries of a directory; none if it does not exist.

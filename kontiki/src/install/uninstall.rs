@@ -78,6 +78,9 @@ pub(super) async fn remove_node(manager: &Manager, args: &AgentArgs) -> Result<(
     if let Some(node) = Node::load(&args.dir)? {
         checks::refuse_foreign_agent(&node)?;
         kontiki_agent::clean_up(args, &node).await?;
+        if let Err(error) = super::apparmor::unload(Path::new("/")) {
+            tracing::warn!("{error:#}");
+        }
         ["/var/log/pods", "/var/log/containers"].iter().for_each(|dir| remove_if_empty(Path::new(dir)));
     }
     files::remove_durably(Path::new(MODULES))?;
