@@ -1,6 +1,10 @@
 //! Exec: runs another process in a running container, with the container's confinement and streams from the agent.
 
-use std::os::fd::{AsFd, OwnedFd};
+use std::{
+    fs,
+    io::ErrorKind,
+    os::fd::{AsFd, OwnedFd},
+};
 
 use crate::{
     child,
@@ -37,7 +41,13 @@ impl Exec {
         .map_err(|error| io(error.into()))?;
         let (ends, reins) = container::reins(stdio, None).map_err(|error| io(error.into()))?;
         let group = container.placement.open().map_err(|error| io(error.into()))?;
-        let cloned = container::clone_beside(&container.pidfd, 0, group.as_ref().map(AsFd::as_fd));
+        let mut cloned = container::clone_beside(&container.pidfd, 0, group.as_ref().map(AsFd::as_fd));
+        // A cgroup that has enabled controllers for its children takes no process, as with Docker or systemd in a container.
+        if cloned.as_ref().is_err_and(|error| error.kind() == ErrorKind::ResourceBusy)
+            && let Some(nested) = nested_cgroup(container)
+        {
+            cloned = container::clone_beside(&container.pidfd, 0, Some(nested.as_fd()));
+        }
         let Cloned::Parent { pid, pidfd } = cloned.map_err(io)? else {
             let (container, bounds) = (container.pidfd.as_fd(), &container.bounds);
             init::join(&Join { container, bounds, program: &program, terminal: setup.terminal }, &ends)
@@ -54,6 +64,15 @@ impl Exec {
         sys::send_signal(self.pidfd.as_fd(), number)
             .map_err(|error| Refusal { failure: Failure::NotFound, message: format!("signal {number}: {error}") })
     }
+}
+
+/// The cgroup of the container's first process, if that is below the container's own.
+fn nested_cgroup(container: &Container) -> Option<OwnedFd> {
+    let top = container.placement.cgroup2.as_ref()?;
+    let cgroups = fs::read_to_string(format!("/proc/{}/cgroup", container.pid)).ok()?;
+    let path = cgroups.lines().find_map(|line| line.strip_prefix("0::"))?;
+    let (_, below) = path.split_once(&format!("/{}/", top.file_name()?.to_str()?))?;
+    fs::File::open(top.join(below.trim_start_matches('/'))).ok().map(OwnedFd::from)
 }
 
 fn words(fault: Fault, setup: &ExecSetup) -> Refusal {

@@ -215,3 +215,23 @@ async fn a_container_may_have_a_terminal_of_its_own() {
     node.wrote(&spec, "hello").await;
     node.finish().await;
 }
+
+/// Only cgroup v2 forbids a process in the container's own cgroup then; `tools/vm-test` has it.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_joins_the_first_process_in_a_nested_cgroup() {
+    let node = node().await;
+    node.pod("pod").await;
+    let spec = node.spec("a", &["sleep", "600"]).await;
+    let container = node.start("pod", &spec).await;
+    node.wrote(&spec, "waiting").await;
+    let group = format!("/sys/fs/cgroup{}", node.runtime.statistics("pod", Some(&container.id)).unwrap().id);
+    let is_v2 = std::path::Path::new(&group).exists();
+    if is_v2 {
+        std::fs::create_dir(format!("{group}/init")).unwrap();
+        std::fs::write(format!("{group}/init/cgroup.procs"), crate::harness::pid(&container).to_string()).unwrap();
+        std::fs::write(format!("{group}/cgroup.subtree_control"), "+memory").unwrap();
+    }
+    let (code, cgroups) = node.ran(&container.id, &["/demo", "cat", "/proc/self/cgroup"]).await;
+    assert_eq!((code, cgroups.contains("0::/init")), (Some(0), is_v2), "{cgroups}");
+    node.finish().await;
+}
