@@ -302,7 +302,8 @@ fn delegate(mount: &Path, group: &Path) -> Result<(), Error> {
         let available = fs::read_to_string(folder.join("cgroup.controllers")).map_err(Error::at(&folder))?;
         let control = folder.join("cgroup.subtree_control");
         let enabled = fs::read_to_string(&control).map_err(Error::at(&control))?;
-        for controller in mounts::CONTROLLERS {
+        // `io` sets no limit here, but a cgroup without it counts no disk I/O.
+        for controller in mounts::CONTROLLERS.into_iter().chain(["io"]) {
             let has = |list: &str| list.split_whitespace().any(|name| name == controller);
             if has(&available) && !has(&enabled) {
                 fs::write(&control, format!("+{controller}")).map_err(Error::at(&control))?;

@@ -74,3 +74,14 @@ async fn devices_of_the_node_cannot_be_opened_even_when_made() {
     assert_eq!(node.run("devices", &spec).await.0.code, 0);
     node.finish().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn disk_io_is_counted_where_cgroup_v2_has_the_controller() {
+    let node = node().await;
+    node.pod("io").await;
+    let id = node.start("io", &node.spec("a", &["sleep", "600"]).await).await.id;
+    let controllers = std::fs::read_to_string("/sys/fs/cgroup/cgroup.controllers").unwrap_or_default();
+    let file = format!("/sys/fs/cgroup{}/io.stat", node.runtime.statistics("io", Some(&id)).unwrap().id);
+    assert_eq!(std::path::Path::new(&file).exists(), controllers.split_whitespace().any(|name| name == "io"));
+    node.finish().await;
+}
