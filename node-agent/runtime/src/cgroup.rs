@@ -182,6 +182,15 @@ impl Cgroups {
         write_all(&folder, &cpu::settings(&Resources { cpu_request: Some(request), ..Resources::default() }, version))
     }
 
+    /// Sets the weight of the root, which is what competes with the machine's services. A root that the user chose keeps its own.
+    pub(crate) fn weigh_root(&self, request: u64) -> Result<(), Error> {
+        match self.root.to_str() {
+            Some(scope::SCOPE) => scope::set_weight(cpu::weight(cpu::shares(request))).map_err(Error::at(&self.root)),
+            Some(scope::DEFAULT_ROOT) => self.weigh(&self.root, request),
+            _ => Ok(()),
+        }
+    }
+
     /// The CPU and memory limits that are in force.
     pub(crate) fn limits(&self, group: &Path) -> Resources {
         Resources {

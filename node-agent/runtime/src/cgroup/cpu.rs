@@ -12,12 +12,12 @@ const SHARES_MAX: u64 = 262_144;
 const QUOTA_MIN_MICROS: u64 = 1_000;
 
 /// Thousandths of a core as v1 shares, of which a whole core has 1024.
-fn shares(request: u64) -> u64 {
+pub(super) fn shares(request: u64) -> u64 {
     (request.saturating_mul(1024) / 1000).clamp(SHARES_MIN, SHARES_MAX)
 }
 
 /// v1 shares 2..262144 mapped onto v2 weights 1..10000, as other runtimes do.
-fn weight(shares: u64) -> u64 {
+pub(super) fn weight(shares: u64) -> u64 {
     1 + (shares - SHARES_MIN) * 9_999 / (SHARES_MAX - SHARES_MIN)
 }
 

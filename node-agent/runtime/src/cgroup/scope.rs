@@ -9,9 +9,9 @@ use tokio::{io::AsyncReadExt, process::Command};
 
 const MOUNT: &str = "/sys/fs/cgroup";
 /// Any other root is the user's choice, and is used as it is.
-const DEFAULT_ROOT: &str = "kontiki";
+pub(super) const DEFAULT_ROOT: &str = "kontiki";
 /// In the root slice, so this is also its cgroup's path.
-const SCOPE: &str = "kontiki-pods.scope";
+pub(super) const SCOPE: &str = "kontiki-pods.scope";
 /// The cgroup of the sleeping process, in the scope.
 const HOLDER: &str = "holder";
 /// This file in the run directory says that the scope belongs to this agent.
@@ -84,6 +84,18 @@ async fn start(mount: &Path, marker: &Path, unit: &str) -> io::Result<()> {
     super::remove_tree(&mount.join(DEFAULT_ROOT).join("kubepods")).ok();
     fs::remove_dir(mount.join(DEFAULT_ROOT)).ok();
     Ok(())
+}
+
+/// Sets the scope's CPU weight through systemd, which would undo a direct write at its next reload. Blocks.
+pub(super) fn set_weight(weight: u64) -> io::Result<()> {
+    let output = std::process::Command::new("systemctl")
+        .args(["set-property", "--runtime", SCOPE, &format!("CPUWeight={weight}")])
+        .env_remove("NOTIFY_SOCKET")
+        .output()?;
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(io::Error::other(format!("systemctl set-property: {}", String::from_utf8_lossy(&output.stderr).trim())))
 }
 
 /// Moves the scope's own processes into a child: a cgroup with processes cannot enable controllers for its children.

@@ -55,7 +55,8 @@ impl Runtime {
         blocking(move || {
             let group = cgroups.class(QosClass::Guaranteed);
             check_usage(&cgroups, &group, &resources, "all pods")?;
-            Ok(cgroups.update(&group, &resources)?)
+            cgroups.update(&group, &resources)?;
+            Ok(resources.cpu_request.map_or(Ok(()), |request| cgroups.weigh_root(request))?)
         })
         .await
     }
