@@ -1,13 +1,12 @@
 //! Reports an agent's readiness to systemd, and tells a restart of the agent from a shutdown of the machine.
 
-use std::{env, fs, path::Path, process::Stdio, time::Duration};
+use std::{env, fs, time::Duration};
 
-use kontiki_host::systemd::{SOCKET_VARIABLE, notify, state};
+use kontiki_host::systemd::{is_machine_stopping, notify, state};
 use node_agent::ServiceOptions;
-use tokio::{process::Command, sync::watch, time::timeout};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-const QUERY_TIMEOUT: Duration = Duration::from_secs(20);
 /// What the agent may need at shutdown beyond the pods' grace periods.
 const SHUTDOWN_MARGIN: Duration = Duration::from_secs(60);
 
@@ -41,22 +40,6 @@ pub(crate) fn supervise_agent(options: &mut ServiceOptions, signal: Cancellation
     // It ends with the agent, at the latest.
     drop(tokio::spawn(supervise));
     stop
-}
-
-/// Whether systemd is powering off or rebooting the machine.
-async fn is_machine_stopping() -> bool {
-    if !Path::new("/run/systemd/system").is_dir() {
-        return false;
-    }
-    let mut query = Command::new("systemctl");
-    query.arg("is-system-running").env_remove(SOCKET_VARIABLE).stdin(Stdio::null()).kill_on_drop(true);
-    match timeout(QUERY_TIMEOUT, query.output()).await {
-        Ok(Ok(output)) => output.stdout.trim_ascii() == b"stopping",
-        failure => {
-            tracing::warn!(?failure, "cannot ask systemd whether the machine is shutting down; pods keep running");
-            false
-        }
-    }
 }
 
 /// The service whose main process this is.

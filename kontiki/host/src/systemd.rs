@@ -1,4 +1,4 @@
-//! Readiness notifications for systemd, by sd_notify(3).
+//! Readiness notifications for systemd, by sd_notify(3), and questions to it.
 //!
 //! Without systemd, nothing here has an effect.
 
@@ -13,6 +13,8 @@ use std::{
             net::{SocketAddr, UnixDatagram},
         },
     },
+    path::Path,
+    process::Stdio,
     time::Duration,
 };
 
@@ -21,6 +23,7 @@ use anyhow::Result;
 /// The variable that names the service manager's socket.
 pub const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(20);
 /// systemd drops a notification of more than 4096 bytes.
 const STATUS_CHARS_MAX: usize = 500;
 
@@ -53,6 +56,27 @@ pub fn state(readiness: &Result<(), String>) -> String {
             format!("STATUS=Not ready: {}", line.collect::<String>())
         }
     }
+}
+
+/// What `systemctl` prints; nothing without systemd, or if it does not respond.
+pub async fn query(arguments: &[&str]) -> String {
+    if !Path::new("/run/systemd/system").is_dir() {
+        return String::new();
+    }
+    let mut query = tokio::process::Command::new("systemctl");
+    query.args(arguments).env_remove(SOCKET_VARIABLE).stdin(Stdio::null()).kill_on_drop(true);
+    match tokio::time::timeout(QUERY_TIMEOUT, query.output()).await {
+        Ok(Ok(output)) => String::from_utf8_lossy(&output.stdout).trim().to_owned(),
+        failure => {
+            tracing::warn!(?arguments, ?failure, "cannot ask systemd");
+            String::new()
+        }
+    }
+}
+
+/// Whether systemd is powering off or rebooting the machine.
+pub async fn is_machine_stopping() -> bool {
+    query(&["is-system-running"]).await == "stopping"
 }
 
 #[cfg(test)]

@@ -65,7 +65,7 @@ async fn serve_and_rejoin(args: ServerArgs) -> Result<()> {
     machine::use_all_descriptors();
     check_flags(&args)?;
     let _moved = clock_offset::follow(args.clock_ahead.clone());
-    let stop = shutdown::on_signal();
+    let stop = systemd::after_pods(shutdown::on_signal());
     if !args.dir.exists() && !args.init && args.join.is_none() {
         return Err(no_master(&args.dir));
     }

@@ -1,15 +1,53 @@
-//! Reports a master's readiness to systemd.
+//! Reports a master's readiness to systemd, and keeps it serving at shutdown until its machine's pods have ended.
 
 use std::{env, time::Duration};
 
 use anyhow::Result;
 use apiserver::ApiServer;
-use kontiki_host::systemd::{SOCKET_VARIABLE, notify, state};
+use kontiki_host::systemd::{SOCKET_VARIABLE, is_machine_stopping, notify, query, state};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// How often a master's readiness is checked while it is not ready, and while it is.
 const POLL_UNREADY: Duration = Duration::from_millis(100);
 const POLL_READY: Duration = Duration::from_secs(5);
+/// How long the agent or its scope may take to begin stopping. A unit that is stopping has a timeout of its own.
+const STOP_BEGINS_WITHIN: Duration = Duration::from_secs(10);
+const POLL_STOPPING: Duration = Duration::from_millis(250);
+
+/// A token that follows `signal`: at once, or at shutdown after this machine's pods, which may need the API as they end. `After=` in
+/// the agent's unit would do that too, but would make the agent wait for a quorum at boot.
+pub(crate) fn after_pods(signal: CancellationToken) -> CancellationToken {
+    if env::var_os(SOCKET_VARIABLE).is_none() {
+        return signal;
+    }
+    let stop = CancellationToken::new();
+    let guard = stop.clone().drop_guard();
+    // It lives as long as the process.
+    drop(tokio::spawn(async move {
+        signal.cancelled().await;
+        if is_machine_stopping().await {
+            pods_have_ended().await;
+        }
+        drop(guard);
+    }));
+    stop
+}
+
+async fn pods_have_ended() {
+    let mut since = Instant::now();
+    loop {
+        notify("STATUS=Serving until this machine's pods have ended\nEXTEND_TIMEOUT_USEC=90000000");
+        let states = query(&["is-active", "kontiki-agent.service", "kontiki-pods.scope"]).await;
+        let has = |state: &str| states.lines().any(|line| line == state);
+        if has("deactivating") {
+            since = Instant::now();
+        } else if !has("active") || since.elapsed() > STOP_BEGINS_WITHIN {
+            return;
+        }
+        tokio::time::sleep(POLL_STOPPING).await;
+    }
+}
 
 /// Reports a master's readiness, which is that of `/readyz`, until `stop`. Its task ends with `parts`, like the others.
 pub(crate) async fn report_master(api: ApiServer, stop: CancellationToken, parts: CancellationToken) -> Result<()> {

@@ -64,7 +64,8 @@ async fn start(mount: &Path, marker: &Path, unit: &str) -> io::Result<()> {
     fs::write(marker, "")?;
     // At shutdown the order is reversed: the agent stops the pods, and then systemd stops what is left.
     let before = format!("Before={unit}");
-    let properties = ["Delegate=yes", "TasksMax=infinity", "TimeoutStopSec=30", "After=network.target", &before];
+    let after = "After=network.target remote-fs.target iscsid.service open-iscsi.service rpc-statd.service";
+    let properties = ["Delegate=yes", "TasksMax=infinity", "TimeoutStopSec=30", after, &before];
     let mut holder = Command::new("systemd-run")
         .args(["--scope", "--quiet", "--collect", "--slice=-.slice", "--description=Kontiki pods", "--unit", SCOPE])
         .args(properties.map(|property| format!("--property={property}")))
