@@ -2,8 +2,8 @@
 //!
 //! The API server charges an eviction to the status, and records the pod there, before deleting it. This controller
 //! recounts whenever a pod changes, and refunds the charge for a pod that was not deleted. The status write is
-//! conditional on the budget being unchanged, so a concurrent charge is not lost. Unlike upstream it never clears a
-//! stale DisruptionTarget condition, because that is written together with the deletion.
+//! conditional on the budget being unchanged, so a concurrent charge is not lost. It need not clear a stale
+//! DisruptionTarget condition, because an eviction writes that together with the deletion.
 
 use std::time::Duration;
 

@@ -1,17 +1,22 @@
 //! Pod GC: removes the pods of deleted nodes and the Terminating pods of out-of-service nodes. No agent will finish their deletion.
 //!
-//! The store confirms that the node is gone, because the cache may not show a new node yet.
+//! The store confirms that the node is gone, because the cache may not show a new node yet. It also takes the condition
+//! DisruptionTarget from a pod whose eviction by a taint did not go through.
+
+use std::time::Duration;
 
 use client::Key;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use serde_json::json;
 
 use crate::framework::caches::resources::{NODES, PODS};
-use crate::framework::caches::{Cached, Digest, decode};
+use crate::framework::caches::{Cached, Digest, decode, mentions};
 use crate::framework::plan::{Act, Action, Confirm, Pace, Plan};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::pod_digest::condition;
-use crate::shared::forced_deletion::{self, DISRUPTION_TARGET, delete_gracefully, delete_now, disrupted, fence_wait};
+use crate::shared::forced_deletion::{
+    self, BY_TAINT, DISRUPTION_TARGET, delete_gracefully, delete_now, disrupted, fence_wait,
+};
 use crate::shared::pod_control::{PodView, views};
 
 pub mod terminated;
@@ -20,6 +25,8 @@ pub mod terminated;
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 const REASON: &str = "DeletionByPodGC";
 const NODE_GONE: &str = "PodGC: node no longer exists";
+/// A pod that is marked for eviction, and unchanged for this long, is not going to be deleted.
+const STALE_AFTER: Duration = Duration::from_secs(120);
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {
@@ -82,7 +89,22 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
             false => remove_orphan(context, &orphan, &pod.digest.node),
         });
     }
+    if node.is_some() && pod.digest.deletion.is_none() && mentions(&entries[0], BY_TAINT) {
+        return unmark(context, &entries[0]);
+    }
     Some(reconcile(&View { pod, node_exists: node.is_some() }))
+}
+
+fn unmark(context: &Context<'_>, entry: &Cached) -> Option<Plan> {
+    let pod: Pod = decode(&PODS, entry)?;
+    let mut conditions = pod.status.as_ref()?.conditions.clone()?;
+    conditions.remove(conditions.iter().position(|condition| condition.reason.as_deref() == Some(BY_TAINT))?);
+    let mut plan = Plan::default();
+    match STALE_AFTER.saturating_sub(context.instant.saturating_duration_since(entry.received)) {
+        Duration::ZERO => plan.act(forced_deletion::patch_status(&pod, &json!({"conditions": conditions}))),
+        left => plan.wake(left),
+    }
+    Some(plan)
 }
 
 fn remove(pod: &Pod) -> Plan {
@@ -145,7 +167,7 @@ fn scheduled(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
         let node = occurrence.caches.get(&NODES, &Key::new("", &*digest.node));
         node.is_none_or(|node| is_terminating && is_out_of_service(&node))
     };
-    if is_garbage {
+    if is_garbage || (!is_terminating && occurrence.after.is_some_and(|pod| mentions(pod, BY_TAINT))) {
         wake(Item::new(PODS, occurrence.key.clone()));
     }
 }
@@ -187,6 +209,24 @@ mod tests {
             &format!("{POD}\n---\n{node}"),
             expect![[r#"
             nothing to do
+        "#]],
+        );
+    }
+
+    #[test]
+    fn the_mark_of_an_eviction_that_did_not_happen_is_removed() {
+        let mark = "status: {conditions: [{type: DisruptionTarget, status: 'True', reason: DeletionByTaintManager}]}";
+        let pod = POD.replace("spec:", &format!("{mark}, spec:"));
+        let given = format!("{pod}\n---\n{{apiVersion: v1, kind: Node, metadata: {{name: gone}}}}");
+        let fresh = plan_for(&caches(&given), &CONTROLLER, "pods a/p");
+        assert!(fresh.steps.is_empty() && fresh.wake_after.is_some(), "{fresh}");
+        check_after(
+            120,
+            &CONTROLLER,
+            "pods a/p",
+            &given,
+            expect![[r#"
+            patch pods/status a/p {"metadata":{"resourceVersion":"10"},"status":{"conditions":[]}}
         "#]],
         );
     }

@@ -112,10 +112,11 @@ fn pods_of_a_lost_node_leave_when_they_tolerate_it_no_longer() {
         "nodes n1",
         &lost("00:09:50"),
         expect![[r#"
-        delete pods a/impatient
-          say Normal TaintManagerEviction on impatient: Marking for deletion Pod a/impatient
-        wake after 20s
-    "#]],
+            patch pods/status a/impatient {"metadata":{"resourceVersion":"10"},"status":{"conditions":[{"status":"False","type":"Ready"},{"lastTransitionTime":"2026-01-01T00:10:00Z","message":"Taint manager: deleting due to NoExecute taint","reason":"DeletionByTaintManager","status":"True","type":"DisruptionTarget"}]}}
+            delete pods a/impatient
+              say Normal TaintManagerEviction on impatient: Marking for deletion Pod a/impatient
+            wake after 20s
+        "#]],
     );
     check_after(
         10,
@@ -123,12 +124,14 @@ fn pods_of_a_lost_node_leave_when_they_tolerate_it_no_longer() {
         "nodes n1",
         &lost("00:09:30"),
         expect![[r#"
-        delete pods a/default
-          say Normal TaintManagerEviction on default: Marking for deletion Pod a/default
-        delete pods a/impatient
-          say Normal TaintManagerEviction on impatient: Marking for deletion Pod a/impatient
-        wake after 270s
-    "#]],
+            patch pods/status a/default {"metadata":{"resourceVersion":"10"},"status":{"conditions":[{"status":"False","type":"Ready"},{"lastTransitionTime":"2026-01-01T00:10:00Z","message":"Taint manager: deleting due to NoExecute taint","reason":"DeletionByTaintManager","status":"True","type":"DisruptionTarget"}]}}
+            patch pods/status a/impatient {"metadata":{"resourceVersion":"10"},"status":{"conditions":[{"status":"False","type":"Ready"},{"lastTransitionTime":"2026-01-01T00:10:00Z","message":"Taint manager: deleting due to NoExecute taint","reason":"DeletionByTaintManager","status":"True","type":"DisruptionTarget"}]}}
+            delete pods a/default
+              say Normal TaintManagerEviction on default: Marking for deletion Pod a/default
+            delete pods a/impatient
+              say Normal TaintManagerEviction on impatient: Marking for deletion Pod a/impatient
+            wake after 270s
+        "#]],
     );
 }
 
@@ -203,6 +206,7 @@ fn a_leaving_pod_of_a_stateful_set_stays_until_its_node_or_somebody_confirms_its
         "nodes n1",
         &(node("Unknown", &unreachable("00:00:00")) + &pod("p-0", owner, "")),
         expect![[r#"
+            patch pods/status a/p-0 {"metadata":{"resourceVersion":"10"},"status":{"conditions":[{"status":"False","type":"Ready"},{"lastTransitionTime":"2026-01-01T00:10:00Z","message":"Taint manager: deleting due to NoExecute taint","reason":"DeletionByTaintManager","status":"True","type":"DisruptionTarget"}]}}
             delete pods a/p-0
               say Normal TaintManagerEviction on p-0: Marking for deletion Pod a/p-0
         "#]],
@@ -240,4 +244,20 @@ fn pressure_keeps_new_pods_away_while_it_lasts() {
         let users = format!(r#""taints":[{{"effect":"NoExecute","key":"{key}"}}]"#);
         assert!(patch(&relieved).contains(&users), "{}", patch(&relieved));
     }
+}
+
+#[test]
+fn a_pod_that_is_marked_for_eviction_is_not_marked_again() {
+    let mark = "{type: DisruptionTarget, status: 'True', reason: DeletionByTaintManager}, {type: Ready";
+    let marked = pod("p", "", "").replace("{type: Ready", mark);
+    check(
+        &CONTROLLER,
+        "nodes n1",
+        &(node("True", "{key: k, effect: NoExecute}") + &marked),
+        expect![[r#"
+        delete pods a/p
+          say Normal TaintManagerEviction on p: Marking for deletion Pod a/p
+        wake after 10s
+    "#]],
+    );
 }

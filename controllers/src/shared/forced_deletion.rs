@@ -17,6 +17,8 @@ use crate::pod_digest::PodDigest;
 
 /// The condition that tells a Job and its users that a pod did not fail by itself.
 pub(crate) const DISRUPTION_TARGET: &str = "DisruptionTarget";
+/// Its reason on a pod that a NoExecute taint evicts.
+pub(crate) const BY_TAINT: &str = "DeletionByTaintManager";
 /// Added to a fence's timeout: the time to kill the pod, and for clocks that run at different rates.
 const FENCE_MARGIN: Duration = Duration::from_secs(5);
 
