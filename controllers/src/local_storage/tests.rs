@@ -163,6 +163,13 @@ fn a_volume_grows_if_the_node_has_room() {
     update(&caches, claim.clone());
     assert_plans(&caches, "nodes n1", "VolumeResizeFailed");
     claim["spec"]["resources"]["requests"]["storage"] = "3Gi".into();
+    update(&caches, claim.clone());
+    let plan = run(&caches, "nodes n1");
+    assert!(
+        plan.contains(r#""allocatedResources":{"storage":"3Gi"}"#) && !plan.contains("persistentvolumes "),
+        "{plan}"
+    );
+    claim["status"]["allocatedResources"] = json!({"storage": "3Gi"});
     update(&caches, claim);
     assert_plans(&caches, "nodes n1", r#""spec":{"capacity":{"storage":"3Gi"}}"#);
     let mut volume = object(&caches, &PERSISTENT_VOLUMES, "pvc-data");

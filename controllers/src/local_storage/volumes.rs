@@ -184,6 +184,11 @@ impl NodePlan<'_> {
             return self.plan.wake(REPEAT);
         };
         self.room = left;
+        // Whoever sees the larger volume must see what was allocated to its claim.
+        if bytes(&claim["status"]["allocatedResources"]["storage"]) != bytes(request) {
+            let status = json!({"allocatedResources": {"storage": request}, "allocatedResourceStatuses": null});
+            return self.acts.push(patch(PERSISTENT_VOLUME_CLAIMS, claim, "status", json!({"status": status})));
+        }
         let note = normal(&about(claim), "Resizing", format!("Growing the volume to {}", text(request)));
         self.acts
             .push(patch(PERSISTENT_VOLUMES, volume, "", json!({"spec": {"capacity": {"storage": request}}})).say(note));
