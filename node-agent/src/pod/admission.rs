@@ -8,15 +8,17 @@ mod claims;
 pub(crate) mod fields;
 mod sysctls;
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use apimachinery::pod_resources::Qos;
 use client::matching;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::node::v1::RuntimeClass;
 use node_agent_runtime::runtime::Runtime;
 use parking_lot::Mutex;
 
-use super::{Rejection, security, uid};
+use super::{Rejection, resources, security, uid};
 use claims::Claim;
 
 /// RuntimeClass handlers that name an ordinary container, which is what this runtime makes.
@@ -27,12 +29,22 @@ pub(crate) struct Admission {
     sysctls: sysctls::Allowlist,
     /// By pod UID.
     claims: Mutex<BTreeMap<String, Claim>>,
+    /// The resizes that wait for room, oldest first. Locked after `claims`.
+    deferred: Mutex<Vec<Deferred>>,
+}
+
+struct Deferred {
+    uid: String,
+    /// Who gets room first: by priority, then Guaranteed pods.
+    rank: (i32, bool),
+    claim: Claim,
 }
 
 impl Admission {
     /// The error names the flag to correct.
     pub(crate) fn new(allowed_unsafe_sysctls: &[String]) -> Result<Self, String> {
-        Ok(Self { sysctls: sysctls::Allowlist::new(allowed_unsafe_sysctls)?, claims: Mutex::default() })
+        let sysctls = sysctls::Allowlist::new(allowed_unsafe_sysctls)?;
+        Ok(Self { sysctls, claims: Mutex::default(), deferred: Mutex::default() })
     }
 
     /// Counts a pod that was admitted before the agent started.
@@ -43,17 +55,46 @@ impl Admission {
     /// Frees the resources and host ports of a pod.
     pub(crate) fn release(&self, uid: &str) {
         self.claims.lock().remove(uid);
+        self.withdraw_resize(uid);
+    }
+
+    /// Ends the wait of a deferred resize.
+    pub(crate) fn withdraw_resize(&self, uid: &str) {
+        self.deferred.lock().retain(|waiting| waiting.uid != uid);
     }
 
     /// Changes an admitted pod's share to what it requests now. The reason of a refusal is `Infeasible` or `Deferred`.
     pub(crate) fn resize(&self, pod: &Pod, node: &Node) -> Result<(), Rejection> {
         let mut claims = self.claims.lock();
         let Some(old) = claims.get(uid(pod)) else { return Ok(()) };
+        let mut deferred = self.deferred.lock();
+        let priority = pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0);
+        let rank = (priority, resources::qos(pod) == Qos::Guaranteed);
+        let position = deferred.iter().position(|waiting| waiting.uid == uid(pod)).unwrap_or(deferred.len());
         let new = Claim::of(pod);
-        let others: Vec<&Claim> = claims.iter().filter(|(key, _)| *key != uid(pod)).map(|(_, claim)| claim).collect();
-        new.fits_resized(old, &others, node)?;
-        claims.insert(uid(pod).to_owned(), new);
-        Ok(())
+
+        // The resizes that come before this one, and fit, count as granted: their pods ask again within a second.
+        let is_before = |(index, it): &(usize, &Deferred)| it.rank > rank || (it.rank == rank && *index < position);
+        let mut before: Vec<&Deferred> = deferred.iter().enumerate().filter(is_before).map(|(_, it)| it).collect();
+        before.sort_by_key(|waiting| Reverse(waiting.rank));
+        let mut shares: BTreeMap<&str, &Claim> = claims.iter().map(|(uid, claim)| (uid.as_str(), claim)).collect();
+        for waiting in before {
+            let Some(held) = shares.remove(waiting.uid.as_str()) else { continue };
+            let fits = waiting.claim.fits_resized(held, &shares.values().copied().collect::<Vec<_>>(), node).is_ok();
+            shares.insert(&waiting.uid, if fits { &waiting.claim } else { held });
+        }
+        shares.remove(uid(pod));
+        let decision = new.fits_resized(old, &shares.into_values().collect::<Vec<_>>(), node);
+
+        deferred.retain(|waiting| waiting.uid != uid(pod));
+        match &decision {
+            Ok(()) => drop(claims.insert(uid(pod).to_owned(), new)),
+            Err(refusal) if refusal.reason == "Deferred" => {
+                deferred.insert(position, Deferred { uid: uid(pod).to_owned(), rank, claim: new });
+            }
+            Err(_) => {}
+        }
+        decision
     }
 
     /// Why a pod may not get a sandbox on this node, whenever it was admitted.

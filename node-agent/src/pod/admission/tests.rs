@@ -102,6 +102,33 @@ fn a_resize_is_infeasible_deferred_or_granted() {
 }
 
 #[test]
+fn deferred_resizes_get_room_by_priority_then_qos_class_then_age() {
+    let sized = |uid: &str, cpu: &str| {
+        let amounts = json!({ "cpu": cpu, "memory": "1Mi" });
+        let limits = if uid == "guaranteed" { amounts.clone() } else { json!({}) };
+        let containers = json!([{ "name": "a", "resources": { "requests": amounts, "limits": limits } }]);
+        pod(uid, json!({ "containers": containers, "priority": i32::from(uid == "urgent") }))
+    };
+    let admission = Admission::new(&[]).unwrap();
+    admission.keep(&sized("large", "1200m"));
+    let mut waiting = vec!["withdrawn", "old", "guaranteed", "urgent", "young"];
+    for uid in &waiting {
+        admission.keep(&sized(uid, "100m"));
+        assert_eq!(reason(admission.resize(&sized(uid, "1200m"), &node())), "Deferred");
+    }
+    admission.withdraw_resize(waiting.remove(0));
+    waiting.reverse();
+    let mut holder = "large";
+    for expected in ["urgent", "guaranteed", "old", "young"] {
+        admission.release(holder);
+        let granted: Vec<_> =
+            waiting.extract_if(.., |uid| admission.resize(&sized(uid, "1200m"), &node()).is_ok()).collect();
+        assert_eq!(granted, [expected]);
+        holder = expected;
+    }
+}
+
+#[test]
 fn only_allowed_sysctls_of_the_pods_own_namespaces_pass() {
     let list = sysctls::Allowlist::new(&["kernel.msg*".to_owned(), "net/core/somaxconn".to_owned()]).unwrap();
     for (name, shared, expected) in [

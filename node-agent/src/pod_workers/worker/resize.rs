@@ -14,6 +14,9 @@ impl Worker {
     pub(super) async fn resize(&mut self, pod: Arc<Pod>) -> Arc<Pod> {
         let wanted = Sizes::wanted(&pod);
         let goes_on = self.memory.stopping_since.is_none();
+        if self.memory.resize.pending.is_some() && (wanted == self.memory.resize.granted || !goes_on) {
+            self.context.admission.withdraw_resize(&self.uid);
+        }
         if wanted == self.memory.resize.granted {
             self.memory.resize.pending = None;
         } else if goes_on {
