@@ -54,6 +54,7 @@ pub static KIND: Kind = Kind {
     on_update,
     check: check::service,
     check_update: check::update,
+    check_status_update: check::status,
     warnings: warnings::warnings,
     ..Kind::BASE
 };

@@ -227,3 +227,28 @@ pub(super) fn update(new: &Object, old: &Object, errors: &mut Errors) {
         errors.invalid(&list.index(1), shown(new.at("spec.clusterIPs")), "may not change once set");
     }
 }
+
+/// What a load balancer reports. The nodes program their rules from it.
+pub(super) fn status(new: &Object, _: &Object, errors: &mut Errors) {
+    let path = Path::Root.field("status");
+    let path = path.field("loadBalancer");
+    let path = path.field("ingress");
+    for (index, point) in new.body.items_at("status.loadBalancer.ingress").iter().enumerate() {
+        let path = path.index(index);
+        let (ip, mode, host) = (point.str_at("ip"), point.str_at("ipMode"), point.str_at("hostname"));
+        if !ip.is_empty() {
+            errors.invalid_each(&path.field("ip"), ip, names::ip(ip));
+        }
+        match (ip, mode) {
+            (_, "") => {}
+            ("", _) => errors.forbidden(&path.field("ipMode"), "may not be specified when `ip` is not set"),
+            _ => check_choice(mode, &["Proxy", "VIP"], &path.field("ipMode"), errors),
+        }
+        if !host.is_empty() {
+            errors.invalid_each(&path.field("hostname"), host, names::dns1123_subdomain(host));
+            if host.parse::<std::net::IpAddr>().is_ok() {
+                errors.invalid(&path.field("hostname"), host, "must be a DNS name, not an IP address");
+            }
+        }
+    }
+}

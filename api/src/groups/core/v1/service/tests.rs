@@ -1,5 +1,6 @@
 use super::KIND;
 use crate::groups::kinds::testing::{created, defaulted, errors, row, update_errors};
+use crate::validation::Errors;
 
 #[test]
 fn defaults_depend_on_the_type() {
@@ -158,5 +159,22 @@ fn rows() {
         ("spec: {type: ExternalName, externalName: a.b}", "web | ExternalName | <none> | a.b | <none> | 60s | <none>"),
     ] {
         assert_eq!(row(&KIND, &format!("{time}{spec}")), want);
+    }
+}
+
+#[test]
+fn the_addresses_of_a_load_balancer_are_checked() {
+    for (point, is_valid) in [
+        ("{ip: 192.0.2.1, ipMode: Proxy}", true),
+        ("{hostname: lb.example.com}", true),
+        ("{ip: lb.example.com}", false),
+        ("{ip: 192.0.2.1, ipMode: Direct}", false),
+        ("{hostname: lb.example.com, ipMode: VIP}", false),
+        ("{hostname: 192.0.2.1}", false),
+    ] {
+        let service = defaulted(&KIND, &format!("status: {{loadBalancer: {{ingress: [{point}]}}}}"));
+        let mut found = Errors::default();
+        (KIND.check_status_update)(&service, &service, &mut found);
+        assert_eq!(found.is_empty(), is_valid, "{point}");
     }
 }
