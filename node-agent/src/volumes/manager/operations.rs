@@ -283,8 +283,8 @@ fn check(records: &Records, placement: &Placement, released: &CancellationToken)
             }
             let is_exclusive = spec.has_access_mode("ReadWriteOncePod");
             if is_same_volume && is_exclusive && other.pod_uid != *pod_uid && other.spec.name == spec.name {
-                let message = "the volume has the access mode ReadWriteOncePod, and another pod on this node uses it: \
-                               delete that pod";
+                let message = "volume uses the ReadWriteOncePod access mode and is already in use by another pod on \
+                               this node: delete that pod";
                 return Err(VolumeError::Waiting(message.to_owned()));
             }
         }

@@ -142,7 +142,8 @@ async fn conflicting_and_late_mounts_make_no_call() {
     let exclusive = spec("data", "ReadWriteOncePod");
     fixture.mount("a", exclusive.clone()).await.unwrap();
     fixture.calls();
-    assert!(fixture.mount("b", exclusive.clone()).await.unwrap_err().to_string().contains("ReadWriteOncePod"));
+    let refusal = fixture.mount("b", exclusive.clone()).await.unwrap_err().to_string();
+    assert!(refusal.contains("volume uses the ReadWriteOncePod access mode and is already in use by another pod"));
     let namesake = VolumeSpec { inline_in: Some("a".to_owned()), ..spec("data", "ReadWriteOnce") };
     assert!(fixture.mount("a", namesake).await.unwrap_err().to_string().contains("rename one"));
     let (late, released) = (fixture.place("c", spec("other", "ReadWriteOnce")).await, CancellationToken::new());
