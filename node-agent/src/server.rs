@@ -107,10 +107,12 @@ impl Server {
 }
 
 fn router(api: Api, further: Router<Api>) -> Router {
+    let running = get(async |State(api): State<Api>| pods(&api, has_running_container));
     Router::new()
         .route("/healthz", get(|| async { "ok" }))
         .route("/pods", get(async |State(api): State<Api>| pods(&api, |_| true)))
-        .route("/runningpods/", get(async |State(api): State<Api>| pods(&api, has_running_container)))
+        .route("/runningpods", running.clone())
+        .route("/runningpods/", running)
         .route("/metrics", get(metrics::kubelet))
         .route("/metrics/probes", get(metrics::probes))
         .route("/metrics/slis", get(metrics::health))

@@ -133,6 +133,7 @@ async fn certificates_decide_who_may_ask() {
         (None, "/pods", 401),
         (None, "/nothing", 404),
         (Some(("kontiki:kubelet-client", "masters")), "/pods", 200),
+        (Some(("kontiki:kubelet-client", "masters")), "/runningpods", 200),
         (Some(("kontiki:kubelet-client", "masters")), "/runningpods/", 200),
         (Some(("admin", "system:masters")), "/metrics", 200),
         (Some(("metrics", "tools")), "/metrics", 200),
