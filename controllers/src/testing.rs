@@ -142,6 +142,7 @@ fn table() -> Vec<(Resource, &'static str)> {
         (known::SECRETS, "Secret"),
         (known::SERVICE_ACCOUNTS, "ServiceAccount"),
         (known::SERVICES, "Service"),
+        (known::SERVICE_CIDRS, "ServiceCIDR"),
         (known::STATEFUL_SETS, "StatefulSet"),
         (known::CSI_DRIVERS, "CSIDriver"),
         (known::CSI_STORAGE_CAPACITIES, "CSIStorageCapacity"),

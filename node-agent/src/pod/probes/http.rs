@@ -131,7 +131,12 @@ mod tests {
         let router = axum::Router::new()
             .route("/moved", route(|| async { Redirect::to("down") }))
             .route("/down", route(|| async { StatusCode::SERVICE_UNAVAILABLE }))
-            .route("/away", route(|| async { (Redirect::temporary("http://elsewhere.invalid/"), "x".repeat(9999)) }))
+            .route(
+                "/away",
+                route(|| async {
+                    (StatusCode::TEMPORARY_REDIRECT, [("location", "http://elsewhere.invalid/")], "x".repeat(9999))
+                }),
+            )
             .route("/loop", route(|| async { Redirect::to("/loop") }))
             .route("/check", route(check))
             .route("/version", route(version));
