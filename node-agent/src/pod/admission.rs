@@ -84,7 +84,10 @@ impl Admission {
             shares.insert(&waiting.uid, if fits { &waiting.claim } else { held });
         }
         shares.remove(uid(pod));
-        let decision = new.fits_resized(old, &shares.into_values().collect::<Vec<_>>(), node);
+        // What they will give up is not free yet.
+        let held: Vec<&Claim> = claims.iter().filter(|(key, _)| *key != uid(pod)).map(|(_, claim)| claim).collect();
+        let promised: Vec<&Claim> = shares.into_values().collect();
+        let decision = new.fits_resized(old, &held, node).and_then(|()| new.fits_resized(old, &promised, node));
 
         deferred.retain(|waiting| waiting.uid != uid(pod));
         match &decision {

@@ -129,6 +129,20 @@ fn deferred_resizes_get_room_by_priority_then_qos_class_then_age() {
 }
 
 #[test]
+fn a_resize_does_not_take_what_an_earlier_one_has_yet_to_give_up() {
+    let sized = |uid, cpu, memory| requesting(uid, json!({ "cpu": cpu, "memory": memory }));
+    let admission = Admission::new(&[]).unwrap();
+    for uid in ["leaves", "first", "second"] {
+        admission.keep(&sized(uid, "600m", "300Mi"));
+    }
+    let resize = |pod: &Pod| reason(admission.resize(pod, &node()));
+    let (first, second) = (sized("first", "100m", "600Mi"), sized("second", "1800m", "300Mi"));
+    assert_eq!([resize(&first), resize(&second)], ["Deferred", "Deferred"]);
+    admission.release("leaves");
+    assert_eq!([resize(&second), resize(&first), resize(&second)], ["Deferred", "", ""]);
+}
+
+#[test]
 fn only_allowed_sysctls_of_the_pods_own_namespaces_pass() {
     let list = sysctls::Allowlist::new(&["kernel.msg*".to_owned(), "net/core/somaxconn".to_owned()]).unwrap();
     for (name, shared, expected) in [
