@@ -318,7 +318,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_master_and_a_failover_lose_no_event_and_keep_each_objects_order() {
-        let (begin, (written, mut stored)) = (Instant::now(), mpsc::unbounded_channel());
+        let (begin, (written, mut stored)) = (Instant::now(), mpsc::channel(100));
         let master = tower::service_fn(move |request: http::Request<kube::client::Body>| {
             let written = written.clone();
             async move {
@@ -327,7 +327,7 @@ mod tests {
                     return Err(std::io::Error::other("no master"));
                 }
                 let body = request.into_body().collect_bytes().await.unwrap();
-                written.send(serde_json::from_slice::<Event>(&body).unwrap()).unwrap();
+                written.try_send(serde_json::from_slice::<Event>(&body).unwrap()).unwrap();
                 Ok(http::Response::new(kube::client::Body::from(body)))
             }
         });
