@@ -177,7 +177,9 @@ fn pods_of_every_dns_policy_reach_the_outside_and_agents_keep_their_flags() {
         cluster.kontiki("up", &["--offline=false", "--agent-arg", "--resolv-conf=/run/own.conf"]);
         cluster.signal("w1", "agent", Signal::SIGKILL);
         cluster.kontiki("up", &["--offline=false"]);
-        assert_eq!(output(&kubectl, "searching", json!({}), "wget -qO- http://www/").trim(), PUBLIC);
+        // The former DNS process answers, with the former flags, until its successor serves.
+        let fetch = "until wget -qO- http://www/ 2>/dev/null; do sleep 0.2; done";
+        assert_eq!(output(&kubectl, "searching", json!({}), fetch).trim(), PUBLIC);
 
         // Through a node port of w1 to a pod of w2, packets pass none of w1's pod links.
         kubectl.ok(r#"run web --image=kontiki.io/demo:1 --overrides={"spec":{"nodeName":"w2"}}"#);

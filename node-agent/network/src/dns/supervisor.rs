@@ -98,8 +98,10 @@ impl Supervisor {
                 let log = self.run_dir.join(LOG);
                 tracing::warn!(error, log = %log.display(), "the DNS process has failed; starting another");
             }
+            if failure.is_some() {
+                tokio::time::sleep_until(began + START_INTERVAL).await;
+            }
             logged = failure;
-            tokio::time::sleep_until(began + START_INTERVAL).await;
         }
     }
 
