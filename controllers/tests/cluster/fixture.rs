@@ -187,6 +187,8 @@ impl Fixture {
         let fixture =
             Self { client, server: server.clone(), store, silent, _stop: stop.clone().drop_guard(), _dir: dir };
         eventually(SOON, async || if server.is_ready() { Ok(()) } else { Err("the API server is not ready") }).await;
+        // No pod is admitted before the controller has created it.
+        fixture.exists("/api/v1/namespaces/default/serviceaccounts/default").await;
         for name in nodes {
             fixture.add_node(name).await;
         }
