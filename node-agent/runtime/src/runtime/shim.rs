@@ -123,7 +123,15 @@ impl Shim {
     pub(super) async fn call(&self, request: Request, files: Vec<OwnedFd>) -> Result<Answer, Gone> {
         let (answer, reply) = oneshot::channel();
         self.calls.send(Call { request, files, answer }).await.map_err(|_| Gone)?;
-        reply.await.map_err(|_| Gone)
+        self.answer(reply).await
+    }
+
+    /// A call that enters the queue just as the connection ends stays there, so its answer is neither sent nor dropped.
+    async fn answer(&self, mut reply: oneshot::Receiver<Answer>) -> Result<Answer, Gone> {
+        tokio::select! {
+            answer = &mut reply => answer.map_err(|_| Gone),
+            () = self.calls.closed() => reply.try_recv().map_err(|_| Gone),
+        }
     }
 }
 
@@ -233,4 +241,20 @@ async fn receive(socket: &AsyncFd<OwnedFd>, buffer: &mut [u8]) -> io::Result<(us
             Ok((received.bytes, file))
         })
         .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_call_that_is_queued_as_the_connection_ends_fails() {
+        let (calls, queue) = mpsc::channel(1);
+        let (shim, (answer, reply)) = (Shim { calls }, oneshot::channel());
+        let place = shim.calls.reserve().await.unwrap();
+        drop(queue);
+        place.send(Call { request: Request::State, files: Vec::new(), answer });
+        let outcome = tokio::time::timeout(std::time::Duration::from_secs(30), shim.answer(reply)).await;
+        assert!(matches!(outcome, Ok(Err(Gone))));
+    }
 }
