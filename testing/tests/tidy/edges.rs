@@ -24,6 +24,7 @@ const EDGES: &str = "
         kontiki-pki kontiki-preflight kontiki-proxy node-agent proto store;
     kontiki-agent: api apiserver client kontiki-access kontiki-host kontiki-pki node-agent;
     kontiki-allocator:;
+    kontiki-backup: kontiki-host kontiki-pki;
     kontiki-chaos: client kontiki-access kontiki-host kontiki-local-cluster kontiki-proxy node-agent-host proto;
     kontiki-config: kontiki-agent kontiki-host kontiki-master;
     kontiki-host: apimachinery;

@@ -1,0 +1,175 @@
+//! Where backups are kept: a directory, or a prefix in an S3 bucket.
+
+use std::{
+    fmt,
+    fs::File,
+    path::{Path, PathBuf},
+    str::FromStr,
+};
+
+use anyhow::Result;
+
+use self::s3::{Address, Bucket};
+use crate::name::{Entry, Name, SUFFIX};
+
+mod credentials;
+pub mod directory;
+mod http_client;
+mod s3;
+
+/// The file that [`Storage::check`] writes and deletes.
+const PROBE: &str = "kontiki-write-check";
+
+/// A directory, or `s3://BUCKET/PREFIX?endpoint=URL&region=NAME`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Location(Kind);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Kind {
+    Directory(PathBuf),
+    S3(Address),
+}
+
+/// The files that give access to a bucket.
+#[derive(Clone, Debug, Default)]
+pub struct Access {
+    /// The access key; without it, the environment must have one.
+    pub credentials: Option<PathBuf>,
+    /// The CAs to trust instead of the system's.
+    pub ca_file: Option<PathBuf>,
+}
+
+impl FromStr for Location {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.split_once("://") {
+            Some(("s3", _)) => Address::parse(text).map(|address| Self(Kind::S3(address))),
+            Some(("file", path)) if path.starts_with('/') => Ok(Self::of_directory(Path::new(path))),
+            None if !text.is_empty() => Ok(Self::of_directory(Path::new(text))),
+            _ => Err(format!("write a directory's path, or {}", s3::SYNTAX)),
+        }
+    }
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Kind::Directory(path) => path.display().fmt(f),
+            Kind::S3(address) => address.fmt(f),
+        }
+    }
+}
+
+impl Location {
+    /// The location that is this directory.
+    pub fn of_directory(path: &Path) -> Self {
+        Self(Kind::Directory(path.to_owned()))
+    }
+
+    /// The path, unless it is in a bucket.
+    pub fn directory(&self) -> Option<&Path> {
+        match &self.0 {
+            Kind::Directory(path) => Some(path),
+            Kind::S3(_) => None,
+        }
+    }
+
+    /// The location of one file in this one.
+    pub fn join(&self, file: &str) -> Self {
+        match &self.0 {
+            Kind::Directory(path) => Self::of_directory(&path.join(file)),
+            Kind::S3(address) => Self(Kind::S3(address.join(file))),
+        }
+    }
+
+    /// The directory or prefix, and the file's name if this location is one file.
+    pub fn split(&self) -> (Self, Option<String>) {
+        let file = match &self.0 {
+            Kind::Directory(path) if path.is_file() || path.to_string_lossy().ends_with(SUFFIX) => {
+                let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+                path.file_name().map(|name| (Self::of_directory(dir), name.to_string_lossy().into_owned()))
+            }
+            Kind::Directory(_) => None,
+            Kind::S3(address) => address.split(SUFFIX).map(|(prefix, name)| (Self(Kind::S3(prefix)), name)),
+        };
+        file.map_or_else(|| (self.clone(), None), |(location, name)| (location, Some(name)))
+    }
+
+    /// Reads the credentials. Nothing is sent yet.
+    pub fn open(&self, access: &Access) -> Result<Storage> {
+        Ok(Storage(match &self.0 {
+            Kind::Directory(path) => Backend::Directory(path.clone()),
+            Kind::S3(address) => Backend::S3(Box::new(Bucket::open(address, access)?)),
+        }))
+    }
+}
+
+/// A location that is ready for use. Every call has a timeout, and every error names the location and a fix.
+pub struct Storage(Backend);
+
+enum Backend {
+    Directory(PathBuf),
+    S3(Box<Bucket>),
+}
+
+impl Storage {
+    /// The backups, oldest first.
+    pub async fn list(&self) -> Result<Vec<Entry>> {
+        let mut entries = match &self.0 {
+            Backend::Directory(dir) => directory::detached(dir, directory::BRIEF, directory::list).await?,
+            Backend::S3(bucket) => bucket.list().await?,
+        };
+        entries.sort();
+        Ok(entries)
+    }
+
+    /// Stores a copy of the file, which appears under its name only when it is whole.
+    pub async fn put(&self, name: &Name, file: File) -> Result<()> {
+        self.put_as(name.to_string(), file).await
+    }
+
+    async fn put_as(&self, name: String, mut file: File) -> Result<()> {
+        match &self.0 {
+            Backend::Directory(dir) => {
+                let copy = move |out: &mut File| Ok(std::io::copy(&mut file, out).map(drop)?);
+                directory::detached(dir, directory::LONG, move |dir| directory::write(dir, &name, copy).map(drop)).await
+            }
+            Backend::S3(bucket) => bucket.put(&name, file).await,
+        }
+    }
+
+    /// Opens a file, or downloads it to a temporary file that has no name.
+    pub async fn get(&self, name: &str) -> Result<File> {
+        let name = name.to_owned();
+        match &self.0 {
+            Backend::Directory(dir) => {
+                directory::detached(dir, directory::BRIEF, move |dir| directory::open(dir, &name)).await
+            }
+            Backend::S3(bucket) => bucket.get(&name).await,
+        }
+    }
+
+    /// Deletes a backup, if it is there.
+    pub async fn delete(&self, name: &Name) -> Result<()> {
+        self.delete_as(name.to_string()).await
+    }
+
+    async fn delete_as(&self, name: String) -> Result<()> {
+        match &self.0 {
+            Backend::Directory(dir) => {
+                directory::detached(dir, directory::BRIEF, move |dir| directory::delete(dir, &name)).await
+            }
+            Backend::S3(bucket) => bucket.delete(&name).await,
+        }
+    }
+
+    /// Proves that backups can be listed and written here.
+    pub async fn check(&self) -> Result<()> {
+        self.list().await?;
+        self.put_as(PROBE.to_owned(), tempfile::tempfile()?).await?;
+        // A bucket may forbid deletion on purpose.
+        drop(self.delete_as(PROBE.to_owned()).await);
+        Ok(())
+    }
+}
