@@ -19,9 +19,7 @@ use proto::raftpb::{CommandError, Frame};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    consensus::{
-        feature_level::cluster_level, leadership::Leadership, lessor::Lessor, progress::ALIVE, replica::Replica,
-    },
+    consensus::{leadership::Leadership, lessor::Lessor, progress::ALIVE, replica::Replica},
     env::{Planted, Traffic},
     error::Error,
     membership::disk_reports::Space,
@@ -269,6 +267,7 @@ impl Cluster {
 
     async fn add(&self, id: u64, info: MemberInfo) -> Result<i64, Failure> {
         let (nodes, version) = self.latest_members();
+        let info = feature_level::joining(info, &nodes)?;
         match nodes.get(&id) {
             Some(known) if *known == info => return self.settled(id, &info),
             Some(_) => return Err(Error::MemberExists.into()),
@@ -277,7 +276,6 @@ impl Cluster {
         if info.peer_urls.is_empty() || info.peer_urls.iter().any(|url| !url.starts_with("https://")) {
             return Err(Error::BadMemberUrls.into());
         }
-        feature_level::admit(&info.name, info.feature_level(), cluster_level(&nodes))?;
         let shares_url = |other: &MemberInfo| other.peer_urls.iter().any(|url| info.peer_urls.contains(url));
         for other in nodes.iter().filter(|(_, known)| shares_url(known)).map(|(other, _)| *other) {
             // A member may come back under another id from where it was, but not while somebody answers there.

@@ -17,6 +17,7 @@ use prost::Message;
 use proto::raftpb::Command;
 
 use crate::{
+    command::FIRST_FEATURE_LEVEL,
     config::{Limits, Owner},
     env::{RealDisk, World},
     error::{start::StartError, storage::LoadError},
@@ -296,7 +297,7 @@ fn inherited(state: &State, heir: &Heir, skip: i64) -> Result<State, RestoreErro
         client_urls: vec![heir.client_url.clone()],
         ..MemberInfo::default()
     }
-    .at_feature_level(crate::command::FEATURE_LEVEL);
+    .at_feature_level(feature_level(state)?);
     let voters: BTreeSet<u64> = [heir.member_id].into();
     let nodes: BTreeMap<u64, MemberInfo> = [(heir.member_id, info)].into();
     let membership = Membership::new(vec![voters], nodes).map_err(|error| RestoreError::Heir(error.to_string()))?;
@@ -309,6 +310,15 @@ fn inherited(state: &State, heir: &Heir, skip: i64) -> Result<State, RestoreErro
         // Alarms name members that are gone, and sessions are runs of them.
         ..State::default()
     })
+}
+
+/// The level that the state's cluster had committed. A restore with a newer program does not raise it.
+fn feature_level(state: &State) -> Result<u32, RestoreError> {
+    if state.membership.is_empty() {
+        return Ok(FIRST_FEATURE_LEVEL);
+    }
+    let stored: StoredMembership = serde_json::from_slice(&state.membership).map_err(RestoreError::Membership)?;
+    Ok(stored.nodes().map(|(_, info)| info.feature_level()).min().unwrap_or(FIRST_FEATURE_LEVEL))
 }
 
 fn contents(state: &State, owner: Owner) -> Result<Contents, RestoreError> {
@@ -393,6 +403,15 @@ mod tests {
             ..Default::default()
         });
         assert!(matches!(old_watch.step(), Err(Error::Compacted { .. })));
+    }
+
+    #[test]
+    fn a_restore_keeps_the_feature_level() {
+        let mut old = state().view().state().clone();
+        let nodes = BTreeMap::from([(1, MemberInfo::default().at_feature_level(7))]);
+        let stored = StoredMembership::new(None, Membership::new(vec![[1].into()], nodes).unwrap());
+        old.membership = serde_json::to_vec(&stored).unwrap().into();
+        assert_eq!(feature_level(&inherited(&old, &heir(), 0).unwrap()).unwrap(), 7);
     }
 
     #[test]

@@ -232,7 +232,6 @@ fn spawn_tasks(
     replica.spawn(election::run(Arc::downgrade(replica)));
     replica.spawn(leader_tasks::run(Arc::downgrade(cluster)));
     replica.spawn(membership::announce(cluster.clone()));
-    replica.spawn(feature_level::negotiate(Arc::downgrade(cluster)));
     replica.spawn(replica.peers.transfers.clone().supervise(replica.raft.clone(), replica.peers.latency.clone()));
     replica.spawn(removal::run(Arc::downgrade(inner)));
     replica.spawn(disk_space::run(Arc::downgrade(cluster)));

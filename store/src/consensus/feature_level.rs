@@ -1,6 +1,6 @@
 //! Which commands may enter the log: those that every member understands (docs/decisions/0041).
 //!
-//! The membership records each member's feature level, and the lowest is the cluster's. It never falls, so a member may check a
+//! The membership records the cluster's feature level with each member. It never falls, so a member may check a
 //! command against the membership that it has applied, however far behind that is.
 
 use std::{collections::BTreeMap, time::Duration};
@@ -63,14 +63,14 @@ impl Replica {
         if needed <= level {
             return Ok(());
         }
-        // Asked now, because a leader of the first level records nobody's upgrade. Boxed to keep every write's future small.
+        // Asked now, because the membership has only the committed level. Boxed to keep every write's future small.
         let reports = Box::pin(self.reported_levels(&members)).await;
         let behind = members.iter().filter_map(|(id, info)| match reports.get(id) {
             Some(level) => (*level < needed).then(|| format!("{} (level {level})", info.name)),
             None => Some(format!("{} (not reachable)", info.name)),
         });
         let fix = match behind.collect::<Vec<_>>().join(", ") {
-            names if names.is_empty() => "every member is upgraded, so try again in a few seconds".to_owned(),
+            names if names.is_empty() => "run `kontiki upgrade --commit`".to_owned(),
             names => format!("upgrade or remove {names}"),
         };
         Err(Error::Invalid(format!("this needs feature level {needed}, and the cluster is at level {level}: {fix}")))

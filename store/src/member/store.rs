@@ -271,10 +271,15 @@ impl Store {
         self.inner.status()
     }
 
-    /// The cluster's feature level: the lowest of all members, learners included. It never falls, and it rises within seconds of the
-    /// last member's upgrade.
+    /// The cluster's feature level: every member understands it. It never falls, and rises only by [`Store::commit_feature_level`].
     pub fn feature_level(&self) -> u32 {
         self.inner.replica.feature_level()
+    }
+
+    /// Raises the cluster's feature level to the highest that all members' programs have, and returns it. Only the leader can, and
+    /// every member must respond. Afterwards, a program of a lower level no longer starts.
+    pub async fn commit_feature_level(&self) -> Result<u32, Error> {
+        crate::membership::feature_level::commit(&self.inner.cluster).await
     }
 
     /// Fails unless the cluster is at this feature level or above; the error names the members to upgrade. Proposals are checked

@@ -20,6 +20,8 @@ use crate::{
     env::{Audience, BoxError, Network, PeerChannel, Routes, Serving, Subject, Threads, Traffic, World},
 };
 
+const COMMIT: &str = "run `kontiki upgrade --commit`";
+
 /// The peer services of the running members.
 type Ports = Arc<Mutex<BTreeMap<u64, Routes>>>;
 
@@ -147,13 +149,19 @@ impl Cluster {
         }
     }
 
+    async fn commit(&self) -> Result<u32, Error> {
+        let leader = || self.members.values().find(|store| store.leadership().borrow().acting);
+        until("a member leads", || leader().is_some()).await;
+        leader().unwrap().commit_feature_level().await
+    }
+
     async fn until_level(&self, level: u32) {
         until("the level is reached", || self.members.values().all(|store| store.feature_level() == level)).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_newer_command_is_refused_until_every_member_is_upgraded() {
+async fn a_newer_command_is_refused_until_the_upgrade_is_committed() {
     let mut cluster = Cluster::three(1).await;
     cluster.restart(2, 2).await;
     cluster.refuses(2, "upgrade or remove m1 (level 1), m3 (level 1)").await;
@@ -162,14 +170,21 @@ async fn a_newer_command_is_refused_until_every_member_is_upgraded() {
     cluster.members[&1].move_leader(1).await.unwrap();
     cluster.refuses(1, "upgrade or remove m3 (level 1)").await;
 
-    // An upgrade can be rolled back until the last one is done.
-    cluster.restart(2, 1).await;
     cluster.restart(3, 2).await;
+    cluster.refuses(3, COMMIT).await;
+
+    // An upgrade can be rolled back until it is committed.
+    cluster.restart(2, 1).await;
+    assert_eq!(cluster.commit().await.unwrap(), 1);
     cluster.refuses(3, "upgrade or remove m2 (level 1)").await;
     cluster.stop(2).await;
     cluster.refuses(3, "upgrade or remove m2 (not reachable)").await;
 
+    assert!(cluster.commit().await.unwrap_err().to_string().contains("m2 does not report its feature level"));
+
     cluster.start(2, Start::Restart, 2).await.unwrap();
+    cluster.refuses(3, COMMIT).await;
+    assert_eq!(cluster.commit().await.unwrap(), 2);
     cluster.until_level(2).await;
     for store in cluster.members.values() {
         store.require_feature_level(2).await.unwrap();
@@ -197,12 +212,19 @@ async fn a_member_below_the_clusters_level_neither_joins_nor_restarts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn removing_the_last_old_member_raises_the_level() {
-    let mut cluster = Cluster::three(1).await;
-    cluster.restart(1, 2).await;
-    cluster.restart(2, 2).await;
-    cluster.stop(3).await;
-    cluster.members[&1].member_remove(3).await.unwrap();
+async fn replacing_the_old_members_does_not_raise_the_level() {
+    let mut cluster = Cluster { ports: Ports::default(), members: BTreeMap::new(), dir: tempfile::tempdir().unwrap() };
+    cluster.start(1, Start::Init, 1).await.unwrap();
+    for id in [2, 3] {
+        cluster.join(id, 2).await.unwrap();
+    }
+    let votes = |store: &Store| !store.status().learner && !store.status().voters_changing;
+    until("all vote", || cluster.members.values().all(votes)).await;
+    cluster.members[&1].move_leader(2).await.unwrap();
+    cluster.members[&2].member_remove(1).await.unwrap();
+    cluster.stop(1).await;
+    cluster.refuses(2, COMMIT).await;
+    assert_eq!(cluster.commit().await.unwrap(), 2);
     cluster.until_level(2).await;
 }
 
