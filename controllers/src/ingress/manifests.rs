@@ -17,7 +17,7 @@ pub(crate) const PROXY_LABEL: &str = "kontiki.io/proxy";
 /// With the value `kontiki`, marks what Kontiki has created.
 pub(crate) const MANAGED_BY_LABEL: &str = "app.kubernetes.io/managed-by";
 const ADDRESSES_ANNOTATION: &str = "kontiki.io/load-balancer-ips";
-const RELEASE_ANNOTATION: &str = "kontiki.io/release";
+pub(super) const RELEASE_ANNOTATION: &str = "kontiki.io/release";
 const RBAC: &str = "rbac.authorization.k8s.io";
 const UNPRIVILEGED_USER: u32 = 65532;
 
@@ -95,7 +95,7 @@ impl Spec {
         (resource, service)
     }
 
-    /// `release` is the oldest among the agents. When it changes, the pods are replaced and get the new executable.
+    /// `release` is one that the agents have. When it changes, the pods are replaced and get the new executable.
     pub(super) fn deployment(&self, release: &str) -> (Resource, Value) {
         let selector = json!({"matchLabels": {PROXY_LABEL: &*self.key.name}});
         let has_image = json!({"matchExpressions": [{"key": IMAGE_NODE_LABEL, "operator": "Exists"}]});

@@ -13,7 +13,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::manifests::{PROXY_LABEL, Spec};
+use super::manifests::{PROXY_LABEL, RELEASE_ANNOTATION, Spec};
 use crate::framework::Occurrence;
 use crate::framework::caches::resources::{
     DEPLOYMENTS, NODES, ROLE_BINDINGS, ROLES, SECRETS, SERVICE_ACCOUNTS, SERVICES,
@@ -57,13 +57,16 @@ pub(crate) fn changes_release(occurrence: &Occurrence<'_>) -> bool {
     release(occurrence.before) != release(occurrence.after)
 }
 
-fn oldest_release(caches: &Caches) -> String {
+/// The release of the proxy's pods: `current` while an agent has it, so that a rollback replaces them after its last agent, and
+/// otherwise the oldest.
+pub(super) fn release_for(caches: &Caches, current: Option<&str>) -> String {
     let nodes = caches.of(&NODES).list();
     let mut releases: Vec<&str> =
         nodes.iter().filter_map(|node| node.object.header().label(IMAGE_NODE_LABEL)).collect();
     releases.dedup();
     let numbers = |release: &&str| release.split('.').map(|number| number.parse().unwrap_or(0)).collect::<Vec<u64>>();
-    releases.into_iter().min_by_key(numbers).unwrap_or_default().to_owned()
+    let kept = current.filter(|current| releases.contains(current));
+    kept.or_else(|| releases.into_iter().min_by_key(numbers)).unwrap_or_default().to_owned()
 }
 
 /// A proxy, which need not exist.
@@ -141,7 +144,9 @@ impl Proxy<'_> {
         // Certificates come first, so that a new host is never served with the default one.
         let mut steps = self.publish(spec, Kind::Certificates, &Document::new(&configuration.certificates))?;
         steps.extend(self.publish(spec, Kind::Routes, &Document::new(&configuration.table))?);
-        let workload = vec![spec.deployment(&oldest_release(self.caches)), spec.service()];
+        let deployment = self.own(&DEPLOYMENTS);
+        let current = deployment["spec"]["template"]["metadata"]["annotations"][RELEASE_ANNOTATION].as_str();
+        let workload = vec![spec.deployment(&release_for(self.caches, current)), spec.service()];
         for objects in spec.access().into_iter().chain([workload]) {
             steps.push(objects.into_iter().filter_map(|(resource, wanted)| self.apply(resource, wanted)).collect());
         }

@@ -168,6 +168,10 @@ fn the_pods_carry_the_oldest_release_of_the_agents() {
     let given = own_class(DEFAULT) + &ingress("", "", "") + &node("n1", "0.10.0") + &node("n2", "0.9.1");
     let plan = plan_for(&caches(&given), &CONTROLLER, TABLE).to_string();
     assert!(plan.contains(r#"kontiki.io/release\":\"0.9.1"#), "{plan}");
+
+    let after = |current| super::proxy::release_for(&caches(&given), Some(current));
+    assert_eq!(after("0.10.0"), "0.10.0", "a rollback has not reached n1 yet");
+    assert_eq!(after("0.11.0"), "0.9.1");
 }
 
 #[test]
