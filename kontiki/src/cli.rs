@@ -16,6 +16,7 @@ use kontiki_admin::{
     status::{self, StatusArgs},
     store_status,
     token::{self, TokenArgs},
+    upgrade::{self, UpgradeArgs},
 };
 use kontiki_agent::AgentArgs;
 use kontiki_chaos::ChaosArgs;
@@ -31,6 +32,10 @@ use kontiki_master::ServerArgs;
 use kontiki_proxy::{
     credential, ingress_proxy,
     proxy::{self, CredentialArgs, ProxyArgs},
+};
+use kontiki_upgrade::{
+    launcher,
+    protocol::{DESCRIBE_COMMAND, Description},
 };
 
 use crate::install::args::{InstallArgs, UninstallArgs};
@@ -61,6 +66,9 @@ enum Command {
     History(HistoryArgs),
     /// Make this machine a master or a node: check it, join it, and start its services
     Install(InstallArgs),
+    /// Upgrade every master and agent from a package, one at a time; commit that, or roll it back
+    #[command(hide = true)]
+    Upgrade(UpgradeArgs),
     /// Stop this machine's services and remove its pods; data stays unless purged
     Uninstall(UninstallArgs),
     /// Check this machine or a cluster, and name the fix for each problem
@@ -116,6 +124,9 @@ enum Command {
     /// Serve cluster DNS on a node; the agent starts it
     #[command(hide = true)]
     NodeDns,
+    /// Print the version and the feature levels of this binary, for `kontiki upgrade`
+    #[command(hide = true, name = DESCRIBE_COMMAND)]
+    DescribeBinary,
     /// Write the man pages, for packaging
     #[command(hide = true)]
     ManPages {
@@ -127,7 +138,19 @@ enum Command {
 /// Runs the command line; returns the process's exit code.
 pub fn main() -> ExitCode {
     node_agent::use_builtin_name_services();
-    let cli = match kontiki_config::complete(std::env::args_os().collect()) {
+    let line: Vec<_> = std::env::args_os().collect();
+    if let Some(dir) = kontiki_config::service_dir(&line) {
+        log_to_stderr();
+        match launcher::launch(&dir) {
+            Ok(true) => {}
+            Ok(false) => return ExitCode::SUCCESS,
+            Err(error) => {
+                say_error(&error);
+                return ExitCode::FAILURE;
+            }
+        }
+    }
+    let cli = match kontiki_config::complete(line) {
         Ok(line) => Cli::parse_from(line),
         Err(error) => {
             say_error(&error);
@@ -162,17 +185,15 @@ fn run(command: Command) -> Result<bool> {
         Command::Status(args) => block_on(status::show(&args, &mut say)),
         Command::Install(args) => block_on(crate::install::run(args, &mut say)),
         Command::Uninstall(args) => block_on(crate::install::uninstall::run(args, &mut say)),
-        Command::Server(args) => {
-            log_to_stderr();
-            kontiki_master::run(*args)
-        }
+        Command::Upgrade(args) => block_on(upgrade::run(&args, &mut say)),
+        Command::DescribeBinary => serde_json::to_string(&Description::own()).map(|it| say(&it)).map_err(Into::into),
+        Command::Server(args) => kontiki_master::run(*args),
         Command::Image(args) => image::run(&args, &mut say),
         Command::NodeDns => {
             log_to_stderr();
             node_agent::serve_dns().map_err(Into::into)
         }
         Command::Agent(mut args) => {
-            log_to_stderr();
             args.options.network.dns_program = Some("/proc/self/exe".into());
             kontiki_agent::run(*args)
         }

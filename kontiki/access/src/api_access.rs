@@ -6,9 +6,9 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use bytes::Bytes;
 use client::{Balancer, Masters, masters::SERVER_NAME};
 use futures_util::future::join_all;
-use http::{HeaderValue, Request, Response, StatusCode, Uri, header};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper_util::rt::TokioIo;
 use kontiki_host::text::printable;
 use kontiki_pki::{Pair, Signed};
@@ -99,6 +99,18 @@ impl ApiAccess {
 
     /// A successful response of one master. Any other is a [`Refusal`].
     pub async fn get(&self, address: SocketAddr, path: &str) -> Result<Response<Incoming>> {
+        self.send(address, Method::GET, path, Empty::<Bytes>::new(), RESPONSE_TIMEOUT).await
+    }
+
+    /// The same for any request, whose response must begin within `limit`.
+    pub async fn send(
+        &self,
+        address: SocketAddr,
+        method: Method,
+        path: &str,
+        body: impl Body<Data: Send, Error: std::error::Error + Send + Sync> + Send + 'static,
+        limit: Duration,
+    ) -> Result<Response<Incoming>> {
         let connector = TlsConnector::from(self.tls()?);
         let name = rustls::pki_types::ServerName::try_from(SERVER_NAME)?;
         let connect = async { connector.connect(name, TcpStream::connect(address).await?).await };
@@ -106,12 +118,13 @@ impl ApiAccess {
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         // It ends when the response has been read or dropped.
         drop(tokio::spawn(connection));
-        let mut request = Request::get(path).header(header::HOST, SERVER_NAME).header(header::USER_AGENT, "kontiki");
+        let mut request = Request::builder().method(method).uri(path);
+        request = request.header(header::HOST, SERVER_NAME).header(header::USER_AGENT, "kontiki");
         if let Some(bearer) = self.bearer()? {
             request = request.header(header::AUTHORIZATION, bearer);
         }
-        let sent = sender.send_request(request.body(Empty::<Bytes>::new())?);
-        let response = timeout(RESPONSE_TIMEOUT, sent).await.map_err(|_| anyhow!("no response"))??;
+        let sent = sender.send_request(request.body(body)?);
+        let response = timeout(limit, sent).await.map_err(|_| anyhow!("no response"))??;
         let code = response.status();
         if code.is_success() {
             return Ok(response);

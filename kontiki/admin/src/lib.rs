@@ -15,3 +15,4 @@ pub mod snapshot;
 pub mod status;
 pub mod store_status;
 pub mod token;
+pub mod upgrade;

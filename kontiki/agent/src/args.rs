@@ -67,6 +67,9 @@ pub struct AgentArgs {
     /// The flags that the node agent defines.
     #[command(flatten)]
     pub options: node_agent::Options,
+    /// Refuse the binaries of `kontiki upgrade`; this machine is then upgraded by hand
+    #[arg(long)]
+    pub(crate) disable_upgrade: bool,
     /// For fault tests: a file with this process's clock offset in milliseconds
     #[arg(long, value_name = "FILE", env = clock_offset::VARIABLE, hide = true)]
     pub(crate) clock_ahead: Option<PathBuf>,

@@ -83,7 +83,7 @@ pub(crate) struct Certificates {
     pki: PathBuf,
     pub(crate) trust: Trust,
     /// Presented to the API server.
-    client: Pair,
+    pub(crate) client: Pair,
     /// Presented to those who ask for logs.
     serving: Pair,
 }
@@ -256,7 +256,7 @@ impl Certificates {
     }
 }
 
-async fn post<T: DeserializeOwned>(kube: &kube::Client, path: &str, body: &impl Serialize) -> Result<T> {
+pub(crate) async fn post<T: DeserializeOwned>(kube: &kube::Client, path: &str, body: &impl Serialize) -> Result<T> {
     let request = http::Request::post(path)
         .header(http::header::CONTENT_TYPE, "application/json")
         .body(serde_json::to_vec(body)?)?;

@@ -7,6 +7,7 @@ pub mod known_masters;
 mod outage;
 mod run;
 mod systemd;
+mod upgrade;
 
 pub use args::AgentArgs;
 pub use joining::own_node;

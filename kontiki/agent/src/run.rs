@@ -6,6 +6,7 @@ use anyhow::{Context as _, Result};
 use client::{Balancer, Masters, tls::ServerCertificate};
 use kontiki_host::{clock_offset, machine, runtime::block_on, shutdown};
 use kontiki_pki::{Authority, Leaf, identity::Node};
+use kontiki_upgrade::{follower, launcher::Restart};
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
@@ -14,6 +15,7 @@ use crate::{
     certificates::{Certificates, Link, Standing},
     joining::{own_node, refused_at_first_contact},
     known_masters, outage, systemd,
+    upgrade::NodeLink,
 };
 
 /// Where masters reach a node's logs.
@@ -27,13 +29,16 @@ const LEASE_DURATION: Duration = Duration::from_secs(10);
 /// Runs until told to end; pods stay.
 pub fn run(mut args: AgentArgs) -> Result<()> {
     args.options.images.default_private_registry = Some(args.dir.join("registries.yaml"));
-    block_on(serve(args))
+    block_on(async {
+        let restart = Restart::new(&args.dir, shutdown::on_signal());
+        restart.finish(serve(args, &restart).await)
+    })
 }
 
-async fn serve(args: AgentArgs) -> Result<()> {
+async fn serve(args: AgentArgs, restart: &Restart) -> Result<()> {
     machine::use_descriptors(OPEN_FILES);
     let _moved = clock_offset::follow(args.clock_ahead.clone());
-    let stop = shutdown::on_signal();
+    let stop = restart.stop();
     // Whoever waits to be admitted can be told to end, too.
     let Some(node) = stop.run_until_cancelled(own_node(&args)).await else { return Ok(()) };
     let mut node = node?;
@@ -62,8 +67,14 @@ async fn serve(args: AgentArgs) -> Result<()> {
     options.service.masters_down = Some(masters_down);
     renewal.spawn(outage::follow(link.masters.clone(), down));
     renewal.spawn(known_masters::keep(args.dir.clone(), link.masters.clone()));
+    let (ready, readiness) = watch::channel(Err("waiting for a master".to_owned()));
+    options.service.readiness = Some(ready);
+    let orders =
+        NodeLink { dir: args.dir.clone(), node: node.clone(), kube: link.client(), readiness: readiness.clone() };
+    let (restart, refuses) = (restart.clone(), args.disable_upgrade);
+    renewal.spawn(async move { match follower::follow(&orders, restart, refuses).await {} });
     renewal.spawn(certificates.keep(link, serving, verifier));
-    let stop = systemd::supervise_agent(&mut options.service, stop);
+    let stop = systemd::supervise_agent(&mut options.service, readiness, stop);
     let mut agent = std::pin::pin!(node_agent::run_with(config, options, stop.clone()));
     tokio::select! {
         stopped = &mut agent => return stopped.context("the agent stopped"),

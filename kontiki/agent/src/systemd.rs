@@ -11,9 +11,11 @@ use tokio_util::sync::CancellationToken;
 const SHUTDOWN_MARGIN: Duration = Duration::from_secs(60);
 
 /// Connects an agent to systemd. The returned token follows `signal`, once `options` says whether the machine shuts down.
-pub(crate) fn supervise_agent(options: &mut ServiceOptions, signal: CancellationToken) -> CancellationToken {
-    let (sender, mut readiness) = watch::channel(Err("waiting for a master".to_owned()));
-    options.readiness = Some(sender);
+pub(crate) fn supervise_agent(
+    options: &mut ServiceOptions,
+    mut readiness: watch::Receiver<Result<(), String>>,
+    signal: CancellationToken,
+) -> CancellationToken {
     options.systemd_unit = own_unit();
     let (machine_shutdown, stop) = (options.machine_shutdown.clone(), CancellationToken::new());
     // Regular pods stop first, then critical ones.
@@ -44,7 +46,7 @@ pub(crate) fn supervise_agent(options: &mut ServiceOptions, signal: Cancellation
 
 /// The service whose main process this is.
 fn own_unit() -> Option<String> {
-    env::var_os("INVOCATION_ID").filter(|_| std::os::unix::process::parent_id() == 1)?;
+    env::var_os("INVOCATION_ID").filter(|_| kontiki_upgrade::launcher::service_manager() == 1)?;
     service_in(&fs::read_to_string("/proc/self/cgroup").ok()?).map(str::to_owned)
 }
 

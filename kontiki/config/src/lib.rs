@@ -4,7 +4,7 @@
 
 use std::{
     collections::BTreeMap,
-    ffi::OsString,
+    ffi::{OsStr, OsString},
     fs::File,
     io::{ErrorKind, Read as _},
     os::unix::fs::PermissionsExt as _,
@@ -244,15 +244,40 @@ fn edit_distance(left: &str, right: &str) -> usize {
     row[right.len()]
 }
 
-/// The command line with the file's settings added, if it is that of a service.
-pub fn complete(mut line: Vec<OsString>) -> Result<Vec<OsString>> {
-    let service = Service::ALL.into_iter().find(|service| line.get(1).is_some_and(|word| word == service.name()));
+/// The service that a command line starts, and the line's words.
+fn started_by(line: &[OsString]) -> Option<(Service, Vec<String>)> {
+    let service = Service::ALL.into_iter().find(|service| line.get(1).is_some_and(|word| word == service.name()))?;
     let words: Vec<String> = line.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     let only_asks = words.iter().any(|word| ["-h", "--help", "-V", "--version"].contains(&word.as_str()));
-    let Some(service) = service.filter(|_| !only_asks) else { return Ok(line) };
-    let after_flag = words.iter().skip_while(|word| *word != "--config").nth(1).map(String::as_str);
-    let named = after_flag.or_else(|| words.iter().find_map(|word| word.strip_prefix("--config=")));
-    let named = named.map(PathBuf::from).or_else(|| std::env::var_os(CONFIG_VARIABLE).map(PathBuf::from));
+    (!only_asks).then_some((service, words))
+}
+
+/// The path that a flag or its variable names.
+fn given_path(words: &[String], flag: &str, variable: &OsStr) -> Option<PathBuf> {
+    let after_flag = words.iter().skip_while(|word| *word != flag).nth(1).map(String::as_str);
+    let named = after_flag.or_else(|| words.iter().find_map(|word| word.strip_prefix(flag)?.strip_prefix('=')));
+    named.map(PathBuf::from).or_else(|| std::env::var_os(variable).map(PathBuf::from))
+}
+
+/// The directory of the service that a command line starts. Nothing else is checked: it may be meant for a later version.
+pub fn service_dir(line: &[OsString]) -> Option<PathBuf> {
+    let (service, words) = started_by(line)?;
+    let (key, flag) = service.flags().into_iter().find(|(_, flag)| flag.get_long() == Some("dir"))?;
+    let in_file = || {
+        let file = given_path(&words, "--config", CONFIG_VARIABLE.as_ref()).unwrap_or_else(|| PATH.into());
+        // A pipe can be read only once.
+        let file = Some(file).filter(|file| file.is_file()).and_then(|file| File::open(file).ok())?;
+        let document: Value = serde_saphyr::from_str(&std::io::read_to_string(file.take(FILE_BYTES_MAX)).ok()?).ok()?;
+        document.get(key)?.as_str().map(PathBuf::from)
+    };
+    let default = || flag.get_default_values().first().map(PathBuf::from);
+    given_path(&words, "--dir", flag.get_env()?).or_else(in_file).or_else(default)
+}
+
+/// The command line with the file's settings added, if it is that of a service.
+pub fn complete(mut line: Vec<OsString>) -> Result<Vec<OsString>> {
+    let Some((service, words)) = started_by(&line) else { return Ok(line) };
+    let named = given_path(&words, "--config", CONFIG_VARIABLE.as_ref());
     let config = match (Config::read(named.as_deref().unwrap_or(Path::new(PATH))), named) {
         (Ok(Some((_, config))), _) => config,
         (Ok(None), None) => return Ok(line),
@@ -274,6 +299,20 @@ pub fn complete(mut line: Vec<OsString>) -> Result<Vec<OsString>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_services_directory_is_found_among_settings_of_a_later_version() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "later-key: 1\nagent-dir: /from/file\n").unwrap();
+        let dir = |flags: &str| {
+            let line = format!("kontiki {flags} --later-flag --config={}", file.path().display());
+            service_dir(&line.split(' ').map(OsString::from).collect::<Vec<_>>())
+        };
+        assert_eq!(dir("agent"), Some("/from/file".into()));
+        assert_eq!(dir("agent --dir /given"), Some("/given".into()));
+        assert_eq!(dir("server"), Some("/var/lib/kontiki/server".into()));
+        assert_eq!((dir("status"), dir("server --help")), (None, None));
+    }
 
     const FILE: &str = "# Ours.\nname: m1\ninit: true\napi-port: 7443\nserver-dir: /data/server\nagent-dir: /data/agent\n\
                         tls-san:\n  - api.example.com\n  - 10.9.9.9\n# Disks.\nnode-label: [disk=ssd]\nseccomp-default: false\n";

@@ -15,6 +15,7 @@ use std::{
     },
     path::Path,
     process::Stdio,
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
@@ -27,9 +28,18 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(20);
 /// systemd drops a notification of more than 4096 bytes.
 const STATUS_CHARS_MAX: usize = 500;
 
+static STAYS_ACTIVE: AtomicBool = AtomicBool::new(false);
+
+/// Ends this program's notifications, because another is about to take its process over. Told that the service stops, systemd would
+/// kill that one.
+pub fn stay_active() {
+    STAYS_ACTIVE.store(true, Ordering::Relaxed);
+}
+
 /// Sends a notification, if the service manager has asked for them.
 pub fn notify(state: &str) {
     if let Some(socket) = env::var_os(SOCKET_VARIABLE)
+        && !STAYS_ACTIVE.load(Ordering::Relaxed)
         && let Err(error) = send(&socket, state)
     {
         tracing::warn!(%error, "cannot notify systemd");

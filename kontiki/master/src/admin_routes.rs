@@ -74,11 +74,11 @@ async fn snapshot(State(routes): State<Arc<Routes>>, request: Request) -> Respon
     }
 }
 
-fn respond(result: Result<Response>) -> Response {
+pub(crate) fn respond(result: Result<Response>) -> Response {
     result.unwrap_or_else(|error| failure(&Status::unavailable(format!("{error:#}"))))
 }
 
-fn failure(status: &Status) -> Response {
+pub(crate) fn failure(status: &Status) -> Response {
     let code = StatusCode::from_u16(status.http_code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     (code, [(header::CONTENT_TYPE, "application/json")], status.to_json()).into_response()
 }

@@ -99,6 +99,9 @@ pub struct ServerArgs {
     /// How long old revisions are kept before compaction; at most 500,000 are kept
     #[arg(long, value_name = "DURATION", env = "KONTIKI_AUTO_COMPACTION_RETENTION", default_value = "5m", value_parser = flags::duration)]
     pub(crate) auto_compaction_retention: Duration,
+    /// Refuse the binaries of `kontiki upgrade`; this machine is then upgraded by hand
+    #[arg(long)]
+    pub(crate) disable_upgrade: bool,
     /// For fault tests: a file with this process's clock offset in milliseconds
     #[arg(long, value_name = "FILE", env = clock_offset::VARIABLE, hide = true)]
     pub(crate) clock_ahead: Option<PathBuf>,

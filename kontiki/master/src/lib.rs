@@ -18,6 +18,7 @@ mod server;
 mod signer;
 mod snapshot_schedule;
 mod systemd;
+mod upgrade;
 
 pub use address::current_address;
 pub use args::{CLUSTER_CIDR, MasterArgs, SERVICE_CIDR, ServerArgs};

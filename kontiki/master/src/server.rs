@@ -23,6 +23,7 @@ use kontiki_pki::{
     master_key,
     tls::{self, ClientVerifier},
 };
+use kontiki_upgrade::launcher::Restart;
 use store::Store;
 use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
@@ -41,6 +42,7 @@ use crate::{
     signer,
     snapshot_schedule::{self, Schedule},
     systemd,
+    upgrade::{self, Upgrades},
 };
 
 /// How long `/readyz` says that a master ends before it does: several probes of our own clients, and one of a load balancer that
@@ -58,14 +60,17 @@ enum End {
 /// Runs until told to end; hands leadership over first. A master that lost its place or its data comes back as a new member
 /// where it may.
 pub fn run(args: ServerArgs) -> Result<()> {
-    block_on(serve_and_rejoin(args))
+    block_on(async {
+        let restart = Restart::new(&args.dir, systemd::after_pods(shutdown::on_signal()));
+        restart.finish(serve_and_rejoin(args, &restart).await)
+    })
 }
 
-async fn serve_and_rejoin(args: ServerArgs) -> Result<()> {
+async fn serve_and_rejoin(args: ServerArgs, restart: &Restart) -> Result<()> {
     machine::use_all_descriptors();
     check_flags(&args)?;
     let _moved = clock_offset::follow(args.clock_ahead.clone());
-    let stop = systemd::after_pods(shutdown::on_signal());
+    let stop = restart.stop();
     if !args.dir.exists() && !args.init && args.join.is_none() {
         return Err(no_master(&args.dir));
     }
@@ -81,7 +86,7 @@ async fn serve_and_rejoin(args: ServerArgs) -> Result<()> {
     let was_to_leave = leaving::is_requested(&args.dir);
     loop {
         master.extra_names = args.extra_names();
-        match serve(&args, &master, schedule.clone(), stop.child_token()).await? {
+        match serve(&args, &master, schedule.clone(), restart).await? {
             End::Stopped => return Ok(()),
             End::Lost(loss) if leaving::is_requested(&args.dir) => return end_for_good(&args.dir, loss, was_to_leave),
             End::Lost(loss) => match stop.run_until_cancelled(rejoin::rejoin(&args, &master, loss)).await {
@@ -136,8 +141,8 @@ pub async fn own_master(args: &ServerArgs) -> Result<Master> {
 }
 
 /// One run, from the store's start to its end.
-async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, stop: CancellationToken) -> Result<End> {
-    let dir = &args.dir;
+async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, restart: &Restart) -> Result<End> {
+    let (dir, stop) = (&args.dir, restart.stop());
     let pki = dir.join("pki");
     let keys = Arc::new(Keys::open(&pki)?);
     let valid = certificates::renew(master, &keys, &pki).unwrap_or_else(|error| {
@@ -164,7 +169,9 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, s
         settings: master.settings.clone(),
         master_key,
     });
+    let upgrades = Arc::new(Upgrades { dir: dir.clone(), master: master.clone(), service: join_service.clone() });
     let routes = admin_routes::routes(dir.clone(), master.clone(), join_service.clone());
+    let routes = routes.merge(upgrade::routes::routes(upgrades.clone()));
     let router = api.router().merge(api.audited(routes.merge(join::service::routes(join_service.clone()))));
     let mut tasks = JoinSet::new();
     // The parts are told to end only after leadership is handed over.
@@ -182,6 +189,7 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, s
     tasks.spawn(master_key::check(store.clone(), dir.clone(), master_key, parts.clone()));
     tasks.spawn(rejoin::remember_peers(dir.to_path_buf(), join_service.clone(), parts.clone()));
     tasks.spawn(systemd::report_master(api.clone(), stop.clone(), parts.clone()));
+    tasks.spawn(upgrades.run(restart.clone(), args.disable_upgrade, parts.clone()));
     tasks.spawn(api_vip::run(store.clone(), args.api_vip, master.address, parts.clone()));
     if let Some(schedule) = schedule {
         tasks.spawn(snapshot_schedule::run(store.clone(), schedule, parts.clone()));

@@ -133,6 +133,12 @@ impl JoinService {
         self.keys.borrow().clone()
     }
 
+    /// The name of the node that makes a request, or the refusal.
+    pub fn calling_node_name(&self, request: &Extensions) -> Result<String, Box<Status>> {
+        self.calling_node(request)?;
+        Ok(request.get::<Arc<UserInfo>>().and_then(|user| user.node_name()).unwrap_or_default().to_owned())
+    }
+
     /// The certificate of the node that makes a request, or the refusal.
     fn calling_node<'a>(&self, request: &'a Extensions) -> Result<&'a Certificate, Box<Status>> {
         let certificate =

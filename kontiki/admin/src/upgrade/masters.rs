@@ -1,0 +1,86 @@
+//! The requests of `kontiki upgrade`. They go to whichever master responds, since the masters restart meanwhile.
+
+use std::{cell::Cell, net::SocketAddr, time::Duration};
+
+use anyhow::{Result, bail};
+use bytes::Bytes;
+use futures_util::TryStreamExt as _;
+use http::{Method, StatusCode};
+use http_body_util::{Full, StreamBody};
+use hyper::body::Frame;
+use kontiki_access::api_access::{ApiAccess, Refusal};
+use kontiki_upgrade::{
+    plan::Status,
+    programs,
+    protocol::{PATH, PROGRAMS_PATH, Request, Settings},
+};
+
+use super::package::Binary;
+use crate::connection::is_denied;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+
+pub(super) struct Masters {
+    access: ApiAccess,
+    addresses: Vec<SocketAddr>,
+    /// The index of the one that responded last.
+    preferred: Cell<usize>,
+}
+
+impl Masters {
+    pub(super) async fn of(access: ApiAccess) -> Result<Self> {
+        Ok(Self { addresses: access.addresses().await?, access, preferred: Cell::new(0) })
+    }
+
+    async fn any<T>(&self, ask: impl AsyncFn(SocketAddr) -> Result<T>) -> Result<T> {
+        let mut failures = Vec::new();
+        for (at, address) in
+            self.addresses.iter().enumerate().cycle().skip(self.preferred.get()).take(self.addresses.len())
+        {
+            let error = match ask(*address).await {
+                Ok(done) => {
+                    self.preferred.set(at);
+                    return Ok(done);
+                }
+                Err(error) if is_denied(&error) => return Err(error),
+                Err(error) => error,
+            };
+            match error.downcast_ref::<Refusal>().map(|refusal| refusal.code) {
+                Some(StatusCode::CONFLICT) => return Err(error),
+                Some(StatusCode::NOT_FOUND) => {
+                    failures.push(format!("{address} is too old for this: upgrade it by hand"))
+                }
+                _ => failures.push(format!("{address}: {error:#}")),
+            }
+        }
+        bail!("no master can do this now: {}", failures.join("; "))
+    }
+
+    pub(super) async fn status(&self) -> Result<Status> {
+        self.any(async |address| self.access.get_json(address, PATH).await).await
+    }
+
+    pub(super) async fn request(&self, request: &Request) -> Result<()> {
+        self.any(async |address| self.post(address, request).await).await
+    }
+
+    async fn post(&self, address: SocketAddr, request: &Request) -> Result<()> {
+        let body = Full::new(Bytes::from(serde_json::to_vec(request)?));
+        self.access.send(address, Method::POST, PATH, body, REQUEST_TIMEOUT).await.map(drop)
+    }
+
+    /// Sends the binaries to one master, and has it start the upgrade.
+    pub(super) async fn start(&self, binaries: &[Binary], settings: Settings) -> Result<()> {
+        let request = Request::Start(settings);
+        let start = async |address| {
+            for binary in binaries {
+                let body = StreamBody::new(programs::read(&binary.path).await?.map_ok(Frame::data));
+                let path = format!("{PROGRAMS_PATH}{}", binary.digest);
+                self.access.send(address, Method::PUT, &path, body, UPLOAD_TIMEOUT).await?;
+            }
+            self.post(address, &request).await
+        };
+        self.any(start).await
+    }
+}

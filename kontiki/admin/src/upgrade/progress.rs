@@ -1,0 +1,98 @@
+//! What `kontiki upgrade` prints while the cluster follows its plan, and afterwards.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use anyhow::{Context as _, Result, bail};
+use kontiki_host::text::{align, printable};
+use kontiki_upgrade::plan::{Phase, Plan, Status};
+use tokio::time::{Instant, sleep};
+
+use super::masters::Masters;
+use crate::connection::is_denied;
+
+const PAUSE: Duration = Duration::from_millis(250);
+/// Added to the plan's timeouts: a single master does not respond while it restarts.
+const SILENCE_MARGIN: Duration = Duration::from_secs(60);
+
+/// Prints each change of a service, until the plan waits for the administrator or the clock.
+pub(super) async fn follow(masters: &Masters, say: &mut dyn FnMut(&str)) -> Result<()> {
+    let (began, mut shown) = (Instant::now(), BTreeMap::new());
+    let mut deadline = began + SILENCE_MARGIN;
+    loop {
+        match masters.status().await {
+            Err(error) if is_denied(&error) || Instant::now() > deadline => {
+                return Err(error.context("cannot follow the upgrade any longer: see `kontiki upgrade --status`"));
+            }
+            Err(_) => {}
+            Ok(status) => {
+                let plan = status.plan.as_ref().context("the plan of the upgrade is gone: repeat the command")?;
+                deadline =
+                    Instant::now() + Duration::from_secs(plan.settings.timeout_seconds.into()) * 2 + SILENCE_MARGIN;
+                for [service, version, state] in &status.services {
+                    let before = shown.insert(service.clone(), state.clone());
+                    if is_news(plan.phase, before.as_deref(), state) {
+                        let seconds = began.elapsed().as_secs();
+                        let version = if state == "restarting" { String::new() } else { format!(" (runs {version})") };
+                        say(&printable(&format!("{seconds:>4} s  {service}: {state}{version}")));
+                    }
+                }
+                if plan.stopped.is_some() {
+                    bail!(summary(plan, status.feature_level));
+                }
+                if !plan.is_moving() {
+                    say(&summary(plan, status.feature_level));
+                    return Ok(());
+                }
+            }
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+fn is_news(phase: Phase, before: Option<&str>, state: &str) -> bool {
+    let is_quiet = match phase {
+        Phase::Upgrading | Phase::Trial => ["no report", "waiting"].contains(&state),
+        Phase::RollingBack | Phase::RolledBack => ["no report", "waiting", "upgraded"].contains(&state),
+        Phase::Committing | Phase::Committed => true,
+    };
+    !is_quiet && before != Some(state)
+}
+
+/// The output of `--status`.
+pub(super) fn table(status: &Status) -> String {
+    let Some(plan) = &status.plan else {
+        return format!(
+            "`kontiki upgrade` has not upgraded this cluster. Its feature level is {}.",
+            status.feature_level
+        );
+    };
+    let mut rows = vec![["SERVICE", "VERSION", "STATE"].map(str::to_owned).to_vec()];
+    rows.extend(status.services.iter().map(|row| row.to_vec()));
+    rows.extend(plan.settings.skipped.iter().map(|name| vec![format!("node {name}"), "-".into(), "skipped".into()]));
+    format!("{}\n{}", align(&rows), summary(plan, status.feature_level))
+}
+
+fn summary(plan: &Plan, level: u32) -> String {
+    match (plan.phase, plan.stopped.as_deref().map(printable)) {
+        (Phase::RollingBack, Some(why)) => {
+            format!("the rollback has stopped: {why}\nFix that, and repeat `kontiki upgrade --rollback`.")
+        }
+        (Phase::Committing, Some(why)) => {
+            format!("the commit has stopped: {why}\nFix that, and repeat `kontiki upgrade --commit`.")
+        }
+        (_, Some(why)) => format!(
+            "the upgrade has stopped: {why}\nResume it with `kontiki upgrade PACKAGE`, or go back with `kontiki upgrade --rollback`."
+        ),
+        (Phase::Upgrading, None) => "The upgrade is in progress.".to_owned(),
+        (Phase::Trial, None) => format!(
+            "The cluster is upgraded. `kontiki upgrade --rollback` takes it back, until {}`kontiki upgrade --commit` makes it final.",
+            plan.commit_at.map(|at| format!("the trial ends at {at:.0} or ")).unwrap_or_default()
+        ),
+        (Phase::Committing, None) => "The upgrade is being committed.".to_owned(),
+        (Phase::Committed, None) => format!("The upgrade is committed. The cluster's feature level is {level}."),
+        (Phase::RollingBack, None) => "The rollback is in progress.".to_owned(),
+        (Phase::RolledBack, None) => {
+            "The upgrade is rolled back. A node that is down returns when it starts.".to_owned()
+        }
+    }
+}

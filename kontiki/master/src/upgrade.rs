@@ -1,0 +1,227 @@
+//! A master's part in `kontiki upgrade`: it keeps the plan and the reports in the store, and advances the plan while it leads.
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+use anyhow::{Context as _, Result, ensure};
+use kontiki_access::{api_access::ApiAccess, store_report::StoreReport, target::Target};
+use kontiki_pki::{Pair, identity::Master, join::service::JoinService, records};
+use kontiki_upgrade::{
+    follower::{self, Link},
+    launcher::Restart,
+    plan::{self, Facts, Plan, Status, Step},
+    programs::Programs,
+    protocol::{Order, Report, Request, Service},
+};
+use store::{Proposal, Store, etcdserverpb::RequestOp, mvccpb::KeyValue};
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use crate::rejoin::Peers;
+
+pub(crate) mod routes;
+
+const PLAN: &str = "/kontiki/upgrade/plan";
+/// The last report of each service in the latest upgrade.
+const REPORTS: &str = "/kontiki/upgrade/reports/";
+/// How often the leader looks at the plan while it moves, and otherwise.
+const MOVING_PAUSE: Duration = Duration::from_millis(250);
+const IDLE_PAUSE: Duration = Duration::from_secs(1);
+
+pub(crate) struct Upgrades {
+    pub(crate) dir: PathBuf,
+    pub(crate) master: Master,
+    pub(crate) service: Arc<JoinService>,
+}
+
+/// What the leader waits for, and since when.
+struct Waiting {
+    what: (i64, usize),
+    since: Instant,
+}
+
+fn report_row(service: &Service) -> String {
+    match service {
+        Service::Master(name) => format!("{REPORTS}masters/{name}"),
+        Service::Node(name) => format!("{REPORTS}nodes/{name}"),
+    }
+}
+
+fn decode(row: &KeyValue) -> Result<Plan> {
+    serde_json::from_slice(&row.value).context("this master does not understand the plan of the upgrade")
+}
+
+impl Upgrades {
+    /// Follows this master's own orders, and leads the upgrade when this master leads the cluster.
+    pub(crate) async fn run(self: Arc<Self>, restart: Restart, refuses: bool, stop: CancellationToken) -> Result<()> {
+        stop.run_until_cancelled(async { tokio::join!(follower::follow(&*self, restart, refuses), self.lead()) }).await;
+        Ok(())
+    }
+
+    fn store(&self) -> &Store {
+        &self.service.store
+    }
+
+    fn plan_row(&self) -> Option<KeyValue> {
+        self.store().view().get(PLAN.as_bytes())
+    }
+
+    fn plan(&self) -> Result<Option<Plan>> {
+        self.plan_row().as_ref().map(decode).transpose()
+    }
+
+    /// Writes the plan, unless it has changed since `read`.
+    async fn store_plan(&self, plan: &Plan, read: Option<&KeyValue>, mut changes: Vec<RequestOp>) -> Result<bool> {
+        changes.push(records::put(PLAN, serde_json::to_vec(plan)?));
+        let txn = records::txn(vec![records::unchanged(PLAN, read)], changes);
+        let is_stored = self.store().txn(txn, Proposal::default()).await?.succeeded;
+        if is_stored {
+            let turn = plan.turn.as_ref().map(ToString::to_string);
+            tracing::info!(phase = ?plan.phase, turn, stopped = plan.stopped, "the plan of the upgrade has changed");
+        }
+        Ok(is_stored)
+    }
+
+    /// The facts that the store has, about the upgrade with this ID.
+    fn services(&self, id: i64) -> Result<Facts> {
+        let (view, leader) = (self.store().view(), self.store().status().leader);
+        let mut members = self.store().members();
+        members.sort_by_key(|member| (Some(member.id) == leader, member.name.clone()));
+        let nodes = view.prefix(records::NODE_OBJECTS.as_bytes(), b"", usize::MAX, 0)?.kvs;
+        let nodes = nodes.iter().map(|row| Service::Node(records::name_of(row, records::NODE_OBJECTS)));
+        let with_report = |service: Service| {
+            let report =
+                view.get(report_row(&service).as_bytes()).and_then(|row| serde_json::from_slice(&row.value).ok());
+            (service, report.filter(|report: &Report| report.attempt >= id))
+        };
+        let services = members.into_iter().map(|member| Service::Master(member.name)).chain(nodes).map(with_report);
+        Ok(Facts { services: services.collect(), now: api::clock::now(), ..Facts::default() })
+    }
+
+    /// Asks every master how it is.
+    async fn problems(&self) -> Result<Vec<(Service, String)>> {
+        let report = StoreReport::gather(&Target::of_master(&self.dir, &self.master)?).await?;
+        Ok(report.members.iter().filter_map(|it| Some((Service::Master(it.name.clone()), it.problem()?))).collect())
+    }
+
+    async fn lead(&self) {
+        let mut waiting = None;
+        loop {
+            let leads = self.store().leadership().borrow().acting;
+            let moves = match self.plan_row().filter(|_| leads) {
+                Some(row) => self.advance(&row, &mut waiting).await.unwrap_or_else(|error| {
+                    tracing::warn!(error = format!("{error:#}"), "cannot advance the upgrade now");
+                    false
+                }),
+                None => false,
+            };
+            if !leads {
+                waiting = None;
+            }
+            sleep(if moves { MOVING_PAUSE } else { IDLE_PAUSE }).await;
+        }
+    }
+
+    /// Takes one step. True if another is likely soon.
+    async fn advance(&self, row: &KeyValue, waiting: &mut Option<Waiting>) -> Result<bool> {
+        let plan = decode(row)?;
+        if !plan.phase.is_open() || plan.stopped.is_some() {
+            return Ok(false);
+        }
+        let mut facts = self.services(plan.id)?;
+        let same_plan = waiting.as_ref().filter(|waiting| waiting.what.0 == row.mod_revision);
+        facts.waited = same_plan.map(|waiting| waiting.since.elapsed()).unwrap_or_default();
+        let mut step = plan.step(&facts);
+        // The masters' health can only hold a step back, so they are asked only before one.
+        if !matches!(step, Step::Wait(_)) {
+            facts.problems = self.problems().await?;
+            step = plan.step(&facts);
+        }
+        let next = match step {
+            Step::Wait(services) => {
+                let what = (row.mod_revision, services);
+                if waiting.as_ref().is_none_or(|waiting| waiting.what != what) {
+                    *waiting = Some(Waiting { what, since: Instant::now() });
+                }
+                return Ok(plan.is_moving());
+            }
+            Step::Store(next) => next,
+            Step::Commit(next) => {
+                let level = self.store().commit_feature_level().await?;
+                tracing::info!(level, "the feature level is committed");
+                next
+            }
+        };
+        self.store_plan(&next, Some(row), Vec::new()).await
+    }
+
+    /// Records a service's report, and returns its order. Between upgrades, this needs no quorum.
+    async fn order_for(&self, service: &Service, report: Option<&Report>) -> Result<Option<Order>> {
+        if report.is_some() || self.plan()?.is_some_and(|plan| plan.phase.is_open()) {
+            self.store().read_index().await?;
+        }
+        let Some(plan) = self.plan()? else { return Ok(None) };
+        if let Some(report) = report.filter(|report| report.attempt == plan.attempt && plan.phase.is_open()) {
+            let (key, value) = (report_row(service), serde_json::to_vec(report)?);
+            if self.store().view().get(key.as_bytes()).is_none_or(|row| row.value != value) {
+                self.store()
+                    .txn(records::txn(Vec::new(), vec![records::put(&key, value)]), Proposal::default())
+                    .await?;
+            }
+        }
+        Ok(Some(plan.order(service, self.store().feature_level())))
+    }
+
+    async fn status(&self) -> Result<Status> {
+        self.store().read_index().await?;
+        let plan = self.plan()?;
+        let services = plan.as_ref().map(|plan| self.services(plan.id).map(|facts| plan.describe(&facts)));
+        let services = services.transpose()?.unwrap_or_default();
+        Ok(Status { plan, feature_level: self.store().feature_level(), services })
+    }
+
+    /// Carries out an administrator's request. The inner error is a refusal, which another master would give too.
+    async fn decide(&self, request: &Request) -> Result<Result<()>> {
+        if let Request::Start(settings) = request {
+            let has_all = settings.binaries.values().all(|digest| Programs::of(&self.dir).path(digest).exists());
+            ensure!(has_all, "this master has not received the binaries: repeat the command");
+        }
+        loop {
+            self.store().read_index().await?;
+            let row = self.plan_row();
+            let current = row.as_ref().map(decode).transpose()?;
+            let mut facts = self.services(current.as_ref().map_or(0, |plan| plan.id))?;
+            facts.problems = self.problems().await?;
+            let plan = match plan::decide(request.clone(), current, &facts, self.store().view().revision()) {
+                Ok(plan) if !matches!(request, Request::Check(_)) => plan,
+                checked => return Ok(checked.map(drop)),
+            };
+            let is_new = plan.id == plan.attempt;
+            let changes = is_new.then(|| records::delete(records::all(REPORTS))).into_iter().collect();
+            if self.store_plan(&plan, row.as_ref(), changes).await? {
+                return Ok(Ok(()));
+            }
+        }
+    }
+}
+
+impl Link for Upgrades {
+    const IDLE_PAUSE: Duration = IDLE_PAUSE;
+    const SERVES_BINARIES: bool = true;
+
+    async fn exchange(&self, report: Option<&Report>) -> Result<Option<Order>> {
+        self.order_for(&Service::Master(self.master.name.clone()), report).await
+    }
+
+    fn access(&self) -> Result<ApiAccess> {
+        Ok(ApiAccess {
+            servers: Peers::load(&self.dir).apis,
+            authority: self.service.keys().cluster_bundle(),
+            identity: Some(Pair::load(&self.dir.join("pki"), "admin")?),
+            token: None,
+        })
+    }
+
+    fn is_ready(&self) -> bool {
+        self.service.api.is_ready()
+    }
+}

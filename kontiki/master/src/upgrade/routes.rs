@@ -1,0 +1,111 @@
+//! The routes of `kontiki upgrade`. Only administrators change anything; a node gets its own order, and the binaries.
+
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result};
+use api::status::{Reason, Status};
+use apiserver::Permission;
+use axum::{
+    Json, Router,
+    body::{Body, to_bytes},
+    extract::{Path, Request, State},
+    http::{StatusCode, request::Parts},
+    response::{IntoResponse as _, Response},
+    routing::{get, post},
+};
+use futures_util::TryStreamExt as _;
+use kontiki_upgrade::{
+    programs::{self, Programs, ReceiveError},
+    protocol::{Digest, ORDER_PATH, PATH, PROGRAMS_PATH, Report, Service},
+};
+use serde::de::DeserializeOwned;
+use tokio::sync::Semaphore;
+
+use super::Upgrades;
+use crate::admin_routes::{failure, respond};
+
+/// These routes are outside flow control, so they have their own limits.
+const DOWNLOADS_MAX: usize = 4;
+const REQUEST_BYTES_MAX: usize = 512 << 10;
+const REPORT_BYTES_MAX: usize = 4 << 10;
+
+type Reply = Result<Response, Response>;
+
+struct Routes {
+    upgrades: Arc<Upgrades>,
+    downloads: Arc<Semaphore>,
+}
+
+pub(crate) fn routes(upgrades: Arc<Upgrades>) -> Router {
+    Router::new()
+        .route(PATH, get(status).post(decide))
+        .route(ORDER_PATH, post(order))
+        .route(&format!("{PROGRAMS_PATH}{{digest}}"), get(download).put(upload))
+        .with_state(Arc::new(Routes { upgrades, downloads: Arc::new(Semaphore::new(DOWNLOADS_MAX)) }))
+}
+
+fn refuse(reason: Reason, error: &anyhow::Error) -> Response {
+    failure(&Status::failure(reason, format!("{error:#}")))
+}
+
+async fn read<T: DeserializeOwned>(body: Body, limit: usize) -> Result<T> {
+    let bytes =
+        to_bytes(body, limit).await.with_context(|| format!("cannot read a request of at most {limit} bytes"))?;
+    serde_json::from_slice(&bytes).context("the request is not understood: use the masters' version of kontiki")
+}
+
+impl Routes {
+    fn authorize(&self, request: &mut Parts, needed: Permission) -> Result<(), Box<Status>> {
+        self.upgrades.service.api.authorize(request, needed)
+    }
+}
+
+async fn status(State(routes): State<Arc<Routes>>, mut parts: Parts) -> Reply {
+    routes.authorize(&mut parts, Permission::GetPath).map_err(|it| failure(&it))?;
+    Ok(respond(routes.upgrades.status().await.map(|status| Json(status).into_response())))
+}
+
+async fn decide(State(routes): State<Arc<Routes>>, request: Request) -> Reply {
+    let (mut parts, body) = request.into_parts();
+    routes.authorize(&mut parts, Permission::Administrator).map_err(|it| failure(&it))?;
+    let request = read(body, REQUEST_BYTES_MAX).await.map_err(|error| refuse(Reason::BadRequest, &error))?;
+    let decided = routes.upgrades.decide(&request).await.map_err(|error| respond(Err(error)))?;
+    decided.map_err(|error| refuse(Reason::Conflict, &error))?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+async fn order(State(routes): State<Arc<Routes>>, request: Request) -> Reply {
+    let (parts, body) = request.into_parts();
+    let node = routes.upgrades.service.calling_node_name(&parts.extensions).map_err(|it| failure(&it))?;
+    let report: Option<Report> = read(body, REPORT_BYTES_MAX).await.map_err(|it| refuse(Reason::BadRequest, &it))?;
+    let order = routes.upgrades.order_for(&Service::Node(node), report.as_ref()).await;
+    Ok(respond(order.map(|order| Json(order).into_response())))
+}
+
+async fn upload(State(routes): State<Arc<Routes>>, Path(digest): Path<String>, request: Request) -> Reply {
+    let (mut parts, body) = request.into_parts();
+    routes.authorize(&mut parts, Permission::Administrator).map_err(|it| failure(&it))?;
+    let digest = Digest::try_from(digest).map_err(|error| refuse(Reason::BadRequest, &error))?;
+    let pieces = body.into_data_stream().map_err(anyhow::Error::from);
+    match Programs::of(&routes.upgrades.dir).receive(&digest, pieces).await {
+        Ok(()) => Ok(StatusCode::NO_CONTENT.into_response()),
+        Err(ReceiveError::Transfer(error)) => Err(refuse(Reason::BadRequest, &error)),
+        Err(ReceiveError::Disk(error)) => Err(respond(Err(error))),
+    }
+}
+
+async fn download(State(routes): State<Arc<Routes>>, Path(digest): Path<String>, mut parts: Parts) -> Reply {
+    if routes.upgrades.service.calling_node_name(&parts.extensions).is_err() {
+        routes.authorize(&mut parts, Permission::Administrator).map_err(|it| failure(&it))?;
+    }
+    let digest = Digest::try_from(digest).map_err(|error| refuse(Reason::BadRequest, &error))?;
+    let send = async {
+        let turn = routes.downloads.clone().try_acquire_owned().ok().context("it is sending to others")?;
+        let pieces = programs::read(&Programs::of(&routes.upgrades.dir).path(&digest)).await;
+        let pieces = pieces.context("it does not have the binary")?.inspect_ok(move |_| {
+            let _held = &turn;
+        });
+        Ok(Body::from_stream(pieces).into_response())
+    };
+    Ok(respond(send.await))
+}

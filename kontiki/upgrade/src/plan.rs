@@ -1,0 +1,359 @@
+//! The plan of an upgrade, which is one row of the store, and the rules by which it changes. There is no I/O here.
+
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use jiff::{SignedDuration, Timestamp};
+use kontiki_host::files::Format;
+use serde::{Deserialize, Serialize};
+
+use crate::protocol::{Order, Report, Request, Service, Settings, Task};
+
+#[cfg(test)]
+mod tests;
+
+/// How long a rollback waits for nodes to report. One that is silent returns by itself when it is back.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// The timeout of a commit that follows an upgrade by hand.
+const COMMIT_TIMEOUT_SECONDS: u32 = 30;
+
+/// How far an upgrade has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Phase {
+    /// All services fetch the binary; then one after another restarts.
+    Upgrading,
+    /// All run the new binary, and can still return.
+    Trial,
+    /// The masters forget their former binaries, before the feature level rises.
+    Committing,
+    /// The upgrade is final.
+    Committed,
+    /// One service after another returns.
+    RollingBack,
+    /// The upgrade is undone.
+    RolledBack,
+}
+
+impl Phase {
+    /// Whether the upgrade is neither final nor undone.
+    pub fn is_open(self) -> bool {
+        !matches!(self, Self::Committed | Self::RolledBack)
+    }
+}
+
+/// The latest upgrade.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Plan {
+    format: Format,
+    /// The store's revision at its start.
+    pub id: i64,
+    /// The revision at the administrator's last command. Reports of earlier attempts decide nothing.
+    pub attempt: i64,
+    /// How far it has come.
+    pub phase: Phase,
+    /// The administrator's choices.
+    pub settings: Settings,
+    /// The one service that may restart.
+    pub turn: Option<Service>,
+    /// When the trial ends.
+    pub commit_at: Option<Timestamp>,
+    /// Why nothing happens until the administrator's next command.
+    pub stopped: Option<String>,
+}
+
+/// The cluster, as a master sees it.
+#[derive(Debug, Default)]
+pub struct Facts {
+    /// The masters with the leader last, then the nodes; each with its last report of this upgrade.
+    pub services: Vec<(Service, Option<Report>)>,
+    /// The masters that the cluster cannot count on now, each with a sentence that says why.
+    pub problems: Vec<(Service, String)>,
+    /// How long the upgrade has made no progress.
+    pub waited: Duration,
+    /// The time of day.
+    pub now: Timestamp,
+}
+
+/// What the leader does next.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Nothing. The number is that of the services which it waits for; a change counts as progress.
+    Wait(usize),
+    /// Store this plan.
+    Store(Plan),
+    /// Raise the feature level, then store this plan.
+    Commit(Plan),
+}
+
+/// The response to `GET` and `POST` of [`PATH`](crate::protocol::PATH).
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Status {
+    /// `None` before the first upgrade.
+    pub plan: Option<Plan>,
+    /// The cluster's feature level.
+    pub feature_level: u32,
+    /// For each service that is not skipped: its name, its version, and its state in a few words.
+    pub services: Vec<[String; 3]>,
+}
+
+/// The plan that follows from an administrator's request. `revision` is the store's.
+pub fn decide(request: Request, current: Option<Plan>, facts: &Facts, revision: i64) -> Result<Plan> {
+    let enter = |phase, id, settings| {
+        let attempt = revision;
+        Plan { format: Format, id, attempt, phase, settings, turn: None, commit_at: None, stopped: None }
+    };
+    let ensure_healthy = || match facts.problems.first() {
+        Some((_, problem)) => bail!("{problem}: repair or remove it first; `kontiki status` shows the masters"),
+        None => Ok(()),
+    };
+    let was_committed = current.as_ref().is_some_and(|plan| plan.phase == Phase::Committed);
+    match (request, current.filter(|plan| plan.phase.is_open())) {
+        (Request::Check(settings) | Request::Start(settings), open) => {
+            ensure!(!settings.binaries.is_empty() && settings.timeout_seconds > 0, "name a package and a timeout");
+            let id = open.map(|plan| plan.resumed_by(&settings, facts)).transpose()?.flatten();
+            ensure_healthy()?;
+            Ok(enter(Phase::Upgrading, id.unwrap_or(revision), settings))
+        }
+        (Request::Commit, None) => {
+            ensure_healthy()?;
+            Ok(enter(
+                Phase::Committing,
+                revision,
+                Settings { timeout_seconds: COMMIT_TIMEOUT_SECONDS, ..Settings::default() },
+            ))
+        }
+        (Request::Commit, Some(plan)) => {
+            ensure!(
+                plan.phase == Phase::Committing || (plan.phase == Phase::Trial && plan.stopped.is_none()),
+                "not every machine runs the new version: finish with `kontiki upgrade PACKAGE`, or go back with \
+                 `kontiki upgrade --rollback`"
+            );
+            ensure_healthy()?;
+            Ok(enter(Phase::Committing, plan.id, plan.settings))
+        }
+        (Request::Rollback, Some(plan)) if plan.phase != Phase::Committing => {
+            // A node that was skipped only when the upgrade was resumed may have to return, too.
+            let mut settings = plan.settings;
+            let has_changed =
+                |name: &String| facts.report(&Service::Node(name.clone())).is_some_and(|it| it.can_return);
+            settings.skipped.retain(|name| !has_changed(name));
+            Ok(enter(Phase::RollingBack, plan.id, settings))
+        }
+        (Request::Rollback, None) if !was_committed => bail!("there is no upgrade to roll back"),
+        (Request::Rollback, _) => bail!(
+            "the last upgrade is committed: run `kontiki upgrade` with the former package, which works unless the \
+             feature level has risen, or restore the backup from before the upgrade"
+        ),
+    }
+}
+
+impl Facts {
+    fn report(&self, service: &Service) -> Option<&Report> {
+        self.services.iter().find(|(other, _)| other == service)?.1.as_ref()
+    }
+}
+
+impl Plan {
+    /// The ID that an upgrade with these settings keeps; `None` if it may begin afresh.
+    fn resumed_by(&self, settings: &Settings, facts: &Facts) -> Result<Option<i64>> {
+        ensure!(self.phase != Phase::Committing, "the last upgrade is being committed: run `kontiki upgrade --commit`");
+        if self.settings.binaries.iter().all(|(name, digest)| settings.binaries.get(name) == Some(digest)) {
+            return Ok(Some(self.id));
+        }
+        let has_changed = facts.services.iter().filter_map(|(_, report)| report.as_ref()).any(|it| it.can_return);
+        ensure!(
+            self.stopped.is_some() && self.turn.is_none() && !has_changed,
+            "an upgrade to another package is open: end it with `kontiki upgrade --commit` or `kontiki upgrade --rollback`"
+        );
+        Ok(None)
+    }
+
+    /// Whether the leader has work to do, rather than the administrator or the clock.
+    pub fn is_moving(&self) -> bool {
+        self.phase.is_open() && self.phase != Phase::Trial && self.stopped.is_none()
+    }
+
+    fn skips(&self, service: &Service) -> bool {
+        matches!(service, Service::Node(name) if self.settings.skipped.contains(name))
+    }
+
+    /// What a service is to do now.
+    pub fn order(&self, service: &Service, feature_level: u32) -> Order {
+        let has_turn = self.turn.as_ref() == Some(service);
+        let task = match self.phase {
+            Phase::Committing | Phase::Committed => Task::Finish,
+            Phase::RolledBack => Task::Return,
+            _ if self.stopped.is_some() || self.skips(service) => Task::Wait,
+            Phase::Upgrading if has_turn => Task::Switch,
+            Phase::Upgrading => Task::Fetch,
+            Phase::RollingBack if has_turn => Task::Return,
+            Phase::RollingBack | Phase::Trial => Task::Wait,
+        };
+        Order {
+            upgrade: self.id,
+            attempt: self.attempt,
+            task,
+            is_open: self.phase.is_open(),
+            is_moving: self.is_moving(),
+            binaries: self.settings.binaries.clone(),
+            timeout_seconds: self.settings.timeout_seconds,
+            feature_level,
+        }
+    }
+
+    /// The services that take part, each with its report of this attempt.
+    fn current<'a>(&self, facts: &'a Facts) -> Vec<(&'a Service, Option<&'a Report>)> {
+        let included = facts.services.iter().filter(|(service, _)| !self.skips(service));
+        included.map(|(service, report)| (service, report.as_ref().filter(|it| it.attempt == self.attempt))).collect()
+    }
+
+    /// The rows of [`Status::services`].
+    pub fn describe(&self, facts: &Facts) -> Vec<[String; 3]> {
+        let is_back = matches!(self.phase, Phase::RollingBack | Phase::RolledBack);
+        let row = |(service, report): (&Service, Option<&Report>)| {
+            let state = match report {
+                _ if self.turn.as_ref() == Some(service) => "restarting",
+                _ if self.phase == Phase::Committed => "committed",
+                None => "no report",
+                Some(Report { failure: Some(_), .. }) => "failed",
+                Some(Report { can_return: false, .. }) if is_back => "on its former binary",
+                Some(Report { has_switched: true, .. }) => "upgraded",
+                Some(Report { refuses: true, .. }) => "left out by its --disable-upgrade",
+                Some(Report { has_fetched: true, .. }) => "has the binary",
+                Some(_) => "waiting",
+            };
+            let version = report.map_or("-", |report| &report.version);
+            [service.to_string(), version.to_owned(), state.to_owned()]
+        };
+        self.current(facts).into_iter().map(row).collect()
+    }
+
+    /// What the leader does, given these facts.
+    pub fn step(&self, facts: &Facts) -> Step {
+        if self.stopped.is_some() || !self.phase.is_open() {
+            return Step::Wait(0);
+        }
+        let services = self.current(facts);
+        let failure = services.iter().find_map(|(service, report)| Some((*service, (*report)?.failure.as_ref()?)));
+        if let Some((service, failure)) = failure {
+            let turn = self.turn.clone().filter(|turn| turn != service);
+            return Step::Store(Self { turn, ..self.stop(format!("{service}: {failure}")) });
+        }
+        if let Some(turn) = &self.turn {
+            let has_moved = |it: &Report| if self.phase == Phase::Upgrading { it.has_switched } else { !it.can_return };
+            let is_back = |report: Option<&Report>| report.is_some_and(|it| it.is_ready && has_moved(it));
+            return match services.iter().find(|(service, _)| *service == turn) {
+                Some((_, report)) if !is_back(*report) => self.wait(facts, 1, format!("{turn} has not come back")),
+                _ => Step::Store(Self { turn: None, ..self.clone() }),
+            };
+        }
+        match self.phase {
+            Phase::Upgrading => self.upgrade(facts, services),
+            Phase::RollingBack => self.roll_back(facts, &services),
+            Phase::Committing => {
+                let keeps = |(service, report): &&(&Service, Option<&Report>)| {
+                    matches!(service, Service::Master(_)) && report.is_none_or(|it| it.can_return)
+                };
+                match services.iter().find(keeps) {
+                    Some((master, _)) => self.wait(facts, 1, format!("{master} does not confirm the commit")),
+                    None => Step::Commit(self.enter(Phase::Committed)),
+                }
+            }
+            _ if self.commit_at.is_some_and(|at| at <= facts.now) && facts.problems.is_empty() => {
+                Step::Store(self.enter(Phase::Committing))
+            }
+            _ => Step::Wait(0),
+        }
+    }
+
+    fn upgrade(&self, facts: &Facts, mut services: Vec<(&Service, Option<&Report>)>) -> Step {
+        let refuses = |report: &Option<&Report>| report.is_some_and(|it| it.refuses && !it.has_switched);
+        if let Some((master, _)) =
+            services.iter().find(|(it, report)| matches!(it, Service::Master(_)) && refuses(report))
+        {
+            let why =
+                format!("{master} has --disable-upgrade: install the package there by hand, or remove the setting");
+            return Step::Store(self.stop(why));
+        }
+        services.retain(|(_, report)| !refuses(report));
+        let lacks = |report: &Option<&Report>| report.is_none_or(|it| !it.has_fetched && !it.has_switched);
+        let unprepared: Vec<_> = services.iter().filter(|(_, report)| lacks(report)).collect();
+        if let Some((service, report)) = unprepared.first() {
+            let why = match (service, report) {
+                (_, Some(_)) => format!("{service} has not received the binary; its log says why"),
+                (Service::Node(name), None) => format!("{service} does not report; leave it out with --skip {name}"),
+                (Service::Master(_), None) => {
+                    format!("{service} does not report; if it is too old, upgrade it by hand")
+                }
+            };
+            return self.wait(facts, unprepared.len(), why);
+        }
+        match services.iter().find(|(_, report)| report.is_some_and(|it| !it.has_switched)) {
+            Some((service, _)) => self.give_turn(facts, service),
+            None => {
+                let trial = self.settings.trial_seconds.map(|seconds| SignedDuration::from_secs(seconds.into()));
+                let commit_at = trial.and_then(|trial| facts.now.checked_add(trial).ok());
+                Step::Store(Self { commit_at, ..self.enter(Phase::Trial) })
+            }
+        }
+    }
+
+    /// Nodes return before the masters, so that no agent is newer than a master.
+    fn roll_back(&self, facts: &Facts, services: &[(&Service, Option<&Report>)]) -> Step {
+        let is_master = |service: &Service| matches!(service, Service::Master(_));
+        let returning = services.iter().filter(|(_, report)| report.is_some_and(|it| it.can_return));
+        let (masters, nodes): (Vec<&Service>, Vec<_>) = returning.map(|(it, _)| *it).partition(|it| is_master(it));
+        if let Some(node) = nodes.first() {
+            return self.give_turn(facts, node);
+        }
+        // The first of a silent kind is a master, which may be in the middle of a restart.
+        match services.iter().find(|(_, report)| report.is_none()) {
+            Some((master, _)) if is_master(master) => return self.wait(facts, 1, format!("{master} does not report")),
+            Some(_) if facts.waited < SILENCE_MAX && self.may_have_silent_changes(facts) => return Step::Wait(1),
+            _ => {}
+        }
+        let unhealthy = masters.iter().find(|master| facts.problems.iter().any(|(other, _)| other == **master));
+        match unhealthy.or(masters.first()) {
+            Some(master) => self.give_turn(facts, master),
+            None => Step::Store(self.enter(Phase::RolledBack)),
+        }
+    }
+
+    /// Whether it is worth waiting for silent nodes: not once a master has returned.
+    fn may_have_silent_changes(&self, facts: &Facts) -> bool {
+        let has_returned = |(service, report): &(&Service, Option<&Report>)| {
+            matches!(service, Service::Master(_)) && report.is_some_and(|it| !it.can_return)
+        };
+        !self.current(facts).iter().any(has_returned)
+    }
+
+    /// No master restarts while another is unhealthy, unless it is unhealthy itself and is to return.
+    fn give_turn(&self, facts: &Facts, service: &Service) -> Step {
+        let is_unhealthy = facts.problems.iter().any(|(master, _)| master == service);
+        let is_urgent = self.phase == Phase::RollingBack && (is_unhealthy || matches!(service, Service::Node(_)));
+        match facts.problems.first() {
+            Some((_, problem)) if !is_urgent => self.wait(facts, 1, problem.clone()),
+            _ => Step::Store(Self { turn: Some(service.clone()), ..self.clone() }),
+        }
+    }
+
+    /// A restart may take one timeout for the test run, and one for the start that follows it.
+    fn wait(&self, facts: &Facts, services: usize, why: String) -> Step {
+        let limit = Duration::from_secs(u64::from(self.settings.timeout_seconds) * 2) + SILENCE_MAX;
+        if facts.waited < limit {
+            return Step::Wait(services);
+        }
+        Step::Store(self.stop(format!("after {} s, {why}", limit.as_secs())))
+    }
+
+    fn enter(&self, phase: Phase) -> Self {
+        Self { phase, commit_at: None, ..self.clone() }
+    }
+
+    fn stop(&self, why: String) -> Self {
+        Self { stopped: Some(why), commit_at: None, ..self.clone() }
+    }
+}

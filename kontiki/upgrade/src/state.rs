@@ -1,0 +1,158 @@
+//! `upgrade/state.json`: which binary a service runs. The installed binary reads it, however old it is, so fields are only added.
+
+use std::path::Path;
+
+use anyhow::Result;
+use kontiki_host::files::{self, Format};
+use semver::Version;
+use serde::{Deserialize, Serialize};
+
+use crate::protocol::Digest;
+
+const FILE: &str = "state.json";
+/// After this many short runs in a row, an uncommitted binary is given up.
+const STARTS_MAX: u32 = 5;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Binary {
+    pub(crate) digest: Digest,
+    pub(crate) version: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct State {
+    format: Format,
+    /// The binary that the service manager starts, as last seen.
+    pub(crate) installed: Option<Digest>,
+    /// What runs in its place.
+    pub(crate) selected: Option<Binary>,
+    /// What ran before the upgrade, until that is committed.
+    pub(crate) former: Option<Binary>,
+    /// What is to have a test run, or is having it.
+    pub(crate) candidate: Option<Binary>,
+    pub(crate) timeout_seconds: u32,
+    /// Those of the order that selected it.
+    pub(crate) upgrade: i64,
+    pub(crate) attempt: i64,
+    /// Why the new binary was given up in that attempt.
+    pub(crate) failure: Option<String>,
+    /// The starts of an uncommitted binary since it last ran for a while.
+    pub(crate) starts: u32,
+    /// The highest feature level that the service has been told to use; 0 stands for the first.
+    pub(crate) feature_level: u32,
+}
+
+impl State {
+    pub(crate) fn load(dir: &Path) -> Result<Self> {
+        Ok(files::read_json(&dir.join(FILE))?.unwrap_or_default())
+    }
+
+    /// Changes the file, unless the change has no effect.
+    pub(crate) fn update(dir: &Path, change: impl FnOnce(&mut Self)) -> Result<Self> {
+        let before = Self::load(dir)?;
+        let mut state = before.clone();
+        change(&mut state);
+        if state != before {
+            files::private_folder(dir)?;
+            files::write_durably(&dir.join(FILE), &serde_json::to_vec_pretty(&state)?, 0o600)?;
+        }
+        Ok(state)
+    }
+
+    /// The service manager has started the installed binary.
+    pub(crate) fn start(&mut self, installed: &Binary) {
+        // A test run that was cut short, by a power loss for example, is ordered again.
+        self.candidate = None;
+        let Some(selected) = &mut self.selected else { return };
+        let is_replaced = self.installed.replace(installed.digest.clone()).as_ref() != Some(&installed.digest);
+        let versions = Version::parse(&installed.version).ok().zip(Version::parse(&selected.version).ok());
+        if is_replaced && versions.is_none_or(|(installed, selected)| installed >= selected) {
+            (*selected, self.starts) = (installed.clone(), 0);
+        }
+        self.starts = if self.former.is_some() { self.starts + 1 } else { 0 };
+        if self.starts > STARTS_MAX {
+            self.failure =
+                Some(format!("the new binary exited soon after each of {STARTS_MAX} starts; the former runs again"));
+            self.go_back();
+        }
+        if self.former.is_none() {
+            self.selected.take_if(|selected| selected == installed);
+        }
+    }
+
+    /// The candidate has passed its test run.
+    pub(crate) fn accept(&mut self) {
+        if let Some(candidate) = self.candidate.take() {
+            let before = self.selected.replace(candidate);
+            self.former = self.former.take().or(before);
+        }
+    }
+
+    pub(crate) fn go_back(&mut self) {
+        self.selected = self.former.take().or(self.selected.take());
+        self.starts = 0;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn binary(digit: &str, version: &str) -> Binary {
+        Binary { digest: digit.repeat(64).try_into().unwrap(), version: version.to_owned() }
+    }
+
+    /// The old binary is installed, and the new one is on trial.
+    fn upgraded() -> (State, Binary, Binary) {
+        let (old, new) = (binary("1", "0.9.0"), binary("2", "0.10.0"));
+        let (installed, selected, candidate) = (Some(old.digest.clone()), Some(old.clone()), Some(new.clone()));
+        let mut state = State { installed, selected, candidate, ..State::default() };
+        state.accept();
+        (state, old, new)
+    }
+
+    #[test]
+    fn a_package_that_is_installed_later_takes_over_unless_it_is_older() {
+        for (version, takes_over) in [("0.9.1", false), ("0.10.0-rc1", false), ("0.10.0", true), ("0.11.0", true)] {
+            let (mut state, old, new) = upgraded();
+            state.start(&old);
+            assert_eq!(state.selected.as_ref(), Some(&new));
+            let package = binary("3", version);
+            state.start(&package);
+            assert_eq!(state.selected.as_ref(), Some(if takes_over { &package } else { &new }), "{version}");
+
+            state.go_back();
+            state.start(&package);
+            assert_eq!(state.selected, Some(old), "a rollback outlasts a restart");
+        }
+    }
+
+    #[test]
+    fn a_binary_that_keeps_exiting_is_given_up_only_before_the_commit() {
+        let (mut state, old, new) = upgraded();
+        let mut committed = State { former: None, ..state.clone() };
+        for _ in 0..=STARTS_MAX {
+            assert_eq!((state.selected.as_ref(), &state.failure), (Some(&new), &None));
+            state.start(&old);
+            committed.start(&old);
+        }
+        assert_eq!((state.selected, state.failure.is_some()), (None, true));
+        assert_eq!((committed.selected, committed.failure), (Some(new), None));
+    }
+
+    #[test]
+    fn an_interrupted_test_run_leaves_the_former_binary_in_place() {
+        let (_, old, new) = upgraded();
+        let mut state = State { selected: Some(old.clone()), candidate: Some(new), ..State::default() };
+        state.start(&old);
+        assert_eq!((state.selected, state.candidate, state.failure), (None, None, None));
+    }
+
+    #[test]
+    fn a_service_that_was_never_upgraded_gets_no_file() {
+        let dir = tempfile::tempdir().unwrap();
+        State::update(&dir.path().join("upgrade"), |state| state.starts = 0).unwrap();
+        assert!(!dir.path().join("upgrade").exists());
+    }
+}
