@@ -88,6 +88,12 @@ pub struct Masters {
     shared: Arc<Shared>,
 }
 
+impl std::fmt::Debug for Masters {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Masters").field(&self.list()).finish()
+    }
+}
+
 struct Shared {
     seeds: Vec<SocketAddr>,
     dial: Arc<Dial>,
@@ -165,6 +171,11 @@ impl Masters {
                 () = self.shared.shutdown.cancelled() => return Err(self.none()),
             }
         }
+    }
+
+    /// Begins to probe a master that none of the known ones has listed.
+    pub fn introduce(&self, address: SocketAddr) {
+        self.set([address]);
     }
 
     /// Says that a connection to `address` broke: nothing goes there until a probe succeeds.

@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::{Parser, Subcommand};
 use kontiki_access::cluster::FolderArgs;
 use kontiki_admin::{
-    doctor, image,
+    backup, doctor, image,
     kubeconfig::{self, KubeconfigArgs},
     leave,
     recover::{self, RecoverArgs},
@@ -87,6 +87,8 @@ enum Command {
     Revoke(RevokeArgs),
     /// Replace a key of the running cluster; run it on a master
     Rotate(RotateArgs),
+    /// Make, list, verify and restore backups, and print their recovery key
+    Backup(backup::BackupArgs),
     /// Save, verify and restore snapshots of the store
     Snapshot(snapshot::SnapshotArgs),
     /// Inspect the store
@@ -187,7 +189,10 @@ fn run(command: Command) -> Result<bool> {
         Command::Uninstall(args) => block_on(crate::install::uninstall::run(args, &mut say)),
         Command::Upgrade(args) => block_on(upgrade::run(&args, &mut say)),
         Command::DescribeBinary => serde_json::to_string(&Description::own()).map(|it| say(&it)).map_err(Into::into),
-        Command::Server(args) => kontiki_master::run(*args),
+        Command::Server(mut args) => {
+            args.backup.saved_flags = crate::install::shared_flags::of_this_master(&args)?;
+            kontiki_master::run(*args)
+        }
         Command::Image(args) => image::run(&args, &mut say),
         Command::NodeDns => {
             log_to_stderr();
@@ -201,6 +206,7 @@ fn run(command: Command) -> Result<bool> {
         Command::Kubeconfig(args) => block_on(kubeconfig::run(args)).map(|text| say(text.trim_end())),
         Command::Revoke(args) => block_on(revoke::run(args)).map(|text| say(&text)),
         Command::Rotate(args) => block_on(rotate::run(args, &mut say)),
+        Command::Backup(args) => block_on(backup::run(args, &mut say)),
         Command::Snapshot(args) => block_on(snapshot::run(args, &mut say)),
         Command::Store(args) => block_on(store_status::run(args)).map(|text| say(&text)),
         Command::Completions { shell } => {

@@ -21,13 +21,15 @@ use self::args::InstallArgs;
 
 mod apparmor;
 pub(crate) mod args;
+mod backups;
 mod checks;
 mod output;
 mod plan;
 mod proxies;
 mod readiness;
+mod restore;
 mod services;
-mod shared_flags;
+pub(crate) mod shared_flags;
 pub(crate) mod uninstall;
 
 use plan::Plan;
@@ -45,10 +47,11 @@ const STAMP: &str = "installed";
 pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let _lock = lock()?;
     let manager = Manager::of_this_machine()?;
-    let mut plan = Plan::new(args)?;
+    let (mut plan, restored_files) = restore::plan(args, say).await?;
     let former_proxies = Proxies::stored();
     let proxies = former_proxies.clone().with(|name| std::env::var(name).ok())?;
     checks::run(&mut plan, &manager, say).await?;
+    backups::check(&plan, say).await?;
     let modules = if plan.agent.is_some() { kontiki_preflight::load_modules()? } else { Vec::new() };
     let (stop, mut hangup) = (shutdown::on_signal(), signal(SignalKind::hangup())?);
     let mut installation = Installation {
@@ -68,7 +71,10 @@ pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<
         _ = hangup.recv() => Err(anyhow!("the terminal was closed")),
     };
     match installed {
-        Ok(()) => output::finish(&plan, &manager, say).await,
+        Ok(()) => {
+            restored_files.keep();
+            output::finish(&plan, &manager, say).await
+        }
         Err(error) => {
             let outcome = installation.undo(error.is::<Exited>()).await;
             let outcome =
@@ -153,7 +159,10 @@ impl Installation<'_> {
         if self.is_new_master {
             files::private_folder(&args.dir)?;
             let _lock = files::lock(&args.dir)?;
-            kontiki_master::own_master(args).await?;
+            match &self.plan.backup {
+                Some(backup) => backup.saved.plant(&args.dir, &args.master, None, say).await?,
+                None => kontiki_master::own_master(args).await?,
+            };
         }
         let master = Master::load(&args.dir)?.context("the master's identity is gone")?;
         let verb = self.start(Service::Server, &args.dir, &[], say).await?;

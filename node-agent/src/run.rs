@@ -198,6 +198,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
         server::Api { config: config.clone(), pods: context.table.clone(), volumes: context.volume_manager.usage() };
     let streaming = Streaming::new(context.runtime.clone(), context.table.clone(), stop.clone());
     let routes = streaming.clone().router().merge(sampler.router()).merge(network::monitor::router(monitor));
+    let routes = routes.merge(server::successor::router(context.options.service.masters.clone()));
     tasks.spawn("server", server.run(api, routes.merge(crate::diagnosis::router(config)), stop.clone()));
     tasks.spawn("pods", run_pods_to_the_end(context.clone(), readiness, shutdown.clone(), stop));
 

@@ -6,6 +6,7 @@
 mod authorization;
 mod container_logs;
 mod metrics;
+pub(crate) mod successor;
 mod tls;
 mod tokens;
 

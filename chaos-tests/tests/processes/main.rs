@@ -17,6 +17,7 @@ mod dns_process;
 mod doctor;
 mod drain;
 mod egress;
+mod encrypted_backups;
 mod expensive_bodies;
 mod extensions;
 mod failover;

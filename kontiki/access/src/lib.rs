@@ -2,6 +2,8 @@
 
 pub mod admin;
 pub mod api_access;
+pub mod backup_record;
+pub mod backup_report;
 pub mod cluster;
 pub mod etcd;
 pub mod kubeconfig;

@@ -7,8 +7,15 @@ use futures_util::future::join_all;
 use kontiki_pki::{authority_ends, records};
 use proto::etcdserverpb::{Member, StatusResponse};
 use serde::{Deserialize, Serialize};
+use store::mvccpb::KeyValue;
 
-use crate::{api_access::host_and_port, target::Target, vip_record};
+use crate::{
+    api_access::host_and_port,
+    backup_record,
+    backup_report::{BackupReport, Reporter},
+    target::Target,
+    vip_record,
+};
 
 /// Members are asked at slightly different moments, so under load each seems a little behind.
 const LAG_MAX: u64 = 1000;
@@ -23,6 +30,9 @@ pub struct StoreReport {
     pub api_vip: Option<IpAddr>,
     /// What needs an administrator's attention.
     pub warnings: Vec<String>,
+    /// The state of the backups, if a master reports on them.
+    #[serde(default)]
+    pub backup: Option<BackupReport>,
     /// The applied index of the master that gathered this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reporter_applied: Option<u64>,
@@ -181,7 +191,8 @@ impl StoreReport {
                 others.push(access.status_in_full(url));
             }
         }
-        let (others, addresses) = tokio::join!(join_all(others), virtual_addresses(target, url));
+        let (others, addresses, backups) =
+            tokio::join!(join_all(others), virtual_addresses(target, url), rows(target, url, backup_record::ROWS));
         let replies: Vec<&Reply> =
             asked.iter().flatten().map(|(_, (reply, _))| reply).chain(others.iter().flatten()).collect();
         let newest = replies.iter().map(|(status, ..)| status.raft_index).max().unwrap_or(0);
@@ -193,7 +204,20 @@ impl StoreReport {
         report.members.sort_by(|a, b| a.name.cmp(&b.name));
         report.warnings.extend(authority_ends(&access.authority, api::clock::now()));
         report.note_virtual_addresses(&addresses.unwrap_or_default());
+        report.note_backups(&backups.unwrap_or_default());
         Ok(report)
+    }
+
+    fn note_backups(&mut self, rows: &[KeyValue]) {
+        let row = |key: &str| rows.iter().find(|row| row.key == key);
+        let reporter = |member: &MemberReport| {
+            let record =
+                serde_json::from_slice(&row(&format!("{}{}", backup_record::MASTERS, member.id))?.value).ok()?;
+            Some(Reporter { name: member.name.clone(), responds: member.state.is_some(), record })
+        };
+        let masters: Vec<Reporter> = self.members.iter().filter_map(reporter).collect();
+        self.backup =
+            BackupReport::judge(&masters, row(backup_record::KEY_EXPORTED).is_some(), api::clock::now().as_second());
     }
 
     /// `configured` has each member's ID and its `--api-vip`.
@@ -218,10 +242,15 @@ impl StoreReport {
     }
 }
 
+/// The rows with a prefix, as one master has them.
+async fn rows(target: &Target, url: &str, prefix: &str) -> Result<Vec<KeyValue>> {
+    let request = store::etcdserverpb::RangeRequest { serializable: true, ..records::all(prefix) };
+    Ok(target.access.kv(url)?.range(request).await?.into_inner().kvs)
+}
+
 async fn virtual_addresses(target: &Target, url: &str) -> Result<Vec<(String, IpAddr)>> {
-    let request = store::etcdserverpb::RangeRequest { serializable: true, ..records::all(vip_record::ROWS) };
-    let rows = target.access.kv(url)?.range(request).await?.into_inner().kvs;
-    Ok(rows
+    Ok(rows(target, url, vip_record::ROWS)
+        .await?
         .iter()
         .filter_map(|row| Some((records::name_of(row, vip_record::ROWS), vip_record::decode(&row.value)?)))
         .collect())

@@ -1,5 +1,6 @@
 //! `kontiki doctor`: checks a machine before Kontiki is installed on it, and a cluster afterwards.
 
+mod backups;
 mod hosts;
 mod machine;
 mod masters;
@@ -111,6 +112,7 @@ async fn check_cluster(connection: &Connection, chosen: &[String], report: &mut 
     };
     let (has_quorum, of_store) = masters::judge(&store);
     findings.extend(of_store);
+    findings.extend(backups::judge(store.backup.as_ref(), matches!(connection, Connection::Local(..))));
     let (mut hosts, of_api) = masters::ask(&access, &store).await?;
     findings.extend(of_api);
     if has_quorum {

@@ -1,5 +1,6 @@
 //! The commands that an administrator runs against a cluster or a master's directory.
 
+pub mod backup;
 pub mod connection;
 pub mod doctor;
 pub mod image;
@@ -9,6 +10,7 @@ pub mod local_credentials;
 mod master_dir;
 pub mod output;
 pub mod recover;
+pub mod restore;
 pub mod revoke;
 pub mod rotate;
 pub mod snapshot;

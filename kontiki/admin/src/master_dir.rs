@@ -10,14 +10,16 @@ use kontiki_host::flags::CONFIG_VARIABLE;
 
 const SERVER_DIR: &str = "/var/lib/kontiki/server";
 
+/// A value of this machine's configuration file, which only root can read.
+pub(crate) fn setting(key: &str) -> Option<String> {
+    let file = std::env::var_os(CONFIG_VARIABLE).map_or_else(|| kontiki_config::PATH.into(), PathBuf::from);
+    let (_, config) = Config::read(&file).ok()??;
+    config.get(key).map(str::to_owned)
+}
+
 /// The directory of this machine's master: by the environment, by the configuration file, or the default.
 pub(crate) fn server_dir() -> PathBuf {
-    let configured = || {
-        let file = std::env::var_os(CONFIG_VARIABLE).map_or_else(|| kontiki_config::PATH.into(), PathBuf::from);
-        // Only root can read it.
-        let (_, config) = Config::read(&file).ok()??;
-        config.get("server-dir").map(PathBuf::from)
-    };
+    let configured = || setting("server-dir").map(PathBuf::from);
     std::env::var_os("KONTIKI_SERVER_DIR").map(PathBuf::from).or_else(configured).unwrap_or_else(|| SERVER_DIR.into())
 }
 
@@ -30,12 +32,14 @@ pub(crate) struct AdminArgs {
 }
 
 impl AdminArgs {
-    /// Connects through the named directory, or else through this machine's master or the local cluster.
+    /// The named directory, or else those of this machine's master and of the local cluster.
+    pub(crate) fn dirs(&self) -> Vec<PathBuf> {
+        let local = || std::env::var_os("KONTIKI_DIR").map_or_else(|| ".kontiki".into(), PathBuf::from);
+        self.dir.clone().map_or_else(|| vec![server_dir(), local()], |dir| vec![dir])
+    }
+
+    /// Connects through the first of them that holds a master.
     pub(crate) async fn connect(&self) -> Result<Admin> {
-        if let Some(dir) = &self.dir {
-            return Admin::connect(&[dir]).await;
-        }
-        let local = std::env::var_os("KONTIKI_DIR").map_or_else(|| ".kontiki".into(), PathBuf::from);
-        Admin::connect(&[&server_dir(), &local]).await
+        Admin::connect(&self.dirs().iter().map(PathBuf::as_path).collect::<Vec<_>>()).await
     }
 }

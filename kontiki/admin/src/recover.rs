@@ -27,7 +27,7 @@ use store::{
     state_machine::Position,
 };
 
-use crate::{local_credentials, snapshot};
+use crate::local_credentials;
 
 /// Flags of `kontiki recover`.
 #[derive(Args, Clone, Debug)]
@@ -182,7 +182,7 @@ fn left_out(contents: &Contents, LeftOut { entries, first, last }: LeftOut) -> S
 async fn prepare(dir: &Path, master: &Master, view: View) -> Result<()> {
     let settings = master.settings.succeeded(random::random_id()?);
     let new = Master::new(settings, random::random_id()?, master.name.clone(), master.address, master.ports, true);
-    let (data, heir) = (dir.join(RECOVERED), snapshot::heir(&new));
+    let (data, heir) = (dir.join(RECOVERED), crate::restore::heir(&new));
     if data.exists() {
         fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;
     }

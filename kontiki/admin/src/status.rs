@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
 use kontiki_access::{
+    backup_report::BackupReport,
     objects,
     store_report::{self, MemberReport, Role, StoreReport},
 };
@@ -48,6 +49,7 @@ struct Status {
     masters: Vec<MasterRow>,
     restart: Restart,
     api_vip: Option<IpAddr>,
+    backup: Option<BackupReport>,
     warnings: Vec<String>,
     #[serde(flatten)]
     workload: Workload,
@@ -97,6 +99,7 @@ pub async fn show(args: &StatusArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         masters: report.members.iter().map(row).collect(),
         restart: Restart::of(&report, VERSION),
         api_vip: report.api_vip,
+        backup: report.backup.clone(),
         warnings: report.warnings.clone(),
         workload: Workload::default(),
         error: None,
@@ -222,6 +225,13 @@ fn master_table(status: &Status) -> String {
     }
     let mut lines = vec![format!("Restart: {}", status.restart.message)];
     lines.extend(status.api_vip.map(|address| format!("Virtual address: {address}")));
+    if let Some(backup) = &status.backup {
+        lines.push(format!("Last good backup: {}", backup.summary));
+        for problem in &backup.problems {
+            let label = if problem.failing { "BACKUPS ARE FAILING" } else { "Backup warning" };
+            lines.push(format!("{label}: {}; {}", problem.message, problem.fix));
+        }
+    }
     lines.extend(status.warnings.iter().cloned());
     let lines: Vec<String> = lines.iter().map(|line| printable(line)).collect();
     format!("{}\n{}\n", align(&rows), lines.join("\n"))

@@ -1,8 +1,18 @@
-//! Text for terminals: escaping and tables.
+//! Text for terminals: escaping, ages and tables.
 
 /// Text with its control characters escaped, so that it can neither steer a terminal nor begin a line.
 pub fn printable(text: &str) -> String {
     text.chars().map(|it| if it.is_control() { it.escape_default().to_string() } else { it.to_string() }).collect()
+}
+
+/// A number of seconds in the largest unit that says enough: 59s, 5m, 47h, 3d.
+pub fn age(seconds: u64) -> String {
+    match seconds {
+        ..60 => format!("{seconds}s"),
+        60..3600 => format!("{}m", seconds / 60),
+        3600..172_800 => format!("{}h", seconds / 3600),
+        _ => format!("{}d", seconds / 86_400),
+    }
 }
 
 /// Columns padded to their widest cell.

@@ -16,9 +16,11 @@ use kontiki_host::{
 };
 
 use self::auth_and_audit::{AuditArgs, AuthenticationArgs};
+pub use self::backups::{BackupArgs, BucketArgs, SavedFlags};
 use crate::{scheduler_config::SchedulerConfig, snapshot_schedule::Schedule};
 
 mod auth_and_audit;
+mod backups;
 
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
@@ -62,8 +64,11 @@ pub struct ServerArgs {
     /// Another master's name and new address, if all masters have moved; repeatable
     #[arg(long = "peer", value_name = "NAME=ADDRESS", value_delimiter = ',', value_parser = peer)]
     pub(crate) peers: Vec<(String, SocketAddr)>,
+    /// Backups.
     #[command(flatten)]
-    pub(crate) backups: BackupArgs,
+    pub backup: BackupArgs,
+    #[command(flatten)]
+    pub(crate) snapshots: SnapshotArgs,
     /// The range of Service addresses, or an IPv4 and an IPv6 range; only a second range can be added after --init
     #[arg(long, default_value = SERVICE_CIDR)]
     pub(crate) service_cidr: String,
@@ -149,8 +154,8 @@ impl Default for MasterArgs {
 
 /// Scheduled snapshots.
 #[derive(Args, Clone, Debug)]
-pub(crate) struct BackupArgs {
-    /// Save a snapshot at this interval, such as 6h or 30m
+pub(crate) struct SnapshotArgs {
+    /// Besides the backups, save a plain snapshot without keys at this interval, such as 6h or 30m
     #[arg(long, env = "KONTIKI_SNAPSHOT_EVERY")]
     pub(crate) snapshot_every: Option<String>,
     /// The directory for scheduled snapshots; defaults to <dir>/snapshots
@@ -161,7 +166,7 @@ pub(crate) struct BackupArgs {
     pub(crate) snapshot_keep: u32,
 }
 
-impl BackupArgs {
+impl SnapshotArgs {
     /// What the flags ask for, if anything.
     pub(crate) fn schedule(&self, dir: &Path) -> Result<Option<Schedule>> {
         let Some(every) = &self.snapshot_every else { return Ok(None) };
@@ -199,7 +204,7 @@ mod tests {
 
     #[test]
     fn an_interval_is_a_duration_of_some_length() {
-        let args = |every: Option<&str>| BackupArgs {
+        let args = |every: Option<&str>| SnapshotArgs {
             snapshot_every: every.map(str::to_owned),
             snapshot_dir: None,
             snapshot_keep: 3,

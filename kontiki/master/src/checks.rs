@@ -10,7 +10,8 @@ use crate::{api_vip, args::ServerArgs};
 /// Finds mistakes before anything is written or joined.
 pub fn check_flags(args: &ServerArgs) -> Result<()> {
     RuntimeConfig::parse(&args.runtime_config).context("--runtime-config")?;
-    args.backups.schedule(&args.dir)?;
+    args.snapshots.schedule(&args.dir)?;
+    args.backup.check()?;
     check_access_flags(args)?;
     args.api_vip.map_or(Ok(()), |address| api_vip::check(address, args.master.advertise_address))?;
     if let Some(address) = args.api_vip.filter(|it| args.load_balancer_pool.iter().any(|pool| pool.contains(*it))) {

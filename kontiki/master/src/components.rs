@@ -143,6 +143,11 @@ fn load_balancer(master: &Master, args: &ServerArgs) -> Result<controllers::load
     Ok(options)
 }
 
+/// A client with the controllers' rights, which needs no leadership.
+pub(crate) fn reader(api: &ApiServer) -> kube::Client {
+    in_process(api, &controllers::IDENTITY, None)
+}
+
 fn client_factory(api: &ApiServer, identity: &'static Identity) -> Arc<dyn Fn(u64) -> kube::Client + Send + Sync> {
     let api = api.clone();
     Arc::new(move |term| in_process(&api, identity, Some(Fence { term })))

@@ -2,8 +2,10 @@
 
 mod address;
 mod admin_routes;
+mod announcement;
 mod api_vip;
 mod args;
+mod backups;
 mod certificates;
 mod checks;
 mod components;
@@ -21,7 +23,8 @@ mod systemd;
 mod upgrade;
 
 pub use address::current_address;
-pub use args::{CLUSTER_CIDR, MasterArgs, SERVICE_CIDR, ServerArgs};
+pub use args::{BackupArgs, BucketArgs, CLUSTER_CIDR, MasterArgs, SERVICE_CIDR, SavedFlags, ServerArgs};
+pub use backups::BACKUPS_DIR;
 pub use certificates::renew_authorities;
 pub use checks::{check_access_flags, check_flags, check_pool};
 pub use creation::{check_unchanged, describe, ensure_empty, save};

@@ -7,6 +7,7 @@
 //! <dir>/pki/          the CAs, and this master's own certificates
 //! <dir>/master.key    wraps the keys that encrypt Secrets; never in the store
 //! <dir>/tokens/       on the first master: a token for masters and one for nodes
+//! <dir>/backups/      encrypted backups
 //! <dir>/data/         the store's
 //! ```
 
@@ -29,8 +30,9 @@ use tokio::{net::TcpListener, sync::watch, task::JoinSet, time::sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    address, admin_routes, api_vip,
+    address, admin_routes, announcement, api_vip,
     args::ServerArgs,
+    backups,
     certificates::{self, store_tls},
     checks::check_flags,
     components,
@@ -78,7 +80,7 @@ async fn serve_and_rejoin(args: ServerArgs, restart: &Restart) -> Result<()> {
     let _lock = files::lock_with_timeout(&args.dir).await?;
     recovery::finish(&args.dir)?;
     rejoin::finish(&args.dir)?;
-    let schedule = args.backups.schedule(&args.dir)?;
+    let schedule = args.snapshots.schedule(&args.dir)?;
     // Whoever waits to be admitted can be told to end, too.
     let Some(found) = stop.run_until_cancelled(own_master(&args)).await else { return Ok(()) };
     let mut master = found?;
@@ -181,6 +183,7 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, r
         async move { apiserver::serve(listener, serving, router, stop).await.map_err(anyhow::Error::from) }
     });
     components::spawn(&mut tasks, &api, &store, master, join_service.keys.subscribe(), args, &parts)?;
+    tasks.spawn(announcement::run(join_service.clone(), dialer.clone(), parts.clone()));
     let service = join_service.clone();
     let credentials =
         CredentialManager { dir: dir.clone(), master: master.clone(), service, certificate, verifier, dialer };
@@ -191,6 +194,7 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, r
     tasks.spawn(systemd::report_master(api.clone(), stop.clone(), parts.clone()));
     tasks.spawn(upgrades.run(restart.clone(), args.disable_upgrade, parts.clone()));
     tasks.spawn(api_vip::run(store.clone(), args.api_vip, master.address, parts.clone()));
+    tasks.spawn(backups::run(backups::Local::new(&store, master, master_key, args), api.clone(), parts.clone()));
     if let Some(schedule) = schedule {
         tasks.spawn(snapshot_schedule::run(store.clone(), schedule, parts.clone()));
     }

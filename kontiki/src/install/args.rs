@@ -1,9 +1,12 @@
 //! Flags of `kontiki install` and `kontiki uninstall`. Those of `install` are the services' own, collected as settings.
 
+use std::path::PathBuf;
+
 use clap::{
     Arg, ArgMatches, Args, Command, FromArgMatches, Id, ValueHint, builder::Resettable, error::ErrorKind,
     parser::ValueSource,
 };
+use kontiki_backup::location::Location;
 use kontiki_config::{Config, Service};
 
 /// What `kontiki install` was asked for.
@@ -12,6 +15,23 @@ pub(crate) struct InstallArgs {
     pub(crate) service: Service,
     /// From the command line and the environment, with absolute paths.
     pub(crate) given: Config,
+    pub(crate) restore: Option<RestoreArgs>,
+}
+
+/// The flags of `kontiki install server` that are no settings.
+#[derive(Args, Clone, Debug)]
+#[command(about = None, long_about = None, next_help_heading = "Restoring a cluster")]
+pub(crate) struct RestoreArgs {
+    /// Create the cluster from a backup, or from the newest in a directory or in s3://BUCKET/PREFIX?endpoint=URL
+    #[arg(long = "restore", value_name = "URL", required = false, requires = "recovery_key")]
+    #[arg(conflicts_with_all = ["init", "join", "token"])]
+    pub(super) url: Location,
+    /// The file with the backup's recovery key, or - for the standard input; it is not stored
+    #[arg(long, value_name = "FILE", required = false, requires = "url")]
+    pub(super) recovery_key: PathBuf,
+    /// Do not take over the saved masters' flags, such as --api-vip and --backup-to
+    #[arg(long = "ignore-saved-settings", requires = "url")]
+    pub(super) ignores_settings: bool,
 }
 
 /// Flags of `kontiki uninstall`.
@@ -54,7 +74,8 @@ fn is_path(flag: &Arg) -> bool {
 impl Args for InstallArgs {
     fn augment_args(command: Command) -> Command {
         let subcommand = |service: Service, about: &'static str| {
-            Command::new(service.name()).about(about).args(flags(service).into_iter().map(|(_, flag)| flag))
+            let command = Command::new(service.name()).args(flags(service).into_iter().map(|(_, flag)| flag));
+            if service == Service::Server { RestoreArgs::augment_args(command) } else { command }.about(about)
         };
         command
             .subcommand_required(true)
@@ -87,7 +108,8 @@ impl FromArgMatches for InstallArgs {
             }
             given.0.insert(key, values);
         }
-        Ok(Self { service, given })
+        let restores = service == Service::Server && matches.contains_id("url");
+        Ok(Self { service, given, restore: restores.then(|| RestoreArgs::from_arg_matches(matches)).transpose()? })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

@@ -36,7 +36,7 @@ pub(super) async fn run(plan: &mut Plan, manager: &Manager, say: &mut dyn FnMut(
     if let Some(args) = &mut plan.server {
         manager.check(Service::Server)?;
         token = args.token.as_deref().map(token::from_flag).transpose()?;
-        master(args, token.as_ref(), manager, &mut needs).await?;
+        master(args, token.as_ref(), plan.backup.is_some(), manager, &mut needs).await?;
     } else {
         let own: ServerArgs = lasting_only(plan.config.clone()).args_of(Service::Server)?;
         ensure!(Master::load(&own.dir)?.is_none(), "this machine is a master: use `kontiki install server`");
@@ -60,6 +60,7 @@ pub(super) async fn run(plan: &mut Plan, manager: &Manager, say: &mut dyn FnMut(
 async fn master(
     args: &mut ServerArgs,
     token: Option<&Token>,
+    restores: bool,
     manager: &Manager,
     needs: &mut kontiki_preflight::Plan,
 ) -> Result<()> {
@@ -71,8 +72,9 @@ async fn master(
     }
     let Some(master) = Master::load(&args.dir)? else {
         ensure!(
-            args.init || args.join.is_some(),
-            "say which cluster: --init creates one, and --join https://<master>:6443 --token <token> joins one"
+            args.init || args.join.is_some() || restores,
+            "say which cluster: --init creates one, --join https://<master>:6443 --token <token> joins one, and --restore URL \
+             brings one back from a backup"
         );
         check_empty(&args.dir, OF_NEW_MASTER, "--dir")?;
         machine::name(args.master.name.as_deref())?;

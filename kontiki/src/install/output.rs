@@ -61,6 +61,7 @@ pub(super) async fn finish(plan: &Plan, manager: &Manager, say: &mut dyn FnMut(&
     say(&format!("\nUse the cluster on this machine:\n  sudo kubectl{flag} get nodes"));
     say("Or from another machine, with this file:\n  sudo kontiki kubeconfig > admin.yaml");
     say(&join_lines(&plan.config, args, &master).await);
+    super::backups::advice(plan, args).await.iter().for_each(|advice| say(advice));
     Ok(())
 }
 

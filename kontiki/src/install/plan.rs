@@ -3,6 +3,7 @@
 use std::{io::Read as _, path::Path};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use kontiki_admin::restore::Backup;
 use kontiki_agent::AgentArgs;
 use kontiki_config::{Config, Service};
 use kontiki_master::ServerArgs;
@@ -25,6 +26,10 @@ pub(super) struct Plan {
     pub(super) agent: Option<AgentArgs>,
     /// The agent that a master with `--disable-agent` may have had.
     pub(super) disabled_agent: Option<AgentArgs>,
+    /// The backup of `--restore`.
+    pub(super) backup: Option<Backup>,
+    /// Whether this command says where backups go, or how they get there.
+    pub(super) sets_backups: bool,
 }
 
 impl Plan {
@@ -38,7 +43,7 @@ impl Plan {
         Self::with(args, Config::read(Path::new(kontiki_config::PATH))?)
     }
 
-    fn with(InstallArgs { service, given }: InstallArgs, file: Option<(String, Config)>) -> Result<Self> {
+    fn with(InstallArgs { service, given, .. }: InstallArgs, file: Option<(String, Config)>) -> Result<Self> {
         let (former_text, former) = file.unzip();
         let mut config = former.unwrap_or_default();
         let before = config.clone();
@@ -69,7 +74,9 @@ impl Plan {
         }
         refuse_moves(&lasting_only(before), server.as_ref(), agent.as_ref())?;
         let text = config.to_text(former_text.as_deref().unwrap_or(HEADER));
-        Ok(Self { former_text, text, config, server, agent, disabled_agent })
+        let sets_backups =
+            ["backup-to", "backup-credentials", "backup-ca-file"].iter().any(|key| given.0.contains_key(*key));
+        Ok(Self { former_text, text, config, server, agent, disabled_agent, backup: None, sets_backups })
     }
 
     /// The files that a service's flags name.
@@ -141,7 +148,7 @@ mod tests {
 
     fn plan(service: Service, given: &[(&str, &str)], file: &[(&str, &str)]) -> Result<Plan> {
         let file = settings(file);
-        Plan::with(InstallArgs { service, given: settings(given) }, Some((file.to_text(""), file)))
+        Plan::with(InstallArgs { service, given: settings(given), restore: None }, Some((file.to_text(""), file)))
     }
 
     #[test]

@@ -1,12 +1,24 @@
-//! The settings that must be the same on all machines, as flags for the join lines.
+//! The settings that must be the same on all machines, as flags for the join lines and for backups.
 
+use std::path::Path;
+
+use anyhow::Result;
+use clap::{Args as _, Command, parser::ValueSource};
 use kontiki_config::{Config, Service};
+use kontiki_master::{SavedFlags, ServerArgs};
 
 /// The keys of a master's settings that further masters need too, besides those for OIDC and the audit log.
-const OF_MASTERS: [&str; 12] = [
+const OF_MASTERS: [&str; 19] = [
     "api-vip",
     "authentication-config",
     "auto-compaction-retention",
+    "backup-ca-file",
+    "backup-credentials",
+    "backup-every",
+    "backup-keep",
+    "backup-keep-daily",
+    "backup-recipient",
+    "backup-to",
     "cluster-signing-duration",
     "disable",
     "enable-admission-plugins",
@@ -19,12 +31,52 @@ const OF_MASTERS: [&str; 12] = [
 ];
 const OF_NODES: [&str; 2] = ["disable", "pod-routing"];
 /// Those of them that name a file to read.
-const FILES: [&str; 4] = ["audit-policy-file", "authentication-config", "oidc-ca-file", "scheduler-config"];
+const FILES: [&str; 6] = [
+    "audit-policy-file",
+    "authentication-config",
+    "backup-ca-file",
+    "backup-credentials",
+    "oidc-ca-file",
+    "scheduler-config",
+];
+
+/// What a restored master takes over besides: nodes and clients expect it of the master that it replaces.
+const OF_SUCCESSOR: [&str; 4] = ["api-port", "client-port", "peer-port", kontiki_config::DISABLE_AGENT];
+
+fn is_masters(key: &str) -> bool {
+    OF_MASTERS.contains(&key) || ["oidc-", "audit-"].iter().any(|prefix| key.starts_with(prefix))
+}
+
+/// Whether backups keep this setting.
+pub(super) fn is_saved(key: &str) -> bool {
+    is_masters(key) || OF_NODES.contains(&key) || OF_SUCCESSOR.contains(&key)
+}
+
+/// What backups keep of the settings of this process, which is `kontiki server`: from its flags, variables and file.
+pub(crate) fn of_this_master(args: &ServerArgs) -> Result<SavedFlags> {
+    // The file also has the settings of this master's agent. A pipe has been read already.
+    let file = Some(args.config.as_deref().unwrap_or(Path::new(kontiki_config::PATH))).filter(|path| path.is_file());
+    let mut config = file.map(Config::read).transpose()?.flatten().map(|(_, config)| config).unwrap_or_default();
+    let command = ServerArgs::augment_args(Command::new("server")).mut_args(|flag| match flag.get_long() {
+        // Its parser reads the file.
+        Some("scheduler-config") => flag.value_parser(clap::value_parser!(String)),
+        _ => flag,
+    });
+    let matches = command.ignore_errors(true).try_get_matches_from(std::env::args_os().skip(1))?;
+    for (key, flag) in Service::Server.flags() {
+        let id = flag.get_id().as_str();
+        if matches!(matches.value_source(id), Some(ValueSource::CommandLine | ValueSource::EnvVariable)) {
+            let values = matches.get_raw(id).into_iter().flatten().map(|value| value.to_string_lossy().into_owned());
+            config.0.insert(key, values.collect());
+        }
+    }
+    config.0.retain(|key, _| is_saved(key));
+    let named = |key: &&str| Some(((*key).to_owned(), config.get(key).filter(|path| !path.is_empty())?.into()));
+    Ok(SavedFlags { files: FILES.iter().filter_map(named).collect(), values: config.0 })
+}
 
 /// The flags for `kontiki install SERVICE`, each after a space and quoted for a shell.
 pub(super) fn flags(config: &Config, service: Service) -> String {
-    let is_masters =
-        |key: &str| OF_MASTERS.contains(&key) || ["oidc-", "audit-"].iter().any(|prefix| key.starts_with(prefix));
     let mut shared = config.clone();
     shared.0.retain(|key, _| OF_NODES.contains(&key.as_str()) || (service == Service::Server && is_masters(key)));
     let mut flags = shared.flags_of(service);

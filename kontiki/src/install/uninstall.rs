@@ -52,6 +52,7 @@ pub(crate) async fn run(args: UninstallArgs, say: &mut dyn FnMut(&str)) -> Resul
             }
         }
         remove_data(Path::new(LOG_DIR), &[])?;
+        remove_data(&super::restore::files_dir(), &[])?;
         files::remove_durably(Path::new(super::proxies::PATH))?;
         files::remove_durably(Path::new(kontiki_config::PATH))?;
     }

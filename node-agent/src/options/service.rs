@@ -26,6 +26,9 @@ pub struct ServiceOptions {
     /// True while the agent's owner finds no master ready. Without it, the agent notices when a request fails.
     #[arg(skip)]
     pub masters_down: Option<watch::Receiver<bool>>,
+    /// The masters behind the agent's client. With them, a restored master can announce its address.
+    #[arg(skip)]
+    pub masters: Option<client::Masters>,
     /// The systemd service that the agent runs in. With it, the default parent cgroup of pods is a delegated scope.
     #[arg(skip)]
     pub systemd_unit: Option<String>,

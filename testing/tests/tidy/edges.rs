@@ -18,10 +18,10 @@ const EDGES: &str = "
     ingress: apimachinery client;
     kontiki: api client kontiki-access kontiki-admin kontiki-agent kontiki-allocator kontiki-chaos kontiki-config
         kontiki-host kontiki-inspect kontiki-local-cluster kontiki-master kontiki-pki kontiki-preflight kontiki-proxy
-        kontiki-simulate kontiki-upgrade node-agent;
+        kontiki-backup kontiki-simulate kontiki-upgrade node-agent;
     kontiki-access: api apiserver client kontiki-host kontiki-pki proto store;
     kontiki-admin: api apiserver client kontiki-access kontiki-agent kontiki-config kontiki-host kontiki-master
-        kontiki-pki kontiki-preflight kontiki-proxy kontiki-upgrade node-agent proto store;
+        kontiki-backup kontiki-pki kontiki-preflight kontiki-proxy kontiki-upgrade node-agent proto store;
     kontiki-agent: api apiserver client kontiki-access kontiki-host kontiki-pki kontiki-upgrade node-agent;
     kontiki-allocator:;
     kontiki-backup: kontiki-host kontiki-pki;
@@ -32,7 +32,7 @@ const EDGES: &str = "
     kontiki-local-cluster: api apiserver client controllers kontiki-access kontiki-admin kontiki-agent kontiki-config
         kontiki-host kontiki-master kontiki-pki kontiki-preflight kontiki-proxy node-agent node-agent-host;
     kontiki-master: api apiserver client controllers kontiki-access kontiki-host kontiki-pki node-agent proto
-        scheduler store kontiki-upgrade;
+        scheduler store kontiki-backup kontiki-upgrade;
     kontiki-pki: api apiserver client kontiki-host store;
     kontiki-preflight: apimachinery node-agent-host;
     kontiki-proxy: client ingress kontiki-access kontiki-host kontiki-pki;

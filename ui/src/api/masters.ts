@@ -24,12 +24,19 @@ export interface Member {
   } | null;
 }
 
+export interface Backup {
+  summary: string;
+  problems: { failing: boolean; message: string; fix: string }[];
+}
+
 export interface Masters {
   quorum: boolean;
   leader: string | null;
   term: number;
   mayFail: number;
   warnings: string[];
+  /** Null until a master has reported on backups. */
+  backup: Backup | null;
   /** The user may not see the members. */
   denied: boolean;
   reachable: number;

@@ -18,6 +18,7 @@ use http::HeaderMap;
 use http_body_util::Empty;
 use hyper::client::conn::http1::SendRequest;
 use kontiki_access::{
+    backup_report::BackupReport,
     routes::{OWN_QUERY, STATUS_PATH},
     store_report::{MemberReport, Role, StoreReport},
 };
@@ -41,6 +42,7 @@ pub(super) struct Report {
     /// How many more voters may fail before the quorum is lost.
     may_fail: usize,
     warnings: Vec<String>,
+    backup: Option<BackupReport>,
     /// The user may not see the members.
     denied: bool,
     reachable: usize,
@@ -164,6 +166,7 @@ impl Known {
             term,
             may_fail: healthy.saturating_sub(voters().count() / 2 + 1),
             warnings: self.full.warnings.clone(),
+            backup: self.full.backup.clone(),
             denied: self.denied,
             reachable: replies.len(),
             members,

@@ -23,10 +23,10 @@ pub struct UpArgs {
     /// Give hosts, pods and Services IPv6 addresses too; only for a new cluster
     #[arg(long)]
     pub(crate) dual_stack: bool,
-    /// Start from this snapshot; see `kontiki snapshot`
+    /// Start from this backup or snapshot
     #[arg(long, requires = "keys_from")]
     pub(crate) restore: Option<PathBuf>,
-    /// With --restore: a master directory of the saved cluster, for its keys
+    /// With --restore: a backup's recovery key, or a master directory of the saved cluster
     #[arg(long, requires = "restore")]
     pub(crate) keys_from: Option<PathBuf>,
     /// Enable or disable API versions, as with kube-apiserver: api/beta=true, batch/v1/cronjobs=false

@@ -136,6 +136,12 @@ export function MastersCard() {
           ))}
         </ul>
       ) : null}
+      {state?.backup && <p class="muted">Last good backup: {state.backup.summary}</p>}
+      {state?.backup?.problems.map(({ failing, message, fix }) => (
+        <Notice key={message} tone={failing ? "bad" : "warn"}>
+          <Prose text={`${failing ? "Backups are failing" : "Backup warning"}: ${message}; ${fix}`} />
+        </Notice>
+      ))}
       {state?.warnings.map((warning) => (
         <Notice key={warning} tone="warn">
           <Prose text={warning} />

@@ -1,0 +1,234 @@
+//! `kontiki backup`: asks for a backup, lists, verifies and restores backups, and prints the recovery key.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use clap::{Args, Subcommand};
+use kontiki_access::{
+    admin::{Admin, MasterDir},
+    backup_record::{KEY_EXPORTED, MASTERS, Place, REQUESTS, Record, row},
+    cluster::Cluster,
+};
+use kontiki_backup::{
+    key::RecoveryKey,
+    location::{Access, Location},
+};
+use kontiki_host::text::{age, align, printable};
+use kontiki_master::{BACKUPS_DIR, BucketArgs, MasterArgs};
+use kontiki_pki::{master_key, records};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::{
+    master_dir::{self, AdminArgs},
+    restore::{self, Backup},
+};
+
+const POLL: Duration = Duration::from_millis(200);
+/// For a master that has just started to write its first report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
+const SAVE_TIMEOUT: Duration = Duration::from_secs(3600);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Flags of `kontiki backup`.
+#[derive(Args, Clone, Debug)]
+pub struct BackupArgs {
+    #[command(subcommand)]
+    command: BackupCommand,
+}
+
+#[derive(Subcommand, Clone, Debug)]
+enum BackupCommand {
+    /// Print the recovery key, which opens this cluster's backups; run it on a master
+    Key(AdminArgs),
+    /// Make a backup now, and send it to --backup-to; run it on a master
+    Save(AdminArgs),
+    /// List the backups in a directory or a bucket
+    List(SourceArgs),
+    /// Decrypt and check a backup as a restore would, and summarize its contents
+    Verify {
+        #[command(flatten)]
+        source: SourceArgs,
+        /// The file with the recovery key, or - for the standard input [default: the key of this machine's master]
+        #[arg(long, value_name = "FILE")]
+        recovery_key: Option<PathBuf>,
+    },
+    /// Create a new master's directory from a backup; `kontiki install server --restore` also starts it
+    Restore(RestoreArgs),
+}
+
+#[derive(Args, Clone, Debug)]
+struct SourceArgs {
+    /// A backup, a directory or s3://BUCKET/PREFIX?endpoint=URL [default: this master's --backup-to, or else its own backups]
+    url: Option<Location>,
+    #[command(flatten)]
+    bucket: BucketArgs,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+#[derive(Args, Clone, Debug)]
+struct RestoreArgs {
+    /// A backup, or a directory or s3://BUCKET/PREFIX?endpoint=URL to take the newest from
+    url: Location,
+    /// The file with the recovery key, or - for the standard input
+    #[arg(long, value_name = "FILE")]
+    recovery_key: PathBuf,
+    #[command(flatten)]
+    bucket: BucketArgs,
+    /// The new master's directory, which must be empty
+    #[arg(long, default_value = "/var/lib/kontiki/server", env = "KONTIKI_SERVER_DIR")]
+    dir: PathBuf,
+    #[command(flatten)]
+    master: MasterArgs,
+}
+
+/// Runs one of the commands.
+pub async fn run(args: BackupArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+    match args.command {
+        BackupCommand::Key(admin) => key(&admin, say).await,
+        BackupCommand::Save(admin) => save(&admin.connect().await?, say).await,
+        BackupCommand::List(source) => list(&source, say).await,
+        BackupCommand::Verify { source, recovery_key } => {
+            let own = || own_master(&source.admin).context("give --recovery-key").map(|master| master.dir);
+            let key = RecoveryKey::read(&recovery_key.map_or_else(own, Ok)?)?;
+            let (location, access) = source.resolve().await?;
+            say(&Backup::fetch(&location, &access, key).await?.describe());
+            Ok(())
+        }
+        BackupCommand::Restore(args) => restore(&args, say).await,
+    }
+}
+
+fn own_master(args: &AdminArgs) -> Result<MasterDir> {
+    let dirs = args.dirs();
+    for dir in &dirs {
+        let local = || Ok(Cluster::load(dir)?.and_then(|cluster| MasterDir::all_of(&cluster).into_iter().next()));
+        let found = MasterDir::load(dir).and_then(|master| master.map_or_else(local, |master| Ok(Some(master))));
+        if let Some(master) = found.context("run this as root")? {
+            return Ok(master);
+        }
+    }
+    let dirs: Vec<_> = dirs.iter().map(|dir| dir.display().to_string()).collect();
+    bail!("{} holds no master: run this on one, with its --dir", dirs.join(" or "))
+}
+
+/// It works on a master that is down, too.
+async fn key(args: &AdminArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+    let own = own_master(args)?;
+    let key = RecoveryKey::derive(&master_key::read(&own.dir)?)?;
+    let record = timeout(WRITE_TIMEOUT, async { report(&args.connect().await?).await }).await;
+    let has_recipients = record.is_ok_and(|record| record.is_ok_and(|it| it.is_some_and(|it| it.has_recipients)));
+    ensure!(
+        !has_recipients,
+        "this master encrypts to --backup-recipient, so the private key of that is the recovery key. For backups from before \
+         that flag, give --recovery-key the directory of a master"
+    );
+    say(&format!(
+        "# The recovery key of the Kontiki cluster of {}. Keep it outside the cluster, and apart from the backups.\n{}",
+        own.master.name,
+        key.text()
+    ));
+    note_key_exported(&own.dir).await;
+    Ok(())
+}
+
+/// Ends the warning that nobody has the key. Without a quorum, the warning only stays.
+pub async fn note_key_exported(master_dir: &Path) {
+    let write = async { Admin::connect(&[master_dir]).await?.write(vec![records::put(KEY_EXPORTED, "")]).await };
+    drop(timeout(WRITE_TIMEOUT, write).await);
+}
+
+async fn report(admin: &Admin) -> Result<Option<Record>> {
+    let found = admin.get(&row(MASTERS, admin.via.master.member_id)).await?;
+    found
+        .map(|row| serde_json::from_slice(&row.value).context("the master is of a later version: use its kontiki"))
+        .transpose()
+}
+
+/// Has the master make a backup, and waits until it is in all its locations.
+pub async fn save(admin: &Admin, say: &mut dyn FnMut(&str)) -> Result<()> {
+    let (name, started) = (&admin.via.master.name, Instant::now());
+    let request = row(REQUESTS, admin.via.master.member_id);
+    admin.write(vec![records::put(&request, "")]).await?;
+    while admin.get(&request).await?.is_some() {
+        let has_reported = started.elapsed() < REPORT_TIMEOUT || report(admin).await?.is_some();
+        ensure!(has_reported, "{name} does not report on backups: upgrade it, or use `kontiki snapshot save`");
+        ensure!(started.elapsed() < SAVE_TIMEOUT, "{name} is not done after an hour: read its log");
+        sleep(POLL).await;
+    }
+    let record = report(admin).await?.with_context(|| format!("{name} has left the cluster: use another master"))?;
+    for Place { last_good, error, warning, .. } in [record.local].into_iter().chain(record.remote) {
+        match (error, last_good) {
+            (Some(error), _) => bail!("the backup failed on {name}: {}", printable(&error)),
+            (None, Some(saved)) => say(&format!("Saved {} ({} bytes)", printable(&saved.file), saved.bytes)),
+            (None, None) => bail!("{name} made no backup: read its log"),
+        }
+        if let Some(warning) = warning {
+            say(&format!("warning: {}", printable(&warning)));
+        }
+    }
+    Ok(())
+}
+
+impl SourceArgs {
+    /// What is not given comes from the configuration of this machine's master.
+    async fn resolve(&self) -> Result<(Location, Access)> {
+        let mut access = self.bucket.access();
+        let configured = |key| master_dir::setting(key).map(PathBuf::from);
+        access.credentials = access.credentials.or_else(|| configured("backup-credentials"));
+        access.ca_file = access.ca_file.or_else(|| configured("backup-ca-file"));
+        if let Some(url) = &self.url {
+            return Ok((url.clone(), access));
+        }
+        let own = own_master(&self.admin).context("name a directory or a bucket")?;
+        let record = timeout(WRITE_TIMEOUT, async { report(&self.admin.connect().await?).await }).await;
+        let destination = match record {
+            Ok(Ok(Some(record))) => record.remote.map(|place| place.location),
+            _ => master_dir::setting("backup-to").filter(|url| url != "off"),
+        };
+        let location =
+            destination.map(|url| url.parse().map_err(|error| anyhow!("--backup-to: {error}"))).transpose()?;
+        Ok((location.unwrap_or_else(|| Location::of_directory(&own.dir.join(BACKUPS_DIR))), access))
+    }
+}
+
+async fn list(source: &SourceArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+    let (location, access) = source.resolve().await?;
+    let location = location.split().0;
+    let entries = location.open(&access)?.list().await?;
+    if entries.is_empty() {
+        say(&format!("There is no backup in {location}."));
+        return Ok(());
+    }
+    let mut rows = vec![["NAME", "AGE", "BYTES"].map(str::to_owned).to_vec()];
+    for entry in entries {
+        let seconds = u64::try_from(api::clock::now().duration_since(entry.name.time).as_secs());
+        let age = seconds.map_or_else(|_| "in the future".to_owned(), age);
+        rows.push(vec![entry.name.to_string(), age, entry.bytes.to_string()]);
+    }
+    say(&format!("In {location}:\n{}", align(&rows).trim_end()));
+    Ok(())
+}
+
+async fn restore(args: &RestoreArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
+    kontiki_master::ensure_empty(&args.dir)?;
+    let backup = Backup::fetch(&args.url, &args.bucket.access(), RecoveryKey::read(&args.recovery_key)?).await?;
+    say(&backup.describe());
+    let master = backup.saved.plant(&args.dir, &args.master, None, say).await?;
+    let settings = backup.settings(&args.dir.join(restore::FILES_DIR), |_| true)?;
+    say(&format!(
+        "{dir} holds the new master {}. Start it with `kontiki server --dir {dir}`; further masters join it with a token.",
+        master.name,
+        dir = args.dir.display()
+    ));
+    if !settings.0.is_empty() {
+        say(&format!(
+            "The saved masters had these settings, for its configuration file:\n{}",
+            settings.to_text("").trim_end()
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,333 @@
+//! Opens a backup, or a snapshot with its keys, checks all of it, and makes the directory of a new master from it.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    os::fd::AsRawFd as _,
+    path::Path,
+};
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use kontiki_backup::{
+    archive::{self, Head, Manifest},
+    key::RecoveryKey,
+    location::{Access, Location},
+    name::Entry,
+};
+use kontiki_config::Config;
+use kontiki_host::{
+    files,
+    text::{age, printable},
+};
+use kontiki_master::MasterArgs;
+use kontiki_pki::{
+    identity::{Master, Settings},
+    keys, master_key, random,
+};
+use store::{
+    View,
+    restore::{self, Contents, Heir},
+};
+
+/// The directory for the files that a backup's flags name.
+pub const FILES_DIR: &str = "restored";
+/// Where a cluster says which authority its pods are to trust. Only administrators write in that namespace.
+const ROOT_CA_KEY: &[u8] = b"/registry/configmaps/kube-system/kube-root-ca.crt";
+
+/// Reads and checks a whole snapshot.
+pub(crate) async fn inspect(file: &Path) -> Result<(View, Contents)> {
+    ensure!(!archive::is_backup(file), "{} is an encrypted backup: use `kontiki backup verify`", file.display());
+    let file = file.to_path_buf();
+    Ok(tokio::task::spawn_blocking(move || restore::inspect(&file)).await??)
+}
+
+/// The lines that say what a state holds.
+pub(crate) fn describe(contents: &Contents) -> String {
+    let Contents { owner, position, revision, compacted, keys, past, leases, bytes, hash, members } = contents;
+    let writer = members.iter().find(|member| member.id == owner.member_id).map_or("a former member", |m| &m.name);
+    let mut names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
+    names.sort_unstable();
+    format!(
+        "cluster    {cluster:016x}, written by {writer} ({member:016x})\n\
+         revision   {revision}, compacted below {compacted}\n\
+         log        term {term}, index {index}\n\
+         holds      {keys} keys, {past} older versions, {leases} leases; {bytes} bytes\n\
+         hash       {hash:032x}\n\
+         members    {names}",
+        cluster = owner.cluster_id,
+        member = owner.member_id,
+        term = position.term,
+        index = position.index,
+        names = names.join(", "),
+    )
+}
+
+/// The keys of a cluster.
+struct Keys {
+    settings: Settings,
+    shared: keys::Keys,
+    master_key: [u8; 32],
+}
+
+impl Keys {
+    fn load(dir: &Path) -> Result<Self> {
+        let load = || -> Result<Self> {
+            let master = Master::load(dir)?.with_context(|| format!("there is no master.json in {}", dir.display()))?;
+            let shared = keys::Keys::load(&dir.join("pki"))?;
+            Ok(Self { settings: master.settings, shared, master_key: master_key::read(dir)? })
+        };
+        load().context(
+            "a restore needs the cluster's keys, which no snapshot holds: name with --keys-from the directory of \
+             one of its masters, or a copy of master.json, master.key and pki/ from there",
+        )
+    }
+
+    /// Keys of another cluster would make a cluster whose nodes and Secrets are lost.
+    fn check(&self, view: &View, contents: &Contents) -> Result<()> {
+        let (ours, theirs) = (&self.settings, contents.owner.cluster_id);
+        ensure!(
+            ours.cluster_id == theirs || ours.predecessors.contains(&theirs) || self.are_trusted_in(view),
+            "the backup is of cluster {theirs:016x}, the keys are of cluster {:016x}: name the directory of one \
+             of its masters",
+            ours.cluster_id
+        );
+        let unopened = master_key::unopened(&self.master_key, view);
+        if let Some(name) = unopened.context("the encryption keys of Secrets cannot be read from the backup")? {
+            bail!(
+                "this master.key does not open {name} of the backup, so its Secrets would be lost: name the folder of a master \
+                 with the master key of that time"
+            );
+        }
+        Ok(())
+    }
+
+    /// A restore or a recovery since the keys were saved has given the cluster an id that they do not know, and left its authority.
+    fn are_trusted_in(&self, view: &View) -> bool {
+        let published = view.get(ROOT_CA_KEY).and_then(|row| {
+            let json = row.value.strip_prefix(&[api::stored::FORMAT_JSON])?;
+            serde_json::from_slice::<serde_json::Value>(json).ok()
+        });
+        published.is_some_and(|map| {
+            map["data"]["ca.crt"].as_str().is_some_and(|it| it.contains(&self.shared.authorities.cluster.cert))
+        })
+    }
+}
+
+/// A state, and keys that are known to fit it.
+pub struct Saved {
+    keys: Keys,
+    view: View,
+    contents: Contents,
+}
+
+impl Saved {
+    /// A snapshot with the keys in a master's directory, or a backup with its recovery key.
+    pub(crate) async fn read(file: &Path, keys_from: &Path) -> Result<Self> {
+        if archive::is_backup(file) {
+            let key = RecoveryKey::read(keys_from)?;
+            return Ok(Backup::fetch(&Location::of_directory(file), &Access::default(), key).await?.saved);
+        }
+        let keys = Keys::load(keys_from)?;
+        Self::new(keys, inspect(file).await?)
+    }
+
+    fn new(mut keys: Keys, (view, contents): (View, Contents)) -> Result<Self> {
+        // Keys that were rotated after they were copied are in the state, under the same master key.
+        let rotated = view.get(keys::ROW.as_bytes()).map(|row| keys.shared.newer(&row.value, &keys.master_key));
+        if let Some(Ok(Some(newer))) = &rotated {
+            keys.shared = newer.clone();
+        }
+        keys.check(&view, &contents)?;
+        rotated.transpose()?;
+        Ok(Self { keys, view, contents })
+    }
+
+    /// The saved cluster's CA, PEM.
+    pub fn authority(&self) -> &str {
+        &self.keys.shared.authorities.cluster.cert
+    }
+
+    /// Makes the directory of the only master of a new cluster. `skip` is as `--skip-revisions`.
+    pub async fn plant(
+        &self,
+        dir: &Path,
+        args: &MasterArgs,
+        skip: Option<i64>,
+        say: &mut dyn FnMut(&str),
+    ) -> Result<Master> {
+        let Self { keys, view, contents } = self;
+        kontiki_master::ensure_empty(dir)?;
+        let mut settings = keys.settings.succeeded(random::random_id()?);
+        if !settings.predecessors.contains(&contents.owner.cluster_id) {
+            settings.predecessors.push(contents.owner.cluster_id);
+        }
+        let master = kontiki_master::describe(args, settings, random::random_id()?, true)?;
+        let (data, heir) = (dir.join("data"), heir(&master));
+        let skip = skip.unwrap_or_else(|| restore::revisions_to_skip(contents.revision, api::clock::system_time()));
+        files::private_folder(dir)?;
+        // Not on another thread: a caller that is interrupted removes the directory next.
+        let made = tokio::task::block_in_place(|| {
+            let planted = restore::plant(&data, view, &heir, skip)?;
+            kontiki_master::save(dir, &master, &keys.shared, &keys.master_key).map(|()| planted)
+        });
+        // So that the same command works once the reason is gone. The reason is worth telling, not what could not be removed.
+        let planted = made.inspect_err(|_| drop(fs::remove_dir_all(&data)))?;
+        say(&format!(
+            "Restored {} keys at revision {} as {}; the new cluster is {:016x}, and masters of {:016x} are refused.",
+            planted.keys, contents.revision, planted.revision, planted.owner.cluster_id, contents.owner.cluster_id
+        ));
+        Ok(master)
+    }
+}
+
+/// The store's member of a master.
+pub(crate) fn heir(master: &Master) -> Heir {
+    Heir {
+        cluster_id: master.settings.cluster_id,
+        member_id: master.member_id,
+        name: master.name.clone(),
+        peer_url: master.url(master.ports.peer),
+        client_url: master.url(master.ports.client),
+    }
+}
+
+/// A backup that has been decrypted and checked.
+pub struct Backup {
+    /// Its state and keys.
+    pub saved: Saved,
+    manifest: Manifest,
+    file: Location,
+    bytes: u64,
+}
+
+impl Backup {
+    /// Opens the backup that `url` names, or the newest in it. It never falls back to an older one by itself.
+    pub async fn fetch(url: &Location, access: &Access, key: RecoveryKey) -> Result<Self> {
+        let (location, named) = url.split();
+        let storage = location.open(access)?;
+        if let Some(name) = named {
+            return Self::open(storage.get(&name).await?, url.clone(), key).await;
+        }
+        let entries = storage.list().await?;
+        let nothing = || format!("there is no backup in {location}: give the URL that the masters had as --backup-to");
+        let (newest, older) = entries.split_last().with_context(nothing)?;
+        let url_of = |entry: &Entry| location.join(&entry.name.to_string());
+        let opened = Self::open(storage.get(&newest.name.to_string()).await?, url_of(newest), key).await;
+        let predecessors = opened.as_ref().ok().map(|backup| &backup.manifest.settings.predecessors[..]);
+        let rivals = rivals(newest, older, predecessors.unwrap_or_default());
+        let listed =
+            |entries: &[&Entry]| entries.iter().map(|entry| format!("\n  {}", url_of(entry))).collect::<String>();
+        match opened {
+            Ok(backup) if rivals.is_empty() => Ok(backup),
+            Ok(_) => bail!(
+                "{location} holds the backups of several clusters: name the one to use. The newest of each are:{}",
+                listed(&[&[newest][..], &rivals[..]].concat())
+            ),
+            Err(error) => {
+                let previous = older.iter().rev().find(|entry| entry.name.cluster_id == newest.name.cluster_id);
+                let others: Vec<&Entry> = previous.into_iter().chain(rivals).collect();
+                ensure!(others.is_empty(), "{error:#}\nTo try an older one, name it:{}", listed(&others));
+                Err(error)
+            }
+        }
+    }
+
+    async fn open(encrypted: File, file: Location, key: RecoveryKey) -> Result<Self> {
+        let open = move || {
+            let mut snapshot = tempfile::tempfile().context("cannot create a temporary file: set TMPDIR")?;
+            let read = archive::read(&encrypted, &key, &mut snapshot).map_err(|error| anyhow!("{file} {error}"));
+            let Head { manifest, keys, master_key } = read?;
+            // The file has no name, so that nothing decrypted outlives this process.
+            let state = restore::inspect(Path::new(&format!("/proc/self/fd/{}", snapshot.as_raw_fd())));
+            let state = state.with_context(|| format!("the state in {file} is unusable; use an older backup"))?;
+            let saved = Saved::new(Keys { settings: manifest.settings.clone(), shared: keys, master_key }, state)?;
+            Ok(Self { saved, manifest, file, bytes: encrypted.metadata()?.len() })
+        };
+        tokio::task::spawn_blocking(open).await?
+    }
+
+    /// The file, and when it was made.
+    pub fn origin(&self) -> String {
+        format!("{}, made {}", self.file, self.made())
+    }
+
+    fn made(&self) -> String {
+        let created = self.manifest.created;
+        match u64::try_from(api::clock::now().duration_since(created).as_secs()) {
+            Ok(seconds) => format!("{created:.0} ({} ago)", age(seconds)),
+            Err(_) => format!("{created:.0} (in the future: check this machine's clock)"),
+        }
+    }
+
+    /// What it holds, as text.
+    pub(crate) fn describe(&self) -> String {
+        let flags: Vec<&str> = self.manifest.flags.keys().map(String::as_str).collect();
+        format!(
+            "{}: {} bytes, whole and undamaged; its keys open its Secrets\nmade       {} by Kontiki {}\n{}\nsettings   {}",
+            self.file,
+            self.bytes,
+            self.made(),
+            printable(&self.manifest.version),
+            describe(&self.saved.contents),
+            if flags.is_empty() { "the defaults".to_owned() } else { printable(&flags.join(", ")) },
+        )
+    }
+
+    /// The saved flags that are wanted. The files that they name are written to `dir`, unless they are still in their place.
+    pub fn settings(&self, dir: &Path, mut is_wanted: impl FnMut(&str) -> bool) -> Result<Config> {
+        let mut settings = self.manifest.flags.clone();
+        // A key becomes a file's name.
+        let is_plain = |key: &str| key.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
+        settings.retain(|key, _| is_plain(key) && is_wanted(key));
+        for (key, values) in &mut settings {
+            let Some(text) = self.manifest.files.get(key) else { continue };
+            let is_intact = |path: &String| {
+                let is_file = fs::metadata(path).is_ok_and(|file| file.is_file() && file.len() == text.len() as u64);
+                is_file && Path::new(path).is_absolute() && fs::read_to_string(path).is_ok_and(|it| it == *text)
+            };
+            if !values.iter().any(is_intact) {
+                files::private_folder(dir)?;
+                files::write_durably(&dir.join(key), text.as_bytes(), 0o600)?;
+                *values = vec![std::path::absolute(dir.join(key))?.display().to_string()];
+            }
+        }
+        Ok(Config(settings))
+    }
+}
+
+/// The newest backup of each other cluster in a location, except those that had ended before this one succeeded them.
+fn rivals<'a>(newest: &Entry, older: &'a [Entry], predecessors: &[u64]) -> Vec<&'a Entry> {
+    let own = newest.name.cluster_id;
+    let began = older.iter().find(|entry| entry.name.cluster_id == own).unwrap_or(newest).name.time;
+    let mut last: BTreeMap<u64, &Entry> = older.iter().map(|entry| (entry.name.cluster_id, entry)).collect();
+    last.retain(|id, entry| *id != own && !(predecessors.contains(id) && entry.name.time <= began));
+    last.into_values().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+    use kontiki_backup::name::Name;
+
+    use super::*;
+
+    /// The rivals when clusters made backups in this order, and cluster 2 was restored from cluster 1.
+    fn rivals_of(clusters: &[u64]) -> Vec<u64> {
+        let entry = |(second, id): (i64, &u64)| Entry {
+            name: Name::new(Timestamp::from_second(second).unwrap(), *id, "m1"),
+            bytes: 1,
+        };
+        let entries: Vec<Entry> = (0..).zip(clusters).map(entry).collect();
+        let (newest, older) = entries.split_last().unwrap();
+        let predecessors: &[u64] = if newest.name.cluster_id == 2 { &[1] } else { &[] };
+        rivals(newest, older, predecessors).iter().map(|entry| entry.name.cluster_id).collect()
+    }
+
+    #[test]
+    fn the_newest_backup_is_taken_only_if_no_other_cluster_may_be_meant() {
+        assert!(rivals_of(&[1, 1]).is_empty() && rivals_of(&[1, 1, 2, 2]).is_empty());
+        assert_eq!(rivals_of(&[1, 2, 1, 2]), [1], "the original has lived on beside its copy");
+        assert_eq!(rivals_of(&[1, 2, 1]), [2]);
+        assert_eq!(rivals_of(&[3, 1, 2]), [3]);
+    }
+}

@@ -1,0 +1,69 @@
+//! After a restore, the nodes know only the addresses of lost masters. A master of such a cluster tells each node its own.
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use anyhow::{Context as _, Result};
+use apiserver::{DirectDialer, NodeDialer as _};
+use futures_util::{StreamExt as _, stream};
+use http::{Request, StatusCode, header};
+use hyper_util::rt::TokioIo;
+use kontiki_access::objects::{self, Node};
+use kontiki_pki::join::service::JoinService;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+const KUBELET_PORT: u16 = 10250;
+const TIMEOUT: Duration = Duration::from_secs(5);
+const CONCURRENCY: usize = 64;
+/// The pause between two rounds doubles from the first to the second.
+const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+
+/// Tells the nodes that exist at the start, until each has responded or is deleted. Later nodes have joined through this cluster.
+pub(crate) async fn run(service: Arc<JoinService>, dialer: DirectDialer, stop: CancellationToken) -> Result<()> {
+    let (kube, own) = (crate::components::reader(&service.api), service.api_address);
+    let rounds = async {
+        let (mut waiting, mut pause) = (None::<Vec<String>>, PAUSE.0);
+        while waiting.as_ref().is_none_or(|names| !names.is_empty()) {
+            if let Ok(mut nodes) = objects::nodes(&kube).await {
+                nodes.retain(|node| waiting.as_ref().is_none_or(|names| names.contains(&node.name)));
+                let told =
+                    stream::iter(nodes).map(|node| unless_settled(&dialer, node, own)).buffer_unordered(CONCURRENCY);
+                waiting = Some(told.filter_map(std::future::ready).collect().await);
+            }
+            sleep(pause).await;
+            pause = (2 * pause).min(PAUSE.1);
+        }
+    };
+    if !service.settings.predecessors.is_empty() {
+        stop.run_until_cancelled(rounds).await;
+    }
+    stop.cancelled().await;
+    Ok(())
+}
+
+/// The node's name, if it must be told again.
+async fn unless_settled(dialer: &DirectDialer, node: Node, own: SocketAddr) -> Option<String> {
+    match timeout(TIMEOUT, tell(dialer, &node, own)).await {
+        Ok(Ok(StatusCode::OK | StatusCode::CONFLICT)) => None,
+        Ok(Ok(StatusCode::NOT_FOUND)) => {
+            tracing::warn!(
+                node = node.name,
+                "the agent is too old to learn this master's address: give it --master if it stays away"
+            );
+            None
+        }
+        _ => Some(node.name),
+    }
+}
+
+async fn tell(dialer: &DirectDialer, node: &Node, own: SocketAddr) -> Result<StatusCode> {
+    let stream = dialer.connect(&node.name, node.address.parse()?, KUBELET_PORT).await?;
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    let path = format!("/masters/{own}").replace('[', "%5B").replace(']', "%5D");
+    let request = Request::put(path).header(header::HOST, &node.name).body(String::new())?;
+    tokio::select! {
+        biased;
+        response = sender.send_request(request) => Ok(response?.status()),
+        closed = connection => closed.ok().and(None).context("the node closed the connection"),
+    }
+}

@@ -1,0 +1,294 @@
+//! Scheduled and requested backups.
+//!
+//! Each master saves its own state to its directory, once a quorum has confirmed that it is current. For `--backup-to`, the
+//! listing there decides: a master uploads when the cluster's newest backup is an interval old, and a follower waits a little
+//! longer than the leader. So one copy arrives, whichever masters run, and every master keeps testing its credentials.
+//!
+//! No failure here stops the master. It is logged, published in the master's row and in its metrics, and retried.
+
+use std::{fs::File, os::unix::fs::MetadataExt as _, path::Path, sync::Arc, time::Duration};
+
+use anyhow::{Context as _, Result};
+use apiserver::ApiServer;
+use jiff::Timestamp;
+use kontiki_access::backup_record::{MASTERS, Place, REQUESTS, Record, Saved, row};
+use kontiki_backup::{
+    location::{Location, Storage},
+    name::Entry,
+    retention::newest_first,
+};
+use kontiki_pki::records;
+use store::{Proposal, Store};
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+pub(crate) use self::local::Local;
+use self::metrics::Metrics;
+
+mod local;
+mod metrics;
+
+/// The directory for backups in a master's directory.
+pub const BACKUPS_DIR: &str = "backups";
+/// How often the schedule and the requests are looked at.
+const POLL: Duration = Duration::from_secs(1);
+/// The pause after a failure doubles from the first to the second, and never exceeds the interval.
+const RETRY: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(300));
+/// The longest that a follower leaves an upload to the leader.
+const FOLLOWER_DELAY_MAX: Duration = Duration::from_secs(300);
+const SAME_DISK: &str = "is on the same file system as the master's data";
+
+/// Runs until told to end.
+pub(crate) async fn run(local: Local, api: ApiServer, stop: CancellationToken) -> Result<()> {
+    let (mut schedule, metrics) = (Schedule::new(local), Metrics::register(&api));
+    let work = async {
+        loop {
+            schedule.turn(&metrics).await;
+            sleep(POLL).await;
+        }
+    };
+    stop.run_until_cancelled(work).await;
+    Ok(())
+}
+
+/// When a location is looked at next.
+struct Timer {
+    /// `None` without a schedule.
+    due: Option<Instant>,
+    pause: Duration,
+}
+
+impl Timer {
+    fn now() -> Self {
+        Self { due: Some(Instant::now()), pause: RETRY.0 }
+    }
+
+    fn is_due(&self) -> bool {
+        self.due.is_some_and(|due| due <= Instant::now())
+    }
+
+    /// Notes the outcome of an attempt, which says how long the location needs no further backup.
+    fn note(&mut self, outcome: Result<Option<Duration>>, every: Option<Duration>, place: &mut Place) {
+        let wait = match outcome {
+            Ok(wait) => {
+                (place.error, self.pause) = (None, RETRY.0);
+                wait
+            }
+            Err(error) => {
+                let (error, wait) = (format!("{error:#}"), self.pause.min(every.unwrap_or(RETRY.1)));
+                tracing::error!(error, location = place.location, "a backup failed");
+                (place.error, self.pause) = (Some(error), (2 * self.pause).min(RETRY.1));
+                Some(wait)
+            }
+        };
+        self.due = wait.map(|wait| Instant::now() + wait);
+    }
+}
+
+/// How long a backup of this time is still new enough; zero if there is none, or if a wrong clock has dated it.
+fn fresh_for(made: Option<Timestamp>, every: Duration, now: Timestamp) -> Duration {
+    // Another master's clock may be a little ahead.
+    let distance = made.map(|made| now.duration_since(made).unsigned_abs());
+    distance.map_or(Duration::ZERO, |distance| every.saturating_sub(distance))
+}
+
+struct Schedule {
+    local: Arc<Local>,
+    record: Record,
+    local_timer: Timer,
+    remote_timer: Timer,
+    /// The revision of the last request that was carried out.
+    answered: i64,
+    /// When to try again to write the record, if that has failed.
+    publish_due: Option<Instant>,
+}
+
+impl Schedule {
+    fn new(local: Local) -> Self {
+        let place = |location: &Location| Place { location: location.to_string(), ..Place::default() };
+        let record = Record {
+            every_seconds: local.args.every().map(|every| every.as_secs()),
+            has_recipients: !local.args.backup_recipient.is_empty(),
+            local: place(&local.location()),
+            remote: local.args.destination().map(place),
+            ..Record::default()
+        };
+        let (local_timer, remote_timer) = (Timer::now(), Timer::now());
+        Self { local: Arc::new(local), record, local_timer, remote_timer, answered: 0, publish_due: None }
+    }
+
+    async fn turn(&mut self, metrics: &Metrics) {
+        let (store, every) = (self.local.store.clone(), self.local.args.every());
+        let request = store.view().get(row(REQUESTS, self.local.master.member_id).as_bytes());
+        let request = request.map(|row| row.mod_revision).filter(|revision| *revision != self.answered);
+        let saves = request.is_some() || self.local_timer.is_due();
+        let sends = self.record.remote.is_some() && (request.is_some() || self.remote_timer.is_due());
+        let publishes = self.publish_due.is_some_and(|due| due <= Instant::now());
+        // A master that is cut off would give an old state a new date.
+        if !(saves || sends || publishes) || store.read_index().await.is_err() {
+            return;
+        }
+        if saves {
+            let outcome = self.save(request.is_some()).await;
+            self.local_timer.note(outcome, every, &mut self.record.local);
+        }
+        if sends && let Some(mut place) = self.record.remote.take() {
+            place.last_good = place.last_good.take().or_else(|| self.reported_before(&place.location));
+            let outcome = self.send(&mut place, request.is_some()).await;
+            self.remote_timer.note(outcome, every, &mut place);
+            self.record.remote = Some(place);
+        }
+        self.answered = request.unwrap_or(self.answered);
+        metrics.observe(&self.record);
+        let published = self.publish(&store).await;
+        let published = published.inspect_err(|error| tracing::debug!(%error, "cannot report on backups"));
+        self.publish_due = published.is_err().then(|| Instant::now() + RETRY.0);
+    }
+
+    /// What this master knew of a location before it was restarted, for the case that it cannot look now.
+    fn reported_before(&self, location: &str) -> Option<Saved> {
+        let own = self.local.store.view().get(row(MASTERS, self.local.master.member_id).as_bytes())?;
+        serde_json::from_slice::<Record>(&own.value).ok()?.remote.filter(|it| it.location == location)?.last_good
+    }
+
+    /// The newest local backup, which is made now unless one is newer than `age_max`.
+    async fn local_backup(&mut self, age_max: Option<Duration>) -> Result<Option<Entry>> {
+        let local = self.local.clone();
+        let mut newest = tokio::task::spawn_blocking(move || local.newest()).await??;
+        self.record.local.last_good = newest.as_ref().map(|entry| saved(&self.local.location(), entry));
+        let made = newest.as_ref().map(|entry| entry.name.time);
+        if age_max.is_some_and(|age_max| fresh_for(made, age_max, api::clock::now()).is_zero()) {
+            let confirmed = self.local.store.read_index().await.ok();
+            confirmed.context("no quorum confirms the state; start the other masters")?;
+            let local = self.local.clone();
+            let entry = tokio::task::spawn_blocking(move || local.save()).await??;
+            tracing::info!(file = %entry.name, bytes = entry.bytes, "saved a backup");
+            self.record.local.last_good = Some(saved(&self.local.location(), &entry));
+            newest = Some(entry);
+        }
+        Ok(newest)
+    }
+
+    async fn save(&mut self, is_requested: bool) -> Result<Option<Duration>> {
+        let every = self.local.args.every();
+        let newest = self.local_backup(if is_requested { Some(Duration::ZERO) } else { every }).await?;
+        Ok(every.map(|every| fresh_for(newest.map(|entry| entry.name.time), every, api::clock::now())))
+    }
+
+    async fn send(&mut self, place: &mut Place, is_requested: bool) -> Result<Option<Duration>> {
+        let local = self.local.clone();
+        let Some(location) = local.args.destination() else { return Ok(None) };
+        let storage = location.open(&local.args.bucket.access())?;
+        let mut entries = storage.list().await?;
+        entries.retain(|entry| entry.name.cluster_id == local.master.settings.cluster_id);
+        newest_first(&mut entries, api::clock::now() + FOLLOWER_DELAY_MAX);
+        place.last_good = entries.first().map(|entry| saved(location, entry));
+        let is_leader = local.store.status().leader == Some(local.master.member_id);
+        let delay = |every: Duration| if is_leader { Duration::ZERO } else { (every / 2).min(FOLLOWER_DELAY_MAX) };
+        let period = local.args.every().map(|every| every + delay(every));
+        let fresh = |place: &Place| {
+            let made = place.last_good.as_ref().and_then(|saved| Timestamp::from_second(saved.time).ok());
+            period.map(|period| fresh_for(made, period, api::clock::now()))
+        };
+        if is_requested || fresh(place) == Some(Duration::ZERO) {
+            // A request has just been given a local backup, unless that failed. Retries share one.
+            let age_max = match is_requested {
+                true => self.record.local.error.as_ref().map(|_| Duration::ZERO),
+                false => local.args.every().map(|every| every / 2),
+            };
+            let entry = self.local_backup(age_max).await?.context("the local backup is gone; try again")?;
+            storage.put(&entry.name, File::open(local.dir().join(entry.name.to_string()))?).await?;
+            tracing::info!(file = %entry.name, %location, "sent a backup");
+            place.last_good = Some(saved(location, &entry));
+            entries.retain(|other| other.name != entry.name);
+            entries.push(entry);
+            place.warning = self.prune(&storage, entries).await.err().map(|error| format!("{error:#}"));
+        }
+        if let Some(warning) = self.shares_a_disk(location).await {
+            place.warning = Some(warning);
+        } else if location.directory().is_some() {
+            place.warning.take_if(|warning| warning.contains(SAME_DISK));
+        }
+        Ok(fresh(place))
+    }
+
+    async fn prune(&self, storage: &Storage, entries: Vec<Entry>) -> Result<()> {
+        for entry in self.local.args.retention().expired(entries, api::clock::now() + FOLLOWER_DELAY_MAX, u64::MAX) {
+            storage.delete(&entry.name).await?;
+        }
+        Ok(())
+    }
+
+    /// The mount point of a file system that is not mounted takes backups without complaint.
+    async fn shares_a_disk(&self, location: &Location) -> Option<String> {
+        let is_same = device(location.directory()?).await? == device(&self.local.dir()).await?;
+        is_same.then(|| format!("{location} {SAME_DISK}; mount another machine's storage there"))
+    }
+
+    /// Writes this master's row, and removes the request that it answers and the rows of former members.
+    async fn publish(&self, store: &Store) -> Result<()> {
+        let (own, view) = (self.local.master.member_id, store.view());
+        let (key, value) = (row(MASTERS, own), serde_json::to_vec(&self.record)?);
+        let mut changes = Vec::new();
+        if view.get(key.as_bytes()).is_none_or(|row| row.value != value) {
+            changes.push(records::put(&key, value));
+        }
+        let (members, request) = (store.members(), row(REQUESTS, own));
+        for prefix in [MASTERS, REQUESTS] {
+            for found in view.prefix(prefix.as_bytes(), b"", usize::MAX, 0)?.kvs {
+                let key = String::from_utf8_lossy(&found.key);
+                let is_answered = key == request && found.mod_revision == self.answered;
+                if is_answered || (key != row(prefix, own) && members.iter().all(|it| key != row(prefix, it.id))) {
+                    changes.push(records::delete(records::one(&key)));
+                }
+            }
+        }
+        if !changes.is_empty() {
+            let unchanged = records::unchanged(&request, view.get(request.as_bytes()).as_ref());
+            let written = store.txn(records::txn(vec![unchanged], changes), Proposal::default()).await?;
+            anyhow::ensure!(written.succeeded, "a request came in between");
+        }
+        Ok(())
+    }
+}
+
+async fn device(path: &Path) -> Option<u64> {
+    tokio::fs::metadata(path).await.ok().map(|metadata| metadata.dev())
+}
+
+fn saved(location: &Location, entry: &Entry) -> Saved {
+    Saved {
+        file: location.join(&entry.name.to_string()).to_string(),
+        time: entry.name.time.as_second(),
+        bytes: entry.bytes,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    #[test]
+    fn the_interval_runs_from_the_newest_backup() {
+        let now = Timestamp::UNIX_EPOCH + 100 * HOUR;
+        assert_eq!(fresh_for(Some(now - HOUR), 3 * HOUR, now), 2 * HOUR);
+        assert_eq!(fresh_for(Some(now + HOUR), 3 * HOUR, now), 2 * HOUR);
+        for made in [None, Some(now - 3 * HOUR), Some(now + 50 * HOUR)] {
+            assert_eq!(fresh_for(made, 3 * HOUR, now), Duration::ZERO);
+        }
+    }
+
+    #[test]
+    fn a_failure_is_kept_and_retried_until_an_attempt_succeeds() {
+        let (mut timer, mut place) = (Timer::now(), Place::default());
+        for _ in 0..10 {
+            timer.note(Err(anyhow::anyhow!("it is gone")), Some(HOUR), &mut place);
+        }
+        assert_eq!((place.error.as_deref(), timer.pause), (Some("it is gone"), RETRY.1));
+        assert!(timer.due.is_some_and(|due| due <= Instant::now() + RETRY.1));
+        timer.note(Ok(None), None, &mut place);
+        assert_eq!((place.error, timer.due, timer.pause), (None, None, RETRY.0));
+    }
+}

@@ -1,0 +1,172 @@
+//! Backups in the master's own directory. They share a disk with the log, so they take a bounded part of it, and never its last space.
+
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
+    io::Read as _,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use kontiki_backup::{
+    archive::{self, Head, Manifest},
+    key::RecoveryKey,
+    location::{Location, directory},
+    name::{Entry, Name},
+    retention::newest_first,
+};
+use kontiki_host::files;
+use kontiki_pki::{identity::Master, keys::Keys};
+use store::Store;
+
+use super::BACKUPS_DIR;
+use crate::args::{BackupArgs, ServerArgs};
+
+/// The backups take at most this fraction of their file system, unless the newest alone takes more.
+const DISK_SHARE: u64 = 20;
+/// What a backup leaves free for the log.
+const RESERVE_BYTES: u64 = 256 << 20;
+/// The snapshot, while it is being encrypted. The store writes it as `state.unfinished` first.
+const STAGED: [&str; 2] = ["state.snapshot", "state.unfinished"];
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// What a backup is made from. Its methods block.
+pub(crate) struct Local {
+    pub(super) store: Store,
+    master_dir: PathBuf,
+    pub(super) master: Master,
+    master_key: [u8; 32],
+    pub(super) args: BackupArgs,
+}
+
+impl Local {
+    pub(crate) fn new(store: &Store, master: &Master, master_key: [u8; 32], args: &ServerArgs) -> Self {
+        Self {
+            store: store.clone(),
+            master_dir: args.dir.clone(),
+            master: master.clone(),
+            master_key,
+            args: args.backup.clone(),
+        }
+    }
+
+    pub(super) fn dir(&self) -> PathBuf {
+        self.master_dir.join(BACKUPS_DIR)
+    }
+
+    pub(super) fn location(&self) -> Location {
+        Location::of_directory(&self.dir())
+    }
+
+    /// The newest backup of this cluster.
+    pub(super) fn newest(&self) -> Result<Option<Entry>> {
+        files::private_folder(&self.dir())?;
+        let mut entries = directory::list(&self.dir())?;
+        newest_first(&mut entries, api::clock::now());
+        Ok(entries.into_iter().find(|entry| entry.name.cluster_id == self.master.settings.cluster_id))
+    }
+
+    /// Makes a backup, and deletes those that have expired.
+    pub(super) fn save(&self) -> Result<Entry> {
+        let dir = self.dir();
+        let unstage = || STAGED.iter().try_for_each(|name| directory::delete(&dir, name));
+        unstage()?;
+        directory::remove_unfinished(&dir, Duration::ZERO);
+        // The snapshot and its encrypted copy. Compression only makes them smaller.
+        let needed = 2 * self.store.status().state_bytes + RESERVE_BYTES;
+        make_room(&dir, needed, space(&dir)?.0)?;
+        // The keys come first: those of a rotation in between are in the snapshot.
+        let (head, staged) = (self.head()?, dir.join(STAGED[0]));
+        let snapshot = self.store.save_snapshot(&staged).and_then(|_| File::open(&staged));
+        unstage()?;
+        let snapshot =
+            snapshot.map_err(|error| anyhow!("cannot write {}: {error}; check the disk", staged.display()))?;
+        let recipients = match self.args.backup_recipient.is_empty() {
+            true => RecoveryKey::derive(&self.master_key)?.recipients(),
+            false => self.args.backup_recipient.clone(),
+        };
+        let name = Name::new(head.manifest.created, self.master.settings.cluster_id, &self.master.name);
+        let bytes =
+            directory::write(&dir, &name.to_string(), |out| archive::write(&head, &snapshot, &recipients, out))?;
+        let share = space(&dir)?.1 / DISK_SHARE;
+        for expired in self.args.retention().expired(directory::list(&dir)?, api::clock::now(), share) {
+            if expired.name != name {
+                directory::delete(&dir, &expired.name.to_string())?;
+            }
+        }
+        Ok(Entry { name, bytes })
+    }
+
+    fn head(&self) -> Result<Head> {
+        let mut files = BTreeMap::new();
+        for (key, path) in &self.args.saved_flags.files {
+            let mut text = String::new();
+            match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)) {
+                Ok(bytes) if bytes as u64 <= FILE_BYTES_MAX => drop(files.insert(key.clone(), text)),
+                // The state matters more. A restore asks for the file.
+                _ => tracing::warn!(file = %path.display(), "the backup lacks a file that is unreadable or over 4 MiB"),
+            }
+        }
+        let keys = Keys::load(&self.master_dir.join("pki")).context("cannot read this master's keys")?;
+        let manifest = Manifest {
+            created: api::clock::now(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            master: self.master.name.clone(),
+            settings: self.master.settings.clone(),
+            flags: self.args.saved_flags.values.clone(),
+            files,
+        };
+        Ok(Head { manifest, keys, master_key: self.master_key })
+    }
+}
+
+/// The free and the total bytes of a file system.
+fn space(dir: &Path) -> Result<(u64, u64)> {
+    let stat = rustix::fs::statvfs(dir).with_context(|| format!("cannot read the free space of {}", dir.display()))?;
+    Ok((stat.f_bavail.saturating_mul(stat.f_frsize), stat.f_blocks.saturating_mul(stat.f_frsize)))
+}
+
+/// Deletes the oldest backups until `needed` bytes are free, if that is enough. The newest stays.
+fn make_room(dir: &Path, needed: u64, mut free: u64) -> Result<()> {
+    let mut entries = directory::list(dir)?;
+    newest_first(&mut entries, api::clock::now());
+    let spare: u64 = entries.iter().skip(1).map(|entry| entry.bytes).sum();
+    ensure!(
+        free.saturating_add(spare) >= needed,
+        "a backup needs {} MiB in {}, and {} MiB are free; free space on that disk",
+        needed >> 20,
+        dir.display(),
+        free >> 20
+    );
+    while free < needed
+        && let Some(oldest) = entries.pop()
+    {
+        tracing::warn!(file = %oldest.name, "the disk is nearly full: deleting an old backup");
+        fs::remove_file(dir.join(oldest.name.to_string()))?;
+        free += oldest.bytes;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn old_backups_make_room_only_if_that_is_enough() {
+        let dir = tempfile::tempdir().unwrap();
+        for second in 1..=4 {
+            let name = Name::new(Timestamp::from_second(second).unwrap(), 1, "m1");
+            fs::write(dir.path().join(name.to_string()), [0; 10]).unwrap();
+        }
+        let left = || directory::list(dir.path()).unwrap().iter().map(|it| it.name.time.as_second()).sum::<i64>();
+        assert!(make_room(dir.path(), 36, 5).unwrap_err().to_string().contains("free space"));
+        make_room(dir.path(), 5, 5).unwrap();
+        assert_eq!(left(), 1 + 2 + 3 + 4);
+        make_room(dir.path(), 20, 5).unwrap();
+        assert_eq!(left(), 3 + 4);
+    }
+}

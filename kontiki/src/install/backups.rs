@@ -1,0 +1,52 @@
+//! What `install` checks and says about a master's backups.
+
+use anyhow::{Result, anyhow, ensure};
+use kontiki_master::ServerArgs;
+
+use super::Plan;
+
+/// Tries `--backup-to`. A failure stops only the command that sets it: an outage there must not block a repair or a restore.
+pub(super) async fn check(plan: &Plan, say: &mut dyn FnMut(&str)) -> Result<()> {
+    let Some(args) = plan.server.as_ref().map(|server| &server.backup) else { return Ok(()) };
+    let Some(location) = args.destination() else { return Ok(()) };
+    let checked = async {
+        ensure!(
+            location.directory().is_some() || args.bucket.backup_credentials.is_some(),
+            "the service does not get this shell's variables: give --backup-credentials a file with the lines \
+             AWS_ACCESS_KEY_ID=... and AWS_SECRET_ACCESS_KEY=..."
+        );
+        location.open(&args.bucket.access())?.check().await
+    };
+    match checked.await {
+        Err(error) if plan.sets_backups && plan.backup.is_none() => {
+            Err(anyhow!("--backup-to: {error:#}\nNothing was installed or changed."))
+        }
+        Err(error) => {
+            say(&format!("warning: --backup-to: {error:#}"));
+            Ok(())
+        }
+        Ok(()) => Ok(()),
+    }
+}
+
+/// What to do next, for the last lines of `install`.
+pub(super) async fn advice(plan: &Plan, args: &ServerArgs) -> Option<String> {
+    if plan.backup.is_some() {
+        kontiki_admin::backup::note_key_exported(&args.dir).await;
+        return Some(
+            "\nThe old workers return by themselves; `sudo kontiki status` shows them. Remove each lost machine's Node with \
+             `sudo kubectl delete node NAME`."
+                .to_owned(),
+        );
+    }
+    let is_default = plan.config.get("backup-recipient").is_none() && plan.config.get("backup-every") != Some("off");
+    let place = match args.backup.destination() {
+        Some(location) => format!("go to {location}"),
+        None => "stay on this disk until you set --backup-to".to_owned(),
+    };
+    (is_default && args.join.is_none() && (args.init || plan.sets_backups)).then(|| {
+        format!(
+            "\nBackups {place}. Keep their recovery key outside the cluster:\n  sudo kontiki backup key > recovery.key"
+        )
+    })
+}

@@ -1,0 +1,92 @@
+//! `kontiki install server --restore`: fetches and checks a backup before anything is changed, and adopts its settings.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use kontiki_admin::restore::{Backup, FILES_DIR};
+use kontiki_backup::key::RecoveryKey;
+use kontiki_config::Config;
+use kontiki_host::text::printable;
+
+use super::{CONFIG_DIR, Plan, args::InstallArgs, shared_flags};
+
+/// Where the files go that a backup's settings name.
+pub(super) fn files_dir() -> PathBuf {
+    Path::new(CONFIG_DIR).join(FILES_DIR)
+}
+
+/// The files of the backup's settings, which are removed again unless the installation is kept.
+pub(super) struct Files {
+    is_new: bool,
+}
+
+impl Files {
+    pub(super) fn keep(mut self) {
+        self.is_new = false;
+    }
+}
+
+impl Drop for Files {
+    fn drop(&mut self) {
+        if self.is_new && fs::remove_dir_all(files_dir()).is_ok() {
+            // Only if it is empty.
+            drop(fs::remove_dir(CONFIG_DIR));
+        }
+    }
+}
+
+/// The plan, with the backup that it is to restore. A flag or the present configuration file wins over the backup's settings.
+pub(super) async fn plan(mut args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<(Plan, Files)> {
+    let mut files = Files { is_new: false };
+    let Some(source) = args.restore.take() else { return Ok((Plan::new(args)?, files)) };
+    let given = Plan::new(args.clone())?;
+    let server = given.server.as_ref().context("only a master can be restored")?;
+    ensure!(
+        !server.init && server.join.is_none(),
+        "--restore creates the cluster: remove init and join from the settings"
+    );
+    ensure!(
+        !server.dir.join("master.json").exists(),
+        "this machine is a master already. To start it, leave --restore out; to replace its cluster with the backup, first run \
+         `kontiki uninstall --purge`, which also deletes the backups in {}",
+        server.dir.display()
+    );
+    let fetch = async {
+        Backup::fetch(&source.url, &server.backup.bucket.access(), RecoveryKey::read(&source.recovery_key)?).await
+    };
+    let backup = fetch.await.map_err(|error| anyhow::anyhow!("{error:#}\nNothing was installed or changed."))?;
+    if let Some(trusted) =
+        given.agent.as_ref().and_then(|it| fs::read_to_string(it.dir.join("pki/cluster-ca.crt")).ok())
+    {
+        ensure!(
+            trusted.contains(backup.saved.authority()),
+            "this machine is a node of another cluster than the backup's: `kontiki uninstall --purge` deletes its data"
+        );
+    }
+    say(&format!("Restoring {}", backup.origin()));
+    files.is_new = !files_dir().exists();
+    let is_wanted = |key: &str| {
+        if !shared_flags::is_saved(key) {
+            say(&format!("warning: this version does not restore the setting {}", printable(key)));
+        }
+        shared_flags::is_saved(key) && !given.config.0.contains_key(key)
+    };
+    let settings =
+        if source.ignores_settings { Config::default() } else { backup.settings(&files_dir(), is_wanted)? };
+    if !settings.0.is_empty() {
+        say(&format!("Settings from the backup: {}", settings.0.keys().cloned().collect::<Vec<_>>().join(", ")));
+    }
+    args.given.0.extend(settings.0);
+    // The bucket's flags may have been given only to read the backup.
+    if ["backup-credentials", "backup-ca-file"].iter().any(|key| args.given.0.contains_key(*key))
+        && !given.config.0.contains_key("backup-to")
+    {
+        args.given.0.entry("backup-to".to_owned()).or_insert_with(|| vec!["off".to_owned()]);
+    }
+    let mut plan = Plan::new(args)?;
+    plan.backup = Some(backup);
+    Ok((plan, files))
+}
