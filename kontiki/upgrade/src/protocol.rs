@@ -17,8 +17,9 @@ use store::command::{FEATURE_LEVEL, FIRST_FEATURE_LEVEL};
 pub const PATH: &str = "/kontiki/v1/upgrade";
 /// A node posts its [`Report`] or `null`, and gets its [`Order`] or `null`.
 pub const ORDER_PATH: &str = "/kontiki/v1/upgrade/order";
-/// Followed by a digest: `PUT` stores a binary, and `GET` returns it.
-pub const PROGRAMS_PATH: &str = "/kontiki/v1/upgrade/programs/";
+/// Followed by a digest: `PUT` stores a binary, and `GET` returns it. Below `/kontiki/`, a body of at most 64 KiB is read before
+/// the caller is checked; this route checks the caller first, and then streams.
+pub const PROGRAMS_PATH: &str = "/kontiki-binaries/v1/";
 /// The hidden command that prints a binary's [`Description`].
 pub const DESCRIBE_COMMAND: &str = "describe-binary";
 /// The size of the largest binary.

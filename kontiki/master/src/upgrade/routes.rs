@@ -1,6 +1,6 @@
 //! The routes of `kontiki upgrade`. Only administrators change anything; a node gets its own order, and the binaries.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result};
 use api::status::{Reason, Status};
@@ -19,15 +19,16 @@ use kontiki_upgrade::{
     protocol::{Digest, ORDER_PATH, PATH, PROGRAMS_PATH, Report, Service},
 };
 use serde::de::DeserializeOwned;
-use tokio::sync::Semaphore;
+use tokio::{sync::Semaphore, time::timeout};
 
 use super::Upgrades;
 use crate::admin_routes::{failure, respond};
 
 /// These routes are outside flow control, so they have their own limits.
 const DOWNLOADS_MAX: usize = 4;
-const REQUEST_BYTES_MAX: usize = 512 << 10;
+const REQUEST_BYTES_MAX: usize = 64 << 10;
 const REPORT_BYTES_MAX: usize = 4 << 10;
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(60);
 
 type Reply = Result<Response, Response>;
 
@@ -86,11 +87,15 @@ async fn upload(State(routes): State<Arc<Routes>>, Path(digest): Path<String>, r
     let (mut parts, body) = request.into_parts();
     routes.authorize(&mut parts, Permission::Administrator).map_err(|it| failure(&it))?;
     let digest = Digest::try_from(digest).map_err(|error| refuse(Reason::BadRequest, &error))?;
-    let pieces = body.into_data_stream().map_err(anyhow::Error::from);
-    match Programs::of(&routes.upgrades.dir).receive(&digest, pieces).await {
+    let mut pieces = body.into_data_stream().map_err(anyhow::Error::from);
+    match Programs::of(&routes.upgrades.dir).receive(&digest, &mut pieces).await {
         Ok(()) => Ok(StatusCode::NO_CONTENT.into_response()),
         Err(ReceiveError::Transfer(error)) => Err(refuse(Reason::BadRequest, &error)),
-        Err(ReceiveError::Disk(error)) => Err(respond(Err(error))),
+        Err(ReceiveError::Disk(error)) => {
+            // A client that is still sending would see a broken connection instead of the reason.
+            timeout(DISCARD_TIMEOUT, pieces.try_for_each(|_| std::future::ready(Ok(())))).await.ok();
+            Err(respond(Err(error)))
+        }
     }
 }
 
