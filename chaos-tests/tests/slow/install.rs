@@ -1,6 +1,9 @@
 //! `kontiki install` when a service does not start, when a machine moves or is replaced, and after `kontiki uninstall`.
 
+use std::time::Duration;
+
 use chaos_tests::offline::close_network;
+use testing::eventually_blocking;
 
 use crate::hosts::Host;
 
@@ -86,4 +89,26 @@ fn a_master_follows_its_interface_and_no_other() {
 
     m1.ok("ip address add 10.0.0.2/24 dev eth0; kontiki install server");
     assert_eq!(m1.ok("kubectl get nodes -o 'jsonpath={.items[*].status.addresses[*].address}'"), "10.0.0.2 m1");
+}
+
+#[test]
+fn the_other_masters_find_one_that_boots_with_a_new_address() {
+    close_network();
+    let (m1, m2) = (Host::boot("m1", 0, 1), Host::boot("m2", 0, 2));
+    m1.ok("kontiki install server --init");
+    let token = m1.ok("kontiki token create --role master");
+    m2.ok(&format!("kontiki install server --join https://10.0.0.1:6443 --token {}", token.trim()));
+    m2.ok(&format!("kill -KILL {} {}", m2.pid("server"), m2.pid("agent")));
+    m2.ok("ip address flush dev eth0; ip address add 10.0.0.22/24 dev eth0");
+
+    // As systemd starts it at boot. Its kubeconfig must still work.
+    m2.ok("setsid --fork kontiki server >> /var/log/kontiki/server.log 2>&1 < /dev/null");
+    for host in [&m1, &m2] {
+        eventually_blocking(Duration::from_secs(120), || {
+            let said = host.run("kubectl label --overwrite namespace default moved=yes");
+            said.success.then_some(()).ok_or_else(|| said.all())
+        });
+    }
+    let status = m1.ok("kontiki status --wait 2m");
+    assert!(status.contains("10.0.0.22"), "{status}");
 }

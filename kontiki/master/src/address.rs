@@ -47,7 +47,10 @@ pub fn current_address(args: &ServerArgs, master: &Master) -> Result<IpAddr> {
 /// Notes which interface has the address. A failure, as on a full disk, does not keep the master from starting.
 pub(crate) fn remember(dir: &Path, address: IpAddr) {
     let Some(interface) = machine::interface_of(address) else {
-        tracing::warn!(%address, "this machine does not have the master's address: unless it is behind NAT, set --advertise-address");
+        // A machine has all of 127.0.0.0/8, though no interface lists it.
+        if !address.is_loopback() {
+            tracing::warn!(%address, "this machine does not have the master's address: unless it is behind NAT, set --advertise-address");
+        }
         return;
     };
     let (path, text) = (dir.join(FILE), format!("{address} {interface}\n"));

@@ -17,7 +17,6 @@ use kontiki_pki::{
 use store::command::{FEATURE_LEVEL, FIRST_FEATURE_LEVEL};
 
 use crate::{
-    address::current_address,
     args::{self, MasterArgs, ServerArgs},
     certificates::issue_all,
 };
@@ -156,8 +155,7 @@ pub(crate) fn accept(dir: &Path, mut master: Master, admission: MasterResponse) 
 }
 
 /// The master, at the address of this start: others are told, and its certificates name it.
-pub(crate) fn at_address(args: &ServerArgs, mut master: Master) -> Result<Master> {
-    let address = current_address(args, &master)?;
+pub(crate) fn at_address(args: &ServerArgs, mut master: Master, address: IpAddr) -> Result<Master> {
     if address == master.address {
         return Ok(master);
     }

@@ -134,7 +134,8 @@ pub async fn own_master(args: &ServerArgs) -> Result<Master> {
                 Err(error) => tracing::warn!("{error}"),
                 Ok(()) => {}
             }
-            creation::at_address(args, creation::with_second_ranges(args, master)?)
+            let address = address::current_address(args, &master)?;
+            creation::at_address(args, creation::with_second_ranges(args, master)?, address)
         }
         (None, true, _) => creation::create(args),
         (None, false, Some(url)) => creation::join(args, url).await,
