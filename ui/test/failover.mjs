@@ -43,6 +43,7 @@ async function listIsCurrent(cluster, list) {
 async function killLeader(cluster, overview) {
   const masters = overview.getByRole("region", { name: "Masters" });
   await masters.getByText("1 more master may fail").waitFor();
+  await masters.getByText(/Last good backup: \d+[sm] old/).waitFor();
   const [, killed] = /(\S+) leads term/.exec(await masters.getByText(/leads term/).innerText());
   const shown = overview.waitForFunction(
     (old) => [...document.querySelectorAll('li[aria-label$=": Leader"]')].some(({ ariaLabel }) => ariaLabel !== `${old}: Leader`) && Date.now(),

@@ -13,6 +13,7 @@ mod install;
 mod latency;
 mod leader_losses;
 mod lost_nodes;
+mod lost_site;
 mod pod_network;
 mod rotation;
 mod scheduler;

@@ -1,0 +1,172 @@
+//! Every master's disk is destroyed, and one command rebuilds the cluster from a real S3 server and the recovery key.
+
+use std::{
+    fs,
+    io::Write as _,
+    os::unix::fs::OpenOptionsExt as _,
+    path::Path,
+    process::{Child, Command},
+    time::{Duration, Instant},
+};
+
+use chaos_tests::{
+    command::{run, succeed},
+    offline::close_network,
+};
+use testing::eventually_blocking;
+
+use crate::hosts::Host;
+
+const PATIENCE: Duration = Duration::from_secs(180);
+/// On the machines' router, which is this thread's network namespace.
+const ENDPOINT: &str = "http://10.0.0.254:8333";
+const IDENTITIES: &str = r#"{"identities": [{"name": "kontiki", "actions": ["Admin", "Read", "Write", "List"],
+    "credentials": [{"accessKey": "test-key", "secretKey": "test-secret"}]}]}"#;
+const OBJECTS: &str = "kubectl get secret/kept deployment/web service/web configmap -o \
+    'jsonpath={range .items[*]}{.metadata.uid} {.data} {.binaryData} {.spec}{end}' | sha256sum";
+const CONTAINERS: &str =
+    "kubectl get pods -l app=web -o 'jsonpath={.items[*].status.containerStatuses[*].containerID}'";
+
+/// SeaweedFS with the bucket `backups`.
+struct S3(Child);
+
+impl S3 {
+    fn start(dir: &Path) -> Self {
+        let weed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/tools/bin/weed");
+        assert!(
+            weed.exists(),
+            "SeaweedFS is missing: install micromamba, for conda-forge, and run `tools/bootstrap slow`"
+        );
+        fs::write(dir.join("s3.json"), IDENTITIES).expect("a file");
+        let mut server = Command::new(weed);
+        server.current_dir(dir).env_clear().args(["server", "-dir=.", "-ip=10.0.0.254", "-master.telemetry=false"]);
+        server.args(["-master.volumeSizeLimitMB=64", "-volume.max=32", "-volume.minFreeSpace=0"]);
+        server.args(["-s3", "-s3.config=s3.json", "-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock"]);
+        let log = fs::File::create(dir.join("weed.log")).expect("a log file");
+        let server = Self(server.stdout(log.try_clone().expect("a copy")).stderr(log).spawn().expect("it starts"));
+        let mut create = Command::new("curl");
+        create.args(["--silent", "--fail-with-body", "--noproxy", "*", "--max-time", "20", "--request", "PUT"]);
+        create.args(["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", "test-key:test-secret"]);
+        create.arg(format!("{ENDPOINT}/backups"));
+        eventually_blocking(PATIENCE, || {
+            let said = run(&mut create);
+            if said.success || said.out.contains("BucketAlready") { Ok(()) } else { Err(said.all()) }
+        });
+        server
+    }
+}
+
+impl Drop for S3 {
+    fn drop(&mut self) {
+        // It may have ended by itself.
+        drop(self.0.kill());
+        drop(self.0.wait());
+    }
+}
+
+fn write_private(path: &Path, text: &str) {
+    let file = fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
+    file.and_then(|mut file| file.write_all(text.as_bytes())).expect("a file");
+}
+
+#[track_caller]
+fn until(host: &Host, script: &str) {
+    eventually_blocking(PATIENCE, || {
+        Some(host.run(script)).filter(|said| !said.success).map_or(Ok(()), |it| Err(it.all()))
+    });
+}
+
+#[test]
+fn a_lost_site_is_rebuilt_from_s3_and_the_recovery_key() {
+    close_network();
+    let masters = [("m1", 1), ("m2", 2), ("m3", 3)].map(|(name, number)| Host::boot(name, 0, number));
+    let workers = [("w1", 11), ("w2", 12)].map(|(name, number)| Host::boot(name, 0, number));
+    let safe = tempfile::tempdir().expect("a directory");
+    let _s3 = S3::start(safe.path());
+    write_private(&safe.path().join("s3"), "AWS_ACCESS_KEY_ID=test-key\nAWS_SECRET_ACCESS_KEY=test-secret\n");
+    write_private(&safe.path().join("wrong"), "AWS_ACCESS_KEY_ID=test-key\nAWS_SECRET_ACCESS_KEY=wrong\n");
+    let (url, safe) = (format!("'s3://backups/prod?endpoint={ENDPOINT}'"), safe.path().display().to_string());
+    let m1 = &masters[0];
+    build(&masters, &workers, &url, &safe);
+    let (objects, containers) = (m1.ok(OBJECTS), m1.ok(CONTAINERS));
+    m1.ok(&format!("kontiki backup key > {safe}/key; kontiki backup save; kontiki backup save; kontiki backup save"));
+    until(
+        m1,
+        "kontiki status | grep 'Last good backup: .* old, in s3://backups/prod'; ! kontiki status | grep -i 'backup.*: on '",
+    );
+    let listed = m1.ok("kontiki backup list");
+    assert_eq!(listed.matches(".tar.age").count(), 2, "{listed}");
+    let bytes: u64 = listed.split_whitespace().last().and_then(|it| it.parse().ok()).expect("a size");
+    assert!(bytes > 8 << 20, "it must need a multipart upload: {listed}");
+    drop(masters);
+
+    // No worker knows this address.
+    let new = Host::boot("new1", 0, 31);
+    let restore =
+        format!("kontiki install server --restore {url} --recovery-key {safe}/key --backup-credentials {safe}/s3");
+    mistakes_change_nothing(&new, &restore, &safe);
+    let started = Instant::now();
+    let printed = new.ok(&restore);
+    let served = started.elapsed();
+    assert_eq!(new.ok(OBJECTS), objects);
+    // A Node's status is the backup's at first. Only a worker that is back registers a new pod.
+    for worker in &workers {
+        let placed = format!(r#"'{{"spec": {{"nodeName": "{}"}}}}'"#, worker.name);
+        new.ok(&format!("kubectl run on-{} --image=kontiki.io/demo:1 --overrides={placed}", worker.name));
+    }
+    new.ok("kubectl wait --for=condition=Ready pod/on-w1 pod/on-w2 --timeout=2m");
+    eprintln!(
+        "{printed}\n{bytes} bytes: served after {served:.1?}, new pods on old workers after {:.1?}",
+        started.elapsed()
+    );
+    assert_eq!(new.ok(CONTAINERS), containers, "no pod was restarted");
+    new.ok("kubectl --tls-server-name api.example.com get --raw /readyz");
+
+    // The new cluster grows, and backs up to the same place without deleting what it came from.
+    let second = Host::boot("new2", 0, 32);
+    let line = printed.lines().find(|line| line.contains("install server --join")).expect("a join line");
+    second.ok(line);
+    second.ok("kontiki backup save; kontiki backup save; kontiki backup save");
+    assert_eq!(second.ok("kontiki backup list").matches(".tar.age").count(), 4);
+    assert!(second.ok(&format!("kontiki backup verify --recovery-key {safe}/key")).contains("written by new2"));
+}
+
+/// Three masters, two workers with pods, a Secret, and 10 MB that do not compress.
+fn build(masters: &[Host], workers: &[Host], url: &str, safe: &str) {
+    let m1 = &masters[0];
+    let flags = "--tls-san api.example.com --backup-keep 2 --backup-keep-daily 0";
+    let init = format!("kontiki install server --init {flags} --backup-to {url} --backup-credentials {safe}/s3");
+    let said = m1.run(&init.replace(&format!("{safe}/s3"), &format!("{safe}/wrong")));
+    assert!(!said.success && said.err.contains("correct the access key") && m1.files().is_empty(), "{}", said.all());
+    let printed = m1.ok(&init);
+    let line = |command: &str| printed.lines().find(|line| line.contains(command)).expect("a join line");
+    for master in &masters[1..] {
+        master.ok(line("install server --join"));
+    }
+    for worker in workers {
+        worker.ok(line("install agent --join"));
+    }
+    m1.ok("kubectl cordon m1 m2 m3
+        kubectl create secret generic kept --from-literal=password=in-plain-sight
+        kubectl create deployment web --image=kontiki.io/demo:1 --replicas=2
+        kubectl expose deployment web --port=80 --target-port=8080
+        for n in $(seq 14); do head -c 700000 /dev/urandom > blob; kubectl create configmap blob-$n --from-file=blob; done
+        kubectl rollout status deployment/web --timeout=2m");
+}
+
+fn mistakes_change_nothing(host: &Host, restore: &str, safe: &str) {
+    let (before, fixture) = (host.state(), Path::new(env!("CARGO_MANIFEST_DIR")).join("../testing/fixtures/format-4"));
+    succeed(Command::new("cp").arg(fixture.join("recovery.key")).arg(format!("{safe}/other")));
+    for (line, fix) in [
+        (restore.replace("/key ", "/other "), "encrypted to another key"),
+        (restore.replace(&format!("{safe}/s3"), &format!("{safe}/wrong")), "correct the access key"),
+        (restore.replace("s3://backups", "s3://missing"), "create the bucket"),
+        (restore.replace("/prod", "/test"), "there is no backup"),
+        (restore.replace(":8333", ":8334"), "is not reachable"),
+        (format!("{restore} --advertise-address 10.0.9.9"), "ip address"),
+    ] {
+        let said = host.run(&line);
+        assert!(!said.success && said.err.contains(fix), "{line}:\n{}", said.all());
+        assert_eq!((host.files(), host.state()), (String::new(), before.clone()), "after {line}");
+    }
+}
