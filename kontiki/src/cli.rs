@@ -67,7 +67,6 @@ enum Command {
     /// Make this machine a master or a node: check it, join it, and start its services
     Install(InstallArgs),
     /// Upgrade every master and agent from a package, one at a time; commit that, or roll it back
-    #[command(hide = true)]
     Upgrade(UpgradeArgs),
     /// Stop this machine's services and remove its pods; data stays unless purged
     Uninstall(UninstallArgs),

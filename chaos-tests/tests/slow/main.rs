@@ -19,6 +19,7 @@ mod rotation;
 mod scheduler;
 mod stack;
 mod upgrade;
+mod upgrade_command;
 
 use std::path::Path;
 

@@ -1,6 +1,7 @@
 //! Rules for the source tree that the compiler cannot check: dependencies, file length and forbidden code.
 
 mod edges;
+mod formats;
 mod imports;
 mod layers;
 

@@ -1,0 +1,32 @@
+//! A rollback needs the former binary to read what the new one wrote, so formats change only with the feature level.
+
+use std::fs;
+
+use crate::{complain, root};
+
+/// The formats that masters and agents write at feature level 1.
+const FIRST_LEVEL: &str = "
+    apiserver/src/registry/storage/encryption.rs: const VERSION: u8 = 1;
+    apiserver/src/registry/storage/revocation.rs: const FORMAT: u32 = 1;
+    ingress/src/feed/last_table.rs: const FORMAT: u32 = 3;
+    kontiki/pki/src/identity.rs: const FORMAT: u32 = 1;
+    kontiki/pki/src/keys.rs: const ROW_FORMAT: u8 = 1;
+    node-agent/network/src/network/firewall.rs: const FORMAT: u32 = 1;
+    node-agent/network/src/network/gateway/forwarding.rs: const FORMAT: u32 = 1;
+    node-agent/runtime/src/image/index.rs: const VERSION: u32 = 2;
+    node-agent/shim/src/protocol.rs: const VERSION: u32 = 4;
+    node-agent/src/checkpoint/file.rs: const FORMAT: u32 = 3;
+    node-agent/src/volumes/manager/records.rs: const VERSION: u32 = 1;
+    store/src/config.rs: const DATA_DIR_FORMAT: u32 = 1;
+    store/src/config.rs: const ROW_FORMAT: u32 = 1;
+    store/src/storage/wal/segment.rs: const FORMAT: u32 = 1;
+";
+
+#[test]
+fn the_formats_of_the_first_feature_level_stay() {
+    let rows = FIRST_LEVEL.lines().filter_map(|row| row.trim().split_once(": "));
+    let has = |file: &str, line: &str| fs::read_to_string(root().join(file)).is_ok_and(|text| text.contains(line));
+    let offences: Vec<_> =
+        rows.filter(|(file, line)| !has(file, line)).map(|(file, it)| format!("{file}: {it}")).collect();
+    complain("keep writing these until a higher feature level is committed (docs/decisions/0086)", &offences);
+}
