@@ -19,6 +19,8 @@ use crate::{
 
 /// How often a service asks for its order while an upgrade moves.
 const PAUSE: Duration = Duration::from_millis(500);
+/// Before the masters are asked for a binary again; most nodes of a large cluster wait for their turn.
+const DOWNLOAD_PAUSE: Duration = Duration::from_secs(3);
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a new binary must stay ready to pass its test run.
 const READY_FOR: Duration = Duration::from_secs(3);
@@ -238,6 +240,7 @@ impl<L: Link> Follower<'_, L> {
             };
             tracing::info!(%address, reason = format!("{error:#}"), "a master did not send the new binary");
         }
+        sleep(DOWNLOAD_PAUSE).await;
         Ok(false)
     }
 

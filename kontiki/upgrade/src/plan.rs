@@ -14,6 +14,8 @@ mod tests;
 
 /// How long a rollback waits for nodes to report. One that is silent returns by itself when it is back.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// The least time that a download gets, however short the timeout of a restart is.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(600);
 /// The timeout of a commit that follows an upgrade by hand.
 const COMMIT_TIMEOUT_SECONDS: u32 = 30;
 
@@ -282,6 +284,9 @@ impl Plan {
         let lacks = |report: &Option<&Report>| report.is_none_or(|it| !it.has_fetched && !it.has_switched);
         let unprepared: Vec<_> = services.iter().filter(|(_, report)| lacks(report)).collect();
         if let Some((service, report)) = unprepared.first() {
+            if report.is_some() && facts.waited < TRANSFER_TIMEOUT {
+                return Step::Wait(unprepared.len());
+            }
             let why = match (service, report) {
                 (_, Some(_)) => format!("{service} has not received the binary; its log says why"),
                 (Service::Node(name), None) => format!("{service} does not report; leave it out with --skip {name}"),
@@ -346,7 +351,7 @@ impl Plan {
         if facts.waited < limit {
             return Step::Wait(services);
         }
-        Step::Store(self.stop(format!("after {} s, {why}", limit.as_secs())))
+        Step::Store(self.stop(format!("after {} s, {why}", facts.waited.as_secs())))
     }
 
     fn enter(&self, phase: Phase) -> Self {

@@ -163,6 +163,18 @@ fn nothing_restarts_until_all_have_the_binary_and_all_masters_are_healthy() {
 }
 
 #[test]
+fn a_download_may_take_longer_than_a_restart() {
+    let mut cluster = Cluster::new();
+    cluster.ask(Request::Start(settings("a"))).unwrap();
+    cluster.facts.services[0].1 = Some(Report { attempt: 1, ..Report::default() });
+    cluster.facts.waited = TRANSFER_TIMEOUT / 2;
+    let plan = cluster.plan.unwrap();
+    assert_eq!(plan.step(&cluster.facts), Step::Wait(5));
+    cluster.facts.waited = TRANSFER_TIMEOUT;
+    assert!(matches!(plan.step(&cluster.facts), Step::Store(Plan { stopped: Some(_), .. })));
+}
+
+#[test]
 fn a_rollback_restarts_no_healthy_master_while_another_is_unhealthy() {
     let mut cluster = Cluster::new();
     cluster.run_after(Request::Start(settings("a")));
