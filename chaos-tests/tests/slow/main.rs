@@ -13,11 +13,13 @@ mod install;
 mod latency;
 mod leader_losses;
 mod lost_nodes;
+mod lost_site;
 mod pod_network;
 mod rotation;
 mod scheduler;
 mod stack;
 mod upgrade;
+mod upgrade_command;
 
 use std::path::Path;
 

@@ -1,5 +1,6 @@
 //! The commands that an administrator runs against a cluster or a master's directory.
 
+pub mod backup;
 pub mod connection;
 pub mod doctor;
 pub mod image;
@@ -9,9 +10,11 @@ pub mod local_credentials;
 mod master_dir;
 pub mod output;
 pub mod recover;
+pub mod restore;
 pub mod revoke;
 pub mod rotate;
 pub mod snapshot;
 pub mod status;
 pub mod store_status;
 pub mod token;
+pub mod upgrade;
