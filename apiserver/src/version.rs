@@ -10,7 +10,7 @@ use crate::request::info::RequestInfo;
 /// The minor version of Kubernetes whose API is served.
 const MINOR: &str = "37";
 
-/// The version as clients see it: `v1.37.0+kontiki.0.1.2`.
+/// The version as clients see it: `v1.37.0+kontiki.0.2.0`.
 pub(crate) fn git_version() -> String {
     format!("v1.{MINOR}.0+kontiki.{}", env!("CARGO_PKG_VERSION"))
 }
