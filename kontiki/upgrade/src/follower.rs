@@ -7,7 +7,7 @@ use futures_util::TryStreamExt as _;
 use http_body_util::BodyExt as _;
 use kontiki_access::api_access::ApiAccess;
 use rand::seq::SliceRandom as _;
-use store::command::{FEATURE_LEVEL, FIRST_FEATURE_LEVEL};
+use store::command::FEATURE_LEVEL;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
@@ -154,28 +154,17 @@ impl<L: Link> Follower<'_, L> {
 
     /// True if the service is to restart.
     async fn obey(&mut self, order: &Order) -> Result<bool> {
-        let state = State::update(&self.programs.dir, |state| {
-            if order.upgrade > state.upgrade || (order.upgrade == state.upgrade && order.task == Task::Finish) {
-                state.former = None;
-            }
-            // So that a later crash loop counts as a failure of the attempt that is current then.
-            if order.upgrade == state.upgrade && order.attempt > state.attempt {
-                (state.attempt, state.failure) = (order.attempt, None);
-            }
-            let level = order.feature_level.min(FEATURE_LEVEL);
-            if level > FIRST_FEATURE_LEVEL {
-                state.feature_level = state.feature_level.max(level);
-            }
-        })?;
+        let mut has_missed_rollback = false;
+        let state = State::update(&self.programs.dir, |state| has_missed_rollback = state.follow(order))?;
+        if has_missed_rollback {
+            return self.go_back().await;
+        }
         // A master that is catching up may still give the order of an earlier upgrade.
         if order.upgrade < state.upgrade || (state.attempt == order.attempt && state.failure.is_some()) {
             return Ok(false);
         }
         match order.task {
-            Task::Return if state.former.is_some() => {
-                tracing::info!("returning to the former binary");
-                State::update(&self.programs.dir, State::go_back).map(|_| true)
-            }
+            Task::Return if state.former.is_some() => self.go_back().await,
             Task::Return | Task::Finish => self.clean(order, &state).await.map(|()| false),
             Task::Fetch | Task::Switch if !self.refuses => match self.fetch(order, &state).await? {
                 Some(binary) if order.task == Task::Switch => self.switch(order, binary).await,
@@ -183,6 +172,16 @@ impl<L: Link> Follower<'_, L> {
             },
             Task::Fetch | Task::Switch | Task::Wait => Ok(false),
         }
+    }
+
+    async fn go_back(&self) -> Result<bool> {
+        tracing::info!("returning to the former binary");
+        let change = |state: &mut State| {
+            state.disregard_installed();
+            state.go_back();
+        };
+        let dir = self.programs.dir.clone();
+        tokio::task::spawn_blocking(move || State::update(&dir, change)).await?.map(|_| true)
     }
 
     async fn clean(&mut self, order: &Order, state: &State) -> Result<()> {
@@ -254,6 +253,7 @@ impl<L: Link> Follower<'_, L> {
         State::update(&self.programs.dir, |state| {
             if is_installed {
                 state.installed = Some(own.digest.clone());
+                state.note_installed_path();
             }
             (state.selected, state.candidate, state.failure) = (Some(own), Some(new), None);
             (state.upgrade, state.attempt) = (order.upgrade, order.attempt);

@@ -57,6 +57,9 @@ pub fn launch(service_dir: &Path) -> Result<bool> {
         }
     } else if state.selected.is_some() {
         let installed = Binary { digest: Digest::of_file(Path::new(OWN_FILE))?, version: Description::own().version };
+        // A package that had taken over, and has been replaced in turn, has no copy here.
+        state.selected.take_if(|it| it.digest != installed.digest && !programs.path(&it.digest).exists());
+        state.note_installed_path();
         state.start(&installed);
         // A master must start on a full disk, too.
         if let Err(error) = State::update(&programs.dir, |stored| stored.clone_from(&state)) {
@@ -119,6 +122,7 @@ async fn test_run(programs: &Programs, candidate: &Digest, timeout_seconds: u32)
                 format!("the new binary {outcome}, and the former runs again; the service's log has the details");
             tracing::error!("{failure}");
             state.failure = Some(failure);
+            state.disregard_installed();
         }
     })?;
     Ok(!signal.is_cancelled())

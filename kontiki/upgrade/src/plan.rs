@@ -14,6 +14,10 @@ mod tests;
 
 /// How long a rollback waits for nodes to report. One that is silent returns by itself when it is back.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// Every running service reports within this time.
+const REPORT_DELAY: Duration = Duration::from_secs(7);
+/// How many rolled back upgrades a plan remembers.
+const ROLLED_BACK_MAX: usize = 16;
 /// The least time that a download gets, however short the timeout of a restart is.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(600);
 /// The timeout of a commit that follows an upgrade by hand.
@@ -63,6 +67,9 @@ pub struct Plan {
     pub commit_at: Option<Timestamp>,
     /// Why nothing happens until the administrator's next command.
     pub stopped: Option<String>,
+    /// The IDs of earlier upgrades that were rolled back, the latest first.
+    #[serde(default)]
+    rolled_back: Vec<i64>,
 }
 
 /// The cluster, as a master sees it.
@@ -103,9 +110,12 @@ pub struct Status {
 
 /// The plan that follows from an administrator's request. `revision` is the store's.
 pub fn decide(request: Request, current: Option<Plan>, facts: &Facts, revision: i64) -> Result<Plan> {
+    let latest = current.iter().filter(|plan| plan.phase == Phase::RolledBack).map(|plan| plan.id);
+    let earlier = current.iter().flat_map(|plan| plan.rolled_back.iter().copied());
+    let rolled_back: Vec<i64> = latest.chain(earlier).take(ROLLED_BACK_MAX).collect();
     let enter = |phase, id, settings| {
-        let attempt = revision;
-        Plan { format: Format, id, attempt, phase, settings, turn: None, commit_at: None, stopped: None }
+        let (attempt, rolled_back) = (revision, rolled_back.clone());
+        Plan { format: Format, id, attempt, phase, settings, turn: None, commit_at: None, stopped: None, rolled_back }
     };
     let ensure_healthy = || match facts.problems.first() {
         Some((_, problem)) => bail!("{problem}: repair or remove it first; `kontiki status` shows the masters"),
@@ -203,6 +213,7 @@ impl Plan {
             binaries: self.settings.binaries.clone(),
             timeout_seconds: self.settings.timeout_seconds,
             feature_level,
+            rolled_back: self.rolled_back.clone(),
         }
     }
 
@@ -242,13 +253,19 @@ impl Plan {
         let failure = services.iter().find_map(|(service, report)| Some((*service, (*report)?.failure.as_ref()?)));
         if let Some((service, failure)) = failure {
             let turn = self.turn.clone().filter(|turn| turn != service);
-            return Step::Store(Self { turn, ..self.stop(format!("{service}: {failure}")) });
+            let stopped = || Self { turn, ..self.stop(format!("{service}: {failure}")) };
+            return Step::Store(self.without(service).unwrap_or_else(stopped));
         }
         if let Some(turn) = &self.turn {
             let has_moved = |it: &Report| if self.phase == Phase::Upgrading { it.has_switched } else { !it.can_return };
             let is_back = |report: Option<&Report>| report.is_some_and(|it| it.is_ready && has_moved(it));
             return match services.iter().find(|(service, _)| *service == turn) {
-                Some((_, report)) if !is_back(*report) => self.wait(facts, 1, format!("{turn} has not come back")),
+                Some((_, report)) if !is_back(*report) => {
+                    match self.wait(facts, 1, format!("{turn} has not come back")) {
+                        Step::Store(stopped) => Step::Store(self.without(turn).unwrap_or(stopped)),
+                        waiting => waiting,
+                    }
+                }
                 _ => Step::Store(Self { turn: None, ..self.clone() }),
             };
         }
@@ -264,11 +281,29 @@ impl Plan {
                     None => Step::Commit(self.enter(Phase::Committed)),
                 }
             }
-            _ if self.commit_at.is_some_and(|at| at <= facts.now) && facts.problems.is_empty() => {
-                Step::Store(self.enter(Phase::Committing))
-            }
-            _ => Step::Wait(0),
+            _ => self.trial(facts, &services),
         }
+    }
+
+    /// The plan without a node that has failed, if it can go on: no node may hold up a rollback or a commit of the masters.
+    fn without(&self, service: &Service) -> Option<Self> {
+        let (Service::Node(name), Phase::RollingBack | Phase::Committing) = (service, self.phase) else { return None };
+        let mut plan = self.clone();
+        plan.settings.skipped.insert(name.clone());
+        plan.turn.take_if(|turn| turn == service);
+        Some(plan)
+    }
+
+    fn trial(&self, facts: &Facts, services: &[(&Service, Option<&Report>)]) -> Step {
+        let has_left = |(service, report): &&(&Service, Option<&Report>)| {
+            matches!(service, Service::Master(_)) && report.is_some_and(|it| !it.has_switched && !it.can_return)
+        };
+        if let Some((master, _)) = services.iter().find(has_left) {
+            return Step::Store(self.stop(format!("{master} does not run the new binary")));
+        }
+        // A new leader first waits for the reports that replace those from before it led.
+        let is_over = self.commit_at.is_some_and(|at| at <= facts.now) && facts.waited >= REPORT_DELAY;
+        if is_over && facts.problems.is_empty() { Step::Store(self.enter(Phase::Committing)) } else { Step::Wait(0) }
     }
 
     fn upgrade(&self, facts: &Facts, mut services: Vec<(&Service, Option<&Report>)>) -> Step {
@@ -317,7 +352,7 @@ impl Plan {
         // The first of a silent kind is a master, which may be in the middle of a restart.
         match services.iter().find(|(_, report)| report.is_none()) {
             Some((master, _)) if is_master(master) => return self.wait(facts, 1, format!("{master} does not report")),
-            Some(_) if facts.waited < SILENCE_MAX && self.may_have_silent_changes(facts) => return Step::Wait(1),
+            Some(_) if facts.waited < self.patience_with_silent_nodes(facts) => return Step::Wait(1),
             _ => {}
         }
         let unhealthy = masters.iter().find(|master| facts.problems.iter().any(|(other, _)| other == **master));
@@ -327,12 +362,12 @@ impl Plan {
         }
     }
 
-    /// Whether it is worth waiting for silent nodes: not once a master has returned.
-    fn may_have_silent_changes(&self, facts: &Facts) -> bool {
+    /// Once a master has returned, only the nodes that are about to report are worth waiting for.
+    fn patience_with_silent_nodes(&self, facts: &Facts) -> Duration {
         let has_returned = |(service, report): &(&Service, Option<&Report>)| {
             matches!(service, Service::Master(_)) && report.is_some_and(|it| !it.can_return)
         };
-        !self.current(facts).iter().any(has_returned)
+        if self.current(facts).iter().any(has_returned) { REPORT_DELAY } else { SILENCE_MAX }
     }
 
     /// No master restarts while another is unhealthy, unless it is unhealthy itself and is to return.

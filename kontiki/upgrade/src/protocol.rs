@@ -190,6 +190,9 @@ pub struct Order {
     pub timeout_seconds: u32,
     /// The cluster's feature level.
     pub feature_level: u32,
+    /// Earlier upgrades that were rolled back, for a node that was down then.
+    #[serde(default)]
+    pub rolled_back: Vec<i64>,
 }
 
 /// What a service says about itself during an upgrade.

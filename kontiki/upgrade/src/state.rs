@@ -1,13 +1,14 @@
 //! `upgrade/state.json`: which binary a service runs. The installed binary reads it, however old it is, so fields are only added.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use kontiki_host::files::{self, Format};
 use semver::Version;
 use serde::{Deserialize, Serialize};
+use store::command::{FEATURE_LEVEL, FIRST_FEATURE_LEVEL};
 
-use crate::protocol::Digest;
+use crate::protocol::{Digest, Order, Task};
 
 const FILE: &str = "state.json";
 /// After this many short runs in a row, an uncommitted binary is given up.
@@ -25,6 +26,8 @@ pub(crate) struct State {
     format: Format,
     /// The binary that the service manager starts, as last seen.
     pub(crate) installed: Option<Digest>,
+    /// Where that is.
+    installed_path: Option<PathBuf>,
     /// What runs in its place.
     pub(crate) selected: Option<Binary>,
     /// What ran before the upgrade, until that is committed.
@@ -58,6 +61,42 @@ impl State {
             files::write_durably(&dir.join(FILE), &serde_json::to_vec_pretty(&state)?, 0o600)?;
         }
         Ok(state)
+    }
+
+    /// This process runs the installed binary.
+    pub(crate) fn note_installed_path(&mut self) {
+        let own = std::env::current_exe().ok().and_then(|path| path.into_os_string().into_string().ok());
+        self.installed_path = own.map(|path| path.trim_end_matches(" (deleted)").into());
+    }
+
+    /// The new binary is given up. If its package has been installed meanwhile, that must not take over at the next start.
+    pub(crate) fn disregard_installed(&mut self) {
+        if let Some(digest) = self.installed_path.as_deref().and_then(|path| Digest::of_file(path).ok()) {
+            self.installed = Some(digest);
+        }
+    }
+
+    /// Takes note of an order. True if the service is to return, because it has missed a rollback.
+    pub(crate) fn follow(&mut self, order: &Order) -> bool {
+        if self.former.is_some() && order.rolled_back.contains(&self.upgrade) {
+            return true;
+        }
+        // A quorum has confirmed an open order, so a lower number is that of another cluster, or of a restored one.
+        if order.is_open && order.upgrade < self.upgrade {
+            (self.upgrade, self.attempt, self.failure) = (0, 0, None);
+        }
+        if order.upgrade > self.upgrade || (order.upgrade == self.upgrade && order.task == Task::Finish) {
+            self.former = None;
+        }
+        // So that a later crash loop counts as a failure of the attempt that is current then.
+        if order.upgrade == self.upgrade && order.attempt > self.attempt {
+            (self.attempt, self.failure) = (order.attempt, None);
+        }
+        let level = order.feature_level.min(FEATURE_LEVEL);
+        if level > FIRST_FEATURE_LEVEL {
+            self.feature_level = self.feature_level.max(level);
+        }
+        false
     }
 
     /// The service manager has started the installed binary.
@@ -126,6 +165,40 @@ mod tests {
             state.start(&package);
             assert_eq!(state.selected, Some(old), "a rollback outlasts a restart");
         }
+    }
+
+    #[test]
+    fn a_package_that_was_installed_before_the_rollback_does_not_undo_it() {
+        let ((mut state, old, _), file) = (upgraded(), tempfile::NamedTempFile::new().unwrap());
+        let package = Binary { digest: Digest::of_file(file.path()).unwrap(), version: "0.10.0".into() };
+        state.installed_path = Some(file.path().into());
+        state.disregard_installed();
+        state.go_back();
+        state.start(&package);
+        assert_eq!(state.selected, Some(old));
+    }
+
+    fn order(upgrade: i64, is_open: bool, rolled_back: &[i64]) -> Order {
+        let rolled_back = rolled_back.to_vec();
+        let (task, binaries) = (Task::Wait, [].into());
+        let (attempt, is_moving, timeout_seconds, feature_level) = (upgrade, false, 1, 1);
+        Order { upgrade, attempt, task, is_open, is_moving, binaries, timeout_seconds, feature_level, rolled_back }
+    }
+
+    #[test]
+    fn a_later_upgrade_commits_this_one_unless_it_was_rolled_back() {
+        let mut state = State { upgrade: 5, ..upgraded().0 };
+        assert!(state.follow(&order(9, true, &[5])) && state.former.is_some());
+        assert!(!state.follow(&order(9, true, &[4])) && state.former.is_none());
+    }
+
+    #[test]
+    fn only_an_open_order_replaces_one_with_a_higher_number() {
+        let mut state = State { upgrade: 500, ..upgraded().0 };
+        state.follow(&order(9, false, &[]));
+        assert_eq!(state.upgrade, 500);
+        state.follow(&order(9, true, &[]));
+        assert_eq!(state.upgrade, 0);
     }
 
     #[test]

@@ -221,3 +221,48 @@ fn an_upgrade_by_hand_is_committed_by_the_command() {
     assert_eq!(cluster.run_after(Request::Commit), "");
     assert_eq!((cluster.state(), cluster.level_rose), ((Phase::Committed, ""), true));
 }
+
+#[test]
+fn a_trial_does_not_end_while_a_master_runs_its_former_binary() {
+    let mut cluster = Cluster::new();
+    cluster.run_after(Request::Start(settings("a")));
+    let report = cluster.facts.services[0].1.as_mut().unwrap();
+    (report.has_switched, report.can_return) = (false, false);
+    cluster.facts.now += SignedDuration::from_hours(2);
+    cluster.run();
+    assert_eq!(cluster.state(), (Phase::Trial, "master m2 does not run the new binary"));
+    assert_eq!(cluster.run_after(Request::Rollback), "w1 w2 m3 m1");
+}
+
+#[test]
+fn no_node_holds_up_a_rollback() {
+    for failure in [None, Some("its disk is full".to_owned())] {
+        let mut cluster = Cluster::new();
+        cluster.run_after(Request::Start(settings("a")));
+        cluster.ask(Request::Rollback).unwrap();
+        let report = cluster.facts.services[3].1.as_mut().unwrap();
+        (report.attempt, report.failure, cluster.silent) = (cluster.revision, failure, vec!["w1"]);
+        assert_eq!((cluster.run().as_str(), cluster.state()), ("w2 m2 m3 m1", (Phase::RolledBack, "")));
+    }
+}
+
+#[test]
+fn a_rollback_that_needs_no_master_still_waits_for_the_reports_of_nodes() {
+    let mut cluster = Cluster::new();
+    cluster.run_after(Request::Start(settings("a")));
+    cluster.ask(Request::Rollback).unwrap();
+    for (_, report) in &mut cluster.facts.services[..3] {
+        *report = Some(Report { attempt: cluster.revision, ..Report::default() });
+    }
+    cluster.facts.waited = Duration::ZERO;
+    assert_eq!(cluster.plan.unwrap().step(&cluster.facts), Step::Wait(1));
+}
+
+#[test]
+fn later_orders_name_the_upgrades_that_were_rolled_back() {
+    let mut cluster = Cluster::new();
+    for request in [Request::Start(settings("a")), Request::Rollback, Request::Commit, Request::Start(settings("b"))] {
+        cluster.run_after(request);
+    }
+    assert_eq!(cluster.plan.unwrap().order(&Service::Node("w1".into()), 1).rolled_back, [1]);
+}
