@@ -64,6 +64,7 @@ pub(crate) async fn run(args: InstallArgs, say: &mut dyn FnMut(&str)) -> Result<
         plan: &plan,
         manager: &manager,
         started: Vec::new(),
+        upload_hold: None,
     };
     let installed = tokio::select! {
         installed = installation.run(say) => installed,
@@ -137,6 +138,8 @@ struct Installation<'a> {
     former_proxies: Proxies,
     /// The services that it started, each with its former stamp if it was installed before.
     started: Vec<(Service, Option<String>)>,
+    /// A restore that is undone must leave no backup of its own at `--backup-to`.
+    upload_hold: Option<fs::File>,
 }
 
 impl Installation<'_> {
@@ -160,9 +163,12 @@ impl Installation<'_> {
             files::private_folder(&args.dir)?;
             let _lock = files::lock(&args.dir)?;
             match &self.plan.backup {
-                Some(backup) => backup.saved.plant(&args.dir, &args.master, None, say).await?,
-                None => kontiki_master::own_master(args).await?,
-            };
+                Some(backup) => {
+                    backup.saved.plant(&args.dir, &args.master, None, say).await?;
+                    self.upload_hold = Some(kontiki_master::hold_uploads(&args.dir)?);
+                }
+                None => drop(kontiki_master::own_master(args).await?),
+            }
         }
         let master = Master::load(&args.dir)?.context("the master's identity is gone")?;
         let verb = self.start(Service::Server, &args.dir, &[], say).await?;

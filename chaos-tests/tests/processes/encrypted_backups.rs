@@ -177,6 +177,8 @@ fn mistakes_change_nothing(site: &Site, safe: &Path) {
         assert!(!said.success && parts.iter().all(|part| said.err.contains(part)), "{source}: {}", said.all());
         assert!(!dir.join("new").exists(), "{source}");
     }
+    fs::write(&truncated, bytes).expect("a file");
+    assert!(site.restore("safe", "key").err.contains("dated in the future"));
     fs::remove_file(truncated).expect("it was written");
 }
 

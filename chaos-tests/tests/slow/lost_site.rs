@@ -4,7 +4,7 @@ use std::{
     fs,
     io::Write as _,
     os::unix::fs::OpenOptionsExt as _,
-    path::Path,
+    path::{Path, PathBuf},
     process::{Child, Command},
     time::{Duration, Instant},
 };
@@ -62,6 +62,10 @@ impl Drop for S3 {
         drop(self.0.kill());
         drop(self.0.wait());
     }
+}
+
+fn fixture() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../testing/fixtures/format-4")
 }
 
 fn write_private(path: &Path, text: &str) {
@@ -155,18 +159,44 @@ fn build(masters: &[Host], workers: &[Host], url: &str, safe: &str) {
 }
 
 fn mistakes_change_nothing(host: &Host, restore: &str, safe: &str) {
-    let (before, fixture) = (host.state(), Path::new(env!("CARGO_MANIFEST_DIR")).join("../testing/fixtures/format-4"));
-    succeed(Command::new("cp").arg(fixture.join("recovery.key")).arg(format!("{safe}/other")));
+    let before = host.state();
+    succeed(Command::new("cp").arg(fixture().join("recovery.key")).arg(format!("{safe}/other")));
     for (line, fix) in [
         (restore.replace("/key ", "/other "), "encrypted to another key"),
         (restore.replace(&format!("{safe}/s3"), &format!("{safe}/wrong")), "correct the access key"),
         (restore.replace("s3://backups", "s3://missing"), "create the bucket"),
         (restore.replace("/prod", "/test"), "there is no backup"),
         (restore.replace(":8333", ":8334"), "is not reachable"),
+        (format!("{restore} --name w1"), "give another --name"),
         (format!("{restore} --advertise-address 10.0.9.9"), "ip address"),
     ] {
         let said = host.run(&line);
         assert!(!said.success && said.err.contains(fix), "{line}:\n{}", said.all());
         assert_eq!((host.files(), host.state()), (String::new(), before.clone()), "after {line}");
     }
+}
+
+#[test]
+fn a_surviving_worker_becomes_the_master_with_the_operators_own_key() {
+    /// The public half of the fixture's key.
+    const RECIPIENT: &str = "age1u6dp3ja9h9tcs9r8j0754qqcw6pxrzhxd2gk5sdx2crm59utrcssc70utd";
+    close_network();
+    let (m1, w1, safe) = (Host::boot("m1", 0, 1), Host::boot("w1", 0, 11), tempfile::tempdir().expect("a directory"));
+    let (key, safe) = (fixture().join("recovery.key").display().to_string(), safe.path().display());
+    let printed = m1.ok("kontiki install server --init --disable-agent");
+    w1.ok(printed.lines().find(|line| line.contains("install agent --join")).expect("a join line"));
+    m1.ok(
+        "kubectl create deployment web --image=kontiki.io/demo:1; kubectl rollout status deployment/web --timeout=2m",
+    );
+    let containers = m1.ok(CONTAINERS);
+    // The local backup of the first start is new enough, but has the former key and settings.
+    m1.ok(&format!("kontiki install server --backup-to {safe} --backup-recipient {RECIPIENT}"));
+    until(&m1, &format!("kontiki backup verify --recovery-key {key} | grep backup-to"));
+    assert!(m1.run("kontiki backup key").err.contains("encrypts to --backup-recipient"));
+    drop(m1);
+
+    w1.ok(&format!("kontiki install server --restore {safe} --recovery-key {key}"));
+    w1.ok("kubectl run new --image=kontiki.io/demo:1; kubectl wait --for=condition=Ready pod/new --timeout=2m");
+    assert_eq!(w1.ok(CONTAINERS), containers, "no pod was restarted");
+    until(&w1, &format!("kontiki backup verify --recovery-key {key} | grep 'written by w1'"));
 }

@@ -144,6 +144,7 @@ fn forward_back_and_forward_again_under_load() {
 
     let said = packages.upgrade(&cluster, &packages.make("k.deb", BUILD_DEB), &[]);
     assert!(said.success && said.out.contains("the trial ends at"));
+    assert!(cluster.kontiki("status", &[]).contains("Upgrade: The cluster is upgraded."));
     assert_eq!(restarts(&said.out)[2..], [&leader, "w1", "w2"]);
     assert_run(&cluster, &ALL, &newer_version());
     until_proxies_run(&cluster, &newer_version());
@@ -157,6 +158,7 @@ fn forward_back_and_forward_again_under_load() {
     assert!(packages.upgrade(&cluster, &tarball, &["--trial", "2s"]).success);
     until_status(&cluster, "The upgrade is committed");
     assert_fails(&cluster.kontiki_said("upgrade", &["--rollback"]), "is committed");
+    assert!(!cluster.kontiki("status", &[]).contains("Upgrade:"));
     eventually_blocking(TIMEOUT, || {
         let kept = ALL.map(|host| binaries(&cluster, host));
         (kept == [1; 5]).then_some(()).ok_or(format!("{kept:?} binaries are kept"))
@@ -267,9 +269,13 @@ fn only_administrators_upgrade_a_node_may_refuse_and_an_installed_package_takes_
     }
     let put = format!("replace --raw /kontiki-binaries/v1/{} -f ann", "0".repeat(64));
     assert_fails(&m1.run(&format!("kubectl --kubeconfig ann {put}")), "only administrators");
+    assert_fails(
+        &m1.run("kubectl --kubeconfig ann create --raw /kontiki/v1/store/backup -f ann"),
+        "only administrators",
+    );
     assert_fails(&m1.run("kubectl --kubeconfig ann create --raw /kontiki/v1/upgrade/order -f ann"), "only a node");
 
-    let output = m1.ok(&format!("kontiki upgrade {newer}; ls kontiki-before-upgrade-*"));
+    let output = m1.ok(&format!("kontiki upgrade {newer}; kontiki backup verify $PWD/kontiki-before-upgrade-*"));
     assert!(output.contains("node w1: left out by its --disable-upgrade"), "{output}");
     let [new, old] = [newer_version(), VERSION.to_owned()].map(|version| format!("kontiki {version}\n"));
     assert_eq!([runs(&m1, "server"), runs(&m1, "agent"), runs(&w1, "agent")], [&*new, &new, &old]);

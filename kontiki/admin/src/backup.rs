@@ -120,7 +120,10 @@ async fn key(args: &AdminArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let own = own_master(args)?;
     let key = RecoveryKey::derive(&master_key::read(&own.dir)?)?;
     let record = timeout(WRITE_TIMEOUT, async { report(&args.connect().await?).await }).await;
-    let has_recipients = record.is_ok_and(|record| record.is_ok_and(|it| it.is_some_and(|it| it.has_recipients)));
+    let has_recipients = match record {
+        Ok(Ok(Some(record))) => record.has_recipients,
+        _ => master_dir::setting("backup-recipient").is_some(),
+    };
     ensure!(
         !has_recipients,
         "this master encrypts to --backup-recipient, so the private key of that is the recovery key. For backups from before \

@@ -5,6 +5,7 @@ use std::{
     fs::{self, File},
     os::fd::AsRawFd as _,
     path::Path,
+    time::Duration,
 };
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
@@ -22,7 +23,7 @@ use kontiki_host::{
 use kontiki_master::MasterArgs;
 use kontiki_pki::{
     identity::{Master, Settings},
-    keys, master_key, random,
+    keys, master_key, random, records,
 };
 use store::{
     View,
@@ -31,6 +32,8 @@ use store::{
 
 /// The directory for the files that a backup's flags name.
 pub const FILES_DIR: &str = "restored";
+/// A backup that is dated further ahead may be older than others.
+const CLOCK_SKEW_MAX: Duration = Duration::from_secs(300);
 /// Where a cluster says which authority its pods are to trust. Only administrators write in that namespace.
 const ROOT_CA_KEY: &[u8] = b"/registry/configmaps/kube-system/kube-root-ca.crt";
 
@@ -147,6 +150,12 @@ impl Saved {
         &self.keys.shared.authorities.cluster.cert
     }
 
+    /// Whether a node without a master had this name. A restored master takes over the Node of its own name.
+    pub fn has_worker(&self, name: &str) -> bool {
+        self.view.get(format!("{}{name}", records::NODE_OBJECTS).as_bytes()).is_some()
+            && self.contents.members.iter().all(|member| member.name != name)
+    }
+
     /// Makes the directory of the only master of a new cluster. `skip` is as `--skip-revisions`.
     pub async fn plant(
         &self,
@@ -176,6 +185,13 @@ impl Saved {
             "Restored {} keys at revision {} as {}; the new cluster is {:016x}, and masters of {:016x} are refused.",
             planted.keys, contents.revision, planted.revision, planted.owner.cluster_id, contents.owner.cluster_id
         ));
+        if self.has_worker(&master.name) {
+            say(&format!(
+                "warning: {} is the name of a worker. Unless this machine is that worker, its agent would take over the Node and \
+                 its pods.",
+                master.name
+            ));
+        }
         Ok(master)
     }
 }
@@ -195,6 +211,8 @@ pub(crate) fn heir(master: &Master) -> Heir {
 pub struct Backup {
     /// Its state and keys.
     pub saved: Saved,
+    /// Whether it was opened with the key that `kontiki backup key` prints.
+    pub has_cluster_key: bool,
     manifest: Manifest,
     file: Location,
     bytes: u64,
@@ -217,7 +235,13 @@ impl Backup {
         let rivals = rivals(newest, older, predecessors.unwrap_or_default());
         let listed =
             |entries: &[&Entry]| entries.iter().map(|entry| format!("\n  {}", url_of(entry))).collect::<String>();
+        let is_ahead = |entry: &Entry| entry.name.time > api::clock::now() + CLOCK_SKEW_MAX;
+        let last_in_the_past = older.iter().rev().find(|entry| !is_ahead(entry)).filter(|_| is_ahead(newest));
         match opened {
+            Ok(_) if let Some(other) = last_in_the_past => bail!(
+                "the last backup is dated in the future, so a clock is or was wrong: name the one to use, for example{}",
+                listed(&[newest, other])
+            ),
             Ok(backup) if rivals.is_empty() => Ok(backup),
             Ok(_) => bail!(
                 "{location} holds the backups of several clusters: name the one to use. The newest of each are:{}",
@@ -241,7 +265,8 @@ impl Backup {
             let state = restore::inspect(Path::new(&format!("/proc/self/fd/{}", snapshot.as_raw_fd())));
             let state = state.with_context(|| format!("the state in {file} is unusable; use an older backup"))?;
             let saved = Saved::new(Keys { settings: manifest.settings.clone(), shared: keys, master_key }, state)?;
-            Ok(Self { saved, manifest, file, bytes: encrypted.metadata()?.len() })
+            let has_cluster_key = key.text().contains(&RecoveryKey::derive(&master_key)?.text());
+            Ok(Self { saved, has_cluster_key, manifest, file, bytes: encrypted.metadata()?.len() })
         };
         tokio::task::spawn_blocking(open).await?
     }

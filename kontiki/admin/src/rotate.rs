@@ -69,7 +69,11 @@ pub async fn run(args: RotateArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     match args.command {
         RotateCommand::SecretsKey => secrets_key::rotate(&admin, say).await,
         RotateCommand::ServiceAccountKey(retire) => service_account_key::rotate(&mut admin, retire, say).await,
-        RotateCommand::Ca(retire) => ca::rotate(&mut admin, retire, say).await,
+        RotateCommand::Ca(retire) => {
+            ca::rotate(&mut admin, retire, say).await?;
+            say("Earlier backups would restore the former CAs: make a new one with `kontiki backup save`.");
+            Ok(())
+        }
     }
 }
 

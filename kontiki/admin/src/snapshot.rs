@@ -143,7 +143,7 @@ async fn download(source: &Source<'_>, file: &Path) -> Result<(Contents, bool)> 
     }
 }
 
-fn folder_of(file: &Path) -> &Path {
+pub(crate) fn folder_of(file: &Path) -> &Path {
     match file.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
         _ => Path::new("."),

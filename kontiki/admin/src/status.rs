@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     connection::{Connection, TargetArgs, is_denied, kontiki_version},
     output::Output,
+    upgrade,
 };
 
 mod restart;
@@ -27,6 +28,8 @@ mod restart;
 use restart::Restart;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// Asking for the state of an upgrade needs a quorum, and the rest of the output does not.
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(2);
 const WAIT_PAUSE: Duration = Duration::from_millis(250);
 
 /// Flags of `kontiki status`.
@@ -50,6 +53,8 @@ struct Status {
     restart: Restart,
     api_vip: Option<IpAddr>,
     backup: Option<BackupReport>,
+    /// The state of an upgrade that is not over.
+    upgrade: Option<String>,
     warnings: Vec<String>,
     #[serde(flatten)]
     workload: Workload,
@@ -100,6 +105,7 @@ pub async fn show(args: &StatusArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         restart: Restart::of(&report, VERSION),
         api_vip: report.api_vip,
         backup: report.backup.clone(),
+        upgrade: open_upgrade(&connection, &report).await,
         warnings: report.warnings.clone(),
         workload: Workload::default(),
         error: None,
@@ -121,6 +127,11 @@ pub async fn show(args: &StatusArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         Output::Table => node_table(&status.workload).iter().for_each(|table| say(table)),
     }
     outcome
+}
+
+async fn open_upgrade(connection: &Connection, report: &StoreReport) -> Option<String> {
+    report.members.iter().find(|member| member.role == Role::Leader)?;
+    timeout(UPGRADE_TIMEOUT, upgrade::notice(connection.api().ok()?)).await.ok()?
 }
 
 /// The first report in which every member is healthy, or the last one within the time.
@@ -224,6 +235,7 @@ fn master_table(status: &Status) -> String {
         rows.push(row);
     }
     let mut lines = vec![format!("Restart: {}", status.restart.message)];
+    lines.extend(status.upgrade.iter().map(|state| format!("Upgrade: {state}")));
     lines.extend(status.api_vip.map(|address| format!("Virtual address: {address}")));
     if let Some(backup) = &status.backup {
         lines.push(format!("Last good backup: {}", backup.summary));

@@ -18,10 +18,7 @@ use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
 use self::{masters::Masters, package::Binary};
-use crate::{
-    connection::{Connection, TargetArgs},
-    snapshot::{self, SaveArgs, SnapshotArgs, SnapshotCommand},
-};
+use crate::connection::{Connection, TargetArgs};
 
 mod masters;
 mod package;
@@ -67,7 +64,7 @@ struct StartArgs {
     /// Leave this node's agent as it is; repeatable
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     skip: Vec<String>,
-    /// Where to save the backup [default: kontiki-before-upgrade-TIME.snapshot]
+    /// Where to save the backup [default: kontiki-before-upgrade-TIME.tar.age]
     #[arg(long, value_name = "FILE")]
     backup: Option<PathBuf>,
 }
@@ -99,6 +96,13 @@ pub async fn run(args: &UpgradeArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     }
     drop(binaries);
     progress::follow(&masters, say).await
+}
+
+/// What `kontiki status` says about an upgrade that is not over. Masters that do not know the route have none.
+pub(crate) async fn notice(access: ApiAccess) -> Option<String> {
+    let status = Masters::of(access).await.ok()?.status().await.ok()?;
+    let plan = status.plan.as_ref().filter(|plan| plan.phase.is_open())?;
+    Some(progress::summary(plan, status.feature_level).replace('\n', ". "))
 }
 
 fn unpack_all(packages: &[PathBuf], checksums: &[Digest], say: &mut dyn FnMut(&str)) -> Result<Vec<Binary>> {
@@ -133,7 +137,7 @@ async fn start(
     if open.is_some_and(|plan| plan.settings.binaries == settings.binaries) && args.start.backup.is_none() {
         say("Resuming the upgrade; the backup was saved at its start.");
     } else {
-        save_backup(args.start.backup.as_deref(), &args.target, say).await?;
+        save_backup(args.start.backup.as_deref(), masters, say).await?;
     }
     say("Sending the binary to the cluster.");
     masters.start(binaries, settings).await?;
@@ -141,13 +145,12 @@ async fn start(
     Ok(())
 }
 
-async fn save_backup(file: Option<&Path>, target: &TargetArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
-    let name = || format!("kontiki-before-upgrade-{}.snapshot", api::clock::now().strftime("%Y%m%d-%H%M%S")).into();
+async fn save_backup(file: Option<&Path>, masters: &Masters, say: &mut dyn FnMut(&str)) -> Result<()> {
+    let name = || format!("kontiki-before-upgrade-{}.tar.age", api::clock::now().strftime("%Y%m%d-%H%M%S")).into();
     let file = file.map_or_else(name, Path::to_owned);
-    let command = SnapshotCommand::Save(SaveArgs { file: file.clone(), target: target.clone() });
-    let saved = snapshot::run(SnapshotArgs { command }, &mut |_| ()).await;
+    let saved = masters.save_backup(&file).await;
     saved.context("cannot save the backup (--backup names its file), so nothing was changed")?;
-    say(&format!("Saved a backup to {}.", file.display()));
+    say(&format!("Saved a backup to {}; the recovery key opens it.", file.display()));
     Ok(())
 }
 

@@ -1,21 +1,21 @@
 //! Routes on the API's port for commands that have only a kubeconfig. The master asks the etcd ports on the caller's behalf.
 
-use std::{path::PathBuf, sync::Arc};
+use std::{path::PathBuf, pin::pin, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result};
 use api::status::Status;
 use apiserver::Permission;
 use axum::{
-    Json, Router,
-    body::Body,
+    BoxError, Json, Router,
+    body::{Body, Bytes},
     extract::{Request, State},
     http::{StatusCode, header},
     response::{IntoResponse as _, Response},
-    routing::get,
+    routing::{get, post},
 };
-use futures_util::TryStreamExt as _;
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use kontiki_access::{
-    routes::{OWN_QUERY, SNAPSHOT_PATH, STATUS_PATH},
+    routes::{BACKUP_PATH, OWN_QUERY, SNAPSHOT_PATH, STATUS_PATH},
     store_report::{self, MemberReport, MemberState, Role, StoreReport},
     target::Target,
 };
@@ -25,27 +25,34 @@ use kontiki_pki::{
 };
 use proto::etcdserverpb::SnapshotRequest;
 use store::{SNAPSHOT_UP_TO_DATE, Store};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio_util::io::ReaderStream;
+
+use crate::backups::Local;
 
 /// These routes are outside flow control, so they have their own limits.
 const REPORTS_MAX: usize = 16;
 const SNAPSHOTS_MAX: usize = 2;
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+const PIECE_BYTES: usize = 256 << 10;
 
 struct Routes {
     dir: PathBuf,
     master: Master,
     service: Arc<JoinService>,
+    backups: Arc<Local>,
     reports: Semaphore,
     snapshots: Arc<Semaphore>,
 }
 
-pub(crate) fn routes(dir: PathBuf, master: Master, service: Arc<JoinService>) -> Router {
+pub(crate) fn routes(dir: PathBuf, master: Master, service: Arc<JoinService>, backups: Arc<Local>) -> Router {
     let (reports, snapshots) = (Semaphore::new(REPORTS_MAX), Arc::new(Semaphore::new(SNAPSHOTS_MAX)));
     Router::new()
         .route(client::masters::DISCOVERY_PATH, get(masters))
         .route(STATUS_PATH, get(status))
         .route(SNAPSHOT_PATH, get(snapshot))
-        .with_state(Arc::new(Routes { dir, master, service, reports, snapshots }))
+        .route(BACKUP_PATH, post(backup))
+        .with_state(Arc::new(Routes { dir, master, service, backups, reports, snapshots }))
 }
 
 async fn masters(State(routes): State<Arc<Routes>>, request: Request) -> Response {
@@ -74,6 +81,14 @@ async fn snapshot(State(routes): State<Arc<Routes>>, request: Request) -> Respon
     }
 }
 
+async fn backup(State(routes): State<Arc<Routes>>, request: Request) -> Response {
+    let (mut parts, _) = request.into_parts();
+    match routes.service.api.authorize(&mut parts, Permission::Administrator) {
+        Ok(()) => respond(routes.backup().await),
+        Err(status) => failure(&status),
+    }
+}
+
 pub(crate) fn respond(result: Result<Response>) -> Response {
     result.unwrap_or_else(|error| failure(&Status::unavailable(format!("{error:#}"))))
 }
@@ -81,6 +96,27 @@ pub(crate) fn respond(result: Result<Response>) -> Response {
 pub(crate) fn failure(status: &Status) -> Response {
     let code = StatusCode::from_u16(status.http_code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     (code, [(header::CONTENT_TYPE, "application/json")], status.to_json()).into_response()
+}
+
+/// A body that takes up a turn until it is sent, or until its receiver has read nothing for a while.
+pub(crate) fn body_holding<E: Into<BoxError> + Send>(
+    turn: OwnedSemaphorePermit,
+    pieces: impl Stream<Item = Result<Bytes, E>> + Send + 'static,
+) -> Body {
+    let (sender, mut receiver) = mpsc::channel(1);
+    let sending = tokio::spawn(async move {
+        let (_held, mut pieces) = (turn, pin!(pieces));
+        while let Some(piece) = pieces.next().await {
+            sender
+                .send_timeout(piece.map_err(Into::into), STALL_TIMEOUT)
+                .await
+                .map_err(|_| "the receiver has stalled")?;
+        }
+        Ok::<(), BoxError>(())
+    });
+    // An error, so that the receiver does not take a part for the whole.
+    let end = stream::once(sending).filter_map(async |sent| sent.map_err(BoxError::from).flatten().err().map(Err));
+    Body::from_stream(stream::poll_fn(move |context| receiver.poll_recv(context)).chain(end))
 }
 
 impl Routes {
@@ -96,22 +132,32 @@ impl Routes {
         Ok(Json(report).into_response())
     }
 
-    async fn snapshot(&self) -> Result<Response> {
+    fn turn_to_send(&self) -> Result<OwnedSemaphorePermit> {
         let turn = self.snapshots.clone().try_acquire_owned().ok();
-        let turn =
-            turn.with_context(|| format!("{SNAPSHOTS_MAX} snapshots are being sent already: try again later"))?;
+        turn.with_context(|| format!("{SNAPSHOTS_MAX} snapshots are being sent already: try again later"))
+    }
+
+    async fn backup(&self) -> Result<Response> {
+        let (turn, backups) = (self.turn_to_send()?, self.backups.clone());
+        self.service.store.read_index().await?;
+        let (file, turn) = tokio::task::spawn_blocking(move || backups.export().map(|file| (file, turn))).await??;
+        let length = file.metadata()?.len().to_string();
+        let pieces = ReaderStream::with_capacity(tokio::fs::File::from_std(file), PIECE_BYTES);
+        let headers = [(header::CONTENT_TYPE, "application/octet-stream".to_owned()), (header::CONTENT_LENGTH, length)];
+        Ok((headers, body_holding(turn, pieces)).into_response())
+    }
+
+    async fn snapshot(&self) -> Result<Response> {
+        let turn = self.turn_to_send()?;
         let access = Target::of_master(&self.dir, &self.master)?.access;
         let response =
             access.snapshots(&self.master.url(self.master.ports.client))?.snapshot(SnapshotRequest {}).await?;
         let up_to_date = response.metadata().get(SNAPSHOT_UP_TO_DATE).is_some_and(|value| value == "true");
         tracing::info!(up_to_date, "sending a snapshot to an administrator");
-        let pieces = response.into_inner().map_ok(move |piece| {
-            let _held = &turn;
-            piece.blob
-        });
+        let pieces = response.into_inner().map_ok(|piece| piece.blob);
         let headers =
             [("content-type", "application/octet-stream".to_owned()), (SNAPSHOT_UP_TO_DATE, up_to_date.to_string())];
-        Ok((headers, Body::from_stream(pieces)).into_response())
+        Ok((headers, body_holding(turn, pieces)).into_response())
     }
 }
 
@@ -147,4 +193,19 @@ fn own_report(store: &Store) -> StoreReport {
         }
     };
     StoreReport { members: store.members().into_iter().map(describe).collect(), ..StoreReport::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_receiver_that_reads_nothing_loses_its_turn_and_gets_an_error() {
+        let turns = Arc::new(Semaphore::new(1));
+        let pieces = || stream::iter(["a", "b", "c"]).map(|piece| Ok::<_, BoxError>(Bytes::from(piece)));
+        let stalled = body_holding(turns.clone().acquire_owned().await.unwrap(), pieces());
+        let next = body_holding(turns.acquire_owned().await.unwrap(), pieces());
+        assert_eq!(axum::body::to_bytes(next, 9).await.unwrap(), "abc");
+        assert!(axum::body::to_bytes(stalled, 9).await.is_err());
+    }
 }

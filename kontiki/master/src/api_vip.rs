@@ -23,7 +23,7 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 const PUBLISH_RETRY: Duration = Duration::from_millis(200);
 
 /// Fails unless a master that others reach at `advertised` can hold the address. Changes nothing.
-pub(crate) fn check(address: IpAddr, advertised: Option<IpAddr>) -> Result<()> {
+pub fn check(address: IpAddr, advertised: Option<IpAddr>) -> Result<()> {
     ensure!(
         advertised.is_none_or(|own| own.is_ipv4() == address.is_ipv4()),
         "--api-vip {address} must be of the same IP family as --advertise-address"

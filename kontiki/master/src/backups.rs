@@ -6,7 +6,13 @@
 //!
 //! No failure here stops the master. It is logged, published in the master's row and in its metrics, and retried.
 
-use std::{fs::File, os::unix::fs::MetadataExt as _, path::Path, sync::Arc, time::Duration};
+use std::{
+    fs::{File, TryLockError},
+    os::unix::fs::MetadataExt as _,
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
 
 use anyhow::{Context as _, Result};
 use apiserver::ApiServer;
@@ -17,6 +23,7 @@ use kontiki_backup::{
     name::Entry,
     retention::newest_first,
 };
+use kontiki_host::files;
 use kontiki_pki::records;
 use store::{Proposal, Store};
 use tokio::time::{Instant, sleep};
@@ -38,8 +45,20 @@ const RETRY: (Duration, Duration) = (Duration::from_secs(15), Duration::from_sec
 const FOLLOWER_DELAY_MAX: Duration = Duration::from_secs(300);
 const SAME_DISK: &str = "is on the same file system as the master's data";
 
+/// Keeps the master of this directory from uploading, until the result is dropped or this process ends.
+pub fn hold_uploads(master_dir: &Path) -> Result<File> {
+    let dir = master_dir.join(BACKUPS_DIR);
+    files::private_folder(&dir)?;
+    let hold = File::open(&dir).and_then(|file| file.lock().map(|()| file));
+    hold.with_context(|| format!("cannot lock {}", dir.display()))
+}
+
+fn are_uploads_held(dir: &Path) -> bool {
+    File::open(dir).is_ok_and(|dir| matches!(dir.try_lock_shared(), Err(TryLockError::WouldBlock)))
+}
+
 /// Runs until told to end.
-pub(crate) async fn run(local: Local, api: ApiServer, stop: CancellationToken) -> Result<()> {
+pub(crate) async fn run(local: Arc<Local>, api: ApiServer, stop: CancellationToken) -> Result<()> {
     let (mut schedule, metrics) = (Schedule::new(local), Metrics::register(&api));
     let work = async {
         loop {
@@ -56,11 +75,17 @@ struct Timer {
     /// `None` without a schedule.
     due: Option<Instant>,
     pause: Duration,
+    /// A backup is to be made, however new the last one is.
+    is_owed: bool,
 }
 
 impl Timer {
     fn now() -> Self {
-        Self { due: Some(Instant::now()), pause: RETRY.0 }
+        Self { due: Some(Instant::now()), pause: RETRY.0, is_owed: false }
+    }
+
+    fn owe(&mut self) {
+        (self.due, self.is_owed) = (Some(Instant::now()), true);
     }
 
     fn is_due(&self) -> bool {
@@ -71,7 +96,7 @@ impl Timer {
     fn note(&mut self, outcome: Result<Option<Duration>>, every: Option<Duration>, place: &mut Place) {
         let wait = match outcome {
             Ok(wait) => {
-                (place.error, self.pause) = (None, RETRY.0);
+                (place.error, self.pause, self.is_owed) = (None, RETRY.0, false);
                 wait
             }
             Err(error) => {
@@ -101,10 +126,12 @@ struct Schedule {
     answered: i64,
     /// When to try again to write the record, if that has failed.
     publish_due: Option<Instant>,
+    /// Whether this process has made a backup. An earlier one may have other settings, and other recipients.
+    has_saved: bool,
 }
 
 impl Schedule {
-    fn new(local: Local) -> Self {
+    fn new(local: Arc<Local>) -> Self {
         let place = |location: &Location| Place { location: location.to_string(), ..Place::default() };
         let record = Record {
             every_seconds: local.args.every().map(|every| every.as_secs()),
@@ -113,28 +140,37 @@ impl Schedule {
             remote: local.args.destination().map(place),
             ..Record::default()
         };
-        let (local_timer, remote_timer) = (Timer::now(), Timer::now());
-        Self { local: Arc::new(local), record, local_timer, remote_timer, answered: 0, publish_due: None }
+        let (mut local_timer, mut remote_timer) = (Timer::now(), Timer::now());
+        let is_rekeyed = stored_record(&local).is_some_and(|it| it.has_recipients != record.has_recipients);
+        if is_rekeyed && record.every_seconds.is_some() {
+            local_timer.owe();
+            remote_timer.owe();
+        }
+        Self { local, record, local_timer, remote_timer, answered: 0, publish_due: None, has_saved: false }
     }
 
     async fn turn(&mut self, metrics: &Metrics) {
         let (store, every) = (self.local.store.clone(), self.local.args.every());
         let request = store.view().get(row(REQUESTS, self.local.master.member_id).as_bytes());
         let request = request.map(|row| row.mod_revision).filter(|revision| *revision != self.answered);
-        let saves = request.is_some() || self.local_timer.is_due();
-        let sends = self.record.remote.is_some() && (request.is_some() || self.remote_timer.is_due());
+        if request.is_some() {
+            self.local_timer.owe();
+            self.remote_timer.owe();
+        }
+        let saves = self.local_timer.is_due();
+        let sends = self.record.remote.is_some() && self.remote_timer.is_due() && !are_uploads_held(&self.local.dir());
         let publishes = self.publish_due.is_some_and(|due| due <= Instant::now());
         // A master that is cut off would give an old state a new date.
         if !(saves || sends || publishes) || store.read_index().await.is_err() {
             return;
         }
         if saves {
-            let outcome = self.save(request.is_some()).await;
+            let outcome = self.save(self.local_timer.is_owed).await;
             self.local_timer.note(outcome, every, &mut self.record.local);
         }
         if sends && let Some(mut place) = self.record.remote.take() {
             place.last_good = place.last_good.take().or_else(|| self.reported_before(&place.location));
-            let outcome = self.send(&mut place, request.is_some()).await;
+            let outcome = self.send(&mut place, self.remote_timer.is_owed).await;
             self.remote_timer.note(outcome, every, &mut place);
             self.record.remote = Some(place);
         }
@@ -147,8 +183,7 @@ impl Schedule {
 
     /// What this master knew of a location before it was restarted, for the case that it cannot look now.
     fn reported_before(&self, location: &str) -> Option<Saved> {
-        let own = self.local.store.view().get(row(MASTERS, self.local.master.member_id).as_bytes())?;
-        serde_json::from_slice::<Record>(&own.value).ok()?.remote.filter(|it| it.location == location)?.last_good
+        stored_record(&self.local)?.remote.filter(|it| it.location == location)?.last_good
     }
 
     /// The newest local backup, which is made now unless one is newer than `age_max`.
@@ -164,18 +199,18 @@ impl Schedule {
             let entry = tokio::task::spawn_blocking(move || local.save()).await??;
             tracing::info!(file = %entry.name, bytes = entry.bytes, "saved a backup");
             self.record.local.last_good = Some(saved(&self.local.location(), &entry));
-            newest = Some(entry);
+            (newest, self.has_saved) = (Some(entry), true);
         }
         Ok(newest)
     }
 
-    async fn save(&mut self, is_requested: bool) -> Result<Option<Duration>> {
+    async fn save(&mut self, is_owed: bool) -> Result<Option<Duration>> {
         let every = self.local.args.every();
-        let newest = self.local_backup(if is_requested { Some(Duration::ZERO) } else { every }).await?;
+        let newest = self.local_backup(if is_owed { Some(Duration::ZERO) } else { every }).await?;
         Ok(every.map(|every| fresh_for(newest.map(|entry| entry.name.time), every, api::clock::now())))
     }
 
-    async fn send(&mut self, place: &mut Place, is_requested: bool) -> Result<Option<Duration>> {
+    async fn send(&mut self, place: &mut Place, is_owed: bool) -> Result<Option<Duration>> {
         let local = self.local.clone();
         let Some(location) = local.args.destination() else { return Ok(None) };
         let storage = location.open(&local.args.bucket.access())?;
@@ -190,14 +225,18 @@ impl Schedule {
             let made = place.last_good.as_ref().and_then(|saved| Timestamp::from_second(saved.time).ok());
             period.map(|period| fresh_for(made, period, api::clock::now()))
         };
-        if is_requested || fresh(place) == Some(Duration::ZERO) {
+        if is_owed || fresh(place) == Some(Duration::ZERO) {
             // A request has just been given a local backup, unless that failed. Retries share one.
-            let age_max = match is_requested {
+            let age_max = match is_owed {
                 true => self.record.local.error.as_ref().map(|_| Duration::ZERO),
+                false if !self.has_saved => Some(Duration::ZERO),
                 false => local.args.every().map(|every| every / 2),
             };
             let entry = self.local_backup(age_max).await?.context("the local backup is gone; try again")?;
-            storage.put(&entry.name, File::open(local.dir().join(entry.name.to_string()))?).await?;
+            let file = File::open(local.dir().join(entry.name.to_string()))?;
+            // So that a lower --backup-keep makes room in a full location. A failure shows after the upload.
+            drop(self.prune(&storage, entries.clone()).await);
+            storage.put(&entry.name, file).await?;
             tracing::info!(file = %entry.name, %location, "sent a backup");
             place.last_good = Some(saved(location, &entry));
             entries.retain(|other| other.name != entry.name);
@@ -252,6 +291,10 @@ impl Schedule {
     }
 }
 
+fn stored_record(local: &Local) -> Option<Record> {
+    serde_json::from_slice(&local.store.view().get(row(MASTERS, local.master.member_id).as_bytes())?.value).ok()
+}
+
 async fn device(path: &Path) -> Option<u64> {
     tokio::fs::metadata(path).await.ok().map(|metadata| metadata.dev())
 }
@@ -281,14 +324,27 @@ mod tests {
     }
 
     #[test]
+    fn uploads_are_held_only_while_the_hold_lives() {
+        let dir = tempfile::tempdir().unwrap();
+        let (hold, backups) = (hold_uploads(dir.path()).unwrap(), dir.path().join(BACKUPS_DIR));
+        assert!(are_uploads_held(&backups));
+        // A child process that another test is starting may have the descriptor for a moment.
+        hold.unlock().unwrap();
+        assert!(!are_uploads_held(&backups));
+    }
+
+    #[test]
     fn a_failure_is_kept_and_retried_until_an_attempt_succeeds() {
         let (mut timer, mut place) = (Timer::now(), Place::default());
+        timer.owe();
         for _ in 0..10 {
             timer.note(Err(anyhow::anyhow!("it is gone")), Some(HOUR), &mut place);
         }
         assert_eq!((place.error.as_deref(), timer.pause), (Some("it is gone"), RETRY.1));
         assert!(timer.due.is_some_and(|due| due <= Instant::now() + RETRY.1));
+        assert!(timer.is_owed, "the retry must make a backup, even if the last is still new enough");
         timer.note(Ok(None), None, &mut place);
+        assert!(!timer.is_owed);
         assert_eq!((place.error, timer.due, timer.pause), (None, None, RETRY.0));
     }
 }

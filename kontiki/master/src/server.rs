@@ -173,7 +173,8 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, r
         master_key,
     });
     let upgrades = Arc::new(Upgrades { dir: dir.clone(), master: master.clone(), service: join_service.clone() });
-    let routes = admin_routes::routes(dir.clone(), master.clone(), join_service.clone());
+    let backups = Arc::new(backups::Local::new(&store, master, master_key, args));
+    let routes = admin_routes::routes(dir.clone(), master.clone(), join_service.clone(), backups.clone());
     let routes = routes.merge(upgrade::routes::routes(upgrades.clone()));
     let router = api.router().merge(api.audited(routes.merge(join::service::routes(join_service.clone()))));
     let mut tasks = JoinSet::new();
@@ -195,7 +196,7 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, r
     tasks.spawn(systemd::report_master(api.clone(), stop.clone(), parts.clone()));
     tasks.spawn(upgrades.run(restart.clone(), args.disable_upgrade, parts.clone()));
     tasks.spawn(api_vip::run(store.clone(), args.api_vip, master.address, parts.clone()));
-    tasks.spawn(backups::run(backups::Local::new(&store, master, master_key, args), api.clone(), parts.clone()));
+    tasks.spawn(backups::run(backups, api.clone(), parts.clone()));
     if let Some(schedule) = schedule {
         tasks.spawn(snapshot_schedule::run(store.clone(), schedule, parts.clone()));
     }

@@ -31,13 +31,19 @@ pub(super) async fn check(plan: &Plan, say: &mut dyn FnMut(&str)) -> Result<()> 
 
 /// What to do next, for the last lines of `install`.
 pub(super) async fn advice(plan: &Plan, args: &ServerArgs) -> Option<String> {
-    if plan.backup.is_some() {
-        kontiki_admin::backup::note_key_exported(&args.dir).await;
-        return Some(
-            "\nThe old workers return by themselves; `sudo kontiki status` shows them. Remove each lost machine's Node with \
-             `sudo kubectl delete node NAME`."
-                .to_owned(),
-        );
+    if let Some(backup) = &plan.backup {
+        let mut advice =
+            "\nThe old workers return by themselves; `sudo kontiki status` shows them. Remove each lost machine's \
+                          Node with `sudo kubectl delete node NAME`."
+                .to_owned();
+        if backup.has_cluster_key {
+            kontiki_admin::backup::note_key_exported(&args.dir).await;
+        } else if plan.config.get("backup-recipient").is_none() {
+            advice.push_str(
+                "\nYour key will not open new backups. Keep theirs:\n  sudo kontiki backup key > recovery.key",
+            );
+        }
+        return Some(advice);
     }
     let is_default = plan.config.get("backup-recipient").is_none() && plan.config.get("backup-every") != Some("off");
     let place = match args.backup.destination() {

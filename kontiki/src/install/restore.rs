@@ -7,9 +7,10 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use kontiki_admin::restore::{Backup, FILES_DIR};
+use kontiki_agent::AgentArgs;
 use kontiki_backup::key::RecoveryKey;
 use kontiki_config::Config;
-use kontiki_host::text::printable;
+use kontiki_host::{machine, text::printable};
 
 use super::{CONFIG_DIR, Plan, args::InstallArgs, shared_flags};
 
@@ -36,6 +37,10 @@ impl Drop for Files {
             drop(fs::remove_dir(CONFIG_DIR));
         }
     }
+}
+
+fn is_node(agent: &AgentArgs) -> bool {
+    agent.dir.join("node.json").exists()
 }
 
 /// The plan, with the backup that it is to restore. A flag or the present configuration file wins over the backup's settings.
@@ -66,16 +71,29 @@ pub(super) async fn plan(mut args: InstallArgs, say: &mut dyn FnMut(&str)) -> Re
             "this machine is a node of another cluster than the backup's: `kontiki uninstall --purge` deletes its data"
         );
     }
+    let (name, is_node) = (machine::name(server.master.name.as_deref())?, given.agent.as_ref().is_some_and(is_node));
+    ensure!(
+        is_node || given.agent.is_none() || !backup.saved.has_worker(&name),
+        "{name} is a worker in the backup, and this machine would take over its Node and its pods: give another --name"
+    );
     say(&format!("Restoring {}", backup.origin()));
     files.is_new = !files_dir().exists();
     let is_wanted = |key: &str| {
         if !shared_flags::is_saved(key) {
             say(&format!("warning: this version does not restore the setting {}", printable(key)));
         }
-        shared_flags::is_saved(key) && !given.config.0.contains_key(key)
+        shared_flags::is_saved(key)
+            && !given.config.0.contains_key(key)
+            && !(is_node && key == kontiki_config::DISABLE_AGENT)
     };
-    let settings =
+    let mut settings =
         if source.ignores_settings { Config::default() } else { backup.settings(&files_dir(), is_wanted)? };
+    if let Some(address) = settings.get("api-vip").and_then(|address| address.parse().ok())
+        && let Err(error) = kontiki_master::check_api_vip(address, server.master.advertise_address)
+    {
+        say(&format!("warning: leaving out the saved {error:#}"));
+        settings.0.remove("api-vip");
+    }
     if !settings.0.is_empty() {
         say(&format!("Settings from the backup: {}", settings.0.keys().cloned().collect::<Vec<_>>().join(", ")));
     }

@@ -1,46 +1,57 @@
 //! The requests of `kontiki upgrade`. They go to whichever master responds, since the masters restart meanwhile.
 
-use std::{cell::Cell, net::SocketAddr, time::Duration};
+use std::{
+    fs::File,
+    io::Write as _,
+    net::SocketAddr,
+    path::Path,
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    time::Duration,
+};
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use http::{Method, StatusCode};
-use http_body_util::{Full, StreamBody};
+use http_body_util::{BodyExt as _, Empty, Full, StreamBody};
 use hyper::body::Frame;
-use kontiki_access::api_access::{ApiAccess, Refusal};
+use kontiki_access::{
+    api_access::{ApiAccess, Refusal},
+    routes::BACKUP_PATH,
+};
 use kontiki_upgrade::{
     plan::Status,
     programs,
     protocol::{PATH, PROGRAMS_PATH, Request, Settings},
 };
+use tokio::{task::block_in_place, time::timeout};
 
 use super::package::Binary;
-use crate::connection::is_denied;
+use crate::{connection::is_denied, snapshot::folder_of};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-const UPLOAD_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 pub(super) struct Masters {
     access: ApiAccess,
     addresses: Vec<SocketAddr>,
     /// The index of the one that responded last.
-    preferred: Cell<usize>,
+    preferred: AtomicUsize,
 }
 
 impl Masters {
     pub(super) async fn of(access: ApiAccess) -> Result<Self> {
-        Ok(Self { addresses: access.addresses().await?, access, preferred: Cell::new(0) })
+        Ok(Self { addresses: access.addresses().await?, access, preferred: AtomicUsize::new(0) })
     }
 
     async fn any<T>(&self, ask: impl AsyncFn(SocketAddr) -> Result<T>) -> Result<T> {
         let mut failures = Vec::new();
         for (at, address) in
-            self.addresses.iter().enumerate().cycle().skip(self.preferred.get()).take(self.addresses.len())
+            self.addresses.iter().enumerate().cycle().skip(self.preferred.load(Relaxed)).take(self.addresses.len())
         {
             let error = match ask(*address).await {
                 Ok(done) => {
-                    self.preferred.set(at);
+                    self.preferred.store(at, Relaxed);
                     return Ok(done);
                 }
                 Err(error) if is_denied(&error) => return Err(error),
@@ -70,6 +81,29 @@ impl Masters {
         self.access.send(address, Method::POST, PATH, body, REQUEST_TIMEOUT).await.map(drop)
     }
 
+    /// Has a master make a backup, and writes it to a new file.
+    pub(super) async fn save_backup(&self, path: &Path) -> Result<()> {
+        ensure!(!path.exists(), "{} exists: name another file", path.display());
+        let cannot_write = || format!("cannot write {}", path.display());
+        let download = async |address| {
+            let mut file = tempfile::NamedTempFile::new_in(folder_of(path)).with_context(cannot_write)?;
+            let response =
+                self.access.send(address, Method::POST, BACKUP_PATH, Empty::<Bytes>::new(), TRANSFER_TIMEOUT);
+            let mut pieces = response.await?.into_body().into_data_stream();
+            while let Some(piece) = timeout(REQUEST_TIMEOUT, pieces.try_next()).await.context("it has stalled")?? {
+                block_in_place(|| file.write_all(&piece)).with_context(cannot_write)?;
+            }
+            Ok(file)
+        };
+        let file = self.any(download).await?;
+        block_in_place(|| {
+            file.as_file().sync_all()?;
+            file.persist(path)?;
+            File::open(folder_of(path))?.sync_all()
+        })
+        .with_context(cannot_write)
+    }
+
     /// Sends the binaries to one master, and has it start the upgrade.
     pub(super) async fn start(&self, binaries: &[Binary], settings: Settings) -> Result<()> {
         let request = Request::Start(settings);
@@ -77,7 +111,7 @@ impl Masters {
             for binary in binaries {
                 let body = StreamBody::new(programs::read(&binary.path).await?.map_ok(Frame::data));
                 let path = format!("{PROGRAMS_PATH}{}", binary.digest);
-                self.access.send(address, Method::PUT, &path, body, UPLOAD_TIMEOUT).await?;
+                self.access.send(address, Method::PUT, &path, body, TRANSFER_TIMEOUT).await?;
             }
             self.post(address, &request).await
         };

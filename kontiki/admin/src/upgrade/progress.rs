@@ -72,7 +72,7 @@ pub(super) fn table(status: &Status) -> String {
     format!("{}\n{}", align(&rows), summary(plan, status.feature_level))
 }
 
-fn summary(plan: &Plan, level: u32) -> String {
+pub(super) fn summary(plan: &Plan, level: u32) -> String {
     match (plan.phase, plan.stopped.as_deref().map(printable)) {
         (Phase::RollingBack, Some(why)) => {
             format!("the rollback has stopped: {why}\nFix that, and repeat `kontiki upgrade --rollback`.")

@@ -69,7 +69,9 @@ pub fn write(dir: &Path, name: &str, fill: impl FnOnce(&mut File) -> Result<()>)
     remove_unfinished(dir, ABANDONED_AFTER);
     let (path, unfinished) = (dir.join(name), dir.join(format!("{name}{UNFINISHED}")));
     let write = || -> Result<u64> {
-        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
+        // Whoever can write to a share could have put a symbolic link there.
+        drop(fs::remove_file(&unfinished));
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&unfinished)?;
         fill(&mut file)?;
         file.sync_all()?;
         let bytes = file.metadata()?.len();
@@ -120,6 +122,15 @@ pub fn delete(dir: &Path, name: &str) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_symbolic_link_is_not_followed() {
+        let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        fs::write(&other, "precious").unwrap();
+        std::os::unix::fs::symlink(&other, dir.path().join(format!("name{UNFINISHED}"))).unwrap();
+        assert_eq!(write(dir.path(), "name", |_| Ok(())).unwrap(), 0);
+        assert_eq!(fs::read_to_string(&other).unwrap(), "precious");
+    }
 
     #[tokio::test]
     async fn a_directory_that_hangs_is_given_up() {

@@ -5,6 +5,7 @@ use std::{
     fs::{self, File},
     io::Read as _,
     path::{Path, PathBuf},
+    sync::{Mutex, PoisonError},
     time::Duration,
 };
 
@@ -38,6 +39,8 @@ pub(crate) struct Local {
     pub(super) master: Master,
     master_key: [u8; 32],
     pub(super) args: BackupArgs,
+    /// Held while a backup is made: all are staged in the same files.
+    saving: Mutex<()>,
 }
 
 impl Local {
@@ -48,6 +51,7 @@ impl Local {
             master: master.clone(),
             master_key,
             args: args.backup.clone(),
+            saving: Mutex::new(()),
         }
     }
 
@@ -67,9 +71,15 @@ impl Local {
         Ok(entries.into_iter().find(|entry| entry.name.cluster_id == self.master.settings.cluster_id))
     }
 
+    /// Makes a backup, and opens it.
+    pub(crate) fn export(&self) -> Result<File> {
+        Ok(File::open(self.dir().join(self.save()?.name.to_string()))?)
+    }
+
     /// Makes a backup, and deletes those that have expired.
     pub(super) fn save(&self) -> Result<Entry> {
-        let dir = self.dir();
+        let (dir, _turn) = (self.dir(), self.saving.lock().unwrap_or_else(PoisonError::into_inner));
+        files::private_folder(&dir)?;
         let unstage = || STAGED.iter().try_for_each(|name| directory::delete(&dir, name));
         unstage()?;
         directory::remove_unfinished(&dir, Duration::ZERO);

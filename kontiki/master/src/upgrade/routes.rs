@@ -22,7 +22,7 @@ use serde::de::DeserializeOwned;
 use tokio::{sync::Semaphore, time::timeout};
 
 use super::Upgrades;
-use crate::admin_routes::{failure, respond};
+use crate::admin_routes::{body_holding, failure, respond};
 
 /// These routes are outside flow control, so they have their own limits.
 const DOWNLOADS_MAX: usize = 4;
@@ -107,10 +107,7 @@ async fn download(State(routes): State<Arc<Routes>>, Path(digest): Path<String>,
     let send = async {
         let turn = routes.downloads.clone().try_acquire_owned().ok().context("it is sending to others")?;
         let pieces = programs::read(&Programs::of(&routes.upgrades.dir).path(&digest)).await;
-        let pieces = pieces.context("it does not have the binary")?.inspect_ok(move |_| {
-            let _held = &turn;
-        });
-        Ok(Body::from_stream(pieces).into_response())
+        Ok(body_holding(turn, pieces.context("it does not have the binary")?).into_response())
     };
     Ok(respond(send.await))
 }
