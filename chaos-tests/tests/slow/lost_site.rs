@@ -183,14 +183,16 @@ fn a_surviving_worker_becomes_the_master_with_the_operators_own_key() {
     close_network();
     let (m1, w1, safe) = (Host::boot("m1", 0, 1), Host::boot("w1", 0, 11), tempfile::tempdir().expect("a directory"));
     let (key, safe) = (fixture().join("recovery.key").display().to_string(), safe.path().display());
-    let printed = m1.ok("kontiki install server --init --disable-agent");
+    let printed = m1.ok("unset KONTIKI_CGROUP_ROOT; kontiki install server --init --disable-agent");
     w1.ok(printed.lines().find(|line| line.contains("install agent --join")).expect("a join line"));
     m1.ok(
         "kubectl create deployment web --image=kontiki.io/demo:1; kubectl rollout status deployment/web --timeout=2m",
     );
     let containers = m1.ok(CONTAINERS);
     // The local backup of the first start is new enough, but has the former key and settings.
-    m1.ok(&format!("kontiki install server --backup-to {safe} --backup-recipient {RECIPIENT}"));
+    m1.ok(&format!(
+        "unset KONTIKI_CGROUP_ROOT; kontiki install server --backup-to {safe} --backup-recipient {RECIPIENT}"
+    ));
     until(&m1, &format!("kontiki backup verify --recovery-key {key} | grep backup-to"));
     assert!(m1.run("kontiki backup key").err.contains("encrypts to --backup-recipient"));
     drop(m1);
