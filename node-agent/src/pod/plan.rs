@@ -318,7 +318,11 @@ pub(crate) fn go_duration(duration: SignedDuration) -> String {
 fn start(view: &View, container: &Container, plan: &mut Plan) {
     match view.memory.failures.get(&container.name) {
         Some(failure) if failure.retry_at > view.now => wait_for_retry(view, container, failure, plan),
-        _ => {
+        earlier => {
+            // The status keeps saying why until an attempt succeeds.
+            if let Some(failure) = earlier.filter(|failure| failure.waiting.is_none()) {
+                plan.wait(container, &failure.reason, failure.message.clone());
+            }
             let attempt = runs::next_attempt(view.sandbox, view.previous, &container.name);
             plan.actions.push(Action::Start { name: container.name.clone(), attempt });
         }

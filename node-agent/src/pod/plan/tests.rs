@@ -111,6 +111,15 @@ fn a_failed_pull_is_news_first_and_a_back_off_then() {
     assert_eq!(actions(&world), [start("a", 0)]);
 }
 
+#[test]
+fn a_container_keeps_its_error_while_its_start_is_tried_again() {
+    let mut world = World::new(single("Always"), Some(sandbox(vec![])));
+    world.memory.failures.insert("a".to_owned(), failure("CreateContainerConfigError", 10, 20));
+    world.now = at(20);
+    assert_eq!(actions(&world), [start("a", 0)]);
+    assert_eq!(plan(&world.view()).waiting["a"].reason, "CreateContainerConfigError");
+}
+
 fn failure(reason: &str, when: i64, retry: i64) -> Failure {
     let (reason, message) = (reason.to_owned(), "why".to_owned());
     Failure { reason, message, waiting: None, at: at(when), retry_at: at(retry) }
