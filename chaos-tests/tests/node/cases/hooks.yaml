@@ -187,7 +187,7 @@
     within 90 logged p "$1"; }
     start first
     k delete pod p --force >/dev/null 2>&1
-    start second
+    start second; up p
     within 60 test -e stopped && echo $(k logs p) $(field p '{.status.containerStatuses[0].restartCount}')
   expect: second 0
 
