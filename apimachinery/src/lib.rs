@@ -20,6 +20,7 @@ pub mod pod_resources;
 pub mod quantity;
 pub mod selector;
 pub mod size;
+pub mod storage_tasks;
 pub mod stored;
 pub mod structural;
 mod text;

@@ -25,10 +25,13 @@ pub mod matching;
 pub mod pod;
 pub mod proxy;
 pub mod readable;
+pub mod shared_storage;
 pub mod simulated;
 pub mod source;
 pub mod storage;
+pub mod storage_tasks;
 pub mod tls;
+pub mod volume_backup;
 pub mod work_queue;
 
 pub use apimachinery::percent::encode as percent_encode;

@@ -1,11 +1,13 @@
 //! What the local storage controller and the agents tell each other, through two annotations of each Node.
 //!
-//! The agent writes a [`Report`]. The controller lists the volumes to delete. An agent can thus neither read nor change
-//! the volumes of other nodes, and needs no rights beyond a kubelet's.
+//! The agent writes a [`Report`]. The controller lists the volumes to delete, and gives longer work as
+//! [tasks](crate::storage_tasks). An agent can neither read nor change the volumes of other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+
+use crate::storage_tasks::Outcome;
 
 /// The name of the provisioner, and of the CSIDriver object that describes it to the scheduler.
 pub const DRIVER: &str = "local.kontiki.io";
@@ -22,6 +24,11 @@ pub const IMAGE: &str = "image";
 pub const DIRECTORY: &str = "directory";
 /// The volume attribute that holds the [`Report::pool`] in which the volume was provisioned.
 pub const POOL: &str = "pool";
+
+/// On a PersistentVolume: no further pod may mount it, since it is being moved.
+pub const HOLD: &str = "local.kontiki.io/hold";
+/// The handles of snapshots begin with this.
+pub const SNAPSHOT_PREFIX: &str = "snapshot-";
 
 /// The most volumes of type [`IMAGE`] on one node. It bounds the size of a [`Report`].
 pub const IMAGES_MAX: usize = 1000;
@@ -44,6 +51,57 @@ pub struct Report {
     /// The handles in [`DELETE`] whose data is gone.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub deleted: BTreeSet<String>,
+    /// The volumes and snapshots whose data is in the pool, by handle.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub stored: BTreeMap<String, Stored>,
+    /// Whether the agent carries out tasks.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub takes_tasks: bool,
+    /// The engines of shared volumes whose programs the node has.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub engines: BTreeSet<String>,
+    /// How its tasks have ended, by their keys.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub outcomes: BTreeMap<String, Outcome>,
+}
+
+/// What holds a volume's data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Form {
+    /// An image with ext4.
+    #[serde(rename = "ext4")]
+    FileSystem,
+    /// An image that pods get as a device.
+    Block,
+    /// A directory.
+    Directory,
+}
+
+impl Form {
+    /// That of a volume with this [`TYPE`] and mode.
+    pub fn of(kind: &str, is_block: bool) -> Self {
+        match (kind, is_block) {
+            (DIRECTORY, _) => Self::Directory,
+            (_, true) => Self::Block,
+            (_, false) => Self::FileSystem,
+        }
+    }
+
+    /// Its [`TYPE`].
+    pub fn kind(self) -> &'static str {
+        if self == Self::Directory { DIRECTORY } else { IMAGE }
+    }
+}
+
+/// Data in a pool.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stored {
+    /// What holds it.
+    pub form: Form,
+    /// `NAMESPACE/NAME` of the claim that it was made for; empty if that is not known.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub claim: String,
 }
 
 /// The handles in a [`DELETE`] annotation.

@@ -22,6 +22,12 @@ pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 pub const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 /// The `volumeBindingMode` of a class whose claims are bound when their first pod is scheduled.
 pub const WAIT_FOR_FIRST_CONSUMER: &str = "WaitForFirstConsumer";
+/// The attacher of iSCSI volumes. The attach controller only keeps them to one node.
+pub const ISCSI_ATTACHER: &str = "iscsi.kontiki.io";
+/// On a Node: those of its `volumesInUse` that it stops writing to when its fence runs out, one a line.
+pub const FENCED_VOLUMES: &str = "kontiki.io/fenced-volumes";
+/// On a Node that had attached volumes in the backup that the cluster was restored from.
+pub const RESTORED: &str = "kontiki.io/restored";
 /// The older way to name a class, which wins over the field.
 const BETA_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 
@@ -191,6 +197,26 @@ impl CsiVolume {
         Some(Self { driver: csi.driver.clone(), handle: csi.volume_handle.clone() })
     }
 
+    /// What a volume with this spec is attached as, if attaching may apply to it.
+    pub fn attached_as(spec: &core::PersistentVolumeSpec) -> Option<Self> {
+        let is_single_node = AccessModes::of(spec.access_modes.as_deref().unwrap_or_default()).is_single_node();
+        match (&spec.csi, &spec.iscsi) {
+            (Some(csi), _) if is_single_node || csi.driver != crate::shared_storage::DRIVER => {
+                Some(Self { driver: csi.driver.clone(), handle: csi.volume_handle.clone() })
+            }
+            // Without the portal: a target can have several.
+            (_, Some(iscsi)) if is_single_node => {
+                Some(Self { driver: ISCSI_ATTACHER.to_owned(), handle: format!("{}:{}", iscsi.iqn, iscsi.lun) })
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether no driver attaches it, so that a VolumeAttachment alone gives it to a node.
+    pub fn is_built_in(&self) -> bool {
+        [ISCSI_ATTACHER, crate::shared_storage::DRIVER].contains(&self.driver.as_str())
+    }
+
     /// Its name in a node's `volumesInUse` and `volumesAttached`.
     pub fn unique_name(&self) -> String {
         format!("kubernetes.io/csi/{}^{}", self.driver, self.handle)
@@ -225,6 +251,8 @@ pub struct Volume {
     pub node_affinity: Option<Vec<NodeSelectorTerm>>,
     /// Its driver and handle.
     pub csi: Option<CsiVolume>,
+    /// See [`CsiVolume::attached_as`].
+    pub attached_as: Option<CsiVolume>,
     /// Whether it may be attached to only one node.
     pub single_node: bool,
 }
@@ -259,6 +287,7 @@ impl Volume {
             phase: text(volume.status.as_ref().and_then(|status| status.phase.as_ref())),
             node_affinity: required.map(|selector| selector.node_selector_terms.clone()),
             csi: CsiVolume::of(effective),
+            attached_as: CsiVolume::attached_as(effective_spec),
             single_node: modes(effective_spec).is_single_node(),
         }
     }

@@ -3,6 +3,7 @@
 //! The rules are those of Kubernetes 1.37, without its graph: a node's pods are looked up in the local replica when an object is
 //! asked for, which agents do about once a pod. Writes are narrowed further by NodeRestriction.
 
+use apimachinery::storage_tasks;
 use serde_json::Value;
 
 use super::Attributes;
@@ -88,6 +89,12 @@ impl NodeAuthorizer {
                 | ("resource.k8s.io", "resourceslices", "", "get" | "update" | "patch" | "delete") => is_bound(),
                 ("certificates.k8s.io", "podcertificaterequests", "", "list" | "watch")
                 | ("resource.k8s.io", "resourceslices", "", "list" | "watch" | "deletecollection") => is_selected(),
+                ("", "secrets", "", "get")
+                    if namespace == storage_tasks::NAMESPACE
+                        && storage_tasks::secret_name(node).is_some_and(|own| own == name) =>
+                {
+                    true
+                }
                 ("", "secrets", "", "get" | "list" | "watch") => {
                     is_referenced() || self.mounts_with(node, namespace, name)
                 }

@@ -123,6 +123,7 @@ const CONTROLLER_MANAGER: &[Rule] = &[
     // The provisioner of local volumes.
     ("core", "persistentvolumes", "create"),
     ("storage.k8s.io", "csidrivers csistoragecapacities storageclasses", "create"),
+    ("snapshot.storage.k8s.io", "volumesnapshotcontents", "create"),
     // The built-in classes of Ingress and Gateway API, and their proxies.
     ("apps", "deployments", "create"),
     ("gateway.networking.k8s.io", "gatewayclasses", "create"),

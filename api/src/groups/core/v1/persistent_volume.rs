@@ -240,13 +240,16 @@ fn check_update(new: &Object, old: &Object, errors: &mut Errors) {
         spec.into_iter().flat_map(sources).map(|(name, node)| (name, node.clone())).collect()
     };
     let path = Path::Root.field("spec");
-    if all(&same) != all(old) {
+    // A restore or a move gives a local volume other data, on another node.
+    let is_local = |volume: &Object| volume.at("spec.csi.driver").and_then(Node::as_str) == Some("local.kontiki.io");
+    let may_move = is_local(old) && is_local(new) && new.at("spec.nodeAffinity").is_some();
+    if all(&same) != all(old) && !may_move {
         let detail = "spec.persistentvolumesource is immutable after creation";
         errors.forbidden(&path.field("persistentvolumesource"), detail);
     }
     check_immutable(new.at("spec.volumeMode"), old.at("spec.volumeMode"), &Path::Root.field("volumeMode"), errors);
     let affinity = |volume: &Object| volume.at("spec.nodeAffinity").cloned();
-    if affinity(old).is_some() && affinity(new) != affinity(old) {
+    if affinity(old).is_some() && affinity(new) != affinity(old) && !may_move {
         let detail = "field is immutable, except for updating from beta label to GA";
         errors.invalid(&Path::Root.field("nodeAffinity"), shown(new.at("spec.nodeAffinity")), detail);
     }
