@@ -45,6 +45,11 @@ impl Fences {
         Some(*self.deadline.borrow()).filter(|deadline| deadline.remaining() > self.timeout / 2)
     }
 
+    /// Every deadline, for the guards of volumes.
+    pub(crate) fn deadlines(&self) -> watch::Receiver<Deadline> {
+        self.deadline.subscribe()
+    }
+
     /// The status of this pod with an old shim does not pass for that of a fenced pod.
     pub(crate) fn checked(&self, uid: &str) {
         self.unchecked.lock().remove(uid);

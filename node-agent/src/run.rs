@@ -191,7 +191,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     let status = node_status::run(node, own, readiness.subscribe(), stop.clone());
     tasks.spawn_until_stop("status", registered.cancelled_owned().then(|()| status));
     tasks.spawn_until_stop("probe", test_runtime(context.clone(), readiness.clone()));
-    tasks.spawn("volumes", context.volume_manager.clone().run(stop.clone()));
+    tasks.spawn("volumes", context.volume_manager.clone().run(context.fences.deadlines(), stop.clone()));
     let sampler = start_housekeeping(&mut tasks, &context, log_limits);
     let monitor = networking::start(&mut tasks, &context, names, own_sender, &readiness);
     let api =
@@ -243,6 +243,7 @@ fn start_housekeeping(tasks: &mut Tasks, context: &Context, log_limits: retentio
         node: context.node.clone(),
         kept_free: amounts.storage.abs_diff(context.eviction.allocatable(amounts).storage),
         recorder: recorder.clone(),
+        pods: (context.volume_manager.clone(), runtime.clone(), table.clone()),
     };
     tasks.spawn_until_stop("local storage", local_report::run(local_storage));
     let sampler = Sampler::new(stats::Inputs {

@@ -10,6 +10,7 @@ mod devices;
 mod empty_dir;
 mod host_path;
 mod kubelet_dir;
+pub(crate) mod local_report;
 mod manager;
 mod mounts;
 mod ownership;
@@ -22,6 +23,7 @@ mod projected;
 mod service_account_token;
 mod statistics;
 mod sub_path;
+mod tasks;
 mod tmpfs;
 mod trust_bundle;
 mod usage;
@@ -42,7 +44,6 @@ pub(crate) use manager::{Ready, VolumeManager, clean_up, is_managed, source_entr
 pub(crate) use mounts::{mount_target, of_container as container_mounts};
 use payload::{Access, Payload};
 pub use plugins::detach_loop_devices;
-pub(crate) use plugins::local_report;
 pub(crate) use usage::{Readings, VolumeUsage};
 
 use crate::api_errors::Unavailable;
@@ -59,6 +60,12 @@ pub(crate) enum VolumeError {
     /// A controller, a driver or another pod has yet to act. That is normal for a moment, and cheap to check again.
     #[error("{0}")]
     Waiting(String),
+    /// A CSI driver does not know the volume, or rejects its ID.
+    #[error("{0}")]
+    Unknown(String),
+    /// A CSI driver has refused a call that must not be repeated as it is.
+    #[error("{0}")]
+    Refused(String),
     /// The API did not answer.
     #[error("cannot read {what}: {source}")]
     Api { what: String, source: kube::Error },

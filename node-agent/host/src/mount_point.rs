@@ -36,6 +36,27 @@ pub fn bind(source: &Path, target: &Path) -> io::Result<()> {
     Ok(nix::mount::mount(Some(source), target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
 }
 
+/// Whether both paths show the same directory or device file. It does not contact a server.
+pub fn is_same(one: &Path, other: &Path) -> bool {
+    let identity = |path: &Path| {
+        let status =
+            rustix::fs::statx(CWD, path, AtFlags::NO_AUTOMOUNT | AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok()?;
+        Some((status.stx_dev_major, status.stx_dev_minor, status.stx_ino))
+    };
+    identity(one).is_some_and(|one| Some(one) == identity(other))
+}
+
+/// As [`bind`], but a mount of something else is covered. Unmounting it first would show an empty directory for a moment.
+pub fn bind_over(source: &Path, target: &Path) -> io::Result<()> {
+    if !is_mounted(target)? {
+        return bind(source, target);
+    }
+    if is_same(source, target) {
+        return Ok(());
+    }
+    Ok(nix::mount::mount(Some(source), target, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
+}
+
 /// Unmounts everything that is stacked at `path`. A busy mount is an error, so success means that this node no longer writes there.
 pub fn unmount(path: &Path) -> io::Result<()> {
     unmount_with(path, MntFlags::UMOUNT_NOFOLLOW)

@@ -235,6 +235,13 @@ impl Cgroups {
         kill_frozen(&folder).map_err(Error::at(folder))
     }
 
+    /// The file that freezes the group: `cgroup.freeze`, or `freezer.state` on cgroup v1.
+    pub(crate) fn freezer(&self, group: &Path) -> Option<PathBuf> {
+        let v1 = self.mounts.folder_of("freezer", group).map(|folder| folder.join("freezer.state"));
+        let v2 = self.mounts.unified.as_ref().map(|unified| unified.join(group).join("cgroup.freeze"));
+        v1.into_iter().chain(v2).find(|file| file.exists())
+    }
+
     /// Removes the group and the groups below it from all hierarchies, waiting for its processes to be gone.
     pub(crate) async fn remove(&self, group: &Path) -> Result<(), Error> {
         let deadline = tokio::time::Instant::now() + REMOVE_TIMEOUT;

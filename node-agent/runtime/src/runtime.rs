@@ -149,6 +149,11 @@ impl Runtime {
         pods.iter().filter(|pod| pod.is_complete()).map(|pod| pod.status()).collect()
     }
 
+    /// The file that freezes a container: `cgroup.freeze`, or `freezer.state` on cgroup v1.
+    pub fn freezer(&self, uid: &str, container: &str) -> Option<PathBuf> {
+        self.inner.cgroups.freezer(&self.find(uid).ok()?.group.join(container))
+    }
+
     /// One pod.
     pub fn pod(&self, uid: &str) -> Option<SandboxStatus> {
         let pod = self.inner.pods.read().get(uid).cloned();

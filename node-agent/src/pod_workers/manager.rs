@@ -135,8 +135,11 @@ impl Manager {
     fn ended(&mut self, ended: Result<String, tokio::task::JoinError>) {
         match ended {
             Ok(uid) => {
-                self.workers.remove(&uid);
-                self.over.insert(uid);
+                self.context.volume_manager.set_orphan(&uid, false);
+                // A restore of the cluster can bring back a pod that has gone, and that needs a worker again.
+                if self.workers.remove(&uid).is_none_or(|handle| !handle.desired.borrow().gone) {
+                    self.over.insert(uid);
+                }
             }
             // Without its worker a pod would be left alone: better to end, be restarted and find everything again.
             Err(error) => {
@@ -153,6 +156,7 @@ impl Manager {
                 self.over.retain(|uid| present.contains(uid));
                 for (uid, handle) in self.workers.iter().filter(|(uid, _)| !present.contains(*uid)) {
                     self.context.admission.release(uid);
+                    self.context.volume_manager.set_orphan(uid, true);
                     handle.desired.send_modify(|desired| desired.gone = true);
                 }
                 if !self.has_list {
@@ -184,6 +188,7 @@ impl Manager {
             return;
         }
         if let Some(handle) = self.workers.get(uid) {
+            self.context.volume_manager.set_orphan(uid, true);
             handle.desired.send_modify(|desired| desired.gone = true);
         } else if let Some(sandbox) = self.context.runtime.pods().into_iter().find(|sandbox| sandbox.spec.uid == uid) {
             self.want(stand_in(&sandbox), true);
@@ -203,6 +208,8 @@ impl Manager {
         if self.over.contains(&uid) {
             return;
         }
+        self.context.volume_manager.set_orphan(&uid, gone);
+        self.context.volume_manager.note_fence(&pod);
         let pod = Arc::new(pod);
         if let Some(handle) = self.workers.get(&uid) {
             handle

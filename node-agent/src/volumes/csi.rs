@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use tonic::{Code, Status};
 
-use super::plugin::{Amounts, Call, Needs, Plugin, Published, Staged, Statistics, VolumeSpec, sha256};
+use super::plugin::{Amounts, Call, Cutoff, Needs, Plugin, Published, Staged, Statistics, VolumeSpec, sha256};
 use super::{KubeletDir, VolumeError, fs_group};
 use messages::{Empty, capability};
 
@@ -57,18 +57,20 @@ impl Driver {
         grpc::call(&self.endpoint, &path, request, CALL_TIMEOUT).await.map_err(|status| self.error(method, &status))
     }
 
-    /// A volume that the driver does not know, or whose ID it rejects, has nothing to undo. The manager checks the mount point.
     async fn undo(&self, method: &str, request: &messages::Undo) -> Result<(), VolumeError> {
-        match grpc::call(&self.endpoint, &format!("/csi.v1.Node/{method}"), request, CALL_TIMEOUT).await {
-            Ok(Empty {}) => Ok(()),
-            Err(status) if matches!(status.code(), Code::NotFound | Code::InvalidArgument) => Ok(()),
-            Err(status) => Err(self.error(method, &status)),
-        }
+        self.call::<Empty>(method, request).await.map(drop)
     }
 
     fn error(&self, method: &str, status: &Status) -> VolumeError {
-        let status = grpc::describe(status);
-        VolumeError::Unmet(format!("{method} of the CSI driver {}: {status}; see the driver's log", self.name))
+        let text =
+            format!("{method} of the CSI driver {}: {}; see the driver's log", self.name, grpc::describe(status));
+        match status.code() {
+            Code::FailedPrecondition | Code::OutOfRange | Code::InvalidArgument if method == "NodeExpandVolume" => {
+                VolumeError::Refused(text)
+            }
+            Code::NotFound | Code::InvalidArgument => VolumeError::Unknown(text),
+            _ => VolumeError::Unmet(text),
+        }
     }
 }
 
@@ -159,6 +161,7 @@ impl Csi {
             attachment: is_attached(spec, &settings).then_some(name),
             applies_fs_group: !driver.can(capability::MOUNT_GROUP) && request::applies_fs_group(spec, &settings),
             republishes: settings.requires_republish == Some(true),
+            may_break: false,
         })
     }
 
@@ -310,6 +313,10 @@ impl Plugin for Csi {
             let request = messages::Undo { volume_id: source.volume_handle.clone(), path };
             if driver.stages(volume.spec) { driver.undo("NodeUnstageVolume", &request).await } else { Ok(()) }
         })
+    }
+
+    fn cutoff(&self, _volume: Staged<'_>) -> Option<Cutoff> {
+        Some(Cutoff::Unneeded)
     }
 
     fn expand<'a>(&'a self, volume: Published<'a>, bytes: u64) -> Call<'a> {

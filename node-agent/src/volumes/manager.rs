@@ -4,6 +4,8 @@
 //! driver that hangs delays no other pod. [`operations`] makes the calls, after it has recorded them on disk.
 
 mod expansion;
+mod fenced;
+mod guard;
 mod in_use;
 mod job;
 mod operations;
@@ -17,10 +19,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::fence;
 use client::EventRecorder;
 use client::event_recorder::{Note, Severity};
 use futures_util::future::join_all;
 use k8s_openapi::api::core::v1::{Node, ObjectReference, Pod, Volume};
+use node_agent_runtime::runtime::Deadline;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -30,7 +34,8 @@ use tokio_util::task::TaskTracker;
 
 use super::csi::Csi;
 use super::host_path::HostPathPlugin;
-use super::{KubeletDir, VolumeUsage, plugins, pod_view};
+use super::plugin::VolumeSpec;
+use super::{KubeletDir, VolumeError, VolumeUsage, plugins, pod_view};
 use crate::checkpoint::Checkpoint;
 use crate::config::Config;
 use crate::metrics::VOLUMES;
@@ -69,6 +74,17 @@ struct PodVolumes {
     released: CancellationToken,
     /// By [`source::key`].
     jobs: BTreeMap<String, Progress>,
+    /// `None` if no worker of this agent has asked for the volumes.
+    is_fenced: Option<bool>,
+}
+
+/// A volume that no pod can mount or unmount while this lives.
+pub(crate) struct Held {
+    _turn: tokio::sync::OwnedMutexGuard<()>,
+    /// Where it is staged, if it is.
+    pub(crate) staging: PathBuf,
+    /// The UIDs of the pods that have it.
+    pub(crate) pods: BTreeSet<String>,
 }
 
 /// See the module's documentation.
@@ -81,6 +97,10 @@ pub(crate) struct VolumeManager {
     operations: Operations,
     /// By UID.
     pods: watch::Sender<BTreeMap<String, PodVolumes>>,
+    /// The UIDs of the pods that the API no longer has, until their workers end.
+    orphans: parking_lot::Mutex<BTreeSet<String>>,
+    /// The staging directories of the volumes whose guards run.
+    guarded: watch::Sender<BTreeSet<String>>,
     usage: VolumeUsage,
     /// Held while `volumesInUse` is computed and written.
     reporting: tokio::sync::Mutex<()>,
@@ -106,6 +126,8 @@ impl VolumeManager {
             csi,
             operations,
             pods: watch::Sender::new(BTreeMap::new()),
+            orphans: parking_lot::Mutex::default(),
+            guarded: watch::Sender::default(),
             usage: VolumeUsage::default(),
             reporting: tokio::sync::Mutex::default(),
             tasks: TaskTracker::new(),
@@ -114,8 +136,9 @@ impl VolumeManager {
     }
 
     /// Registers drivers, reports volumes in use and unstages unused ones until `stop`. Mounts stay.
-    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
+    pub(crate) async fn run(self: Arc<Self>, deadlines: watch::Receiver<Deadline>, stop: CancellationToken) {
         tokio::select! {
+            () = self.clone().keep_guarding(deadlines) => {}
             () = self.csi.clone().run(self.node.clone()) => {}
             () = self.keep_reporting() => {}
             () = self.clone().keep_unstaging() => {}
@@ -149,6 +172,40 @@ impl VolumeManager {
                 self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(job.run()));
             }
         }
+        self.note_fence(pod);
+    }
+
+    /// Takes note of whether the pod asks for a fence now.
+    pub(crate) fn note_fence(&self, pod: &Pod) {
+        let is_fenced =
+            client::storage::annotation(&pod.metadata, fence::ANNOTATION).and_then(fence::parse) == Some(true);
+        self.pods.send_if_modified(|pods| {
+            let entry = pods.get_mut(crate::pod::uid(pod));
+            entry.is_some_and(|entry| entry.is_fenced.replace(is_fenced) != Some(is_fenced))
+        });
+    }
+
+    /// Says whether a pod may still run although the API no longer has it.
+    pub(crate) fn set_orphan(&self, uid: &str, is_orphan: bool) {
+        match is_orphan {
+            true => self.orphans.lock().insert(uid.to_owned()),
+            false => self.orphans.lock().remove(uid),
+        };
+    }
+
+    /// A controller replaces such a pod at once, and the two must not write side by side.
+    fn check_no_orphan(&self, staging: &str, spec: &VolumeSpec) -> Result<(), VolumeError> {
+        let users = self.operations.users(staging);
+        if spec.has_access_mode("ReadWriteMany") || self.orphans.lock().is_disjoint(&users) {
+            return Ok(());
+        }
+        Err(VolumeError::Waiting("a deleted pod on this node still has the volume, and is being stopped".to_owned()))
+    }
+
+    /// Waits for the volume's turn.
+    pub(crate) async fn hold(&self, plugin: &str, id: &str) -> Held {
+        let (_turn, staging, pods) = self.operations.hold(plugin, id).await;
+        Held { _turn, staging, pods }
     }
 
     fn count_volumes(&self) {
@@ -159,7 +216,7 @@ impl VolumeManager {
     }
 
     fn new_pod(&self) -> PodVolumes {
-        PodVolumes { released: self.stop.child_token(), jobs: BTreeMap::new() }
+        PodVolumes { released: self.stop.child_token(), ..PodVolumes::default() }
     }
 
     /// Waits a moment for the volumes that the pod wants; returns whether all are ready.
@@ -304,6 +361,7 @@ pub(crate) struct CleanUp {
     operations: Operations,
     directory: Arc<KubeletDir>,
     pods_dir: std::path::PathBuf,
+    guards: guard::Guards,
 }
 
 /// `None` if no agent with a volume manager has run here.
@@ -313,7 +371,13 @@ pub(crate) fn clean_up(config: &Config) -> io::Result<Option<CleanUp>> {
         directory => Arc::new(directory?),
     };
     let (csi, operations) = open_operations(&Arc::new(config.clone()), directory.clone())?;
-    Ok(Some(CleanUp { csi, operations, directory, pods_dir: config.pods_dir() }))
+    Ok(Some(CleanUp {
+        csi,
+        operations,
+        directory,
+        pods_dir: config.pods_dir(),
+        guards: guard::Guards::new(&config.run_dir),
+    }))
 }
 
 impl CleanUp {
@@ -356,6 +420,7 @@ impl CleanUp {
 
     /// Detaches what is still mounted. It deletes no file.
     pub(crate) fn finish(self) -> io::Result<()> {
+        node_agent_host::files::remove_all(self.guards.dir())?;
         for staging in self.operations.stagings() {
             for path in self.operations.targets(&staging).iter().chain([&staging]) {
                 node_agent_host::mount_point::detach(&self.directory.join(path))?;

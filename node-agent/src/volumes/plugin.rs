@@ -13,6 +13,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use client::storage::CsiVolume;
 use futures_util::future::BoxFuture;
 use k8s_openapi::api::core::v1::{GitRepoVolumeSource, PersistentVolumeSpec, Pod};
 use node_agent_host::mount_point;
@@ -50,6 +51,11 @@ impl VolumeSpec {
         self.source.access_modes.iter().flatten().any(|listed| listed == mode)
     }
 
+    /// Its name in the Node's `volumesInUse`, if a built-in plugin needs it to be this node's alone.
+    pub(crate) fn exclusive_name(&self) -> Option<String> {
+        CsiVolume::attached_as(&self.source).map(|volume| volume.unique_name())
+    }
+
     pub(crate) fn mount_options(&self) -> &[String] {
         self.source.mount_options.as_deref().unwrap_or_default()
     }
@@ -63,6 +69,19 @@ pub(crate) struct Needs {
     pub(crate) applies_fs_group: bool,
     /// `publish` is repeated periodically, to refresh the content.
     pub(crate) republishes: bool,
+    /// The plugin is asked periodically whether the mount has broken.
+    pub(crate) may_break: bool,
+}
+
+/// How a node stops writing to an attached volume when its fence runs out.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Cutoff {
+    /// It need not: the volume's driver takes it from the node, or its administrator accepts late writes.
+    Unneeded,
+    /// A forced unmount of this path aborts the client, and drops what that has not sent.
+    Abort(PathBuf),
+    /// This file in sysfs sets the disk offline. The disk is then deleted, or iscsid would bring it back after the next login.
+    Offline(PathBuf),
 }
 
 /// A volume on this node.
@@ -112,6 +131,11 @@ pub(crate) trait Plugin: Send + Sync {
         sha256(id)
     }
 
+    /// Whether the target is the directory `mount` below the volume's name, as for CSI.
+    fn has_mount_level(&self) -> bool {
+        true
+    }
+
     /// Runs before anything is recorded, so an error here leaves nothing to undo.
     fn prepare<'a>(&'a self, spec: &'a VolumeSpec) -> Call<'a, Needs> {
         Box::pin(std::future::ready(Ok(Needs { applies_fs_group: self.applies_fs_group(spec), ..Needs::default() })))
@@ -141,6 +165,16 @@ pub(crate) trait Plugin: Send + Sync {
     fn unstage<'a>(&'a self, volume: Staged<'a>) -> Call<'a> {
         let staging = volume.staging.to_owned();
         Box::pin(blocking(move || mount_point::unmount(&staging).map_err(VolumeError::io(&staging))))
+    }
+
+    /// Whether a published volume needs `stage` and `publish` again. It may overlap with the other calls.
+    fn is_broken<'a>(&'a self, _volume: Published<'a>) -> Call<'a, bool> {
+        Box::pin(std::future::ready(Ok(false)))
+    }
+
+    /// For a staged volume that is attached. `None`: it may be written to after the fence, so it stays with a lost node. It blocks.
+    fn cutoff(&self, _volume: Staged<'_>) -> Option<Cutoff> {
+        None
     }
 
     /// Whether the manager gives the files to the pod's `fsGroup` after `publish`.

@@ -1,23 +1,26 @@
 //! The volume plugins of this node, besides CSI.
 
-mod device;
+pub(super) mod device;
 mod git_repo;
 mod iscsi;
-mod local;
-mod loop_device;
+pub(super) mod local;
+pub(super) mod loop_device;
 mod network_file_system;
-mod program;
+pub(super) mod network_mount;
+pub(super) mod program;
+mod shared;
 mod static_local;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use client::shared_storage::Engine;
 use k8s_openapi::api::core::v1::{Pod, Secret, SecretReference};
 use kube::Api;
 
-pub(crate) use local::report as local_report;
 pub use loop_device::detach_loop_devices;
-use network_file_system::{Kind, NetworkFileSystem};
+use network_file_system::NetworkFileSystem;
+pub(super) use program::SYSTEM_PATH;
 
 use super::VolumeError;
 use super::plugin::{Plugin, VolumeSpec};
@@ -27,16 +30,17 @@ use crate::config::Config;
 pub(super) fn built_in(config: &Arc<Config>) -> Vec<Arc<dyn Plugin>> {
     vec![
         Arc::new(local::Local::new(config)),
+        Arc::new(shared::Shared::new(config)),
         Arc::new(static_local::StaticLocal),
         Arc::new(git_repo::GitRepo),
         Arc::new(iscsi::Iscsi::new(config)),
-        Arc::new(NetworkFileSystem::new(Kind::Nfs, config)),
-        Arc::new(NetworkFileSystem::new(Kind::GlusterFs, config)),
-        Arc::new(NetworkFileSystem::new(Kind::CephFs, config)),
+        Arc::new(NetworkFileSystem::new(Engine::Nfs, config)),
+        Arc::new(NetworkFileSystem::new(Engine::GlusterFs, config)),
+        Arc::new(NetworkFileSystem::new(Engine::CephFs, config)),
     ]
 }
 
-fn unmet(message: impl Into<String>) -> VolumeError {
+pub(super) fn unmet(message: impl Into<String>) -> VolumeError {
     VolumeError::Unmet(message.into())
 }
 
@@ -85,7 +89,7 @@ fn check_characters(field: &str, value: &str, punctuation: &str) -> Result<(), V
 }
 
 /// A name for any text that is safe in paths and options.
-fn short_hash(text: &str) -> String {
+pub(super) fn short_hash(text: &str) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
     Vec::from_iter(digest.as_ref().iter().take(12).map(|byte| format!("{byte:02x}"))).concat()
 }

@@ -27,6 +27,11 @@ impl Deadline {
         Self(boot_time().saturating_add(time))
     }
 
+    /// The time from the boot to this moment.
+    pub fn since_boot(self) -> Duration {
+        self.0
+    }
+
     /// The time that is left.
     pub fn remaining(self) -> Duration {
         self.0.saturating_sub(boot_time())

@@ -30,12 +30,19 @@ impl Job {
         let Some(mut claim) = claim else { return };
         let (name, mut size) = (claim.metadata.name.clone().unwrap_or_default(), capacity(&claim));
         let mut retry = Retry::new(|problem| self.warn("VolumeResizeFailed", "MountVolume.NodeExpandVolume", problem));
+        // The size that the driver has refused for as long as this pod has the volume.
+        let mut refused = None;
         loop {
             let mut pause = PERIOD;
             // A volume with several nodes is expanded on each, also after the first has reported the new capacity.
-            if waits_for_node(&claim) || capacity(&claim) > size {
+            if (waits_for_node(&claim) || capacity(&claim) > size) && refused != Some(requested(&claim)) {
                 match retry.attempt(self.expand(placement, &claim)).await {
                     Ok(bytes) => size = bytes,
+                    Err(VolumeError::Refused(why)) => {
+                        refused = Some(requested(&claim));
+                        let fix = "change the claim's request, or delete its pods so that it is tried when they start";
+                        self.warn("VolumeResizeFailed", "MountVolume.NodeExpandVolume", format!("{why}; {fix}"));
+                    }
                     Err(error) => pause = retry.failed(&error).max(PERIOD),
                 }
             }
@@ -80,6 +87,10 @@ fn bytes(resources: Option<&BTreeMap<String, Quantity>>) -> u64 {
 
 fn capacity(claim: &PersistentVolumeClaim) -> u64 {
     bytes(claim.status.as_ref().and_then(|status| status.capacity.as_ref()))
+}
+
+fn requested(claim: &PersistentVolumeClaim) -> u64 {
+    bytes(claim.spec.as_ref().and_then(|spec| spec.resources.as_ref()?.requests.as_ref()))
 }
 
 /// Whether the resizer has done its half. Older resizers set only the condition.

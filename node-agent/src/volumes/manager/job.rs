@@ -17,6 +17,7 @@ use crate::volumes::usage::Reading;
 use crate::volumes::{VolumeError, fs_group, ownership};
 
 const MEASURE_PERIOD: Duration = Duration::from_secs(10);
+const CHECK_PERIOD: Duration = Duration::from_secs(3);
 const REPUBLISH_PERIOD: Duration = Duration::from_secs(60);
 
 /// See the module's documentation.
@@ -55,7 +56,8 @@ impl Job {
         self.update(|progress| progress.ready = Some(ready));
         let name = claim.as_ref().and_then(|claim| claim.metadata.name.clone());
         let measuring = self.released.run_until_cancelled(self.keep_measuring(&placement, name));
-        tokio::join!(measuring, self.keep_expanding(&placement, claim), self.keep_republishing(&placement));
+        let (expanding, republishing) = (self.keep_expanding(&placement, claim), self.keep_republishing(&placement));
+        tokio::join!(measuring, expanding, republishing, self.keep_repairing(&placement));
         self.manager.usage.set(uid(&self.pod), &self.volume.name, None);
     }
 
@@ -88,16 +90,43 @@ impl Job {
         let spec = &placement.publication.spec;
         if !*was_recorded.get_or_insert_with(|| manager.operations.is_recorded(&placement)) {
             source::check_affinity(spec, manager.node.borrow().as_ref())?;
+            source::check_not_held(spec)?;
+            manager.check_no_orphan(&placement.staging, spec)?;
         }
         self.update(|progress| {
             progress.staging = Some(placement.staging.clone());
             progress.attachment = placement.needs.attachment.clone();
         });
-        if let Some(attachment) = &placement.needs.attachment {
-            manager.check_attached(attachment, spec).await?;
-        }
-        manager.operations.mount(&placement, pod, &self.released).await?;
+        self.mount_if_attached(&placement).await?;
         Ok(Mounted { placement, claim })
+    }
+
+    async fn mount_if_attached(&self, placement: &Placement) -> Result<(), VolumeError> {
+        if let Some(attachment) = &placement.needs.attachment {
+            self.manager.check_attached(attachment, &placement.publication.spec).await?;
+        }
+        self.manager.operations.mount(placement, &self.pod, &self.released).await
+    }
+
+    /// Mounts the volume again when its client has died, or the fence has cut it off.
+    async fn keep_repairing(&self, placement: &Placement) {
+        let mut retry = Retry::new(|problem| self.warn("FailedMount", "MountVolume.SetUp", problem));
+        let mut pause = CHECK_PERIOD;
+        while placement.needs.may_break && self.pause(std::mem::replace(&mut pause, CHECK_PERIOD)).await {
+            let check = self.released.run_until_cancelled(placement.plugin.is_broken(placement.published()));
+            if !matches!(check.await, Some(Ok(true))) {
+                continue;
+            }
+            self.manager.operations.restage(placement);
+            match retry.attempt(self.mount_if_attached(placement)).await {
+                Ok(()) => {
+                    let name = &self.volume.name;
+                    let effect = "containers that were running get it when they restart: delete the pod if they do not";
+                    self.events.warn("VolumeRemounted", format!("The mount of volume {name:?} had broken; {effect}"));
+                }
+                Err(error) => pause = retry.failed(&error).max(CHECK_PERIOD),
+            }
+        }
     }
 
     /// As in Kubernetes, a failure does not keep the pod from starting. The files of a pod that may be running are left alone.

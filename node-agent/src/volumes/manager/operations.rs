@@ -15,7 +15,7 @@ use super::records::{self, Publication, Record, Records};
 use super::source;
 use crate::metrics::storage_operation;
 use crate::volumes::kubelet_dir::{create_private, remove_empty_tree};
-use crate::volumes::plugin::{Needs, Plugin, Published, Staged, VolumeSpec};
+use crate::volumes::plugin::{Cutoff, Needs, Plugin, Published, Staged, VolumeSpec, sha256};
 use crate::volumes::{KubeletDir, VolumeError, blocking};
 
 /// Where one pod gets one volume, and from which plugin.
@@ -97,7 +97,7 @@ impl Operations {
         self.records.borrow().get(staging).map(|record| record.spec.name.clone()).unwrap_or_default()
     }
 
-    fn record(&self, staging: &str) -> Option<Record> {
+    pub(super) fn record(&self, staging: &str) -> Option<Record> {
         self.records.borrow().get(staging).cloned()
     }
 
@@ -111,8 +111,12 @@ impl Operations {
         let staging = format!("plugins/{name}/{}/globalmount", plugin.staging_name(&id));
         let target = match spec.is_block() {
             true => format!("plugins/{name}/volumeDevices/publish/{volume}/{uid}"),
-            // The kubelet has `mount` only for CSI. But an agent of 0.1.1 looks there, and must not find a pod's own symbolic link.
-            false => format!("pods/{uid}/volumes/{}/{volume}/mount", name.replace('/', "~")),
+            false => {
+                let plain = format!("pods/{uid}/volumes/{}/{volume}", name.replace('/', "~"));
+                // An agent of 0.1.1 has published every type there.
+                let deeper = format!("{plain}/mount");
+                if plugin.has_mount_level() || self.targets(&staging).contains(&deeper) { deeper } else { plain }
+            }
         };
         let (staging_path, target_path) = (self.directory.join(&staging), self.directory.join(&target));
         Ok(Placement { plugin, publication, needs, staging, target, staging_path, target_path })
@@ -136,7 +140,8 @@ impl Operations {
             self.announce(placement, false, released).await?;
             self.create_directory(volume.staging).await?;
             let stage = plugin.stage(Staged { spec: volume.spec, staging: volume.staging }, pod);
-            storage_operation("mount_device", plugin.name(), stage).await?;
+            let result = storage_operation("mount_device", plugin.name(), stage).await;
+            self.note_whether_known(&placement.staging, &placement.staging, volume.staging, result).await?;
             self.change(&placement.staging, |record| record.is_staged = true);
         }
         self.announce(placement, true, released).await?;
@@ -144,9 +149,52 @@ impl Operations {
         let result = storage_operation("volume_mount", plugin.name(), plugin.publish(volume, pod)).await;
         if result.is_err() {
             // The staged mount may be the cause.
-            self.change(&placement.staging, |record| record.is_staged = false);
+            self.restage(placement);
+        }
+        self.note_whether_known(&placement.staging, &placement.target, volume.target, result).await
+    }
+
+    /// Makes the next [`Self::mount`] begin with `stage`.
+    pub(super) fn restage(&self, placement: &Placement) {
+        self.change(&placement.staging, |record| record.is_staged = false);
+    }
+
+    /// Records whether a driver has turned a call down before it did anything. Only then may it turn down the undoing, too.
+    async fn note_whether_known(
+        &self,
+        staging: &str,
+        name: &str,
+        path: &Path,
+        result: Result<(), VolumeError>,
+    ) -> Result<(), VolumeError> {
+        let is_unknown =
+            matches!(result, Err(VolumeError::Unknown(_))) && !mount_point::is_mounted(path).unwrap_or(true);
+        if is_unknown != self.record(staging).is_some_and(|record| record.unknown.contains(name)) {
+            self.change(staging, |record| match is_unknown {
+                true => drop(record.unknown.insert(name.to_owned())),
+                false => drop(record.unknown.remove(name)),
+            });
+            self.save(staging).await?;
         }
         result
+    }
+
+    /// The UIDs of the pods that have this volume.
+    pub(super) fn users(&self, staging: &str) -> BTreeSet<String> {
+        let records = self.records.borrow();
+        records.get(staging).into_iter().flat_map(|it| it.publications.values()).map(|it| it.pod_uid.clone()).collect()
+    }
+
+    /// Takes the turn of a volume that need not be staged. Returns also its staging directory, and the pods that have it.
+    pub(super) async fn hold(&self, plugin: &str, id: &str) -> (OwnedMutexGuard<()>, PathBuf, BTreeSet<String>) {
+        let staging = format!("plugins/{plugin}/{}/globalmount", sha256(id));
+        (self.lock(&staging).await, self.directory.join(&staging), self.users(&staging))
+    }
+
+    /// How the node stops writing to a staged volume. It blocks.
+    pub(super) fn cutoff(&self, staging: &str) -> Option<Cutoff> {
+        let record = self.record(staging)?;
+        self.plugin(&record).ok()?.cutoff(Staged { spec: &record.spec, staging: &self.directory.join(staging) })
     }
 
     /// Takes the volume's turn for a further call; `None` if it has been unpublished.
@@ -162,9 +210,12 @@ impl Operations {
         let (staging_path, target_path) = (self.directory.join(staging), self.directory.join(target));
         let volume = Published { spec, staging: &staging_path, target: &target_path, read_only: *read_only };
         let plugin = self.plugin(&record)?;
-        storage_operation("volume_unmount", plugin.name(), plugin.unpublish(volume)).await?;
+        undone(storage_operation("volume_unmount", plugin.name(), plugin.unpublish(volume)).await, &record, target)?;
         blocking(move || remove_mount_point(&target_path)).await?;
-        self.change(staging, |record| drop(record.publications.remove(target)));
+        self.change(staging, |record| {
+            record.publications.remove(target);
+            record.unknown.remove(target);
+        });
         // A stale record only repeats a call, and a full disk must not keep a pod from ending.
         if let Err(error) = self.save(staging).await {
             tracing::warn!(%error, "cannot update a volume's record");
@@ -180,7 +231,7 @@ impl Operations {
         let path = self.directory.join(staging);
         let plugin = self.plugin(&record)?;
         let unstage = plugin.unstage(Staged { spec: &record.spec, staging: &path });
-        storage_operation("unmount_device", plugin.name(), unstage).await?;
+        undone(storage_operation("unmount_device", plugin.name(), unstage).await, &record, staging)?;
         let directory = self.records_dir.clone();
         blocking(move || {
             remove_mount_point(&path)?;
@@ -238,8 +289,11 @@ impl Operations {
                 spec: VolumeSpec::default(),
                 attachment: placement.needs.attachment.clone(),
                 publications: BTreeMap::new(),
+                unknown: BTreeSet::new(),
                 is_staged: false,
             });
+            // An agent of 0.1.1 has attached no iSCSI volume.
+            record.attachment = record.attachment.take().or_else(|| placement.needs.attachment.clone());
             if publishes {
                 record.publications.insert(placement.target.clone(), placement.publication.clone());
             } else {
@@ -265,6 +319,14 @@ impl Operations {
             directory.share().and_then(|()| create()).map_err(VolumeError::io(&path))
         })
         .await
+    }
+}
+
+/// A volume that the driver has never accepted has nothing to undo.
+fn undone(result: Result<(), VolumeError>, record: &Record, name: &str) -> Result<(), VolumeError> {
+    match result {
+        Err(VolumeError::Unknown(_)) if record.unknown.contains(name) => Ok(()),
+        result => result,
     }
 }
 

@@ -1,6 +1,6 @@
 //! The volumes that may be staged or published on this node: one file each, synced before the call that it announces.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -12,6 +12,8 @@ use crate::volumes::kubelet_dir::create_private;
 use crate::volumes::plugin::{VolumeSpec, sha256};
 
 pub(super) const VERSION: u32 = 1;
+/// Marks the publications of [`with_reservations`].
+const RESERVED: &str = "-";
 
 /// By staging directory.
 pub(super) type Records = BTreeMap<String, Record>;
@@ -28,6 +30,9 @@ pub(super) struct Record {
     pub(super) attachment: Option<String>,
     /// By target.
     pub(super) publications: BTreeMap<String, Publication>,
+    /// The staging directory and the targets whose last call failed because the driver does not know the volume.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) unknown: BTreeSet<String>,
     /// This agent has seen `stage` succeed.
     #[serde(skip)]
     pub(super) is_staged: bool,
@@ -56,7 +61,8 @@ pub(super) fn load(directory: &Path) -> io::Result<Records> {
             continue;
         }
         let problem = match serde_json::from_slice::<Record>(&fs::read(&path)?) {
-            Ok(record) if record.version == VERSION => {
+            Ok(mut record) if record.version == VERSION => {
+                record.publications.retain(|_, it| it.spec.inline_in.as_deref() != Some(RESERVED));
                 records.insert(record.staging.clone(), record);
                 continue;
             }
@@ -73,6 +79,20 @@ fn path_of(directory: &Path, staging: &str) -> PathBuf {
     directory.join(format!("{}.json", sha256(staging)))
 }
 
+/// An agent of 0.1.1 would mount the volume again at `TARGET/mount`, where the pod may have put a symbolic link. It refuses a target
+/// that is recorded for another volume.
+fn with_reservations(record: &Record) -> Record {
+    let mut stored = record.clone();
+    for (target, publication) in &record.publications {
+        if target.starts_with("pods/") && target.split('/').count() == 5 {
+            let mut reserved = publication.clone();
+            reserved.spec.inline_in = Some(RESERVED.to_owned());
+            stored.publications.insert(format!("{target}/mount"), reserved);
+        }
+    }
+    stored
+}
+
 pub(super) fn save(directory: &Path, record: &Record) -> io::Result<()> {
     if !directory.exists() {
         create_private(directory)?;
@@ -81,7 +101,7 @@ pub(super) fn save(directory: &Path, record: &Record) -> io::Result<()> {
     let path = path_of(directory, &record.staging);
     let temporary = path.with_extension("tmp");
     let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-    file.write_all(&serde_json::to_vec(record)?)?;
+    file.write_all(&serde_json::to_vec(&with_reservations(record))?)?;
     file.sync_all()?;
     fs::rename(&temporary, &path)?;
     File::open(directory)?.sync_all()

@@ -38,7 +38,11 @@ pub(super) fn is_safe_alone(spec: &VolumeSpec) -> bool {
     let is_local = is_built_in || source.local.is_some() || source.host_path.is_some() || spec.git_repo.is_some();
     let is_shared =
         spec.inline_in.is_some() || ["ReadWriteMany", "ReadOnlyMany"].iter().any(|it| spec.has_access_mode(it));
-    is_local || (source.nfs.is_some() && is_shared)
+    let is_provisioned_share = source
+        .csi
+        .as_ref()
+        .is_some_and(|csi| csi.driver == client::shared_storage::DRIVER && csi.node_stage_secret_ref.is_none());
+    is_local || ((source.nfs.is_some() || is_provisioned_share) && is_shared)
 }
 
 pub(super) fn asks_read_only(volume: &Volume) -> bool {
@@ -106,6 +110,7 @@ pub(super) async fn of_claim(client: &kube::Client, claim: &PersistentVolumeClai
 fn of_persistent_volume(name: &str, volume: PersistentVolume) -> VolumeSpec {
     let mut annotations = volume.metadata.annotations.unwrap_or_default();
     annotations.remove("kubectl.kubernetes.io/last-applied-configuration");
+    annotations.remove(client::volume_backup::STATE);
     let source = volume.spec.unwrap_or_default();
     VolumeSpec { name: name.to_owned(), annotations, source, ..VolumeSpec::default() }
 }
@@ -166,6 +171,17 @@ pub(super) fn check_mode(pod: &Pod, volume: &Volume, spec: &VolumeSpec) -> Resul
         ),
     };
     if is_wrong { Err(VolumeError::Unmet(message.to_owned())) } else { Ok(()) }
+}
+
+pub(super) fn check_not_held(spec: &VolumeSpec) -> Result<(), VolumeError> {
+    use client::local_storage::HOLD;
+    if !spec.annotations.contains_key(HOLD) {
+        return Ok(());
+    }
+    Err(VolumeError::Waiting(format!(
+        "the volume is being moved. If `kontiki volume move` has been interrupted, repeat it, or run: kubectl annotate pv {} {HOLD}-",
+        spec.name
+    )))
 }
 
 /// A pod with `nodeName` has not passed the scheduler's check.

@@ -24,6 +24,9 @@ impl Recording {
         self.calls.lock().push(format!("{call} {}/{targets}", records.len()));
         match spec.name.as_str() {
             "hangs" => Box::pin(std::future::pending::<Result<(), VolumeError>>()),
+            name if name == "unknown" || (name == "forgotten" && call.starts_with("un")) => {
+                Box::pin(std::future::ready(Err(VolumeError::Unknown("no such volume".to_owned()))))
+            }
             _ => Box::pin(std::future::ready(Ok(()))),
         }
     }
@@ -181,4 +184,28 @@ fn format_1_is_read_and_an_unknown_one_is_refused() {
     record["version"] = json!(2);
     std::fs::write(dir.path().join("a.json"), record.to_string()).unwrap();
     assert!(records::load(dir.path()).unwrap_err().to_string().contains("has the unknown format 2"));
+}
+
+#[tokio::test]
+async fn a_driver_may_turn_down_the_undoing_only_of_what_it_has_turned_down() {
+    let mut fixture = Fixture::new();
+    let unknown = fixture.place("a", spec("unknown", "ReadWriteOnce")).await.staging;
+    assert!(fixture.mount("a", spec("unknown", "ReadWriteOnce")).await.is_err());
+    fixture.mount("b", spec("forgotten", "ReadWriteOnce")).await.unwrap();
+    fixture.operations = open(fixture.dir.path(), &fixture.plugin);
+    assert!(fixture.operations.unstage(&unknown).await.is_ok() && fixture.release("b").await.is_err());
+}
+
+#[test]
+fn a_target_without_the_mount_level_is_reserved_against_an_agent_of_0_1_1() {
+    let dir = tempfile::tempdir().unwrap();
+    let publication = json!({"podUid": "u", "spec": spec("v", "ReadWriteMany"), "readOnly": false});
+    let publications = json!({"pods/u/volumes/kubernetes.io~nfs/v": publication});
+    let record =
+        json!({"version": 1, "plugin": "p", "staging": "s", "spec": publication["spec"], "publications": publications});
+    let record = serde_json::from_value(record).unwrap();
+    records::save(dir.path(), &record).unwrap();
+    let file = std::fs::read_dir(dir.path()).unwrap().next().unwrap().unwrap().path();
+    assert!(std::fs::read_to_string(file).unwrap().contains("kubernetes.io~nfs/v/mount"));
+    assert_eq!(records::load(dir.path()).unwrap()["s"], record);
 }

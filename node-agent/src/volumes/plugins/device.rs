@@ -13,9 +13,9 @@ use super::program::Program;
 use super::unmet;
 use crate::volumes::VolumeError;
 
-pub(super) const MKFS_EXT4: Program = Program { name: "mkfs.ext4", package: "e2fsprogs" };
+pub(in crate::volumes) const MKFS_EXT4: Program = Program { name: "mkfs.ext4", package: "e2fsprogs" };
 const BLKID: Program = Program { name: "blkid", package: "util-linux" };
-pub(super) const FORMAT_TIMEOUT: Duration = Duration::from_secs(600);
+pub(in crate::volumes) const FORMAT_TIMEOUT: Duration = Duration::from_secs(600);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The bytes at each end of a device that must be zero for it to count as blank, and the number of samples in between.
 const BLANK_ENDS: u64 = 8 << 20;
@@ -53,7 +53,12 @@ fn parse(options: &[String]) -> (MsFlags, Vec<&str>) {
 }
 
 /// Mounts the file system on a device.
-pub(super) fn mount(device: &Path, target: &Path, fs_type: &str, options: &[String]) -> Result<(), VolumeError> {
+pub(in crate::volumes) fn mount(
+    device: &Path,
+    target: &Path,
+    fs_type: &str,
+    options: &[String],
+) -> Result<(), VolumeError> {
     let (flags, others) = parse(options);
     nix::mount::mount(Some(device), target, Some(fs_type), flags, Some(others.join(",").as_str())).map_err(|error| {
         let (device, options) = (device.display(), options.join(","));
@@ -64,7 +69,7 @@ pub(super) fn mount(device: &Path, target: &Path, fs_type: &str, options: &[Stri
 }
 
 /// Bind-mounts a directory, unless something is mounted at the target.
-pub(super) fn bind(directory: &Path, target: &Path, options: &[String]) -> Result<(), VolumeError> {
+pub(in crate::volumes) fn bind(directory: &Path, target: &Path, options: &[String]) -> Result<(), VolumeError> {
     let (flags, others) = parse(options);
     if let Some(option) = others.first() {
         return Err(unmet(format!("the mount option {option:?} does not apply to a directory: remove it")));
@@ -79,7 +84,7 @@ pub(super) fn bind(directory: &Path, target: &Path, options: &[String]) -> Resul
 }
 
 /// Mounts a device that belongs to the user, after formatting it if it is blank. `fs_type` may be empty.
-pub(super) fn format_and_mount(
+pub(in crate::volumes) fn format_and_mount(
     device: &Path,
     target: &Path,
     fs_type: &str,

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -17,7 +18,7 @@ use super::program::Program;
 use super::{check_characters, device, loop_device, on_thread, read_secret, short_hash, unmet};
 use crate::config::Config;
 use crate::volumes::VolumeError;
-use crate::volumes::plugin::{Call, Plugin, Published, Staged, VolumeSpec};
+use crate::volumes::plugin::{Call, Cutoff, Needs, Plugin, Published, Staged, VolumeSpec};
 
 const ISCSIADM: Program = Program { name: "iscsiadm", package: "open-iscsi (or iscsi-initiator-utils)" };
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -49,7 +50,7 @@ struct Target {
     portals: Vec<Portal>,
     interface: String,
     initiator: Option<String>,
-    /// Has a file for each staged LUN of the target, and one for each portal at which the agent has logged in.
+    /// Has a file for each staged LUN of the target, with its disk's identity, and one for each portal at which the agent has logged in.
     records: PathBuf,
 }
 
@@ -115,13 +116,39 @@ impl Target {
         })
     }
 
-    /// The LUN's block device, once the kernel has found it.
-    fn disk(&self) -> Option<PathBuf> {
+    /// The LUN's directory in sysfs.
+    fn scsi_device(&self) -> Option<PathBuf> {
         let devices = self.session()?.join("device");
         let targets = entries(&devices).filter(|entry| name_of(entry).starts_with("target"));
         let suffix = format!(":{}", self.lun);
-        let lun = targets.flat_map(|target| entries(&target)).find(|lun| name_of(lun).ends_with(&suffix))?;
-        let disk = loop_device::device_file(&name_of(&entries(&lun.join("block")).next()?)).ok()?;
+        targets.flat_map(|target| entries(&target)).find(|lun| name_of(lun).ends_with(&suffix))
+    }
+
+    /// Tells the disk from one that a later scan finds at the same LUN. Empty if it is gone or offline.
+    fn disk_identity(&self) -> String {
+        let is_online =
+            |lun: &PathBuf| fs::read_to_string(lun.join("state")).is_ok_and(|state| state.trim() != "offline");
+        self.scsi_device()
+            .filter(is_online)
+            .and_then(|lun| fs::metadata(lun).ok())
+            .map(|it| it.ino().to_string())
+            .unwrap_or_default()
+    }
+
+    /// Whether the disk that was staged has been cut off by the fence. A session that only waits for its target keeps it.
+    fn is_offline(&self) -> bool {
+        fs::read_to_string(self.lun_record()).is_ok_and(|staged| !staged.is_empty() && staged != self.disk_identity())
+    }
+
+    /// Makes the kernel forget the disk and its cached blocks. The LUN may be another disk when it is next used.
+    fn delete_disk(&self) -> Result<(), VolumeError> {
+        let Some(file) = self.scsi_device().map(|lun| lun.join("delete")) else { return Ok(()) };
+        fs::write(&file, "1").map_err(VolumeError::io(&file))
+    }
+
+    /// The LUN's block device, once the kernel has found it.
+    fn disk(&self) -> Option<PathBuf> {
+        let disk = loop_device::device_file(&name_of(&entries(&self.scsi_device()?.join("block")).next()?)).ok()?;
         fs::File::open(&disk).is_ok().then_some(disk)
     }
 
@@ -135,6 +162,11 @@ impl Target {
     fn log_in(&self, chap: &[(&'static str, String)]) -> Result<(), VolumeError> {
         ISCSIADM.find()?;
         fs::create_dir_all(&self.records).map_err(VolumeError::io(&self.records))?;
+        // The scan for another LUN of the agent's session has found this one, too.
+        let is_own_session = entries(&self.records).any(|record| name_of(&record).starts_with("login "));
+        if is_own_session && !self.lun_record().exists() {
+            self.delete_disk()?;
+        }
         touch(&self.lun_record())?;
         if let Some(session) = self.session() {
             if self.disk().is_some() {
@@ -179,6 +211,7 @@ impl Target {
         }
         let own = self.lun_record();
         if entries(&self.records).any(|record| record != own && name_of(&record).starts_with("lun ")) {
+            self.delete_disk()?;
             return node_agent_host::files::remove_all(&own).map_err(VolumeError::io(&own));
         }
         for record in entries(&self.records) {
@@ -208,7 +241,7 @@ fn name_of(path: &Path) -> String {
 }
 
 fn touch(path: &Path) -> Result<(), VolumeError> {
-    fs::write(path, "").map_err(VolumeError::io(path))
+    fs::File::options().append(true).create(true).open(path).map(drop).map_err(VolumeError::io(path))
 }
 
 fn source(spec: &VolumeSpec) -> Result<&ISCSIPersistentVolumeSource, VolumeError> {
@@ -226,6 +259,11 @@ impl Iscsi {
         let lock = locks.get(iqn).and_then(Weak::upgrade).unwrap_or_default();
         locks.insert(iqn.to_owned(), Arc::downgrade(&lock));
         lock
+    }
+
+    async fn is_offline(&self, spec: &VolumeSpec) -> Result<bool, VolumeError> {
+        let target = Target::of(source(spec)?, &self.config.run_dir)?;
+        on_thread(move || Ok(target.is_offline())).await
     }
 
     async fn chap(
@@ -249,10 +287,22 @@ impl Iscsi {
         let target = Target::of(source, &self.config.run_dir)?;
         let chap = self.chap(source, pod).await?;
         let turn = self.lock_of(&target.iqn).lock_owned().await;
-        let own = target.clone();
-        on_thread(move || own.log_in(&chap)).await?;
+        let (own, staging) = (target.clone(), volume.staging.to_owned());
+        on_thread(move || {
+            if own.is_offline() {
+                mount_point::detach(&staging).map_err(VolumeError::io(&staging))?;
+                own.delete_disk()?;
+                fs::write(own.lun_record(), "").map_err(VolumeError::io(&own.records))?;
+            }
+            own.log_in(&chap)
+        })
+        .await?;
         drop(turn);
         let disk = wait_for_disk(&target).await?;
+        on_thread(move || {
+            fs::write(target.lun_record(), target.disk_identity()).map_err(VolumeError::io(&target.records))
+        })
+        .await?;
         if volume.spec.is_block() {
             return Ok(());
         }
@@ -288,6 +338,16 @@ impl Plugin for Iscsi {
         Some(format!("{portal}:{}:{}", source.iqn, source.lun))
     }
 
+    fn has_mount_level(&self) -> bool {
+        false
+    }
+
+    fn prepare<'a>(&'a self, spec: &'a VolumeSpec) -> Call<'a, Needs> {
+        let (attachment, applies_fs_group) = (spec.exclusive_name(), self.applies_fs_group(spec));
+        let needs = Needs { may_break: attachment.is_some(), attachment, applies_fs_group, republishes: false };
+        Box::pin(std::future::ready(Ok(needs)))
+    }
+
     fn stage<'a>(&'a self, volume: Staged<'a>, pod: &'a Pod) -> Call<'a> {
         Box::pin(self.attach(volume, pod))
     }
@@ -299,8 +359,23 @@ impl Plugin for Iscsi {
                 false => volume.staging.to_owned(),
             };
             let target = volume.target.to_owned();
-            on_thread(move || mount_point::bind(&from, &target).map_err(VolumeError::io(&target))).await
+            if self.is_offline(volume.spec).await? {
+                return Err(VolumeError::Waiting("the disk is offline, and is attached again".to_owned()));
+            }
+            on_thread(move || mount_point::bind_over(&from, &target).map_err(VolumeError::io(&target))).await
         })
+    }
+
+    fn is_broken<'a>(&'a self, volume: Published<'a>) -> Call<'a, bool> {
+        Box::pin(async move {
+            let is_covered = volume.spec.is_block() || mount_point::is_same(volume.staging, volume.target);
+            Ok(!is_covered || self.is_offline(volume.spec).await?)
+        })
+    }
+
+    fn cutoff(&self, volume: Staged<'_>) -> Option<Cutoff> {
+        let target = Target::of(source(volume.spec).ok()?, &self.config.run_dir).ok()?;
+        Some(Cutoff::Offline(target.scsi_device()?.canonicalize().ok()?.join("state")))
     }
 
     fn unstage<'a>(&'a self, volume: Staged<'a>) -> Call<'a> {

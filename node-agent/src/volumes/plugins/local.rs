@@ -1,21 +1,21 @@
 //! The node's side of provisioned local volumes (docs/decisions/0069).
 //!
 //! The controller creates the PersistentVolume. Its data is created in the node's [`pool`] when it is first staged, and is
-//! deleted when the controller asks for it through the Node object ([`report`]).
+//! deleted when the controller asks for it through the Node object.
 
-mod ext4;
-mod pool;
-pub(crate) mod report;
+pub(in crate::volumes) mod ext4;
+pub(in crate::volumes) mod pool;
+mod tombstones;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use apimachinery::quantity::Quantity;
-use client::local_storage::{self, DRIVER};
+use client::local_storage::{self, DRIVER, Form};
 use k8s_openapi::api::core::v1::Pod;
 use node_agent_host::mount_point;
 
-use pool::{Form, Pool, Volume};
+use pool::{Pool, Volume};
 
 use super::loop_device::LoopDevice;
 use super::{device, on_thread, unmet};
@@ -133,7 +133,9 @@ fn stage(volume: &Volume, spec: &VolumeSpec, staging: &Path) -> Result<(), Volum
         Form::Block => drop(attach(volume)?),
         Form::FileSystem => stage_file_system(volume, spec.mount_options(), staging)?,
     }
-    volume.mark_used()
+    let claim =
+        spec.source.claim_ref.as_ref().and_then(|it| Some(format!("{}/{}", it.namespace.as_ref()?, it.name.as_ref()?)));
+    volume.mark_used(&claim.unwrap_or_default())
 }
 
 fn stage_file_system(volume: &Volume, options: &[String], staging: &Path) -> Result<(), VolumeError> {

@@ -15,14 +15,14 @@ const ATTEMPTS: usize = 100;
 
 /// A loop device, which stays attached at least as long as this value lives.
 #[derive(Debug)]
-pub(super) struct LoopDevice {
-    pub(super) path: PathBuf,
+pub(in crate::volumes) struct LoopDevice {
+    pub(in crate::volumes) path: PathBuf,
     file: File,
 }
 
 impl LoopDevice {
     /// The device that `image` is attached to.
-    pub(super) fn find(image: &Path) -> io::Result<Option<Self>> {
+    pub(in crate::volumes) fn find(image: &Path) -> io::Result<Option<Self>> {
         let wanted = fs::metadata(image)?;
         // The path is that of the mount namespace in which the file was attached, so only its last part is compared.
         for (name, _) in attached()?.into_iter().filter(|(_, file)| file.file_name() == image.file_name()) {
@@ -37,7 +37,7 @@ impl LoopDevice {
 
     /// Attaches `image` unless it is attached: two devices for one file system would destroy it. The device of a file system
     /// is detached when that is unmounted; that of a block volume stays until [`Self::detach`].
-    pub(super) fn attach(image: &Path, is_block: bool) -> io::Result<Self> {
+    pub(in crate::volumes) fn attach(image: &Path, is_block: bool) -> io::Result<Self> {
         if let Some(device) = Self::find(image)? {
             return Ok(device);
         }
@@ -56,12 +56,12 @@ impl LoopDevice {
     }
 
     /// Makes the device as large as its file.
-    pub(super) fn update_size(&self) -> io::Result<()> {
+    pub(in crate::volumes) fn update_size(&self) -> io::Result<()> {
         sys::update_size(&self.file)
     }
 
     /// Detaches the device now, or when its last user closes it.
-    pub(super) fn detach(self) -> io::Result<()> {
+    pub(in crate::volumes) fn detach(self) -> io::Result<()> {
         self.file.sync_all()?;
         sys::detach(&self.file)
     }
@@ -73,7 +73,7 @@ impl LoopDevice {
 }
 
 /// The file in `/dev` of a block device. It is created if it is missing, as it is in a container.
-pub(super) fn device_file(name: &str) -> io::Result<PathBuf> {
+pub(in crate::volumes) fn device_file(name: &str) -> io::Result<PathBuf> {
     let path = Path::new("/dev").join(name);
     if !path.exists() {
         let numbers = fs::read_to_string(format!("/sys/block/{name}/dev"))?;
@@ -89,7 +89,7 @@ pub(super) fn device_file(name: &str) -> io::Result<PathBuf> {
 }
 
 /// Why this node has no loop devices, if it has none.
-pub(super) fn unavailable() -> Option<String> {
+pub(in crate::volumes) fn unavailable() -> Option<String> {
     File::open(CONTROL).err().map(|error| format!("cannot open {CONTROL}: {error}; run `modprobe loop`"))
 }
 

@@ -16,7 +16,7 @@ use super::unmet;
 use crate::volumes::VolumeError;
 
 /// Where programs are looked for, after the agent's `PATH`.
-pub(super) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+pub(in crate::volumes) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The end of a program's output that is kept.
 const OUTPUT_KEPT: u64 = 700;
 /// A program that prints more is killed.
@@ -25,26 +25,37 @@ const CHECK_PERIOD: Timespec = Timespec { tv_sec: 0, tv_nsec: 200_000_000 };
 /// How long a killed program may take to exit.
 const KILL_TIMEOUT: Timespec = Timespec { tv_sec: 5, tv_nsec: 0 };
 
+const SETPRIV: Program = Program { name: "setpriv", package: "util-linux" };
+
 /// A program of the host.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Program {
-    pub(super) name: &'static str,
+pub(in crate::volumes) struct Program {
+    pub(in crate::volumes) name: &'static str,
     /// The package that has it.
-    pub(super) package: &'static str,
+    pub(in crate::volumes) package: &'static str,
 }
 
 /// How a program ended.
 #[derive(Debug)]
-pub(super) struct Outcome {
+pub(in crate::volumes) struct Outcome {
     name: &'static str,
-    pub(super) status: ExitStatus,
+    pub(in crate::volumes) status: ExitStatus,
     /// The end of its standard output and error, on one line.
-    pub(super) output: String,
+    pub(in crate::volumes) output: String,
+    whole: File,
 }
 
 impl Outcome {
+    /// All of its standard output and error.
+    pub(in crate::volumes) fn whole_output(&self) -> String {
+        let length = self.whole.metadata().map_or(0, |output| output.len().min(OUTPUT_MAX));
+        let mut bytes = vec![0; usize::try_from(length).unwrap_or(0)];
+        self.whole.read_exact_at(&mut bytes, 0).ok();
+        String::from_utf8_lossy(&bytes).into_owned()
+    }
+
     /// An error with the program's output, unless it exited with one of these codes.
-    pub(super) fn require(self, codes: &[i32]) -> Result<Self, VolumeError> {
+    pub(in crate::volumes) fn require(self, codes: &[i32]) -> Result<Self, VolumeError> {
         if self.status.code().is_some_and(|code| codes.contains(&code)) {
             return Ok(self);
         }
@@ -54,7 +65,7 @@ impl Outcome {
 
 impl Program {
     /// The error names the package to install.
-    pub(super) fn find(self) -> Result<PathBuf, VolumeError> {
+    pub(in crate::volumes) fn find(self) -> Result<PathBuf, VolumeError> {
         let own = std::env::var_os("PATH").unwrap_or_default();
         let directories = std::env::split_paths(&own).chain(std::env::split_paths(SYSTEM_PATH));
         let mut paths = directories.filter(|directory| directory.is_absolute()).map(|it| it.join(self.name));
@@ -63,20 +74,27 @@ impl Program {
     }
 
     /// A command for it that has none of the agent's environment.
-    pub(super) fn command(self) -> Result<Command, VolumeError> {
+    pub(in crate::volumes) fn command(self) -> Result<Command, VolumeError> {
         let mut command = Command::new(self.find()?);
         let own = std::env::var("PATH").map(|own| format!("{own}:{SYSTEM_PATH}"));
         command.env_clear().env("PATH", own.as_deref().unwrap_or(SYSTEM_PATH)).env("LC_ALL", "C");
         Ok(command)
     }
 
+    /// As [`Self::command`], for a program that is killed when the calling thread ends, and so with the agent.
+    pub(in crate::volumes) fn tied_command(self) -> Result<Command, VolumeError> {
+        let (program, mut command) = (self.find()?, SETPRIV.command()?);
+        command.args(["--pdeathsig", "KILL", "--"]).arg(program);
+        Ok(command)
+    }
+
     /// Runs the command. After `timeout` it is killed with its children.
-    pub(super) fn run(self, command: &mut Command, timeout: Duration) -> Result<Outcome, VolumeError> {
+    pub(in crate::volumes) fn run(self, command: &mut Command, timeout: Duration) -> Result<Outcome, VolumeError> {
         self.supervise(command, timeout, &mut || Ok(()))
     }
 
     /// As [`Self::run`], and also kills the program when `check` fails, which is called five times a second.
-    pub(super) fn supervise(
+    pub(in crate::volumes) fn supervise(
         self,
         command: &mut Command,
         timeout: Duration,
@@ -88,7 +106,7 @@ impl Program {
         let started = Instant::now();
         let error = loop {
             match wait(&mut child, &CHECK_PERIOD) {
-                Ok(Some(status)) => return Ok(Outcome { name, status, output: end_of(&output) }),
+                Ok(Some(status)) => return Ok(Outcome { name, status, output: end_of(&output), whole: output }),
                 Ok(None) => {}
                 Err(error) => break failed(error),
             }

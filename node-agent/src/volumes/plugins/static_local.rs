@@ -21,6 +21,10 @@ impl Plugin for StaticLocal {
         spec.source.local.is_some().then(|| id_by_name(spec))
     }
 
+    fn has_mount_level(&self) -> bool {
+        false
+    }
+
     fn stage<'a>(&'a self, volume: Staged<'a>, _pod: &'a Pod) -> Call<'a> {
         let (spec, staging) = (volume.spec.clone(), volume.staging.to_owned());
         Box::pin(on_thread(move || stage(&spec, &staging)))

@@ -18,7 +18,7 @@ const STATE_OFFSET: u64 = 1024 + 58;
 const HAS_ERRORS: u8 = 2;
 
 /// Formats a new file of zeros. The layout is fixed, because `image_size` allows for it and the host's defaults vary.
-pub(super) fn format(image: &Path, capacity: u64) -> Result<(), VolumeError> {
+pub(in crate::volumes) fn format(image: &Path, capacity: u64) -> Result<(), VolumeError> {
     let journal = format!("size={}", client::local_storage::journal_size(capacity) >> 20);
     let mut command = MKFS_EXT4.command()?;
     command.args(["-q", "-F", "-b", "4096", "-I", "256", "-i", "16384", "-m", "0", "-J", journal.as_str()]);
@@ -26,13 +26,13 @@ pub(super) fn format(image: &Path, capacity: u64) -> Result<(), VolumeError> {
     MKFS_EXT4.run(&mut command, FORMAT_TIMEOUT)?.require(&[0]).map(drop)
 }
 
-pub(super) fn mount(device: &Path, target: &Path, options: &[String]) -> Result<(), VolumeError> {
+pub(in crate::volumes) fn mount(device: &Path, target: &Path, options: &[String]) -> Result<(), VolumeError> {
     // The inode tables are zeros already, and zeroing them again would punch holes into the image.
     device::mount(device, target, "ext4", &[&["noinit_itable".to_owned()][..], options].concat())
 }
 
 /// Checks an unmounted file system in which the kernel has found errors. After a crash, mounting replays the journal.
-pub(super) fn check_if_marked(device: &Path) -> Result<(), VolumeError> {
+pub(in crate::volumes) fn check_if_marked(device: &Path) -> Result<(), VolumeError> {
     let mut state = [0];
     let read = std::fs::File::open(device).and_then(|file| file.read_exact_at(&mut state, STATE_OFFSET));
     read.map_err(VolumeError::io(device))?;
@@ -40,13 +40,13 @@ pub(super) fn check_if_marked(device: &Path) -> Result<(), VolumeError> {
 }
 
 /// Checks an unmounted file system, and makes the repairs that need no decision.
-pub(super) fn check(device: &Path) -> Result<(), VolumeError> {
+pub(in crate::volumes) fn check(device: &Path) -> Result<(), VolumeError> {
     let outcome = E2FSCK.run(E2FSCK.command()?.args(["-f", "-p"]).arg(device), REPAIR_TIMEOUT)?;
     let advice = "copy the volume's image, and run e2fsck on it yourself";
     outcome.require(&[0, 1]).map(drop).map_err(|error| unmet(format!("{error}; {advice}")))
 }
 
 /// Grows the file system to the size of its device.
-pub(super) fn grow(device: &Path) -> Result<(), VolumeError> {
+pub(in crate::volumes) fn grow(device: &Path) -> Result<(), VolumeError> {
     RESIZE2FS.run(RESIZE2FS.command()?.arg(device), REPAIR_TIMEOUT)?.require(&[0]).map(drop)
 }

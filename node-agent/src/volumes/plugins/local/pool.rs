@@ -5,8 +5,11 @@
 //! | `pool` | the pool's random ID |
 //! | `HANDLE.ext4`, `HANDLE.block`, `HANDLE.dir` | a volume's data; it gets this name only when it is complete |
 //! | `HANDLE.new` | a volume that is being created. It is the only file that is ever formatted |
-//! | `HANDLE.used` | says that pods may have written to the volume, so it is never created again |
+//! | `HANDLE.used` | says that pods may have written to the volume, so it is never created again. It holds the claim's name |
 //! | `HANDLE.grow` | says that the image may be larger than its device or file system |
+//! | `HANDLE.shares` | says that a snapshot shares blocks with its volume, which needs new ones to overwrite them |
+//! | `HANDLE.work` | the directory of a task that works on the volume |
+//! | `deleted` | the [`tombstones`] |
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -15,7 +18,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::{Path, PathBuf};
 
 use apimachinery::quantity::Quantity;
-use client::local_storage::image_size;
+use client::local_storage::{Form, SNAPSHOT_PREFIX, Stored, image_size};
 use node_agent_host::files::remove_all;
 use ring::rand::SystemRandom;
 use rustix::fs::FallocateFlags;
@@ -23,45 +26,72 @@ use rustix::io::Errno;
 
 use super::super::loop_device::LoopDevice;
 use super::super::unmet;
-use super::{ROOT_MODE, ext4};
+use super::{ROOT_MODE, ext4, tombstones};
 use crate::volumes::VolumeError;
 
 const ID: &str = "pool";
+const TOMBSTONES: &str = "deleted";
 /// Images leave 15% of the disk free, or this much if that is less. Both are above the default eviction threshold.
 const KEPT_FREE_MAX: u64 = 6 << 30;
 
 #[derive(Debug, Clone)]
-pub(super) struct Pool {
+pub(in crate::volumes) struct Pool {
     directory: PathBuf,
 }
 
-/// What holds a volume's data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Form {
-    FileSystem,
-    Block,
-    Directory,
-}
+const FORMS: [Form; 3] = [Form::FileSystem, Form::Block, Form::Directory];
 
-impl Form {
-    const ALL: [Self; 3] = [Self::FileSystem, Self::Block, Self::Directory];
-
-    fn extension(self) -> &'static str {
-        match self {
-            Self::FileSystem => "ext4",
-            Self::Block => "block",
-            Self::Directory => "dir",
-        }
+fn extension(form: Form) -> &'static str {
+    match form {
+        Form::FileSystem => "ext4",
+        Form::Block => "block",
+        Form::Directory => "dir",
     }
 }
 
 impl Pool {
-    pub(super) fn of(state_dir: &Path) -> Self {
+    pub(in crate::volumes) fn of(state_dir: &Path) -> Self {
         Self { directory: state_dir.join("local-volumes") }
     }
 
-    fn file(&self, handle: &str, extension: &str) -> PathBuf {
+    pub(in crate::volumes) fn file(&self, handle: &str, extension: &str) -> PathBuf {
         self.directory.join(format!("{handle}.{extension}"))
+    }
+
+    /// The handle and the path of each file with this extension.
+    pub(in crate::volumes) fn files(&self, extension: &str) -> Vec<(String, PathBuf)> {
+        let paths = fs::read_dir(&self.directory).into_iter().flatten().flatten().map(|entry| entry.path());
+        let own = paths.filter(|path| path.extension().is_some_and(|it| it == extension));
+        own.filter_map(|path| Some((path.file_stem()?.to_str()?.to_owned(), path))).collect()
+    }
+
+    /// The volumes and snapshots.
+    pub(in crate::volumes) fn stored(&self) -> BTreeMap<String, Stored> {
+        let of_form = |form: Form| {
+            self.files(extension(form)).into_iter().map(move |(handle, _)| {
+                let claim = fs::read_to_string(self.file(&handle, "used")).unwrap_or_default();
+                (handle, Stored { form, claim })
+            })
+        };
+        FORMS.into_iter().flat_map(of_form).collect()
+    }
+
+    /// The bytes that volumes may yet need for overwriting what they share with snapshots.
+    fn shared_bytes(&self) -> u64 {
+        let bytes = |(_, path): (String, PathBuf)| fs::read_to_string(path).ok()?.parse::<u64>().ok();
+        self.files("shares").into_iter().filter_map(bytes).sum()
+    }
+
+    pub(in crate::volumes) fn require_room(&self, bytes: u64) -> Result<(), VolumeError> {
+        let available = self.available(0).map_err(VolumeError::io(&self.directory))?;
+        if bytes <= available {
+            return Ok(());
+        }
+        let text = |bytes: u64| Quantity::from_bytes(i64::try_from(bytes >> 20 << 20).unwrap_or(i64::MAX));
+        let (needed, available, directory) = (text(bytes), text(available), self.directory.display());
+        Err(unmet(format!(
+            "the volume needs {needed} in {directory}, which has room for {available}: free some space there"
+        )))
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -73,7 +103,7 @@ impl Pool {
     }
 
     /// Creates the pool if it is missing, and returns its ID.
-    pub(super) fn open(&self) -> io::Result<String> {
+    pub(in crate::volumes) fn open(&self) -> io::Result<String> {
         match self.id() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             result => return result,
@@ -93,21 +123,25 @@ impl Pool {
     }
 
     /// The bytes that new images may take, if at least `kept_free` and the pool's own margin stay free.
-    pub(super) fn available(&self, kept_free: u64) -> io::Result<u64> {
+    pub(in crate::volumes) fn available(&self, kept_free: u64) -> io::Result<u64> {
         let disk = rustix::fs::statvfs(&self.directory)?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         let usable = bytes(disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail);
-        Ok(bytes(disk.f_bavail).saturating_sub((usable / 100 * 15).min(KEPT_FREE_MAX).max(kept_free)))
+        let margin = (usable / 100 * 15).min(KEPT_FREE_MAX).max(kept_free);
+        Ok(bytes(disk.f_bavail).saturating_sub(margin).saturating_sub(self.shared_bytes()))
     }
 
     /// The size of each image by its handle. Space that an image has given back through discards is reserved again.
-    pub(super) fn reserve_images(&self) -> io::Result<BTreeMap<String, u64>> {
+    pub(in crate::volumes) fn reserve_images(&self) -> io::Result<BTreeMap<String, u64>> {
         let mut images = BTreeMap::new();
         for entry in fs::read_dir(&self.directory)?.flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
             let (Some((handle, "ext4" | "block")), Ok(image)) = (name.split_once('.'), entry.metadata()) else {
                 continue;
             };
+            if handle.starts_with(SNAPSHOT_PREFIX) {
+                continue;
+            }
             if image.blocks() * 512 < image.len() {
                 let file = File::options().write(true).open(entry.path());
                 if let Err(error) = file.and_then(|file| reserve(&file, image.len())) {
@@ -119,21 +153,30 @@ impl Pool {
         Ok(images)
     }
 
-    /// Deletes a volume's data. Returns false, and deletes nothing, while it is mounted or attached.
-    pub(super) fn delete(&self, handle: &str) -> io::Result<bool> {
-        for form in Form::ALL {
-            let path = self.file(handle, form.extension());
+    /// Deletes a volume's data. Returns false, and deletes nothing, while it is mounted or attached, or a task works on it.
+    pub(in crate::volumes) fn delete(&self, handle: &str) -> io::Result<bool> {
+        if self.file(handle, "work").try_exists()? {
+            return Ok(false);
+        }
+        for form in FORMS {
+            let path = self.file(handle, extension(form));
             let is_used = match form {
                 _ if !path.try_exists()? => false,
-                Form::Directory => is_bind_mounted(&format!("/{handle}.{}", form.extension()))?,
+                Form::Directory => is_bind_mounted(&format!("/{handle}.{}", extension(form)))?,
                 Form::FileSystem | Form::Block => LoopDevice::find(&path)?.is_some(),
             };
             if is_used {
                 return Ok(false);
             }
         }
-        for extension in Form::ALL.map(Form::extension).into_iter().chain(["new", "grow", "used"]) {
+        for extension in FORMS.map(extension).into_iter().chain(["new", "grow", "shares"]) {
             remove_all(&self.file(handle, extension))?;
+        }
+        // After the data, since the disk may be full.
+        if self.file(handle, "used").exists() {
+            tombstones::add(&self.directory.join(TOMBSTONES), handle)?;
+            self.sync()?;
+            remove_all(&self.file(handle, "used"))?;
         }
         self.sync().map(|()| true)
     }
@@ -155,16 +198,16 @@ fn reserve(file: &File, bytes: u64) -> io::Result<()> {
 
 /// One volume of a pool. It need not exist.
 #[derive(Debug)]
-pub(super) struct Volume {
-    pub(super) pool: Pool,
-    pub(super) handle: String,
-    pub(super) form: Form,
+pub(in crate::volumes) struct Volume {
+    pub(in crate::volumes) pool: Pool,
+    pub(in crate::volumes) handle: String,
+    pub(in crate::volumes) form: Form,
 }
 
 impl Volume {
     /// Its image or directory.
-    pub(super) fn path(&self) -> PathBuf {
-        self.file(self.form.extension())
+    pub(in crate::volumes) fn path(&self) -> PathBuf {
+        self.file(extension(self.form))
     }
 
     fn file(&self, extension: &str) -> PathBuf {
@@ -173,12 +216,23 @@ impl Volume {
 
     /// Creates the volume if it was provisioned in this pool and has never existed. Lost data is never replaced by an
     /// empty volume.
-    pub(super) fn create_if_new(&self, provisioned_in: Option<&str>, capacity: u64) -> Result<(), VolumeError> {
+    pub(in crate::volumes) fn create_if_new(
+        &self,
+        provisioned_in: Option<&str>,
+        capacity: u64,
+    ) -> Result<(), VolumeError> {
         let path = self.path();
         if path.try_exists().map_err(VolumeError::io(&path))? {
             return Ok(());
         }
         let is_ours = self.pool.id().is_ok_and(|id| provisioned_in == Some(id.as_str()));
+        let tombstones = self.pool.directory.join(TOMBSTONES);
+        if tombstones::contain(&tombstones, &self.handle).map_err(VolumeError::io(&tombstones))? {
+            return Err(unmet(
+                "the volume's data was deleted with its claim, which a restore of the cluster has brought back: run `kontiki \
+                 volume restore`, or delete the claim and its pods to start with an empty volume",
+            ));
+        }
         if !is_ours || self.was_used() {
             return Err(unmet(format!(
                 "the volume's data is missing: restore {}, or delete the claim and its pods to start with an empty volume",
@@ -199,9 +253,9 @@ impl Volume {
         fs::rename(&new, &path).map_err(VolumeError::io(&path))
     }
 
-    fn create_image(&self, new: &Path, capacity: u64) -> Result<(), VolumeError> {
+    pub(in crate::volumes) fn create_image(&self, new: &Path, capacity: u64) -> Result<(), VolumeError> {
         let size = image_size(capacity, self.form == Form::Block);
-        self.require_room(size)?;
+        self.pool.require_room(size)?;
         let file = File::options().write(true).create_new(true).mode(0o600).open(new).map_err(VolumeError::io(new))?;
         file.set_len(size).map_err(VolumeError::io(new))?;
         if self.form == Form::FileSystem {
@@ -210,20 +264,8 @@ impl Volume {
         reserve(&file, size).and_then(|()| file.sync_all()).map_err(VolumeError::io(new))
     }
 
-    fn require_room(&self, bytes: u64) -> Result<(), VolumeError> {
-        let available = self.pool.available(0).map_err(VolumeError::io(&self.pool.directory))?;
-        if bytes <= available {
-            return Ok(());
-        }
-        let text = |bytes: u64| Quantity::from_bytes(i64::try_from(bytes >> 20 << 20).unwrap_or(i64::MAX));
-        let (needed, available, directory) = (text(bytes), text(available), self.pool.directory.display());
-        Err(unmet(format!(
-            "the volume needs {needed} in {directory}, which has room for {available}: free some space there"
-        )))
-    }
-
     /// Grows the image for this capacity. It never shrinks.
-    pub(super) fn grow(&self, capacity: u64) -> Result<(), VolumeError> {
+    pub(in crate::volumes) fn grow(&self, capacity: u64) -> Result<(), VolumeError> {
         if self.form == Form::Directory {
             return Ok(());
         }
@@ -232,7 +274,7 @@ impl Volume {
         if size <= old {
             return Ok(());
         }
-        self.require_room(size - old)?;
+        self.pool.require_room(size - old)?;
         self.mark("grow")?;
         let file = File::options().write(true).open(&path).map_err(VolumeError::io(&path))?;
         let reserved = reserve(&file, size);
@@ -241,21 +283,36 @@ impl Volume {
         reserved.and(resized).and_then(|()| file.sync_all()).map_err(VolumeError::io(&path))
     }
 
-    pub(super) fn is_growing(&self) -> bool {
+    pub(in crate::volumes) fn is_growing(&self) -> bool {
         self.file("grow").exists()
     }
 
-    pub(super) fn mark_grown(&self) -> Result<(), VolumeError> {
+    pub(in crate::volumes) fn mark_grown(&self) -> Result<(), VolumeError> {
         let marker = self.file("grow");
         remove_all(&marker).map_err(VolumeError::io(&marker))
     }
 
-    pub(super) fn was_used(&self) -> bool {
+    pub(in crate::volumes) fn was_used(&self) -> bool {
         self.file("used").exists()
     }
 
-    pub(super) fn mark_used(&self) -> Result<(), VolumeError> {
-        self.mark("used")
+    pub(in crate::volumes) fn mark_used(&self, claim: &str) -> Result<(), VolumeError> {
+        self.mark("used")?;
+        let marker = self.file("used");
+        // The name is only a help for people, and the disk may be full.
+        if fs::read_to_string(&marker).is_ok_and(|written| written != claim) {
+            fs::write(marker, claim).ok();
+        }
+        Ok(())
+    }
+
+    /// Makes complete and flushed data this volume. An image may be larger than the file system in it.
+    pub(in crate::volumes) fn adopt(&self, data: &Path, claim: &str, may_be_larger: bool) -> Result<(), VolumeError> {
+        self.mark_used(claim)?;
+        if may_be_larger {
+            self.mark("grow")?;
+        }
+        fs::rename(data, self.path()).and_then(|()| self.pool.sync()).map_err(VolumeError::io(data))
     }
 
     fn mark(&self, extension: &str) -> Result<(), VolumeError> {

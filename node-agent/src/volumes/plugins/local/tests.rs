@@ -97,16 +97,17 @@ fn a_volume_holds_its_size_and_not_much_more_and_grows_with_its_data() {
 }
 
 #[test]
-fn a_volume_is_deleted_only_when_it_is_not_in_use_and_leaves_nothing() {
-    let node = Node::new();
+fn a_volume_is_deleted_only_when_it_is_not_in_use_and_is_never_created_again() {
     for (kind, mode) in [("image", "Filesystem"), ("image", "Block"), ("directory", "Filesystem")] {
+        let node = Node::new();
         let spec = node.spec("in-use", kind, mode, "1");
         node.stage(&spec).unwrap();
         assert!(!node.plugin.pool.delete("in-use").unwrap(), "{kind} {mode}");
         assert_eq!(node.files().len(), 3);
         node.unstage(&spec);
         assert!(node.plugin.pool.delete("in-use").unwrap());
-        assert_eq!(node.files(), ["pool"]);
+        assert!(node.stage(&spec).unwrap_err().contains("was deleted with its claim"));
+        assert!(node.files().iter().all(|file| file == "pool" || file == "deleted"));
     }
 }
 

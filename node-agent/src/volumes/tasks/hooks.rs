@@ -1,0 +1,66 @@
+//! The commands that pods ask to run before and after their volume is copied for a backup. All functions block.
+
+use std::time::Duration;
+
+use client::local_storage::DRIVER;
+use client::storage::annotation;
+use client::volume_backup::{AFTER, BEFORE, CONTAINER};
+use node_agent_runtime::runtime::{ContainerState, ContainerStatus};
+
+use super::Work;
+use crate::pod::{containers, name, table::Entry, uid};
+use crate::volumes::VolumeError;
+use crate::volumes::plugins::unmet;
+
+const TIMEOUT: Duration = Duration::from_secs(300);
+
+pub(super) fn is_running(container: &ContainerStatus) -> bool {
+    matches!(container.state, ContainerState::Running { .. })
+}
+
+/// Runs `copy` between the hooks of the volume's pods. Each pod that was asked before is asked afterwards, whatever fails.
+pub(super) fn around(
+    work: &Work,
+    handle: &str,
+    copy: impl FnOnce() -> Result<(), VolumeError>,
+) -> Result<(), VolumeError> {
+    let uids = work.tokio.block_on(work.node.manager.hold(DRIVER, handle)).pods;
+    let pods = uids.iter().filter_map(|uid| work.node.table.by_uid(uid)).filter(|entry| !entry.is_finished());
+    let mut asked = Vec::new();
+    let before = pods.into_iter().try_for_each(|entry| {
+        let result = run(work, &entry, BEFORE);
+        asked.push(entry);
+        result
+    });
+    let copied = before.and_then(|()| copy());
+    asked.iter().map(|entry| run(work, entry, AFTER)).fold(copied, Result::and)
+}
+
+/// A JSON array is the program and its arguments; other text is for the container's shell.
+fn words(command: &str) -> Vec<String> {
+    serde_json::from_str(command).unwrap_or_else(|_| ["/bin/sh", "-c", command].map(str::to_owned).to_vec())
+}
+
+fn run(work: &Work, entry: &Entry, hook: &str) -> Result<(), VolumeError> {
+    let (pod, runtime) = (&entry.pod, &work.node.runtime);
+    let Some(command) = annotation(&pod.metadata, hook) else { return Ok(()) };
+    let failed = |why: &str| unmet(format!("{hook} of pod {} {why}; correct that annotation", name(pod)));
+    let first = containers(pod).first().map(|container| container.name.as_str());
+    let container = annotation(&pod.metadata, CONTAINER).or(first).unwrap_or_default();
+    let mut all = crate::pod::init_containers(pod).iter().chain(containers(pod));
+    if !all.any(|it| it.name == container) {
+        return Err(failed(&format!("cannot run, since {CONTAINER} names no container of it")));
+    }
+    // A container that does not run has nothing to flush.
+    let mut present = runtime.pod(uid(pod)).into_iter().flat_map(|sandbox| sandbox.containers);
+    let Some(running) = present.find(|it| it.name == container && is_running(it)) else { return Ok(()) };
+    let ran = work.tokio.block_on(runtime.exec_sync(uid(pod), &running.id, words(command), TIMEOUT));
+    let ran = ran.map_err(|error| failed(&format!("cannot run: {error}")))?;
+    match ran.code {
+        Some(0) => Ok(()),
+        Some(code) => {
+            Err(failed(&format!("has exited with {code}: {}", ran.output.trim().chars().take(300).collect::<String>())))
+        }
+        None => Err(failed(&format!("has not ended within {} s", TIMEOUT.as_secs()))),
+    }
+}

@@ -1,0 +1,128 @@
+//! Keeps a volume from changing for a bounded time. All functions block.
+//!
+//! A shell does the pausing, and ends it when the time is up or its standard input closes. So pods go on if the agent dies or hangs.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Stdio};
+use std::time::{Duration, Instant};
+
+use client::volume_backup::MAX_PAUSE;
+
+use crate::volumes::VolumeError;
+use crate::volumes::plugins::program::Program;
+use crate::volumes::plugins::unmet;
+
+const SHELL: Program = Program { name: "sh", package: "dash" };
+const FSFREEZE: Program = Program { name: "fsfreeze", package: "util-linux" };
+const POLL: Duration = Duration::from_millis(1);
+const FILE_SYSTEM: &str = r#"
+trap '' HUP INT TERM PIPE
+fsfreeze --freeze "$2" 2>&1 || exit
+echo
+timeout -s KILL "$1" cat
+fsfreeze --unfreeze "$2""#;
+const CGROUPS: &str = r#"
+trap '' HUP INT TERM PIPE
+seconds=$1
+shift
+for file; do case $file in *.state) echo FROZEN ;; *) echo 1 ;; esac >"$file"; done
+echo
+timeout -s KILL "$seconds" cat
+for file; do case $file in *.state) echo THAWED ;; *) echo 0 ;; esac >"$file"; done"#;
+
+/// It ends when it is dropped.
+pub(super) struct Pause {
+    shell: Child,
+    seconds: u32,
+    end: Instant,
+}
+
+impl Pause {
+    /// Flushes a file system, and holds up every write to it.
+    pub(super) fn of_file_system(mount: &Path, seconds: u32) -> Result<Self, VolumeError> {
+        FSFREEZE.find()?;
+        // What this writes need not be written during the pause.
+        fs::File::open(mount).and_then(|root| Ok(rustix::fs::syncfs(root)?)).map_err(VolumeError::io(mount))?;
+        Self::begin(FILE_SYSTEM, &[mount.to_owned()], seconds)
+    }
+
+    /// Stops all processes of the containers with these freezer files.
+    pub(super) fn of_containers(freezers: &[PathBuf], seconds: u32) -> Result<Self, VolumeError> {
+        let pause = Self::begin(CGROUPS, freezers, seconds)?;
+        while !freezers.iter().all(|file| is_frozen(file)) {
+            pause.check()?;
+            #[allow(
+                clippy::disallowed_methods,
+                reason = "a task has a thread of its own, and cgroup v1 has no event for this"
+            )]
+            std::thread::sleep(POLL);
+        }
+        Ok(pause)
+    }
+
+    fn begin(script: &str, paths: &[PathBuf], seconds: u32) -> Result<Self, VolumeError> {
+        let (end, mut command) = (Instant::now() + Duration::from_secs(seconds.into()), SHELL.command()?);
+        command.args(["-c", script, "kontiki-volume-pause", &seconds.max(1).to_string()]).args(paths).process_group(0);
+        let shell = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
+        let shell = shell.map_err(|error| unmet(format!("cannot run sh: {error}")))?;
+        let mut pause = Self { shell, seconds, end };
+        let mut line = String::new();
+        if let Some(output) = pause.shell.stdout.take() {
+            BufReader::new(output).read_line(&mut line).ok();
+        }
+        if line == "\n" { Ok(pause) } else { Err(unmet(format!("cannot pause the volume: {}", line.trim()))) }
+    }
+
+    /// Fails once the pause may have ended.
+    pub(super) fn check(&self) -> Result<(), VolumeError> {
+        if Instant::now() < self.end {
+            return Ok(());
+        }
+        Err(unmet(format!(
+            "copying the volume would pause its pods for more than {} s: keep the node's volumes on XFS or Btrfs, where an \
+             image is copied at once, or raise the claim's annotation {MAX_PAUSE}",
+            self.seconds
+        )))
+    }
+}
+
+impl Drop for Pause {
+    fn drop(&mut self) {
+        // This closes its standard input first.
+        self.shell.wait().ok();
+    }
+}
+
+/// A container that has ended writes nothing either.
+fn is_frozen(file: &Path) -> bool {
+    match file.extension().is_some_and(|extension| extension == "state") {
+        true => fs::read_to_string(file).map_or(true, |state| state.trim() == "FROZEN"),
+        false => {
+            fs::read_to_string(file.with_file_name("cgroup.events")).map_or(true, |events| events.contains("frozen 1"))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use testing::eventually_blocking;
+
+    use super::*;
+
+    #[test]
+    fn a_pause_ends_when_it_is_dropped_and_by_itself() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = [dir.path().join("freezer.state")];
+        let pause = Pause::of_containers(&file, 600).unwrap();
+        assert!(is_frozen(&file[0]) && pause.check().is_ok());
+        drop(pause);
+        assert!(!is_frozen(&file[0]));
+
+        let pause = Pause::begin(CGROUPS, &file, 1).unwrap();
+        eventually_blocking(Duration::from_secs(60), || (!is_frozen(&file[0])).then_some(()).ok_or("it is frozen"));
+        assert!(pause.check().unwrap_err().to_string().contains(MAX_PAUSE));
+    }
+}
