@@ -6,14 +6,16 @@
 //! - A node lists a volume in `volumesInUse` before it looks for it in `volumesAttached`. This controller removes it from
 //!   `volumesAttached`, on the condition that the node has not changed since it did not use it, before it detaches. So one of the two
 //!   always sees the other.
-//! - A node that uses a volume keeps it however long it is silent, until it is deleted or tainted as out of service.
+//! - A node that uses a volume keeps it however long it is silent, until it is deleted or tainted as out of service, or until its
+//!   fence has run out if it has declared the volume as fenced.
+//! - No driver attaches iSCSI volumes and shared claims for one node: their VolumeAttachment alone gives them to a node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use apimachinery::env::Defect;
 use client::Key;
-use client::storage::CsiVolume;
+use client::storage::{CsiVolume, RESTORED};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -24,6 +26,7 @@ use crate::framework::caches::storage::ATTACHED_VOLUME;
 use crate::framework::plan::{Act, Action, Confirm, Plan, normal, warning};
 use crate::framework::{Context, Controller, Watch};
 use crate::meta::at_revision;
+use crate::shared::forced_deletion::confirm;
 
 mod view;
 mod watches;
@@ -53,6 +56,8 @@ pub static CONTROLLER: Controller = Controller {
 const SILENCE: Duration = Duration::from_secs(15);
 /// The Event of a waiting pod is repeated this often, so that it does not expire.
 const REPEAT: Duration = Duration::from_secs(60);
+/// After a restore, nodes get this long to report the volumes that they have got since the backup.
+const RESTORE_WAIT: Duration = Duration::from_secs(40);
 const FAILED: &str = "FailedAttachVolume";
 
 struct View<'a> {
@@ -81,7 +86,9 @@ impl View<'_> {
         for (node, place) in &self.places {
             let (Some(first), Some(state)) = (place.uses.first(), &place.node) else { continue };
             if let Some(attachment) = &place.attachment {
-                self.follow(&mut plan, place, state, attachment);
+                if !(exclusive && self.waits_for_others(&mut plan, place, state)) {
+                    self.follow(&mut plan, place, state, attachment);
+                }
                 continue;
             }
             if state.lists(self.name) {
@@ -96,6 +103,24 @@ impl View<'_> {
             }
         }
         plan
+    }
+
+    /// Whether the node must not be told of its attachment yet. After a restore, another may use the volume without one.
+    fn waits_for_others(&self, plan: &mut Plan, place: &Place, node: &NodeState) -> bool {
+        if node.lists(self.name) {
+            return false;
+        }
+        let waited = self.context.instant.saturating_duration_since(self.context.watching_since);
+        if node.is_restored && waited < RESTORE_WAIT {
+            plan.wake(RESTORE_WAIT - waited);
+            return true;
+        }
+        let has_no_pod = |other: &&Place| other.uses.is_empty();
+        let mut others = self.places.values().filter(has_no_pod).filter_map(|other| other.node.as_ref());
+        let Some(other) = others.find(|other| other.ready && other.may_use(self.name)) else { return false };
+        let why = format!("Volume is still mounted on node {}, for a pod that is being stopped", other.key.name);
+        complain(plan, place, "Multi-Attach error", &why);
+        true
     }
 
     /// A node that has the volume, or may have it.
@@ -128,6 +153,15 @@ impl View<'_> {
             plan.act(Action::Patch { resource: VOLUME_ATTACHMENTS, key: attachment.key(), subresource: "", patch });
         }
         let status = attachment.object.status.clone().unwrap_or_default();
+        if self.volume.is_built_in() && !status.attached && !attachment.is_deleting() {
+            let patch = json!({"status": {"attached": true}});
+            return plan.act(Action::Patch {
+                resource: VOLUME_ATTACHMENTS,
+                key: attachment.key(),
+                subresource: "status",
+                patch,
+            });
+        }
         let attached = status.attached && !attachment.is_deleting();
         if attached != node.lists(self.name) {
             if attached && attachment.is_annotated {
@@ -163,7 +197,14 @@ impl View<'_> {
         let attachment = place.attachment.as_ref().filter(|attachment| !attachment.is_deleting());
         let hasty = self.context.surroundings.has_defect(Defect::DetachWhileInUse);
         match &place.node {
-            Some(node) if attachment.is_some() && node.may_use(self.name) && !hasty => return,
+            Some(node) if attachment.is_some() && node.may_use(self.name) && !hasty => match &place.fence {
+                None => return,
+                Some(fence) if !fence.remaining.is_zero() => return plan.wake(fence.remaining),
+                Some(fence) => {
+                    plan.act(confirm(&fence.lease));
+                    plan.act(self.list(node, false));
+                }
+            },
             // If the node does not list the volume this changes nothing, and ends the plan if the cache is behind.
             Some(node) if attachment.is_some() || node.lists(self.name) => plan.act(self.list(node, false)),
             None if attachment.is_some() => {
@@ -182,7 +223,10 @@ impl View<'_> {
         let others = node.attached.iter().filter(|volume| volume.name != self.name);
         let mut volumes: Vec<Value> = others.map(|volume| json!(volume)).collect();
         volumes.extend(attached.then(|| json!({"name": self.name, "devicePath": ""})));
-        let patch = json!({"status": {"volumesAttached": (!volumes.is_empty()).then_some(volumes)}});
+        let mut patch = json!({"status": {"volumesAttached": (!volumes.is_empty()).then_some(volumes)}});
+        if node.is_restored && self.context.instant >= self.context.watching_since + RESTORE_WAIT {
+            patch["metadata"] = json!({"annotations": {RESTORED: null}});
+        }
         let patch = at_revision(patch, Some(&node.revision.to_string()));
         Action::Patch { resource: NODES, key: node.key.clone(), subresource: "status", patch }
     }
@@ -208,6 +252,8 @@ impl View<'_> {
         let status = place.attachment.as_ref().and_then(|attachment| attachment.object.status.as_ref());
         if let Some(error) = status.and_then(|status| status.detach_error.as_ref()?.message.as_ref()) {
             why += &format!(". Detaching it from node {holder} failed: {error}");
+        } else if place.fence.is_some() {
+            why += &format!(". Node {holder} is unreachable, and gives the volume up when its fence has run out");
         } else if place.node.as_ref().is_some_and(|node| !node.ready && !node.out_of_service) {
             why += &format!(
                 ". Node {holder} is not ready and may still write to it. If that node is off, run: kubectl taint node {holder} \

@@ -21,7 +21,8 @@
 //! | [`ingress`](mod@crate::ingress) | ingresses, their classes, and what they refer to | the built-in class, the proxy, ingress status |
 //! | [`job`] | jobs, their pods | pods, job status |
 //! | [`load_balancer`] | services, nodes, slices | the addresses in the status of services |
-//! | [`local_storage`] | nodes, their claims and volumes, storage classes | local volumes, capacities, the built-in classes |
+//! | [`local_storage`] | nodes, their claims and volumes, storage classes | local volumes, their snapshots and backups, capacities, the built-in classes |
+//! | [`shared_storage`] | claims and volumes of shared classes, nodes | shared volumes, the nodes' tasks |
 //! | [`namespace`] | namespaces, deletions inside a terminating one | deletes contents, finalizes |
 //! | [`node_ipam`] | nodes | `spec.podCIDR(s)` |
 //! | [`node_lifecycle`] | nodes, their leases, their pods | conditions, taints, evictions; removes fenced pods |
@@ -86,6 +87,7 @@ pub mod service_account;
 pub mod service_account_token;
 pub mod service_cidr;
 mod shared;
+pub mod shared_storage;
 pub mod stateful_set;
 #[cfg(test)]
 mod testing;

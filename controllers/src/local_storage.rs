@@ -3,28 +3,39 @@
 //! | key | work |
 //! |---|---|
 //! | a Node | all of its claims and volumes at once, so that no byte of its free space is promised twice |
-//! | a pending claim | says why it can never be provisioned |
+//! | a pending claim | says why it can never be provisioned, or sends it to the node of its data source |
+//! | a VolumeSnapshot, its content | binds the two, as Kubernetes' snapshot controller does |
 //! | a StorageClass, the CSIDriver | maintains the built-in classes |
 
+mod backups;
 mod capacity;
 mod claims;
 mod classes;
+mod snapshot_data;
+mod snapshots;
+mod sources;
 mod volumes;
 
-use apimachinery::quantity::Quantity;
+use std::collections::{BTreeMap, BTreeSet};
+
 use client::Key;
 use client::local_storage::{DELETE, DRIVER, REPORT, Report};
-use k8s_openapi::api::core::v1::ObjectReference;
+use client::storage_tasks::{Outcome, REVISION, Task};
+use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::framework::caches::local_volumes::{TERM, node_of};
+use crate::framework::caches::local_volumes::{TERM, node_of, node_of_content};
 use crate::framework::caches::resources::{
-    CSI_DRIVERS, CSI_STORAGE_CAPACITIES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES,
+    CSI_DRIVERS, CSI_STORAGE_CAPACITIES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, SECRETS, STORAGE_CLASSES,
+    VOLUME_SNAPSHOT_CLASSES, VOLUME_SNAPSHOT_CONTENTS, VOLUME_SNAPSHOTS,
 };
-use crate::framework::caches::{Cached, Caches, mentions};
-use crate::framework::plan::{Act, Action, Pace, Plan};
+use crate::framework::caches::{self, Cached, Caches, mentions};
+use crate::framework::plan::{Act, Action, Pace, Plan, key_of};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
-use crate::meta::at_revision;
+use crate::shared::storage_objects::{
+    about, annotation, bytes, delete, is_block, json_of, patch, report_of, size, text,
+};
+use crate::shared::storage_tasks::{self, LOCAL_OWNER};
 
 /// See the module's documentation.
 pub static CONTROLLER: Controller = Controller {
@@ -38,10 +49,14 @@ pub static CONTROLLER: Controller = Controller {
         Watch { resource: Some(STORAGE_CLASSES), keys: of_class },
         Watch { resource: Some(CSI_DRIVERS), keys: of_driver },
         Watch { resource: Some(CSI_STORAGE_CAPACITIES), keys: of_capacity },
+        Watch { resource: Some(SECRETS), keys: of_tasks },
+        Watch { resource: None, keys: of_snapshot_api },
     ],
     reconcile: |context, item| match () {
         () if item.resource == NODES => reconcile_node(context, &item.key.name),
         () if item.resource == PERSISTENT_VOLUME_CLAIMS => claims::explain(context.caches, &item.key),
+        () if item.resource == VOLUME_SNAPSHOTS => snapshots::reconcile(context, &item.key),
+        () if item.resource == VOLUME_SNAPSHOT_CONTENTS => snapshots::reconcile_content(context, &item.key),
         () if item.resource == CSI_DRIVERS => classes::ensure_driver(context.caches),
         () if &*item.key.name == CREATE_CLASSES => classes::create(context.caches),
         () => classes::adjust(context.caches),
@@ -62,88 +77,71 @@ struct NodePlan<'a> {
     room: u64,
     /// The number of images, including those that the node has not created yet.
     images: usize,
+    /// What the node is to do, by key.
+    tasks: BTreeMap<String, Task>,
+    now: Timestamp,
     /// These do not depend on each other.
     acts: Vec<Act>,
     plan: Plan,
 }
 
+impl NodePlan<'_> {
+    /// Gives the node a task, and returns how its last attempt has ended.
+    fn want(&mut self, task: Task) -> Option<Outcome> {
+        let failure = |error: String| Some(Outcome { error: Some(error), ..Outcome::default() });
+        let Some(report) = self.report.as_ref().filter(|report| report.takes_tasks) else {
+            return failure(format!("node {} is gone, or its agent is too old for this: upgrade it", self.name));
+        };
+        let key = storage_tasks::key(LOCAL_OWNER, &task);
+        let outcome = report.outcomes.get(&key).cloned();
+        self.tasks.insert(key, task);
+        outcome.or_else(|| {
+            self.is_unreachable().then(|| failure(format!("node {} is unreachable: bring it back", self.name)))?
+        })
+    }
+
+    /// Writes the tasks, and the annotations by which the node learns of them and of what to delete.
+    fn instruct(&mut self, mut to_delete: BTreeSet<String>) {
+        for task in self.tasks.values() {
+            if let Task::Copy { from, .. } = task {
+                to_delete.remove(from);
+            }
+        }
+        self.acts.extend(storage_tasks::assign(self.caches, &self.node, LOCAL_OWNER, &self.tasks));
+        let secret = storage_tasks::secret_of(self.caches, self.name).unwrap_or_default();
+        let to_delete = Vec::from_iter(to_delete).join(",");
+        let wanted = [(DELETE, to_delete.as_str()), (REVISION, text(&secret["metadata"]["resourceVersion"]))];
+        let changed = wanted.into_iter().filter(|(name, value)| annotation(&self.node, name) != *value);
+        let changes = BTreeMap::from_iter(changed.map(|(name, value)| (name, Some(value).filter(|it| !it.is_empty()))));
+        if !changes.is_empty() {
+            let (key, patch) = (Key::new("", self.name), json!({"metadata": {"annotations": changes}}));
+            self.acts.push(Action::Patch { resource: NODES, key, subresource: "", patch }.into());
+        }
+    }
+}
+
 fn reconcile_node(context: &Context<'_>, name: &str) -> Plan {
     let caches = context.caches;
-    let [volumes, claims] = [PERSISTENT_VOLUMES, PERSISTENT_VOLUME_CLAIMS]
+    let [volumes, claims, contents] = [PERSISTENT_VOLUMES, PERSISTENT_VOLUME_CLAIMS, VOLUME_SNAPSHOT_CONTENTS]
         .map(|resource| Vec::from_iter(caches.of(&resource).by_term(&[TERM, name].concat()).iter().map(json_of)));
     let node = caches.get(&NODES, &Key::new("", name)).as_ref().map(json_of).unwrap_or_default();
     let report = report_of(&node);
     let (room, images) = report.as_ref().map_or((0, 0), |report| (report.available, report.images.len()));
-    let mut work = NodePlan { caches, name, node, report, room, images, acts: Vec::new(), plan: Plan::default() };
+    let (tasks, now, acts, plan) = (BTreeMap::new(), context.now, Vec::new(), Plan::default());
+    let mut work = NodePlan { caches, name, node, report, room, images, tasks, now, acts, plan };
     work.count_promises(&volumes);
-    let to_delete = work.tend_volumes(&volumes, &context.now.strftime("%FT%TZ").to_string());
     for claim in &claims {
         work.provision(claim);
     }
+    let mut to_delete = BTreeSet::from_iter(contents.iter().filter_map(|content| work.tend_snapshot(content)));
+    to_delete.extend(work.tend_volumes(&volumes));
+    work.warn_of_orphans(&volumes, &claims);
     work.publish_capacity();
-    if !work.node.is_null() && annotation(&work.node, DELETE) != to_delete {
-        let list = (!to_delete.is_empty()).then_some(to_delete);
-        let patch = json!({"metadata": {"annotations": {DELETE: list}}});
-        work.acts.push(Action::Patch { resource: NODES, key: Key::new("", name), subresource: "", patch }.into());
+    if !work.node.is_null() {
+        work.instruct(to_delete);
     }
     work.plan.step(Pace::Together, work.acts);
     work.plan
-}
-
-fn json_of(entry: &Cached) -> Value {
-    entry.decode().unwrap_or_default()
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-fn annotation<'a>(object: &'a Value, name: &str) -> &'a str {
-    text(&object["metadata"]["annotations"][name])
-}
-
-fn bytes(quantity: &Value) -> u64 {
-    text(quantity).parse::<Quantity>().map_or(0, |quantity| quantity.value().unsigned_abs())
-}
-
-/// A size for a message.
-fn size(bytes: u64) -> String {
-    client::storage::size_text(i64::try_from(bytes).unwrap_or(i64::MAX))
-}
-
-fn is_block(object: &Value) -> bool {
-    object["spec"]["volumeMode"] == "Block"
-}
-
-fn report_of(node: &Value) -> Option<Report> {
-    serde_json::from_str(annotation(node, REPORT)).ok()
-}
-
-/// Events about an object refer to this.
-fn about(object: &Value) -> ObjectReference {
-    let field = |value: &Value| value.as_str().map(str::to_owned);
-    let metadata = &object["metadata"];
-    ObjectReference {
-        api_version: field(&object["apiVersion"]),
-        kind: field(&object["kind"]),
-        name: field(&metadata["name"]),
-        namespace: field(&metadata["namespace"]),
-        uid: field(&metadata["uid"]),
-        ..ObjectReference::default()
-    }
-}
-
-/// Changes an object if it is still as it was read.
-fn patch(resource: client::Resource, object: &Value, subresource: &'static str, patch: Value) -> Act {
-    let metadata = &object["metadata"];
-    let patch = at_revision(patch, metadata["resourceVersion"].as_str());
-    Action::Patch { resource, key: crate::framework::plan::key_of(metadata), subresource, patch }.into()
-}
-
-fn delete(resource: client::Resource, object: &Value) -> Act {
-    let metadata = &object["metadata"];
-    let (key, uid) = (crate::framework::plan::key_of(metadata), text(&metadata["uid"]).to_owned());
-    Action::Delete { resource, key, uid, grace_seconds: None, foreground: false }.into()
 }
 
 fn node_item(name: impl Into<std::sync::Arc<str>>) -> Item {
@@ -193,6 +191,37 @@ fn of_class(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     if occurrence.both().any(|class| mentions(class, DRIVER)) {
         for node in reporting_nodes(occurrence.caches) {
             wake(node_item(&*node.object.header().name));
+        }
+    }
+}
+
+fn of_tasks(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    if let Some(node) = occurrence.both().find_map(|secret| caches::storage_tasks::node_of(secret)) {
+        wake(node_item(node));
+    }
+}
+
+fn of_snapshot_api(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    let (caches, resource) = (occurrence.caches, occurrence.resource);
+    if resource.group != VOLUME_SNAPSHOTS.group {
+        return;
+    }
+    if *resource == VOLUME_SNAPSHOT_CLASSES {
+        return caches
+            .of(&VOLUME_SNAPSHOTS)
+            .list()
+            .iter()
+            .for_each(|it| wake(Item::new(VOLUME_SNAPSHOTS, Key::of(&it.object))));
+    }
+    for entry in occurrence.both() {
+        let object = json_of(entry);
+        if *resource == VOLUME_SNAPSHOTS {
+            wake(Item::new(VOLUME_SNAPSHOTS, occurrence.key.clone()));
+            wake(Item::new(VOLUME_SNAPSHOT_CONTENTS, Key::new("", snapshots::content_name(&object))));
+        } else if *resource == VOLUME_SNAPSHOT_CONTENTS {
+            wake(Item::new(VOLUME_SNAPSHOT_CONTENTS, occurrence.key.clone()));
+            wake(Item::new(VOLUME_SNAPSHOTS, key_of(&object["spec"]["volumeSnapshotRef"])));
+            node_of_content(entry).into_iter().for_each(|node| wake(node_item(node)));
         }
     }
 }

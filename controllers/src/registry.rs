@@ -5,8 +5,8 @@ use crate::{
     attach_detach, cluster_role_aggregation, cron_job, csr_cleaner, daemon_set, deployment, disruption, endpoint_slice,
     endpoints, ephemeral_volume, garbage_collector, gateway, ingress, job, load_balancer, local_storage, namespace,
     node_ipam, node_lifecycle, persistent_volume, pod_gc, pv_protection, pvc_protection, replica_set,
-    replication_controller, root_ca_publisher, service_account, service_account_token, service_cidr, stateful_set,
-    ttl_after_finished, vac_protection,
+    replication_controller, root_ca_publisher, service_account, service_account_token, service_cidr, shared_storage,
+    stateful_set, ttl_after_finished, vac_protection,
 };
 
 /// Every controller, by name.
@@ -42,6 +42,7 @@ pub static ALL: &[&Controller] = &[
     &service_account::CONTROLLER,
     &service_account_token::CONTROLLER,
     &service_cidr::CONTROLLER,
+    &shared_storage::CONTROLLER,
     &stateful_set::CONTROLLER,
     &ttl_after_finished::CONTROLLER,
     &vac_protection::CONTROLLER,

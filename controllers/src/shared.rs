@@ -1,6 +1,8 @@
-//! Code that several controllers use: pod creation and deletion, revisions, protection finalizers.
+//! Code that several controllers use: pod creation and deletion, revisions, protection finalizers, provisioning.
 
 pub(crate) mod controller_revision;
 pub(crate) mod forced_deletion;
 pub(crate) mod pod_control;
 pub(crate) mod protection;
+pub(crate) mod storage_objects;
+pub(crate) mod storage_tasks;

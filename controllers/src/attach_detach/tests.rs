@@ -121,3 +121,66 @@ fn a_driver_that_stays_silent_is_reported() {
     let plan = crate::testing::plan_after(20, &caches(&given.join("\n---\n")), &CONTROLLER, &item).to_string();
     assert!(plan.contains("the CSI driver ebs.csi.aws.com has not responded. Install it"), "{plan}");
 }
+
+/// The plan for the `ReadWriteOnce` volume after some seconds without a change.
+fn plan_after(seconds: u64, source: &str, name: &str, given: &[String]) -> String {
+    let spec = format!("accessModes: [ReadWriteOnce], {source}, claimRef: {{namespace: a, name: c}}");
+    let volume = format!("{{apiVersion: v1, kind: PersistentVolume, metadata: {{name: v}}, spec: {{{spec}}}}}");
+    let claim =
+        "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: c, namespace: a}, spec: {volumeName: v}}";
+    let caches = caches(&[&[volume, claim.to_owned()][..], given].concat().join("\n---\n"));
+    crate::testing::plan_after(seconds, &caches, &CONTROLLER, &format!("volumeattachments /{name}")).to_string()
+}
+
+const SOURCE: &str = "csi: {driver: d, volumeHandle: h}";
+
+fn annotated(node: &str, annotation: &str) -> String {
+    node.replace("annotations: {", &format!("annotations: {{{annotation}, "))
+}
+
+#[test]
+fn an_iscsi_volume_is_given_to_one_node() {
+    let given = [node("n1", "", &[READY]), node("n2", "", &[READY]), pod("p", "n1"), pod("q", "n2")];
+    let plan =
+        plan_after(0, "iscsi: {targetPortal: a, iqn: t, lun: 1}", "kubernetes.io/csi/iscsi.kontiki.io^t:1", &given);
+    assert!(
+        plan.matches("create volumeattachments").count() == 1 && plan.contains("on q: Multi-Attach error"),
+        "{plan}"
+    );
+}
+
+#[test]
+fn a_lost_node_gives_up_only_a_declared_volume_and_only_after_its_fence() {
+    let time = "'2026-01-01T00:00:00.000000Z'";
+    let lease = format!(
+        "{{apiVersion: coordination.k8s.io/v1, kind: Lease, spec: {{leaseDurationSeconds: 10, renewTime: {time}}}, \
+         metadata: {{name: n1, namespace: kube-node-lease, annotations: {{kontiki.io/fence-renew-time: {time}}}}}}}"
+    );
+    let lost = node("n1", "", &["conditions: [{type: Ready, status: Unknown}]", LISTED, IN_USE]);
+    let declared = annotated(&lost, &format!("kontiki.io/fenced-volumes: '{NAME}'"));
+    let plan = |seconds, node: &str, more: &[String]| {
+        plan_after(seconds, SOURCE, NAME, &[&[node.to_owned(), lease.clone(), attached()][..], more].concat())
+    };
+    let released = plan(35, &declared, &[]);
+    assert!(released.starts_with("patch leases") && released.contains("delete volumeattachments"), "{released}");
+    let is_back = declared.replace("Unknown", "'True'");
+    for kept in [
+        plan(30, &declared, &[]),
+        plan(99, &lost, &[]),
+        plan(99, &is_back, &[]),
+        plan(99, &declared, &[pod("p", "n1")]),
+    ] {
+        assert!(!kept.contains("patch") && !kept.contains("delete"), "{kept}");
+    }
+}
+
+#[test]
+fn after_a_restore_a_volume_waits_for_the_node_that_really_has_it() {
+    let restored = annotated(&node("n1", "", &[READY, IN_USE]), "kontiki.io/restored: 'true'");
+    let plan = |seconds, other: &[&str]| {
+        plan_after(seconds, SOURCE, NAME, &[restored.clone(), attached(), pod("p", "n1"), node("n2", "", other)])
+    };
+    assert_eq!(plan(10, &[READY]), "wake after 30s\n");
+    assert!(plan(40, &[READY, IN_USE]).starts_with("say Warning FailedAttachVolume on p: Multi-Attach error"));
+    assert!(plan(40, &[READY]).contains("SuccessfulAttachVolume"));
+}

@@ -1,9 +1,11 @@
 //! What the attach controller reads about one volume: for each node, who needs it there and whether it is attached.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use client::Key;
-use client::storage::{CsiVolume, Volume, annotation, claim_name};
+use client::storage::{CsiVolume, FENCED_VOLUMES, RESTORED, Volume, annotation, claim_name};
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{AttachedVolume, Node, ObjectReference};
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
 use serde_json::{Value, json};
@@ -12,13 +14,14 @@ use tokio::time::Instant;
 use super::attachment_name;
 use crate::framework::Context;
 use crate::framework::caches::resources::{
-    CSI_DRIVERS, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, VOLUME_ATTACHMENTS,
+    CSI_DRIVERS, LEASES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, VOLUME_ATTACHMENTS,
 };
 use crate::framework::caches::storage::{
     ATTACHED_VOLUME, claim_of, inline_disks_of, pod_with_storage, volume_of, volumes_of,
 };
 use crate::framework::caches::{Cached, Caches, Digest, decode};
 use crate::meta::reference;
+use crate::shared::forced_deletion::enforced_after;
 
 /// On a node whose agent waits for this controller to attach its volumes.
 const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
@@ -31,6 +34,25 @@ pub(super) struct Place {
     pub(super) node: Option<NodeState>,
     pub(super) uses: Vec<Use>,
     pub(super) attachment: Option<Attachment>,
+    /// Set if the node is unreachable, and has promised to cut the volume off when its fence runs out.
+    pub(super) fence: Option<Fence>,
+}
+
+pub(super) struct Fence {
+    /// The node's last renewal.
+    pub(super) lease: Lease,
+    /// Until the volume is certainly cut off.
+    pub(super) remaining: Duration,
+}
+
+impl Fence {
+    fn of(context: &Context<'_>, node: &NodeState, volume: &str) -> Option<Self> {
+        node.fenced.lines().find(|fenced| node.unreachable && *fenced == volume)?;
+        let entry = context.caches.get(&LEASES, &Key::new("kube-node-lease", node.key.name.clone()))?;
+        let lease: Lease = decode(&LEASES, &entry)?;
+        let age = context.instant.saturating_duration_since(entry.received);
+        Some(Self { remaining: enforced_after(&lease)?.saturating_sub(age), lease })
+    }
 }
 
 /// A pod that needs the volume.
@@ -66,6 +88,11 @@ pub(super) struct NodeState {
     pub(super) revision: i64,
     pub(super) managed: bool,
     pub(super) ready: bool,
+    pub(super) unreachable: bool,
+    /// The annotation [`FENCED_VOLUMES`].
+    pub(super) fenced: String,
+    /// It has the annotation [`RESTORED`].
+    pub(super) is_restored: bool,
     /// It is not ready, and an administrator has said that it is shut down.
     pub(super) out_of_service: bool,
     pub(super) in_use: Vec<String>,
@@ -83,6 +110,9 @@ impl NodeState {
             revision: entry.object.revision(),
             managed: annotation(&metadata, MANAGED).is_some(),
             ready,
+            unreachable: status.conditions.iter().flatten().any(|it| it.type_ == "Ready" && it.status == "Unknown"),
+            fenced: annotation(&metadata, FENCED_VOLUMES).unwrap_or_default().to_owned(),
+            is_restored: annotation(&metadata, RESTORED).is_some(),
             out_of_service: !ready && taints.any(|taint| taint.key == OUT_OF_SERVICE),
             in_use: status.volumes_in_use.unwrap_or_default(),
             attached: status.volumes_attached.unwrap_or_default(),
@@ -113,7 +143,8 @@ pub(super) fn places(context: &Context<'_>, csi: &CsiVolume) -> BTreeMap<String,
     let mut places: BTreeMap<String, Place> = BTreeMap::new();
     let driver = caches.typed::<CSIDriver>(&CSI_DRIVERS, &Key::new("", &*csi.driver));
     if driver.is_none_or(|driver| driver.spec.attach_required != Some(false)) {
-        let by_claim = volumes.iter().filter_map(|entry| uses_by_claim(caches, &volume_of(entry)?)).flatten();
+        let attached = volumes.iter().filter_map(|entry| volume_of(entry)).filter(|it| it.attached_as.is_some());
+        let by_claim = attached.filter_map(|volume| uses_by_claim(caches, &volume)).flatten();
         for (node, used) in by_claim.chain(inline_uses(caches, csi)) {
             places.entry(node).or_default().uses.push(used);
         }
@@ -135,6 +166,7 @@ pub(super) fn places(context: &Context<'_>, csi: &CsiVolume) -> BTreeMap<String,
     }
     for (node, place) in &mut places {
         place.node = caches.get(&NODES, &Key::new("", node.as_str())).and_then(|entry| NodeState::of(&entry));
+        place.fence = place.node.as_ref().and_then(|node| Fence::of(context, node, &name));
         if !place.node.as_ref().is_some_and(|node| node.managed) {
             place.uses.clear();
         }

@@ -15,7 +15,7 @@ fn item(unique_name: &str) -> Item {
 }
 
 fn wake_volume(volume: &Cached, wake: &mut dyn FnMut(Item)) {
-    if let Some(csi) = volume_of(volume).and_then(|volume| volume.csi) {
+    if let Some(csi) = volume_of(volume).and_then(|volume| volume.attached_as) {
         wake(item(&csi.unique_name()));
     }
 }
@@ -90,8 +90,8 @@ pub(super) fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
     if before == after {
         return;
     }
-    let [was, is] =
-        [&before, &after].map(|node| node.as_ref().map(|node| (node.managed, node.ready, node.out_of_service)));
+    let [was, is] = [&before, &after]
+        .map(|node| node.as_ref().map(|node| (node.managed, node.ready, node.unreachable, node.out_of_service)));
     if was != is {
         caches.pods_on(name).iter().for_each(|pod| wake_pod(caches, pod, wake));
         caches.attachments_on(name).iter().for_each(|attachment| wake_attachment(caches, attachment, wake));

@@ -26,6 +26,7 @@ pub(crate) mod load_balancers;
 pub(crate) mod local_volumes;
 pub(crate) mod references;
 pub(crate) mod storage;
+pub(crate) mod storage_tasks;
 
 pub(crate) use discovery::AggregatedApi;
 
@@ -118,6 +119,14 @@ pub mod resources {
     pub const VOLUME_ATTACHMENTS: Resource = Resource::new("storage.k8s.io", "v1", "volumeattachments");
     /// storage.k8s.io/v1
     pub const VOLUME_ATTRIBUTES_CLASSES: Resource = Resource::new("storage.k8s.io", "v1", "volumeattributesclasses");
+    /// snapshot.storage.k8s.io/v1, once its CRD is installed
+    pub const VOLUME_SNAPSHOTS: Resource = Resource::new("snapshot.storage.k8s.io", "v1", "volumesnapshots");
+    /// snapshot.storage.k8s.io/v1, once its CRD is installed
+    pub const VOLUME_SNAPSHOT_CLASSES: Resource =
+        Resource::new("snapshot.storage.k8s.io", "v1", "volumesnapshotclasses");
+    /// snapshot.storage.k8s.io/v1, once its CRD is installed
+    pub const VOLUME_SNAPSHOT_CONTENTS: Resource =
+        Resource::new("snapshot.storage.k8s.io", "v1", "volumesnapshotcontents");
 }
 
 use resources::{

@@ -5,47 +5,37 @@ use std::time::Duration;
 use client::Key;
 use client::local_storage::{DIRECTORY, DRIVER, POOL, TYPE, image_size, largest_volume};
 use client::storage::SELECTED_NODE;
+use client::storage_tasks::Outcome;
+use client::volume_backup::RESTORED_FROM;
 use serde_json::{Value, json};
 
+use super::sources::{self, Fill};
 use super::volumes::FINALIZER;
-use super::{
-    NodePlan, about, annotation, bytes, classes, is_block, json_of, patch, report_of, reporting_nodes, size, text,
-};
+use super::{NodePlan, about, annotation, classes, is_block, json_of, patch, report_of, reporting_nodes, size, text};
 use crate::framework::caches::Caches;
 use crate::framework::caches::local_volumes::HOSTNAME;
-use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES};
-use crate::framework::plan::{Act, Action, Plan, normal, warning};
+use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
+use crate::framework::plan::{Plan, normal, warning};
+use crate::shared::storage_objects::{
+    PROVISIONING_FAILED as FAILED, class_of_pending, create_volume, handle_for, new_volume, requested,
+};
+use crate::shared::storage_tasks::{self, LOCAL_OWNER};
 
-const FAILED: &str = "ProvisioningFailed";
+/// How often a data source is looked at until it can be used.
+const SOURCE_WAIT: Duration = Duration::from_secs(2);
 /// Events expire, so a warning is repeated while it holds.
 pub(super) const REPEAT: Duration = Duration::from_secs(60);
-
-/// The class of a claim that has no volume yet, if it is one of this provisioner's.
-fn class_of_pending(caches: &Caches, claim: &Value) -> Option<Value> {
-    if !text(&claim["spec"]["volumeName"]).is_empty() || !claim["metadata"]["deletionTimestamp"].is_null() {
-        return None;
-    }
-    let old_name = Some(annotation(claim, "volume.beta.kubernetes.io/storage-class")).filter(|name| !name.is_empty());
-    let name = old_name.or(claim["spec"]["storageClassName"].as_str())?;
-    Some(json_of(&caches.get(&STORAGE_CLASSES, &Key::new("", name))?)).filter(|class| class["provisioner"] == DRIVER)
-}
-
-fn requested(claim: &Value) -> u64 {
-    bytes(&claim["spec"]["resources"]["requests"]["storage"])
-}
 
 /// The type of the claim's volume. The error says why it can have none.
 fn volume_type<'a>(claim: &Value, class: &'a Value) -> Result<&'a str, String> {
     let (kind, spec) = (classes::volume_type(class)?, &claim["spec"]);
     let mut modes = spec["accessModes"].as_array().into_iter().flatten().map(text);
     let why = if modes.any(|mode| mode.ends_with("Many")) {
-        "a local volume is on one node: use the access mode ReadWriteOnce, which pods on that node can share, or an NFS volume"
+        "a local volume is on one node: use the access mode ReadWriteOnce, which pods on that node can share, or a shared class"
     } else if kind == DIRECTORY && is_block(claim) {
         "a directory is not a block device: use the class `local`"
     } else if !spec["selector"].is_null() {
         "a claim with a selector is not provisioned: remove the selector, or create a matching volume"
-    } else if !spec["dataSource"].is_null() || !spec["dataSourceRef"].is_null() {
-        "local volumes have no snapshots or clones: remove dataSource, and copy the data with a Job"
     } else if !text(&spec["volumeAttributesClassName"]).is_empty() {
         "local volumes have no attributes: remove volumeAttributesClassName"
     } else {
@@ -58,8 +48,30 @@ fn volume_type<'a>(claim: &Value, class: &'a Value) -> Result<&'a str, String> {
 pub(super) fn explain(caches: &Caches, key: &Key) -> Plan {
     let mut plan = Plan::default();
     let claim = caches.get(&PERSISTENT_VOLUME_CLAIMS, key).as_ref().map(json_of).unwrap_or_default();
-    let Some(class) = class_of_pending(caches, &claim) else { return plan };
-    let why = match volume_type(&claim, &class) {
+    let Some(class) = class_of_pending(caches, &claim, DRIVER) else { return plan };
+    let kind = volume_type(&claim, &class);
+    match kind.as_ref().map(|kind| sources::of(caches, &claim, kind)) {
+        Ok(Ok(Some(Fill { node: Some(node), .. }))) => {
+            if annotation(&claim, SELECTED_NODE) != node {
+                plan.act(patch(
+                    PERSISTENT_VOLUME_CLAIMS,
+                    &claim,
+                    "",
+                    json!({"metadata": {"annotations": {SELECTED_NODE: node}}}),
+                ));
+            }
+            // The source may go.
+            plan.wake(REPEAT);
+            return plan;
+        }
+        Ok(Err(why)) => {
+            plan.notes.push(warning(&about(&claim), FAILED, why));
+            plan.wake(SOURCE_WAIT);
+            return plan;
+        }
+        Ok(Ok(_)) | Err(_) => {}
+    }
+    let why = match kind {
         Err(why) => Some(why),
         Ok(kind) if kind == DIRECTORY || !annotation(&claim, SELECTED_NODE).is_empty() => None,
         Ok(_) => lack_of_room(caches, &claim),
@@ -95,29 +107,58 @@ fn lack_of_room(caches: &Caches, claim: &Value) -> Option<String> {
 }
 
 impl NodePlan<'_> {
-    /// Creates the claim's volume, or returns the claim to the scheduler.
+    /// Creates the claim's volume, or returns the claim to the scheduler. One with a data source gets it when the data is complete.
     pub(super) fn provision(&mut self, claim: &Value) {
-        let Some(class) = class_of_pending(self.caches, claim) else { return };
+        let Some(class) = class_of_pending(self.caches, claim, DRIVER) else { return };
         let Ok(kind) = volume_type(claim, &class) else { return };
-        let name = format!("pvc-{}", text(&claim["metadata"]["uid"]));
-        if self.caches.get(&PERSISTENT_VOLUMES, &Key::new("", name.as_str())).is_some() {
+        if self.caches.get(&PERSISTENT_VOLUMES, &Key::new("", handle_for(claim))).is_some() {
             return;
         }
-        let act = match self.reserve(claim, kind) {
-            Ok(pool) => {
-                let body = volume(&name, claim, &class, self.name, &json!({TYPE: kind, POOL: pool}));
-                let done =
-                    normal(&about(claim), "ProvisioningSucceeded", format!("Successfully provisioned volume {name}"));
-                let failed = warning(&about(claim), FAILED, "cannot create the PersistentVolume: ");
-                Act::from(Action::Create { resource: PERSISTENT_VOLUMES, body }).say(done).complain(failed)
+        let fill = match sources::of(self.caches, claim, kind) {
+            Ok(fill) if fill.as_ref().and_then(|fill| fill.node.as_deref()).is_none_or(|node| node == self.name) => {
+                fill
             }
-            Err(why) => {
+            // `explain` says why.
+            Ok(_) | Err(_) => return self.plan.wake(SOURCE_WAIT),
+        };
+        // A task that has begun has taken its room.
+        let given = || storage_tasks::given(self.caches, self.name, LOCAL_OWNER);
+        let has_begun =
+            fill.as_ref().is_some_and(|fill| given().contains(&storage_tasks::key(LOCAL_OWNER, &fill.task)));
+        let pool = match (self.reserve(claim, if has_begun { DIRECTORY } else { kind }), &fill) {
+            (Ok(pool), _) => pool,
+            (Err(why), Some(Fill { node: Some(node), .. })) => {
+                return self.warn(
+                    claim,
+                    FAILED,
+                    format!("the data source is on node {node}, and {why}: free some disk space there"),
+                );
+            }
+            (Err(why), _) => {
                 let change = json!({"metadata": {"annotations": {SELECTED_NODE: null}}});
                 let message = format!("node {} cannot have the volume: {why}; the pod is scheduled again", self.name);
-                patch(PERSISTENT_VOLUME_CLAIMS, claim, "", change).say(warning(&about(claim), FAILED, message))
+                return self.acts.push(patch(PERSISTENT_VOLUME_CLAIMS, claim, "", change).say(warning(
+                    &about(claim),
+                    FAILED,
+                    message,
+                )));
             }
         };
-        self.acts.push(act);
+        let mut body = new_volume(claim, &class, FINALIZER, &json!({TYPE: kind, POOL: pool}));
+        let on_node = json!({"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [self.name]}]});
+        body["spec"]["nodeAffinity"] = json!({"required": {"nodeSelectorTerms": [on_node]}});
+        match fill.map(|fill| self.want(fill.task)) {
+            Some(None) => {
+                let message = format!("Node {} is filling the volume from its data source", self.name);
+                return self.plan.notes.push(normal(&about(claim), "Provisioning", message));
+            }
+            Some(Some(Outcome { error: Some(why), .. })) => return self.warn(claim, FAILED, why),
+            Some(Some(Outcome { ref backups, .. })) if let Some(backup) = backups.last() => {
+                body["metadata"]["annotations"][RESTORED_FROM] = json!(format!("{} of {:.0}", backup.id, backup.time));
+            }
+            Some(Some(_)) | None => {}
+        }
+        self.acts.push(create_volume(claim, body));
     }
 
     /// Takes the claim's share of the node's room, and returns the pool's ID.
@@ -134,27 +175,4 @@ impl NodePlan<'_> {
         self.images += 1;
         Ok(pool)
     }
-}
-
-fn volume(name: &str, claim: &Value, class: &Value, node: &str, attributes: &Value) -> Value {
-    let (metadata, spec) = (&claim["metadata"], &claim["spec"]);
-    let on_node = json!({"matchExpressions": [{"key": HOSTNAME, "operator": "In", "values": [node]}]});
-    json!({
-        "apiVersion": "v1", "kind": "PersistentVolume",
-        "metadata": {"name": name, "annotations": {"pv.kubernetes.io/provisioned-by": DRIVER}, "finalizers": [FINALIZER]},
-        "spec": {
-            "capacity": {"storage": spec["resources"]["requests"]["storage"]},
-            "accessModes": spec["accessModes"],
-            "volumeMode": spec["volumeMode"],
-            "storageClassName": class["metadata"]["name"],
-            "persistentVolumeReclaimPolicy": class["reclaimPolicy"].as_str().unwrap_or("Delete"),
-            "mountOptions": class["mountOptions"],
-            "claimRef": {
-                "apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": metadata["namespace"],
-                "name": metadata["name"], "uid": metadata["uid"],
-            },
-            "csi": {"driver": DRIVER, "volumeHandle": name, "volumeAttributes": attributes},
-            "nodeAffinity": {"required": {"nodeSelectorTerms": [on_node]}},
-        },
-    })
 }

@@ -141,7 +141,7 @@ fn a_claim_that_cannot_be_served_is_told_the_fix() {
     for (field, value, fix) in [
         ("accessModes", json!(["ReadWriteMany"]), "use the access mode ReadWriteOnce"),
         ("selector", json!({}), "remove the selector"),
-        ("dataSource", json!({"kind": "PersistentVolumeClaim", "name": "b"}), "copy the data"),
+        ("dataSource", json!({"kind": "PersistentVolumeClaim", "name": "b"}), "the claim b does not exist"),
         ("resources", json!({"requests": {"storage": "1Ti"}}), "no node has room for 1Ti, the most is 3Gi"),
     ] {
         let mut claim = claim("data", "1Gi");
@@ -219,4 +219,54 @@ fn a_claim_says_that_its_node_or_disk_is_gone() {
     update(&caches, node(&json!({"pool": "another"})));
     let plan = run(&caches, "nodes n1");
     assert!(plan.contains("kubectl delete pv pvc-data") && !plan.contains(DELETE), "{plan}");
+}
+
+/// The node reports this outcome for each of its tasks.
+fn finish_tasks(caches: &Caches, outcome: &Value) {
+    let outcomes =
+        BTreeMap::from_iter(storage_tasks::given(caches, "n1", LOCAL_OWNER).into_iter().map(|key| (key, outcome)));
+    update(caches, node(&json!({"pool": "p", "available": 9 * GIB, "takes_tasks": true, "outcomes": outcomes})));
+}
+
+#[test]
+fn a_claim_with_a_data_source_gets_its_volume_only_when_that_is_filled() {
+    let ((caches, _), mut clone) = (bound(), claim("clone", "1Gi"));
+    clone["spec"]["dataSource"] = json!({"kind": "PersistentVolumeClaim", "name": "data"});
+    clone["metadata"]["annotations"][SELECTED_NODE] = "n2".into();
+    update(&caches, clone.clone());
+    assert_plans(&caches, "persistentvolumeclaims a/clone", r#"selected-node":"n1""#);
+    clone["metadata"]["annotations"][SELECTED_NODE] = "n1".into();
+    update(&caches, clone);
+    assert_plans(&caches, "nodes n1", "its agent is too old");
+    finish_tasks(&caches, &Value::Null);
+    assert_plans(&caches, "nodes n1", "create secrets");
+    finish_tasks(&caches, &json!({"error": "the disk is full"}));
+    assert_plans(&caches, "nodes n1", "ProvisioningFailed on clone: the disk is full");
+    assert!(caches.get(&PERSISTENT_VOLUMES, &Key::new("", "pvc-clone")).is_none());
+    finish_tasks(&caches, &json!({}));
+    assert_plans(&caches, "nodes n1", "create persistentvolumes pvc-clone");
+}
+
+#[test]
+fn a_backup_is_made_when_it_is_due_or_requested() {
+    use client::volume_backup::{EVERY, REQUEST, STATE};
+    for (annotations, ended, expected) in [
+        (json!({EVERY: "1h"}), "2026-01-01T00:00:00Z", "wake after 3000s"),
+        (json!({EVERY: "10m"}), "2026-01-01T00:00:00Z", "create secrets"),
+        (json!({EVERY: "1d"}), "2036-01-01T00:00:00Z", "create secrets"),
+        (json!({EVERY: "off", REQUEST: "now"}), "2026-01-01T00:09:00Z", "create secrets"),
+        (
+            json!({EVERY: "@daily"}),
+            "2026-01-01T00:00:00Z",
+            "VolumeBackupFailed on data: set backup.kontiki.io/every to off",
+        ),
+    ] {
+        let (caches, mut claim) = bound();
+        let mut volume = object(&caches, &PERSISTENT_VOLUMES, "pvc-data");
+        volume["metadata"]["annotations"][STATE] = json!({"ended": ended}).to_string().into();
+        claim["metadata"]["annotations"] = annotations;
+        [volume, claim].into_iter().for_each(|object| update(&caches, object));
+        finish_tasks(&caches, &Value::Null);
+        assert_plans(&caches, "nodes n1", expected);
+    }
 }

@@ -2,36 +2,31 @@
 
 use std::collections::BTreeSet;
 
-use client::local_storage::{DIRECTORY, DRIVER, POOL, TYPE, image_size, is_handle};
+use client::local_storage::{DIRECTORY, DRIVER, Form, POOL, SNAPSHOT_PREFIX, TYPE, image_size, is_handle};
+use client::volume_backup::{STATE, State};
 use serde_json::{Value, json};
 
 use super::claims::REPEAT;
-use super::{NodePlan, about, bytes, delete, is_block, json_of, patch, size, text};
+use super::{NodePlan, about, annotation, bytes, delete, is_block, patch, size, text};
 use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES};
-use crate::framework::plan::{key_of, normal, warning};
+use crate::framework::plan::{normal, warning};
+use crate::shared::storage_objects::{capacity, claim_of, handle, handle_for, is_deleting, let_go};
 
 /// Keeps a volume that is deleted before its claim until its data is gone.
 pub(super) const FINALIZER: &str = "local.kontiki.io/delete-data";
+const ORPHAN_REPEAT: std::time::Duration = std::time::Duration::from_secs(1800);
 const RESIZE_PENDING: &str = "FileSystemResizePending";
 
-fn is_provisioned(volume: &Value) -> bool {
+pub(super) fn form_of(volume: &Value) -> Form {
+    Form::of(text(&volume["spec"]["csi"]["volumeAttributes"][TYPE]), is_block(volume))
+}
+
+pub(super) fn is_provisioned(volume: &Value) -> bool {
     volume["spec"]["csi"]["driver"] == DRIVER
 }
 
 fn is_image(volume: &Value) -> bool {
     is_provisioned(volume) && volume["spec"]["csi"]["volumeAttributes"][TYPE] != DIRECTORY
-}
-
-fn handle(volume: &Value) -> &str {
-    text(&volume["spec"]["csi"]["volumeHandle"])
-}
-
-fn capacity(volume: &Value) -> u64 {
-    bytes(&volume["spec"]["capacity"]["storage"])
-}
-
-fn is_deleting(volume: &Value) -> bool {
-    !volume["metadata"]["deletionTimestamp"].is_null()
 }
 
 impl NodePlan<'_> {
@@ -49,26 +44,50 @@ impl NodePlan<'_> {
     }
 
     /// Does what each volume needs, and returns the list of those whose data the node must delete.
-    pub(super) fn tend_volumes(&mut self, volumes: &[Value], now: &str) -> String {
+    pub(super) fn tend_volumes(&mut self, volumes: &[Value]) -> BTreeSet<String> {
         let mut to_delete = BTreeSet::new();
         for volume in volumes {
-            let reference = &volume["spec"]["claimRef"];
-            let claim = self.caches.get(&PERSISTENT_VOLUME_CLAIMS, &key_of(reference));
-            if let Some(claim) = claim.filter(|claim| *claim.object.header().uid == *text(&reference["uid"])) {
-                let claim = json_of(&claim);
+            if let Some(claim) = claim_of(self.caches, volume) {
                 self.warn_of_loss(volume, &claim);
                 if is_provisioned(volume) && claim["status"]["phase"] == "Bound" {
-                    self.expand(volume, &claim, now);
+                    self.expand(volume, &claim, &self.now.strftime("%FT%TZ").to_string());
+                    self.back_up(volume, &claim);
                 }
             } else if is_provisioned(volume) && self.reclaim(volume, volumes) {
-                to_delete.insert(handle(volume));
+                to_delete.insert(handle(volume).to_owned());
             }
         }
-        Vec::from_iter(to_delete).join(",")
+        to_delete
+    }
+
+    /// Warns for as long as this is called.
+    pub(super) fn warn(&mut self, object: &Value, reason: &str, message: String) {
+        self.plan.notes.push(warning(&about(object), reason, message));
+        self.plan.wake(REPEAT);
+    }
+
+    /// Data without a PersistentVolume is newer than a restored backup, or was retained.
+    pub(super) fn warn_of_orphans(&mut self, volumes: &[Value], claims: &[Value]) {
+        let known =
+            BTreeSet::from_iter(volumes.iter().map(|it| handle(it).to_owned()).chain(claims.iter().map(handle_for)));
+        let stored = self.report.iter().flat_map(|report| report.stored.keys());
+        let orphans = stored.filter(|handle| !known.contains(*handle) && !handle.starts_with(SNAPSHOT_PREFIX)).count();
+        if orphans > 0 {
+            let message = format!(
+                "the node has the data of volumes without a PersistentVolume ({orphans}): see `kontiki volume list`, and use or \
+                 delete each after `kontiki volume adopt`"
+            );
+            self.plan.notes.push(warning(
+                &client::event_recorder::node_reference(self.name),
+                "OrphanedVolumes",
+                message,
+            ));
+            self.plan.wake(ORPHAN_REPEAT);
+        }
     }
 
     /// Why the node cannot have the volume's data any more.
-    fn loss_of(&self, volume: &Value) -> Option<String> {
+    pub(super) fn loss_of(&self, volume: &Value) -> Option<String> {
         let name = self.name;
         if self.node.is_null() {
             return Some(format!("node {name} no longer exists"));
@@ -79,7 +98,7 @@ impl NodePlan<'_> {
             .then(|| format!("node {name} has been reinstalled, or its disk is not mounted"))
     }
 
-    fn is_unreachable(&self) -> bool {
+    pub(super) fn is_unreachable(&self) -> bool {
         let mut conditions = self.node["status"]["conditions"].as_array().into_iter().flatten();
         conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "Unknown")
     }
@@ -90,9 +109,17 @@ impl NodePlan<'_> {
             None if self.is_unreachable() => ("VolumeNodeUnreachable", format!("node {} is unreachable", self.name)),
             None => return,
         };
+        let restore = State::parse(annotation(volume, STATE)).backups.last().map(|backup| {
+            let (namespace, name) = (text(&claim["metadata"]["namespace"]), text(&claim["metadata"]["name"]));
+            format!(
+                "or go back to its backup of {:.0} with `kontiki volume restore -n {namespace} {name}`, ",
+                backup.time
+            )
+        });
+        let restore = restore.unwrap_or_default();
         let message = format!(
             "{state}, and this claim's data is only there, so its pods cannot run elsewhere. Bring the node back with its disk, \
-             or give up the data: delete this claim and then its pods, which a StatefulSet recreates with an empty volume"
+             {restore}or give up the data: delete this claim and then its pods, which a StatefulSet recreates with an empty volume"
         );
         self.plan.notes.push(warning(&about(claim), reason, message));
         self.plan.wake(REPEAT);
@@ -136,11 +163,7 @@ impl NodePlan<'_> {
 
     /// Removes the finalizer of a volume that is being deleted.
     fn let_go(&mut self, volume: &Value) {
-        let finalizers = volume["metadata"]["finalizers"].as_array().into_iter().flatten();
-        let (own, others): (Vec<&Value>, Vec<&Value>) = finalizers.partition(|finalizer| **finalizer == FINALIZER);
-        if is_deleting(volume) && !own.is_empty() {
-            self.acts.push(patch(PERSISTENT_VOLUMES, volume, "", json!({"metadata": {"finalizers": others}})));
-        }
+        self.acts.extend(let_go(PERSISTENT_VOLUMES, volume, FINALIZER));
     }
 
     /// First raises the volume's capacity, then asks the node to grow it.

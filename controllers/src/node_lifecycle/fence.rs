@@ -6,21 +6,19 @@
 
 use std::time::Duration;
 
-use apimachinery::fence::{CONDITION, LEASE_ANNOTATION};
-use client::Key;
+use apimachinery::fence::CONDITION;
 use client::matching::tolerates;
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Pod, Taint};
-use serde_json::json;
 
-use super::LEASE_NAMESPACE;
-use crate::framework::caches::resources::LEASES;
-use crate::framework::plan::{Act, Action, Pace, Plan, normal, warning};
+use crate::framework::plan::{Act, Pace, Plan, normal, warning};
 use crate::meta;
 use crate::node_health::{NO_EXECUTE, UNREACHABLE};
 use crate::pod_digest::{PodDigest, condition};
-use crate::shared::forced_deletion::{self, delete_gracefully, delete_now, disrupted, fence_wait, wants_fence};
+use crate::shared::forced_deletion::{
+    self, confirm, delete_gracefully, delete_now, disrupted, enforced_after, wants_fence,
+};
 
 /// How often it is checked whether a node has become available for the pods.
 const RECHECK: Duration = Duration::from_secs(1);
@@ -85,21 +83,6 @@ fn stays(pod: &Pod) -> bool {
     let tolerations = pod.spec.iter().flat_map(|spec| spec.tolerations.iter().flatten());
     let mut matching = tolerations.filter(|toleration| tolerates(toleration, &taint)).peekable();
     matching.peek().is_some() && matching.all(|toleration| toleration.toleration_seconds.is_none())
-}
-
-/// How long after this renewal the node's fenced pods are dead. `None`: the agent that made it does not enforce fences.
-fn enforced_after(lease: &Lease) -> Option<Duration> {
-    let spec = lease.spec.as_ref()?;
-    let promised: Timestamp = lease.metadata.annotations.as_ref()?.get(LEASE_ANNOTATION)?.parse().ok()?;
-    let duration = Duration::from_secs(u64::try_from(spec.lease_duration_seconds?).ok()?);
-    (promised == spec.renew_time.as_ref()?.0).then(|| fence_wait(duration))
-}
-
-/// A patch that changes nothing. It fails, and ends the plan, if the store has a renewal that the cache has not seen.
-fn confirm(lease: &Lease) -> Action {
-    let key = Key::new(LEASE_NAMESPACE, lease.metadata.name.clone().unwrap_or_default());
-    let patch = meta::at_revision(json!({}), lease.metadata.resource_version.as_deref());
-    Action::Patch { resource: LEASES, key, subresource: "", patch }
 }
 
 #[cfg(test)]

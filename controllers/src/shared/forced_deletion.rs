@@ -5,11 +5,12 @@ use std::time::Duration;
 use apimachinery::fence;
 use client::Key;
 use jiff::Timestamp;
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde_json::{Value, json};
 
-use crate::framework::caches::resources::PODS;
+use crate::framework::caches::resources::{LEASES, PODS};
 use crate::framework::plan::Action;
 use crate::framework::plan::merge_diff::json as to_json;
 use crate::meta;
@@ -31,6 +32,22 @@ pub(crate) fn wants_fence(pod: &Pod) -> bool {
 /// How long after the last renewal of its node's Lease a fenced pod is certainly dead.
 pub(crate) fn fence_wait(lease_duration: Duration) -> Duration {
     fence::timeout(lease_duration).saturating_add(FENCE_MARGIN)
+}
+
+/// How long after this renewal the node's fenced pods are dead. `None`: the agent that made it does not enforce fences.
+pub(crate) fn enforced_after(lease: &Lease) -> Option<Duration> {
+    let spec = lease.spec.as_ref()?;
+    let promised: Timestamp = lease.metadata.annotations.as_ref()?.get(fence::LEASE_ANNOTATION)?.parse().ok()?;
+    let duration = Duration::from_secs(u64::try_from(spec.lease_duration_seconds?).ok()?);
+    (promised == spec.renew_time.as_ref()?.0).then(|| fence_wait(duration))
+}
+
+/// A patch that changes nothing. It fails, and ends the plan, if the store has a renewal that the cache has not seen.
+pub(crate) fn confirm(lease: &Lease) -> Action {
+    let key =
+        Key::new(lease.metadata.namespace.clone().unwrap_or_default(), lease.metadata.name.clone().unwrap_or_default());
+    let patch = meta::at_revision(json!({}), lease.metadata.resource_version.as_deref());
+    Action::Patch { resource: LEASES, key, subresource: "", patch }
 }
 
 /// Whether only its finalizers keep the pod.

@@ -5,7 +5,7 @@ use client::cache::{Entry, Terms};
 use k8s_openapi::api::core::v1::Node;
 
 use super::resources::{NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, VOLUME_ATTACHMENTS};
-use super::{Cached, Caches, Digest, decode, load_balancers, local_volumes, references, storage};
+use super::{Cached, Caches, Digest, decode, load_balancers, local_volumes, references, storage, storage_tasks};
 use crate::cidr::Cidr;
 use crate::meta::{self, Strings};
 use crate::node_health;
@@ -18,13 +18,16 @@ pub(super) fn terms_of(resource: &Resource) -> Terms<Digest> {
         () if *resource == PODS => of_pod,
         () if *resource == NODES => of_node,
         () if *resource == super::resources::SERVICES => load_balancers::service_terms,
-        () if *resource == PERSISTENT_VOLUME_CLAIMS => {
-            |entry| storage::claim_terms(entry).into_iter().chain(local_volumes::term(entry)).collect()
-        }
+        () if *resource == PERSISTENT_VOLUME_CLAIMS => |entry| {
+            let terms = storage::claim_terms(entry).into_iter().chain(local_volumes::term(entry));
+            terms.chain(storage_tasks::shared_handle(entry)).collect()
+        },
         () if *resource == PERSISTENT_VOLUMES => {
             |entry| storage::volume_terms(entry).into_iter().chain(local_volumes::term(entry)).collect()
         }
         () if *resource == VOLUME_ATTACHMENTS => storage::attachment_terms,
+        () if *resource == super::resources::SECRETS => storage_tasks::owners,
+        () if *resource == super::resources::VOLUME_SNAPSHOT_CONTENTS => local_volumes::content_terms,
         () => references::terms_of(resource).unwrap_or(|_| Vec::new()),
     }
 }

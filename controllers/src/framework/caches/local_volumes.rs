@@ -1,4 +1,4 @@
-//! The index of local volumes and their claims by node.
+//! The index of local volumes, their claims and their snapshots by node.
 
 use client::cache::Entry;
 use client::local_storage::DRIVER;
@@ -9,6 +9,8 @@ use super::{Digest, mentions};
 
 pub(crate) const HOSTNAME: &str = "kubernetes.io/hostname";
 pub(crate) const PROVISIONER: &str = "volume.kubernetes.io/storage-provisioner";
+/// On a VolumeSnapshotContent: the node that holds it.
+pub(crate) const SNAPSHOT_NODE: &str = "local.kontiki.io/node";
 pub(crate) const TERM: &str = "local storage ";
 
 /// The node of a local volume, provisioned or static, or the node that a claim waits to be provisioned on.
@@ -35,4 +37,16 @@ pub(crate) fn node_of(entry: &Entry<Digest>) -> Option<String> {
 /// The index of volumes and claims by [`node_of`].
 pub(super) fn term(entry: &Entry<Digest>) -> Option<String> {
     node_of(entry).map(|node| [TERM, &node].concat())
+}
+
+pub(crate) fn node_of_content(entry: &Entry<Digest>) -> Option<String> {
+    let content: Value = entry.decode().ok()?;
+    content["metadata"]["annotations"][SNAPSHOT_NODE]
+        .as_str()
+        .filter(|_| content["spec"]["driver"] == DRIVER)
+        .map(str::to_owned)
+}
+
+pub(super) fn content_terms(entry: &Entry<Digest>) -> Vec<String> {
+    Vec::from_iter(node_of_content(entry).map(|node| [TERM, &node].concat()))
 }

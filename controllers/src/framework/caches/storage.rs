@@ -1,6 +1,6 @@
 //! Indexes of claims, volumes, attachments and the pods that use them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::LazyLock;
 
 use client::cache::Entry;
@@ -97,7 +97,9 @@ pub(super) fn pod_terms(entry: &Entry<Digest>) -> Vec<String> {
 
 pub(super) fn node_terms(node: &Node) -> Vec<String> {
     let attached = node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten());
-    attached.map(|volume| csi_term(&volume.name)).collect()
+    let in_use = node.status.iter().flat_map(|status| status.volumes_in_use.iter().flatten());
+    let names: BTreeSet<&String> = attached.map(|volume| &volume.name).chain(in_use).collect();
+    names.into_iter().map(|name| csi_term(name)).collect()
 }
 
 pub(super) fn claim_terms(entry: &Entry<Digest>) -> Vec<String> {
@@ -111,7 +113,7 @@ pub(super) fn claim_terms(entry: &Entry<Digest>) -> Vec<String> {
 pub(super) fn volume_terms(entry: &Entry<Digest>) -> Vec<String> {
     let Some(volume) = volume_of(entry) else { return Vec::new() };
     let mut terms = Vec::from_iter(volume.claim.as_ref().map(|claim| claim_term(&claim.key)));
-    terms.extend(volume.csi.as_ref().map(|csi| csi_term(&csi.unique_name())));
+    terms.extend(volume.csi.as_ref().or(volume.attached_as.as_ref()).map(|csi| csi_term(&csi.unique_name())));
     if volume.is_available() {
         let Shape { class, attributes_class, block, modes, bytes } = &volume.offer;
         terms.push(format!("{}{} {bytes} {block} {attributes_class}", available_prefix(class), modes.0));

@@ -1,0 +1,72 @@
+//! The data of a node's snapshots: has it copied, and deleted.
+
+use client::local_storage::{DRIVER, Form, SNAPSHOT_PREFIX, is_handle};
+use client::storage::CsiVolume;
+use client::storage_tasks::{NewVolume, Outcome, Task};
+use serde_json::{Value, json};
+
+use super::backups::pause_seconds;
+use super::{NodePlan, annotation, json_of, patch, text};
+use crate::framework::caches::resources::{PERSISTENT_VOLUMES, VOLUME_SNAPSHOT_CONTENTS};
+use crate::shared::storage_objects::{claim_of, is_deleting, let_go};
+
+pub(super) const FINALIZER: &str = "local.kontiki.io/delete-data";
+/// On a content: the form of its data, and the capacity of its volume in bytes.
+pub(super) const FORM: &str = "local.kontiki.io/form";
+pub(super) const SIZE: &str = "local.kontiki.io/size";
+
+pub(super) fn form_of(content: &Value) -> Option<Form> {
+    serde_json::from_value(annotation(content, FORM).into()).ok()
+}
+
+/// Its handle in the pool. The API's is `HANDLE@NODE`.
+pub(super) fn handle_of(content: &Value) -> String {
+    match text(&content["spec"]["source"]["snapshotHandle"]).split_once('@') {
+        Some((handle, _)) => handle.to_owned(),
+        None => format!("{SNAPSHOT_PREFIX}{}", text(&content["metadata"]["uid"])),
+    }
+}
+
+impl NodePlan<'_> {
+    /// Takes the next step for a content, and returns its handle if the node must delete its data.
+    pub(super) fn tend_snapshot(&mut self, content: &Value) -> Option<String> {
+        let handle = Some(handle_of(content)).filter(|handle| is_handle(handle) && handle.starts_with(SNAPSHOT_PREFIX));
+        if is_deleting(content) {
+            let has_data =
+                self.report.as_ref().is_some_and(|it| handle.as_ref().is_some_and(|own| !it.deleted.contains(own)));
+            let deletes = content["spec"]["deletionPolicy"] == "Delete";
+            if !(has_data && deletes) {
+                self.acts.extend(let_go(VOLUME_SNAPSHOT_CONTENTS, content, FINALIZER));
+            }
+            return handle.filter(|_| deletes);
+        }
+        if content["status"]["readyToUse"] == true {
+            return None;
+        }
+        let status = match self.copy_for(content, handle.as_ref()?)? {
+            Outcome { error: Some(why), .. } if why == content["status"]["error"]["message"] => return None,
+            Outcome { error: Some(why), .. } => json!({"readyToUse": false, "error": {"message": why}}),
+            Outcome { .. } => json!({
+                "readyToUse": true, "error": null, "snapshotHandle": format!("{}@{}", handle?, self.name),
+                "creationTime": i64::try_from(self.now.as_nanosecond()).ok(), "restoreSize": annotation(content, SIZE).parse::<u64>().ok(),
+            }),
+        };
+        self.acts.push(patch(VOLUME_SNAPSHOT_CONTENTS, content, "status", json!({"status": status})));
+        None
+    }
+
+    /// `None` while the node is at work.
+    fn copy_for(&mut self, content: &Value, handle: &str) -> Option<Outcome> {
+        let Some(from) = content["spec"]["source"]["volumeHandle"].as_str() else { return Some(Outcome::default()) };
+        let name = CsiVolume { driver: DRIVER.to_owned(), handle: from.to_owned() }.unique_name();
+        let volume = self.caches.naming_csi_volume(&PERSISTENT_VOLUMES, &name).first().map(json_of).unwrap_or_default();
+        let pause_seconds = match pause_seconds(self.caches, &claim_of(self.caches, &volume).unwrap_or_default()) {
+            Ok(seconds) => seconds,
+            Err(why) => return Some(Outcome { error: Some(why), ..Outcome::default() }),
+        };
+        let snapshot = &content["spec"]["volumeSnapshotRef"];
+        let claim = format!("{}/{}", text(&snapshot["namespace"]), text(&snapshot["name"]));
+        let to = NewVolume { handle: handle.to_owned(), form: form_of(content)?, capacity: 0, claim };
+        self.want(Task::Copy { from: from.to_owned(), to, pause_seconds })
+    }
+}

@@ -1,0 +1,107 @@
+//! A claim's `dataSource`: another claim, a VolumeSnapshot, or a backup.
+
+use client::Key;
+use client::local_storage::{DRIVER, Form};
+use client::storage_tasks::{NewVolume, Task};
+use client::volume_backup::{self, Repository, VERSION};
+use serde_json::Value;
+
+use super::backups::pause_seconds;
+use super::snapshot_data::{self, handle_of};
+use super::snapshots::bound_content;
+use super::volumes::{form_of, is_provisioned};
+use super::{annotation, is_block, json_of, size, text};
+use crate::framework::caches::Caches;
+use crate::framework::caches::local_volumes::{SNAPSHOT_NODE, node_of};
+use crate::framework::caches::resources::{PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, VOLUME_SNAPSHOTS};
+use crate::shared::storage_objects::{capacity, claim_of, get, handle, handle_for, is_deleting, requested};
+
+/// How a new volume gets its data.
+pub(super) struct Fill {
+    /// The only node that can do it.
+    pub(super) node: Option<String>,
+    pub(super) task: Task,
+}
+
+/// A volume or a snapshot in a node's pool.
+pub(super) struct Data {
+    pub(super) node: String,
+    pub(super) handle: String,
+    pub(super) form: Form,
+    pub(super) capacity: u64,
+    pub(super) pause_seconds: u32,
+}
+
+/// `None` if the claim is to be empty. The error says why its source cannot be used now.
+pub(super) fn of(caches: &Caches, claim: &Value, kind: &str) -> Result<Option<Fill>, String> {
+    let (namespace, spec) = (text(&claim["metadata"]["namespace"]), &claim["spec"]);
+    let Some(source) = [&spec["dataSourceRef"], &spec["dataSource"]].into_iter().find(|it| !it.is_null()) else {
+        return Ok(None);
+    };
+    if !["", namespace].contains(&text(&source["namespace"])) {
+        return Err("the data source must be in the claim's namespace: remove dataSourceRef.namespace".to_owned());
+    }
+    let (name, form) = (text(&source["name"]), Form::of(kind, is_block(claim)));
+    let own = format!("{namespace}/{}", text(&claim["metadata"]["name"]));
+    let to = NewVolume { handle: handle_for(claim), form, capacity: requested(claim), claim: own };
+    let data = match (text(&source["apiGroup"]), text(&source["kind"])) {
+        ("", "PersistentVolumeClaim") => of_claim(caches, namespace, name)?,
+        ("snapshot.storage.k8s.io", "VolumeSnapshot") => of_snapshot(caches, namespace, name)?,
+        (volume_backup::GROUP, volume_backup::KIND) => {
+            let repository = Repository { namespace: namespace.to_owned(), claim: name.to_owned() };
+            if !repository.is_valid() {
+                return Err("set dataSourceRef.name to the name of the claim that was backed up".to_owned());
+            }
+            let version = annotation(claim, VERSION).trim().chars().take(64).collect();
+            return Ok(Some(Fill { node: None, task: Task::Restore { repository, version, to } }));
+        }
+        _ => {
+            let backup = format!("{} of {}", volume_backup::KIND, volume_backup::GROUP);
+            return Err(format!(
+                "a local volume's data source is a PersistentVolumeClaim, a VolumeSnapshot or a {backup}"
+            ));
+        }
+    };
+    if data.form != form {
+        let mode = if data.form == Form::Block { "Block" } else { "Filesystem" };
+        return Err(format!(
+            "as its data source, the claim needs the volumeMode {mode} and a class of type {}",
+            data.form.kind()
+        ));
+    }
+    if data.capacity > to.capacity {
+        return Err(format!("the data source is larger: request at least {}", size(data.capacity)));
+    }
+    Ok(Some(Fill {
+        node: Some(data.node),
+        task: Task::Copy { from: data.handle, to, pause_seconds: data.pause_seconds },
+    }))
+}
+
+pub(super) fn of_claim(caches: &Caches, namespace: &str, name: &str) -> Result<Data, String> {
+    let claim = get(caches, &PERSISTENT_VOLUME_CLAIMS, namespace, name).filter(|claim| !is_deleting(claim));
+    let claim = claim.ok_or_else(|| format!("the claim {name} does not exist, or is being deleted: name another"))?;
+    let entry = caches.get(&PERSISTENT_VOLUMES, &Key::new("", text(&claim["spec"]["volumeName"])));
+    let is_own =
+        |volume: &Value| claim_of(caches, volume).is_some_and(|it| it["metadata"]["uid"] == claim["metadata"]["uid"]);
+    let volume = entry.as_ref().map(json_of).filter(is_own);
+    let volume = volume.ok_or_else(|| format!("the claim {name} is not bound yet: start a pod that uses it"))?;
+    let node = entry.and_then(|entry| node_of(&entry)).filter(|_| is_provisioned(&volume));
+    let node = node.ok_or_else(|| format!("the claim {name} has no volume of {DRIVER}: copy its files with a Job"))?;
+    let (handle, pause_seconds) = (handle(&volume).to_owned(), pause_seconds(caches, &claim)?);
+    Ok(Data { node, handle, form: form_of(&volume), capacity: capacity(&volume), pause_seconds })
+}
+
+fn of_snapshot(caches: &Caches, namespace: &str, name: &str) -> Result<Data, String> {
+    let snapshot = get(caches, &VOLUME_SNAPSHOTS, namespace, name).filter(|snapshot| !is_deleting(snapshot));
+    let snapshot =
+        snapshot.ok_or_else(|| format!("the VolumeSnapshot {name} does not exist: create it, or name another"))?;
+    let content = bound_content(caches, &snapshot).filter(|it| it["status"]["readyToUse"] == true && !is_deleting(it));
+    let content = content.ok_or_else(|| format!("the VolumeSnapshot {name} is not ready yet: see its status"))?;
+    let form = snapshot_data::form_of(&content).filter(|_| content["spec"]["driver"] == DRIVER);
+    let form =
+        form.ok_or_else(|| format!("the VolumeSnapshot {name} is not of {DRIVER}: use a class of its driver"))?;
+    let (node, capacity) =
+        (annotation(&content, SNAPSHOT_NODE).to_owned(), content["status"]["restoreSize"].as_u64().unwrap_or(0));
+    Ok(Data { node, handle: handle_of(&content), form, capacity, pause_seconds: 0 })
+}

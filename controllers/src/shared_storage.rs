@@ -1,0 +1,288 @@
+//! The provisioner of shared claims (docs/decisions/0088). A key is a volume's handle.
+//!
+//! A node with the engine's client creates the directory before the PersistentVolume exists, and deletes it before that goes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use client::Key;
+use client::local_storage::{Report, is_handle};
+use client::matching::term_matches;
+use client::shared_storage::{DRIVER, Engine, GLUSTER_SERVER, SECRET_NAME, SECRET_NAMESPACE, Share};
+use client::storage::CsiVolume;
+use client::storage_tasks::{NAMESPACE, Outcome, SharedDirectory, Task, secret_name};
+use k8s_openapi::api::core::v1::{NodeSelectorTerm, Secret};
+use serde_json::{Value, json};
+
+use crate::framework::caches::resources::{NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, SECRETS};
+use crate::framework::caches::storage_tasks::{owners, shared_handle};
+use crate::framework::caches::{Cached, mentions};
+use crate::framework::plan::{Plan, normal, warning};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::meta::fnv1a;
+use crate::shared::storage_objects::{
+    PROVISIONING_FAILED, about, bytes, capacity, claim_of, class_of_pending, create_volume, delete, get, handle,
+    is_block, is_deleting, json_of, let_go, new_volume, patch, report_of, requested, text,
+};
+use crate::shared::storage_tasks;
+
+/// See the module's documentation.
+pub static CONTROLLER: Controller = Controller {
+    name: "shared_storage",
+    component: DRIVER,
+    workers: 4,
+    watches: &[
+        Watch { resource: Some(PERSISTENT_VOLUME_CLAIMS), keys: of_claim },
+        Watch { resource: Some(PERSISTENT_VOLUMES), keys: of_volume },
+        Watch { resource: Some(SECRETS), keys: of_tasks },
+        Watch { resource: Some(NODES), keys: of_node },
+    ],
+    reconcile: |context, item| reconcile(context, &item.key.name),
+};
+
+/// Keeps a volume that is deleted before its claim until its directory is gone.
+const FINALIZER: &str = "shared.kontiki.io/delete-data";
+/// How often a volume with a problem is looked at: its class, its Secret or a node may have been repaired.
+const RETRY: Duration = Duration::from_secs(10);
+/// A task that fails goes to the next node after this many seconds.
+const TURN_SECONDS: u64 = 60;
+
+/// The work for one volume.
+struct Work<'a> {
+    context: &'a Context<'a>,
+    handle: &'a str,
+    /// The nodes that may mount the volume; empty for all. No other gets its task, which may hold a key.
+    allowed: Vec<NodeSelectorTerm>,
+    /// The node that is to have a task, and that task.
+    assigned: Option<(String, Task)>,
+    plan: Plan,
+}
+
+fn reconcile(context: &Context<'_>, handle: &str) -> Plan {
+    let (caches, mut work) =
+        (context.caches, Work { context, handle, allowed: Vec::new(), assigned: None, plan: Plan::default() });
+    let name = CsiVolume { driver: DRIVER.to_owned(), handle: handle.to_owned() }.unique_name();
+    let volumes = Vec::from_iter(caches.naming_csi_volume(&PERSISTENT_VOLUMES, &name).iter().map(json_of));
+    if let Some(claim) = caches.claim_of_shared_handle(handle).filter(|_| volumes.is_empty()) {
+        work.provision(&json_of(&claim));
+    }
+    for volume in &volumes {
+        work.allowed = serde_json::from_value(volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"].clone())
+            .unwrap_or_default();
+        match claim_of(caches, volume) {
+            Some(claim) => work.expand(volume, &claim),
+            None => work.reclaim(volume, volumes.len() > 1),
+        }
+    }
+    let Work { assigned, mut plan, .. } = work;
+    let mut nodes = BTreeMap::from_iter(caches.nodes_with_task(handle).into_iter().map(|node| (node, BTreeMap::new())));
+    nodes.extend(assigned.map(|(node, task)| (node, [(storage_tasks::key(handle, &task), task)].into())));
+    for (node, tasks) in &nodes {
+        let act = get(caches, &NODES, "", node).and_then(|node| storage_tasks::assign(caches, &node, handle, tasks));
+        act.into_iter().for_each(|act| plan.act(act));
+    }
+    plan
+}
+
+fn check_claim(claim: &Value) -> Result<(), String> {
+    let spec = &claim["spec"];
+    let why = if is_block(claim) {
+        "a shared volume is a directory: use the volumeMode Filesystem"
+    } else if !spec["selector"].is_null() {
+        "a claim with a selector is not provisioned: remove the selector, or create a matching volume"
+    } else if !spec["dataSource"].is_null() || !spec["dataSourceRef"].is_null() {
+        "shared volumes have no snapshots or clones: remove dataSource, and copy the data with a Job"
+    } else if !text(&spec["volumeAttributesClassName"]).is_empty() {
+        "shared volumes have no attributes: remove volumeAttributesClassName"
+    } else {
+        return Ok(());
+    };
+    Err(why.to_owned())
+}
+
+impl Work<'_> {
+    fn warn(&mut self, object: &Value, reason: &str, why: String) {
+        self.plan.notes.push(warning(&about(object), reason, why));
+        self.plan.wake(RETRY);
+    }
+
+    /// From a class's parameters or a volume's attributes, and its mount options.
+    fn directory(&self, parameters: &Value, options: &Value) -> Result<SharedDirectory, String> {
+        let options: Vec<String> = serde_json::from_value(options.clone()).unwrap_or_default();
+        let share = Share::parse(&serde_json::from_value(parameters.clone()).unwrap_or_default(), &options);
+        let share = share.map_err(|why| format!("create the class again, and {why}"))?;
+        let key = (share.engine == Engine::CephFs).then(|| {
+            let key = Key::new(text(&parameters[SECRET_NAMESPACE]).trim(), text(&parameters[SECRET_NAME]).trim());
+            let value =
+                self.context.caches.typed::<Secret>(&SECRETS, &key).and_then(|secret| secret.data?.remove("key"));
+            let missing = || format!("create the Secret {key} with the Ceph user's key as its entry \"key\"");
+            value.map(|value| String::from_utf8_lossy(&value.0).into_owned()).ok_or_else(missing)
+        });
+        Ok(SharedDirectory { share, key: key.transpose()?, handle: self.handle.to_owned() })
+    }
+
+    /// Has a node carry the task out, and returns whether it is done.
+    fn run(&mut self, task: Task) -> Result<bool, String> {
+        let (Task::Provide { directory, .. } | Task::Remove { directory }) = &task else { return Ok(false) };
+        let (caches, engine) = (self.context.caches, directory.share.engine);
+        let needs_server = engine == Engine::GlusterFs && directory.share.quota;
+        let can = |name: &str| {
+            let node = get(caches, &NODES, "", name)?;
+            let labels = serde_json::from_value(node["metadata"]["labels"].clone()).unwrap_or_default();
+            let is_allowed =
+                self.allowed.is_empty() || self.allowed.iter().any(|term| term_matches(term, name, &labels));
+            let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+            let is_ready = conditions.any(|it| it["type"] == "Ready" && it["status"] == "True");
+            let has = |report: &Report| {
+                report.engines.contains(engine.name()) && (!needs_server || report.engines.contains(GLUSTER_SERVER))
+            };
+            report_of(&node).filter(|report| is_ready && is_allowed && has(report))
+        };
+        let key = storage_tasks::key(self.handle, &task);
+        let present = caches
+            .nodes_with_task(self.handle)
+            .into_iter()
+            .find_map(|node| Some((can(&node)?.outcomes.remove(&key), node)));
+        let error = match present {
+            Some((Some(Outcome { error: Some(why), .. }), node)) => Some(format!("on node {node}, {why}")),
+            Some((outcome, node)) => {
+                self.assigned = Some((node, task));
+                return Ok(outcome.is_some());
+            }
+            None => None,
+        };
+        let nodes = caches.of(&NODES).list().into_iter().filter(|node| mentions(node, engine.name()));
+        let able =
+            Vec::from_iter(nodes.map(|node| node.object.header().name.to_string()).filter(|node| can(node).is_some()));
+        let turn =
+            u64::from(fnv1a(&[self.handle.as_bytes()])) + self.context.now.as_second().unsigned_abs() / TURN_SECONDS;
+        let Some(at) = turn.checked_rem(able.len() as u64).and_then(|at| usize::try_from(at).ok()) else {
+            let package = if needs_server { "glusterfs-server" } else { engine.package() };
+            return Err(format!("no ready node can use {}: install the package {package} on the nodes", engine.name()));
+        };
+        self.assigned = Some((able[at].clone(), task));
+        error.map_or(Ok(false), Err)
+    }
+
+    fn provision(&mut self, claim: &Value) {
+        let Some(class) = class_of_pending(self.context.caches, claim, DRIVER) else { return };
+        let parameters = &class["parameters"];
+        self.allowed =
+            class["allowedTopologies"].as_array().into_iter().flatten().filter_map(node_selector_term).collect();
+        let directory = check_claim(claim).and_then(|()| self.directory(parameters, &class["mountOptions"]));
+        match directory
+            .and_then(|directory| self.run(Task::Provide { directory, bytes: requested(claim), creates: true }))
+        {
+            Err(why) => self.warn(claim, PROVISIONING_FAILED, why),
+            Ok(false) => {}
+            Ok(true) => {
+                let mut body = new_volume(claim, &class, FINALIZER, parameters);
+                if let (Some(namespace), Some(name)) =
+                    (parameters[SECRET_NAMESPACE].as_str(), parameters[SECRET_NAME].as_str())
+                {
+                    body["spec"]["csi"]["nodeStageSecretRef"] =
+                        json!({"namespace": namespace.trim(), "name": name.trim()});
+                }
+                if !self.allowed.is_empty() {
+                    body["spec"]["nodeAffinity"] = json!({"required": {"nodeSelectorTerms": self.allowed}});
+                }
+                self.plan.act(create_volume(claim, body));
+            }
+        }
+    }
+
+    fn directory_of(&self, volume: &Value) -> Result<SharedDirectory, String> {
+        self.directory(&volume["spec"]["csi"]["volumeAttributes"], &volume["spec"]["mountOptions"])
+    }
+
+    /// Raises the quota, then the volume's capacity, then the claim's.
+    fn expand(&mut self, volume: &Value, claim: &Value) {
+        let (request, size) =
+            (&claim["spec"]["resources"]["requests"]["storage"], &volume["spec"]["capacity"]["storage"]);
+        if claim["status"]["phase"] != "Bound" || bytes(request) <= bytes(&claim["status"]["capacity"]["storage"]) {
+            return;
+        }
+        if bytes(request) <= capacity(volume) {
+            let done = normal(&about(claim), "VolumeResizeSuccessful", format!("The volume has {}", text(size)));
+            let change = json!({"status": {"capacity": {"storage": size}}});
+            return self.plan.act(patch(PERSISTENT_VOLUME_CLAIMS, claim, "status", change).say(done));
+        }
+        let raised = self.directory_of(volume).and_then(|directory| match directory.share.quota {
+            true => self.run(Task::Provide { directory, bytes: bytes(request), creates: false }),
+            false => Ok(true),
+        });
+        match raised {
+            Err(why) => self.warn(claim, "VolumeResizeFailed", why),
+            Ok(true) => self.plan.act(patch(
+                PERSISTENT_VOLUMES,
+                volume,
+                "",
+                json!({"spec": {"capacity": {"storage": request}}}),
+            )),
+            Ok(false) => {}
+        }
+    }
+
+    /// Takes the next step for a volume without a claim.
+    fn reclaim(&mut self, volume: &Value, has_twin: bool) {
+        let phase = text(&volume["status"]["phase"]);
+        let is_due = phase == "Released" && volume["spec"]["persistentVolumeReclaimPolicy"] == "Delete";
+        let is_settled = match is_due && !has_twin && is_handle(self.handle) {
+            true => self.directory_of(volume).and_then(|directory| self.run(Task::Remove { directory })),
+            // The binder has yet to release a volume that is still Bound or Pending.
+            false => Ok(matches!(phase, "Released" | "Available" | "Failed") && is_deleting(volume)),
+        };
+        match is_settled {
+            Err(why) => {
+                let other = "To forget the directory instead, set the reclaim policy to Retain and delete the volume";
+                self.warn(volume, "VolumeFailedDelete", format!("{why}. {other}"));
+            }
+            Ok(true) if !is_deleting(volume) => self.plan.act(delete(PERSISTENT_VOLUMES, volume)),
+            Ok(true) => let_go(PERSISTENT_VOLUMES, volume, FINALIZER).into_iter().for_each(|act| self.plan.act(act)),
+            Ok(false) => {}
+        }
+    }
+}
+
+fn node_selector_term(topology: &Value) -> Option<NodeSelectorTerm> {
+    let expressions = topology["matchLabelExpressions"].as_array().into_iter().flatten();
+    let expressions = expressions.map(|it| json!({"key": it["key"], "operator": "In", "values": it["values"]}));
+    serde_json::from_value(json!({"matchExpressions": Vec::from_iter(expressions)})).ok()
+}
+
+fn item(handle: &str) -> Item {
+    Item::new(PERSISTENT_VOLUMES, Key::new("", handle))
+}
+
+fn wake_volume(volume: &Cached, wake: &mut dyn FnMut(Item)) {
+    if mentions(volume, DRIVER) {
+        wake(item(handle(&json_of(volume))));
+    }
+}
+
+fn of_claim(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    occurrence.both().filter_map(|claim| shared_handle(claim)).for_each(|handle| wake(item(&handle)));
+    occurrence.caches.volumes_claimed_by(occurrence.key).iter().for_each(|volume| wake_volume(volume, wake));
+}
+
+fn of_volume(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    occurrence.both().for_each(|volume| wake_volume(volume, wake));
+}
+
+fn wake_owners(secret: &Cached, wake: &mut dyn FnMut(Item)) {
+    owners(secret).iter().filter(|owner| *owner != storage_tasks::LOCAL_OWNER).for_each(|owner| wake(item(owner)));
+}
+
+fn of_tasks(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    occurrence.both().for_each(|secret| wake_owners(secret, wake));
+}
+
+fn of_node(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    let name = secret_name(&occurrence.key.name).unwrap_or_default();
+    if let Some(secret) = occurrence.caches.get(&SECRETS, &Key::new(NAMESPACE, name)) {
+        wake_owners(&secret, wake);
+    }
+}
+
+#[cfg(test)]
+mod tests;
