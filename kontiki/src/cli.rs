@@ -17,6 +17,7 @@ use kontiki_admin::{
     store_status,
     token::{self, TokenArgs},
     upgrade::{self, UpgradeArgs},
+    volume,
 };
 use kontiki_agent::AgentArgs;
 use kontiki_chaos::ChaosArgs;
@@ -88,6 +89,8 @@ enum Command {
     Rotate(RotateArgs),
     /// Make, list, verify and restore backups, and print their recovery key
     Backup(backup::BackupArgs),
+    /// List local volumes; back them up, restore them, and move them to another node
+    Volume(volume::VolumeArgs),
     /// Save, verify and restore snapshots of the store
     Snapshot(snapshot::SnapshotArgs),
     /// Inspect the store
@@ -206,6 +209,7 @@ fn run(command: Command) -> Result<bool> {
         Command::Revoke(args) => block_on(revoke::run(args)).map(|text| say(&text)),
         Command::Rotate(args) => block_on(rotate::run(args, &mut say)),
         Command::Backup(args) => block_on(backup::run(args, &mut say)),
+        Command::Volume(args) => block_on(volume::run(args, &mut say)),
         Command::Snapshot(args) => block_on(snapshot::run(args, &mut say)),
         Command::Store(args) => block_on(store_status::run(args)).map(|text| say(&text)),
         Command::Completions { shell } => {

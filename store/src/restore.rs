@@ -9,12 +9,13 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
     path::{Path, PathBuf},
+    sync::Arc,
     time::{SystemTime, UNIX_EPOCH},
 };
 
 use openraft::{EntryPayload, Membership};
 use prost::Message;
-use proto::raftpb::Command;
+use proto::{mvccpb::KeyValue, raftpb::Command};
 
 use crate::{
     command::FIRST_FEATURE_LEVEL,
@@ -23,6 +24,7 @@ use crate::{
     error::{start::StartError, storage::LoadError},
     membership::{Member, listed},
     mvcc::Mvcc,
+    mvcc::revision::Record,
     raft::{
         log_storage::decode_payload,
         type_config::{LogId, MemberInfo, StoredMembership},
@@ -257,6 +259,17 @@ fn apply(machine: &StateMachine, entry: Entry) -> Result<(), Failure> {
 /// Makes the state the beginning of a new group in an empty directory: its only member starts there as after a restart.
 /// The directory is complete once this returns, and no member can start in it before.
 pub fn plant(dir: &Path, view: &View, heir: &Heir, skip: i64) -> Result<Contents, RestoreError> {
+    plant_revised(dir, view, heir, skip, &|_| None)
+}
+
+/// The same, with the values that `revise` returns in place of the current ones.
+pub fn plant_revised(
+    dir: &Path,
+    view: &View,
+    heir: &Heir,
+    skip: i64,
+    revise: &dyn Fn(&KeyValue) -> Option<Vec<u8>>,
+) -> Result<Contents, RestoreError> {
     let at = |path: &Path| {
         let path = path.to_path_buf();
         move |source| RestoreError::Io { path, source }
@@ -266,7 +279,7 @@ pub fn plant(dir: &Path, view: &View, heir: &Heir, skip: i64) -> Result<Contents
         return Err(RestoreError::NotEmpty { path: dir.to_path_buf() });
     }
     let owner = Owner { cluster_id: heir.cluster_id, member_id: heir.member_id };
-    let machine = StateMachine::with_state(inherited(view.state(), heir, skip)?);
+    let machine = StateMachine::with_state(inherited(view.state(), heir, skip, revise)?);
     let file = dir.join("state.snapshot");
     snapshot::save(&RealDisk, &file, machine.view(), owner).map_err(at(&file))?;
     // Last: without it the directory holds no member.
@@ -275,7 +288,12 @@ pub fn plant(dir: &Path, view: &View, heir: &Heir, skip: i64) -> Result<Contents
 }
 
 /// The state with which the new group begins.
-fn inherited(state: &State, heir: &Heir, skip: i64) -> Result<State, RestoreError> {
+fn inherited(
+    state: &State,
+    heir: &Heir,
+    skip: i64,
+    revise: &dyn Fn(&KeyValue) -> Option<Vec<u8>>,
+) -> Result<State, RestoreError> {
     let mvcc = &state.mvcc;
     let refused = RestoreError::Skip { skipped: skip, revision: mvcc.revision };
     let revision = match mvcc.revision.checked_add(skip) {
@@ -286,7 +304,11 @@ fn inherited(state: &State, heir: &Heir, skip: i64) -> Result<State, RestoreErro
     let (past, compacted) = if skip > 0 { (0, revision) } else { (mvcc.past.len(), mvcc.compacted) };
     let history_start = if skip > 0 { revision + 1 } else { mvcc.history_start() };
     let past = mvcc.past.iter().take(past).map(|past| past.0.clone());
-    let mut records: Vec<_> = mvcc.current.iter().map(|current| current.0.clone()).chain(past).collect();
+    let revised = |record: &Arc<Record>| match revise(&record.kv) {
+        Some(value) => Arc::new(Record { kv: KeyValue { value: value.into(), ..record.kv.clone() }, ..**record }),
+        None => record.clone(),
+    };
+    let mut records: Vec<_> = mvcc.current.iter().map(|current| revised(&current.0)).chain(past).collect();
     records.sort_unstable_by(|a, b| a.place().cmp(&b.place()));
     let mvcc = Mvcc::rebuild(records, revision, compacted, history_start, mvcc);
     // Term 0 is before every election, so whoever is elected first may go on from here.
@@ -411,7 +433,7 @@ mod tests {
         let nodes = BTreeMap::from([(1, MemberInfo::default().at_feature_level(7))]);
         let stored = StoredMembership::new(None, Membership::new(vec![[1].into()], nodes).unwrap());
         old.membership = serde_json::to_vec(&stored).unwrap().into();
-        assert_eq!(feature_level(&inherited(&old, &heir(), 0).unwrap()).unwrap(), 7);
+        assert_eq!(feature_level(&inherited(&old, &heir(), 0, &|_| None).unwrap()).unwrap(), 7);
     }
 
     #[test]

@@ -102,7 +102,7 @@ pub async fn run(args: BackupArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     }
 }
 
-fn own_master(args: &AdminArgs) -> Result<MasterDir> {
+pub(crate) fn own_master(args: &AdminArgs) -> Result<MasterDir> {
     let dirs = args.dirs();
     for dir in &dirs {
         let local = || Ok(Cluster::load(dir)?.and_then(|cluster| MasterDir::all_of(&cluster).into_iter().next()));
@@ -220,6 +220,7 @@ async fn restore(args: &RestoreArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     kontiki_master::ensure_empty(&args.dir)?;
     let backup = Backup::fetch(&args.url, &args.bucket.access(), RecoveryKey::read(&args.recovery_key)?).await?;
     say(&backup.describe());
+    backup.volumes(&args.bucket.access()).await.inspect(|text| say(text));
     let master = backup.saved.plant(&args.dir, &args.master, None, say).await?;
     let settings = backup.settings(&args.dir.join(restore::FILES_DIR), |_| true)?;
     say(&format!(

@@ -18,3 +18,4 @@ pub mod status;
 pub mod store_status;
 pub mod token;
 pub mod upgrade;
+pub mod volume;

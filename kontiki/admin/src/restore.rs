@@ -30,6 +30,8 @@ use store::{
     restore::{self, Contents, Heir},
 };
 
+mod volumes;
+
 /// The directory for the files that a backup's flags name.
 pub const FILES_DIR: &str = "restored";
 /// A backup that is dated further ahead may be older than others.
@@ -176,7 +178,7 @@ impl Saved {
         files::private_folder(dir)?;
         // Not on another thread: a caller that is interrupted removes the directory next.
         let made = tokio::task::block_in_place(|| {
-            let planted = restore::plant(&data, view, &heir, skip)?;
+            let planted = restore::plant_revised(&data, view, &heir, skip, &volumes::without_attached)?;
             kontiki_master::save(dir, &master, &keys.shared, &keys.master_key).map(|()| planted)
         });
         // So that the same command works once the reason is gone. The reason is worth telling, not what could not be removed.
@@ -269,6 +271,11 @@ impl Backup {
             Ok(Self { saved, has_cluster_key, manifest, file, bytes: encrypted.metadata()?.len() })
         };
         tokio::task::spawn_blocking(open).await?
+    }
+
+    /// What becomes of the data of each local volume, as lines of text. The backups of volumes are looked for beside this one.
+    pub async fn volumes(&self, access: &Access) -> Option<String> {
+        volumes::describe(&self.saved.view, self.file.split().0.open(access).ok().as_ref()).await
     }
 
     /// The file, and when it was made.

@@ -76,6 +76,12 @@ impl RecoveryKey {
         lines.collect::<Vec<_>>().join("\n")
     }
 
+    /// The password of a claim's restic repository, which is `NAMESPACE/CLAIM`. This must be the derived key.
+    pub fn repository_password(&self, repository: &str) -> String {
+        let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, self.text().as_bytes()), repository.as_bytes());
+        tag.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
     /// The public keys.
     pub fn recipients(&self) -> Vec<Recipient> {
         self.0.iter().map(|identity| Recipient(identity.to_public())).collect()

@@ -3,11 +3,14 @@
 use std::{
     fmt,
     fs::File,
+    ops::Range,
     path::{Path, PathBuf},
     str::FromStr,
 };
 
 use anyhow::Result;
+use bytes::Bytes;
+use jiff::Timestamp;
 
 use self::s3::{Address, Bucket};
 use crate::name::{Entry, Name, SUFFIX};
@@ -16,7 +19,10 @@ mod credentials;
 pub mod directory;
 mod http_client;
 mod s3;
+mod tree;
 
+/// The directory of a location that holds the restic repositories of claims, each as `NAMESPACE/CLAIM`.
+pub const VOLUMES: &str = "volumes";
 /// The file that [`Storage::check`] writes and deletes.
 const PROBE: &str = "kontiki-write-check";
 
@@ -105,6 +111,17 @@ impl Location {
     }
 }
 
+/// A file in a location.
+#[derive(Clone, Debug)]
+pub struct Stat {
+    /// The last part of its path.
+    pub name: String,
+    /// Its size.
+    pub bytes: u64,
+    /// When it was written.
+    pub modified: Timestamp,
+}
+
 /// A location that is ready for use. Every call has a timeout, and every error names the location and a fix.
 pub struct Storage(Backend);
 
@@ -161,6 +178,50 @@ impl Storage {
                 directory::detached(dir, directory::BRIEF, move |dir| directory::delete(dir, &name)).await
             }
             Backend::S3(bucket) => bucket.delete(&name).await,
+        }
+    }
+
+    /// The files below a directory of the location, at any depth. As for the following, the path has `/` between plain names.
+    pub async fn files(&self, path: &str) -> Result<Vec<Stat>> {
+        let path = path.to_owned();
+        match &self.0 {
+            Backend::Directory(dir) => {
+                directory::detached(dir, tree::TIMEOUT, move |dir| tree::files(dir, &path)).await
+            }
+            Backend::S3(bucket) => bucket.files(&path).await,
+        }
+    }
+
+    /// The size of a file, and the part of it in `range`; `None` if it does not exist.
+    pub async fn read(&self, path: &str, range: Range<u64>) -> Result<Option<(u64, Bytes)>> {
+        let path = path.to_owned();
+        match &self.0 {
+            Backend::Directory(dir) => {
+                directory::detached(dir, tree::TIMEOUT, move |dir| tree::read(dir, &path, range)).await
+            }
+            Backend::S3(bucket) => bucket.read(&path, range).await,
+        }
+    }
+
+    /// Writes a file whole or not at all, and creates its directories.
+    pub async fn write(&self, path: &str, content: Bytes) -> Result<()> {
+        let path = path.to_owned();
+        match &self.0 {
+            Backend::Directory(dir) => {
+                directory::detached(dir, tree::TIMEOUT, move |dir| tree::write(dir, &path, &content)).await
+            }
+            Backend::S3(bucket) => bucket.write(&path, content).await,
+        }
+    }
+
+    /// Deletes a file, if it is there.
+    pub async fn remove(&self, path: &str) -> Result<()> {
+        let path = path.to_owned();
+        match &self.0 {
+            Backend::Directory(dir) => {
+                directory::detached(dir, tree::TIMEOUT, move |dir| tree::remove(dir, &path)).await
+            }
+            Backend::S3(bucket) => bucket.delete(&path).await,
         }
     }
 

@@ -21,6 +21,7 @@ mod signer;
 mod snapshot_schedule;
 mod systemd;
 mod upgrade;
+mod volume_backups;
 
 pub use address::current_address;
 pub use api_vip::check as check_api_vip;

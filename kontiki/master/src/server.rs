@@ -45,6 +45,7 @@ use crate::{
     snapshot_schedule::{self, Schedule},
     systemd,
     upgrade::{self, Upgrades},
+    volume_backups,
 };
 
 /// How long `/readyz` says that a master ends before it does: several probes of our own clients, and one of a load balancer that
@@ -174,9 +175,7 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, r
     });
     let upgrades = Arc::new(Upgrades { dir: dir.clone(), master: master.clone(), service: join_service.clone() });
     let backups = Arc::new(backups::Local::new(&store, master, master_key, args));
-    let routes = admin_routes::routes(dir.clone(), master.clone(), join_service.clone(), backups.clone());
-    let routes = routes.merge(upgrade::routes::routes(upgrades.clone()));
-    let router = api.router().merge(api.audited(routes.merge(join::service::routes(join_service.clone()))));
+    let router = api.router().merge(api.audited(own_routes(&upgrades, &backups, args)?));
     let mut tasks = JoinSet::new();
     // The parts are told to end only after leadership is handed over.
     let parts = CancellationToken::new();
@@ -215,6 +214,15 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, r
         Some(departure) => Ok(End::Lost(departure.into())),
         None => ended.map(|()| End::Stopped),
     }
+}
+
+/// What a master serves beside the API.
+fn own_routes(upgrades: &Arc<Upgrades>, backups: &Arc<backups::Local>, args: &ServerArgs) -> Result<axum::Router> {
+    let Upgrades { dir, master, service } = &**upgrades;
+    Ok(admin_routes::routes(dir.clone(), master.clone(), service.clone(), backups.clone())
+        .merge(upgrade::routes::routes(upgrades.clone()))
+        .merge(volume_backups::routes(service, &args.backup)?)
+        .merge(join::service::routes(service.clone())))
 }
 
 /// Waits for the components, and for the audit events of their last requests.

@@ -77,6 +77,7 @@ pub(super) async fn plan(mut args: InstallArgs, say: &mut dyn FnMut(&str)) -> Re
         "{name} is a worker in the backup, and this machine would take over its Node and its pods: give another --name"
     );
     say(&format!("Restoring {}", backup.origin()));
+    backup.volumes(&server.backup.bucket.access()).await.inspect(|text| say(text));
     files.is_new = !files_dir().exists();
     let is_wanted = |key: &str| {
         if !shared_flags::is_saved(key) {

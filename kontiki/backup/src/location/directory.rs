@@ -41,7 +41,7 @@ pub(super) async fn detached<T: Send + 'static>(
     tokio::time::timeout(limit, run).await.map_err(late)?
 }
 
-fn explain(verb: &str, path: &Path, error: &io::Error) -> anyhow::Error {
+pub(super) fn explain(verb: &str, path: &Path, error: &io::Error) -> anyhow::Error {
     let fix = match error.kind() {
         ErrorKind::NotFound | ErrorKind::NotADirectory => "check the path, and create or mount the directory",
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => "run as root, and check the mount's options",

@@ -1,12 +1,15 @@
 //! Backups in an S3 bucket, through `object_store`.
 
-use std::{error::Error, fmt, fs::File, io::Seek as _, sync::Arc, time::Duration};
+use std::{error::Error, fmt, fs::File, io::Seek as _, ops::Range, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow};
-use futures_util::StreamExt as _;
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use jiff::Timestamp;
 use kontiki_host::text::printable;
 use object_store::{
-    MultipartUpload, ObjectStore as _, ObjectStoreExt as _, RetryConfig, StaticCredentialProvider,
+    GetOptions, MultipartUpload, ObjectMeta, ObjectStore as _, ObjectStoreExt as _, RetryConfig,
+    StaticCredentialProvider,
     aws::{AmazonS3, AmazonS3Builder},
     client::HttpError,
     path::Path,
@@ -18,7 +21,7 @@ use tokio::{
 use url::Url;
 
 use super::{
-    Access, credentials,
+    Access, Stat, credentials,
     http_client::{Client, STALL_TIMEOUT},
 };
 use crate::name::{Entry, Name};
@@ -127,7 +130,7 @@ impl Bucket {
     }
 
     fn path(&self, name: &str) -> Path {
-        self.address.join(name).prefix
+        name.split('/').fold(self.address.prefix.clone(), Path::join)
     }
 
     /// Runs one step within a time limit, and explains its failure.
@@ -175,6 +178,38 @@ impl Bucket {
         let mut file = file.into_std().await;
         file.rewind()?;
         Ok(file)
+    }
+
+    pub(super) async fn files(&self, path: &str) -> Result<Vec<Stat>> {
+        let stat = |it: ObjectMeta| Stat {
+            name: it.location.filename().unwrap_or_default().to_owned(),
+            bytes: it.size,
+            modified: Timestamp::from_second(it.last_modified.timestamp()).unwrap_or_default(),
+        };
+        self.step("list", BRIEF, async {
+            Ok(self.store.list(Some(&self.path(path))).map_ok(stat).try_collect().await?)
+        })
+        .await
+    }
+
+    pub(super) async fn read(&self, path: &str, range: Range<u64>) -> Result<Option<(u64, Bytes)>> {
+        let (head, range) = (range.is_empty(), Some(range).filter(|range| !range.is_empty()).map(Into::into));
+        let read = async {
+            match self.store.get_opts(&self.path(path), GetOptions { head, range, ..GetOptions::default() }).await {
+                Err(object_store::Error::NotFound { .. }) => Ok(None),
+                Ok(found) if head => Ok(Some((found.meta.size, Bytes::new()))),
+                Ok(found) => Ok(Some((found.meta.size, found.bytes().await?))),
+                Err(error) => Err(error.into()),
+            }
+        };
+        self.step("read", BRIEF, read).await
+    }
+
+    pub(super) async fn write(&self, path: &str, content: Bytes) -> Result<()> {
+        self.step("write to", 2 * BRIEF, async {
+            Ok(self.store.put(&self.path(path), content.into()).await.map(drop)?)
+        })
+        .await
     }
 
     pub(super) async fn delete(&self, name: &str) -> Result<()> {

@@ -20,6 +20,9 @@ const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 /// A provisioner responds well within this time.
 const PROVISIONER_SECONDS: i64 = 60;
 
+/// The recorder lets a repeated Event through this often.
+const WARNING_SECONDS: i64 = 360;
+
 /// The names of the claims that a pod mounts.
 fn claims_of(pod: &Pod) -> impl Iterator<Item = String> {
     pod.spec.or_empty().volumes.or_empty().iter().filter_map(move |volume| match volume.ephemeral {
@@ -45,6 +48,11 @@ pub(super) fn problems_of(world: &World, pod: &Pod) -> Vec<Finding> {
         };
         // A claim that waits for a pod's placement is no cause of that.
         let is_own_problem = |finding: &Finding| finding.causes.iter().all(|cause| cause.object.r#type != PODS);
+        let is_bound =
+            world.get(&it).typed::<Claim>().is_some_and(|claim| claim.status.or_empty().phase.or_empty() == "Bound");
+        // Nor are failing backups.
+        let is_own_problem =
+            |finding: &Finding| is_own_problem(finding) && (!is_bound || finding.cause == Cause::ClaimLost);
         follow(world, &it, fix).filter(|finding| finding.needs_attention() && is_own_problem(finding))
     };
     claims_of(pod).filter_map(examine).collect()
@@ -62,7 +70,7 @@ pub(super) fn claim(world: &World, claim: &Claim) -> Finding {
         return deletion(world, claim);
     }
     match claim.status.or_empty().phase.or_empty() {
-        "Bound" => return Finding::new(&it, Cause::Healthy, format!("is bound to the volume {volume}")),
+        "Bound" => return bound(world, claim),
         "Lost" => {
             let finding = Finding::new(&it, Cause::ClaimLost, format!("has lost its volume {volume}"));
             return finding.fix("restore that PersistentVolume, or delete the claim and create it again");
@@ -105,6 +113,9 @@ pub(super) fn claim(world: &World, claim: &Claim) -> Finding {
         return consumer(world, claim);
     }
     let provisioner = class.map_or("of its class", |class| &class.provisioner);
+    if failure.is_empty() && !said(&["Provisioning"]).is_empty() && claim.spec.or_empty().data_source_ref.is_some() {
+        return Finding::new(&it, Cause::InProgress, "is being filled from its data source");
+    }
     let is_late = world.age(&claim.metadata.creation_timestamp) >= PROVISIONER_SECONDS
         && events.first().is_none_or(|event| world.age(&event.first_timestamp) >= PROVISIONER_SECONDS);
     match failure {
@@ -120,6 +131,31 @@ pub(super) fn claim(world: &World, claim: &Claim) -> Finding {
                 .fix("correct that in the claim or its class; a claim must be created again to change it")
         }
     }
+}
+
+/// The provisioner repeats its warnings for as long as they hold, so an old one has passed.
+fn bound(world: &World, claim: &Claim) -> Finding {
+    let (it, events) = (subject(claim), world.events(&claim.metadata, EVENTS));
+    let latest = |reasons: &[&str]| {
+        let event = events.iter().find(|event| reasons.contains(&event.reason.or_empty()))?;
+        (event.type_.or_empty() == "Warning" && world.age(&event.last_timestamp) < WARNING_SECONDS).then_some(event)
+    };
+    if let Some(event) = latest(&["VolumeNodeGone", "VolumeNodeUnreachable"]) {
+        let (state, fix) = event.message.or_empty().split_once(". Bring").unwrap_or_default();
+        return Finding::new(&it, Cause::ClaimLost, "has its data on a lost node")
+            .detail(state)
+            .fix(format!("bring{fix}"));
+    }
+    if let Some(event) = latest(&["VolumeBackupFailed", "VolumeBackedUp"]) {
+        let finding = Finding::new(&it, Cause::Provisioning, "is not being backed up as it asks")
+            .detail(event.message.or_empty());
+        return finding.fix("correct that, and try it with `kontiki volume backup`");
+    }
+    Finding::new(
+        &it,
+        Cause::Healthy,
+        format!("is bound to the volume {}", claim.spec.or_empty().volume_name.or_empty()),
+    )
 }
 
 fn missing_class(world: &World, class: &Subject) -> Finding {

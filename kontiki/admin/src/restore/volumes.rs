@@ -1,0 +1,78 @@
+//! What a restore of the cluster means for its volumes.
+
+use api::stored::FORMAT_JSON;
+use client::{
+    local_storage::DRIVER,
+    storage::RESTORED,
+    volume_backup::{Repository, STATE, State},
+};
+use kontiki_backup::location::{Storage, VOLUMES};
+use kontiki_host::text::align;
+use kontiki_pki::records::NODE_OBJECTS;
+use serde_json::Value;
+use store::{View, mvccpb::KeyValue};
+
+use crate::volume::{node_of, text};
+
+const VOLUME_OBJECTS: &[u8] = b"/registry/persistentvolumes/";
+
+fn object(row: &KeyValue) -> Option<Value> {
+    serde_json::from_slice(row.value.strip_prefix(&[FORMAT_JSON])?).ok()
+}
+
+/// A Node's row without its attached volumes. Another node may have got one since, so the attach controller must list them again.
+pub(super) fn without_attached(row: &KeyValue) -> Option<Vec<u8>> {
+    let mut node = row.key.starts_with(NODE_OBJECTS.as_bytes()).then(|| object(row)).flatten()?;
+    node["status"].as_object_mut()?.remove("volumesAttached")?;
+    node["metadata"]["annotations"][RESTORED] = "true".into();
+    Some([&[FORMAT_JSON][..], node.to_string().as_bytes()].concat())
+}
+
+/// `None` if the cluster has no local volume with a claim.
+pub(super) async fn describe(view: &View, mut storage: Option<&Storage>) -> Option<String> {
+    let mut rows = vec![["CLAIM", "NODE", "LAST BACKUP"].map(str::to_owned).to_vec()];
+    for volume in view.prefix(VOLUME_OBJECTS, b"", usize::MAX, 0).ok()?.kvs.iter().filter_map(object) {
+        let [namespace, claim] = ["namespace", "name"].map(|field| text(&volume["spec"]["claimRef"][field]).to_owned());
+        let repository = Repository { namespace, claim };
+        if volume["spec"]["csi"]["driver"] != DRIVER || volume["status"]["phase"] != "Bound" || !repository.is_valid() {
+            continue;
+        }
+        let mut last = State::parse(text(&volume["metadata"]["annotations"][STATE])).backups.last().map(|it| it.time);
+        if let Some(location) = storage {
+            match location.files(&format!("{VOLUMES}/{repository}/snapshots")).await {
+                Ok(files) => last = last.max(files.iter().map(|file| file.modified).max()),
+                Err(_) => storage = None,
+            }
+        }
+        let last = last.map_or_else(|| "none".to_owned(), |time| format!("{time:.0}"));
+        rows.push(vec![repository.to_string(), node_of(&volume).to_owned(), last]);
+    }
+    (rows.len() > 1).then(|| {
+        format!(
+            "Each local volume comes back with its node's disk. For those of lost nodes, `kontiki volume restore --lost` brings \
+             back the last backup:\n{}",
+            align(&rows).trim_end()
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_node_with_attached_volumes_is_changed() {
+        let revise = |key: &str, json: &str| {
+            let value = [&[FORMAT_JSON][..], json.as_bytes()].concat().into();
+            let revised = without_attached(&KeyValue { key: key.to_owned().into(), value, ..KeyValue::default() })?;
+            String::from_utf8(revised[1..].to_vec()).ok()
+        };
+        let (node, attached) =
+            (format!("{NODE_OBJECTS}w1"), r#"{"metadata": {}, "status": {"volumesAttached": [{}]}}"#);
+        assert_eq!(
+            revise(&node, attached).unwrap(),
+            r#"{"metadata":{"annotations":{"kontiki.io/restored":"true"}},"status":{}}"#
+        );
+        assert_eq!((revise(&node, r#"{"status": {}}"#), revise("/registry/pods/a/b", attached)), (None, None));
+    }
+}
