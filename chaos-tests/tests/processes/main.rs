@@ -22,11 +22,14 @@ mod expensive_bodies;
 mod extensions;
 mod failover;
 mod formats;
+#[path = "real_machines/hosts.rs"]
+mod hosts;
 mod kube_apiserver;
 mod kube_controller;
 mod kube_rs;
 mod kubectl_versions;
 mod load_balancer;
+mod local_volumes;
 mod machine;
 mod names;
 mod network_policies;
@@ -45,6 +48,8 @@ mod smoke;
 mod stateful_set;
 mod streaming;
 mod up_and_down;
+#[path = "../volumes/steps.rs"]
+mod volume_steps;
 mod without_masters;
 mod workloads;
 

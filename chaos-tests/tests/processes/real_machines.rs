@@ -1,14 +1,11 @@
 //! The commands of docs/how-to/real-machines.md, taken from the page, on machines with a router between them.
 
-mod hosts;
-
 use std::{collections::BTreeSet, process::Command};
 
 use chaos_tests::{cluster::TIMEOUT, command::run, offline::close_network};
-use hosts::Host;
 use testing::eventually_blocking;
 
-use crate::program;
+use crate::{hosts::Host, program};
 
 const PAGE: &str = include_str!("../../../docs/how-to/real-machines.md");
 const JOIN: &str = "--join https://10.0.0.1:6443";

@@ -1,76 +1,27 @@
 //! Every master's disk is destroyed, and one command rebuilds the cluster from a real S3 server and the recovery key.
 
 use std::{
-    fs,
-    io::Write as _,
-    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
-    process::{Child, Command},
+    process::Command,
     time::{Duration, Instant},
 };
 
-use chaos_tests::{
-    command::{run, succeed},
-    offline::close_network,
-};
+use chaos_tests::{command::succeed, offline::close_network};
 use testing::eventually_blocking;
 
-use crate::hosts::Host;
+use crate::{
+    hosts::Host,
+    s3::{ENDPOINT, S3, write_private},
+};
 
 const PATIENCE: Duration = Duration::from_secs(180);
-/// On the machines' router, which is this thread's network namespace.
-const ENDPOINT: &str = "http://10.0.0.254:8333";
-const IDENTITIES: &str = r#"{"identities": [{"name": "kontiki", "actions": ["Admin", "Read", "Write", "List"],
-    "credentials": [{"accessKey": "test-key", "secretKey": "test-secret"}]}]}"#;
 const OBJECTS: &str = "kubectl get secret/kept deployment/web service/web configmap -o \
     'jsonpath={range .items[*]}{.metadata.uid} {.data} {.binaryData} {.spec}{end}' | sha256sum";
 const CONTAINERS: &str =
     "kubectl get pods -l app=web -o 'jsonpath={.items[*].status.containerStatuses[*].containerID}'";
 
-/// SeaweedFS with the bucket `backups`.
-struct S3(Child);
-
-impl S3 {
-    fn start(dir: &Path) -> Self {
-        let weed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/tools/bin/weed");
-        assert!(
-            weed.exists(),
-            "SeaweedFS is missing: install micromamba, for conda-forge, and run `tools/bootstrap slow`"
-        );
-        fs::write(dir.join("s3.json"), IDENTITIES).expect("a file");
-        let mut server = Command::new(weed);
-        server.current_dir(dir).env_clear().args(["server", "-dir=.", "-ip=10.0.0.254", "-master.telemetry=false"]);
-        server.args(["-master.volumeSizeLimitMB=64", "-volume.max=32", "-volume.minFreeSpace=0"]);
-        server.args(["-s3", "-s3.config=s3.json", "-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock"]);
-        let log = fs::File::create(dir.join("weed.log")).expect("a log file");
-        let server = Self(server.stdout(log.try_clone().expect("a copy")).stderr(log).spawn().expect("it starts"));
-        let mut create = Command::new("curl");
-        create.args(["--silent", "--fail-with-body", "--noproxy", "*", "--max-time", "20", "--request", "PUT"]);
-        create.args(["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", "test-key:test-secret"]);
-        create.arg(format!("{ENDPOINT}/backups"));
-        eventually_blocking(PATIENCE, || {
-            let said = run(&mut create);
-            if said.success || said.out.contains("BucketAlready") { Ok(()) } else { Err(said.all()) }
-        });
-        server
-    }
-}
-
-impl Drop for S3 {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        drop(self.0.kill());
-        drop(self.0.wait());
-    }
-}
-
 fn fixture() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../testing/fixtures/format-4")
-}
-
-fn write_private(path: &Path, text: &str) {
-    let file = fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(path);
-    file.and_then(|mut file| file.write_all(text.as_bytes())).expect("a file");
 }
 
 #[track_caller]
@@ -87,7 +38,6 @@ fn a_lost_site_is_rebuilt_from_s3_and_the_recovery_key() {
     let workers = [("w1", 11), ("w2", 12)].map(|(name, number)| Host::boot(name, 0, number));
     let safe = tempfile::tempdir().expect("a directory");
     let _s3 = S3::start(safe.path());
-    write_private(&safe.path().join("s3"), "AWS_ACCESS_KEY_ID=test-key\nAWS_SECRET_ACCESS_KEY=test-secret\n");
     write_private(&safe.path().join("wrong"), "AWS_ACCESS_KEY_ID=test-key\nAWS_SECRET_ACCESS_KEY=wrong\n");
     let (url, safe) = (format!("'s3://backups/prod?endpoint={ENDPOINT}'"), safe.path().display().to_string());
     let m1 = &masters[0];

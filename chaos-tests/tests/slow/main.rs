@@ -16,10 +16,14 @@ mod lost_nodes;
 mod lost_site;
 mod pod_network;
 mod rotation;
+mod s3;
 mod scheduler;
 mod stack;
 mod upgrade;
 mod upgrade_command;
+#[path = "../volumes/steps.rs"]
+mod volume_steps;
+mod volumes;
 
 use std::path::Path;
 

@@ -119,6 +119,12 @@ impl Host {
         said.out
     }
 
+    /// Where other machines find this one's /var/lib.
+    #[allow(dead_code, reason = "only the slow tests use it")]
+    pub(super) fn var_lib(&self) -> std::path::PathBuf {
+        self.dir.path().join("lib")
+    }
+
     /// Processes, mounts, links, routes, rules and cgroups.
     pub(super) fn state(&self) -> String {
         self.ok(&format!("set +e\n{STATE}"))

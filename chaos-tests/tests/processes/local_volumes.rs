@@ -1,0 +1,33 @@
+//! Snapshots, clones, backups and moves of local volumes, and what a restore of the cluster does to them.
+
+use chaos_tests::offline::close_network;
+
+use crate::{
+    hosts::Host,
+    volume_steps::{install, steps},
+};
+
+#[test]
+fn volumes_are_copied_backed_up_restored_and_moved() {
+    close_network();
+    let (m1, w1, safe) = (Host::boot("m1", 0, 1), Host::boot("w1", 0, 11), tempfile::tempdir().expect("a directory"));
+    let location = safe.path().join("backups").display().to_string();
+    m1.ok(&format!("mkdir {location}"));
+    install(&[&m1, &w1], &format!("--backup-to {location}"), &["busybox"]);
+    steps(&m1, &format!("snapshots_and_clones; backup_restore_and_move {location}"));
+}
+
+#[test]
+fn a_restored_cluster_gets_no_empty_volume_and_an_orphan_no_second_writer() {
+    close_network();
+    let (m1, w1, safe) = (Host::boot("m1", 0, 1), Host::boot("w1", 0, 11), tempfile::tempdir().expect("a directory"));
+    let safe = safe.path().display();
+    install(&[&m1, &w1], &format!("--disable-agent --backup-to {safe}"), &["busybox"]);
+    steps(&m1, &format!("before_the_cluster_backup; cp key {safe}; after_the_cluster_backup"));
+    drop(m1);
+    let m2 = Host::boot("m2", 0, 2);
+    let printed =
+        m2.ok(&format!("unset KONTIKI_CGROUP_ROOT; kontiki install server --restore {safe} --recovery-key {safe}/key"));
+    assert!(printed.lines().any(|line| line.split_whitespace().eq(["default/gone", "w1", "none"])), "{printed}");
+    steps(&m2, "after_the_cluster_restore; no_second_writer_beside_an_orphan");
+}

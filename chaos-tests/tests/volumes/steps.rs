@@ -1,0 +1,29 @@
+//! Runs the shell functions of `steps.sh` on a machine.
+
+use std::path::Path;
+
+use crate::hosts::Host;
+
+/// Runs a script that may call the steps, and returns its output.
+#[track_caller]
+pub(crate) fn steps(host: &Host, script: &str) -> String {
+    host.ok(&format!(". {}/tests/volumes/steps.sh\n{script}", env!("CARGO_MANIFEST_DIR")))
+}
+
+/// Puts test images where the machine's agent will find them.
+fn add_images(host: &Host, names: &[&str]) {
+    let images = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/tools/images");
+    for name in names {
+        host.ok(&format!("install -D {}/{name}.tar /var/lib/kontiki/agent/images/{name}.tar", images.display()));
+    }
+}
+
+/// Creates a cluster on the first machine, with these flags, and joins the others as workers.
+pub(crate) fn install(hosts: &[&Host], flags: &str, images: &[&str]) {
+    hosts.iter().for_each(|host| add_images(host, images));
+    let unset = if flags.contains("--disable-agent") { "unset KONTIKI_CGROUP_ROOT;" } else { "" };
+    let printed = hosts[0].ok(&format!("{unset} kontiki install server --init {flags}"));
+    let join = printed.lines().find(|line| line.contains("install agent --join")).expect("a join line");
+    hosts[1..].iter().for_each(|host| drop(host.ok(join)));
+    steps(hosts[0], "eventually kubectl get serviceaccount/default storageclass/local");
+}

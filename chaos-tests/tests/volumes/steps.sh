@@ -1,0 +1,263 @@
+# shellcheck shell=bash
+# The steps of the tests of volumes. Each runs on a master, and the tests cause the faults between them.
+set -Eeuo pipefail
+trap 'echo "failed at line $LINENO: $BASH_COMMAND"; [ "$BASH_SUBSHELL" != 0 ] || kubectl get events --field-selector type=Warning 2>/dev/null | tail -n 15' ERR
+
+# same ACTUAL EXPECTED
+same() { [ "$1" = "$2" ] || { echo "expected '$2', found '$1'" && false; }; }
+
+eventually() {
+	local deadline=$((SECONDS + 150)) output
+	until output=$("$@" 2>&1); do
+		[ $SECONDS -lt $deadline ] || { echo "$output" && return 1; }
+		sleep 0.2
+	done
+}
+
+# refused TEXT COMMAND...
+refused() {
+	local output
+	! output=$("${@:2}" 2>&1) || { echo "it has succeeded: $output" && return 1; }
+	grep -qF -- "$1" <<<"$output" || { echo "no '$1' in: $output" && false; }
+}
+
+create() { sed '1i ---' | kubectl create --validate=false -f - >/dev/null; }
+field() { kubectl get "$1" -o "jsonpath={$2}"; }
+has() { same "$(field "$1" "$2")" "$3"; }
+told() { kubectl get events --field-selector "involvedObject.name=$1" | grep -F -- "$2"; }
+inside() { kubectl exec "$1" -- sh -c "$2"; }
+prints() { same "$(inside "$1" "$2" | xargs)" "$3"; }
+listed() { kontiki volume list | grep -E -- "$1"; }
+unlisted() { ! listed "$1"; }
+
+# claim NAME CLASS [FIELDS] [METADATA]
+claim() {
+	create <<<"{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: $1, ${4:-}},
+    spec: {storageClassName: $2, accessModes: [${MODE:-ReadWriteOnce}], resources: {requests: {storage: ${SIZE:-32Mi}}}, ${3:-}}}"
+}
+
+# pod NAME CLAIM [FIELDS] [USE]: with the claim at /v.
+pod() {
+	local use='volumeMounts: [{name: v, mountPath: /v}]'
+	create <<<"{apiVersion: v1, kind: Pod, metadata: {name: $1}, spec: {terminationGracePeriodSeconds: 0, ${3:+$3,}
+    volumes: [{name: v, persistentVolumeClaim: {claimName: $2}}],
+    containers: [{name: c, image: 'busybox:1', command: [sleep, '9999'], ${4:-$use}}]}}"
+}
+
+on() { echo "nodeSelector: {kubernetes.io/hostname: $1}"; }
+up() { for name; do eventually inside "$name" true; done; }
+
+# counter NAME CLASS: a StatefulSet that writes each number to the file `a` and then to `b`. So `b` is never ahead of `a`.
+counter() {
+	# shellcheck disable=SC2016 # for the container's shell
+	local loop='trap exit TERM; n=$(cat /v/a | wc -l); while n=$((n+1)); do echo $n >>/v/a; sync -d /v/a; echo $n >>/v/b; usleep 5000; done'
+	claim "$1" "$2"
+	create <<<"{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: $1}, spec: {selector: {matchLabels: {app: $1}}, template: {
+    metadata: {labels: {app: $1}, annotations: {backup.kontiki.io/before: 'echo before >>/v/hooks', backup.kontiki.io/after: 'echo after >>/v/hooks'}},
+    spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: $1}}],
+      containers: [{name: c, image: 'busybox:1', command: [sh, -c, '$loop'], volumeMounts: [{name: v, mountPath: /v}]}]}}}}"
+	eventually inside "$1-0" 'test -s /v/b'
+}
+
+# shellcheck disable=SC2016 # for the container's shell
+shows_one_moment() { inside "$1" 'test -s /v/a && test $(wc -l </v/a) -ge $(wc -l </v/b)'; }
+
+snapshots_and_clones() {
+	kontiki volume enable-snapshots
+	counter files local
+	counter tree local-path
+	SIZE=1Mi claim raw local 'volumeMode: Block'
+	local device='volumeDevices: [{name: v, devicePath: /dev/v}]' name
+	pod raw raw '' "$device"
+	up raw
+	inside raw 'echo first >/dev/v'
+	inside files-0 'echo first >/v/note; chown 7:8 /v/note; ln -s /etc /v/link'
+	for name in files raw; do
+		create <<<"{apiVersion: snapshot.storage.k8s.io/v1, kind: VolumeSnapshot, metadata: {name: $name},
+		  spec: {source: {persistentVolumeClaimName: $name}}}"
+		eventually has volumesnapshot/$name .status.readyToUse true
+	done
+	inside raw 'echo later >/dev/v'
+	inside files-0 'echo later >/v/note'
+
+	local snapshot='dataSource: {apiGroup: snapshot.storage.k8s.io, kind: VolumeSnapshot, name'
+	SIZE=64Mi claim earlier local "$snapshot: files}"
+	SIZE=1Mi claim earlier-raw local "volumeMode: Block, $snapshot: raw}"
+	claim clone local-path 'dataSource: {kind: PersistentVolumeClaim, name: tree}'
+	SIZE=16Mi claim small local "$snapshot: files}"
+	pod earlier earlier
+	pod earlier-raw earlier-raw '' "$device"
+	pod clone clone
+	up earlier earlier-raw clone
+	prints earlier 'cat /v/note; stat -c %u:%g /v/note; readlink /v/link' 'first 7:8 /etc'
+	inside earlier 'dd if=/dev/zero of=/v/large bs=1M count=48'
+	prints earlier-raw 'head -n 1 /dev/v' first
+	shows_one_moment earlier
+	shows_one_moment clone
+	eventually told small 'request at least 32Mi'
+
+	kubectl delete volumesnapshots --all --wait=false
+	kubectl delete pod raw earlier earlier-raw clone
+	kubectl delete pvc raw earlier earlier-raw clone small --wait=false
+	eventually unlisted 'snapshot|raw|earlier|clone'
+	prints files-0 'cat /v/note' later
+}
+
+# backup_restore_and_move LOCATION: after snapshots_and_clones.
+backup_restore_and_move() {
+	local node other count
+	mv "$1" "$1.away"
+	refused 'create or mount the directory' kontiki volume backup files
+	mv "$1.away" "$1"
+	kontiki volume backup files
+	prints files-0 'cat /v/hooks' 'before after'
+	same "$(RESTIC_PASSWORD=$(kontiki volume password files) restic -r "$1/volumes/default/files" dump latest /data/note)" later
+
+	inside files-0 'echo spoiled >/v/note'
+	refused 'has no such backup' kontiki volume restore files --backup 00000000
+	prints files-0 'cat /v/note' spoiled
+	kontiki volume restore files
+	eventually prints files-0 'cat /v/note /v/hooks; stat -c %u:%g /v/note' 'later before 7:8'
+	eventually listed 'default/restore-.* Released'
+
+	node=$(field pod/tree-0 .spec.nodeName) other=$(kubectl get nodes -o name | cut -d/ -f2 | grep -vx "$node")
+	count=$(inside tree-0 'wc -l </v/b')
+	kontiki volume move tree
+	eventually has pod/tree-0 .spec.nodeName "$other"
+	eventually inside tree-0 "test \$(wc -l </v/b) -gt $count"
+	eventually unlisted "tree +$node"
+}
+
+# database CLASS [ANNOTATIONS]: PostgreSQL, whose only client is `insert`.
+database() {
+	SIZE=512Mi claim db "$1"
+	create <<<"{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db}, spec: {selector: {matchLabels: {app: db}}, template: {
+    metadata: {labels: {app: db}, annotations: {${2:-}}}, spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: db}}],
+      containers: [{name: db, image: 'postgresql:1', env: [{name: POSTGRES_PASSWORD, value: test}],
+        volumeMounts: [{name: v, mountPath: /var/lib/postgresql}]}]}}}}"
+	create <<<"{apiVersion: v1, kind: Service, metadata: {name: db}, spec: {selector: {app: db}, ports: [{port: 5432}]}}"
+	eventually inside db-0 'test -e /var/lib/postgresql/data/PG_VERSION'
+	eventually inside db-0 'sync; psql -h /tmp -U postgres -c "create table if not exists rows (id serial primary key, node text)"'
+}
+
+# insert NODE: a pod there prints the ID of each committed row.
+insert() {
+	local sql='insert into rows default values returning id'
+	create <<<"{apiVersion: v1, kind: Pod, metadata: {name: insert}, spec: {nodeName: $1, terminationGracePeriodSeconds: 0, containers: [{
+    name: c, image: 'postgresql:1', env: [{name: PGPASSWORD, value: test}, {name: PGCONNECT_TIMEOUT, value: '2'}],
+    command: [bash, -c, 'while :; do yes \"$sql; select pg_sleep(0.02) limit 0;\" | timeout 3 stdbuf -oL psql -h db -U postgres -Atq 2>/dev/null; done']}]}}"
+	more_rows
+}
+
+committed() { kubectl logs insert | grep -E '^[0-9]+$' || true; }
+has_rows() { [ "$(committed | wc -l)" -ge "$1" ]; }
+more_rows() { eventually has_rows $(($(committed | wc -l) + 50)); }
+query() { inside db-0 "psql -h /tmp -U postgres -Atq -c '$1'"; }
+
+# none_is_lost FILE: with the IDs of committed rows.
+none_is_lost() {
+	eventually query 'select 1'
+	test -s "$1"
+	same "$(sort "$1" | uniq -d)" ''
+	same "$(comm -23 <(sort "$1") <(query 'select id from rows' | sort))" ''
+}
+
+runs_elsewhere() { [ "$(field pod/db-0 .spec.nodeName)" != "$1" ] && inside db-0 true; }
+
+# shared_claims CLASS DIRECTORY NODE OTHER: the directory shows the volumes on a server.
+shared_claims() {
+	local volume
+	MODE=ReadWriteMany claim many "$1"
+	claim once "$1"
+	pod one many "$(on "$3")"
+	pod two many "$(on "$4")"
+	pod first once "$(on "$3")"
+	up one two first
+	inside one 'echo shared >/v/file'
+	prints two 'cat /v/file' shared
+	volume=$(field pvc/many .spec.volumeName)
+	same "$(cat "$2/$volume/file")" shared
+
+	pod second once "$(on "$4")"
+	eventually told second 'Multi-Attach error'
+	inside first 'echo handed-over >/v/file'
+	kubectl delete pod first --grace-period=1
+	eventually prints second 'cat /v/file' handed-over
+
+	eventually prints one "df -m /v | awk 'END { print \$(NF-4) }'" 32
+	kubectl patch pvc many -p '{"spec": {"resources": {"requests": {"storage": "64Mi"}}}}'
+	eventually has pvc/many .status.capacity.storage 64Mi
+	eventually prints one "df -m /v | awk 'END { print \$(NF-4) }'" 64
+}
+
+# after_a_dead_client DIRECTORY NODE: the test has killed the FUSE daemons on the node of the pod `one`.
+after_a_dead_client() {
+	local kept deleted
+	pod three many "$(on "$2")"
+	eventually prints three 'cat /v/file' shared
+	eventually told one VolumeRemounted
+
+	kept=$(field pvc/once .spec.volumeName) deleted=$(field pvc/many .spec.volumeName)
+	kubectl patch pv "$kept" -p '{"spec": {"persistentVolumeReclaimPolicy": "Retain"}}'
+	kubectl delete pod one two three second --grace-period=1
+	kubectl delete pvc many once
+	kubectl wait --for=delete "pv/$deleted" --timeout=150s
+	kubectl delete pv "$kept"
+	test ! -e "$1/$deleted"
+	same "$(cat "$1/$kept/file")" handed-over
+}
+
+# mistakes_in_classes SERVER
+mistakes_in_classes() {
+	class() { create <<<"{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {name: $1}, provisioner: shared.kontiki.io, parameters: {$2}}"; }
+	class typo "type: glusterfs, server: $1, path: data"
+	class missing "type: glusterfs, servers: $1, path: missing"
+	claim typo typo
+	claim missing missing
+	eventually told typo 'remove the parameter "server"'
+	eventually told missing 'check that the server runs'
+	kubectl delete pvc typo missing
+}
+
+# before_the_cluster_backup: the claim `gone` will be deleted afterwards.
+before_the_cluster_backup() {
+	claim gone local
+	pod gone gone "$(on w1)"
+	up gone
+	kontiki backup key >/root/key
+	kontiki backup save
+}
+
+after_the_cluster_backup() {
+	kubectl delete pod gone
+	kubectl delete pvc gone
+	claim newer local
+	pod newer newer "$(on w1)"
+	up newer
+	inside newer 'echo kept >/v/file'
+	eventually unlisted gone
+}
+
+after_the_cluster_restore() {
+	eventually told gone "the volume's data was deleted with its claim"
+	eventually listed 'default/newer .* orphaned'
+	eventually told w1 OrphanedVolumes
+	kontiki volume adopt "$(listed default/newer | awk '{ print $NF }')"
+	claim newer local
+	pod newer newer
+	eventually prints newer 'cat /v/file' kept
+}
+
+# A pod that ignores SIGTERM is deleted by force, and its successor is on the same node.
+no_second_writer_beside_an_orphan() {
+	local template="metadata: {name: NAME}, spec: {terminationGracePeriodSeconds: 5, volumes: [{name: v, persistentVolumeClaim: {claimName: solo}}],
+    containers: [{name: c, image: 'busybox:1', volumeMounts: [{name: v, mountPath: /v}],
+      command: [sh, -c, 'while echo NAME >>/v/log; do usleep 20000; done']}]}"
+	claim solo local
+	create <<<"{apiVersion: v1, kind: Pod, ${template//NAME/orphan}}"
+	up orphan
+	kubectl delete pod orphan --force 2>/dev/null
+	create <<<"{apiVersion: v1, kind: Pod, ${template//NAME/successor}}"
+	eventually inside successor "test \$(grep -c successor /v/log) -gt 20"
+	prints successor 'uniq /v/log' 'orphan successor'
+}
