@@ -1,13 +1,13 @@
 //! What the local storage controller and the agents tell each other, through two annotations of each Node.
 //!
 //! The agent writes a [`Report`]. The controller lists the volumes to delete, and gives longer work as
-//! [tasks](crate::storage_tasks). An agent can neither read nor change the volumes of other nodes.
+//! tasks. An agent can neither read nor change the volumes of other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::storage_tasks::Outcome;
+use crate::volume_backup::Backup;
 
 /// The name of the provisioner, and of the CSIDriver object that describes it to the scheduler.
 pub const DRIVER: &str = "local.kontiki.io";
@@ -63,6 +63,21 @@ pub struct Report {
     /// How its tasks have ended, by their keys.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub outcomes: BTreeMap<String, Outcome>,
+}
+
+/// How the last attempt at a task has ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Outcome {
+    /// Why it has failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// What has gone wrong without harm to the result.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+    /// After a backup, the claim's newest ones; after a restore, the one that was restored. The newest is last.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub backups: Vec<Backup>,
 }
 
 /// What holds a volume's data.

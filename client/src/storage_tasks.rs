@@ -6,8 +6,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::local_storage::Form;
+pub use crate::local_storage::Outcome;
 use crate::shared_storage::Share;
-use crate::volume_backup::{Backup, Repository};
+use crate::volume_backup::Repository;
 
 pub use apimachinery::storage_tasks::{NAMESPACE, secret_name};
 
@@ -95,19 +96,4 @@ pub struct SharedDirectory {
     pub key: Option<String>,
     /// The directory's name.
     pub handle: String,
-}
-
-/// How the last attempt at a task has ended.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Outcome {
-    /// Why it has failed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub error: Option<String>,
-    /// What has gone wrong without harm to the result.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub warning: Option<String>,
-    /// After a backup, the claim's newest ones; after a restore, the one that was restored. The newest is last.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub backups: Vec<Backup>,
 }

@@ -19,3 +19,4 @@ pub mod store_status;
 pub mod token;
 pub mod upgrade;
 pub mod volume;
+mod volume_objects;

@@ -6,10 +6,13 @@ use anyhow::{Context as _, Result, bail};
 use clap::{Args, Subcommand};
 use client::volume_backup::Repository;
 use kontiki_backup::key::RecoveryKey;
-use serde_json::Value;
 
 use self::cluster::Cluster;
-use crate::{connection::TargetArgs, master_dir::AdminArgs};
+use crate::{
+    connection::TargetArgs,
+    master_dir::AdminArgs,
+    volume_objects::{annotation, node_of, text},
+};
 
 mod backups;
 mod cluster;
@@ -145,17 +148,4 @@ fn name(namespace: &str, claim: &str) -> Result<Repository> {
         bail!("give the claim's name alone, and its namespace with -n");
     }
     Ok(name)
-}
-
-pub(crate) fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-fn annotation<'a>(object: &'a Value, name: &str) -> &'a str {
-    text(&object["metadata"]["annotations"][name])
-}
-
-/// The node of a provisioned local volume.
-pub(crate) fn node_of(volume: &Value) -> &str {
-    text(&volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"][0]["matchExpressions"][0]["values"][0])
 }

@@ -12,7 +12,7 @@ use kontiki_pki::records::NODE_OBJECTS;
 use serde_json::Value;
 use store::{View, mvccpb::KeyValue};
 
-use crate::volume::{node_of, text};
+use crate::volume_objects::{node_of, text};
 
 const VOLUME_OBJECTS: &[u8] = b"/registry/persistentvolumes/";
 
