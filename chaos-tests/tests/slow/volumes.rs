@@ -116,13 +116,16 @@ fn postgresql_comes_back_from_s3_after_its_node_is_destroyed() {
     );
     s3.signal(Signal::SIGCONT);
     steps(&w1, "eventually eval 'ls /var/lib/kontiki/agent/state/local-volumes/*.work/image'");
-    w1.ok(&format!("kill -KILL {}", w1.pid("agent")));
+    w1.ok(&format!("kill -KILL {}; kontiki install agent", w1.pid("agent")));
     steps(&m1, "more_rows; eventually eval 'kontiki volume backups db | grep -cv FAILING | grep 3'");
     steps(&w1, "eventually eval '! ls /var/lib/kontiki/agent/state/local-volumes/*.work'");
 
     steps(&m1, "committed >rows; kontiki volume backup db");
     cut_power(w1);
-    steps(&m1, "kubectl delete node w1; eventually eval 'kontiki why pvc db | grep \"kontiki volume restore\"'");
+    steps(
+        &m1,
+        "kubectl delete node w1; eventually eval '(kontiki why pvc db || true) | grep \"kontiki volume restore\"'",
+    );
     let restic = format!("restic -r s3:{ENDPOINT}/backups/prod/volumes/default/db");
     steps(
         &m1,
