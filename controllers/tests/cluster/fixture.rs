@@ -214,6 +214,12 @@ impl Fixture {
         });
         self.patch(&format!("/api/v1/nodes/{name}/status"), &json!({"status": status})).await;
         self.post(LEASES, &json!({"metadata": {"name": name}, "spec": {"renewTime": now()}})).await;
+        // A new Node is tainted as not ready, and gets no pod until the controller has seen its condition.
+        eventually(SOON, async || match &self.get(&format!("/api/v1/nodes/{name}")).await["spec"]["taints"] {
+            Value::Array(taints) if !taints.is_empty() => Err(format!("{name} has the taints {taints:?}")),
+            _ => Ok(()),
+        })
+        .await;
     }
 
     pub(crate) async fn post(&self, path: &str, body: &Value) -> Value {
