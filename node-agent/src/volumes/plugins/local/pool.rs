@@ -122,9 +122,13 @@ impl Pool {
         Ok(id)
     }
 
-    /// The bytes that new images may take, if at least `kept_free` and the pool's own margin stay free.
+    /// The bytes that new images may take, if the pool's own margin stays free, and `kept_free` of the agent's disk.
     pub(in crate::volumes) fn available(&self, kept_free: u64) -> io::Result<u64> {
         let disk = rustix::fs::statvfs(&self.directory)?;
+        // The subvolumes of one Btrfs differ in their device, and not in their size.
+        let is_own_disk =
+            rustix::fs::statvfs(self.directory.parent().unwrap_or(&self.directory))?.f_blocks != disk.f_blocks;
+        let kept_free = if is_own_disk { 0 } else { kept_free };
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         let usable = bytes(disk.f_blocks.saturating_sub(disk.f_bfree) + disk.f_bavail);
         let margin = (usable / 100 * 15).min(KEPT_FREE_MAX).max(kept_free);
