@@ -62,6 +62,15 @@ pub fn programs() -> Vec<Program> {
     found
 }
 
+/// The oldest and the newest of [`programs`]; all of them if `KONTIKI_SLOW` is set.
+pub fn programs_of_this_tier() -> Vec<Program> {
+    let mut programs = programs();
+    if std::env::var_os("KONTIKI_SLOW").is_none() && programs.len() > 2 {
+        programs.drain(1..programs.len() - 1);
+    }
+    programs
+}
+
 /// A command and what it must do.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Step {

@@ -5,7 +5,7 @@ use std::{
     process::Command,
 };
 
-use testing::kubectl::{Program, programs, steps};
+use testing::kubectl::{Program, programs_of_this_tier, steps};
 
 use crate::kubectl::Cluster;
 
@@ -75,7 +75,7 @@ pub(crate) fn each<T: Send>(programs: &[Program], act: impl Fn(&Program, Seat) -
 
 #[test]
 fn every_kubectl_gets_the_right_answers() {
-    let complaints = each(&programs(), |program, seat| {
+    let complaints = each(&programs_of_this_tier(), |program, seat| {
         let complaints = seat.run_all(program.minor).into_iter();
         complaints.map(|complaint| format!("kubectl 1.{}, {complaint}", program.minor)).collect::<Vec<_>>()
     });

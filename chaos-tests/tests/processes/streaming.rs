@@ -15,7 +15,7 @@ use chaos_tests::{
     command::{run, succeed},
 };
 use serde_json::{Value, json};
-use testing::{eventually_blocking, kubectl::programs};
+use testing::{eventually_blocking, kubectl::programs_of_this_tier};
 
 use crate::{machine, program};
 
@@ -74,7 +74,7 @@ fn noise(length: usize) -> Vec<u8> {
 #[test]
 fn every_kubectl_runs_programs_copies_files_and_forwards_ports() {
     let (cluster, _) = cluster(&["--masters", "3", "--workers", "1"]);
-    for program in programs() {
+    for program in programs_of_this_tier() {
         eprintln!("with {}", program.path.display());
         let kubectl = cluster.kubectl(&program.path);
         runs_programs(&kubectl);
