@@ -4,7 +4,7 @@ use chaos_tests::offline::close_network;
 
 use crate::{
     hosts::Host,
-    volume_steps::{install, steps},
+    volume_steps::{add_images, install, steps},
 };
 
 #[test]
@@ -30,4 +30,16 @@ fn a_restored_cluster_gets_no_empty_volume_and_an_orphan_no_second_writer() {
         m2.ok(&format!("unset KONTIKI_CGROUP_ROOT; kontiki install server --restore {safe} --recovery-key {safe}/key"));
     assert!(printed.lines().any(|line| line.split_whitespace().eq(["default/gone", "w1", "none"])), "{printed}");
     steps(&m2, "after_the_cluster_restore; no_second_writer_beside_an_orphan");
+}
+
+#[test]
+fn a_volume_backup_of_format_5_is_restored() {
+    close_network();
+    let (m1, fixtures) = (Host::boot("m1", 0, 1), concat!(env!("CARGO_MANIFEST_DIR"), "/../testing/fixtures"));
+    add_images(&m1, &["busybox"]);
+    m1.ok(&format!(
+        "mkdir /var/lib/safe; tar -xf {fixtures}/format-5/volumes.tar.xz -C /var/lib/safe; cd {fixtures}/format-4
+        kontiki install server --restore backup.tar.age --recovery-key recovery.key --backup-to /var/lib/safe"
+    ));
+    steps(&m1, "restore_the_fixture");
 }

@@ -41,15 +41,20 @@ impl S3 {
         server.args(["-s3", "-s3.config=s3.json", "-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock"]);
         let log = fs::File::create(dir.join("weed.log")).expect("a log file");
         let server = Self(server.stdout(log.try_clone().expect("a copy")).stderr(log).spawn().expect("it starts"));
-        let mut create = Command::new("curl");
-        create.args(["--silent", "--fail-with-body", "--noproxy", "*", "--max-time", "20", "--request", "PUT"]);
-        create.args(["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", "test-key:test-secret"]);
-        create.arg(format!("{ENDPOINT}/backups"));
+        server.change_bucket("PUT");
+        server
+    }
+
+    /// Creates or deletes the bucket.
+    pub(crate) fn change_bucket(&self, method: &str) {
+        let mut request = Command::new("curl");
+        request.args(["--silent", "--fail-with-body", "--noproxy", "*", "--max-time", "20", "--request", method]);
+        request.args(["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", "test-key:test-secret"]);
+        request.arg(format!("{ENDPOINT}/backups"));
         eventually_blocking(PATIENCE, || {
-            let said = run(&mut create);
+            let said = run(&mut request);
             if said.success || said.out.contains("BucketAlready") { Ok(()) } else { Err(said.all()) }
         });
-        server
     }
 
     pub(crate) fn signal(&self, signal: Signal) {

@@ -107,6 +107,9 @@ fn postgresql_comes_back_from_s3_after_its_node_is_destroyed() {
     install(&[&m1, &w1, &w2], &flags, &IMAGES);
     steps(&m1, "kubectl cordon w2; database local; insert w2; kubectl uncordon w2");
 
+    s3.change_bucket("DELETE");
+    steps(&m1, "refused 'create the bucket' kontiki volume backup db; eventually told db 'create the bucket'");
+    s3.change_bucket("PUT");
     steps(&m1, "kontiki volume backup db");
     // The server hangs during the second backup, and then the agent dies in the middle of it.
     s3.signal(Signal::SIGSTOP);
@@ -122,6 +125,7 @@ fn postgresql_comes_back_from_s3_after_its_node_is_destroyed() {
 
     steps(&m1, "committed >rows; kontiki volume backup db");
     cut_power(w1);
+    steps(&m1, "refused 'node w1 is unreachable' kontiki volume backup db");
     steps(
         &m1,
         "kubectl delete node w1; eventually eval '(kontiki why pvc db || true) | grep \"kontiki volume restore\"'",
@@ -135,4 +139,40 @@ fn postgresql_comes_back_from_s3_after_its_node_is_destroyed() {
         "{}",
         steps(&m1, "kubectl delete pod insert; kontiki volume restore --lost; none_is_lost rows; wc -l rows")
     );
+}
+
+#[test]
+fn snapshots_are_reflinks_on_xfs_and_full_disks_and_interruptions_harm_no_volume() {
+    const POOL: &str = "/var/lib/kontiki/agent/state/local-volumes";
+    const BACKUP: &str = "apiGroup: backup.kontiki.io, kind: VolumeBackup";
+    close_network();
+    let (m1, w1) = (Host::boot("m1", 0, 1), Host::boot("w1", 0, 11));
+    m1.ok("mkdir /run/backups; mount -t tmpfs -o size=20M backups /run/backups");
+    w1.ok(&format!(
+        "truncate -s 800M /var/lib/disk; mkfs.xfs -q /var/lib/disk; mkdir -p {POOL}; mount -o loop /var/lib/disk {POOL}"
+    ));
+    install(&[&m1, &w1], "--disable-agent --backup-to /run/backups", &["busybox"]);
+    let used_mib =
+        || w1.ok(&format!("df -m --output=used {POOL} | tail -n 1")).trim().parse::<u64>().expect("a number");
+
+    let empty = used_mib();
+    steps(&m1, "large_volume; copy_of_large early 'apiGroup: snapshot.storage.k8s.io, kind: VolumeSnapshot'; up early");
+    // Two images of 94 MiB, and nothing for the snapshot.
+    assert!(used_mib() < empty + 2 * 94 + 30, "{empty} MiB and then {}", used_mib());
+    steps(&m1, "kubectl delete pod/early pvc/early volumesnapshot/large; eventually unlisted 'early|snapshot'");
+
+    steps(&m1, "refused 'free space there' kontiki volume backup large; eventually told large 'free space there'");
+    steps(&m1, "mount -o remount,size=200M /run/backups; is_intact large; kontiki volume backup large");
+
+    w1.ok(&format!("fallocate -l $(($(df -B1 --output=avail {POOL} | tail -n 1) - (10 << 20))) {POOL}/filler"));
+    steps(&m1, "refused 'free some space there' kontiki volume backup large");
+    steps(&m1, "refused 'is unchanged' kontiki volume restore large; is_intact large");
+    w1.ok(&format!("rm {POOL}/filler"));
+
+    steps(&m1, &format!("copy_of_large late '{BACKUP}'"));
+    w1.ok("timeout 150 bash -c 'until pkill -STOP -f \"^[^ ]*restic .* restore \"; do :; done'");
+    steps(&m1, "has pvc/late .status.phase Pending");
+    w1.ok(&format!("kill -KILL {}; kontiki install agent", w1.pid("agent")));
+    steps(&m1, "up late; is_intact late; is_intact large");
+    steps(&w1, &format!("eventually eval '! ls {POOL}/*.work'"));
 }

@@ -11,7 +11,7 @@ pub(crate) fn steps(host: &Host, script: &str) -> String {
 }
 
 /// Puts test images where the machine's agent will find them.
-fn add_images(host: &Host, names: &[&str]) {
+pub(crate) fn add_images(host: &Host, names: &[&str]) {
     let images = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/tools/images");
     for name in names {
         host.ok(&format!("install -D {}/{name}.tar /var/lib/kontiki/agent/images/{name}.tar", images.display()));

@@ -7,7 +7,7 @@ trap 'echo "failed at line $LINENO: $BASH_COMMAND"; [ "$BASH_SUBSHELL" != 0 ] ||
 same() { [ "$1" = "$2" ] || { echo "expected '$2', found '$1'" && false; }; }
 
 eventually() {
-	local deadline=$((SECONDS + 150)) output
+	local deadline=$((SECONDS + ${PATIENCE:-150})) output
 	until output=$("$@" 2>&1); do
 		[ $SECONDS -lt $deadline ] || { echo "$output" && return 1; }
 		sleep 0.2
@@ -126,6 +126,52 @@ backup_restore_and_move() {
 	eventually has pod/tree-0 .spec.nodeName "$other"
 	eventually inside tree-0 "test \$(wc -l </v/b) -gt $count"
 	eventually unlisted "tree +$node"
+}
+
+# How testing/fixtures/format-5 was written.
+write_the_fixture() {
+	claim files local
+	SIZE=1Mi claim raw local 'volumeMode: Block'
+	pod files files
+	pod raw raw '' 'volumeDevices: [{name: v, devicePath: /dev/v}]'
+	up files raw
+	inside files 'echo kept >/v/note; chown 7:8 /v/note; ln -s note /v/link'
+	inside raw 'echo kept >/dev/v'
+	kontiki volume backup files
+	kontiki volume backup raw
+}
+
+restore_the_fixture() {
+	local backup='dataSourceRef: {apiGroup: backup.kontiki.io, kind: VolumeBackup, name'
+	eventually kubectl get serviceaccount/default storageclass/local
+	claim files local "$backup: files}"
+	SIZE=1Mi claim raw local "volumeMode: Block, $backup: raw}"
+	pod files files
+	pod raw raw '' 'volumeDevices: [{name: v, devicePath: /dev/v}]'
+	up files raw
+	prints files 'cat /v/link; stat -c %u:%g /v/note' 'kept 7:8'
+	prints raw 'head -n 1 /dev/v' kept
+}
+
+is_intact() { inside "$1" 'cd /v && sha256sum -c sum'; }
+
+# large_volume: 60 MiB that do not compress, in the claim `large`, and a snapshot of it.
+large_volume() {
+	kontiki volume enable-snapshots
+	SIZE=80Mi claim large local
+	pod large large
+	up large
+	inside large 'cd /v && head -c 60m /dev/urandom >file && sha256sum file >sum && sync'
+	create <<<"{apiVersion: snapshot.storage.k8s.io/v1, kind: VolumeSnapshot, metadata: {name: large},
+	  spec: {source: {persistentVolumeClaimName: large}}}"
+	eventually has volumesnapshot/large .status.readyToUse true
+}
+
+# copy_of_large NAME SOURCE: a claim and its pod, which fails if it ever sees incomplete data.
+copy_of_large() {
+	SIZE=80Mi claim "$1" local "dataSourceRef: {$2, name: large}"
+	pod "$1" "$1" "restartPolicy: Never, initContainers: [{name: check, image: 'busybox:1',
+	  command: [sh, -c, 'cd /v && sha256sum -c sum'], volumeMounts: [{name: v, mountPath: /v}]}]"
 }
 
 # database CLASS [ANNOTATIONS]: PostgreSQL, whose only client is `insert`.

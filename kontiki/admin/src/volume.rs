@@ -106,7 +106,9 @@ pub async fn run(args: VolumeArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     match args.command {
         VolumeCommand::List(target) => inventory::list(&Cluster::of(&target).await?, say).await,
         VolumeCommand::Backup(args) => {
-            let backup = backups::make(&Cluster::of(&args.target).await?, &name(&args.namespace, &args.claim)?).await?;
+            let (cluster, name) = (Cluster::of(&args.target).await?, name(&args.namespace, &args.claim)?);
+            say(&format!("Backing {name} up on node {}.", node_of(&cluster.local_claim(&name).await?.1)));
+            let backup = backups::make(&cluster, &name).await?;
             say(&format!("Saved the backup {} of {:.0}.", backup.id, backup.time));
             Ok(())
         }
