@@ -76,6 +76,8 @@ async fn after_sigterm_a_shim_stays_until_its_containers_have_exited() {
     node.pod("term").await;
     let spec = node.spec("main", &["sleep", "600"]).await;
     let started = node.start("term", &spec).await;
+    // PID 1 ignores SIGTERM until it has a handler.
+    node.wrote(&spec, "waiting").await;
     let ContainerState::Running { pid, .. } = started.state else { panic!("{started:?}") };
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let shim = crate::harness::status_field(&status, "PPid").parse().unwrap();
