@@ -32,7 +32,7 @@ pub(crate) const PUBLIC: &str = "198.51.100.1";
 const SET_UP: &str = "
     mount --make-rslave /
     mount -t tmpfs -o mode=755 tmpfs /run
-    mkdir -p /run/lock /run/etc /run/etc-work /run/systemd/resolve
+    mkdir -p /run/etc /run/etc-work /run/systemd/resolve
     mount -t overlay -o lowerdir=/etc,upperdir=/run/etc,workdir=/run/etc-work overlay /etc
     rm -f /etc/resolv.conf /etc/nsswitch.conf
     echo 'nameserver 127.0.0.53' >/etc/resolv.conf

@@ -195,7 +195,8 @@ fn holds_only_archives(dir: &Path) -> bool {
 /// Chooses names and addresses, writes them down, and builds the network.
 fn plan(args: &UpArgs, dir: PathBuf, settings: &Settings, prepared: &[OsString]) -> Result<Cluster> {
     files::private_folder(&dir)?;
-    let lock = File::create(LOCK).with_context(|| format!("cannot write {LOCK}"))?;
+    let lock = std::fs::create_dir_all("/run/lock").and_then(|()| File::create(LOCK));
+    let lock = lock.with_context(|| format!("cannot write {LOCK}"))?;
     let lock = Flock::lock(lock, FlockArg::LockExclusive).map_err(|(_, error)| error).context("cannot lock")?;
     let (masters, workers) = if args.single { (1, 0) } else { (args.masters, args.workers) };
     let mut cluster = Cluster::plan(dir, 0, kontiki_preflight::free_port()?, masters, workers, args.single);
