@@ -40,14 +40,18 @@ pub(crate) fn create(cluster: &Cluster) -> Result<()> {
     here.push_str(&ipv6_addresses(cluster, cluster.gateway(), &root));
     writeln!(here, "link set {root} up")?;
     for host in &cluster.hosts {
-        let (netns, port) = (cluster.netns(&host.name), format!("p-{}", host.name));
-        writeln!(here, "netns add {netns}")?;
-        writeln!(here, "link add eth0 netns {netns} type veth peer name {port} netns {fabric}")?;
-        writeln!(bridge, "link set {port} master br0\nlink set {port} up")?;
+        writeln!(here, "netns add {}", cluster.netns(&host.name))?;
+        writeln!(bridge, "{}link set p-{} up", cable(cluster, host, ""), host.name)?;
     }
     ip(&[], &here)?;
     ip(&["-n", &fabric], &bridge)?;
     cluster.hosts.iter().try_for_each(|host| configure(cluster, host))
+}
+
+/// The commands that connect a host, for the fabric. Linux 6.1 refuses a link for another namespace if the caller's has one of that name.
+fn cable(cluster: &Cluster, host: &Host, address: &str) -> String {
+    let (netns, port) = (cluster.netns(&host.name), format!("p-{}", host.name));
+    format!("link add {port} type veth peer name eth0 {address} netns {netns}\nlink set {port} master br0\n")
 }
 
 /// What a host's boot sets up. The default route comes last, and so shows that all of it is there.
@@ -79,9 +83,8 @@ pub(crate) fn renew(cluster: &Cluster, host: &Host) -> Result<()> {
         ip(&["-n", &fabric], &format!("link del {port}\n"))?;
     }
     let old = if cluster.netns_path(&host.name).exists() { format!("netns del {netns}\n") } else { String::new() };
-    let cable = format!("link add eth0 {address} netns {netns} type veth peer name {port} netns {fabric}");
-    ip(&[], &format!("{old}netns add {netns}\n{cable}\n"))?;
-    ip(&["-n", &fabric], &format!("link set {port} master br0\n"))?;
+    ip(&[], &format!("{old}netns add {netns}\n"))?;
+    ip(&["-n", &fabric], &cable(cluster, host, &address))?;
     configure(cluster, host)
 }
 
