@@ -23,7 +23,7 @@ use crate::proxy::{
 };
 
 /// How long a proxy may take until it listens.
-const PROXY_START_TIMEOUT: Duration = Duration::from_secs(5);
+const PROXY_START_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between two looks.
 const PAUSE: Duration = Duration::from_millis(5);
 
