@@ -18,7 +18,7 @@ export KONTIKI_REQUIRE_UI := 1
 # The shim is no member of the workspace.
 SHIM := node-agent/shim/Cargo.toml
 SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 cluster dist gate image-archives.sh link-static make-fixtures package rustc-wrapper stack-images stock storage-test systemd-test test-images ui vm-image vm-test) \
-	$(wildcard chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run) chaos-tests/tests/vm/storage chaos-tests/tests/volumes/steps.sh
+	$(wildcard chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run) $(wildcard chaos-tests/tests/vm/* chaos-tests/tests/volumes/*.sh)
 PYTHON_SCRIPTS := tools/list-interface tools/record-api
 
 .PHONY: up down status test test-slow lint bench build dist profile chaos evidence descriptions grpc

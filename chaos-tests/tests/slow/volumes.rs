@@ -1,4 +1,4 @@
-//! PostgreSQL outlives its node: on GlusterFS as the how-to sets it up, and on a local volume through a backup in S3.
+//! PostgreSQL outlives its node: on GlusterFS as the how-to sets it up, on CephFS, and on a local volume through a backup in S3.
 
 use std::{process::Command, time::Instant};
 
@@ -30,12 +30,18 @@ fn cut_power(host: Host) {
     drop(host);
 }
 
-/// A master without pods, and three workers that hold the replicas.
-fn gluster_site() -> (Host, Vec<Host>) {
+/// A master without pods, and three workers.
+fn site() -> (Host, Vec<Host>) {
     close_network();
     let master = Host::boot("m1", 0, 100);
     let workers = Vec::from([("w1", 1), ("w2", 2), ("w3", 3)].map(|(name, number)| Host::boot(name, 0, number)));
     install(&Vec::from_iter([&master].into_iter().chain(&workers)), "--disable-agent", &IMAGES);
+    (master, workers)
+}
+
+/// The workers hold the replicas.
+fn gluster_site() -> (Host, Vec<Host>) {
+    let (master, workers) = site();
     // These machines have the packages and no systemd. Their /srv is the real one.
     let [_, volume, class] = blocks("Replicate with GlusterFS")[..] else { panic!("the page has other steps") };
     workers.iter().for_each(|it| {
@@ -58,18 +64,45 @@ fn shared_claims_have_their_own_directories_and_outlive_a_dead_client() {
 }
 
 #[test]
-fn postgresql_follows_its_claim_from_a_node_that_is_cut_off_and_from_one_without_power() {
-    let (master, mut workers) = gluster_site();
-    steps(&master, "kubectl cordon w3; database replicated 'kontiki.io/fence: \"true\"'; insert w3");
+fn postgresql_follows_its_claim_on_glusterfs() {
+    let (master, workers) = gluster_site();
+    let healed = "eventually eval \"! gluster volume heal kontiki info | grep -E 'Number of entries: [^0]'\"";
+    follows_from_a_node_that_is_cut_off_and_from_one_without_power(&master, workers, healed);
+}
+
+#[test]
+fn postgresql_follows_its_claim_on_cephfs() {
+    let (master, workers) = site();
+    steps(
+        &master,
+        &format!(
+            r#". {}/tests/volumes/servers.sh; address=10.0.0.100
+            mkdir /var/lib/srv /var/log/ceph; mount --bind /var/lib/srv /srv; start_ceph </dev/null >/var/log/ceph/start 2>&1
+            kubectl create secret generic ceph --from-literal=key="$(ceph-authtool /srv/ceph/keyring --print-key)"
+            create <<<"{{apiVersion: storage.k8s.io/v1, kind: StorageClass, metadata: {{name: replicated}}, provisioner: shared.kontiki.io,
+              parameters: {{type: cephfs, servers: '$address:6789', secretName: ceph, secretNamespace: default}}}}""#,
+            env!("CARGO_MANIFEST_DIR")
+        ),
+    );
+    follows_from_a_node_that_is_cut_off_and_from_one_without_power(&master, workers, "true");
+}
+
+/// With the class `replicated`. `await_healing` runs on the node that has returned.
+fn follows_from_a_node_that_is_cut_off_and_from_one_without_power(
+    master: &Host,
+    mut workers: Vec<Host>,
+    await_healing: &str,
+) {
+    steps(master, "kubectl cordon w3; database replicated 'kontiki.io/fence: \"true\"'; insert w3");
     let holder = |workers: &[Host]| {
-        let name = steps(&master, "field pod/db-0 .spec.nodeName");
+        let name = steps(master, "field pod/db-0 .spec.nodeName");
         workers.iter().position(|worker| worker.name == name).expect("a worker")
     };
     let fails_over = |name: &str, fault: &str| {
         let began = Instant::now();
-        steps(&master, &format!("eventually runs_elsewhere {name}"));
+        steps(master, &format!("eventually runs_elsewhere {name}"));
         let started = began.elapsed();
-        steps(&master, "eventually query 'select 1'");
+        steps(master, "eventually query 'select 1'");
         eprintln!(
             "{fault}: PostgreSQL runs elsewhere after {started:.1?}, and has recovered after {:.1?}",
             began.elapsed()
@@ -80,20 +113,19 @@ fn postgresql_follows_its_claim_from_a_node_that_is_cut_off_and_from_one_without
     set_link(first, "nomaster");
     fails_over(first.name, "cut off");
     assert_eq!(
-        first.ok("pgrep -l postgres || true; pgrep -af 'glusterfs .*globalmoun[t]' || true"),
+        first.ok("pgrep -l postgres || true; pgrep -af '(glusterfs|ceph-fuse) .*globalmoun[t]' || true"),
         "",
         "a second writer"
     );
     set_link(first, "master net0");
-    let healed = "! gluster volume heal kontiki info | grep -E 'Number of entries: [^0]'";
-    steps(&master, &format!("more_rows; kubectl wait --for=condition=Ready node/{} --timeout=2m", first.name));
-    steps(first, &format!("eventually eval \"{healed}\""));
+    steps(master, &format!("more_rows; kubectl wait --for=condition=Ready node/{} --timeout=2m", first.name));
+    steps(first, await_healing);
 
     let second = workers.remove(holder(&workers));
     let name = second.name;
     cut_power(second);
     fails_over(name, "power lost");
-    steps(&master, "more_rows; committed >rows; none_is_lost rows");
+    steps(master, "more_rows; committed >rows; none_is_lost rows");
 }
 
 #[test]

@@ -10,7 +10,7 @@ eventually() {
 	local deadline=$((SECONDS + ${PATIENCE:-150})) output
 	until output=$("$@" 2>&1); do
 		[ $SECONDS -lt $deadline ] || { echo "$output" && return 1; }
-		sleep 0.2
+		sleep "${POLL:-0.2}"
 	done
 }
 
