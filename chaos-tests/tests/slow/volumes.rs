@@ -66,7 +66,9 @@ fn shared_claims_have_their_own_directories_and_outlive_a_dead_client() {
 #[test]
 fn postgresql_follows_its_claim_on_glusterfs() {
     let (master, workers) = gluster_site();
-    let healed = "eventually eval \"! gluster volume heal kontiki info | grep -E 'Number of entries: [^0]'\"";
+    // A file that is written while it is healed takes several rounds: 100 s on an idle machine.
+    let healed =
+        "PATIENCE=600 eventually eval \"! gluster volume heal kontiki info | grep -E 'Number of entries: [^0]'\"";
     follows_from_a_node_that_is_cut_off_and_from_one_without_power(&master, workers, healed);
 }
 
