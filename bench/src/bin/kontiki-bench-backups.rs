@@ -24,7 +24,7 @@ struct Arguments {
     #[arg(long, default_value = "target/release/kontiki")]
     kontiki: PathBuf,
     /// The sizes of the data in MiB, one volume after another
-    #[arg(long, value_delimiter = ',', default_value = "400,1600")]
+    #[arg(long, value_delimiter = ',', default_value = "400,1200")]
     mebibytes: Vec<usize>,
 }
 
