@@ -31,11 +31,11 @@ while read -r kind target <"$1.cutoff"; do
 	read -r now _ </proc/uptime && read -r deadline <deadline || exit
 	[ "${now%.*}" -lt "$deadline" ] || case $kind in
 		abort)
-			# After the unmount, a FUSE daemon would keep trying to send what it has cached.
-			for name in $(grep -lsxE 'ceph-fuse|glusterfs' /proc/[0-9]*/comm); do
+			# After the unmount, a FUSE daemon would keep trying to send what it has cached. The unmount does not wait for this search.
+			grep -lsxE 'ceph-fuse|glusterfs' /proc/[0-9]*/comm 3<&- | while read -r name; do
 				process=${name%/comm}
 				grep -qszxF -- "$target" "$process/cmdline" && kill -KILL "${process#/proc/}"
-			done
+			done 3<&- &
 			exec umount --force --no-canonicalize --internal-only "$target" 3<&- ;;
 		offline) echo offline >"$target"; echo 1 >"${target%/*}/delete"; exit ;;
 		*) exit ;;
