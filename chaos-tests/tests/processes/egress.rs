@@ -34,10 +34,10 @@ fn assert_online(cluster: &Cluster) {
     assert_eq!(curl(&netns(cluster, "m1"), "30", PAGE).all(), PUBLIC);
 }
 
-/// The machine's firewall, its forwarding settings, and Kontiki's records of them.
+/// The machine's firewall, its forwarding settings, and Kontiki's records of them. /run/lock is the system's, whoever creates it.
 fn machine_state(iptables: &str) -> String {
     sh(&format!(
-        "{iptables} -S; nft list tables; ls /run
+        "{iptables} -S; nft list tables; ls --ignore=lock /run
          cd /proc/sys/net/ipv4/conf; grep . all/forwarding default/forwarding uplink/forwarding"
     ))
 }
