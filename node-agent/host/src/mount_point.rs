@@ -67,6 +67,12 @@ pub fn detach(path: &Path) -> io::Result<()> {
     unmount_with(path, MntFlags::UMOUNT_NOFOLLOW | MntFlags::MNT_DETACH)
 }
 
+/// Removes an empty directory that was a mount point. That ends the copies of its mount in other mount namespaces, such as that
+/// of a container which is starting. A file system writes back its data and frees its device only when its last mount ends.
+pub fn end_copies(path: &Path) {
+    std::fs::remove_dir(path).ok();
+}
+
 fn unmount_with(path: &Path, flags: MntFlags) -> io::Result<()> {
     loop {
         match nix::mount::umount2(path, flags) {

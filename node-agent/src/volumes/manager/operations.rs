@@ -136,6 +136,10 @@ impl Operations {
     ) -> Result<(), VolumeError> {
         let _turn = self.lock(&placement.staging).await;
         let (volume, plugin) = (placement.published(), &placement.plugin);
+        // Some volumes grow only while they are staged anew, and the last pod's staging may not have been undone yet.
+        if self.record(&placement.staging).is_some_and(|it| it.spec.source.capacity != volume.spec.source.capacity) {
+            self.unstage_in_turn(&placement.staging).await?;
+        }
         if !self.record(&placement.staging).is_some_and(|record| record.is_staged) {
             self.announce(placement, false, released).await?;
             self.create_directory(volume.staging).await?;
@@ -226,6 +230,10 @@ impl Operations {
     /// Does nothing while a pod has the volume.
     pub(super) async fn unstage(&self, staging: &str) -> Result<(), VolumeError> {
         let _turn = self.lock(staging).await;
+        self.unstage_in_turn(staging).await
+    }
+
+    async fn unstage_in_turn(&self, staging: &str) -> Result<(), VolumeError> {
         let Some(record) = self.record(staging).filter(|record| record.publications.is_empty()) else { return Ok(()) };
         self.change(staging, |record| record.is_staged = false);
         let path = self.directory.join(staging);

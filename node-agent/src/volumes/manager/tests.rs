@@ -125,6 +125,24 @@ async fn each_call_is_recorded_first_and_undone_by_the_next_agent() {
 }
 
 #[tokio::test]
+async fn a_volume_that_has_grown_is_staged_anew_unless_a_pod_has_it() {
+    let fixture = Fixture::new();
+    let sized = |size: &str| {
+        let source = serde_json::from_value(json!({ "capacity": { "storage": size } })).unwrap();
+        VolumeSpec { name: "data".to_owned(), source, ..VolumeSpec::default() }
+    };
+    fixture.mount("a", sized("8Mi")).await.unwrap();
+    for (staging, target) in fixture.operations.published_for("a") {
+        fixture.operations.unpublish(&staging, &target).await.unwrap();
+    }
+    fixture.calls();
+    fixture.mount("b", sized("16Mi")).await.unwrap();
+    assert_eq!(fixture.calls(), ["unstage 1/0", "stage 1/0", "publish 1/1"]);
+    fixture.mount("c", sized("32Mi")).await.unwrap();
+    assert_eq!(fixture.calls(), ["publish 1/2"]);
+}
+
+#[tokio::test]
 async fn a_volume_that_hangs_delays_no_other() {
     let fixture = Fixture::new();
     let other = async {

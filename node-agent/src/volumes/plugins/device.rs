@@ -4,10 +4,12 @@ use std::fs::File;
 use std::io::{self, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::mount::MsFlags;
 use node_agent_host::mount_point;
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
 
 use super::program::Program;
 use super::unmet;
@@ -17,6 +19,8 @@ pub(in crate::volumes) const MKFS_EXT4: Program = Program { name: "mkfs.ext4", p
 const BLKID: Program = Program { name: "blkid", package: "util-linux" };
 pub(in crate::volumes) const FORMAT_TIMEOUT: Duration = Duration::from_secs(600);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(30);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+const RELEASE_POLL: Duration = Duration::from_millis(20);
 /// The bytes at each end of a device that must be zero for it to count as blank, and the number of samples in between.
 const BLANK_ENDS: u64 = 8 << 20;
 const BLANK_SAMPLES: u64 = 1024;
@@ -66,6 +70,19 @@ pub(in crate::volumes) fn mount(
             "cannot mount {device} as {fs_type} with the options {options:?}: {error}; check mountOptions, and `dmesg` on the node"
         ))
     })
+}
+
+/// Waits until no file system is mounted from the device anywhere, for at most [`RELEASE_TIMEOUT`].
+pub(in crate::volumes) fn wait_until_unused(device: &Path) {
+    let is_used = || rustix::fs::open(device, OFlags::EXCL | OFlags::CLOEXEC, Mode::empty()).err() == Some(Errno::BUSY);
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
+    while is_used() && Instant::now() < deadline {
+        #[allow(
+            clippy::disallowed_methods,
+            reason = "it has a thread of its own, and the kernel has no event for this"
+        )]
+        std::thread::sleep(RELEASE_POLL);
+    }
 }
 
 /// Bind-mounts a directory, unless something is mounted at the target.

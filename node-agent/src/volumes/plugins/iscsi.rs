@@ -381,7 +381,12 @@ impl Plugin for Iscsi {
     fn unstage<'a>(&'a self, volume: Staged<'a>) -> Call<'a> {
         Box::pin(async move {
             let staging = volume.staging.to_owned();
-            on_thread(move || mount_point::unmount(&staging).map_err(VolumeError::io(&staging))).await?;
+            let unmount = move || {
+                mount_point::unmount(&staging).map_err(VolumeError::io(&staging))?;
+                mount_point::end_copies(&staging);
+                Ok(())
+            };
+            on_thread(unmount).await?;
             // A volume that is not valid was never staged.
             let Ok(target) = Target::of(source(volume.spec)?, &self.config.run_dir) else { return Ok(()) };
             let _turn = self.lock_of(&target.iqn).lock_owned().await;

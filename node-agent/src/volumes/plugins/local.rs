@@ -21,6 +21,7 @@ use super::loop_device::LoopDevice;
 use super::{device, on_thread, unmet};
 use crate::config::Config;
 use crate::volumes::VolumeError;
+use crate::volumes::kubelet_dir::create_private;
 use crate::volumes::plugin::{Call, Plugin, Published, Staged, Statistics, VolumeSpec};
 
 /// Any user of a pod may write to a new volume, as with k3s' default class.
@@ -145,7 +146,7 @@ fn stage_file_system(volume: &Volume, options: &[String], staging: &Path) -> Res
         ext4::mount(&device.path, staging, options)?;
         // Growing while mounted is journalled and needs no check, but some kernels refuse it.
         if volume.is_growing() && finish_growing(volume, &device).is_err() {
-            mount_point::unmount(staging).map_err(VolumeError::io(staging))?;
+            release(&device, staging)?;
             if let Err(error) = ext4::check(&device.path).and_then(|()| finish_growing(volume, &device)) {
                 tracing::warn!(volume = volume.handle, %error, "cannot grow a local volume's file system");
             }
@@ -161,6 +162,17 @@ fn stage_file_system(volume: &Volume, options: &[String], staging: &Path) -> Res
             result => result.map_err(VolumeError::io(staging))?,
         }
     }
+    Ok(())
+}
+
+/// Unmounts a file system that no pod has yet, so that it can be checked. If it stays in use, the check says so.
+fn release(device: &LoopDevice, staging: &Path) -> Result<(), VolumeError> {
+    let unmounted = mount_point::detach(staging).and_then(|()| {
+        mount_point::end_copies(staging);
+        create_private(staging)
+    });
+    unmounted.map_err(VolumeError::io(staging))?;
+    device::wait_until_unused(&device.path);
     Ok(())
 }
 

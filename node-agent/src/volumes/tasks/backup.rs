@@ -164,7 +164,8 @@ pub(super) fn restore(
     }
     if to.form == Form::FileSystem {
         copy::flush(&data)?;
-        mount_point::unmount(&data).map_err(VolumeError::io(&data))?;
+        // A program that another thread is starting may still have the directory open.
+        mount_point::detach(&data).map_err(VolumeError::io(&data))?;
     }
     copy::flush(directory.path())?;
     work.check()?;

@@ -1,6 +1,7 @@
 use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::path::PathBuf;
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::json;
@@ -94,6 +95,27 @@ fn a_volume_holds_its_size_and_not_much_more_and_grows_with_its_data() {
     assert_eq!(fs::read_to_string(root.join("kept")).unwrap(), "data");
     assert_eq!(fs::metadata(&root).unwrap().permissions().mode() & 0o7777, 0o700);
     assert!(!root.join("lost+found").exists() && !node.files().contains(&"a.grow".to_owned()));
+}
+
+/// A container that is starting has a copy of every mount of the node.
+#[test]
+fn a_volume_is_unmounted_also_where_another_mount_namespace_has_a_copy() {
+    let node = Node::new();
+    let spec = node.spec("copied", "image", "Filesystem", "16Mi");
+    let root = node.stage(&spec).unwrap();
+    let device = attach(&node.plugin.volume(&spec).unwrap()).unwrap();
+    let mut holder = Command::new("unshare");
+    holder.args(["--mount", "sh", "-c", "echo && exec cat"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut holder = holder.spawn().unwrap();
+    holder.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+
+    let released = release(&device, &root);
+    let checked = ext4::check(&device.path);
+    drop(holder.stdin.take());
+    holder.wait().unwrap();
+    released.unwrap();
+    checked.unwrap();
+    assert!(root.is_dir() && !mount_point::is_mounted(&root).unwrap());
 }
 
 #[test]
