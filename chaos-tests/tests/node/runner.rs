@@ -92,8 +92,8 @@ impl Runner {
         command
     }
 
-    /// Runs the cases, prints their reports, and returns the names of those that failed.
-    pub(crate) fn run_all(&self, cases: &[Case]) -> Vec<String> {
+    /// Runs the cases, prints their verdicts, and returns the name and report of each that failed.
+    pub(crate) fn run_all(&self, cases: &[Case]) -> Vec<(String, String)> {
         let jobs = crate::variable("KONTIKI_CASES_JOBS").map_or(JOBS, |jobs| jobs.parse().expect("a number of jobs"));
         let (alone, together): (Vec<&Case>, Vec<&Case>) = cases.iter().partition(|case| case.alone);
         let next = AtomicUsize::new(0);
@@ -110,7 +110,7 @@ impl Runner {
         failures
     }
 
-    fn run_and_log(&self, case: &Case) -> Option<String> {
+    fn run_and_log(&self, case: &Case) -> Option<(String, String)> {
         if let (Kind::Stock, Some(reason)) = (self.kind, &case.stock) {
             eprintln!("skip         {}: {reason}", case.name);
             return None;
@@ -118,9 +118,8 @@ impl Runner {
         let start = Instant::now();
         let result = self.run(case);
         let verdict = if result.is_ok() { "ok  " } else { "FAIL" };
-        let report = result.as_ref().err().map(|report| format!("\n{report}")).unwrap_or_default();
-        eprintln!("{verdict} {:5.1} s {}{report}", start.elapsed().as_secs_f64(), case.name);
-        result.is_err().then(|| case.name.clone())
+        eprintln!("{verdict} {:5.1} s {}", start.elapsed().as_secs_f64(), case.name);
+        result.err().map(|report| (case.name.clone(), report))
     }
 
     /// Runs one case. The error is a report: what was expected and seen, and the namespace's pods and Events.
