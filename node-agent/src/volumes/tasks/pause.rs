@@ -29,6 +29,11 @@ trap '' HUP INT TERM PIPE
 seconds=$1
 shift
 for file; do case $file in *.state) echo FROZEN ;; *) echo 1 ;; esac >"$file"; done
+# On cgroup v1, a process that forks at that moment can stay unfrozen until it is asked again.
+tries=100
+for file; do
+	while [ $((tries -= 1)) -gt 0 ] && read -r state <"$file" && [ "$state" = FREEZING ]; do sleep 0.01; echo FROZEN >"$file"; done
+done
 echo
 timeout -s KILL "$seconds" cat
 for file; do case $file in *.state) echo THAWED ;; *) echo 0 ;; esac >"$file"; done"#;
@@ -124,5 +129,20 @@ mod tests {
         let pause = Pause::begin(CGROUPS, &file, 1).unwrap();
         eventually_blocking(Duration::from_secs(60), || (!is_frozen(&file[0])).then_some(()).ok_or("it is frozen"));
         assert!(pause.check().unwrap_err().to_string().contains(MAX_PAUSE));
+    }
+
+    /// About one attempt in a hundred meets a fork.
+    #[test]
+    fn a_container_that_keeps_forking_is_frozen_on_cgroup_v1() {
+        let Ok(group) = tempfile::Builder::new().prefix("kontiki-test-").tempdir_in("/sys/fs/cgroup/freezer") else {
+            return eprintln!("skipped: this machine has no cgroup v1 freezer");
+        };
+        let (group, script) = (group.keep(), "echo $$ >cgroup.procs; while :; do /bin/true; /bin/true & wait; done");
+        let mut forking = std::process::Command::new("sh").args(["-c", script]).current_dir(&group).spawn().unwrap();
+        let result = (0..300).try_for_each(|_| Pause::of_containers(&[group.join("freezer.state")], 30).map(drop));
+        forking.kill().unwrap();
+        forking.wait().unwrap();
+        eventually_blocking(Duration::from_secs(60), || fs::remove_dir(&group));
+        result.unwrap();
     }
 }
