@@ -176,8 +176,10 @@ pub(crate) fn reset_signals() {
         let mut set: libc::sigset_t = std::mem::zeroed();
         libc::sigemptyset(&raw mut set);
         libc::sigprocmask(libc::SIG_SETMASK, &raw const set, ptr::null_mut());
-        // The Rust runtime ignores SIGPIPE, and ignored signals stay ignored in a new program.
-        libc::signal(libc::SIGPIPE, libc::SIG_DFL);
+        // Ignored signals stay ignored in a new program. The Rust runtime ignores SIGPIPE, and `nohup` SIGHUP.
+        for signal in 1..=libc::SIGRTMAX() {
+            libc::signal(signal, libc::SIG_DFL);
+        }
     }
 }
 
@@ -300,5 +302,26 @@ pub(crate) fn reap_automatically() {
         libc::signal(libc::SIGCHLD, libc::SIG_IGN);
         libc::signal(libc::SIGSEGV, libc::SIG_DFL);
         libc::signal(libc::SIGBUS, libc::SIG_DFL);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{os::unix::process::CommandExt as _, process::Command};
+
+    #[test]
+    fn a_new_program_ignores_no_signal_that_the_shim_ignores() {
+        let mut command = Command::new("grep");
+        command.args(["SigIgn", "/proc/self/status"]);
+        // SAFETY: the child only changes its own signal dispositions before it executes.
+        unsafe {
+            command.pre_exec(|| {
+                libc::signal(libc::SIGHUP, libc::SIG_IGN);
+                super::reset_signals();
+                Ok(())
+            });
+        }
+        // The C library keeps the signals 32 and 33 for itself.
+        assert!(command.output().unwrap().stdout.ends_with(b"0000000\n"));
     }
 }

@@ -150,9 +150,9 @@ async fn a_terminal_echoes_has_a_size_and_hangs_up() {
     program.exit.await.unwrap();
     let Exec { stdin, stdout, terminal, exit, .. } =
         node.runtime.exec("pod", &id, spec(&["/demo", "sleep", "60"])).await.unwrap();
+    read_until(stdout.as_ref().unwrap(), "waiting\r\n").await;
     drop((stdin, stdout, terminal));
-    // The signal ends it, or the end of its terminal while it starts: long before its time, and not as if all were well.
-    assert_ne!(exit.await, Ok(0));
+    assert_eq!(exit.await, Ok(129), "SIGHUP ends it");
     node.finish().await;
 }
 
