@@ -1,8 +1,9 @@
-//! File descriptor exhaustion: a process cannot open more descriptors, and connections queue at its ports.
+//! File descriptor exhaustion: a process cannot open more descriptors, and connections queue at its ports or are
+//! closed to make room.
 //!
 //! Only the soft limit is lowered, so that it can be raised again.
 
-use std::{collections::BTreeSet, fs, net::Ipv4Addr, time::Duration};
+use std::{collections::BTreeSet, fs, io::ErrorKind, net::Ipv4Addr, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use kontiki_host::process::Process;
@@ -86,7 +87,9 @@ fn backlog(table: &str) -> usize {
 #[derive(Default)]
 pub(crate) struct Crowd {
     connections: Vec<TcpStream>,
-    /// How often none was left and connections waited, and how many waited at most.
+    /// Where those of the last round begin. Older ones may have been closed by a timeout.
+    recent: usize,
+    /// How often connections went unserved, and how many at most.
     seen: (usize, usize),
 }
 
@@ -94,9 +97,13 @@ impl Crowd {
     /// Looks, and connects until connections wait.
     pub(crate) async fn press(&mut self, process: &Process, address: Ipv4Addr) -> Result<()> {
         let (left, waiting) = (left(process)?, waiting(process)?);
-        if left == 0 && waiting > 0 {
-            self.seen = (self.seen.0 + 1, self.seen.1.max(waiting));
+        // A master frees descriptors by closing connections that have not authenticated.
+        let closed = self.connections[self.recent..].iter().filter(|connection| is_closed(connection)).count();
+        let unserved = closed + if left == 0 { waiting } else { 0 };
+        if unserved > 0 {
+            self.seen = (self.seen.0 + 1, self.seen.1.max(unserved));
         }
+        self.recent = self.connections.len();
         for _ in waiting..left + WAITING {
             match timeout(CONNECT_TIMEOUT, TcpStream::connect((address, PORT))).await {
                 Ok(Ok(connection)) => self.connections.push(connection),
@@ -111,8 +118,15 @@ impl Crowd {
         ensure!(process.is_alive(), "process {} did not survive it", process.pid());
         let ((looks, most), limit) = (self.seen, limit(process)?);
         ensure!(looks > 1, "it never ran out of its {limit} descriptors");
-        Ok(format!("process {} had none of {limit} descriptors left, up to {most} connections waited", process.pid()))
+        let pid = process.pid();
+        Ok(format!(
+            "process {pid} had none of {limit} descriptors left, up to {most} connections waited or were closed"
+        ))
     }
+}
+
+fn is_closed(connection: &TcpStream) -> bool {
+    connection.try_read(&mut [0]).map_or_else(|error| error.kind() != ErrorKind::WouldBlock, |count| count == 0)
 }
 
 #[cfg(test)]
