@@ -90,13 +90,30 @@ async fn start(mut command: Command, log: &Path, address: SocketAddr) -> Result<
     let file = OpenOptions::new().create(true).append(true).open(log);
     let file = file.with_context(|| format!("cannot write {}", log.display()))?;
     command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).process_group(0);
-    command.spawn().context("cannot start the proxy")?;
+    let mut proxy = command.spawn().context("cannot start the proxy")?;
     let deadline = Instant::now() + PROXY_START_TIMEOUT;
     while TcpStream::connect(address).await.is_err() {
+        // It ends without an error if another proxy has taken the port.
+        if proxy.try_wait()?.is_some_and(|status| !status.success()) {
+            bail!("the proxy has failed: see {}", log.display());
+        }
         if Instant::now() > deadline {
             bail!("the proxy does not respond at {address}: see {}", log.display());
         }
         tokio::time::sleep(PAUSE).await;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_proxy_that_fails_at_once_is_reported_without_the_timeout() {
+        // Nobody can listen on port 0.
+        let nowhere = SocketAddr::from(([127, 0, 0, 1], 0));
+        let error = block_on(start(Command::new("false"), Path::new("/dev/null"), nowhere)).unwrap_err();
+        assert_eq!(error.to_string(), "the proxy has failed: see /dev/null");
+    }
 }
