@@ -30,7 +30,7 @@ const POLL: Duration = Duration::from_millis(200);
 /// For a master that has just started to write its first report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 const SAVE_TIMEOUT: Duration = Duration::from_secs(3600);
-const WRITE_TIMEOUT: Duration = Duration::from_secs(3);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Flags of `kontiki backup`.
 #[derive(Args, Clone, Debug)]
@@ -120,6 +120,7 @@ async fn key(args: &AdminArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
     let own = own_master(args)?;
     let key = RecoveryKey::derive(&master_key::read(&own.dir)?)?;
     let record = timeout(WRITE_TIMEOUT, async { report(&args.connect().await?).await }).await;
+    let responds = matches!(record, Ok(Ok(_)));
     let has_recipients = match record {
         Ok(Ok(Some(record))) => record.has_recipients,
         _ => master_dir::setting("backup-recipient").is_some(),
@@ -134,14 +135,18 @@ async fn key(args: &AdminArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         own.master.name,
         key.text()
     ));
-    note_key_exported(&own.dir).await;
+    if !(responds && note_key_exported(&own.dir).await) {
+        eprintln!(
+            "warning: the cluster does not respond, so it still reports that nobody has this key: run this again later"
+        );
+    }
     Ok(())
 }
 
-/// Ends the warning that nobody has the key. Without a quorum, the warning only stays.
-pub async fn note_key_exported(master_dir: &Path) {
+/// Ends the warning that nobody has the key, and returns whether that has worked.
+pub async fn note_key_exported(master_dir: &Path) -> bool {
     let write = async { Admin::connect(&[master_dir]).await?.write(vec![records::put(KEY_EXPORTED, "")]).await };
-    drop(timeout(WRITE_TIMEOUT, write).await);
+    matches!(timeout(WRITE_TIMEOUT, write).await, Ok(Ok(_)))
 }
 
 async fn report(admin: &Admin) -> Result<Option<Record>> {
