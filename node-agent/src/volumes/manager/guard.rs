@@ -145,7 +145,11 @@ mod tests {
             guards.arm_all(&wishes, deadline, |name| Some(Cutoff::Offline(state(name)))).unwrap().len()
         };
         assert_eq!(arm(&["kept", "gone"], Some(true), 600), 2);
-        assert_eq!(arm(&["kept"], None, 1), 1, "an agent that does not know the pods yet leaves the guard");
+        let lock_of_gone = File::open(guards.file("gone", "lock")).unwrap();
+        assert_eq!(arm(&["kept"], None, 600), 1, "an agent that does not know the pods yet leaves the guard");
+        eventually_blocking(Duration::from_secs(60), || lock_of_gone.try_lock().map_err(|_| "its guard still runs"));
+        assert!(!state("kept").exists());
+        write_atomically(&guards.dir.join("deadline"), b"0\n", 0o600).unwrap();
         eventually_blocking(Duration::from_secs(60), || {
             let has_ended = guards.lock("kept").unwrap().is_some();
             (has_ended && fs::read_to_string(state("kept")).is_ok_and(|it| it == "offline\n"))
