@@ -35,7 +35,7 @@ status: ## Masters, nodes and pods in one table.
 build: ## Only produce target/release/kontiki.
 	@tools/cluster build "$(KONTIKI)"
 
-dist: ## Build the static, fully optimised program, its tarball and its .deb in target/dist; takes over an hour.
+dist: ## Build the static, fully optimised program, its tarball and its .deb in target/dist; takes about two hours.
 	@tools/bootstrap bench
 	@tools/dist
 
