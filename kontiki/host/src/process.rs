@@ -5,6 +5,7 @@ use std::{
     os::unix::process::CommandExt as _,
     path::Path,
     process::{Child, Command, Stdio},
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context as _, Result};
@@ -59,6 +60,23 @@ impl Process {
         Self::find(self.pid).as_ref() == Some(self)
     }
 
+    /// Blocks while the process is ending, for at most ten seconds: its ports and locks are free only when its last thread has gone.
+    pub fn await_release(&self) {
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
+        while !self.is_alive() && self.has_threads() && Instant::now() < deadline {
+            #[allow(clippy::disallowed_methods, reason = "a command waits for a process that is not its child")]
+            std::thread::sleep(RELEASE_PAUSE);
+        }
+    }
+
+    /// The first thread stays as a zombie, which holds nothing.
+    fn has_threads(&self) -> bool {
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid)).unwrap_or_default();
+        let fields = Vec::from_iter(stat.rsplit(')').next().unwrap_or_default().split_ascii_whitespace());
+        let [state, threads, start_time] = [0, 17, 19].map(|index| fields.get(index).copied().unwrap_or_default());
+        start_time.parse() == Ok(self.start_time) && (!matches!(state, "Z" | "X") || threads != "1")
+    }
+
     /// Sends a signal, if it still runs.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         if !self.is_alive() {
@@ -71,6 +89,8 @@ impl Process {
     }
 }
 
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+const RELEASE_PAUSE: Duration = Duration::from_millis(5);
 /// `PF_EXITING` of the kernel's `include/linux/sched.h`.
 const EXITING: u64 = 4;
 /// The bit of SIGKILL, which is signal 9 on every Linux.
@@ -110,6 +130,18 @@ mod tests {
         spawn_in_netns(Path::new("/proc/self/ns/net"), "w7".to_owned(), command, &log).unwrap().wait().unwrap();
         assert_eq!(fs::read_to_string(log).unwrap(), "w7\n");
         assert_eq!(nix::unistd::gethostname().unwrap(), before);
+    }
+
+    #[test]
+    fn a_killed_process_is_released_only_when_it_has_closed_its_files() {
+        let mut child = Command::new("sleep").arg("60").spawn().unwrap();
+        let process = Process::find(i32::try_from(child.id()).unwrap()).unwrap();
+        assert!(process.has_threads() && !Process { start_time: process.start_time + 1, ..process }.has_threads());
+        process.signal(Signal::SIGKILL).unwrap();
+        process.await_release();
+        assert!(!process.has_threads());
+        assert_eq!(fs::read_dir(format!("/proc/{}/fd", child.id())).into_iter().flatten().count(), 0);
+        child.wait().unwrap();
     }
 
     #[test]

@@ -325,8 +325,9 @@ impl Up {
 
     fn runs(&self, host: &Host, role: &str) -> bool {
         let dir = self.cluster.host_dir(&host.name).join(role);
+        let process = Process::load(&self.cluster.process_file(&host.name, role)).inspect(Process::await_release);
         // A master that was started by hand holds its directory's lock.
-        Process::load(&self.cluster.process_file(&host.name, role)).is_some_and(|process| process.is_alive())
+        process.is_some_and(|process| process.is_alive())
             || dir.join("master.json").exists() && files::lock(&dir).is_err()
     }
 

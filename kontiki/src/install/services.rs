@@ -173,6 +173,7 @@ impl Manager {
                 sleep(STOP_PAUSE).await;
             }
         }
+        process.await_release();
         files::remove_durably(&pid_file(service))
     }
 

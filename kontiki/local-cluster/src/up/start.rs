@@ -77,6 +77,9 @@ fn spawn(cluster: &Cluster, host: &Host, role: &str, creates: bool, program: &Pa
         link_registries(cluster, &dir)?;
     }
     let (netns, log) = (cluster.netns_path(&host.name), folder.join(format!("{role}.log")));
+    if let Some(former) = Process::load(&cluster.process_file(&host.name, role)) {
+        former.await_release();
+    }
     let child = process::spawn_in_netns(&netns, host.name.clone(), command, &log)?;
     if let Some(process) = i32::try_from(child.id()).ok().and_then(Process::find) {
         process.save(&cluster.process_file(&host.name, role))?;
