@@ -136,7 +136,7 @@ impl Operations {
     ) -> Result<(), VolumeError> {
         let _turn = self.lock(&placement.staging).await;
         let (volume, plugin) = (placement.published(), &placement.plugin);
-        // Some volumes grow only while they are staged anew, and the last pod's staging may not have been undone yet.
+        // Some volumes grow only when they are staged again, and the last pod's staging may not have been undone yet.
         if self.record(&placement.staging).is_some_and(|it| it.spec.source.capacity != volume.spec.source.capacity) {
             self.unstage_in_turn(&placement.staging).await?;
         }

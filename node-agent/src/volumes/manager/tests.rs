@@ -125,7 +125,7 @@ async fn each_call_is_recorded_first_and_undone_by_the_next_agent() {
 }
 
 #[tokio::test]
-async fn a_volume_that_has_grown_is_staged_anew_unless_a_pod_has_it() {
+async fn a_volume_that_has_grown_is_staged_again_unless_a_pod_has_it() {
     let fixture = Fixture::new();
     let sized = |size: &str| {
         let source = serde_json::from_value(json!({ "capacity": { "storage": size } })).unwrap();
