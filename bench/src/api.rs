@@ -1,34 +1,32 @@
-//! Kubernetes API loads on 1 KiB ConfigMaps.
+//! Kubernetes API loads on ConfigMaps, pods and a custom resource.
 //!
 //! Each client has its own HTTP/1.1 connection with mutual TLS, and one request in flight.
 
-use std::{
-    net::SocketAddr,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::{Duration, Instant},
-};
+mod clients;
+mod kinds;
 
-use anyhow::{Context as _, Result};
+use std::{net::SocketAddr, time::Duration};
+
+use anyhow::Result;
 use bytes::Bytes;
-use hdrhistogram::Histogram;
+use clap::ValueEnum;
 use http::{Method, Request, StatusCode, header};
 use http_body_util::{BodyExt as _, Full};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
-use tokio::{io::BufReader, net::TcpStream, task::JoinSet};
+use tokio::{io::BufReader, net::TcpStream};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-use crate::load::{Figures, digits, note, times};
+pub(crate) use self::kinds::pod;
+pub use self::{clients::Clients, kinds::Kind};
+use crate::load::{Figures, digits};
 
 /// Connections of a load, as in the figures of kube-apiserver.
 pub const CONNECTIONS: usize = 16;
-/// ConfigMaps that are read, listed and changed.
+/// Objects of a kind that are read, listed and changed.
 pub const OBJECTS: u64 = 500;
-/// Where they are.
+/// Where the ConfigMaps are.
 pub const COLLECTION: &str = "/api/v1/namespaces/default/configmaps";
 /// What is asked for, if nothing else is.
 pub const JSON: &str = "application/json";
@@ -106,6 +104,16 @@ impl Connection {
         }
     }
 
+    /// Asks, and returns the body of the response.
+    ///
+    /// # Errors
+    /// When the connection breaks or the response is not a success.
+    pub async fn fetch(&mut self, method: Method, path: &str, body: Bytes) -> Result<Bytes> {
+        let (status, body) = self.send(head(JSON, method, path), body).await?;
+        anyhow::ensure!(status.is_success(), "{path} returned {status}: {}", String::from_utf8_lossy(&body));
+        Ok(body)
+    }
+
     /// Sends any request, and returns the status and the body of the response.
     ///
     /// # Errors
@@ -140,23 +148,25 @@ impl Connection {
     }
 }
 
+fn head(accept: &'static str, method: Method, path: &str) -> http::request::Builder {
+    let request = Request::builder().method(method).uri(path).header(header::ACCEPT, accept);
+    request.header(header::USER_AGENT, "kontiki-bench").header(header::CONTENT_TYPE, JSON)
+}
+
 fn request(accept: &'static str, method: Method, path: &str, body: Bytes) -> Result<Request<Full<Bytes>>> {
-    let request = Request::builder().method(method).uri(path).header(header::HOST, "kubernetes");
-    let request = request.header(header::ACCEPT, accept).header(header::USER_AGENT, "kontiki-bench");
-    let request = request.header(header::CONTENT_TYPE, JSON);
-    Ok(request.body(Full::new(body))?)
+    Ok(head(accept, method, path).header(header::HOST, "kubernetes").body(Full::new(body))?)
 }
 
 /// What every client does again and again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Operation {
-    /// A new ConfigMap.
+    /// A POST of a new object.
     Create,
-    /// One of the [`OBJECTS`].
+    /// A GET of one object.
     Get,
-    /// All of them.
+    /// A list of 500 objects.
     List,
-    /// A PUT of one of them with new data, whatever its resource version.
+    /// A PUT of one object with new data. That of a ConfigMap is unconditional; the others carry their resource version.
     Update,
 }
 
@@ -175,93 +185,19 @@ pub fn name(number: u64) -> String {
     format!("bench-{number:05}")
 }
 
-/// Writes the [`OBJECTS`].
+/// Writes the [`OBJECTS`] as ConfigMaps.
 ///
 /// # Errors
 /// When one cannot be written.
 pub async fn fill(endpoint: &Endpoint) -> Result<()> {
-    let mut connection = endpoint.connect().await?;
-    for number in 0..OBJECTS {
-        let name = name(number);
-        connection.ask(Method::POST, COLLECTION, config_map(&name, 0)).await.context("filling")?;
-    }
-    Ok(())
+    Kind::ConfigMap.fill(std::slice::from_ref(endpoint)).await
 }
 
-/// Puts a load on API servers, whose connections are shared evenly among them.
+/// Puts a load of ConfigMaps on API servers, whose connections are shared evenly among them.
 ///
 /// # Errors
 /// When a server cannot be reached, or no request succeeds.
 pub async fn run(operation: Operation, duration: Duration, endpoints: &[Endpoint]) -> Result<Figures> {
-    let mut clients = JoinSet::new();
-    let errors = Arc::new(AtomicU64::new(0));
-    // Names of created objects differ between runs too.
-    let run = std::time::SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_micros());
-    let mut connections = Vec::new();
-    for number in 0..CONNECTIONS {
-        connections.push(endpoints[number % endpoints.len()].connect().await?);
-    }
-    let start = Instant::now();
-    for (number, connection) in connections.into_iter().enumerate() {
-        let client = Client { operation, connection, number: number as u64, prefix: format!("new-{run:x}-{number}") };
-        clients.spawn(client.ask_until(start + duration, errors.clone()));
-    }
-    let mut all = times();
-    while let Some(finished) = clients.join_next().await {
-        all.add(finished?)?;
-    }
-    let errors = errors.load(Ordering::Relaxed);
-    anyhow::ensure!(!all.is_empty(), "no request succeeded: {errors} failed");
-    Ok(Figures::of(&all, start.elapsed(), errors))
-}
-
-struct Client {
-    operation: Operation,
-    connection: Connection,
-    number: u64,
-    prefix: String,
-}
-
-impl Client {
-    async fn ask_until(mut self, end: Instant, errors: Arc<AtomicU64>) -> Histogram<u64> {
-        let mut times = times();
-        for turn in 0_u64.. {
-            let asked = Instant::now();
-            if asked >= end {
-                break;
-            }
-            match self.ask(turn).await {
-                Ok(_) => note(&mut times, asked.elapsed()),
-                Err(error) => {
-                    tracing::debug!(%error, "a request failed");
-                    errors.fetch_add(1, Ordering::Relaxed);
-                }
-            }
-        }
-        times
-    }
-
-    async fn ask(&mut self, turn: u64) -> Result<usize> {
-        // Clients change objects of their own: what is measured is not how conflicts are settled.
-        let each = OBJECTS / CONNECTIONS as u64;
-        let own = self.number * each + turn % each;
-        match self.operation {
-            Operation::Create => {
-                let body = config_map(&format!("{}-{turn}", self.prefix), turn);
-                self.connection.ask(Method::POST, COLLECTION, body).await
-            }
-            Operation::Get => {
-                let path = format!("{COLLECTION}/{}", name(own));
-                self.connection.ask(Method::GET, &path, Bytes::new()).await
-            }
-            Operation::List => {
-                let path = format!("{COLLECTION}?limit={OBJECTS}");
-                self.connection.ask(Method::GET, &path, Bytes::new()).await
-            }
-            Operation::Update => {
-                let path = format!("{COLLECTION}/{}", name(own));
-                self.connection.ask(Method::PUT, &path, config_map(&name(own), turn + 1)).await
-            }
-        }
-    }
+    let mut clients = Clients::connect(Kind::ConfigMap, operation, endpoints).await?;
+    clients.run(duration).await
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::Method;
 use tokio::task::JoinSet;
 
-use super::api::{CONNECTIONS, Connection, Endpoint, JSON};
+use super::api::{CONNECTIONS, Connection, Endpoint, JSON, pod};
 
 /// How many pods there are.
 pub const PODS: u64 = 100_000;
@@ -19,35 +19,9 @@ const POD_BYTES: usize = 7 * 1024;
 pub const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const LOOK: Duration = Duration::from_millis(20);
-/// Variables of each container; each leaves a trace in `managedFields` as well.
-const VARIABLES: usize = 8;
 
 fn collection(namespace: u64) -> String {
     format!("/api/v1/namespaces/bench-{namespace}/pods")
-}
-
-/// A pod that no scheduler of ours takes, with a note of this length.
-fn pod(name: &str, note: usize) -> Bytes {
-    let variables = |container: usize| -> Vec<serde_json::Value> {
-        let one = |number| serde_json::json!({ "name": format!("VARIABLE_{number}"), "value": format!("value {container} {number}") });
-        (0..VARIABLES).map(one).collect()
-    };
-    let container = |number: usize| {
-        serde_json::json!({
-            "name": format!("c{number}"), "image": "registry.example.com/team/image:v1.2.3", "env": variables(number),
-            "ports": [{ "name": format!("p{number}"), "containerPort": 8080 + number }],
-            "resources": { "requests": { "cpu": "100m", "memory": "128Mi" }, "limits": { "memory": "256Mi" } },
-            "readinessProbe": { "httpGet": { "path": "/ready", "port": format!("p{number}") } },
-        })
-    };
-    let pod = serde_json::json!({
-        "apiVersion": "v1", "kind": "Pod",
-        "metadata": {
-            "name": name, "labels": { "app": "web", "track": "stable" }, "annotations": { "note": "n".repeat(note) },
-        },
-        "spec": { "schedulerName": "nobody", "containers": [container(0), container(1)] },
-    });
-    Bytes::from(pod.to_string())
 }
 
 /// Makes the pods, in namespaces of [`LISTED`] each.
@@ -72,10 +46,10 @@ pub async fn fill(endpoint: &Endpoint) -> Result<()> {
     let note = POD_BYTES.saturating_sub(size_without_note(&mut connection).await?);
     let mut writers = JoinSet::new();
     for writer in 0..CONNECTIONS as u64 {
-        let mut connection = endpoint.connect().await?;
+        let (mut connection, note) = (endpoint.connect().await?, "n".repeat(note));
         writers.spawn(async move {
             for number in (writer..PODS).step_by(CONNECTIONS) {
-                let body = pod(&format!("pod-{number:06}"), note);
+                let body = pod(&format!("pod-{number:06}"), &note).into();
                 connection.ask(Method::POST, &collection(number / LISTED), body).await.context("creating pods")?;
             }
             Ok::<_, anyhow::Error>(())
@@ -86,7 +60,7 @@ pub async fn fill(endpoint: &Endpoint) -> Result<()> {
 
 async fn size_without_note(connection: &mut Connection) -> Result<usize> {
     let path = collection(0);
-    let size = connection.ask(Method::POST, &path, pod("probe", 0)).await?;
+    let size = connection.ask(Method::POST, &path, pod("probe", "").into()).await?;
     connection.ask(Method::DELETE, &format!("{path}/probe"), Bytes::new()).await?;
     Ok(size)
 }

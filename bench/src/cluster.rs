@@ -2,7 +2,10 @@
 
 pub mod claims;
 pub mod control_plane;
+mod failover;
 pub mod large;
 pub mod observers;
 pub mod rates;
+mod rest;
 pub mod workload;
+mod writes;

@@ -1,9 +1,12 @@
-//! Debian's etcd, three members over mutual TLS on the loopback, with its own defaults.
+//! Runs etcd on the loopback with its own defaults: three members over mutual TLS, or a single one without TLS.
+//!
+//! Every flag exists in etcd 3.4, 3.5 and 3.6.
 
 use std::{
     fs::{File, OpenOptions},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
+    sync::OnceLock,
 };
 
 use anyhow::{Context as _, Result};
@@ -15,8 +18,72 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::Pid,
 };
+use testing::{free_address, kubernetes::Process};
 
-use super::server::Members;
+use super::{processes, server::Members};
+
+const NOT_INSTALLED: &str = "cannot start etcd: install Debian's etcd-server, or name a program with --etcd";
+
+static CHOSEN: OnceLock<PathBuf> = OnceLock::new();
+
+/// The flag that chooses the etcd program.
+#[derive(clap::Args)]
+pub struct Choice {
+    /// The path of the etcd program; defaults to the etcd on the PATH
+    #[arg(long, value_name = "PROGRAM", env = "KONTIKI_BENCH_ETCD")]
+    etcd: Option<PathBuf>,
+}
+
+impl Choice {
+    /// Makes it the program of every etcd that this process starts.
+    ///
+    /// # Errors
+    /// When there is no such file, or a program is chosen already.
+    pub fn apply(&self) -> Result<()> {
+        let Some(program) = &self.etcd else { return Ok(()) };
+        let missing = || format!("{} is missing: correct --etcd or KONTIKI_BENCH_ETCD", program.display());
+        let program = std::fs::canonicalize(program).with_context(missing)?;
+        anyhow::ensure!(CHOSEN.set(program).is_ok(), "etcd is chosen already");
+        Ok(())
+    }
+}
+
+/// The absolute path of the program, if a [`Choice`] has named one.
+pub fn chosen() -> Option<&'static Path> {
+    CHOSEN.get().map(PathBuf::as_path)
+}
+
+fn command() -> Command {
+    Command::new(chosen().unwrap_or(Path::new("etcd")))
+}
+
+/// The version of the program, such as `3.6.13`.
+///
+/// # Errors
+/// When it does not run.
+pub fn version() -> Result<String> {
+    processes::version(command()).context(NOT_INSTALLED)
+}
+
+/// Starts a single member without TLS, with its data in `folder`. Also returns its client URL.
+pub(crate) fn single(folder: &Path) -> Result<(Process, String)> {
+    let (client, peer) = (format!("http://{}", free_address()), format!("http://{}", free_address()));
+    let mut command = command();
+    command.args(member_flags("single", folder, &client, &peer)).arg(format!("--initial-cluster=single={peer}"));
+    Ok((Process::spawn(&mut command, &folder.join("etcd.log")).context(NOT_INSTALLED)?, client))
+}
+
+/// A member's name, its data directory in `folder`, and its URLs.
+fn member_flags(name: &str, folder: &Path, client: &str, peer: &str) -> Vec<String> {
+    vec![
+        format!("--name={name}"),
+        format!("--data-dir={}", folder.join(name).display()),
+        format!("--listen-client-urls={client}"),
+        format!("--advertise-client-urls={client}"),
+        format!("--listen-peer-urls={peer}"),
+        format!("--initial-advertise-peer-urls={peer}"),
+    ]
+}
 
 /// Running members; dropping them ends them.
 pub struct Etcd {
@@ -44,9 +111,9 @@ impl Member {
 
 fn spawn(arguments: &[String], log: &Path) -> Result<Child> {
     let log: File = OpenOptions::new().create(true).append(true).open(log)?;
-    let mut command = Command::new("etcd");
+    let mut command = command();
     command.args(arguments).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-    command.spawn().context("cannot start etcd: install Debian's etcd-server")
+    command.spawn().context(NOT_INSTALLED)
 }
 
 /// Writes an authority, a server's and a client's certificate for the loopback into `folder`.
@@ -73,19 +140,14 @@ impl Etcd {
     /// # Errors
     /// When etcd is not installed.
     pub fn start(folder: &Path, pki: &Path) -> Result<Self> {
-        let ports: Vec<(u16, u16)> = (0..3).map(|_| Ok((free_port()?, free_port()?))).collect::<Result<_>>()?;
-        let cluster: Vec<String> =
-            ports.iter().enumerate().map(|(n, (_, peer))| format!("e{n}=https://127.0.0.1:{peer}")).collect();
+        let new_urls = || -> Vec<String> { (0..3).map(|_| format!("https://{}", free_address())).collect() };
+        let (urls, peers) = (new_urls(), new_urls());
+        let cluster: Vec<String> = peers.iter().enumerate().map(|(n, peer)| format!("e{n}={peer}")).collect();
         let file = |name: &str| pki.join(name).to_string_lossy().into_owned();
         let mut members = Vec::new();
-        for (n, (client, peer)) in ports.iter().enumerate() {
-            let arguments = vec![
-                format!("--name=e{n}"),
-                format!("--data-dir={}", folder.join(format!("e{n}")).display()),
-                format!("--listen-client-urls=https://127.0.0.1:{client}"),
-                format!("--advertise-client-urls=https://127.0.0.1:{client}"),
-                format!("--listen-peer-urls=https://127.0.0.1:{peer}"),
-                format!("--initial-advertise-peer-urls=https://127.0.0.1:{peer}"),
+        for (n, (client, peer)) in urls.iter().zip(&peers).enumerate() {
+            let mut arguments = member_flags(&format!("e{n}"), folder, client, peer);
+            arguments.extend([
                 format!("--initial-cluster={}", cluster.join(",")),
                 "--client-cert-auth".into(),
                 "--peer-client-cert-auth".into(),
@@ -95,10 +157,9 @@ impl Etcd {
                 format!("--peer-trusted-ca-file={}", file("ca.crt")),
                 format!("--peer-cert-file={}", file("server.crt")),
                 format!("--peer-key-file={}", file("server.key")),
-            ];
+            ]);
             members.push(Member::start(arguments, folder.join(format!("e{n}.log")))?);
         }
-        let urls = ports.iter().map(|(client, _)| format!("https://127.0.0.1:{client}")).collect();
         Ok(Self { members, access: EtcdAccess::load(pki)?, urls })
     }
 }

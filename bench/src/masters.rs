@@ -25,6 +25,7 @@ pub struct Masters {
     masters: Vec<Master>,
     folder: tempfile::TempDir,
     program: PathBuf,
+    logs: PathBuf,
     endpoints: Vec<Endpoint>,
     access: EtcdAccess,
     urls: Vec<String>,
@@ -43,9 +44,14 @@ impl Masters {
     /// # Errors
     /// When there is no such program, or a master does not serve.
     pub async fn start(program: &Path, count: usize) -> Result<Self> {
+        Self::with_logs(program, count, None).await
+    }
+
+    /// The same, with the logs `m1.log` and so on in a directory that outlives the masters.
+    pub(crate) async fn with_logs(program: &Path, count: usize, logs: Option<&Path>) -> Result<Self> {
         let program = std::fs::canonicalize(program).context("build it first: make build")?;
         let folder = tempfile::Builder::new().prefix("kontiki-bench-").tempdir_in(".")?;
-        let first = folder.path().join("m1");
+        let (first, logs) = (folder.path().join("m1"), logs.unwrap_or(folder.path()).to_owned());
         let (mut masters, mut endpoints): (Vec<Master>, Vec<Endpoint>) = Default::default();
         for number in 1..=count {
             let (name, ports) = (format!("m{number}"), [free_port()?, free_port()?, free_port()?]);
@@ -57,7 +63,8 @@ impl Masters {
                     vec![format!("--join=https://127.0.0.1:{api}"), format!("--token=@{}", token.display())]
                 }
             };
-            let process = spawn(&program, folder.path(), &name, ports, &birth)?;
+            std::fs::write(logs.join(format!("{name}.log")), "")?;
+            let process = spawn(&program, folder.path(), &logs, &name, ports, &birth)?;
             masters.push(Master { name, ports, process });
             endpoints.push(administrator(&first.join("pki"), ports[0]).await?);
             ready(&endpoints[number - 1]).await?;
@@ -66,7 +73,7 @@ impl Masters {
         let authority = std::fs::read_to_string(pki.join("store-ca.crt"))?;
         let access = EtcdAccess { authority, identity: Pair::load(&pki, "etcd-client")? };
         let urls = masters.iter().map(|master| format!("https://127.0.0.1:{}", master.ports[1])).collect();
-        Ok(Self { program, folder, masters, endpoints, access, urls })
+        Ok(Self { program, logs, folder, masters, endpoints, access, urls })
     }
 
     /// Where their API servers listen.
@@ -98,8 +105,8 @@ impl Masters {
     }
 }
 
-fn spawn(program: &Path, folder: &Path, name: &str, ports: [u16; 3], birth: &[String]) -> Result<Child> {
-    let log = std::fs::OpenOptions::new().create(true).append(true).open(folder.join(format!("{name}.log")))?;
+fn spawn(program: &Path, folder: &Path, logs: &Path, name: &str, ports: [u16; 3], birth: &[String]) -> Result<Child> {
+    let log = std::fs::OpenOptions::new().create(true).append(true).open(logs.join(format!("{name}.log")))?;
     let mut command = Command::new(program);
     command.args(["server", "--advertise-address=127.0.0.1", "--name", name, "--dir"]).arg(folder.join(name));
     for (flag, port) in ["api", "client", "peer"].into_iter().zip(ports) {
@@ -136,7 +143,7 @@ impl Members for Masters {
     fn start(&mut self) -> Result<()> {
         for master in &mut self.masters {
             if master.process.try_wait()?.is_some() {
-                master.process = spawn(&self.program, self.folder.path(), &master.name, master.ports, &[])?;
+                master.process = spawn(&self.program, self.folder.path(), &self.logs, &master.name, master.ports, &[])?;
             }
         }
         Ok(())

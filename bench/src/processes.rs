@@ -1,6 +1,9 @@
-//! Reads processes' CPU time and memory from the kernel, and stops them.
+//! Reads processes' CPU time and memory from the kernel, asks programs for their version, and stops processes.
 
-use std::time::{Duration, Instant};
+use std::{
+    process::Command,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context as _, Result};
 use nix::{
@@ -56,6 +59,14 @@ pub fn end(pids: &[i32]) {
     while pids.iter().any(runs) && start.elapsed() < ENDING {
         std::thread::sleep(LOOK);
     }
+}
+
+/// The last word of the first line that a program prints for `--version`.
+pub(crate) fn version(mut program: Command) -> Result<String> {
+    let output = program.arg("--version").output()?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let word = text.lines().next().and_then(|line| line.split_ascii_whitespace().next_back());
+    Ok(word.context("--version printed nothing")?.trim_start_matches('v').to_owned())
 }
 
 /// How long a process has been running.

@@ -1,6 +1,6 @@
 //! The figures as tables in Markdown, ready for `docs/explanation/performance.md`.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use crate::load::Figures;
 
@@ -82,6 +82,13 @@ pub fn micros(duration: Duration) -> String {
     format!("{:.0} µs", duration.as_secs_f64() * 1e6)
 }
 
+/// The time of day in UTC, as it begins in the timestamps of a master's log.
+pub(crate) fn time_of_day(time: SystemTime) -> String {
+    let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let seconds = since.as_secs();
+    format!("{:02}:{:02}:{:02}.{:03} UTC", seconds / 3600 % 24, seconds / 60 % 60, seconds % 60, since.subsec_millis())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -96,6 +103,12 @@ mod tests {
         let median = median(vec![run(3.0), run(1.0), run(2.0)]).unwrap();
         assert!((median.figures.rate - 2.0).abs() < f64::EPSILON);
         assert_eq!((median.servers, median.generator), (Duration::from_micros(50), Duration::from_micros(10)));
+    }
+
+    #[test]
+    fn a_time_of_day_is_in_utc() {
+        let time = SystemTime::UNIX_EPOCH + Duration::from_millis(1_700_000_000_042);
+        assert_eq!(time_of_day(time), "22:13:20.042 UTC");
     }
 
     #[test]

@@ -49,13 +49,30 @@ impl Sum {
 /// # Errors
 /// When no request of a turn succeeds.
 pub async fn compare(name: &str, load: Load, builds: [Build; 2]) -> Result<String> {
-    let used = || builds.each_ref().map(|build| processes::processor_time(&build.pids));
+    let turn = async |build: usize, duration: Duration, round: u64| {
+        let figures = load::run_round(Load { duration, ..load }, &builds[build].channels, round).await?;
+        anyhow::Ok(figures.count)
+    };
+    alternate(name, load.duration, [builds[0].pids.as_slice(), builds[1].pids.as_slice()], turn).await
+}
+
+/// The same for any load. `turn` gets the index of the build, the length of the turn and the round, and counts the responses.
+///
+/// # Errors
+/// When a turn fails.
+pub async fn alternate(
+    name: &str,
+    duration: Duration,
+    pids: [&[i32]; 2],
+    mut turn: impl AsyncFnMut(usize, Duration, u64) -> Result<u64>,
+) -> Result<String> {
+    let used = || pids.map(processes::processor_time);
     let (mut sums, before) = ([Sum::default(); 2], used());
     let mut round = 0;
-    while round == 0 || sums[0].elapsed < load.duration {
-        for (build, sum) in builds.iter().zip(&mut sums) {
+    while round == 0 || sums[0].elapsed < duration {
+        for (build, sum) in sums.iter_mut().enumerate() {
             let start = Instant::now();
-            sum.answers += load::run_round(Load { duration: TURN, ..load }, &build.channels, round).await?.count;
+            sum.answers += turn(build, TURN, round).await?;
             sum.elapsed += start.elapsed();
         }
         round += 1;

@@ -1,11 +1,12 @@
 //! The control plane's part of `make bench`: scheduling on simulated nodes beside kube-controller-manager and
 //! kube-scheduler, the binding of claims, and a cluster of 5,000 nodes with 150,000 pods.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result};
 use bench::{
     cluster::{claims, control_plane::ControlPlane, large, rates, workload::Placement},
+    etcd, kube_apiserver,
     table::micros,
 };
 use clap::{Parser, ValueEnum, builder::RangedU64ValueParser};
@@ -19,6 +20,8 @@ struct Arguments {
     /// The kontiki program
     #[arg(long, default_value = "target/release/kontiki")]
     kontiki: PathBuf,
+    #[command(flatten)]
+    etcd: etcd::Choice,
     /// The program that simulates the nodes; defaults to the one that is measured
     #[arg(long)]
     simulator: Option<PathBuf>,
@@ -41,11 +44,17 @@ struct Arguments {
     #[arg(long, value_delimiter = ',', default_value = "1,3", value_parser = positive())]
     large_masters: Vec<usize>,
     /// The nodes of each large cluster
-    #[arg(long, value_delimiter = ',', default_value = "5000,1500", value_parser = positive())]
+    #[arg(long, value_delimiter = ',', default_value = "5000,5000", value_parser = positive())]
     large_nodes: Vec<usize>,
-    /// The pods of a large cluster
-    #[arg(long, default_value_t = 150_000, value_parser = positive())]
+    /// The pods of a large cluster; with 0, it is only measured at rest
+    #[arg(long, default_value_t = 150_000)]
     large_pods: usize,
+    /// Seconds for which a large cluster is measured at rest; a multiple of 3 covers whole rounds of Lease renewals
+    #[arg(long, default_value_t = large::REST.as_secs(), value_parser = clap::value_parser!(u64).range(1..))]
+    rest_seconds: u64,
+    /// Keep the logs of each large cluster's masters and simulator below this directory
+    #[arg(long, value_name = "DIRECTORY")]
+    logs: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -66,6 +75,7 @@ fn positive() -> RangedU64ValueParser<usize> {
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
+    arguments.etcd.apply()?;
     if rustls::crypto::ring::default_provider().install_default().is_err() {
         tracing::debug!("a TLS provider was installed before");
     }
@@ -88,6 +98,9 @@ async fn run(arguments: &Arguments) -> Result<()> {
     anyhow::ensure!(parts.iter().all(|(_, pods)| fit(*pods)), "use at most 55 --pods or --kubernetes-pods per node");
     let has_room = |nodes: &usize| *large_pods < nodes * PODS_PER_NODE;
     anyhow::ensure!(large_nodes.iter().all(has_room), "use fewer than 110 --large-pods per node");
+    if arguments.only.iter().any(|part| matches!(part, Part::Kubernetes | Part::Claims)) {
+        say(&format!("{}\n", kube_apiserver::versions()?));
+    }
     if !parts.is_empty() {
         say(
             "| nodes | control plane | pods bound | CPU time per pod | with anti-affinity | CPU time per pod | idle cores |",
@@ -111,7 +124,9 @@ async fn run(arguments: &Arguments) -> Result<()> {
         let size = large::Size { masters, nodes, pods: *large_pods };
         say(&format!("\n| {} masters, {} nodes, {} pods | result |\n|---|---|", size.masters, size.nodes, size.pods));
         let mut report = |what: &str, result: String| say(&format!("| {what} | {result} |"));
-        large::run(&arguments.kontiki, simulator(arguments), size, &mut report).await?;
+        let logs = arguments.logs.as_ref().map(|logs| logs.join(format!("{masters}-masters-{nodes}-nodes")));
+        let options = large::Options { rest: Duration::from_secs(arguments.rest_seconds), logs };
+        large::run_with(&arguments.kontiki, simulator(arguments), size, &options, &mut report).await?;
     }
     Ok(())
 }

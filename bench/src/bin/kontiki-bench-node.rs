@@ -9,7 +9,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use bench::{api::Endpoint, pod_starts::PodStarts, processes};
+use bench::{api::Endpoint, etcd, pod_starts::PodStarts, processes};
 use clap::Parser;
 use kontiki::pki::Pair;
 use test_cluster::{offline, stock::Stock};
@@ -22,6 +22,8 @@ struct Arguments {
     /// The kontiki program
     #[arg(long, default_value = "target/release/kontiki")]
     kontiki: PathBuf,
+    #[command(flatten)]
+    etcd: etcd::Choice,
     /// Pods that are started one after the other; the first unpacks the image and is not counted in the latency
     #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u32).range(2..110))]
     sequential: u32,
@@ -43,6 +45,7 @@ struct Figures {
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
+    arguments.etcd.apply()?;
     anyhow::ensure!(arguments.sequential + arguments.burst <= 110, "--sequential and --burst add up to more than 110");
     anyhow::ensure!(nix::unistd::geteuid().is_root(), "the clusters need network namespaces: run it as root");
     if rustls::crypto::ring::default_provider().install_default().is_err() {
@@ -85,7 +88,7 @@ async fn kontiki(arguments: &Arguments) -> Result<Figures> {
 }
 
 async fn stock(arguments: &Arguments) -> Result<Figures> {
-    let stock = Stock::up();
+    let stock = Stock::with_etcd(etcd::chosen());
     let endpoint = administrator((Ipv4Addr::LOCALHOST, API_PORT).into(), &stock.dir(), "ca.crt")?;
     let pids = ["kubelet", "containerd", "kube-proxy"].map(|name| stock.pids(name)).concat();
     anyhow::ensure!(pids.len() == 3, "expected one kubelet, containerd and kube-proxy, found {pids:?}");

@@ -54,6 +54,8 @@ struct Arguments {
     /// The kontiki program
     #[arg(long, default_value = "target/release/kontiki")]
     kontiki: PathBuf,
+    #[command(flatten)]
+    etcd: etcd::Choice,
     /// Measure these servers only
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = [Kind::Kontiki, Kind::Etcd, Kind::Ceiling])]
     servers: Vec<Kind>,
@@ -87,6 +89,7 @@ const KINDS: [Kind; 3] = [Kind::Kontiki, Kind::Etcd, Kind::Ceiling];
 
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
+    arguments.etcd.apply()?;
     if rustls::crypto::ring::default_provider().install_default().is_err() {
         tracing::debug!("a TLS provider was installed before");
     }
@@ -161,6 +164,9 @@ async fn measure(arguments: &Arguments) -> Result<()> {
     let mut bench = Bench { arguments, folder, pki, starts: 0 };
     if let Some(other) = &arguments.against {
         return compare_builds(&bench, other).await;
+    }
+    if arguments.servers.contains(&Kind::Etcd) {
+        say(&format!("etcd is {}.", etcd::version()?));
     }
     say(&format!(
         "raw append of 512 B + fdatasync: {:.0}/s\n",

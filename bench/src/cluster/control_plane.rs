@@ -29,8 +29,9 @@ enum Servers {
 pub struct ControlPlane {
     servers: Servers,
     endpoint: Endpoint,
-    /// Has the kubeconfig and the logs.
+    /// Has the kubeconfig, and the logs that are not kept.
     directory: tempfile::TempDir,
+    kept_logs: Option<PathBuf>,
 }
 
 /// Simulated nodes; dropping them kills their process and leaves the objects.
@@ -53,11 +54,24 @@ impl ControlPlane {
     /// # Errors
     /// When they do not start.
     pub async fn kontiki(program: &Path, masters: usize) -> Result<Self> {
+        Self::kontiki_with_logs(program, masters, None).await
+    }
+
+    /// The same, with the logs of the masters and the simulator in a directory that outlives them.
+    pub(super) async fn kontiki_with_logs(program: &Path, masters: usize, logs: Option<&Path>) -> Result<Self> {
         let directory = temporary_directory()?;
-        let masters = Masters::start(program, masters).await?;
+        if let Some(logs) = logs {
+            fs::create_dir_all(logs).with_context(|| format!("cannot create {}", logs.display()))?;
+        }
+        let masters = Masters::with_logs(program, masters, logs).await?;
         let endpoint = masters.endpoints()[(leader(&masters).await? + 1) % masters.endpoints().len()].clone();
         write_kubeconfig(directory.path(), &endpoint, &masters.pki(), "cluster-ca", "admin")?;
-        Ok(Self { servers: Servers::Kontiki(Box::new(masters)), endpoint, directory })
+        Ok(Self {
+            servers: Servers::Kontiki(Box::new(masters)),
+            endpoint,
+            directory,
+            kept_logs: logs.map(Path::to_path_buf),
+        })
     }
 
     /// Starts etcd, kube-apiserver, kube-controller-manager and kube-scheduler, with their client rate limits lifted.
@@ -82,7 +96,7 @@ impl ControlPlane {
             let process = Process::spawn(&mut command, &path.join(format!("{name}.log")));
             processes.push(process.with_context(|| format!("install {name}: tools/bootstrap bench"))?);
         }
-        Ok(Self { servers: Servers::Kubernetes(processes, server), endpoint, directory })
+        Ok(Self { servers: Servers::Kubernetes(processes, server), endpoint, directory, kept_logs: None })
     }
 
     /// The API server that clients use.
@@ -122,7 +136,7 @@ impl ControlPlane {
         let mut command = Command::new(program);
         command.args(["simulate", "nodes", &count.to_string(), "--no-taint"]).args(flags);
         command.arg("--kubeconfig").arg(self.kubeconfig());
-        let log = self.directory.path().join("simulate.log");
+        let log = self.kept_logs.as_deref().unwrap_or(self.directory.path()).join("simulate.log");
         let process = Process::spawn(&mut command, &log).context("build it first: make build")?;
         let said = || fs::read_to_string(&log).unwrap_or_default();
         let failed = async {

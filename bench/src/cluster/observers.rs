@@ -73,6 +73,11 @@ impl PodCount {
         Self { count, _watch: watch }
     }
 
+    /// The current count, for a reader beside [`PodCount::reach`].
+    pub(super) fn counter(&self) -> watch::Receiver<usize> {
+        self.count.clone()
+    }
+
     /// Waits until there are so many.
     ///
     /// # Errors

@@ -1,7 +1,9 @@
 //! A one-node cluster of Kubernetes' own programs, started by `tools/stock`, to compare Kontiki with.
 
 use std::{
+    env,
     fs::{self, File},
+    os::unix::fs::symlink,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -24,9 +26,25 @@ impl Stock {
     /// # Panics
     /// When it does not start.
     pub fn up() -> Self {
+        Self::with_etcd(None)
+    }
+
+    /// The same with the etcd program at this absolute path, instead of the one on the `PATH`.
+    ///
+    /// # Panics
+    /// When it does not start.
+    pub fn with_etcd(etcd: Option<&Path>) -> Self {
         let directory = tempfile::Builder::new().prefix("kontiki-stock-").tempdir().expect("a temporary directory");
         let stock = Self { directory };
-        succeed(&mut script("up", &stock.dir()));
+        let mut up = script("up", &stock.dir());
+        if let Some(etcd) = etcd {
+            symlink(etcd, stock.directory.path().join("etcd")).expect("a link in the temporary directory");
+            let mut path = stock.directory.path().as_os_str().to_owned();
+            path.push(":");
+            path.push(env::var_os("PATH").unwrap_or_default());
+            up.env("PATH", path);
+        }
+        succeed(&mut up);
         let pid = fs::read_to_string(stock.dir().join("pid")).expect("tools/stock writes its process ID");
         let namespace = File::open(format!("/proc/{}/ns/net", pid.trim())).expect("the stock cluster runs");
         setns(namespace, CloneFlags::CLONE_NEWNET).expect("entering a network namespace needs root");
