@@ -5,20 +5,29 @@
 //! level-triggered: they see the current state.
 
 use std::collections::btree_map::Entry as MapEntry;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::fmt;
 use std::ops::Bound;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use apimachinery::stored::{Header, StoredObject};
 use futures_util::StreamExt;
 use parking_lot::{Mutex, RwLock};
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
+use tokio::task::yield_now;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::source::{Selection, Source, SourceEvent};
+
+/// A cache that has not [reached](Cache::reach) a revision in this time is so far behind that a list is no slower.
+pub const BOOKMARK_TIMEOUT: Duration = Duration::from_secs(1);
+/// A feed lets other tasks run after this many objects: a source that has more at hand never makes it wait.
+const STRETCH: usize = 256;
+/// How many changes [`Cache::changed_last`] goes back.
+const CHANGED_LAST: usize = 64;
 
 /// Namespace and name; the namespace is empty for cluster-scoped objects.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -106,6 +115,8 @@ struct Inner<P> {
     state: RwLock<State<P>>,
     /// `None` until the first list.
     revision: watch::Sender<Option<i64>>,
+    /// The revision of the last list or bookmark. That of an event says less: a revision may have several.
+    reached: watch::Sender<i64>,
     /// How many lists were asked for, and up to which of these requests one came.
     relists: watch::Sender<(u64, u64)>,
     listeners: Mutex<BTreeMap<u64, Arc<Listener<P>>>>,
@@ -119,6 +130,8 @@ struct State<P> {
     namespaces: BTreeMap<Arc<str>, Names<P>>,
     by_owner: HashMap<Box<str>, BTreeSet<Key>>,
     by_term: BTreeMap<String, BTreeSet<Key>>,
+    /// Newest first.
+    changed_last: VecDeque<Key>,
 }
 
 /// Listens as long as it lives.
@@ -147,13 +160,19 @@ impl<P: Send + Sync + 'static> Cache<P> {
         project: impl Fn(&StoredObject) -> P + Send + Sync + 'static,
         terms: Terms<P>,
     ) -> Self {
-        let state = State { namespaces: BTreeMap::new(), by_owner: HashMap::new(), by_term: BTreeMap::new() };
+        let state = State {
+            namespaces: BTreeMap::new(),
+            by_owner: HashMap::new(),
+            by_term: BTreeMap::new(),
+            changed_last: VecDeque::new(),
+        };
         let inner = Inner {
             selection,
             project: Box::new(project),
             terms,
             state: RwLock::new(state),
             revision: watch::channel(None).0,
+            reached: watch::channel(0).0,
             relists: watch::channel((0, 0)).0,
             listeners: Mutex::default(),
         };
@@ -167,7 +186,7 @@ impl<P: Send + Sync + 'static> Cache<P> {
             let (asked, _) = *relists.borrow_and_update();
             let known = self.inner.state.read().objects();
             let mut events = source.relist_and_watch(self.inner.selection.clone(), known);
-            loop {
+            for count in 1_usize.. {
                 let event = tokio::select! {
                     () = shutdown.cancelled() => return,
                     event = events.next() => event,
@@ -175,13 +194,37 @@ impl<P: Send + Sync + 'static> Cache<P> {
                 };
                 // A source ends only with the component that feeds it.
                 let Some(event) = event else { return };
-                let listed = matches!(event, SourceEvent::Reset(..));
-                self.apply(event);
-                if listed {
+                if let SourceEvent::Reset(objects, revision) = event {
+                    if shutdown.run_until_cancelled(self.put_in_stretches(&objects)).await.is_none() {
+                        return;
+                    }
+                    self.end_list(&objects, revision);
                     self.inner.relists.send_modify(|(_, done)| *done = asked);
+                } else {
+                    self.apply(event);
+                }
+                if count.is_multiple_of(STRETCH) {
+                    yield_now().await;
                 }
             }
         }
+    }
+
+    async fn put_in_stretches(&self, objects: &[Arc<StoredObject>]) {
+        for (count, object) in (1_usize..).zip(objects) {
+            self.put(object.clone());
+            if count.is_multiple_of(STRETCH) {
+                yield_now().await;
+            }
+        }
+    }
+
+    /// Waits until every change up to a revision from [`Source::request_bookmarks`] is visible and announced. Unlike
+    /// [`Cache::relist`], it costs nothing for the objects that have not changed.
+    pub async fn reach(&self, revision: i64) {
+        let mut reached = self.inner.reached.subscribe();
+        // The sender lives in `self`: waiting cannot fail.
+        reached.wait_for(|reached| *reached >= revision).await.ok();
     }
 
     /// Lists again and waits for it. Afterwards everything is visible that was in the source before the call: a new
@@ -199,39 +242,42 @@ impl<P: Send + Sync + 'static> Cache<P> {
 
     /// Takes one event: what [`Cache::run`] does, and what tests do by hand.
     pub fn apply(&self, event: SourceEvent) {
-        let revision = match event {
+        match event {
             SourceEvent::Reset(objects, revision) => {
-                self.reset(objects);
-                revision
+                objects.iter().for_each(|object| self.put(object.clone()));
+                self.end_list(&objects, revision);
             }
             SourceEvent::Applied(object) => {
                 let revision = object.revision();
                 self.put(object);
-                revision
+                self.inner.revision.send_replace(Some(revision));
             }
             SourceEvent::Deleted(object, revision) => {
                 self.remove(&Key::of(&object));
-                revision
+                self.inner.revision.send_replace(Some(revision));
             }
-            SourceEvent::Bookmark(revision) => revision,
-        };
-        self.inner.revision.send_replace(Some(revision));
+            SourceEvent::Bookmark(revision) => self.set_reached(revision),
+        }
     }
 
-    fn reset(&self, objects: Vec<Arc<StoredObject>>) {
-        let new: Vec<_> = {
-            let state = self.inner.state.read();
-            objects.iter().filter(|object| !state.has(object)).cloned().collect()
-        };
-        for object in new {
-            self.put(object);
-        }
+    fn set_reached(&self, revision: i64) {
+        self.inner.revision.send_replace(Some(revision));
+        self.inner.reached.send_replace(revision);
+    }
+
+    /// Follows the `put` of all objects of a list.
+    fn end_list(&self, objects: &[Arc<StoredObject>], revision: i64) {
+        self.remove_absent(objects);
+        self.set_reached(revision);
+    }
+
+    fn remove_absent(&self, objects: &[Arc<StoredObject>]) {
         // A list names each object once, so nothing is absent if the numbers agree.
         if self.len() == objects.len() {
             return;
         }
         let mut absent: BTreeSet<Key> = self.inner.state.read().keys().collect();
-        for object in &objects {
+        for object in objects {
             absent.remove(&Key::of(object));
         }
         for key in absent {
@@ -250,6 +296,8 @@ impl<P: Send + Sync + 'static> Cache<P> {
         let Some((key, before)) = state.put(&after) else { return };
         state.index(&key, before.as_deref(), Some(&after));
         state.index_terms(&key, before.as_deref().map(self.inner.terms).unwrap_or_default(), terms);
+        state.changed_last.truncate(CHANGED_LAST - 1);
+        state.changed_last.push_front(key.clone());
         drop(state);
         self.announce(Change { key, before, after: Some(after) });
     }
@@ -315,6 +363,12 @@ impl<P: Send + Sync + 'static> Cache<P> {
     /// All objects in the order of their keys.
     pub fn list(&self) -> Vec<Arc<Entry<P>>> {
         self.inner.state.read().namespaces.values().flat_map(BTreeMap::values).cloned().collect()
+    }
+
+    /// The objects of the last few changes that still exist, newest first. One may occur several times.
+    pub fn changed_last(&self) -> Vec<Arc<Entry<P>>> {
+        let state = self.inner.state.read();
+        state.changed_last.iter().filter_map(|key| state.get(key).cloned()).collect()
     }
 
     /// All objects of a namespace.
@@ -452,6 +506,7 @@ impl<P> State<P> {
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
+    use futures_util::FutureExt;
     use serde_json::json;
 
     use super::*;
@@ -497,6 +552,43 @@ mod tests {
         assert_eq!(names(&cache.list()), ["x", "y"]);
         shutdown.cancel();
         feed.await.unwrap();
+    }
+
+    #[test]
+    fn a_revision_is_reached_by_a_bookmark_and_not_by_one_of_its_events() {
+        let cache = Cache::new(Selection::all(Resource::new("", "v1", "pods")), |_| ());
+        let has_reached = |revision| cache.reach(revision).now_or_never().is_some();
+        cache.apply(SourceEvent::Reset(Vec::new(), 5));
+        cache.apply(SourceEvent::Applied(object("a", "x", 6, None)));
+        assert!(has_reached(5) && !has_reached(6));
+        cache.apply(SourceEvent::Applied(object("a", "y", 6, None)));
+        cache.apply(SourceEvent::Bookmark(7));
+        assert!(has_reached(6) && !has_reached(8));
+    }
+
+    #[tokio::test]
+    async fn other_tasks_run_while_a_long_list_is_applied() {
+        let objects: Vec<_> = (0..STRETCH * 3).map(|number| object("a", &number.to_string(), 1, None)).collect();
+        let cache = Cache::new(Selection::all(Resource::new("", "v1", "pods")), |_| ());
+        let mut feed =
+            Box::pin(cache.clone().run(Arc::new(Lists(Arc::new(Mutex::new(objects)))), CancellationToken::new()));
+        assert!(feed.as_mut().now_or_never().is_none());
+        assert_eq!((cache.len(), cache.has_synced()), (STRETCH, false));
+        tokio::spawn(feed);
+        tokio::time::timeout(Duration::from_secs(60), cache.synced()).await.unwrap();
+        assert_eq!(cache.len(), STRETCH * 3);
+    }
+
+    #[test]
+    fn only_the_last_changes_are_remembered() {
+        let cache = Cache::new(Selection::all(Resource::new("", "v1", "pods")), |_| ());
+        for revision in 1..=100 {
+            cache.apply(SourceEvent::Applied(object("a", &format!("p{revision}"), revision, None)));
+        }
+        cache.apply(SourceEvent::Deleted(object("a", "p99", 99, None), 101));
+        let changed = cache.changed_last();
+        assert_eq!(changed.len(), CHANGED_LAST - 1);
+        assert_eq!(names(&changed[..2]), ["p100", "p98"]);
     }
 
     #[test]

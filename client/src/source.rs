@@ -136,6 +136,12 @@ pub trait Source: Send + Sync {
         drop(known);
         self.list_and_watch(selection)
     }
+
+    /// Returns the source's present revision. Each of its streams sends a [`SourceEvent::Bookmark`] or a list, of that revision
+    /// or a later one, as soon as it has sent all earlier changes. `None`: this source cannot, and a cache has to list again.
+    fn request_bookmarks(&self) -> Option<i64> {
+        None
+    }
 }
 
 /// List and watch through a client.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::env::{Planted, Surroundings};
+use client::cache::BOOKMARK_TIMEOUT;
 use client::work_queue::BackOff;
 use client::{EventRecorder, Key, Resource, Source, WorkQueue};
 use parking_lot::Mutex;
@@ -20,13 +21,14 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::framework::IDENTITY;
-use crate::framework::caches::{Cached, Caches};
+use crate::framework::caches::Caches;
 use crate::registry::ALL;
 
 mod apply_plan;
 mod autoscaler;
 mod expectations;
 mod metrics;
+mod routes;
 mod worker;
 
 pub use crate::framework::{Context, Controller, Failure, Item, Occurrence, Settings, Touched, Watch, caches, plan};
@@ -38,7 +40,7 @@ pub type ClientFactory = Arc<dyn Fn(u64) -> kube::Client + Send + Sync>;
 /// The local clock is read this often; a jump means that this process stood still.
 const TICK: Duration = Duration::from_millis(500);
 const STOOD_STILL: Duration = Duration::from_secs(2);
-/// Listing the local replica takes milliseconds.
+/// How long a new leader waits for a list of the local replica.
 const CATCH_UP: Duration = Duration::from_secs(5);
 /// After a worker broke: not in a tight loop.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
@@ -74,6 +76,9 @@ pub struct Options {
     pub disabled: client::built_in::Disabled,
     /// The address pool of Services of type LoadBalancer, and the ports that they must not get.
     pub load_balancer: crate::load_balancer::Options,
+    /// The nodes' heartbeats that are not stored. Without them the source must be an API watch, which has them stored every few
+    /// seconds, and the fence of a node that sends heartbeats is not relied on.
+    pub renewals: Option<caches::Renewals>,
 }
 
 /// Everything that lives as long as one term of acting.
@@ -83,6 +88,8 @@ struct Acting {
     surroundings: Surroundings,
     client: kube::Client,
     watching_since: Mutex<Instant>,
+    /// The source's revision when the term began, if it tells.
+    began_at: Option<i64>,
 }
 
 /// Runs all controllers until `shutdown`.
@@ -105,6 +112,9 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     let caches = Caches::new();
     if let Some(threshold) = options.terminated_pod_gc_threshold {
         caches.set_terminated_pod_threshold(threshold);
+    }
+    if let Some(renewals) = options.renewals.clone() {
+        caches.set_renewals(renewals);
     }
     caches.set_disabled(options.disabled);
     caches.set_load_balancer(options.load_balancer.clone());
@@ -132,15 +142,18 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
 
 /// Acts under `term`; returns only when a worker broke.
 async fn act(config: &Config, options: &Options, caches: &Caches, term: u64) {
+    let mut began_at = None;
     if !config.surroundings.has(Planted::ActByOldCaches) {
-        catch_up(caches).await;
+        began_at = config.source.request_bookmarks();
+        catch_up(caches, began_at).await;
     }
     tracing::info!(term, "controllers started on this leader");
     let client = (config.client_for)(term);
     let watching_since = Mutex::new(Instant::now());
     let settings = config.settings.clone();
     let surroundings = config.surroundings.clone();
-    let acting = Acting { caches: caches.clone(), settings, surroundings, client: client.clone(), watching_since };
+    let acting =
+        Acting { caches: caches.clone(), settings, surroundings, client: client.clone(), watching_since, began_at };
     let acting = Arc::new(acting);
     let mut tasks = JoinSet::new();
     tasks.spawn(watch_the_clock(acting.clone(), options.quorum.clone()));
@@ -161,78 +174,30 @@ async fn act(config: &Config, options: &Options, caches: &Caches, term: u64) {
         tasks.spawn(runner.run());
         queues.push((*controller, queue));
     }
-    tasks.spawn(route(caches.clone(), queues));
+    tasks.spawn(routes::run(caches.clone(), queues));
     if let Some(Err(error)) = tasks.join_next().await {
         tracing::error!(%error, "a controller failed; restarting all controllers");
     }
 }
 
 /// What the last leader did must be visible before anything is decided: else it would be done twice.
-async fn catch_up(caches: &Caches) {
-    let relists = caches.all().into_iter().map(|(resource, cache)| async move {
+async fn catch_up(caches: &Caches, revision: Option<i64>) {
+    let waits = caches.all().into_iter().map(|(resource, cache)| async move {
         // A resource that is not served is never listed; a controller that needs it waits by itself.
         // An aggregated server may be down, and no controller creates its objects.
-        if cache.has_synced() && !caches.is_aggregated(&resource) && timeout(CATCH_UP, cache.relist()).await.is_err() {
+        if !cache.has_synced() || caches.is_aggregated(&resource) {
+            return;
+        }
+        if let Some(revision) = revision
+            && timeout(BOOKMARK_TIMEOUT, cache.reach(revision)).await.is_ok()
+        {
+            return;
+        }
+        if timeout(CATCH_UP, cache.relist()).await.is_err() {
             tracing::warn!(%resource, "could not be relisted in time");
         }
     });
-    futures_util::future::join_all(relists).await;
-}
-
-/// Brings every change to the queues that want it, also of resources that appear later.
-async fn route(caches: Caches, queues: Vec<(&'static Controller, WorkQueue<Item>)>) {
-    let mut grown = caches.grown();
-    let mut subscriptions = std::collections::BTreeMap::new();
-    loop {
-        grown.mark_unchanged();
-        let mut fresh = Vec::new();
-        for (resource, cache) in caches.all() {
-            if subscriptions.contains_key(&resource) {
-                continue;
-            }
-            let routes = Arc::new(Routes::of(&resource, &caches, &queues));
-            let routed = routes.clone();
-            let subscription = cache.subscribe(move |change| {
-                routed.dispatch(&change.key, change.before.as_ref(), change.after.as_ref(), WorkQueue::add);
-            });
-            subscriptions.insert(resource, subscription);
-            fresh.push((cache, routes));
-        }
-        // What exists already is checked too, but in a large cluster that takes seconds, and new changes must not wait for it.
-        for (cache, routes) in fresh {
-            for entry in cache.list() {
-                routes.dispatch(&Key::of(&entry.object), None, Some(&entry), WorkQueue::add_to_backlog);
-                tokio::task::coop::consume_budget().await;
-            }
-        }
-        if grown.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
-/// Where the changes of one resource go: found once, since every change of every object of the cluster comes by.
-struct Routes {
-    caches: Caches,
-    resource: Resource,
-    watches: Vec<(Touched, WorkQueue<Item>)>,
-}
-
-impl Routes {
-    fn of(resource: &Resource, caches: &Caches, queues: &[(&'static Controller, WorkQueue<Item>)]) -> Self {
-        let wanted = |watch: &&Watch| watch.resource.as_ref().is_none_or(|wanted| wanted == resource);
-        let watches = queues.iter().flat_map(|(controller, queue)| {
-            controller.watches.iter().filter(wanted).map(|watch| (watch.keys, queue.clone()))
-        });
-        Self { caches: caches.clone(), resource: resource.clone(), watches: watches.collect() }
-    }
-
-    fn dispatch(&self, key: &Key, before: Option<&Cached>, after: Option<&Cached>, add: fn(&WorkQueue<Item>, Item)) {
-        let occurrence = Occurrence { caches: &self.caches, resource: &self.resource, key, before, after };
-        for (keys, queue) in &self.watches {
-            keys(&occurrence, &mut |item| add(queue, item));
-        }
-    }
+    futures_util::future::join_all(waits).await;
 }
 
 /// A process that stood still or had no quorum has heard no lease being renewed, and must not conclude that nobody tried.

@@ -147,7 +147,7 @@ impl Job {
 async fn act(config: &Config, shared: &Arc<Shared>, term: u64) {
     // What the last leader bound must count before anything is placed beside it.
     if !shared.surroundings.has_defect(Defect::ScheduleByOldCaches) {
-        shared.caches.relist().await;
+        shared.caches.catch_up(&*config.source).await;
     }
     tracing::info!(term, "scheduler started on this leader");
     let client = (config.client_for)(term);
@@ -199,7 +199,7 @@ async fn act(config: &Config, shared: &Arc<Shared>, term: u64) {
 pub(crate) fn take_over(state: &mut State, caches: &Caches) -> Vec<Key> {
     state.reset();
     let mut spared = Vec::new();
-    for entry in caches.pods.list() {
+    for entry in caches.unsettled_pods() {
         let Some(pod) = &entry.projection else { continue };
         if state.waits(pod) {
             state.enqueue(&Key::of(&entry.object), &entry.object.header().uid, pod);

@@ -15,7 +15,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use store::{WatchBatch, WatchItem, WatchRange, WatchStream, mvccpb::KeyValue, watch::Step};
 use tokio::{
-    sync::watch,
+    sync::{Notify, watch},
+    task::yield_now,
     time::{Instant, sleep_until},
 };
 use tokio_util::sync::CancellationToken;
@@ -108,6 +109,10 @@ pub(crate) struct Hub {
     /// Locked before the ring. An audience ends with its last watcher. They are told in the same order each time, so that a
     /// simulation can be repeated.
     audiences: Mutex<BTreeMap<Topic, Weak<Audience>>>,
+    /// Has the feed look at the store now. Otherwise a quiet resource learns only every few seconds how far the store is.
+    asked: Notify,
+    /// Changes after each such look.
+    looked: watch::Sender<()>,
 }
 
 impl Hub {
@@ -119,7 +124,9 @@ impl Hub {
     ) -> (Arc<Self>, impl Future<Output = ()> + Send) {
         let reached = storage.view().revision();
         let ring = Ring { events: VecDeque::new(), bytes: 0, first: reached + 1, reached };
-        let hub = Arc::new(Self { storage, resource, ring: Mutex::new(ring), audiences: Mutex::default() });
+        let (asked, looked) = (Notify::new(), watch::Sender::new(()));
+        let hub =
+            Arc::new(Self { storage, resource, ring: Mutex::new(ring), audiences: Mutex::default(), asked, looked });
         let feed = hub.clone().feed(shutdown);
         (hub, feed)
     }
@@ -127,10 +134,11 @@ impl Hub {
     async fn feed(self: Arc<Self>, shutdown: CancellationToken) {
         let mut rows = self.rows(self.ring.lock().reached + 1);
         for turn in 0_u64.. {
-            let item = tokio::select! {
+            let (item, is_asked) = tokio::select! {
                 () = shutdown.cancelled() => return,
                 () = self.resource.gone.cancelled() => return,
-                item = rows.next() => item,
+                item = rows.next() => (item, false),
+                () = self.asked.notified() => (at_once(&mut rows), true),
             };
             match item.and_then(complete) {
                 Ok(WatchItem::Events(batch)) => {
@@ -140,6 +148,23 @@ impl Hub {
                 Err(store::Error::Compacted { .. }) => rows = self.restart(),
                 Err(error) => return tracing::debug!(%error, resource = self.resource.kind.plural, "watch ended"),
             }
+            if is_asked {
+                self.looked.send_replace(());
+            }
+            if rows.is_behind() {
+                yield_now().await;
+            }
+        }
+    }
+
+    /// Waits until every event up to a revision of the local replica has been told.
+    async fn reach(&self, revision: i64) {
+        let mut looked = self.looked.subscribe();
+        let is_behind = || self.ring.lock().reached < revision;
+        while is_behind() {
+            self.asked.notify_one();
+            // The sender lives in `self`: waiting cannot fail.
+            looked.changed().await.ok();
         }
     }
 
@@ -237,6 +262,14 @@ impl Hub {
     }
 }
 
+/// The next events of a watch, or how far it is if there are none.
+fn at_once(rows: &mut WatchStream) -> Result<WatchItem, store::Error> {
+    Ok(match rows.step()? {
+        Step::Events(batch) => WatchItem::Events(batch),
+        Step::Behind | Step::Idle => WatchItem::Progress(rows.reached()),
+    })
+}
+
 /// A compaction keeps the changes of its own revision, but not what they replaced. Without that a deletion cannot be told, nor
 /// whether an object left a selection, so such a revision counts as compacted.
 fn complete(item: WatchItem) -> Result<WatchItem, store::Error> {
@@ -290,6 +323,18 @@ impl Cursor {
                 }
             }
         }
+    }
+
+    /// As [`Self::next`], but waits for no event beyond `revision`, which the local replica has. The batch may be empty.
+    pub(crate) async fn next_towards(&mut self, revision: i64) -> Result<Batch, store::Error> {
+        self.hub.reach(revision).await;
+        let batch = match self.look() {
+            Look::Told(batch) => batch,
+            Look::Nothing => Batch { revision: self.next - 1, events: Vec::new() },
+            Look::Behind => return self.catch_up().await,
+        };
+        self.past = None;
+        Ok(batch)
     }
 
     /// One last batch, at once and from the store itself: the hub may have ended before it told it.

@@ -2,23 +2,27 @@
 
 use std::{
     collections::HashMap,
+    future::ready,
     sync::{Arc, Weak},
 };
 
 use api::stored::StoredObject;
-use futures_util::Stream;
+use futures_util::{Stream, StreamExt};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     hub::Hub,
-    source::{self, SourceEvent, Target},
+    source::{self, SourceEvent, SourceItem, Target},
 };
 use crate::registry::{resource::Resource, storage::Storage};
 
 /// Starts hubs on demand.
 pub(crate) struct Hubs {
     pub(super) storage: Storage,
+    /// The highest revision for which sources were asked for a bookmark.
+    pub(super) requested: watch::Sender<i64>,
     tasks: TaskTracker,
     shutdown: CancellationToken,
     /// By the address of the resource, which a running hub keeps alive. A hub ends when its resource is no longer served.
@@ -27,7 +31,7 @@ pub(crate) struct Hubs {
 
 impl Hubs {
     pub(crate) fn new(storage: Storage, tasks: TaskTracker, shutdown: CancellationToken) -> Arc<Self> {
-        Arc::new(Self { storage, tasks, shutdown, running: Mutex::default() })
+        Arc::new(Self { storage, requested: watch::Sender::new(0), tasks, shutdown, running: Mutex::default() })
     }
 
     /// The hub of a resource, started by the first caller.
@@ -42,6 +46,13 @@ impl Hubs {
         })
     }
 
+    /// Returns the revision of the local replica, and has every source say when it has told all changes up to it.
+    pub(crate) fn request_bookmarks(&self) -> i64 {
+        let revision = self.storage.view().revision();
+        self.requested.send_modify(|requested| *requested = revision.max(*requested));
+        revision
+    }
+
     /// All objects of a resource and then every change; `None` when there cannot be such a resource.
     pub(crate) fn source(
         self: &Arc<Self>,
@@ -50,6 +61,18 @@ impl Hubs {
         plural: &str,
         known: Vec<Arc<StoredObject>>,
     ) -> Option<impl Stream<Item = SourceEvent> + Send + use<>> {
+        let items = self.source_with_bookmarks(group, version, plural, known)?;
+        Some(items.filter_map(|item| ready(item.into_event())))
+    }
+
+    /// The same, with the responses to [`Self::request_bookmarks`].
+    pub(crate) fn source_with_bookmarks(
+        self: &Arc<Self>,
+        group: &str,
+        version: &str,
+        plural: &str,
+        known: Vec<Arc<StoredObject>>,
+    ) -> Option<impl Stream<Item = SourceItem> + Send + use<>> {
         let resources = self.storage.resources();
         let target = match resources.known(group, version, plural) {
             Some(resource) if resource.kind.custom.is_none() => Target::BuiltIn(resource),

@@ -7,15 +7,20 @@ use std::{
 
 use api::stored::StoredObject;
 use futures_util::Stream;
-use store::mvccpb::KeyValue;
-use tokio::sync::watch;
+use tokio::{sync::watch, task::yield_now};
 
-use super::{hub::Cursor, hubs::Hubs};
+use super::{
+    hub::{Cursor, Event},
+    hubs::Hubs,
+};
 use crate::{
     error::Result,
     registry::{resource::Resource, storage::read::Selection},
     request::options::ListOptions,
 };
+
+/// A list lets other tasks run after this many rows, which take a few milliseconds.
+const STRETCH: usize = 1024;
 
 /// What a cache has to do.
 #[derive(Debug, Clone)]
@@ -26,6 +31,31 @@ pub enum SourceEvent {
     Applied(Arc<StoredObject>),
     /// An object is gone since this revision; this is what it was.
     Deleted(Arc<StoredObject>, i64),
+}
+
+/// An event, or the response to a request for bookmarks.
+#[derive(Debug, Clone)]
+pub enum SourceItem {
+    /// A list or a change. A list makes a bookmark of its revision unnecessary.
+    Event(SourceEvent),
+    /// Every change up to this revision has been told.
+    Bookmark(i64),
+}
+
+impl SourceItem {
+    fn of(event: &Event) -> Option<Self> {
+        Some(Self::Event(match &event.object {
+            Some(object) => SourceEvent::Applied(object.clone()),
+            None => SourceEvent::Deleted(event.previous.clone()?, event.revision),
+        }))
+    }
+
+    pub(super) fn into_event(self) -> Option<SourceEvent> {
+        match self {
+            Self::Event(event) => Some(event),
+            Self::Bookmark(_) => None,
+        }
+    }
 }
 
 /// Which resource is meant.
@@ -42,9 +72,19 @@ pub(crate) fn stream(
     hubs: Arc<Hubs>,
     target: Target,
     known: Vec<Arc<StoredObject>>,
-) -> impl Stream<Item = SourceEvent> + Send {
-    let changes = hubs.storage.resources().changes();
-    let state = State { hubs, target, known, changes, following: None, told_of_nothing: false, ready: VecDeque::new() };
+) -> impl Stream<Item = SourceItem> + Send {
+    let (changes, requested) = (hubs.storage.resources().changes(), hubs.requested.subscribe());
+    let state = State {
+        hubs,
+        target,
+        known,
+        changes,
+        requested,
+        bookmarked: 0,
+        following: None,
+        told_of_nothing: false,
+        ready: VecDeque::new(),
+    };
     futures_util::stream::unfold(state, |mut state| async move {
         let event = state.next().await?;
         Some((event, state))
@@ -57,22 +97,30 @@ struct State {
     /// What the cache holds; for the first list only.
     known: Vec<Arc<StoredObject>>,
     changes: watch::Receiver<u64>,
+    /// The revision for which a bookmark is wanted.
+    requested: watch::Receiver<i64>,
+    /// The revision of the last list or bookmark.
+    bookmarked: i64,
     following: Option<(Arc<Resource>, Cursor)>,
     /// Whether it was said that there is nothing, as long as there is no such resource.
     told_of_nothing: bool,
-    ready: VecDeque<SourceEvent>,
+    ready: VecDeque<SourceItem>,
 }
 
 impl State {
-    async fn next(&mut self) -> Option<SourceEvent> {
+    async fn next(&mut self) -> Option<SourceItem> {
         loop {
             if let Some(event) = self.ready.pop_front() {
                 return Some(event);
             }
             let Some((resource, cursor)) = &mut self.following else {
                 match self.begin().await {
-                    Ok(Some(event)) => return Some(event),
-                    Ok(None) => self.changes.changed().await.ok()?,
+                    Ok(Some(event)) => return Some(SourceItem::Event(event)),
+                    Ok(None) => tokio::select! {
+                        changed = self.changes.changed() => changed.ok()?,
+                        // Another empty list serves as the bookmark.
+                        Ok(()) = self.requested.changed() => self.told_of_nothing = false,
+                    },
                     Err(error) => {
                         tracing::error!(%error, "cannot list for a cache");
                         return None;
@@ -80,18 +128,22 @@ impl State {
                 }
                 continue;
             };
+            let requested = *self.requested.borrow_and_update();
+            let owes_bookmark = requested > self.bookmarked;
+            let next = async { if owes_bookmark { cursor.next_towards(requested).await } else { cursor.next().await } };
             let batch = tokio::select! {
                 () = resource.gone.cancelled() => None,
-                batch = cursor.next() => Some(batch),
+                batch = next => Some(batch),
+                Ok(()) = self.requested.changed() => continue,
             };
             match batch {
-                Some(Ok(batch)) => self.ready.extend(batch.events.iter().filter_map(|(_, event)| {
-                    match (&event.object, &event.previous) {
-                        (Some(object), _) => Some(SourceEvent::Applied(object.clone())),
-                        (None, Some(previous)) => Some(SourceEvent::Deleted(previous.clone(), event.revision)),
-                        (None, None) => None,
+                Some(Ok(batch)) => {
+                    self.ready.extend(batch.events.iter().filter_map(|(_, event)| SourceItem::of(event)));
+                    if owes_bookmark && batch.revision >= requested {
+                        self.bookmarked = batch.revision;
+                        self.ready.push_back(SourceItem::Bookmark(batch.revision));
                     }
-                })),
+                }
                 None | Some(Err(store::Error::Compacted { .. })) => self.following = None,
                 Some(Err(_)) => return None,
             }
@@ -118,13 +170,17 @@ impl State {
         // An object is a part of its row's bytes, unless they are encrypted, so its address identifies the row.
         let known = std::mem::take(&mut self.known).into_iter();
         let mut known: HashMap<usize, _> = known.map(|object| (object.json().as_ptr().addr(), object)).collect();
-        let read = |row: &KeyValue| -> Result<Arc<StoredObject>> {
-            match row.value.get(1..).and_then(|text| known.remove(&text.as_ptr().addr())) {
-                Some(object) if object.revision() == row.mod_revision => Ok(object),
-                _ => storage.decode(&resource, row).map(Arc::new),
+        let mut objects = Vec::with_capacity(page.rows.len());
+        for row in &page.rows {
+            objects.push(match row.value.get(1..).and_then(|text| known.remove(&text.as_ptr().addr())) {
+                Some(object) if object.revision() == row.mod_revision => object,
+                _ => Arc::new(storage.decode(&resource, row)?),
+            });
+            if objects.len().is_multiple_of(STRETCH) {
+                yield_now().await;
             }
-        };
-        let objects = page.rows.iter().map(read).collect::<Result<_>>()?;
+        }
+        self.bookmarked = page.about.revision;
         self.following = Some((resource, hub.cursor(page.about.revision, "", &everything)));
         Ok(Some(SourceEvent::Reset(objects, page.about.revision)))
     }

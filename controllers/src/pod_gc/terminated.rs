@@ -18,7 +18,7 @@ use crate::shared::pod_control::{PodView, views};
 pub const DEFAULT_THRESHOLD: i32 = 12_500;
 /// Deletions in one pass.
 const BURST: usize = 500;
-/// The pause between two passes grows with their cost, up to Kubernetes' period.
+/// The pause between two passes grows with the number of pods, up to Kubernetes' period.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 const PAUSE_PER_POD: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_secs(20);
@@ -28,7 +28,7 @@ pub static CONTROLLER: Controller = Controller {
     name: "pod_gc_terminated",
     component: "pod-garbage-collector",
     workers: 1,
-    // A change of a pod starts no pass, since each would look at all pods.
+    // A change of a pod starts no pass, since each would look at all terminated pods.
     watches: &[Watch { resource: Some(NAMESPACES), keys: start }, Watch { resource: Some(PODS), keys: |_, _| {} }],
     reconcile: |context, _| collect(context),
 };
@@ -51,10 +51,10 @@ fn collect(context: &Context<'_>) -> Plan {
     if count <= threshold {
         return plan;
     }
-    let entries = cache.list();
     let counts_all = context.surroundings.has_defect(Defect::CollectLivePods);
+    let entries = if counts_all { cache.list() } else { context.caches.finished_pods() };
     let mut pods = views(&entries);
-    pods.retain(|pod| (pod.digest.is_finished() || counts_all) && pod.digest.deletion.is_none());
+    pods.retain(|pod| pod.digest.deletion.is_none());
     let surplus = pods.len().saturating_sub(threshold);
     if surplus == 0 {
         return plan;

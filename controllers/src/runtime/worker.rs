@@ -9,12 +9,12 @@ use apimachinery::env::Planted;
 use client::{EventRecorder, WorkQueue};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
-use super::Acting;
 use super::apply_plan::apply_plan;
 use super::expectations::Expectations;
 use super::metrics::QueueMetrics;
+use super::{Acting, CATCH_UP};
 use crate::framework::plan::Plan;
 use crate::framework::{Context, Controller, Failure, Item};
 
@@ -56,7 +56,14 @@ impl Runner {
     pub(super) async fn run(self) {
         for watch in self.controller.watches {
             if let Some(resource) = &watch.resource {
-                self.acting.caches.of(resource).synced().await;
+                let cache = self.acting.caches.of(resource);
+                cache.synced().await;
+                // A first list that ends after the term began may have been read before it.
+                if let Some(revision) = self.acting.began_at
+                    && timeout(CATCH_UP, cache.reach(revision)).await.is_err()
+                {
+                    tracing::warn!(%resource, "the cache did not catch up in time");
+                }
             }
         }
         let workers = self.controller.workers;
@@ -175,6 +182,7 @@ mod tests {
             surroundings: Surroundings::real(),
             client: kube::Client::new(server, "default"),
             watching_since: Mutex::new(Instant::now()),
+            began_at: None,
         };
         let queue = WorkQueue::new(BackOff::default());
         (0..KEYS).for_each(|number| queue.add(Item::new(NODES, Key::new("", number.to_string()))));

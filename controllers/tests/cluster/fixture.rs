@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::surroundings::Surroundings;
-use apiserver::{ApiServer, Connection, Fence, MASTERS, NodeDialer, UserInfo};
+use apiserver::{ApiServer, Connection, Fence, MASTERS, NodeDialer, SourceItem, UserInfo};
 use async_trait::async_trait;
 use axum::body::Body;
 use client::{Selection, Source, SourceEvent};
@@ -27,7 +27,7 @@ use tower::ServiceExt;
 
 /// Longer than any test: no node is ever given up.
 pub(crate) const NODE_GRACE_LONG: Duration = Duration::from_secs(3600);
-const SOON: Duration = Duration::from_secs(60);
+pub(crate) const SOON: Duration = Duration::from_secs(60);
 const CLUSTER: u64 = 7;
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
@@ -50,21 +50,31 @@ impl NodeDialer for NoNodes {
     }
 }
 
-struct Local(ApiServer);
+pub(crate) struct Local(pub(crate) ApiServer);
 
 impl Source for Local {
     fn list_and_watch(&self, selection: Selection) -> BoxStream<'static, SourceEvent> {
         let resource = &selection.resource;
-        match self.0.local_source(&resource.group, &resource.version, &resource.plural) {
-            None => stream::pending().boxed(),
-            Some(events) => events
-                .map(|event| match event {
-                    apiserver::SourceEvent::Reset(objects, revision) => SourceEvent::Reset(objects, revision),
-                    apiserver::SourceEvent::Applied(object) => SourceEvent::Applied(object),
-                    apiserver::SourceEvent::Deleted(object, revision) => SourceEvent::Deleted(object, revision),
-                })
-                .boxed(),
-        }
+        let Some(items) =
+            self.0.local_source_with_bookmarks(&resource.group, &resource.version, &resource.plural, Vec::new())
+        else {
+            return stream::pending().boxed();
+        };
+        let events = items.map(|item| match item {
+            SourceItem::Event(apiserver::SourceEvent::Reset(objects, revision)) => {
+                SourceEvent::Reset(objects, revision)
+            }
+            SourceItem::Event(apiserver::SourceEvent::Applied(object)) => SourceEvent::Applied(object),
+            SourceItem::Event(apiserver::SourceEvent::Deleted(object, revision)) => {
+                SourceEvent::Deleted(object, revision)
+            }
+            SourceItem::Bookmark(revision) => SourceEvent::Bookmark(revision),
+        });
+        events.boxed()
+    }
+
+    fn request_bookmarks(&self) -> Option<i64> {
+        Some(self.0.request_bookmarks())
     }
 }
 

@@ -7,6 +7,8 @@ mod aggregation;
 #[cfg(test)]
 mod availability;
 #[cfg(test)]
+mod bookmarks;
+#[cfg(test)]
 mod disruption;
 #[cfg(test)]
 mod fixture;

@@ -7,7 +7,7 @@ use std::{net::IpAddr, sync::Arc};
 
 use anyhow::{Context as _, Result};
 use api::{env::Surroundings, stored::StoredObject};
-use apiserver::{AdmissionOptions, ApiServer, Cidr, DirectDialer, Fence, RuntimeConfig, UserInfo};
+use apiserver::{AdmissionOptions, ApiServer, Cidr, DirectDialer, Fence, RuntimeConfig, SourceItem, UserInfo};
 use axum::body::Body;
 use client::{Identity, Selection, Source, SourceEvent, readable};
 use futures_util::{
@@ -108,6 +108,8 @@ pub(crate) fn spawn(
     let (stop_controllers, stop_scheduler) = (stop.clone(), stop.clone());
     let mut options = controllers::Options::default();
     options.quorum = Some(store.quorum());
+    let server = api.clone();
+    options.renewals = Some(controllers::caches::Renewals::new(move |node, stored| server.last_renewal(node, stored)));
     options.terminated_pod_gc_threshold = Some(args.terminated_pod_gc_threshold);
     options.disabled = client::built_in::Disabled::union(&args.disable);
     options.load_balancer = load_balancer(master, args)?;
@@ -203,16 +205,27 @@ impl Source for LocalSource {
 
     fn relist_and_watch(&self, selection: Selection, known: Vec<Arc<StoredObject>>) -> BoxStream<'static, SourceEvent> {
         let resource = &selection.resource;
-        let Some(events) = self.0.local_source_with(&resource.group, &resource.version, &resource.plural, known) else {
+        let Some(items) =
+            self.0.local_source_with_bookmarks(&resource.group, &resource.version, &resource.plural, known)
+        else {
             tracing::warn!(%resource, "no such resource to watch");
             return stream::pending().boxed();
         };
-        let events = events.map(|event| match event {
-            apiserver::SourceEvent::Reset(objects, revision) => SourceEvent::Reset(objects, revision),
-            apiserver::SourceEvent::Applied(object) => SourceEvent::Applied(object),
-            apiserver::SourceEvent::Deleted(object, revision) => SourceEvent::Deleted(object, revision),
+        let events = items.map(|item| match item {
+            SourceItem::Event(apiserver::SourceEvent::Reset(objects, revision)) => {
+                SourceEvent::Reset(objects, revision)
+            }
+            SourceItem::Event(apiserver::SourceEvent::Applied(object)) => SourceEvent::Applied(object),
+            SourceItem::Event(apiserver::SourceEvent::Deleted(object, revision)) => {
+                SourceEvent::Deleted(object, revision)
+            }
+            SourceItem::Bookmark(revision) => SourceEvent::Bookmark(revision),
         });
         // A source never ends; this one does only when the store stops.
         events.chain(stream::pending()).boxed()
+    }
+
+    fn request_bookmarks(&self) -> Option<i64> {
+        Some(self.0.request_bookmarks())
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::cache::{Change, Subscription};
+use client::cache::{BOOKMARK_TIMEOUT, Change, Entry, Subscription};
 use client::{Cache, Resource, Selection, Source};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -24,6 +24,8 @@ const SERVICES: Resource = Resource::new("", "v1", "services");
 const BUDGETS: Resource = Resource::new("policy", "v1", "poddisruptionbudgets");
 /// How long a new leader waits for resources that the API may not serve.
 const OPTIONAL_LIST_TIMEOUT: Duration = Duration::from_secs(2);
+/// The index term of the pods that a new leader looks at.
+const UNSETTLED: &str = "unsettled";
 
 /// A projection is `None` when the object cannot be read or does not matter.
 #[derive(Clone)]
@@ -44,7 +46,7 @@ pub(crate) trait Sink: Send + Sync + 'static {
 impl Caches {
     pub(crate) fn new() -> Self {
         Self {
-            pods: Cache::new(Selection::all(PODS), facts::pod),
+            pods: Cache::indexed(Selection::all(PODS), facts::pod, pod_terms),
             nodes: Cache::new(Selection::all(NODES), facts::node),
             namespaces: Cache::new(Selection::all(NAMESPACES), |_| ()),
             services: Cache::new(Selection::all(SERVICES), facts::service),
@@ -79,8 +81,31 @@ impl Caches {
         feeds
     }
 
+    /// The pods that have no node, and those that are marked as victims of a preemption.
+    pub(super) fn unsettled_pods(&self) -> Vec<Arc<Entry<Option<Arc<PodInfo>>>>> {
+        self.pods.by_term(UNSETTLED)
+    }
+
     /// Afterwards the state shows everything that earlier leaders wrote.
-    pub(super) async fn relist(&self) {
+    pub(super) async fn catch_up(&self, source: &dyn Source) {
+        if let Some(revision) = source.request_bookmarks()
+            && timeout(BOOKMARK_TIMEOUT, self.reach(revision)).await.is_ok()
+        {
+            return;
+        }
+        self.relist().await;
+    }
+
+    async fn reach(&self, revision: i64) {
+        self.pods.reach(revision).await;
+        self.nodes.reach(revision).await;
+        self.namespaces.reach(revision).await;
+        self.services.reach(revision).await;
+        self.budgets.reach(revision).await;
+        self.storage.reach(revision).await;
+    }
+
+    async fn relist(&self) {
         let optional = async {
             tokio::join!(self.namespaces.relist(), self.services.relist(), self.budgets.relist(), self.storage.relist())
         };
@@ -92,6 +117,11 @@ impl Caches {
             );
         }
     }
+}
+
+fn pod_terms(entry: &Entry<Option<Arc<PodInfo>>>) -> Vec<String> {
+    let is_unsettled = entry.projection.as_ref().is_some_and(|pod| pod.placed.facts.node.is_empty() || pod.preempted);
+    if is_unsettled { vec![UNSETTLED.to_owned()] } else { Vec::new() }
 }
 
 fn forward<P: Send + Sync + 'static>(

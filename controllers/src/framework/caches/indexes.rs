@@ -12,6 +12,7 @@ use crate::node_health;
 
 const POD_CIDR: &str = "cidr ";
 const DISRUPTED: &str = "disrupted";
+const FINISHED: &str = "finished";
 
 pub(super) fn terms_of(resource: &Resource) -> Terms<Digest> {
     match () {
@@ -55,10 +56,9 @@ fn of_pod(entry: &Entry<Digest>) -> Vec<String> {
     if meta::controller_uid(&entry.object).is_none() {
         terms.push(orphan(&header.namespace));
     }
-    if let Digest::Pod(digest) = &entry.projection
-        && !digest.node.is_empty()
-    {
-        terms.push(on_node(&digest.node));
+    if let Digest::Pod(digest) = &entry.projection {
+        terms.extend((!digest.node.is_empty()).then(|| on_node(&digest.node)));
+        terms.extend(digest.is_finished().then(|| FINISHED.to_owned()));
     }
     terms.extend(storage::pod_terms(entry));
     terms
@@ -87,6 +87,11 @@ impl Caches {
 
     pub(crate) fn has_pods_on(&self, node: &str) -> bool {
         self.of(&PODS).count_by_term(&on_node(node)) > 0
+    }
+
+    /// The pods that will never run again.
+    pub(crate) fn finished_pods(&self) -> Vec<Cached> {
+        self.of(&PODS).by_term(FINISHED)
     }
 
     /// The pods of a namespace that have no controller.

@@ -100,6 +100,16 @@ impl StorageCaches {
         feeds.spawn(self.attachments.run(source.clone(), shutdown.clone()));
     }
 
+    pub(super) async fn reach(&self, revision: i64) {
+        self.claims.reach(revision).await;
+        self.volumes.reach(revision).await;
+        self.classes.reach(revision).await;
+        self.drivers.reach(revision).await;
+        self.capacities.reach(revision).await;
+        self.limits.reach(revision).await;
+        self.attachments.reach(revision).await;
+    }
+
     pub(super) async fn relist(&self) {
         tokio::join!(
             self.claims.relist(),
