@@ -1,18 +1,28 @@
 //! The Node authorizer: an agent may reach its own Node and Lease, the pods bound to it, and what those pods refer to.
 //!
-//! The rules are those of Kubernetes 1.37, without its graph: a node's pods are looked up in the local replica when an object is
-//! asked for, which agents do about once a pod. Writes are narrowed further by NodeRestriction.
+//! The rules are those of Kubernetes 1.37, without its graph: a node's pods are found by an [`index`] and read from the local replica
+//! when an object is asked for, which agents do about once a pod. Writes are narrowed further by NodeRestriction.
 
+use std::sync::Arc;
+
+use api::stored::StoredObject;
 use apimachinery::storage_tasks;
 use serde_json::Value;
+use tokio_util::sync::CancellationToken;
 
 use super::Attributes;
-use crate::{registry::storage::Storage, request::user::UserInfo};
+use crate::{
+    registry::{resource::Resource, storage::Storage},
+    request::user::UserInfo,
+};
 
+mod index;
 mod policy_view;
 pub(crate) mod references;
 mod routes_view;
 pub(crate) mod view;
+
+use index::Index;
 
 /// The namespace of the nodes' Leases.
 pub(crate) const LEASE_NAMESPACE: &str = "kube-node-lease";
@@ -52,12 +62,22 @@ const ALWAYS: &[(&str, &str, &[&str])] = &[
 #[derive(Clone)]
 pub(crate) struct NodeAuthorizer {
     storage: Storage,
+    pods_by_node: Arc<Index>,
+    volumes_by_claim: Arc<Index>,
 }
 
 impl NodeAuthorizer {
     /// An authorizer that looks pods up in `storage`.
     pub(crate) fn new(storage: Storage) -> Self {
-        Self { storage }
+        let pods_by_node = Arc::new(Index::new(storage.clone(), "pods", node_of));
+        let volumes_by_claim = Arc::new(Index::new(storage.clone(), "persistentvolumes", claim_of));
+        Self { storage, pods_by_node, volumes_by_claim }
+    }
+
+    /// Keeps the indexes until `shutdown`. The decisions are the same without them, and slower.
+    pub(crate) async fn follow(self, shutdown: CancellationToken) {
+        let both = futures_util::future::join(self.pods_by_node.follow(), self.volumes_by_claim.follow());
+        shutdown.run_until_cancelled(both).await;
     }
 
     /// True when the caller is an agent and the request is about what concerns it.
@@ -121,16 +141,7 @@ impl NodeAuthorizer {
         if namespace.is_empty() || name.is_empty() {
             return false;
         }
-        let mut found = false;
-        self.storage.visit_local_containing("", "pods", namespace, &format!("\"{node}\""), |pods, pod| {
-            found = pods.field(pod.header(), "spec.nodeName") == Some(node)
-                && serde_json::from_slice(pod.json()).is_ok_and(|pod: Value| {
-                    // A node makes its mirror pods itself, so they grant it nothing.
-                    !references::is_mirror(&pod) && references::of_pod(&pod, resource).iter().any(|own| own == name)
-                });
-            !found
-        });
-        found
+        self.pods_by_node.any(node, namespace, |pod| referenced_by(pod, resource).iter().any(|own| own == name))
     }
 
     /// True when a pod bound to the node refers to the claim that the PersistentVolume belongs to.
@@ -144,13 +155,35 @@ impl NodeAuthorizer {
         if namespace.is_empty() || name.is_empty() {
             return false;
         }
-        let mut found = false;
-        self.storage.visit_local("", "persistentvolumes", "", |_, volume| {
-            found = serde_json::from_slice(volume.json()).is_ok_and(|volume: Value| {
-                references::secrets_of_volume(&volume).contains(&(namespace, name)) && self.claims(node, &volume)
-            });
-            !found
-        });
-        found
+        let needs_secret = |volume: &StoredObject| {
+            serde_json::from_slice::<Value>(volume.json())
+                .is_ok_and(|volume| references::secrets_of_volume(&volume).contains(&(namespace, name)))
+        };
+        self.pods_by_node.any(node, "", |pod| {
+            referenced_by(pod, "persistentvolumeclaims").iter().any(|claim| {
+                self.volumes_by_claim.any(&format!("{}/{claim}", pod.header().namespace), "", needs_secret)
+            })
+        })
     }
+}
+
+/// The names of the objects of a resource that a pod gives its node access to.
+fn referenced_by(pod: &StoredObject, resource: &str) -> Vec<String> {
+    match serde_json::from_slice::<Value>(pod.json()) {
+        // A node makes its mirror pods itself, so they grant it nothing.
+        Ok(pod) if !references::is_mirror(&pod) => references::of_pod(&pod, resource),
+        _ => Vec::new(),
+    }
+}
+
+fn node_of(pods: &Resource, pod: &StoredObject) -> Option<String> {
+    pods.field(pod.header(), "spec.nodeName").filter(|node| !node.is_empty()).map(str::to_owned)
+}
+
+/// `namespace/name` of the claim that a PersistentVolume belongs to.
+fn claim_of(_: &Resource, volume: &StoredObject) -> Option<String> {
+    let volume: Value = serde_json::from_slice(volume.json()).ok()?;
+    let claim = &volume["spec"]["claimRef"];
+    let namespace = claim["namespace"].as_str().filter(|namespace| !namespace.contains('/'))?;
+    Some(format!("{namespace}/{}", claim["name"].as_str()?))
 }

@@ -119,6 +119,59 @@ async fn a_node_reads_what_concerns_it() {
     }
 }
 
+/// Asks as the node `one` for a Secret that does not exist.
+async fn may_read(api: &Fixture, namespace: &str, secret: &str) -> bool {
+    let answer =
+        send(api, Method::GET, &format!("/api/v1/namespaces/{namespace}/secrets/{secret}"), &Value::Null).await;
+    assert!(matches!(answer.code.as_u16(), 403 | 404), "{}", answer.text());
+    answer.code.as_u16() == 404
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_has_access_from_the_binding_of_a_pod_until_its_deletion() {
+    let api = cluster().await;
+    let path = format!("{PODS}/moving");
+    let spec = json!({ "serviceAccountName": "mine", "imagePullSecrets": [{ "name": "pull" }] });
+    // A compaction takes away the changes that the index has not read yet.
+    for compacts in [false, true] {
+        for node in ["one", "two", "one"] {
+            api.post(PODS, &pod("moving", "", spec.clone())).await.expect(201);
+            assert!(!may_read(&api, "default", "pull").await);
+            let binding = json!({ "metadata": { "name": "moving" }, "target": { "name": node } });
+            api.post(&format!("{path}/binding"), &binding).await.expect(201);
+            api.merge(&format!("{path}/status"), &json!({ "status": { "phase": "Running" } })).await.expect(200);
+            if compacts {
+                let revision = api.store.view().revision();
+                api.store.compact(store::etcdserverpb::CompactionRequest { revision, physical: true }).await.unwrap();
+            }
+            assert_eq!(may_read(&api, "default", "pull").await, node == "one");
+            assert!(!may_read(&api, "kube-system", "pull").await);
+            api.delete(&format!("{path}?gracePeriodSeconds=0")).await.expect(200);
+            assert!(!may_read(&api, "default", "pull").await);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_secret_of_a_volume_follows_its_claim() {
+    let first = cluster().await;
+    // The second server finds the pods and volumes in the store when it starts.
+    let second = first.another().await;
+    for (namespace, claim, allowed) in [
+        ("default", "mine", true),
+        ("kube-system", "mine", false),
+        ("default", "mine", true),
+        ("default", "theirs", false),
+    ] {
+        let patch = json!({ "spec": { "claimRef": { "namespace": namespace, "name": claim } } });
+        first.merge("/api/v1/persistentvolumes/theirs", &patch).await.expect(200);
+        for api in [&first, &second] {
+            assert_eq!(may_read(api, "kube-system", "stage-theirs").await, allowed, "{namespace}/{claim}");
+            assert!(may_read(api, "kube-system", "stage-mine").await);
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_agent_learns_only_the_routes_of_other_nodes() {
     let api = cluster().await;
