@@ -7,6 +7,7 @@
 
 mod access_log;
 mod admin;
+mod alarm;
 mod authentication;
 mod basic;
 mod body;

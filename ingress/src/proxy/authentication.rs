@@ -12,6 +12,7 @@ use hyper::body::{Body as _, Incoming};
 use tokio::time::timeout;
 
 use super::{
+    alarm::Alarm,
     body::RequestBody,
     endpoint::Service,
     exchange::{Exchange, Refusal},
@@ -122,7 +123,7 @@ impl External {
         let question = self.question(asked, request, exchange, &variables)?;
         let (shared, service, protocol) = (&*exchange.client.shared, &*self.service, self.how.protocol);
         let delivery = Delivery { shared, connect_timeout: CONNECT_TIMEOUT, service, protocol, tls: None };
-        let result = timeout(RESPONSE_TIMEOUT, delivery.run(question, &mut None)).await;
+        let result = timeout(RESPONSE_TIMEOUT, delivery.run(question, &mut None, &Alarm::default())).await;
         let (response, _lease) = result.ok().and_then(Result::ok).ok_or(NO_VERDICT)?;
         let (verdict, body) = response.into_parts();
         timeout(DRAIN_TIMEOUT, drain(body)).await.ok();

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::{
+    alarm::Alarm,
     endpoint::Lease,
     exchange::{Exchange, Refusal},
     headers::ConnectionOptions,
@@ -140,10 +141,10 @@ impl Timeouts {
     }
 
     /// Returns when the time for the response's head is up.
-    pub(super) async fn expired(&self, since: Instant) -> Refusal {
+    pub(super) async fn expired(&self, since: Instant, alarm: &Alarm) -> Refusal {
         loop {
             let Some(expiry) = self.expiry(since) else { return std::future::pending().await };
-            sleep_until(expiry).await;
+            alarm.until(expiry).await;
             if self.expiry(since) == Some(expiry) {
                 let is_client = self.upload.as_ref().is_some_and(|upload| upload.lock().waits_for_client);
                 return if is_client && self.deadline != Some(expiry) { SLOW_CLIENT } else { SLOW_BACKEND };

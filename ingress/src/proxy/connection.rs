@@ -17,7 +17,7 @@ use hyper::{
     server::conn::{http1, http2},
     service::service_fn,
 };
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use tokio::{
@@ -31,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Shared, Stream,
+    alarm::{Alarms, HeadTimer},
     origin::{self, Origin},
     request,
     routes::Guard,
@@ -59,6 +60,8 @@ pub(super) struct Client {
     pub(super) port: u16,
     /// In lower case. Empty if the client sent none.
     pub(super) server_name: String,
+    /// For HTTP/1, whose requests run one after another.
+    pub(super) alarms: Alarms,
     /// The client's own, the leaf first.
     certificates: Vec<CertificateDer<'static>>,
     /// What they were last found valid for.
@@ -81,6 +84,7 @@ impl Client {
             origin,
             port,
             server_name: String::new(),
+            alarms: Alarms::default(),
             certificates: Vec::new(),
             trust: Mutex::default(),
             begun: AtomicU64::new(0),
@@ -242,7 +246,7 @@ async fn serve_http1(stream: Stream, client: &Arc<Client>, closing: &Cancellatio
     let owner = Arc::clone(client);
     let service = service_fn(move |request: Request<Incoming>| request::respond(request, Arc::clone(&owner)));
     let mut connection = http1::Builder::new()
-        .timer(TokioTimer::new())
+        .timer(HeadTimer::default())
         .header_read_timeout(client.shared.header_timeout)
         .max_header_size(HEAD_BYTES_MAX.into())
         .max_buf_size(BUFFER_BYTES_MAX)

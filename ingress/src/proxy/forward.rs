@@ -12,10 +12,14 @@ use hyper::{
     body::{Body as _, Incoming},
     upgrade::OnUpgrade,
 };
-use tokio::{net::TcpStream, time::timeout};
+use tokio::{
+    net::TcpStream,
+    time::{Instant, timeout},
+};
 
 use super::{
     Shared, Stream,
+    alarm::{Alarm, Alarms},
     body::{Content, Download, RequestBody, TOO_LARGE, Timeouts},
     endpoint::{Endpoint, Kind, Lease, QUICK_CONNECT, SILENCE, Service},
     exchange::{Exchange, Refusal},
@@ -71,10 +75,12 @@ pub(super) async fn forward(
 
     let deadline = how.request_timeout.and_then(|limit| exchange.began.checked_add(limit));
     let timeouts = Timeouts { idle: how.idle_timeout, deadline, upload: body.upload() };
+    let own_alarms = Alarms::default();
+    let alarms = if is_http1 { &exchange.client.alarms } else { &own_alarms };
     let result = tokio::select! {
         biased;
-        result = delivery.run(Request::from_parts(head, body), &mut exchange.endpoint) => result,
-        refusal = timeouts.expired(exchange.began) => Err(refusal),
+        result = delivery.run(Request::from_parts(head, body), &mut exchange.endpoint, &alarms.silence) => result,
+        refusal = timeouts.expired(exchange.began, &alarms.response) => Err(refusal),
     };
     let (response, lease) = result.map_err(|refusal| timeouts.upload_fault().unwrap_or(refusal))?;
 
@@ -170,6 +176,7 @@ impl<'a> Delivery<'a> {
         &self,
         mut request: Request<RequestBody>,
         last: &mut Option<SocketAddr>,
+        alarm: &Alarm,
     ) -> Result<(Response<Incoming>, Lease), Refusal> {
         let mut can_repeat = request.method().is_idempotent() && request.body().is_end_stream();
         let (mut failed, mut refusal) = (Vec::new(), NO_ENDPOINTS);
@@ -198,7 +205,7 @@ impl<'a> Delivery<'a> {
             let result = tokio::select! {
                 biased;
                 result = lease.send(request) => result,
-                () = self.found_dead(&endpoint, &failed, can_repeat && attempt < ATTEMPTS_MAX) => Err(None),
+                () = self.found_dead(&endpoint, &failed, can_repeat && attempt < ATTEMPTS_MAX, alarm) => Err(None),
             };
             request = match result {
                 Ok(response) => {
@@ -284,10 +291,10 @@ impl<'a> Delivery<'a> {
     }
 
     /// Tests the endpoint while a request waits for it. Returns if it is dead and the request can go elsewhere.
-    async fn found_dead(&self, endpoint: &Endpoint, failed: &[SocketAddr], can_move: bool) {
+    async fn found_dead(&self, endpoint: &Endpoint, failed: &[SocketAddr], can_move: bool, alarm: &Alarm) {
         let mut pause = SILENCE;
         loop {
-            tokio::time::sleep(pause).await;
+            alarm.until(Instant::now() + pause).await;
             pause = TEST_INTERVAL_MAX.min(pause * 2);
             if self.service.has_other(endpoint, failed) {
                 Box::pin(endpoint.test()).await;

@@ -25,6 +25,7 @@ use tokio::{
 
 use super::{
     Shared,
+    alarm::Alarm,
     body::{Polled, RequestBody, length},
     forward::{self, Delivery},
     routes::{Backend, Forward},
@@ -110,7 +111,8 @@ fn start(
         let _held = (count, permit);
         let delivery = Delivery { shared: &shared, connect_timeout, service: &service, protocol, tls };
         let exchange = async {
-            let (response, _lease) = delivery.run(Request::from_parts(head, copy), &mut None).await.ok()?;
+            let request = Request::from_parts(head, copy);
+            let (response, _lease) = delivery.run(request, &mut None, &Alarm::default()).await.ok()?;
             let mut body = response.into_body();
             while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
                 frame.ok()?;
