@@ -26,6 +26,7 @@ mod origin;
 mod path;
 mod request;
 mod routes;
+mod small_writes;
 #[cfg(test)]
 mod tests;
 mod tls;

@@ -35,6 +35,7 @@ use super::{
     origin::{self, Origin},
     request,
     routes::Guard,
+    small_writes::Joining,
     tls::{self, Trust},
     tunnel::{self, Tunnel},
 };
@@ -251,7 +252,7 @@ async fn serve_http1(stream: Stream, client: &Arc<Client>, closing: &Cancellatio
         .max_header_size(HEAD_BYTES_MAX.into())
         .max_buf_size(BUFFER_BYTES_MAX)
         .title_case_headers(true)
-        .serve_connection(TokioIo::new(Recorder { stream, client: Arc::clone(client) }), service)
+        .serve_connection(TokioIo::new(Recorder { stream: Joining(stream), client: Arc::clone(client) }), service)
         .with_upgrades();
     let result = tokio::select! {
         biased;
@@ -265,7 +266,7 @@ async fn serve_http1(stream: Stream, client: &Arc<Client>, closing: &Cancellatio
     let Some(parts) = connection.into_parts() else { return Ok(()) };
     let is_timeout = result.as_ref().is_err_and(hyper::Error::is_timeout);
     let was_idle = is_timeout && parts.read_buf.is_empty();
-    let mut stream = parts.io.into_inner().stream;
+    let mut stream = parts.io.into_inner().stream.0;
     let close = async {
         if is_timeout && !was_idle {
             stream.write_all(TIMED_OUT).await?;
@@ -321,7 +322,7 @@ pub(super) async fn lasts(period: Duration, state: impl Fn() -> Option<u64>) {
 
 /// Keeps a copy of each request's head for [`Client::sent_content_length`].
 struct Recorder {
-    stream: Stream,
+    stream: Joining,
     client: Arc<Client>,
 }
 

@@ -31,6 +31,7 @@ use super::{
     body::RequestBody,
     connection::{BUFFER_BYTES_MAX, STREAM_WINDOW},
     listener,
+    small_writes::Joining,
     tls::Trust,
 };
 use crate::table::Protocol;
@@ -238,7 +239,7 @@ impl Endpoint {
 async fn begin_http1(stream: Stream) -> hyper::Result<Sender> {
     let mut builder = http1::Builder::new();
     builder.max_buf_size(BUFFER_BYTES_MAX).title_case_headers(true).allow_spaces_after_header_name_in_responses(true);
-    let (mut sender, connection) = builder.handshake::<_, RequestBody>(TokioIo::new(stream)).await?;
+    let (mut sender, connection) = builder.handshake::<_, RequestBody>(TokioIo::new(Joining(stream))).await?;
     tokio::spawn(connection.with_upgrades());
     sender.ready().await?;
     Ok(Sender::Http1(sender))
