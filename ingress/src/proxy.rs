@@ -2,8 +2,8 @@
 //!
 //! A request passes `listener`, `connection`, `request` (checks and routing), `forward` and `endpoint` (the pool); its
 //! response returns through `body`. `compile` turns a table into `routes`, which are swapped as a whole, so a request
-//! sees one table and no change closes a connection. Other protocols than HTTP pass `tunnel` or `udp`. The limits are
-//! in docs/reference/ingress-proxy.md.
+//! sees one table and no change closes a connection. Other protocols than HTTP pass `tunnel` or `udp`. Connections run
+//! on the threads of `workers`. The limits are in docs/reference/ingress-proxy.md.
 
 mod access_log;
 mod admin;
@@ -33,6 +33,7 @@ mod tls;
 mod tunnel;
 mod udp;
 mod verification;
+mod workers;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -85,6 +86,8 @@ pub struct Options {
     pub trusted_proxies: Vec<IpNet>,
     /// The peers whose connections must begin with a header of the PROXY protocol. Others must not send one.
     pub proxy_protocol_from: Vec<IpNet>,
+    /// The threads that the proxy starts for its TCP connections. With 0 they run on the caller's runtime.
+    pub threads: usize,
 }
 
 impl Default for Options {
@@ -100,6 +103,7 @@ impl Default for Options {
             drain_timeout: Duration::from_secs(25),
             trusted_proxies: Vec::new(),
             proxy_protocol_from: Vec::new(),
+            threads: 0,
         }
     }
 }
@@ -136,6 +140,7 @@ struct Shared {
     udp_sessions_max: usize,
     /// The tasks that a shutdown waits for.
     tasks: TaskTracker,
+    workers: workers::Workers,
     has_table: AtomicBool,
     is_stopping: AtomicBool,
     address: Option<IpAddr>,
@@ -163,6 +168,7 @@ impl Proxy {
             mirrors: mirror::Room::default(),
             udp_sessions_max: options.udp_sessions_max,
             tasks: TaskTracker::new(),
+            workers: workers::Workers::start(options.threads)?,
             has_table: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),
             address: options.address,

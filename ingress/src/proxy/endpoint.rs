@@ -57,9 +57,10 @@ pub(super) struct Service {
     pub(super) mirrored: Arc<()>,
 }
 
-/// What a connection speaks, and what its endpoint was verified against. Only requests for the same may share it.
+/// What a connection speaks, what its endpoint was verified against, and the number of the worker that runs it. Only
+/// requests for the same may share it.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) struct Kind(pub(super) Protocol, pub(super) Option<Trust>);
+pub(super) struct Kind(pub(super) Protocol, pub(super) Option<Trust>, pub(super) usize);
 
 impl Service {
     pub(super) fn set(&self, endpoints: Vec<Arc<Endpoint>>) {

@@ -28,6 +28,7 @@ use super::{
     request::{Asked, BAD_HOST, BAD_PATH},
     routes::{self, Backend, Forward},
     tls::Connector,
+    workers,
 };
 use crate::table::Protocol;
 
@@ -168,7 +169,7 @@ impl<'a> Delivery<'a> {
     }
 
     fn kind(&self) -> Kind {
-        Kind(self.protocol, self.tls.as_ref().map(|tls| tls.trust))
+        Kind(self.protocol, self.tls.as_ref().map(|tls| tls.trust), workers::current())
     }
 
     /// Any request moves on while nothing of it was sent. After that only an idempotent one without a body does, once.

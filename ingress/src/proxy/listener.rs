@@ -92,7 +92,17 @@ async fn serve(socket: TcpListener, shared: Arc<Shared>, port: u16, closing: Can
         let (stream, peer) = accept(&socket).await;
         let Ok(permit) = Arc::clone(&shared.connections).acquire_owned().await else { return };
         let Some(is_tls) = shared.routes.load().listener(port).map(|listener| listener.tls) else { continue };
-        let accepted = connection::Accepted { stream, peer: Origin::new(peer.ip(), port, is_tls), permit };
-        shared.tasks.spawn(connection::serve(accepted, Arc::clone(&shared), closing.child_token()));
+        // The socket moves to the runtime that serves it, so that its events wake only that thread.
+        let (stream, runtime) = (stream.into_std(), shared.workers.choose());
+        let (count, owner, token) = (Arc::clone(&runtime), Arc::clone(&shared), closing.child_token());
+        let serving = async move {
+            let _held = count;
+            let peer = Origin::new(peer.ip(), port, is_tls);
+            match stream.and_then(TcpStream::from_std) {
+                Ok(stream) => connection::serve(connection::Accepted { stream, peer, permit }, owner, token).await,
+                Err(error) => tracing::warn!(%error, "cannot accept a connection"),
+            }
+        };
+        shared.tasks.spawn_on(serving, &runtime);
     }
 }

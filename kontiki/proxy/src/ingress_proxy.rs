@@ -67,13 +67,15 @@ struct TableFile {
 pub fn run(args: &IngressProxyArgs) -> Result<()> {
     machine::use_all_descriptors();
     let threads = std::thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX);
-    tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build()?.block_on(serve(args))
+    // It accepts connections, and serves UDP and the admin port. TCP connections run on the proxy's own threads.
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build()?;
+    runtime.block_on(serve(args, threads))
 }
 
-async fn serve(args: &IngressProxyArgs) -> Result<()> {
+async fn serve(args: &IngressProxyArgs, threads: usize) -> Result<()> {
     let stop = shutdown::on_signal();
     let mut options = Options::default();
-    (options.address, options.admin_port) = (args.address, args.admin_port);
+    (options.address, options.admin_port, options.threads) = (args.address, args.admin_port, threads);
     options.trusted_proxies = args.trusted_proxies.clone().unwrap_or_default().0;
     options.proxy_protocol_from = args.proxy_protocol_from.clone().unwrap_or_default().0;
     if args.access_log {

@@ -70,6 +70,22 @@ async fn endpoints_take_turns_and_keep_their_connections_through_changes() {
 }
 
 #[tokio::test]
+async fn clients_are_spread_over_the_threads_and_each_thread_reuses_its_own_connections() {
+    let mut fixture = Fixture::with(|options| options.threads = 2);
+    let web = fixture.backend("web");
+    fixture.rules(vec![prefix("", to("web"))]);
+    let mut clients = [open(fixture.http, "").await, open(fixture.http, "").await];
+    for _ in 0..20 {
+        for client in &mut clients {
+            client.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
+            read_until(client, "\n.\n").await;
+        }
+    }
+    let connections = web.connections.load(Ordering::Relaxed);
+    assert!((2..=10).contains(&connections), "40 requests on {connections} connections");
+}
+
+#[tokio::test]
 async fn a_request_with_a_body_moves_on_from_endpoints_that_do_not_accept() {
     let mut fixture = Fixture::new();
     let (web, deaf) = (fixture.backend("web"), listen(1));

@@ -10,7 +10,7 @@ async fn is_closed(address: SocketAddr) -> Result<(), &'static str> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_thousand_changes_under_load_fail_no_request() {
-    let mut fixture = Fixture::new();
+    let mut fixture = Fixture::with(|options| options.threads = 2);
     let backends = [Echo::start("web", false), Echo::start("web", false)];
     let mut change = |round: usize| {
         // Rules, the Service's name and its endpoints all change, at different rounds.
@@ -71,7 +71,7 @@ async fn a_stopping_proxy_is_not_ready_but_serves_and_sends_its_clients_away() {
 
 #[tokio::test]
 async fn a_shutdown_waits_for_running_requests_and_their_log() {
-    let mut fixture = Fixture::with(|options| options.shutdown_delay = Duration::ZERO);
+    let mut fixture = Fixture::with(|options| (options.shutdown_delay, options.threads) = (Duration::ZERO, 2));
     let web = fixture.backend("web");
     fixture.rules(vec![prefix("", to("web"))]);
     let mut stream = open(fixture.http, "GET /wait HTTP/1.1\r\nHost: a\r\n\r\n").await;
