@@ -292,3 +292,16 @@ fn a_member_without_a_quorum_names_the_voters_that_it_misses() {
         within(Duration::from_secs(3), ms(100), all_back).await
     });
 }
+
+#[test]
+fn timeouts_return_to_those_of_a_fast_disk_on_an_idle_cluster() {
+    scenario("slow disks, then fast and idle", async |cluster, _| {
+        Conditions { flush: 400, ..Conditions::default() }.apply(cluster);
+        for _ in 0..10 {
+            serves(cluster, Duration::from_secs(10)).await?;
+        }
+        Conditions::default().apply(cluster);
+        sleep(Duration::from_secs(20)).await;
+        at_most("a failover after a slow spell", failover(cluster, Crash::Power).await?, ms(250))
+    });
+}

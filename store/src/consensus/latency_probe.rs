@@ -19,6 +19,8 @@ use crate::{env::Traffic, raft::network::CallKind, storage::wal::Flushes};
 pub(crate) const PROBE_EVERY: Duration = Duration::from_millis(500);
 /// Between two probes of one that does not, and between two looks at the membership.
 const RETRY: Duration = Duration::from_millis(250);
+/// A disk that was slow is tried again when the log has been idle for so long.
+const RETIME_AFTER: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The result of one probe.
@@ -54,6 +56,18 @@ impl Replica {
         voters.iter().filter(is_measured).count() > voters.len() / 2
     }
 
+    /// An idle log flushes about once a minute, so timeouts that a slow spell has lengthened would stay long.
+    async fn retime_slow_disk(&self) {
+        let Flushes { typical, pending, since_last, .. } = self.flushes();
+        let is_idle = pending.is_zero() && since_last.is_some_and(|idle| idle >= RETIME_AFTER);
+        if is_idle
+            && typical > self.config.timing.heartbeat
+            && let Err(error) = self.wal.probe().await
+        {
+            tracing::debug!(%error, "the log is closed");
+        }
+    }
+
     fn update_timeouts(&self) {
         let voters = self.raft.voter_ids().collect();
         self.peers.latency.update(&voters, self.flushes().typical, self.config.timing);
@@ -87,6 +101,7 @@ pub(crate) async fn run(weak: Weak<Replica>) {
             tracing::info!(?delay, ?election_timeout, "adjusted timeouts to the measured round trip and flush times");
             logged = Some(election_timeout);
         }
+        replica.retime_slow_disk().await;
         drop(replica);
         sleep(RETRY).await;
     }

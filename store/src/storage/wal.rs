@@ -155,6 +155,11 @@ impl Wal {
         self.submit(Job::Seal).await
     }
 
+    /// Flushes a record that says nothing new, to find out how long that takes.
+    pub(crate) async fn probe(&self) -> io::Result<()> {
+        self.submit(Job::Probe).await
+    }
+
     /// Whether nothing was ever written to it.
     pub(crate) fn is_new(&self) -> bool {
         self.vote().is_none() && self.last().is_none()

@@ -46,11 +46,19 @@ impl From<io::Error> for Failure {
 
 /// What the writer is asked to do.
 pub(super) enum Job {
-    Append { entries: Vec<Entry>, done: Done },
-    Vote { vote: Vote, done: oneshot::Sender<io::Result<()>> },
+    Append {
+        entries: Vec<Entry>,
+        done: Done,
+    },
+    Vote {
+        vote: Vote,
+        done: oneshot::Sender<io::Result<()>>,
+    },
     Truncate(Option<Position>),
     Purge(Position),
     Seal,
+    /// A flush for the sake of its time.
+    Probe,
     Stop,
 }
 
@@ -278,6 +286,10 @@ impl Writer {
             }
             Job::Seal if self.is_busy => self.is_busy = false,
             Job::Seal => self.seal(),
+            Job::Probe => {
+                self.is_sealed = false;
+                self.seal();
+            }
             Job::Stop => {
                 self.seal();
                 self.stop = true;
