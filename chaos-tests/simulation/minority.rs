@@ -134,3 +134,21 @@ fn a_new_leader_commits_an_entry_before_it_changes_the_voters() {
     assert!(!changes_before_its_first_commit(None));
     assert!(changes_before_its_first_commit(Some(Planted::ChangeBeforeFirstCommit)), "the story shows the bug");
 }
+
+#[test]
+fn a_follower_that_has_stopped_applying_acknowledges_no_deferred_put() {
+    let story = async {
+        let (cluster, leader, followers) = settled(3, None).await?;
+        let _closing = cluster.net.closing();
+        let (member, lagging) = (|place| cluster.member(place).expect("it runs"), followers[0]);
+        let revision = member(leader).view().get(b"first").ok_or("the key is missing")?.mod_revision;
+        let defer = async |place| member(place).put_deferred("first".into(), revision, "later".into()).await;
+        assert_eq!(defer(lagging).await, Ok(true));
+        cluster.disk(lagging).slow_down(Duration::from_secs(60));
+        put(member(leader), "revocation").await?;
+        assert_eq!((defer(leader).await, defer(followers[1]).await), (Ok(true), Ok(true)));
+        assert!(defer(lagging).await.is_err(), "it has not applied the revocation");
+        Ok(())
+    };
+    in_simulated_time(1, false, story).expect("the story goes as it is told");
+}

@@ -1,7 +1,9 @@
 //! A whole member: the [`store::Store`] handle, the service for its peers, and shutdown.
 
+pub(crate) mod deferred;
 pub(crate) mod peer_service;
 pub(crate) mod quorum_status;
+pub(crate) mod read_service;
 pub(crate) mod removal;
 pub(crate) mod status;
 pub(crate) mod stop;

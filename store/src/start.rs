@@ -5,7 +5,7 @@ pub(crate) mod consensus_thread;
 use std::{collections::BTreeMap, pin::Pin, sync::Arc, time::Duration};
 
 use openraft::rt::watch::WatchReceiver as _;
-use proto::raftpb::raft_server::RaftServer;
+use proto::raftpb::{raft_server::RaftServer, reads_server::ReadsServer};
 use tokio::{
     runtime::Handle,
     sync::{mpsc, watch},
@@ -17,7 +17,7 @@ use crate::{
     command::Features,
     config::{Config, Owner},
     consensus::{
-        election, latency_probe,
+        deferred, election, latency_probe,
         leadership::{self, Leadership},
         peer_probe,
         proposals::Proposals,
@@ -27,7 +27,7 @@ use crate::{
     env::{Audience, RealSockets, Routes, Serving, Subject, World},
     error::start::StartError,
     maintenance::{disk_space, leader_tasks, log_compaction},
-    member::{Inner, peer_service::Server, removal, store::Store},
+    member::{Inner, peer_service::Server, read_service::ReadService, removal, store::Store},
     membership::{self, feature_level},
     raft::{
         self, Raft, batch,
@@ -74,6 +74,7 @@ impl Store {
 struct Channels {
     rounds: read_index::ReadIndexRounds,
     batches: batch::Batches,
+    deferred: deferred::Rounds,
     leadership: watch::Sender<Leadership>,
     closed: mpsc::Receiver<Subject>,
     report_closed: mpsc::Sender<Subject>,
@@ -124,11 +125,13 @@ async fn start_in(config: Config, world: World, features: Features) -> Result<St
     }
     let store = Store { inner: inner.clone() };
     inner.replica.spawn(channels.batches.run(inner.replica.raft.clone()));
+    inner.replica.spawn(channels.deferred.run(Arc::downgrade(&inner.replica)));
     spawn_tasks(&inner, channels.leadership, channels.rounds, channels.closed);
     let raft = RaftServer::new(Server::new(inner.clone()))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    serve(&inner, Audience::Peers, Some(channels.report_closed), tonic::service::Routes::new(raft).into())?;
+    let routes = tonic::service::Routes::new(raft).add_service(ReadsServer::new(ReadService(inner.replica.clone())));
+    serve(&inner, Audience::Peers, Some(channels.report_closed), routes.into())?;
     serve(&inner, Audience::Clients, None, crate::service::routes(&store))?;
     Ok(store)
 }
@@ -182,6 +185,7 @@ async fn assemble(
     let raft = raft.await.map_err(did_not_start)?;
     let (reads, rounds) = read_index::queue();
     let (batcher, batches) = batch::queue();
+    let (deferred, deferred_rounds) = deferred::queue();
     let (leadership, led) = watch::channel(Leadership::default());
     let (report_closed, closed) = mpsc::channel(CLOSED_MAX);
     let (tasks, shutdown) = (TaskTracker::new(), CancellationToken::new());
@@ -202,12 +206,14 @@ async fn assemble(
         forwarder: Forwarder::new(world.clone(), awaited, tasks.clone(), shutdown.clone()),
         reads,
         confirmations: Confirmations::default(),
+        deferred,
         tasks,
         shutdown,
         runtime: Handle::current(),
         world,
     };
-    Ok((Inner::new(Arc::new(replica), persistence), Channels { rounds, batches, leadership, closed, report_closed }))
+    let channels = Channels { rounds, batches, deferred: deferred_rounds, leadership, closed, report_closed };
+    Ok((Inner::new(Arc::new(replica), persistence), channels))
 }
 
 async fn create_cluster(inner: &Inner) -> Result<(), StartError> {
@@ -228,6 +234,7 @@ fn spawn_tasks(
     let (raft, peers, changes) = (replica.raft.clone(), replica.peers.clone(), replica.leader_changes.clone());
     replica.spawn(leadership::follow(raft, peers, replica.applied.follow(), leadership, changes));
     replica.spawn(rounds.run(Arc::downgrade(replica)));
+    replica.spawn(deferred::write_when_due(Arc::downgrade(replica)));
     replica.spawn(election::watch_connections(replica.election.clone(), closed));
     replica.spawn(election::run(Arc::downgrade(replica)));
     replica.spawn(leader_tasks::run(Arc::downgrade(cluster)));

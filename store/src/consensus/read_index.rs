@@ -2,7 +2,7 @@
 //!
 //! A read may use an index only if the leader was confirmed after the read began. So reads that come while a question is out
 //! wait for the next one, which serves them all. The leader does the same with the questions of the members: one round of
-//! heartbeats confirms whatever was asked before it began. Of three voters the one that asks needs none: see [`Witness`].
+//! heartbeats confirms whatever was asked before it began. Three voters need none: see [`Witness`].
 
 use std::sync::{Arc, Weak};
 
@@ -16,8 +16,11 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::{consensus::replica::Replica, error::Error};
 
+mod exchange;
+mod questions;
 mod witness;
 
+use questions::Questions;
 pub(crate) use witness::Witness;
 
 /// Reads waiting for the next question.
@@ -48,13 +51,14 @@ impl ReadIndexQueue {
 impl ReadIndexRounds {
     /// Asks, as long as the store lives.
     pub(crate) async fn run(mut self, replica: Weak<Replica>) {
+        let mut questions = Questions::default();
         while let Some(first) = self.0.recv().await {
             let Some(replica) = replica.upgrade() else { return };
             let mut waiters = vec![first];
             while let Ok(waiter) = self.0.try_recv() {
                 waiters.push(waiter);
             }
-            match confirm(&replica, &mut waiters).await {
+            match confirm(&replica, &mut questions, &mut waiters).await {
                 Ok(index) if replica.applied.last().index < index => {
                     // The next question need not wait for it.
                     let waiting = replica.clone();
@@ -122,14 +126,14 @@ impl Confirmations {
 }
 
 /// Asks until somebody answers, or nobody waits any more.
-async fn confirm(replica: &Arc<Replica>, waiters: &mut Vec<Waiter>) -> Result<u64, Error> {
+async fn confirm(replica: &Replica, questions: &mut Questions, waiters: &mut Vec<Waiter>) -> Result<u64, Error> {
     let mut leadership = replica.leadership.clone();
     loop {
         let seen = *leadership.borrow_and_update();
         if let Some(leader) = seen.leader {
             let index = tokio::select! {
                 biased;
-                index = replica.try_read_index(leader) => index,
+                index = questions.read_index(replica, leader) => index,
                 _ = leadership.wait_for(|now| now.leader.is_some_and(|now| now != leader)) => None,
             };
             if let Some(index) = index {

@@ -26,10 +26,11 @@ use crate::{
     command::{Features, grows, validate},
     config::{Config, Timing},
     consensus::{
+        deferred::Deferred,
         election::Election,
         leadership::Leadership,
         proposals::{Proposal, Proposals},
-        read_index::{Confirmations, ReadIndexQueue},
+        read_index::{Confirmations, ReadIndexQueue, Witness},
     },
     env::{PeerChannel, Planted, Traffic, World},
     error::Error,
@@ -74,6 +75,7 @@ pub(crate) struct Replica {
     pub(crate) forwarder: Forwarder,
     pub(crate) reads: ReadIndexQueue,
     pub(crate) confirmations: Confirmations,
+    pub(crate) deferred: Deferred,
     pub(crate) tasks: TaskTracker,
     pub(crate) shutdown: CancellationToken,
     /// What the member's own tasks run on, whoever starts them.
@@ -292,14 +294,26 @@ impl Replica {
         self.confirmations.ask(move || Box::pin(confirm(raft, acknowledgements, takes_any))).await
     }
 
-    /// One attempt, here or at the leader.
+    /// The same for a member that asks in this term, which may save the heartbeats.
+    pub(crate) async fn read_index_for(&self, witness: Witness) -> Result<ReadIndexResponse, Error> {
+        match witness.read_index(self).await {
+            Some(index) => Ok(ReadIndexResponse { index, ..ReadIndexResponse::default() }),
+            None => self.leader_read_index().await,
+        }
+    }
+
+    /// This member's term. The log knows of one before the member has told anybody anything in it; `leadership` may not.
+    pub(crate) fn logged_term(&self) -> u64 {
+        self.wal.vote().map_or(0, |vote| vote.term)
+    }
+
+    /// One attempt without the streams for reads, here or at the leader.
     pub(crate) async fn try_read_index(&self, leader: u64) -> Option<u64> {
         let answer = if leader == self.id() {
             self.leader_read_index().await.ok()?
         } else {
             let mut client = self.client(leader, Traffic::Control)?;
-            // The log knows of a term before this member has told anybody anything in it; `leadership` may not.
-            let question = ReadIndexRequest { term: self.wal.vote().map_or(0, |vote| vote.term) };
+            let question = ReadIndexRequest { term: self.logged_term() };
             let limit = self.peers.latency.at_least(LEADER_ANSWER_TIMEOUT);
             tokio::time::timeout(limit, client.read_index(question)).await.ok()?.ok()?.into_inner()
         };

@@ -8,14 +8,14 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeader
 use parking_lot::Mutex;
 use prost::Message as _;
 use proto::raftpb::{
-    ForwardRequest, ForwardResponse, Frame, HashCheck, KeepAliveRequest, KeepAliveResponse, ReadIndexRequest,
-    ReadIndexResponse, SnapshotChunk, raft_server,
+    DeferRequest, ForwardRequest, ForwardResponse, Frame, HashCheck, KeepAliveRequest, KeepAliveResponse,
+    ReadIndexRequest, ReadIndexResponse, SnapshotChunk, raft_server,
 };
 use serde::{Serialize, de::DeserializeOwned};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
-    consensus::read_index::Witness,
+    consensus::{deferred::Flush, read_index::Witness},
     env::Subject,
     member::Inner,
     raft::{
@@ -44,7 +44,7 @@ impl Server {
 }
 
 /// The member a request comes from, as its certificate says.
-fn sender<T>(request: &Request<T>) -> Result<u64, Status> {
+pub(super) fn sender<T>(request: &Request<T>) -> Result<u64, Status> {
     match request.extensions().get::<Subject>() {
         Some(Subject::Member(id)) => Ok(*id),
         _ => Err(Status::permission_denied("only members may make this call")),
@@ -171,6 +171,15 @@ impl raft_server::Raft for Server {
                 encode(&self.store.persistence.pieces_received(question.transfer()).await)?
             }
             Some(CallKind::FeatureLevel) => encode(&self.store.replica.features.level)?,
+            Some(CallKind::Defer) => {
+                let DeferRequest { term, puts } = DeferRequest::decode(body).map_err(invalid)?;
+                let kept = self.store.replica.keep_deferred(Some(Witness { id: sender, term }), &puts).await;
+                kept.unwrap_or_default().encode_to_vec().into()
+            }
+            Some(CallKind::FlushDeferred) => {
+                self.store.replica.write_deferred(Flush::of(&body)).await?;
+                Bytes::new()
+            }
             Some(CallKind::Commit | CallKind::AppendWithoutQuorum) | None => {
                 return Err(Status::unimplemented(format!("this member does not know calls of kind {kind}")));
             }
@@ -217,10 +226,7 @@ impl raft_server::Raft for Server {
     async fn read_index(&self, request: Request<ReadIndexRequest>) -> Result<Response<ReadIndexResponse>, Status> {
         let witness = Witness { id: sender(&request)?, term: request.into_inner().term };
         self.store.replica.peers.asks(witness.id);
-        if let Some(index) = witness.read_index(&self.store.replica).await {
-            return Ok(Response::new(ReadIndexResponse { index, ..ReadIndexResponse::default() }));
-        }
-        Ok(Response::new(self.store.replica.leader_read_index().await?))
+        Ok(Response::new(self.store.replica.read_index_for(witness).await?))
     }
 
     async fn keep_alive(&self, request: Request<KeepAliveRequest>) -> Result<Response<KeepAliveResponse>, Status> {

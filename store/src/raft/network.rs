@@ -69,6 +69,10 @@ pub(crate) enum CallKind {
     AppendWithoutQuorum = 9,
     /// The feature level of the member's program.
     FeatureLevel = 10,
+    /// Puts for the leader to keep in memory.
+    Defer = 11,
+    /// Has the leader write the deferred put of the key in the frame; all of them if there is no key.
+    FlushDeferred = 12,
     /// Measures the round trip. The response has the member's recent flush times.
     Probe = 20,
 }
@@ -86,6 +90,8 @@ impl CallKind {
             Self::SnapshotProgress,
             Self::AppendWithoutQuorum,
             Self::FeatureLevel,
+            Self::Defer,
+            Self::FlushDeferred,
             Self::Probe,
         ]
         .into_iter()

@@ -134,11 +134,18 @@ impl Peers {
 
     /// A client of the member, connected when it is first used.
     pub(crate) fn client(&self, id: u64, traffic: Traffic) -> Result<RaftClient<PeerChannel>, PeerError> {
+        Ok(RaftClient::new(self.channel(id, traffic)?)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
+    /// The channel of that client.
+    pub(crate) fn channel(&self, id: u64, traffic: Traffic) -> Result<PeerChannel, PeerError> {
         let mut state = self.state.lock();
         let known = state.addresses.get(&id).and_then(|info| info.peer_urls.first());
         let url =
             state.told.get(&id).or(known).or_else(|| self.introduced.get(&id)).ok_or(PeerError::NoAddress(id))?.clone();
-        let channel = match state.connections.get(&(id, traffic)).filter(|connection| connection.url == url) {
+        Ok(match state.connections.get(&(id, traffic)).filter(|connection| connection.url == url) {
             Some(connection) => connection.channel.clone(),
             None => {
                 let _guard = self.runtime.enter();
@@ -146,10 +153,7 @@ impl Peers {
                 state.connections.insert((id, traffic), Connection { url, channel: channel.clone() });
                 channel
             }
-        };
-        Ok(RaftClient::new(channel)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX))
+        })
     }
 }
 

@@ -1,14 +1,15 @@
-//! ReadIndex without a heartbeat round: the requesting follower counts towards the quorum.
+//! ReadIndex without a heartbeat round: one follower counts towards the quorum.
 //!
 //! A read index needs a quorum whose members were in no later term than the leader at some moment after the read began (Raft thesis,
 //! section 6.4): then no later leader had been elected when it began. Heartbeats find that out. But a follower that says its term with
-//! its question has told as much, and with the leader it is a majority of three. No clock is involved (docs/decisions/0034).
+//! its question, or when the leader asks for it, has told as much, and with the leader it is a majority of three. No clock is involved
+//! (docs/decisions/0034).
 
 use openraft::ServerState;
 
 use crate::{consensus::replica::Replica, env::Planted, raft::acknowledgements::are_quorum};
 
-/// A member, and the term that it was in after its reads had begun.
+/// A member, and the term that it was in after the reads had begun.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Witness {
     pub(crate) id: u64,
@@ -16,7 +17,7 @@ pub(crate) struct Witness {
 }
 
 impl Witness {
-    /// The index for its reads, if this member leads that term and the two need nobody else.
+    /// The index for the reads, if this member leads that term and the two need nobody else.
     pub(crate) async fn read_index(self, replica: &Replica) -> Option<u64> {
         let (leader, any_two) = (replica.id(), replica.world.has(Planted::TwoAreAQuorum));
         // In one look, and not at the metrics, which may be behind.
