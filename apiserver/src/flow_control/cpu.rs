@@ -19,6 +19,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use rustix::time::{ClockId, clock_gettime};
 use tokio::{
     runtime::{Handle, RuntimeFlavor},
     sync::Notify,
@@ -80,6 +81,10 @@ struct Turn<'a> {
     started: Option<Instant>,
 }
 
+fn thread_cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+}
+
 impl Cpu {
     pub(super) fn new(cores: usize) -> Self {
         let debts = (0..DEBT_SLOTS).map(|_| AtomicU64::new(0)).collect();
@@ -101,8 +106,12 @@ impl Cpu {
             };
             let (polled, took) = poll_fn(|context| {
                 let mut poll = || {
-                    let start = Instant::now();
-                    (work.as_mut().poll(context), start.elapsed())
+                    let (start, used) = (Instant::now(), thread_cpu_time());
+                    let polled = work.as_mut().poll(context);
+                    // On a busy machine a long poll is mostly one that was preempted, which is no fault of its user.
+                    let elapsed = start.elapsed();
+                    let is_long = elapsed > Duration::from_micros(allowance);
+                    (polled, if is_long { elapsed.min(thread_cpu_time().saturating_sub(used)) } else { elapsed })
                 };
                 Poll::Ready(if turn.is_some() { block_in_place(poll) } else { poll() })
             })
@@ -240,6 +249,20 @@ mod tests {
             }
             assert!(cpu.state.lock().users.is_empty());
         }
+    }
+
+    #[tokio::test]
+    async fn debt_is_cpu_time_and_not_time_without_a_cpu() {
+        let (cpu, long) = (Cpu::new(1), Duration::from_micros(DEBT_LIMIT * 2));
+        let (_sender, silent) = mpsc::channel::<()>();
+        cpu.run(1, Load::Unknown, pin!(async { silent.recv_timeout(long).unwrap_err() })).await;
+        assert!(cpu.debts[1].load(Relaxed) < DEBT_LIMIT);
+        let compute = async {
+            let until = thread_cpu_time() + long;
+            while thread_cpu_time() < until {}
+        };
+        cpu.run(1, Load::Unknown, pin!(compute)).await;
+        assert!(cpu.debts[1].load(Relaxed) > DEBT_LIMIT);
     }
 
     #[tokio::test(start_paused = true)]
