@@ -6,7 +6,7 @@ export PATH := $(PATH):$(HOME)/.cargo/bin
 # A binary, tarball or .deb of this version to use instead of compiling: make up KONTIKI=FILE
 KONTIKI :=
 # Building needs no root; network namespaces do.
-SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo)
+SUDO := $(shell [ "$$(id -u)" = 0 ] || echo sudo --preserve-env=KONTIKI_BENCH_ETCD)
 ifneq ($(SUDO),)
 export CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER := sudo -E
 export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER := sudo -E
@@ -79,7 +79,7 @@ descriptions: ## Regenerate the descriptions of the OpenAPI documents from k8s-o
 grpc: ## Regenerate proto/src/generated from the .proto files.
 	UPDATE_EXPECT=1 cargo test --locked -p proto --test generated
 
-bench: ## Figures beside etcd, kube-apiserver and the kubelet, as in docs/explanation/performance.md: make bench BUILD=dist
+bench: ## Figures beside etcd, kube-apiserver and the kubelet, as in docs/explanation/performance.md: make bench BUILD=dist KONTIKI_BENCH_ETCD=FILE
 	@tools/bootstrap bench
 ifeq ($(BUILD),dist)
 	@test -x target/dist/kontiki || { echo "there is no dist build: run make dist first" >&2; exit 1; }
@@ -88,7 +88,7 @@ else
 endif
 	@echo "Figures of the $(BUILD) build."
 	@$(SUDO) target/$(BUILD)/kontiki-bench --kontiki target/$(BUILD)/kontiki
-	@$(SUDO) target/$(BUILD)/kontiki-bench-api --kontiki target/$(BUILD)/kontiki
+	@$(SUDO) target/$(BUILD)/kontiki-bench-api --all --kontiki target/$(BUILD)/kontiki
 	@$(SUDO) target/$(BUILD)/kontiki-bench-cluster --kontiki target/$(BUILD)/kontiki
 	@$(SUDO) target/$(BUILD)/kontiki-bench-node --kontiki target/$(BUILD)/kontiki
 	@$(SUDO) target/$(BUILD)/kontiki-bench-network --kontiki target/$(BUILD)/kontiki

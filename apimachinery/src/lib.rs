@@ -10,6 +10,7 @@ pub mod codec;
 pub mod cron;
 pub mod env;
 pub mod fence;
+pub mod heartbeat;
 pub mod int_or_string;
 pub mod meta;
 mod model;

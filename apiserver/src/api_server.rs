@@ -41,10 +41,15 @@ use crate::{
     },
     server::{Readiness, Server},
     service_dialer::ServiceDialer,
-    watch::{hubs::Hubs, quorum::Lifetime, source::SourceEvent},
+    watch::{
+        hubs::Hubs,
+        quorum::Lifetime,
+        source::{SourceEvent, SourceItem},
+    },
 };
 
 mod access;
+mod heartbeats;
 mod permission;
 
 pub use permission::Permission;
@@ -119,6 +124,7 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
         readiness: Readiness::default(),
         tasks,
         watches: Lifetime::new(&shutdown),
+        lease_watches: Arc::default(),
         shutdown,
     }));
     for (at, (kind, plural)) in ROLE_KINDS.into_iter().enumerate() {
@@ -127,7 +133,9 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
         }
     }
     server.0.tasks.spawn(server.0.watches.clone().run(server.0.storage.store().clone()));
+    server.0.tasks.spawn(server.0.authorizer.node.clone().follow(server.0.shutdown.clone()));
     server.0.tasks.spawn(follow_revocations(server.0.clone()));
+    server.0.tasks.spawn(heartbeats::store_while_watched(server.0.clone()));
     for kind in ObjectKind::ALL {
         server.0.tasks.spawn(crate::controllers::flow_control::follow(server.0.clone(), kind));
     }
@@ -177,6 +185,22 @@ impl ApiServer {
         known: Vec<Arc<api::stored::StoredObject>>,
     ) -> Option<impl Stream<Item = SourceEvent> + Send + use<>> {
         self.0.hubs.source(group, version, plural, known)
+    }
+
+    /// As [`Self::local_source_with`], with the responses to [`Self::request_bookmarks`].
+    pub fn local_source_with_bookmarks(
+        &self,
+        group: &str,
+        version: &str,
+        plural: &str,
+        known: Vec<Arc<api::stored::StoredObject>>,
+    ) -> Option<impl Stream<Item = SourceItem> + Send + use<>> {
+        self.0.hubs.source_with_bookmarks(group, version, plural, known)
+    }
+
+    /// Returns the revision of the local replica. Every local source says when it has told all changes up to it.
+    pub fn request_bookmarks(&self) -> i64 {
+        self.0.hubs.request_bookmarks()
     }
 
     /// Runs StorageVersionMigrations whenever this master leads. As in Kubernetes, an API server alone does not.

@@ -53,5 +53,5 @@ pub use registry::storage::{
     revocation,
 };
 pub use request::user::{AUTHENTICATED, Fence, MASTERS, NODE_PREFIX, NODES, UserInfo};
-pub use serve::{Port, serve};
-pub use watch::source::SourceEvent;
+pub use serve::{Port, serve, serve_tcp};
+pub use watch::source::{SourceEvent, SourceItem};

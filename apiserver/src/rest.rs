@@ -4,5 +4,6 @@ pub(crate) mod admit;
 pub(crate) mod call;
 pub(crate) mod convert;
 pub(crate) mod field_manager;
+pub(crate) mod heartbeat;
 pub(crate) mod prepare;
 pub(crate) mod write;

@@ -19,7 +19,7 @@ use axum::{
     body::Body,
     response::{IntoResponse, Response},
 };
-use futures_util::future::Either;
+use futures_util::future::{BoxFuture, Either};
 use http::StatusCode;
 use http_body_util::BodyExt;
 use hyper::{Request, body::Incoming};
@@ -118,6 +118,20 @@ pub async fn serve(
         tracing::warn!(open = connections.len(), "connections did not drain in time");
     }
     Ok(())
+}
+
+/// [`serve`] on the machine's TCP.
+///
+/// Generic and `async` code is compiled in the crate that uses it, at that crate's optimisation level. Behind this function, the HTTP
+/// and TLS code of every request is compiled here.
+#[inline(never)]
+pub fn serve_tcp(
+    listener: TcpListener,
+    tls: Arc<rustls::ServerConfig>,
+    router: Router,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, io::Result<()>> {
+    Box::pin(serve(listener, tls, router, shutdown))
 }
 
 async fn accept<P: Port>(port: &P, table: &Arc<Connections>) -> Option<Socket<P::Socket>> {

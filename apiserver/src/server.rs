@@ -7,6 +7,7 @@ use std::sync::{
 
 use parking_lot::RwLock;
 use prometheus_client::registry::Registry;
+use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
@@ -57,6 +58,8 @@ pub(crate) struct Server {
     pub(crate) tasks: TaskTracker,
     pub(crate) hubs: Arc<Hubs>,
     pub(crate) watches: Lifetime,
+    /// How many clients watch the nodes' Leases.
+    pub(crate) lease_watches: Arc<watch::Sender<usize>>,
     /// Cancelled when the server begins to shut down: watches end.
     pub(crate) shutdown: CancellationToken,
 }

@@ -11,6 +11,7 @@ mod cuts;
 mod end_state;
 mod evidence;
 mod faults;
+mod heartbeats;
 mod https;
 mod invariants;
 mod journal;

@@ -154,12 +154,15 @@ fn gather(context: &Context<'_>, item: &Item) -> Option<Plan> {
         && let Some(entry) = caches.get(&LEASES, &Key::new(LEASE_NAMESPACE, item.key.name.clone()))
         && let Some(lease) = decode(&LEASES, &entry)
     {
-        let lease_age = context.instant.saturating_duration_since(entry.received);
-        let has_healthy_node = &|| has_healthy_node(context);
-        fence::plan(
-            &mut plan,
-            &fence::View { pods: &pods, lease: &lease, lease_age, has_healthy_node, now: context.now },
-        );
+        let view = fence::View {
+            pods: &pods,
+            lease: &lease,
+            lease_age: context.instant.saturating_duration_since(caches.renewed(&entry)),
+            knows_heartbeats: caches.knows_heartbeats(),
+            has_healthy_node: &|| has_healthy_node(context),
+            now: context.now,
+        };
+        fence::plan(&mut plan, &view);
     }
     Some(plan)
 }
@@ -192,7 +195,7 @@ fn view_of<'a>(context: &Context<'_>, nodes: &'a [disruption::Observed]) -> disr
 fn silent_for(context: &Context<'_>, node: &Cached) -> Duration {
     let lease = context.caches.get(&LEASES, &Key::new(LEASE_NAMESPACE, &*node.object.header().name));
     // Before it has a lease, its status is the sign of life.
-    let heard = lease.filter(renewed).map_or(node.received, |lease| lease.received);
+    let heard = lease.filter(renewed).map_or(node.received, |lease| context.caches.renewed(&lease));
     context.instant.saturating_duration_since(heard.max(context.watching_since))
 }
 

@@ -1,12 +1,14 @@
 //! The node's heartbeat: renews its Lease in `kube-node-lease` every few seconds. If the renewals stop, the control
-//! plane marks the node unreachable, and the shims of fenced pods kill them.
+//! plane marks the node unreachable, and the shims of fenced pods kill them. The leader acknowledges most renewals from memory.
 
 use std::time::Duration;
 
+use apimachinery::heartbeat::{NAMESPACE, QUERY};
 use apimachinery::{clock, fence};
+use http::{Request, header};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
-use kube::api::{Patch, PatchParams, PostParams};
+use kube::api::PostParams;
 use node_agent_runtime::runtime::Deadline;
 use serde_json::{Value, json};
 
@@ -14,7 +16,6 @@ use crate::api_errors::ErrorLog;
 use crate::fence::Fences;
 use crate::node_status::{self, Inputs};
 
-const NAMESPACE: &str = "kube-node-lease";
 /// After a failed renewal the next try comes soon: the duration covers three of the usual intervals only.
 const RETRY: Duration = Duration::from_millis(500);
 
@@ -48,12 +49,20 @@ pub(crate) async fn run(node: &Inputs, fences: &Fences) {
 async fn renew(node: &Inputs, fences: &Fences, leases: &Api<Lease>) -> Result<(), kube::Error> {
     let name = &node.config.node_name;
     let mut lease = renewal(node, fences);
-    match leases.patch(name, &PatchParams::default(), &Patch::Merge(&lease)).await {
+    let request = Request::patch(format!("{}/{name}?{QUERY}", leases.resource_url()))
+        .header(header::CONTENT_TYPE, "application/merge-patch+json")
+        .body(lease.to_string().into_bytes())
+        .map_err(kube::Error::HttpError)?;
+    match node.config.client.request::<Lease>(request).await {
         Ok(_) => Ok(()),
         // The Lease is deleted with its Node, which may have to be registered again, under another uid.
         Err(kube::Error::Api(status)) if status.code == 404 => {
             let uid = node_status::try_register(node).await?;
             lease["metadata"]["name"] = json!(name);
+            // A null means something only in a patch.
+            if let Some(annotations) = lease["metadata"]["annotations"].as_object_mut() {
+                annotations.remove(fence::LEASE_ANNOTATION);
+            }
             lease["metadata"]["ownerReferences"] =
                 json!([{ "apiVersion": "v1", "kind": "Node", "name": name, "uid": uid }]);
             let lease = serde_json::from_value(lease).map_err(kube::Error::SerdeError)?;
@@ -69,7 +78,7 @@ fn renewal(node: &Inputs, fences: &Fences) -> Value {
     let now = clock::now().strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string();
     let enforced = if fences.is_trustworthy(&node.runtime) { now.as_str() } else { "" };
     json!({
-        "metadata": { "annotations": { fence::LEASE_ANNOTATION: enforced } },
+        "metadata": { "annotations": { fence::HEARTBEAT_ANNOTATION: enforced, fence::LEASE_ANNOTATION: null } },
         "spec": {
             "holderIdentity": config.node_name,
             "leaseDurationSeconds": config.lease_duration.as_secs(),

@@ -20,7 +20,7 @@ use crate::{
         options::{FieldValidation, WriteOptions},
         user::UserInfo,
     },
-    rest::call::Call,
+    rest::{call::Call, heartbeat},
     server::Server,
     version,
 };
@@ -54,6 +54,9 @@ pub(crate) async fn serve(call: &Call, body: Body) -> Result<Response> {
     let on_object = call.info.verb == "create" && !call.info.name.is_empty();
     if on_object || !kind.verbs.contains(&call.info.verb) {
         return Err(Status::method_not_allowed().into());
+    }
+    if heartbeat::needs_stored(call) {
+        Box::pin(heartbeat::store_for(call)).await;
     }
     let is_view = || view::is_requested(&call.user, &call.info, &call.parts);
     match call.info.verb {

@@ -204,6 +204,12 @@ impl Storage {
         if dry_run { self.rehearse(&commit).await } else { self.commit(commit).await }
     }
 
+    /// Has the leader keep an object's new value in memory; `false` if it has to be committed instead.
+    pub(crate) async fn defer(&self, key: &str, revision: i64, value: Bytes) -> Result<bool> {
+        let kept = self.0.store.put_deferred(Bytes::copy_from_slice(key.as_bytes()), revision, value).await;
+        kept.map_err(|error| self.explain(error))
+    }
+
     /// What would become of a change; the revision is the one the object has already.
     async fn rehearse(&self, commit: &Commit<'_>) -> Result<Committed> {
         self.barrier().await?;

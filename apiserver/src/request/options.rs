@@ -42,6 +42,8 @@ pub(crate) struct WriteOptions {
     pub field_validation: FieldValidation,
     /// Take fields over from other managers; server-side apply alone may say so, either way.
     pub force: Option<bool>,
+    /// The write renews a node's Lease, and need not be stored.
+    pub heartbeat: bool,
 }
 
 impl WriteOptions {
@@ -62,6 +64,7 @@ impl WriteOptions {
                     }
                 },
                 "force" => options.force = Some(is_true(&value)),
+                "heartbeat" => options.heartbeat = kind == "PatchOptions" && is_true(&value),
                 _ => {}
             }
         }

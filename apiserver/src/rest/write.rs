@@ -2,6 +2,7 @@
 //! compare-and-swap. Verbs describe a change, and only this file defines the order of the steps.
 
 use api::{Object, env::Planted, managed_fields, status::Status};
+use bytes::Bytes;
 
 use crate::{
     admission::{self, Change, Operation, resource_quota},
@@ -12,7 +13,7 @@ use crate::{
     },
     request::options::WriteOptions,
     response::encode::Raw,
-    rest::{field_manager, prepare},
+    rest::{field_manager, heartbeat, prepare},
 };
 
 use super::call::{Call, Live, Written};
@@ -228,6 +229,12 @@ async fn attempt(
     commit(call, &change, live.as_ref(), object, within, options, *fresh).await
 }
 
+/// The result of an update that has made no new revision.
+fn at_revision(mut object: Object, stored: &Bytes, revision: i64) -> Attempt<Written> {
+    object.set_resource_version(revision);
+    Attempt::Done(Written { object, created: false, raw: Raw::of(stored, revision) })
+}
+
 /// Books quota for an admitted object and commits it.
 async fn commit(
     call: &Call,
@@ -250,15 +257,18 @@ async fn commit(
         && live.json == json
     {
         // Nothing changes: nothing is written. A replica that lags must not say so.
-        if !fresh {
-            return Ok(Attempt::Stale);
-        }
-        object.set_resource_version(live.revision);
-        return Ok(Attempt::Done(Written { object, created: false, raw: Raw::of(&stored, live.revision) }));
+        return Ok(if fresh { at_revision(object, &stored, live.revision) } else { Attempt::Stale });
     }
     let gone = old.is_some() && prepare::is_released(call, &object);
     let (claim, release) = allocator::difference(kind, old, (!gone).then_some(&object));
     let key = call.resource.key(call.namespace(), name);
+    if let Some(live) = live.filter(|live| heartbeat::is_heartbeat(call, options, &live.object, &object)) {
+        match Box::pin(call.server.storage.defer(&key, live.revision, stored.clone())).await {
+            Ok(true) => return Ok(at_revision(object, &stored, live.revision)),
+            Ok(false) => {}
+            Err(error) => return Ok(Attempt::Unknown(error)),
+        }
+    }
     let commit = Commit {
         resource: &call.resource,
         key: &key,

@@ -19,6 +19,7 @@ mod flow_control;
 mod generate_name;
 mod harness;
 mod health;
+mod heartbeats;
 mod history;
 mod impersonation;
 mod kubectl;

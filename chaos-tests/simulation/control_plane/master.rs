@@ -15,7 +15,7 @@ use api::{
     env::Defect,
     surroundings::{Planted, Surroundings},
 };
-use apiserver::{ApiServer, Connection, Fence, NodeDialer, UserInfo};
+use apiserver::{ApiServer, Connection, Fence, NodeDialer, SourceItem, UserInfo};
 use async_trait::async_trait;
 use axum::body::Body;
 use client::{Identity, Selection, Source, SourceEvent};
@@ -64,6 +64,8 @@ pub(crate) struct Masters {
     /// How much later than the replica the caches of a master hear of something.
     lag: Arc<Mutex<BTreeMap<Place, Duration>>>,
     skew: Arc<Mutex<BTreeMap<Place, i64>>>,
+    /// A planted bug: the nodes of which the controllers know only the stored Lease.
+    forgotten: Arc<Mutex<Vec<String>>>,
     /// Where the API is also served over TLS, if it is.
     pub(crate) https: Option<Https>,
 }
@@ -78,6 +80,7 @@ impl Masters {
             dialer: Arc::new(NoNodes),
             lag: Arc::default(),
             skew: Arc::default(),
+            forgotten: Arc::default(),
             https: None,
         }
     }
@@ -117,6 +120,11 @@ impl Masters {
     /// From now on the clock of a place is wrong by so much.
     pub(crate) fn set_clock(&self, place: Place, millis: i64) {
         self.skew.lock().insert(place, millis);
+    }
+
+    /// A planted bug: from now on, leaders count from the node's stored Lease.
+    pub(crate) fn forget_heartbeats(&self, node: &str) {
+        self.forgotten.lock().push(node.to_owned());
     }
 
     /// Caches are late no more, and clocks nearly right.
@@ -179,6 +187,10 @@ impl Masters {
         let scheduler = scheduler::Config { source, client_for, leadership: acting, host, surroundings };
         let mut options = controllers::Options::default();
         options.quorum = Some(store.quorum());
+        let (server, forgotten) = (api.clone(), self.forgotten.clone());
+        options.renewals = Some(controllers::caches::Renewals::new(move |node, stored| {
+            if forgotten.lock().iter().any(|name| name == node) { stored } else { server.last_renewal(node, stored) }
+        }));
         options.terminated_pod_gc_threshold = i32::try_from(TERMINATED_PODS_KEPT).ok();
         tokio::spawn(hold.clone().keep(controllers::run_with(controllers, options, end.clone())));
         tokio::spawn(hold.keep(scheduler::run(scheduler, end)));
@@ -271,7 +283,9 @@ struct Late {
 impl Source for Late {
     fn list_and_watch(&self, selection: Selection) -> BoxStream<'static, SourceEvent> {
         let resource = &selection.resource;
-        let Some(events) = self.api.local_source(&resource.group, &resource.version, &resource.plural) else {
+        let Some(events) =
+            self.api.local_source_with_bookmarks(&resource.group, &resource.version, &resource.plural, Vec::new())
+        else {
             return stream::pending().boxed();
         };
         let (masters, member, hold) = (self.masters.clone(), self.member, self.hold.clone());
@@ -281,18 +295,28 @@ impl Source for Late {
             let lag = masters.lag.lock().get(&member).copied().unwrap_or_default();
             let jitter = rng.millis(0..USUAL_LAG_MS);
             // A list is what is there now; only what follows it can be late.
-            let is_list = matches!(event, apiserver::SourceEvent::Reset(..));
+            let is_list = matches!(event, SourceItem::Event(apiserver::SourceEvent::Reset(..)));
             last = if is_list { Instant::now() } else { last.max(Instant::now() + lag + jitter) };
             let (due, hold) = (last, hold.clone());
             hold.keep(async move {
                 tokio::time::sleep_until(due).await;
                 match event {
-                    apiserver::SourceEvent::Reset(objects, revision) => SourceEvent::Reset(objects, revision),
-                    apiserver::SourceEvent::Applied(object) => SourceEvent::Applied(object),
-                    apiserver::SourceEvent::Deleted(object, revision) => SourceEvent::Deleted(object, revision),
+                    SourceItem::Event(apiserver::SourceEvent::Reset(objects, revision)) => {
+                        SourceEvent::Reset(objects, revision)
+                    }
+                    SourceItem::Event(apiserver::SourceEvent::Applied(object)) => SourceEvent::Applied(object),
+                    SourceItem::Event(apiserver::SourceEvent::Deleted(object, revision)) => {
+                        SourceEvent::Deleted(object, revision)
+                    }
+                    SourceItem::Bookmark(revision) => SourceEvent::Bookmark(revision),
                 }
             })
         });
         late.buffered(UNDER_WAY_MAX).chain(stream::pending()).boxed()
+    }
+
+    /// Every other leader lists again instead, so that both ways to catch up are tested.
+    fn request_bookmarks(&self) -> Option<i64> {
+        self.masters.rng.bits().is_multiple_of(2).then(|| self.api.request_bookmarks())
     }
 }

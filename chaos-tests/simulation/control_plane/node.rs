@@ -3,12 +3,14 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use api::surroundings::Surroundings;
+use apimachinery::{fence, heartbeat};
 use apiserver::{NODE_PREFIX, NODES, UserInfo};
 use client::{Cache, HttpSource, Key, Resource, Selection, WorkQueue, work_queue::BackOff};
 use http::Method;
 use node_agent::{Destinations, observe_services};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{
@@ -26,8 +28,13 @@ const PODS: Resource = Resource::new("", "v1", "pods");
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 /// Between two renewals of the lease, in simulated time as everything here.
 const RENEWAL: Duration = Duration::from_secs(2);
+/// What the lease says of itself.
+pub(crate) const LEASE_DURATION: Duration = Duration::from_secs(8);
 /// Before a request that failed is tried again.
 const PAUSE: Duration = Duration::from_millis(500);
+
+/// When each acknowledged renewal was sent, and when it was acknowledged.
+type Renewals = Arc<Mutex<BTreeMap<Place, Vec<(Instant, Instant)>>>>;
 
 /// All nodes. Clones are the same ones.
 #[derive(Clone)]
@@ -38,12 +45,14 @@ pub(crate) struct Nodes {
     alive: Arc<Mutex<BTreeMap<Place, CancellationToken>>>,
     lives: Lives,
     routes: Routes,
+    renewals: Renewals,
 }
 
 impl Nodes {
     pub(crate) fn new(cluster: &Cluster, masters: &Masters, rng: Rng) -> Self {
         let (cluster, masters) = (cluster.clone(), masters.clone());
-        Self { cluster, masters, rng, alive: Arc::default(), lives: Lives::default(), routes: Routes::default() }
+        let (alive, renewals) = (Arc::default(), Arc::default());
+        Self { cluster, masters, rng, alive, lives: Lives::default(), routes: Routes::default(), renewals }
     }
 
     /// Starts a node that is down.
@@ -63,7 +72,7 @@ impl Nodes {
         }
         let surroundings = self.masters.surroundings(place);
         let (lives, routes, rng) = (self.lives.clone(), self.routes.clone(), self.rng.fork());
-        let agent = Agent { name, place, client, surroundings, lives, routes, rng };
+        let agent = Agent { name, place, client, surroundings, lives, routes, renewals: self.renewals.clone(), rng };
         tokio::spawn(token.run_until_cancelled_owned(agent.run()));
     }
 
@@ -86,6 +95,11 @@ impl Nodes {
         &self.routes
     }
 
+    /// When a node sent each of its acknowledged renewals, and when that was acknowledged.
+    pub(crate) fn renewals(&self, place: Place) -> Vec<(Instant, Instant)> {
+        self.renewals.lock().get(&place).cloned().unwrap_or_default()
+    }
+
     /// Where there are nodes.
     pub(crate) fn places(&self) -> Vec<Place> {
         self.alive.lock().keys().copied().collect()
@@ -103,6 +117,7 @@ struct Agent {
     surroundings: Surroundings,
     lives: Lives,
     routes: Routes,
+    renewals: Renewals,
     rng: Rng,
 }
 
@@ -140,18 +155,21 @@ impl Agent {
     }
 
     async fn renew(&self) -> bool {
-        let spec = json!({
-            "holderIdentity": self.name, "leaseDurationSeconds": 8,
-            "renewTime": api::time::format_micro(self.surroundings.now()),
+        let (sent, now) = (Instant::now(), api::time::format_micro(self.surroundings.now()));
+        let lease = json!({
+            "metadata": {"name": self.name, "annotations": {fence::HEARTBEAT_ANNOTATION: now}},
+            "spec": {"holderIdentity": self.name, "leaseDurationSeconds": LEASE_DURATION.as_secs(), "renewTime": now},
         });
-        let path = format!("{LEASES}/{}", self.name);
-        match self.client.send(Method::PATCH, &path, Some(&json!({"spec": spec}))).await {
-            Answer::Refused(404, _) => {
-                let lease = json!({"metadata": {"name": self.name}, "spec": spec});
-                matches!(self.client.send(Method::POST, LEASES, Some(&lease)).await, Answer::Done(_))
-            }
-            answer => matches!(answer, Answer::Done(_)),
+        let path = format!("{LEASES}/{}?{}", self.name, heartbeat::QUERY);
+        let answer = match self.client.send(Method::PATCH, &path, Some(&lease)).await {
+            Answer::Refused(404, _) => self.client.send(Method::POST, LEASES, Some(&lease)).await,
+            answer => answer,
+        };
+        let is_renewed = matches!(answer, Answer::Done(_));
+        if is_renewed {
+            self.renewals.lock().entry(self.place).or_default().push((sent, Instant::now()));
         }
+        is_renewed
     }
 
     /// Renews the lease, and says again that the node is ready when the masters take it for something else.

@@ -50,8 +50,9 @@ impl Fence {
         node.fenced.lines().find(|fenced| node.unreachable && *fenced == volume)?;
         let entry = context.caches.get(&LEASES, &Key::new("kube-node-lease", node.key.name.clone()))?;
         let lease: Lease = decode(&LEASES, &entry)?;
-        let age = context.instant.saturating_duration_since(entry.received);
-        Some(Self { remaining: enforced_after(&lease)?.saturating_sub(age), lease })
+        let age = context.instant.saturating_duration_since(context.caches.renewed(&entry));
+        let wait = enforced_after(&lease, context.caches.knows_heartbeats())?;
+        Some(Self { remaining: wait.saturating_sub(age), lease })
     }
 }
 

@@ -25,10 +25,12 @@ mod indexes;
 pub(crate) mod load_balancers;
 pub(crate) mod local_volumes;
 pub(crate) mod references;
+mod renewals;
 pub(crate) mod storage;
 pub(crate) mod storage_tasks;
 
 pub(crate) use discovery::AggregatedApi;
+pub use renewals::Renewals;
 
 /// CRDs and APIServices are watched; this is for whatever else may change what is served.
 const DISCOVERY_PERIOD: Duration = Duration::from_secs(30);
@@ -181,6 +183,7 @@ struct Inner {
     terminated_pod_threshold: std::sync::OnceLock<i32>,
     disabled: RwLock<Disabled>,
     load_balancer: RwLock<Arc<address_pool::Options>>,
+    renewals: std::sync::OnceLock<Renewals>,
 }
 
 /// The tasks that fill the caches.
@@ -231,6 +234,7 @@ impl Caches {
             terminated_pod_threshold: std::sync::OnceLock::new(),
             disabled: RwLock::default(),
             load_balancer: RwLock::default(),
+            renewals: std::sync::OnceLock::new(),
         };
         let caches = Self { inner: Arc::new(inner) };
         for resource in [

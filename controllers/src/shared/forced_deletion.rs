@@ -35,11 +35,15 @@ pub(crate) fn fence_wait(lease_duration: Duration) -> Duration {
 }
 
 /// How long after this renewal the node's fenced pods are dead. `None`: the agent that made it does not enforce fences.
-pub(crate) fn enforced_after(lease: &Lease) -> Option<Duration> {
-    let spec = lease.spec.as_ref()?;
-    let promised: Timestamp = lease.metadata.annotations.as_ref()?.get(fence::LEASE_ANNOTATION)?.parse().ok()?;
+///
+/// The promise of an agent that sends heartbeats is of use only to a caller that `knows_heartbeats`.
+pub(crate) fn enforced_after(lease: &Lease, knows_heartbeats: bool) -> Option<Duration> {
+    let (spec, annotations) = (lease.spec.as_ref()?, lease.metadata.annotations.as_ref()?);
+    let renewed = spec.renew_time.as_ref()?.0;
+    let promises = |name: &str| annotations.get(name).and_then(|time| time.parse::<Timestamp>().ok()) == Some(renewed);
     let duration = Duration::from_secs(u64::try_from(spec.lease_duration_seconds?).ok()?);
-    (promised == spec.renew_time.as_ref()?.0).then(|| fence_wait(duration))
+    (promises(fence::LEASE_ANNOTATION) || knows_heartbeats && promises(fence::HEARTBEAT_ANNOTATION))
+        .then(|| fence_wait(duration))
 }
 
 /// A patch that changes nothing. It fails, and ends the plan, if the store has a renewal that the cache has not seen.

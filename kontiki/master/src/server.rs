@@ -181,7 +181,7 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, r
     let parts = CancellationToken::new();
     tasks.spawn({
         let stop = parts.clone();
-        async move { apiserver::serve(listener, serving, router, stop).await.map_err(anyhow::Error::from) }
+        async move { apiserver::serve_tcp(listener, serving, router, stop).await.map_err(anyhow::Error::from) }
     });
     components::spawn(&mut tasks, &api, &store, master, join_service.keys.subscribe(), args, &parts)?;
     tasks.spawn(announcement::run(join_service.clone(), dialer.clone(), parts.clone()));

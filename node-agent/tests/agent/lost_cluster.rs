@@ -52,7 +52,7 @@ fn fenced_pods_are_killed_and_start_again_only_if_the_api_still_has_them() {
         let lists_images = async || host.api.get(NODE).unwrap()["status"]["images"].to_string().contains("demo:1");
         until("the node reports its images", lists_images).await;
         let lease = host.api.get(LEASE).unwrap();
-        assert_eq!(lease["metadata"]["annotations"]["kontiki.io/fence-renew-time"], lease["spec"]["renewTime"]);
+        assert_eq!(lease["metadata"]["annotations"]["kontiki.io/fence-heartbeat-time"], lease["spec"]["renewTime"]);
 
         host.api.set_reachable(false);
         for name in ["returns", "moved", "added"] {

@@ -26,7 +26,7 @@ use crate::{
         upgrade,
     },
     response::encode::Show,
-    rest::call::Call,
+    rest::{call::Call, heartbeat::Watched},
     server::Server,
     watch::{
         frame::{self, Meaning},
@@ -99,6 +99,7 @@ pub(super) async fn watch(call: &Call) -> Result<Response> {
             connection: call.parts.extensions.get::<Arc<Connection>>().cloned(),
         },
         _open: call.server.metrics.open(&call.info),
+        _heartbeats: Watched::by(call),
     };
     let pieces = stream::unfold(watcher, |mut watcher| async move { Some((watcher.next().await?, watcher)) });
     answer(call, pieces)
@@ -183,6 +184,7 @@ struct Watcher {
     ended: CancellationToken,
     reader: Reader,
     _open: Open,
+    _heartbeats: Option<Watched>,
 }
 
 /// About how many bytes are copied to send a batch.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+use crate::framework::caches::Renewals;
 use crate::framework::plan::Plan;
 use crate::node_lifecycle::CONTROLLER;
 use crate::testing::{caches, plan_since, see};
@@ -25,6 +26,8 @@ struct Case {
     seconds: u64,
     /// Since this leader began, or its quorum returned.
     watching: u64,
+    /// Since the last heartbeat that is not stored, if the controllers are told of those.
+    heartbeat: Option<u64>,
 }
 
 impl Case {
@@ -42,6 +45,7 @@ impl Case {
             other_is_alive: true,
             seconds: 35,
             watching: 35,
+            heartbeat: None,
         }
     }
 
@@ -62,6 +66,10 @@ impl Case {
             see(&caches, object);
         }
         tokio::time::advance(Duration::from_secs(self.seconds)).await;
+        if let Some(seconds) = self.heartbeat {
+            let heard = Instant::now() - Duration::from_secs(seconds);
+            caches.set_renewals(Renewals::new(move |node, stored| if node == "lost" { heard } else { stored }));
+        }
         if self.other_is_alive {
             let mut renewed = lease("other");
             renewed["metadata"]["resourceVersion"] = json!("11");
@@ -155,4 +163,16 @@ async fn an_event_says_why_a_pod_that_asks_for_a_fence_stays() {
     let unarmed = Case::new().with("/status", "conditions", Value::Null);
     assert!(unarmed.reconcile().await.to_string().contains("say Warning FenceNotArmed on db-0"));
     assert!(Case::new().reconcile().await.notes.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_fence_of_a_node_that_sends_heartbeats_counts_from_the_last_of_those() {
+    let case = |heartbeat| {
+        let mut case = Case { seconds: 600, watching: 600, heartbeat, ..Case::marked() };
+        case.lease["metadata"]["annotations"] = json!({"kontiki.io/fence-heartbeat-time": RENEWED});
+        case
+    };
+    assert_eq!(case(Some(34)).plan().await, (Vec::new(), Some(Duration::from_secs(1))));
+    assert_eq!(case(Some(35)).requests().await, REMOVE);
+    assert_eq!(case(None).requests().await, NOTHING, "controllers that see only what is stored do not rely on it");
 }

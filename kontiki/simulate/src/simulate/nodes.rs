@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
+use apimachinery::heartbeat;
 use client::{
     HttpSource, Resource, Selection, Source as _, SourceEvent,
     simulated::{LABEL, NAME_PREFIX},
@@ -29,7 +30,7 @@ pub(super) const NODES: &str = "/api/v1/nodes";
 pub(super) const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
 /// Each renewal under way needs a connection, and a process may be limited to 1,024 files.
 const RENEWALS_MAX: usize = 512;
-/// Nodes renew in this many groups, spread evenly over the interval. The server commits a group's writes together.
+/// Nodes renew in this many groups, spread evenly over the interval. A master passes a group's renewals on together.
 const RENEWAL_GROUPS: u32 = 30;
 
 fn name(number: u16) -> String {
@@ -190,8 +191,9 @@ impl Nodes {
     async fn renew(&self, name: &str) -> Result<bool, Failure> {
         let _turn = self.renewals.acquire().await;
         let patch = json!({"spec": {"renewTime": MicroTime(api::clock::now())}}).to_string();
+        let path = format!("{LEASES}/{name}?{}", heartbeat::QUERY);
         // Giving up closes the connection, and new handshakes would only add to the load of a slow server.
-        match self.api.send_within(self.lease_interval * 2, Method::PATCH, &format!("{LEASES}/{name}"), &patch).await {
+        match self.api.send_within(self.lease_interval * 2, Method::PATCH, &path, &patch).await {
             Err(failure) if failure.is_not_found() => {}
             renewed => return renewed.map(|_| true),
         }
