@@ -144,7 +144,9 @@ fn a_follower_that_has_stopped_applying_acknowledges_no_deferred_put() {
         let revision = member(leader).view().get(b"first").ok_or("the key is missing")?.mod_revision;
         let defer = async |place| member(place).put_deferred("first".into(), revision, "later".into()).await;
         assert_eq!(defer(lagging).await, Ok(true));
-        cluster.disk(lagging).slow_down(Duration::from_secs(60));
+        // Only the stream of entries to this follower has to begin again.
+        cluster.net.refuse_entries();
+        cluster.net.break_between(leader, lagging);
         put(member(leader), "revocation").await?;
         assert_eq!((defer(leader).await, defer(followers[1]).await), (Ok(true), Ok(true)));
         assert!(defer(lagging).await.is_err(), "it has not applied the revocation");
