@@ -16,6 +16,9 @@ use crate::{
 
 const MEMBERS: [Place; 3] = [1, 2, 3];
 const SEEDS: u64 = 2;
+/// The election timeout of 200 ms, the 40 ms until the second in order stands, the timer's tick of 10 ms, and 20 ms of messages and
+/// flushes. The first in order is refused if the leader's last heartbeat reached only the other follower.
+const LAN_FAILOVER: Duration = Duration::from_millis(270);
 
 fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -36,8 +39,9 @@ impl Conditions {
         cluster.places().into_iter().for_each(|member| cluster.disk(member).slow_down(ms(self.flush)));
     }
 
+    /// The longest round trip and flush. Each way has its own jitter.
     fn delay(self) -> Duration {
-        ms(self.round_trip + self.jitter + self.flush)
+        ms(self.round_trip + 2 * self.jitter + self.flush)
     }
 }
 
@@ -191,7 +195,7 @@ fn timeouts_grow_with_the_latency_and_return_to_those_of_a_lan() {
         let lan_failovers = async || {
             for how in [Crash::Process, Crash::Power] {
                 sleep(Duration::from_secs(5)).await;
-                at_most("a failover on a LAN", failover(cluster, how).await?, ms(250))?;
+                at_most("a failover on a LAN", failover(cluster, how).await?, LAN_FAILOVER)?;
             }
             serves(cluster, Duration::from_secs(5)).await
         };
@@ -302,6 +306,6 @@ fn timeouts_return_to_those_of_a_fast_disk_on_an_idle_cluster() {
         }
         Conditions::default().apply(cluster);
         sleep(Duration::from_secs(20)).await;
-        at_most("a failover after a slow spell", failover(cluster, Crash::Power).await?, ms(250))
+        at_most("a failover after a slow spell", failover(cluster, Crash::Power).await?, LAN_FAILOVER)
     });
 }
