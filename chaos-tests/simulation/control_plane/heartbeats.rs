@@ -86,11 +86,7 @@ fn run(seed: u64, story: Story, bug: Option<Bug>) -> Result<(), String> {
         }
         let last_change = scenario.lose_the_node(story).await?;
         scenario.check_removal(last_change).await?;
-        if scenario.other_nodes() == others {
-            Ok(())
-        } else {
-            Err("a node that went on renewing was changed".to_owned())
-        }
+        scenario.check_others(&others)
     })
 }
 
@@ -109,6 +105,19 @@ impl Scenario {
 
     fn other_nodes(&self) -> Vec<Option<i64>> {
         (1..NODES).map(|node| self.revision(&format!("nodes/n{node}"))).collect()
+    }
+
+    /// A node stays as it was, unless it has missed a whole grace period: these have no balancer, and may try a lost master twice.
+    fn check_others(&self, before: &[Option<i64>]) -> Result<(), String> {
+        let changed = (1..).zip(before.iter().zip(self.other_nodes())).filter(|(_, (before, now))| *before != now);
+        for (node, _) in changed {
+            let renewals = self.nodes.renewals(FIRST_NODE + node);
+            let gap = renewals.windows(2).map(|pair| pair[1].1 - pair[0].0).max().unwrap_or_default();
+            if gap < LEASE_DURATION {
+                return Err(format!("n{node} was changed, although it renewed at least every {gap:?}"));
+            }
+        }
+        Ok(())
     }
 
     async fn get(&self, path: &str) -> Result<Value, String> {
