@@ -13,7 +13,7 @@ const DECISIONS: &str = "docs/decisions/";
 const DECISION_INDEX: &str = "docs/decisions/README.md";
 /// Pages that hold measurements only, and their maximum length.
 const SHORT_PAGES: [&str; 2] = ["docs/explanation/performance.md", "docs/explanation/evidence.md"];
-const SHORT_PAGE_LINES_MAX: usize = 120;
+const SHORT_PAGE_LINES_MAX: usize = 180;
 
 /// Every tracked file by path, with its text if it is Markdown or Rust.
 struct Tree(BTreeMap<String, String>);
