@@ -55,7 +55,7 @@ pub(crate) fn is_wanted(arguments: &Arguments) -> bool {
     !selected(arguments).is_empty()
 }
 
-/// Prints the table of the servers. Each is started anew for each kind, and is the only one that runs meanwhile.
+/// Prints the table of the servers. Each is restarted with an empty store for each kind, and is the only one that runs meanwhile.
 pub(crate) async fn compare_servers(arguments: &Arguments) -> Result<()> {
     let servers = arguments.servers();
     say_head(&format!("load, {CONNECTIONS} connections"), &head(&servers));
