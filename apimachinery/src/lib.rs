@@ -15,6 +15,7 @@ pub mod int_or_string;
 pub mod meta;
 mod model;
 pub mod names;
+pub mod node_network;
 pub mod object;
 pub mod percent;
 pub mod pod_resources;
