@@ -27,6 +27,7 @@ mod ingress_hosts;
 pub(crate) mod limit_ranger;
 pub(crate) mod namespace_lifecycle;
 mod no_effect;
+mod node_network;
 pub(crate) mod node_restriction;
 pub(crate) mod options;
 pub(crate) mod persistent_volume_claim_resize;
@@ -150,6 +151,7 @@ pub(crate) async fn mutate(change: &Change<'_>, object: &mut Object) -> Result<(
     limit_ranger::mutate(change, object);
     service_account::admit(change, object).await?;
     node_restriction::admit(change, Some(object))?;
+    node_network::pod_cidrs(change, object).await?;
     taint_nodes_by_condition::admit(change, object);
     priority::admit(change, object).await?;
     default_toleration_seconds::admit(change, object);
@@ -184,6 +186,7 @@ pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()>
     role_escalation::admit(change, object).await?;
     policy_params::admit(change, object).await?;
     fence::admit(change, object)?;
+    node_network::admit(change, object).await?;
     no_effect::warn(change);
     ingress_hosts::warn(change, object);
     // Comes last, for it books what is written.

@@ -141,6 +141,7 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
     }
     server.0.tasks.spawn(crate::controllers::admission::follow(server.0.clone()));
     server.0.tasks.spawn(crate::controllers::policy_status::run(server.0.clone()));
+    server.0.tasks.spawn(crate::controllers::revoked_nodes::run(server.0.clone()));
     server.0.tasks.spawn(bootstrap::run(server.0.clone()));
     server.0.tasks.spawn(crd_registry::follow(server.0.clone()));
     server.0.tasks.spawn(crd::run(server.0.clone()));

@@ -9,4 +9,5 @@ pub(crate) mod crd_registry;
 pub(crate) mod flow_control;
 pub(crate) mod policy_status;
 pub(crate) mod quota;
+pub(crate) mod revoked_nodes;
 pub(crate) mod storage_version_migration;

@@ -12,6 +12,7 @@ use api::{
     status::Status,
     validation::{Errors, Path},
 };
+use apimachinery::node_network::{DEFAULT_PORT, Record};
 use serde_json::Value;
 
 use super::Change;
@@ -130,9 +131,13 @@ fn check_machines(change: &Change<'_>, findings: &mut Findings<'_>) {
     let mut machines: Vec<IpAddr> = sockets.iter().map(SocketAddr::ip).collect();
     let mut nodes: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
     change.storage.visit_local("", "nodes", "", |_, node| {
-        let addresses = serde_json::from_slice::<Machine>(node.json()).unwrap_or_default().status.addresses;
-        let addresses: Vec<IpAddr> = addresses.iter().filter_map(|it| it["address"].as_str()?.parse().ok()).collect();
+        let Machine { metadata, status } = serde_json::from_slice(node.json()).unwrap_or_default();
+        let addresses: Vec<IpAddr> =
+            status.addresses.iter().filter_map(|it| it["address"].as_str()?.parse().ok()).collect();
         if addresses.iter().any(|address| findings.new.addresses.contains(address)) {
+            if let Ok(record) = Record::parse(&metadata.annotations.record) {
+                findings.used(&addresses, wireguard_ports(record.port), "WireGuard");
+            }
             machines.extend(&addresses);
             nodes.insert(node.header().name.to_string(), addresses);
         }
@@ -142,6 +147,7 @@ fn check_machines(change: &Change<'_>, findings: &mut Findings<'_>) {
     for (port, user) in NODE_PORTS {
         findings.used(&machines, [port].into_iter(), user);
     }
+    findings.used(&machines, wireguard_ports(DEFAULT_PORT), "WireGuard");
     let range = &change.config.node_ports;
     let is_node_port = |(_, port): &Port<'_>| u16::try_from(*port).is_ok_and(|port| range.contains(&port));
     findings.used(&machines, findings.new.ports.clone().into_iter().filter(is_node_port), "node ports");
@@ -159,11 +165,30 @@ fn check_machines(change: &Change<'_>, findings: &mut Findings<'_>) {
     });
 }
 
+/// A node uses two ports for its keys, and two for relayed traffic.
+fn wireguard_ports(first: u16) -> impl Iterator<Item = Port<'static>> {
+    (0..4).map(move |offset: i64| ("UDP", i64::from(first) + offset))
+}
+
 /// What is read of a Node.
 #[derive(Default, serde::Deserialize)]
 #[serde(default)]
 struct Machine {
+    metadata: MachineMetadata,
     status: MachineStatus,
+}
+
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+struct MachineMetadata {
+    annotations: MachineAnnotations,
+}
+
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+struct MachineAnnotations {
+    #[serde(rename = "kontiki.io/network")]
+    record: String,
 }
 
 #[derive(Default, serde::Deserialize)]

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use api::stored::StoredObject;
-use apimachinery::storage_tasks;
+use apimachinery::{node_network, storage_tasks};
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
@@ -117,6 +117,11 @@ impl NodeAuthorizer {
                 }
                 ("", "secrets", "", "get" | "list" | "watch") => {
                     is_referenced() || self.mounts_with(node, namespace, name)
+                }
+                ("", "configmaps", "", "get" | "list" | "watch")
+                    if (namespace, name) == (node_network::NAMESPACE, node_network::CONFIG_MAP) =>
+                {
+                    true
                 }
                 ("", "configmaps", "", "get" | "list" | "watch")
                 | ("", "persistentvolumeclaims" | "serviceaccounts", "", "get")

@@ -40,7 +40,7 @@ pub(crate) use namespaces::Within;
 /// Objects with a lifetime share the leases granted within this time, so that a lease stands for many of them.
 const SHARED_LEASE: Duration = Duration::from_secs(60);
 /// Where Nodes are stored.
-const NODES: &str = "/registry/nodes/";
+pub(crate) const NODES: &str = "/registry/nodes/";
 
 /// Access to stored objects. Clones share everything.
 #[derive(Clone)]

@@ -30,6 +30,7 @@ mod limit_range;
 mod limits;
 mod logs;
 mod managed_fields;
+mod node_network;
 mod nodes;
 mod oidc;
 mod optimistic_concurrency;

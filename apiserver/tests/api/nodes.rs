@@ -46,7 +46,7 @@ async fn cluster() -> Fixture {
     for (index, (node, name)) in [("one", "mine"), ("two", "theirs")].into_iter().enumerate() {
         let addresses =
             json!([{ "type": "InternalIP", "address": "10.0.0.1" }, { "type": "ExternalIP", "address": "192.0.2.1" }]);
-        let object = json!({ "metadata": { "name": node, "labels": { "rack": "7" } },
+        let object = json!({ "metadata": { "name": node, "labels": { "rack": "7" }, "annotations": { "a": "b" } },
             "spec": { "podCIDR": format!("10.244.{index}.0/24"), "providerID": "p" }, "status": { "addresses": addresses } });
         api.post("/api/v1/nodes", &object).await.expect(201);
         api.post(&format!("{CORE}/serviceaccounts"), &named(name)).await.expect(201);
@@ -185,7 +185,11 @@ async fn an_agent_learns_only_the_routes_of_other_nodes() {
             .unwrap()
     };
     let is_narrow = |node: &Value| {
-        assert_eq!(node["metadata"], json!({ "name": "two", "resourceVersion": node["metadata"]["resourceVersion"] }));
+        let [version, created] = ["resourceVersion", "creationTimestamp"].map(|field| &node["metadata"][field]);
+        assert_eq!(
+            node["metadata"],
+            json!({ "name": "two", "resourceVersion": version, "creationTimestamp": created })
+        );
         assert_eq!(node["spec"], json!({ "podCIDR": "10.244.1.0/24", "podCIDRs": ["10.244.1.0/24"] }));
         assert_eq!(node["status"], json!({ "addresses": [{ "type": "InternalIP", "address": "10.0.0.1" }] }));
     };

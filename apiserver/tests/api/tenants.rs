@@ -9,7 +9,7 @@ const SERVICES: &str = "/api/v1/namespaces/default/services";
 const NODE: &str = "192.0.2.1";
 
 fn service(name: &str, address: &str, port: u16) -> Value {
-    let protocol = if port == 8472 { "UDP" } else { "TCP" };
+    let protocol = if [8472, 51830, 51833, 20001].contains(&port) { "UDP" } else { "TCP" };
     let spec = json!({ "externalIPs": [address], "ports": [{ "port": port, "protocol": protocol }] });
     json!({ "metadata": { "name": name }, "spec": spec })
 }
@@ -22,7 +22,8 @@ async fn an_external_ip_takes_no_port_of_the_cluster_or_of_another_namespace() {
     (options.virtual_address, options.pod_cidrs) = ("192.0.2.9".parse().ok(), vec!["10.244.0.0/16".parse().unwrap()]);
     api.server.set_admission(options).unwrap();
     let status = json!({ "addresses": [{ "type": "InternalIP", "address": NODE }] });
-    api.post("/api/v1/nodes", &json!({ "metadata": { "name": "n1" } })).await.expect(201);
+    let metadata = json!({ "name": "n1", "annotations": { "kontiki.io/network": r#"{"port":20000}"# } });
+    api.post("/api/v1/nodes", &json!({ "metadata": metadata })).await.expect(201);
     api.merge("/api/v1/nodes/n1/status", &json!({ "status": status })).await.expect(200);
     let others = "/api/v1/namespaces/kube-public";
     api.post(&format!("{others}/services"), &service("first", "192.0.2.2", 80)).await.expect(201);
@@ -41,6 +42,9 @@ async fn an_external_ip_takes_no_port_of_the_cluster_or_of_another_namespace() {
         (NODE, 22, "port 22/TCP at this address is used by SSH"),
         (NODE, 10250, "the node agent"),
         (NODE, 8472, "the pod network"),
+        (NODE, 51830, "WireGuard"),
+        (NODE, 51833, "WireGuard"),
+        (NODE, 20001, "WireGuard"),
         (NODE, api.port, "the masters"),
         (NODE, peer_port, "the masters"),
         (NODE, 30080, "node ports"),

@@ -113,6 +113,8 @@ fn the_ports_of_ssh_masters_agents_and_node_ports_are_refused() {
         let shown = cluster.apply("web", &json!({"ports": [{"port": 80}, {"port": port}]}));
         begins(&shown, &format!("[] PortInUse: Port {port}/TCP of the nodes is used by {user}"));
     }
+    let shown = cluster.apply("web", &json!({"ports": [{"port": 51831, "protocol": "UDP"}]}));
+    begins(&shown, "[] PortInUse: Port 51831/UDP of the nodes is used by WireGuard");
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! The routes view: what an agent learns of other Nodes, which it may not read.
 //!
-//! The pod network needs each node's pod CIDRs and internal addresses. An agent that lists or watches Nodes with the header
-//! `Kontiki-View: routes` gets its own Node whole, and only those fields of the others. Agents of the first release send no such
-//! header, and get the view by their User-Agent. Neither is a credential: the view is open to every node.
+//! The pod network needs each node's pod CIDRs, internal addresses, network record and age. An agent that lists or watches Nodes with
+//! the header `Kontiki-View: routes` gets its own Node whole, and only those fields of the others. Agents of the first release send no
+//! such header, and get the view by their User-Agent. Neither is a credential: the view is open to every node.
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
@@ -27,6 +27,17 @@ struct Peer {
 struct Metadata {
     name: String,
     resource_version: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    creation_timestamp: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    annotations: Option<Annotations>,
+}
+
+#[derive(Deserialize, Serialize)]
+struct Annotations {
+    /// [`apimachinery::node_network::RECORD`].
+    #[serde(rename = "kontiki.io/network")]
+    record: Option<String>,
 }
 
 #[derive(Default, Deserialize, Serialize)]
@@ -55,6 +66,7 @@ pub(super) fn narrow(node: &mut Box<RawValue>, own: &str) -> serde_json::Result<
     let mut peer: Peer = serde_json::from_str(node.get())?;
     if peer.metadata.name != own {
         peer.status.addresses.retain(|address| address.r#type == "InternalIP");
+        peer.metadata.annotations.take_if(|annotations| annotations.record.is_none());
         *node = to_raw_value(&peer)?;
     }
     Ok(())
