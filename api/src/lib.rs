@@ -24,8 +24,8 @@ mod validation_rules;
 pub use apimachinery::{
     Map, Node, Object, Struct, clock,
     codec::{json, protobuf, yaml},
-    cron, env, env as surroundings, int_or_string, names, object, pod_resources, quantity, schema, selector, size,
-    stored, structural, time, validation, value, value as node,
+    cron, env, env as surroundings, int_or_string, names, node_network, object, pod_resources, quantity, schema,
+    selector, size, stored, structural, time, validation, value, value as node,
 };
 pub use groups::{
     admissionregistration, apiextensions, apiregistration, apps, authentication, authorization, autoscaling, batch,

@@ -8,7 +8,7 @@ use kontiki_access::cluster::FolderArgs;
 use kontiki_admin::{
     backup, doctor, image,
     kubeconfig::{self, KubeconfigArgs},
-    leave,
+    leave, network,
     recover::{self, RecoverArgs},
     revoke::{self, RevokeArgs},
     rotate::{self, RotateArgs},
@@ -87,6 +87,8 @@ enum Command {
     Revoke(RevokeArgs),
     /// Replace a key of the running cluster; run it on a master
     Rotate(RotateArgs),
+    /// Show or change how pod traffic between nodes is encrypted
+    Network(network::NetworkArgs),
     /// Make, list, verify and restore backups, and print their recovery key
     Backup(backup::BackupArgs),
     /// List local volumes; back them up, restore them, and move them to another node
@@ -208,6 +210,7 @@ fn run(command: Command) -> Result<bool> {
         Command::Kubeconfig(args) => block_on(kubeconfig::run(args)).map(|text| say(text.trim_end())),
         Command::Revoke(args) => block_on(revoke::run(args)).map(|text| say(&text)),
         Command::Rotate(args) => block_on(rotate::run(args, &mut say)),
+        Command::Network(args) => block_on(network::run(args, &mut say)),
         Command::Backup(args) => block_on(backup::run(args, &mut say)),
         Command::Volume(args) => block_on(volume::run(args, &mut say)),
         Command::Snapshot(args) => block_on(snapshot::run(args, &mut say)),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result};
+use api::node_network::{RECORD, REPORT, Record, Report};
 use serde_json::Value;
 
 /// A node, as `kontiki status` shows it.
@@ -21,6 +22,12 @@ pub struct Node {
     pub pod_cidr: String,
     /// The agent's version.
     pub version: String,
+    /// Whether it is a node of `kontiki simulate`.
+    pub simulated: bool,
+    /// How other nodes reach it; `None` if its agent is too old or revoked.
+    pub record: Option<Record>,
+    /// What it says of its pod traffic. The text in it is not to be trusted.
+    pub report: Report,
 }
 
 /// A pod, as `kontiki status` shows it.
@@ -103,11 +110,13 @@ async fn list(kube: &kube::Client, path: &str) -> Result<Vec<Value>> {
     }
 }
 
-fn node(node: &Value) -> Node {
+/// Reads a Node.
+pub fn node(node: &Value) -> Node {
     let entries = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let ready = entries(&node["status"]["conditions"]).into_iter().find(|condition| condition["type"] == "Ready");
     let address = entries(&node["status"]["addresses"]).into_iter().find(|address| address["type"] == "InternalIP");
+    let annotation = |key: &str| node["metadata"]["annotations"][key].as_str().unwrap_or_default();
     Node {
         name: text(&node["metadata"]["name"]),
         ready: ready.as_ref().is_some_and(|condition| condition["status"] == "True"),
@@ -116,6 +125,9 @@ fn node(node: &Value) -> Node {
         address: address.map_or(String::new(), |address| text(&address["address"])),
         pod_cidr: text(&node["spec"]["podCIDR"]),
         version: text(&node["status"]["nodeInfo"]["kubeletVersion"]),
+        simulated: !node["metadata"]["labels"][client::simulated::LABEL].is_null(),
+        record: Record::parse(annotation(RECORD)).ok(),
+        report: serde_json::from_str(annotation(REPORT)).unwrap_or_default(),
     }
 }
 

@@ -1,6 +1,7 @@
 //! `kontiki doctor`: checks a machine before Kontiki is installed on it, and a cluster afterwards.
 
 mod backups;
+mod encryption;
 mod hosts;
 mod machine;
 mod masters;
@@ -133,18 +134,20 @@ async fn check_cluster(connection: &Connection, chosen: &[String], report: &mut 
 
 async fn check_nodes(kube: &kube::Client, chosen: &[String], report: &mut Report) -> Result<Vec<hosts::Host>> {
     let findings = &mut report.cluster.0;
-    let all = match nodes::list(kube).await {
-        Ok(all) => all,
+    let objects = match nodes::list(kube).await {
+        Ok(objects) => objects,
         Err(error) => {
             let fix = "use an admin's kubeconfig, and check that the masters' API ports are open";
             findings.push(Finding::failed("nodes", format!("cannot list nodes: {}", nodes::refusal(&error).1), fix));
             return Ok(Vec::new());
         }
     };
+    let all: Vec<nodes::Node> = objects.iter().map(nodes::read).collect();
     for name in chosen {
         ensure!(all.iter().any(|node| node.name == *name), "there is no node {name:?}: see `kontiki status`");
     }
     findings.extend(nodes::conditions(&all));
+    findings.extend(encryption::check(kube, &objects).await);
     let nodes::Agents { hosts, mut responding, unreachable, findings: of_agents } = nodes::ask_agents(kube, &all).await;
     findings.extend(of_agents);
     responding.retain(|name| chosen.is_empty() || chosen.contains(name));

@@ -1,6 +1,7 @@
 //! The commands that an administrator runs against a cluster or a master's directory.
 
 pub mod backup;
+mod cluster;
 pub mod connection;
 pub mod doctor;
 pub mod image;
@@ -8,7 +9,9 @@ pub mod kubeconfig;
 pub mod leave;
 pub mod local_credentials;
 mod master_dir;
+pub mod network;
 pub mod output;
+mod pod_traffic;
 pub mod recover;
 pub mod restore;
 pub mod revoke;

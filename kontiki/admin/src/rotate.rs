@@ -23,6 +23,7 @@ use crate::master_dir::AdminArgs;
 mod ca;
 mod secrets_key;
 mod service_account_key;
+mod wireguard_keys;
 
 /// How long running masters and nodes get to follow one step.
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -50,6 +51,8 @@ pub(crate) enum RotateCommand {
     ServiceAccountKey(RetireArgs),
     /// Move to three new CAs; the old ones stay trusted until --retire
     Ca(RetireArgs),
+    /// Have every node replace its WireGuard key; this one also works with a kubeconfig
+    WireguardKeys(wireguard_keys::Flags),
 }
 
 /// The last step of a rotation.
@@ -65,12 +68,15 @@ pub(crate) struct RetireArgs {
 
 /// Runs one of the commands.
 pub async fn run(args: RotateArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
-    let mut admin = args.target.connect().await?;
-    match args.command {
-        RotateCommand::SecretsKey => secrets_key::rotate(&admin, say).await,
-        RotateCommand::ServiceAccountKey(retire) => service_account_key::rotate(&mut admin, retire, say).await,
+    let RotateArgs { target, command } = args;
+    match command {
+        RotateCommand::SecretsKey => secrets_key::rotate(&target.connect().await?, say).await,
+        RotateCommand::ServiceAccountKey(retire) => {
+            service_account_key::rotate(&mut target.connect().await?, retire, say).await
+        }
+        RotateCommand::WireguardKeys(flags) => wireguard_keys::rotate(target.dir, flags, say).await,
         RotateCommand::Ca(retire) => {
-            ca::rotate(&mut admin, retire, say).await?;
+            ca::rotate(&mut target.connect().await?, retire, say).await?;
             say("Earlier backups would restore the former CAs: make a new one with `kontiki backup save`.");
             Ok(())
         }

@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     connection::{Connection, TargetArgs, is_denied, kontiki_version},
     output::Output,
+    pod_traffic::PodTraffic,
     upgrade,
 };
 
@@ -76,6 +77,7 @@ struct Workload {
     /// `None` if they are not known.
     nodes: Option<Vec<NodeRow>>,
     unscheduled_pods: usize,
+    pod_traffic: Option<PodTraffic>,
     /// The nodes were read without a quorum.
     stale: bool,
 }
@@ -222,7 +224,8 @@ fn count_pods(nodes: Vec<objects::Node>, all_pods: &[objects::Pod]) -> Workload 
         }
     };
     let unscheduled_pods = counts.get("").map_or(0, |(_, all)| *all);
-    Workload { nodes: Some(nodes.into_iter().map(row).collect()), unscheduled_pods, stale: false }
+    let pod_traffic = Some(PodTraffic::of(&nodes));
+    Workload { nodes: Some(nodes.into_iter().map(row).collect()), unscheduled_pods, pod_traffic, stale: false }
 }
 
 fn master_table(status: &Status) -> String {
@@ -263,5 +266,6 @@ fn node_table(workload: &Workload) -> Option<String> {
     if workload.unscheduled_pods > 0 {
         rows.push(vec!["(none)".into(), "-".into(), format!("0/{}", workload.unscheduled_pods)]);
     }
-    Some(format!("{}{}", if workload.stale { "As last known:\n" } else { "" }, align(&rows)))
+    let heading = if workload.stale { "As last known:\n" } else { "" };
+    Some(format!("{heading}{}\n{}\n", align(&rows), workload.pod_traffic.as_ref()?.text()))
 }

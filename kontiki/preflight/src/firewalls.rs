@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use apimachinery::node_network::DEFAULT_PORT;
+
 use crate::{findings::Finding, host::Host, plan::Plan, ports::Port};
 
 /// The default cluster CIDR; a machine does not know its cluster's before it joins.
@@ -36,7 +38,12 @@ fn missing(firewall: &str, commands: &[String]) -> Finding {
     Finding::warning("firewall", message, format!("run `{}`", commands.join(" && ")))
 }
 
-/// The agent adds the rules for pods and for VXLAN, the only UDP port, to iptables.
+/// WireGuard's ports. A cluster may never use them, so they are advice and no finding by themselves.
+fn wireguard_ports() -> String {
+    format!("{DEFAULT_PORT}-{}/udp", DEFAULT_PORT + 1)
+}
+
+/// The agent adds the rules for pods and for its UDP ports to iptables.
 fn ufw(host: &Host, ports: &[Port]) -> Finding {
     // After the prefix: action, protocol, destination ports, destination, source ports, source, direction.
     let file = host.read("/etc/ufw/user.rules");
@@ -67,7 +74,12 @@ fn firewalld(host: &Host, ports: &[Port], pods: bool) -> Finding {
     if !commands.is_empty() {
         commands.push("firewall-cmd --reload".to_owned());
     }
-    missing("firewalld", &commands)
+    let (mut finding, wireguard) = (missing("firewalld", &commands), wireguard_ports());
+    if pods && !has(&[&format!("--query-port={wireguard}")]) {
+        let advice = format!("; for encryption or nodes behind NAT, also add the ports {wireguard}");
+        finding.fix.as_mut().unwrap_or(&mut finding.message).push_str(&advice);
+    }
+    finding
 }
 
 /// Looks for base chains that drop by default. The agent itself adds the rules for pods and VXLAN to iptables' chains.
@@ -91,7 +103,10 @@ fn policies(host: &Host, ports: &[Port], pods: bool) -> Finding {
     if input || iptables {
         let ports: Vec<String> = ports.iter().filter(|it| input || it.protocol == "tcp").map(Port::to_string).collect();
         needs.push(format!("the input chain accepts {} from the cluster's machines", ports.join(", ")));
-        needs.extend((input && pods).then(|| format!("the input chain accepts packets from {PODS}")));
+        if input && pods {
+            needs.push(format!("it accepts {} too, for encryption or nodes behind NAT", wireguard_ports()));
+            needs.push(format!("the input chain accepts packets from {PODS}"));
+        }
     }
     needs.extend((forward && pods).then(|| format!("the forward chain accepts packets from and to {PODS}")));
     if needs.is_empty() {
@@ -132,7 +147,10 @@ mod tests {
         host.run = |_, arguments| if arguments[0].ends_with("/tcp") { Ok("yes".into()) } else { Err("no".into()) };
         let findings = check(&host, &plan());
         findings[0].assert(Level::Warning, &["--permanent --add-port=8472/udp &&", "--add-source=", "--reload"]);
+        findings[0].assert(Level::Warning, &["also add the ports 51830-51831/udp"]);
         findings[1].assert(Level::Ok, &["Docker"]);
+        host.run = |_, arguments| if arguments[0].contains("51830") { Err("no".into()) } else { Ok("yes".into()) };
+        check(&host, &plan())[0].assert(Level::Ok, &["51830-51831/udp"]);
         host.run = |_, _| Ok("yes".into());
         check(&host, &plan())[0].assert(Level::Ok, &["firewalld"]);
     }
@@ -151,6 +169,8 @@ mod tests {
         check(&host, &plan())[0].assert(Level::Ok, &[]);
         host.run = |_, _| Ok("chain forward {\ntype filter hook forward priority filter; policy drop;\n".into());
         check(&host, &plan())[0].assert(Level::Warning, &["forward chain accepts"]);
+        host.run = |_, _| Ok("chain input {\ntype filter hook input priority filter; policy drop;\n".into());
+        check(&host, &plan())[0].assert(Level::Warning, &["8472/udp", "51830-51831/udp"]);
         host.run = |_, _| Ok("-P INPUT DROP\n".into());
         check(&host, &plan())[0].assert(Level::Warning, &["input chain accepts 6443/tcp"]);
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use kontiki_host::text::align;
-use kontiki_preflight::Finding;
+use kontiki_preflight::{Finding, Level};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -40,10 +40,23 @@ struct Check {
 #[derive(Deserialize, Serialize)]
 struct Peer {
     node: String,
-    /// `direct` or `vxlan`.
+    /// `direct`, `vxlan`, `wireguard` or `relayed`.
     path: String,
+    /// The relay's name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    via: Option<String>,
+    /// Why a relay is needed where it should not be, and the fix.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
     #[serde(flatten)]
     check: Check,
+}
+
+impl Peer {
+    fn cell(&self) -> String {
+        let via = self.via.as_ref().map(|relay| format!(" via {relay}")).unwrap_or_default();
+        format!("{} ({}{via})", self.check.cell(), self.path)
+    }
 }
 
 impl Check {
@@ -84,7 +97,7 @@ pub(super) async fn measure(kube: &kube::Client, from: &[String], ready: &BTreeS
 }
 
 /// A failure at `places`, from an agent's text, which says what happens and then what to do.
-fn failure(check: &'static str, places: &[String], problem: &str) -> Finding {
+pub(super) fn failure(check: &'static str, places: &[String], problem: &str) -> Finding {
     let split = SEPARATORS.iter().filter_map(|it| problem.split_once(*it)).min_by_key(|(what, _)| what.len());
     let (what, fix) = split.unwrap_or((problem, "fix that node's other failures, and read its agent's log"));
     Finding::failed(check, format!("{}: {what}", listed(places)), fix)
@@ -112,7 +125,22 @@ impl Matrix {
         let unresolved = unresolved.iter().map(|(problem, nodes)| failure("dns", nodes, problem)).collect();
         let passes = format!("packets of up to {mtu} bytes pass on {paths} of {paths} paths between pods");
         let resolves = "pods resolve cluster names through the DNS Service".to_owned();
-        [or_ok(lost, "traffic", passes), or_ok(unresolved, "dns", resolves)].concat()
+        [or_ok(lost, "traffic", passes), self.warnings(), or_ok(unresolved, "dns", resolves)].concat()
+    }
+
+    fn warnings(&self) -> Vec<Finding> {
+        let mut warned = BTreeMap::<&str, Vec<String>>::new();
+        for row in &self.0 {
+            for peer in &row.peers {
+                if let Some(warning) = &peer.warning {
+                    warned.entry(warning).or_default().push(format!("{} -> {}", row.node, peer.node));
+                }
+            }
+        }
+        warned
+            .iter()
+            .map(|(text, paths)| Finding { status: Level::Warning, ..failure("traffic", paths, text) })
+            .collect()
     }
 
     /// The table; empty if nothing was measured or it would be too wide.
@@ -129,7 +157,7 @@ impl Matrix {
             let mut cells = vec![row.node.clone()];
             cells.extend(columns.iter().map(|to| match row.peers.iter().find(|peer| peer.node == **to) {
                 _ if **to == row.node => row.local.cell().to_owned(),
-                Some(peer) => format!("{} ({})", peer.check.cell(), peer.path),
+                Some(peer) => peer.cell(),
                 None => "-".to_owned(),
             }));
             cells.extend([row.dns.as_ref().map_or("FAILED", Check::cell).to_owned(), row.mtu.to_string()]);
@@ -144,7 +172,6 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use kontiki_preflight::Level;
 
     /// Two nodes; `a` reports these problems with `b` and with DNS.
     fn matrix(to_b: Option<&str>, dns: Option<&str>) -> Matrix {
@@ -165,6 +192,17 @@ mod tests {
         let lines: Vec<String> =
             broken.text().lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         assert_eq!(lines, ["FROM \\ TO a b DNS MTU", "a ok FAILED (vxlan) FAILED 1450", "b ok (vxlan) ok ok 1450"]);
+    }
+
+    #[test]
+    fn a_relayed_path_names_its_relay_and_may_warn() {
+        let mut matrix = matrix(None, None);
+        let peer =
+            json!({"node": "b", "path": "relayed", "via": "c", "warning": "no direct path: allow UDP", "ok": true});
+        matrix.0[0].peers[0] = serde_json::from_value(peer).unwrap();
+        matrix.findings()[0].assert(Level::Ok, &["4 of 4"]);
+        matrix.findings()[1].assert(Level::Warning, &["a -> b: no direct path\n", "fix: allow UDP"]);
+        assert!(matrix.text().contains("ok (relayed via c)"), "{}", matrix.text());
     }
 
     #[test]

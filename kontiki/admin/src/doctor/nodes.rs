@@ -44,13 +44,13 @@ pub(super) fn refusal(error: &anyhow::Error) -> (Option<u16>, String) {
     }
 }
 
-pub(super) async fn list(kube: &kube::Client) -> Result<Vec<Node>> {
+pub(super) async fn list(kube: &kube::Client) -> Result<Vec<Value>> {
     // Simulated nodes have no agent.
-    let list: Value = get(kube, format!("/api/v1/nodes?labelSelector=%21{}", client::simulated::LABEL)).await?;
-    Ok(list["items"].as_array().into_iter().flatten().map(read).collect())
+    let mut list: Value = get(kube, format!("/api/v1/nodes?labelSelector=%21{}", client::simulated::LABEL)).await?;
+    Ok(list["items"].as_array_mut().map(std::mem::take).unwrap_or_default())
 }
 
-fn read(node: &Value) -> Node {
+pub(super) fn read(node: &Value) -> Node {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let name = text(&node["metadata"]["name"]);
     let conditions = node["status"]["conditions"].as_array().map(Vec::as_slice).unwrap_or_default();
@@ -130,7 +130,11 @@ pub(super) async fn ask_agents(kube: &kube::Client, nodes: &[Node]) -> Agents {
                 agents.findings.push(Finding::failed(
                     "agents",
                     format!("the masters cannot reach node {}, so `kubectl logs` and `exec` fail: {why}", node.name),
-                    format!("check that the agent of {} runs, and allow TCP port 10250 from the masters", node.name),
+                    format!(
+                        "check that the agent of {} runs, and allow TCP port 10250 from the masters. A node that they \
+                         cannot reach keeps a tunnel to each master's API port, so let it connect to all of them",
+                        node.name
+                    ),
                 ));
             }
         }

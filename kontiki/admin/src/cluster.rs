@@ -1,0 +1,75 @@
+//! Requests to the Kubernetes API that outlast a failover.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use http::{Method, Request, header};
+use serde_json::Value;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::connection::Connection;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY: Duration = Duration::from_millis(500);
+
+pub(crate) struct Cluster {
+    client: kube::Client,
+    _probing: DropGuard,
+}
+
+pub(crate) fn has_code(error: &anyhow::Error, code: u16) -> bool {
+    matches!(error.downcast_ref(), Some(kube::Error::Api(status)) if status.code == code)
+}
+
+impl Cluster {
+    /// `component` becomes the User-Agent.
+    pub(crate) async fn connect(connection: &Connection, component: &'static str) -> Result<Self> {
+        let stop = CancellationToken::new();
+        let client = connection.api()?.client(component, stop.clone()).await?;
+        Ok(Self { client, _probing: stop.drop_guard() })
+    }
+
+    /// A request is repeated while the masters fail over, so a change must be one that may be made twice.
+    pub(crate) async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> Result<Value> {
+        let deadline = Instant::now() + TIMEOUT;
+        loop {
+            let media = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
+            let request = Request::builder().method(&method).uri(path).header(header::CONTENT_TYPE, media);
+            let request = request.body(body.map(|body| body.to_string().into_bytes()).unwrap_or_default())?;
+            match timeout(TIMEOUT, self.client.request(request)).await.context("the masters do not respond")? {
+                Err(error) if !matches!(&error, kube::Error::Api(it) if it.code < 500) && Instant::now() < deadline => {
+                    sleep(RETRY).await
+                }
+                response => return Ok(response?),
+            }
+        }
+    }
+
+    pub(crate) async fn get(&self, path: &str) -> Result<Option<Value>> {
+        match self.send(Method::GET, path, None).await {
+            Err(error) if has_code(&error, 404) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    pub(crate) async fn list(&self, path: &str) -> Result<Vec<Value>> {
+        Ok(self
+            .get(path)
+            .await?
+            .and_then(|mut list| list["items"].as_array_mut().map(std::mem::take))
+            .unwrap_or_default())
+    }
+
+    pub(crate) async fn patch(&self, path: &str, patch: &Value) -> Result<Value> {
+        self.send(Method::PATCH, path, Some(patch)).await
+    }
+
+    /// False if it exists.
+    pub(crate) async fn create(&self, path: &str, object: &Value) -> Result<bool> {
+        match self.send(Method::POST, path, Some(object)).await {
+            Err(error) if has_code(&error, 409) => Ok(false),
+            created => created.map(|_| true),
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! Checks that the Ready nodes do what the setting of encryption says, by their own reports.
+
+use std::collections::BTreeMap;
+
+use api::node_network::{CONFIG_MAP, Encryption, NAMESPACE};
+use kontiki_access::objects::{self, Node};
+use kontiki_preflight::Finding;
+use serde_json::Value;
+
+use super::{
+    hosts::or_ok,
+    listed,
+    matrix::failure,
+    nodes::{get, refusal},
+};
+use crate::{
+    network::{setting_in, setting_path},
+    pod_traffic::{PodTraffic, ready, shown},
+};
+
+const CHECK: &str = "encryption";
+
+pub(super) async fn check(kube: &kube::Client, nodes: &[Value]) -> Vec<Finding> {
+    let setting = match get::<Value>(kube, setting_path()).await.map_err(|error| refusal(&error)) {
+        Err((Some(404), _)) => Ok(Encryption::default()),
+        Err((_, why)) => Err(Finding::skipped(CHECK, format!("cannot read the setting: {why}"))),
+        Ok(map) => setting_in(&map).map(|setting| setting.encryption).map_err(|why| {
+            let fix = format!("run `kubectl edit configmap -n {NAMESPACE} {CONFIG_MAP}`");
+            Finding::failed(CHECK, format!("the setting is not valid: {why}"), fix)
+        }),
+    };
+    judge(setting, &nodes.iter().map(objects::node).collect::<Vec<_>>())
+}
+
+fn judge(setting: Result<Encryption, Finding>, nodes: &[Node]) -> Vec<Finding> {
+    let (mut problems, mut clear) = (BTreeMap::<String, Vec<String>>::new(), Vec::new());
+    for node in ready(nodes) {
+        if let Some(problem) = &node.report.problem {
+            problems.entry(shown(problem)).or_default().push(node.name.clone());
+        }
+        if !node.report.enforced {
+            clear.push(node.name.as_str());
+        }
+    }
+    let mut findings: Vec<Finding> = problems.iter().map(|(problem, nodes)| failure(CHECK, nodes, problem)).collect();
+    let encryption = match setting {
+        Ok(encryption) => encryption,
+        Err(finding) => return [vec![finding], findings].concat(),
+    };
+    if encryption == Encryption::Always && !clear.is_empty() {
+        findings.push(Finding::failed(
+            CHECK,
+            format!("encryption is always, but these nodes do not enforce it: {}", listed(&clear)),
+            "upgrade the agents that `kontiki network encryption` shows as too old, and read the logs of the others",
+        ));
+    }
+    or_ok(findings, CHECK, format!("{}: {}", encryption.as_str(), PodTraffic::of(nodes).summary()))
+}
+
+#[cfg(test)]
+mod tests {
+    use kontiki_preflight::Level;
+    use serde_json::json;
+
+    use super::*;
+    use crate::pod_traffic::sample;
+
+    #[test]
+    fn a_problem_fails_and_so_does_clear_traffic_under_always() {
+        let node = |name: &str, report: Value| sample(name, &json!({"port": 51830}), &report);
+        let gone = Node { ready: false, ..node("c", json!({"problem": "outdated"})) };
+        let nodes = [node("a", json!({})), node("b", json!({})), gone];
+        judge(Ok(Encryption::Auto), &nodes)[0].assert(Level::Ok, &["auto: not encrypted"]);
+        judge(Ok(Encryption::Always), &nodes)[0].assert(Level::Failed, &["do not enforce it: a, b\n"]);
+        let broken = [node("a", json!({"enforced": true, "problem": "there is no TUN: load the module"}))];
+        judge(Ok(Encryption::Always), &broken)[0]
+            .assert(Level::Failed, &["a: there is no TUN\n", "fix: load the module"]);
+    }
+}
