@@ -88,6 +88,19 @@ async function checkText(cluster, page, origin) {
   assert.ok(printed.includes("[31mred") && !printed.includes("\u001b"), printed);
 }
 
+async function checkPodTraffic(cluster, page, origin) {
+  const paths = [{ kind: "relayed", via: "w1", count: 1, nodes: [MARKUP] }, { kind: "down", count: 1, nodes: ["w3"] }];
+  const annotations = { "kontiki.io/network": '{"port":51830,"nat":"192.0.2.7"}', "kontiki.io/paths": JSON.stringify({ paths }) };
+  await cluster.create(object("v1", "Node", "remote", { metadata: { annotations, labels: { "kontiki.io/simulated": "true" } } }));
+  await page.goto(`${origin}/resources/nodes/-/remote`);
+  const card = page.getByRole("region", { name: "Pod traffic" });
+  for (const text of ["Relayed via w1", MARKUP, "Down", "192.0.2.7", "Out of date"]) await card.getByText(text).waitFor();
+  await checkAccessible(page);
+  await page.goto(`${origin}/resources/nodes`);
+  await page.getByRole("cell", { name: "clear", exact: true }).first().waitFor();
+  await cluster.api("DELETE", "/api/v1/nodes/remote");
+}
+
 async function checkSecret(cluster, page, origin) {
   const isShown = (text) => /swordfish|c3dvcmRmaXNo/.test(text);
   for (const [tab, text] of [["/yaml", "word:"], ["/history", "hidden value 1"], ["", "Reveal"]]) {
@@ -143,6 +156,7 @@ async function run(cluster, browser) {
   await cluster.api("DELETE", "/api/v1/namespaces/broken");
   await check("a first session by keyboard", () => byKeyboard(cluster, page));
   await check("markup and escape sequences stay text", () => checkText(cluster, page, ui.origin));
+  await check("a node shows its paths", () => checkPodTraffic(cluster, page, ui.origin));
   await check("a Secret is hidden until asked for", () => checkSecret(cluster, page, ui.origin));
   await check("a viewer is offered no action", () => checkViewer(cluster, browser));
   await check("strangers get nothing", async () => {

@@ -1,10 +1,11 @@
 // The columns of a list, and its rows filtered and sorted. What is derived from a row is computed once.
 
-import { cellText } from "../api/feed";
+import { cell, cellText } from "../api/feed";
 import type { Usage } from "../api/metrics";
 import type { Resource } from "../api/types";
 import type { ColumnDefinition, Row } from "../api/watch";
 import { bytes, compare, cores, duration, naturalKey, parseDuration, quantity } from "./format";
+import { summarize, trafficOf } from "./paths";
 
 export interface Column {
   name: string;
@@ -60,6 +61,13 @@ export function printedColumn({ name, type, description }: ColumnDefinition, ind
   return { name, description, numeric, text, key: memoized(key) };
 }
 
+/** The report of a node that is not ready is out of date. */
+function trafficColumn(definitions: ColumnDefinition[]): Column {
+  const isReady = (row: Row) => cell(definitions, row, "Status").startsWith("Ready");
+  const text = memoized((row) => (isReady(row) ? summarize(trafficOf(row.object)) : ""));
+  return { name: "Pod traffic", description: "How its pods reach those of other nodes.", text, key: text };
+}
+
 export function columnsOf(resource: Resource, definitions: ColumnDefinition[], withNamespace: boolean): Column[] {
   const printed = definitions.flatMap((definition, index) => {
     const isShown = !definition.priority || WIDE[resource.id]?.includes(definition.name);
@@ -67,6 +75,7 @@ export function columnsOf(resource: Resource, definitions: ColumnDefinition[], w
       ? [printedColumn(definition, index)]
       : [];
   });
+  if (resource.id === "nodes") printed.push(trafficColumn(definitions));
   const name: Column = {
     name: "Name",
     text: ({ object }) => object.metadata.name,

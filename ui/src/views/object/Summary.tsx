@@ -22,6 +22,7 @@ import { fieldSelector } from "../../lib/selector";
 import { now } from "../../lib/time";
 import { Containers } from "./Containers";
 import { Data } from "./Data";
+import { PodTraffic } from "./PodTraffic";
 import { Related } from "./Related";
 
 /** Conditions that are good when they are false. */
@@ -205,6 +206,7 @@ export function Summary(props: Props) {
           {!spec && !hasData && id !== "nodes" && id !== "namespaces" && <Content object={object} />}
           {hasData && <Data object={object} isSecret={id === "secrets"} />}
           <Usage {...props} />
+          {id === "nodes" && <PodTraffic node={object} />}
           <Conditions object={object} />
         </div>
         <div>
