@@ -370,6 +370,11 @@ pub struct Kubectl {
 }
 
 impl Kubectl {
+    /// A kubectl for a cluster that `kontiki up` did not make. It keeps its cache beside the kubeconfig.
+    pub fn new(program: impl Into<PathBuf>, kubeconfig: impl Into<PathBuf>) -> Self {
+        Self { program: program.into(), kubeconfig: kubeconfig.into(), context: None }
+    }
+
     /// The same kubectl, straight to one master.
     pub fn against(&self, master: &str) -> Self {
         Self { context: Some(format!("kontiki-{master}")), ..self.clone() }

@@ -31,7 +31,7 @@ async fn webhooks_and_an_aggregated_server_outlive_the_leader_and_a_pod() {
     }
     let cluster = Cluster::up(program(), &["--masters", "3", "--workers", "2"]);
     let kubectl = cluster.kubectl("kubectl");
-    kubectl.with_input("create --validate=false -f -", &objects(&cluster));
+    kubectl.with_input("create --validate=false -f -", &objects(&cluster.tag(), &json!({})));
     kubectl.ok("rollout status daemonset/extension --timeout=120s");
     let mut masters = Vec::new();
     for (name, _) in cluster.masters() {
@@ -102,7 +102,8 @@ async fn request(client: &Client, method: &str, path: &str, body: Option<Value>)
     client.request(request.expect("a request")).await.map_err(|error| error.to_string())
 }
 
-fn objects(cluster: &Cluster) -> String {
+/// The extension, with a pod on each node that has these labels. `tag` tells its processes from those of other tests.
+pub(crate) fn objects(tag: &str, node_labels: &Value) -> String {
     let issued = rcgen::generate_simple_self_signed(["extension.default.svc".to_owned()]).expect("a certificate");
     let base64 = |text: String| json!(ByteString(text.into_bytes())).to_string();
     // The image has no libraries, so the executable uses the machine's.
@@ -124,7 +125,8 @@ fn objects(cluster: &Cluster) -> String {
         .replace("MOUNTS", &json!(mounts).to_string())
         .replace("VOLUMES", &json!(volumes).to_string())
         .replace("TEST_NAME", TEST_NAME)
-        .replace("CLUSTER_TAG", &cluster.tag())
+        .replace("CLUSTER_TAG", tag)
+        .replace("NODE_LABELS", &node_labels.to_string())
         .replace("PRIVATE_KEY", &base64(issued.signing_key.serialize_pem()))
         .replace("CERTIFICATE", &base64(issued.cert.pem()))
 }

@@ -5,6 +5,7 @@
 mod agent_formats;
 mod availability;
 mod backups;
+mod behind_nat;
 mod certificates;
 mod chaos_applications;
 mod chaos_command;
@@ -18,6 +19,7 @@ mod doctor;
 mod drain;
 mod egress;
 mod encrypted_backups;
+mod encryption;
 mod expensive_bodies;
 mod extensions;
 mod failover;
@@ -32,6 +34,8 @@ mod load_balancer;
 mod local_volumes;
 mod machine;
 mod names;
+#[path = "behind_nat/site.rs"]
+mod nat_site;
 mod network_policies;
 mod outside;
 mod packaging;
@@ -47,6 +51,7 @@ mod simulated_nodes;
 mod smoke;
 mod stateful_set;
 mod streaming;
+mod traffic;
 mod up_and_down;
 #[path = "../volumes/steps.rs"]
 mod volume_steps;

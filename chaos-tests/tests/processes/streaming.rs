@@ -148,7 +148,7 @@ fn copies(kubectl: &Kubectl) {
 }
 
 /// A kubectl in the background; ends with it.
-struct Background(Child);
+pub(crate) struct Background(Child);
 
 impl Drop for Background {
     fn drop(&mut self) {
@@ -158,14 +158,14 @@ impl Drop for Background {
 }
 
 /// Starts `kubectl port-forward` and waits for its port.
-fn forward(kubectl: &Kubectl, target: &str, port: u16) -> (Background, u16) {
+pub(crate) fn forward(kubectl: &Kubectl, target: &str, port: u16) -> (Background, u16) {
     let (child, _, out) = interactive(kubectl, &format!("port-forward {target} :{port} --address 127.0.0.1"));
     let said = out.until(" -> ");
     let local = said.split("127.0.0.1:").nth(1).and_then(|rest| rest.split_once(' ')).expect("a local port");
     (child, local.0.parse().expect("a port"))
 }
 
-fn ask(port: u16, path: &str) -> String {
+pub(crate) fn ask(port: u16, path: &str) -> String {
     let mut connection = TcpStream::connect(("127.0.0.1", port)).expect("the forwarded port is open");
     connection.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     write!(connection, "GET {path} HTTP/1.1\r\nHost: forwarded\r\nConnection: close\r\n\r\n").expect("a request");

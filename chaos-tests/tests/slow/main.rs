@@ -1,5 +1,6 @@
 //! Tests of the built program that take minutes. `make test-slow` runs them; they need root.
 
+mod behind_nat;
 mod chaos_applications;
 mod chaos_clock;
 mod chaos_cuts;
@@ -14,11 +15,16 @@ mod latency;
 mod leader_losses;
 mod lost_nodes;
 mod lost_site;
+#[path = "../processes/behind_nat/site.rs"]
+mod nat_site;
 mod pod_network;
 mod rotation;
 mod s3;
 mod scheduler;
 mod stack;
+#[allow(dead_code, reason = "the tests in `processes` use the rest")]
+#[path = "../processes/traffic.rs"]
+mod traffic;
 mod upgrade;
 mod upgrade_command;
 #[path = "../volumes/steps.rs"]

@@ -38,6 +38,7 @@ spec:
     metadata: {labels: {app: extension}}
     spec:
       serviceAccountName: extension
+      nodeSelector: NODE_LABELS
       terminationGracePeriodSeconds: 1
       containers:
       - name: server

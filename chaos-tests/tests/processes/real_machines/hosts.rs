@@ -125,6 +125,11 @@ impl Host {
         self.dir.path().join("lib")
     }
 
+    /// Where the test finds this machine's `/`, with its mounts.
+    pub(super) fn root(&self) -> std::path::PathBuf {
+        format!("/proc/{}/root", self.holder.id()).into()
+    }
+
     /// Processes, mounts, links, routes, rules and cgroups.
     pub(super) fn state(&self) -> String {
         self.ok(&format!("set +e\n{STATE}"))
