@@ -17,7 +17,7 @@ BUILD := release
 export KONTIKI_REQUIRE_UI := 1
 # The shim is no member of the workspace.
 SHIM := node-agent/shim/Cargo.toml
-SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 cluster dist gate image-archives.sh link-static make-fixtures package rustc-wrapper stack-images stock storage-test systemd-test test-images ui vm-image vm-test) \
+SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 cluster dist gate image-archives.sh link-static make-fixtures package rustc-wrapper stack-images stock storage-test systemd-test test-images ui vm-image vm-test wireguard-test) \
 	$(wildcard chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run) $(wildcard chaos-tests/tests/vm/* chaos-tests/tests/volumes/*.sh)
 PYTHON_SCRIPTS := tools/list-interface tools/record-api
 
