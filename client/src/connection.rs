@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use http::{Request, StatusCode, header};
+use http::{Request, Response, StatusCode, header, request};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
@@ -77,16 +77,20 @@ impl Connection {
     }
 
     pub(crate) async fn get(&mut self, host: &str, path: &str) -> Result<(StatusCode, Bytes), Error> {
+        let response = self.send(host, Request::get(path)).await?;
+        Ok((response.status(), response.into_body()))
+    }
+
+    pub(crate) async fn send(&mut self, host: &str, request: request::Builder) -> Result<Response<Bytes>, Error> {
         self.sender.ready().await?;
-        let request = Request::get(path)
+        let request = request
             .header(header::HOST, host)
             .header(header::ACCEPT, "application/json")
             .header(header::USER_AGENT, "kontiki-balancer")
             .body(Empty::new())?;
-        let answer = self.sender.send_request(request).await?;
-        let status = answer.status();
-        let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await.map_err(Error::Answer)?;
-        Ok((status, body.to_bytes()))
+        let (head, body) = self.sender.send_request(request).await?.into_parts();
+        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await.map_err(Error::Answer)?;
+        Ok(Response::from_parts(head, body.to_bytes()))
     }
 }
 

@@ -31,6 +31,7 @@ pub mod source;
 pub mod storage;
 pub mod storage_tasks;
 pub mod tls;
+pub mod tunnel;
 pub mod volume_backup;
 pub mod work_queue;
 

@@ -8,14 +8,17 @@
 //! EndpointSlice `default/kubernetes`. The initial addresses are kept forever, so that a cluster that shrank and grew
 //! again is still found. Others are kept for an hour after they have left the slice.
 //!
+//! A master behind 1:1 NAT has an external address too, which is probed like a further master and chosen only if no other is as good.
+//!
 //! A dead master may only be slow. Whoever cannot repeat its requests waits for [`Masters::lost`] before it closes a connection.
 //!
 //! This module neither sends nor retries requests: see [`crate::balancer`] and [`crate::proxy`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
@@ -31,8 +34,10 @@ use crate::tls;
 
 mod learn;
 mod loss;
+mod sighting;
 mod timeouts;
 
+pub use sighting::Sighting;
 use timeouts::Timeouts;
 
 /// The name every API server certificate carries.
@@ -101,6 +106,7 @@ struct Shared {
     tls: RwLock<Arc<ClientConfig>>,
     table: Mutex<Table>,
     changed: watch::Sender<u64>,
+    offers_tunnels: AtomicBool,
     tasks: TaskTracker,
     shutdown: CancellationToken,
 }
@@ -109,6 +115,8 @@ struct Shared {
 struct Table {
     masters: BTreeMap<SocketAddr, Master>,
     preferred: Option<SocketAddr>,
+    /// The external addresses of the listed masters.
+    external: BTreeSet<SocketAddr>,
 }
 
 struct Master {
@@ -120,6 +128,8 @@ struct Master {
     was_cut: bool,
     /// The last TCP handshake of a probe succeeded. The kernel completes it however busy the master is.
     is_reachable: bool,
+    /// From its last response.
+    sighting: Option<Sighting>,
     life: CancellationToken,
     /// Ends the probing of a master that left.
     removed: CancellationToken,
@@ -147,6 +157,7 @@ impl Masters {
             tls: RwLock::new(tls),
             table: Mutex::default(),
             changed: watch::channel(0).0,
+            offers_tunnels: AtomicBool::new(false),
             tasks: TaskTracker::new(),
             shutdown,
         };
@@ -223,8 +234,7 @@ impl Masters {
 
     /// The listed masters are now these and the seeds.
     fn set(&self, addresses: impl IntoIterator<Item = SocketAddr>) {
-        let wanted: std::collections::BTreeSet<_> =
-            addresses.into_iter().chain(self.shared.seeds.iter().copied()).collect();
+        let wanted: BTreeSet<_> = addresses.into_iter().chain(self.shared.seeds.iter().copied()).collect();
         let mut table = self.shared.table.lock();
         table.masters.retain(|address, master| {
             let keep = master.is_kept(wanted.contains(address), Instant::now());
@@ -255,13 +265,14 @@ impl Masters {
         loop {
             let is_first = connection.is_none();
             let reply = match connection.take() {
-                Some(open) => ask(open, Instant::now() + timeouts.request()).await,
+                Some(open) => self.ask(open, Instant::now() + timeouts.request()).await,
                 None if self.list().contains(&(address, Health::Dead)) => self.ask_dead(address, &timeouts).await,
                 None => self.connect_and_ask(address, &timeouts, false).await,
             };
             let reply = reply.inspect_err(|error| tracing::trace!(%address, %error, "probe failed")).ok();
             let health = reply.map(|reply| {
                 timeouts.record(reply.response_time, is_first);
+                self.record_sighting(address, reply.sighting);
                 connection = Some(reply.connection);
                 reply.health
             });
@@ -305,7 +316,24 @@ impl Masters {
         let socket = dialed?;
         let deadline = Instant::now() + timeouts.first_request(begun.elapsed(), is_dead);
         let open = Connection::over(socket, address, self.server_name(), tls::speaking(&self.tls(), b"http/1.1"));
-        ask(timeout_at(deadline, open).await.map_err(io::Error::from)??, deadline).await
+        let connection = timeout_at(deadline, open).await.map_err(io::Error::from)??;
+        self.ask(connection, deadline).await
+    }
+
+    async fn ask(&self, mut connection: Connection, deadline: Instant) -> Result<Reply, connection::Error> {
+        let (sent, mut request) = (Instant::now(), http::Request::get("/readyz"));
+        if self.shared.offers_tunnels.load(Ordering::Relaxed) {
+            request = request.header(Sighting::OFFER, "offered");
+        }
+        let response = timeout_at(deadline, connection.send(SERVER_NAME, request)).await.map_err(io::Error::from)??;
+        let is_leaderless = || response.body().split(|byte| *byte == b'\n').any(|line| line.starts_with(LEADERLESS));
+        let health = match response.status().is_success() {
+            true => Health::Ready,
+            false if is_leaderless() => Health::Leaderless,
+            false => Health::Unready,
+        };
+        let sighting = response.headers().get(Sighting::HEADER).and_then(|text| Sighting::parse(text.to_str().ok()?));
+        Ok(Reply { connection, health, sighting, response_time: sent.elapsed() })
     }
 
     /// Notes the outcome of a probe; `None` is no answer. True: ask again at once, to know soon.
@@ -339,20 +367,8 @@ impl Masters {
 struct Reply {
     connection: Connection,
     health: Health,
+    sighting: Option<Sighting>,
     response_time: Duration,
-}
-
-async fn ask(mut connection: Connection, deadline: Instant) -> Result<Reply, connection::Error> {
-    let sent = Instant::now();
-    let (status, report) =
-        timeout_at(deadline, connection.get(SERVER_NAME, "/readyz")).await.map_err(io::Error::from)??;
-    let is_leaderless = || report.split(|byte| *byte == b'\n').any(|line| line.starts_with(LEADERLESS));
-    let health = match status.is_success() {
-        true => Health::Ready,
-        false if is_leaderless() => Health::Leaderless,
-        false => Health::Unready,
-    };
-    Ok(Reply { connection, health, response_time: sent.elapsed() })
 }
 
 impl Table {
@@ -360,12 +376,15 @@ impl Table {
     /// a master without a leader holds a request until there is one.
     fn choose(&mut self) -> Option<Choice> {
         let health = |table: &Self, wanted| {
-            let mut found: Vec<_> = table
+            let mut found: Vec<SocketAddr> = table
                 .masters
                 .iter()
                 .filter(|(_, master)| master.health == wanted)
                 .map(|(address, _)| *address)
                 .collect();
+            if found.iter().any(|address| !table.external.contains(address)) {
+                found.retain(|address| !table.external.contains(address));
+            }
             let start = if found.is_empty() { 0 } else { rand::random_range(0..found.len()) };
             found.rotate_left(start);
             found
@@ -395,6 +414,7 @@ impl Master {
             unlisted_since: None,
             was_cut: false,
             is_reachable: false,
+            sighting: None,
             life: CancellationToken::new(),
             removed: CancellationToken::new(),
             probe_now: Arc::new(Notify::new()),
@@ -503,6 +523,17 @@ mod tests {
         let kept =
             steps.map(|(minutes, is_listed)| master.is_kept(is_listed, start + Duration::from_secs(60 * minutes)));
         assert_eq!(kept, [true, true, true, true, true, false]);
+    }
+
+    #[test]
+    fn an_external_address_is_chosen_only_while_no_other_is_ready() {
+        let [own, external] = [1, 2].map(|host: u8| SocketAddr::from(([127, 0, 0, host], 6443)));
+        let mut table = Table { external: BTreeSet::from([external]), ..Table::default() };
+        table.masters.insert(external, Master { health: Health::Ready, ..Master::new() });
+        for (health, expected) in [(Health::Dead, external), (Health::Ready, own), (Health::Unready, external)] {
+            table.masters.insert(own, Master { health, ..Master::new() });
+            assert_eq!(table.choose().unwrap().address, expected, "{health:?}");
+        }
     }
 
     #[test]

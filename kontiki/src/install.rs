@@ -209,6 +209,8 @@ impl Installation<'_> {
         inputs.push(self.manager.program_identity()?);
         let master = self.plan.server.as_ref().filter(|_| service == Service::Server);
         inputs.extend(master.and_then(|args| args.master.advertise_address).map(|address| address.to_string()));
+        // The agent inherits it.
+        inputs.extend(self.plan.server.as_ref().and_then(|args| args.external_address).map(|it| it.to_string()));
         inputs.extend(self.plan.files_of(service).into_iter().map(|file| fs::read_to_string(file).unwrap_or_default()));
         inputs.extend(identity.iter().map(|name| fs::read_to_string(dir.join(name)).unwrap_or_default()));
         let stamp = join::token::hash(&serde_json::to_vec(&inputs)?);

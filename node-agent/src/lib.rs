@@ -18,6 +18,7 @@ mod grpc;
 mod image_gc;
 mod lease;
 mod metrics;
+mod nat;
 mod node_status;
 mod options;
 mod pod;

@@ -1,9 +1,11 @@
 //! Registers the Node, and patches its status on every change and every five minutes.
 
+mod external_address;
 mod images;
 pub(crate) mod system;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,6 +48,7 @@ pub(crate) struct Inputs {
     pub(crate) contact: Contact,
     /// The taints that the object is created with.
     pub(crate) taints: Vec<Taint>,
+    pub(crate) external_address: Option<IpAddr>,
     pub(crate) eviction: Arc<EvictionManager>,
     pub(crate) images: Images,
     pub(crate) network: Arc<PodNetwork>,
@@ -201,8 +204,8 @@ async fn report(
         Some(node) => Some(node),
         None => nodes.get_opt(&config.node_name).await?,
     };
-    let old = match known {
-        Some(node) => node.status.unwrap_or_default(),
+    let (metadata, old) = match known {
+        Some(node) => (node.metadata, node.status.unwrap_or_default()),
         // Someone has deleted the object of a living node: it comes back.
         None => {
             try_register(inputs).await?;
@@ -215,11 +218,13 @@ async fn report(
         // The API omits an empty list, which is sent only to clear another.
         new.images = Some(listed).filter(|listed| !listed.is_empty() || old.images.is_some());
     }
+    let annotated = external_address::set(new.addresses.get_or_insert_default(), &metadata, inputs.external_address);
     // A strategic patch merges addresses by their type, and a dual-stack node has two of one type.
     let addresses = std::mem::replace(&mut new.addresses, old.addresses.clone());
     let mut sent = Ok(());
-    if addresses != old.addresses {
-        let patch = Patch::Merge(json!({ "status": { "addresses": addresses } }));
+    if addresses != old.addresses || annotated.is_some() {
+        let metadata = annotated.unwrap_or_else(|| json!({}));
+        let patch = Patch::Merge(json!({ "metadata": metadata, "status": { "addresses": addresses } }));
         sent = nodes.patch_status(&config.node_name, &PatchParams::default(), &patch).await.map(drop);
     }
     if let Some(patch) = patch(&old, &new).filter(|_| sent.is_ok()) {

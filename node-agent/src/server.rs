@@ -1,7 +1,8 @@
 //! The kubelet API on port 10250, over TLS: logs, pods, health, metrics, [`crate::stats`] and [`crate::streaming`].
 //!
 //! Callers are authenticated by client certificate or bearer token. Masters and cluster administrators have full access; others
-//! need the permission `nodes/proxy`, or `nodes/metrics`, `nodes/stats` or `nodes/pods` for those paths.
+//! need the permission `nodes/proxy`, or `nodes/metrics`, `nodes/stats` or `nodes/pods` for those paths. The streams of the node's tunnels
+//! are served like connections to the port.
 
 mod authorization;
 mod container_logs;
@@ -19,6 +20,8 @@ use axum::Router;
 use axum::extract::State;
 use axum::routing::get;
 use client::listener::{Listener, Trust};
+use client::{Masters, Socket};
+use futures_util::FutureExt as _;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
@@ -27,8 +30,10 @@ use rustls::server::danger::ClientCertVerifier;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::{Config, ServerTls};
+use crate::nat::tunnels;
 use crate::pod::table::PodTable;
 pub(crate) use authorization::Identity;
 use authorization::{Authorizer, TokenAccepted};
@@ -78,6 +83,7 @@ pub enum ServeError {
 pub(crate) struct Server {
     listener: TcpListener,
     acceptor: tokio_rustls::TlsAcceptor,
+    masters: Option<Masters>,
 }
 
 impl Server {
@@ -89,7 +95,12 @@ impl Server {
     ) -> Result<Self, ServeError> {
         let config = tls::server_config(tls, verifier)?;
         let listener = TcpListener::bind(address).await.map_err(|source| ServeError::Listen { address, source })?;
-        Ok(Self { listener, acceptor: tokio_rustls::TlsAcceptor::from(Arc::new(config)) })
+        Ok(Self { listener, acceptor: tokio_rustls::TlsAcceptor::from(Arc::new(config)), masters: None })
+    }
+
+    /// Serves through a tunnel too, for those of these masters that cannot reach the port.
+    pub(crate) fn with_tunnels(self, masters: Option<Masters>) -> Self {
+        Self { masters, ..self }
     }
 
     #[cfg(test)]
@@ -99,10 +110,20 @@ impl Server {
 
     /// Serves until `shutdown`, then lets open requests end for a moment. `further` are routes beside its own.
     pub(crate) async fn run(self, api: Api, further: Router<Api>, shutdown: CancellationToken) {
+        let Self { listener, acceptor, masters } = self;
+        let (node_ip, stop) = (api.config.node_ip, shutdown.clone());
         let router = router(api, further);
-        let serve = |stream, trust| serve(stream, trust, self.acceptor.clone(), router.clone(), shutdown.clone());
-        let mut listener = Listener::new(self.listener, UNTRUSTED_MAX, TRUSTED_MAX);
-        while shutdown.run_until_cancelled(listener.step(&serve)).await.is_some() {}
+        let accept = move |stream: Box<dyn Socket>, trust: Trust| {
+            serve(stream, trust, acceptor.clone(), router.clone(), stop.clone()).boxed()
+        };
+        let tunnelled = accept.clone();
+        let tunnelled: Arc<client::tunnel::Accept> =
+            Arc::new(move |stream: Box<dyn Socket>| tunnelled(stream, Trust::default()));
+        let _tunnels =
+            masters.map(|masters| AbortOnDropHandle::new(tokio::spawn(tunnels::keep(masters, node_ip, tunnelled))));
+        let direct = move |stream: TcpStream, trust: Trust| accept(Box::new(stream), trust);
+        let mut listener = Listener::new(listener, UNTRUSTED_MAX, TRUSTED_MAX);
+        while shutdown.run_until_cancelled(listener.step(&direct)).await.is_some() {}
         listener.drain(DRAIN_LIMIT).await;
     }
 }
@@ -127,7 +148,7 @@ fn router(api: Api, further: Router<Api>) -> Router {
 }
 
 async fn serve(
-    stream: TcpStream,
+    stream: Box<dyn Socket>,
     trust: Trust,
     acceptor: tokio_rustls::TlsAcceptor,
     router: Router,

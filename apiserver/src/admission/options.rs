@@ -25,6 +25,8 @@ pub struct AdmissionOptions {
     pub virtual_address: Option<IpAddr>,
     /// The ranges of pod addresses, likewise.
     pub pod_cidrs: Vec<Cidr>,
+    /// The address that leads to this master from outside its network. It is published with its own.
+    pub external_address: Option<IpAddr>,
 }
 
 impl AdmissionOptions {

@@ -1,6 +1,6 @@
 //! Turns on OIDC, the audit log and optional admission plugins of a server. All are for the time before it listens.
 
-use std::sync::Arc;
+use std::{net::IpAddr, sync::Arc};
 
 use axum::{
     Router,
@@ -16,6 +16,7 @@ use crate::{
     audit::{self, AuditOptions, Auditor},
     authentication::{impersonation, jwt::AuthenticationOptions},
     config::file::{self, ConfigError},
+    flow_control::connections::Connection,
     registry::random,
     request::info::RequestInfo,
     server::Server,
@@ -45,6 +46,16 @@ impl ApiServer {
     /// If they have been set before.
     pub fn set_admission(&self, options: AdmissionOptions) -> Result<(), ConfigError> {
         self.0.admission_options.set(options).map_err(|_| ConfigError("admission is configured already".to_owned()))
+    }
+
+    /// [`AdmissionOptions::external_address`].
+    pub fn external_address(&self) -> Option<IpAddr> {
+        self.0.admission_options().external_address
+    }
+
+    /// For routes beside [`Self::router`]: where a request came from, if it came through [`crate::serve`].
+    pub fn client_address(&self, request: &http::Extensions) -> Option<IpAddr> {
+        Some(request.get::<Arc<Connection>>()?.peer?.to_canonical())
     }
 
     /// Records requests from now on.

@@ -24,6 +24,11 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 pub trait NodeDialer: Send + Sync {
     /// Connects to `port` of the node `name`, which says it has this address.
     async fn connect(&self, name: &str, address: IpAddr, port: u16) -> io::Result<Box<dyn Connection>>;
+
+    /// Whether the node is known to be behind NAT. Its address then leads nowhere, or to another machine.
+    fn is_behind_nat(&self, _name: &str) -> bool {
+        false
+    }
 }
 
 /// Connects straight to the node's address, with this server's kubelet-client certificate.
@@ -42,6 +47,14 @@ impl DirectDialer {
     pub fn set_tls(&self, tls: Arc<rustls::ClientConfig>) {
         *self.tls.write() = tls.into();
     }
+
+    /// Secures a connection that leads to the agent of the node `name`. It sets no deadline.
+    pub async fn handshake(&self, name: &str, io: impl Connection + 'static) -> io::Result<Box<dyn Connection>> {
+        // The certificate is checked against the node's name: its address may change, and another may get it.
+        let server = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
+        let connector = self.tls.read().clone();
+        Ok(Box::new(connector.connect(server, io).await?))
+    }
 }
 
 #[async_trait]
@@ -50,11 +63,7 @@ impl NodeDialer for DirectDialer {
         let connect = async {
             let tcp = TcpStream::connect((address, port)).await?;
             tcp.set_nodelay(true)?;
-            // The certificate is checked against the node's name: its address may change, and another may get it.
-            let server = ServerName::try_from(name.to_owned()).map_err(io::Error::other)?;
-            let connector = self.tls.read().clone();
-            let tls = connector.connect(server, tcp).await?;
-            Ok::<Box<dyn Connection>, io::Error>(Box::new(tls))
+            self.handshake(name, tcp).await
         };
         timeout(CONNECT, connect).await?
     }

@@ -1,5 +1,6 @@
 //! Discovers masters from the EndpointSlice `default/kubernetes`, or from [`DISCOVERY_PATH`] if the user may not read that.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -11,6 +12,8 @@ use crate::connection::Connection;
 use crate::tls;
 
 const PATH: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
+/// On the slice: `OWN=EXTERNAL,...` for the masters that have an external address.
+const EXTERNAL_ADDRESSES: &str = "kontiki.io/external-addresses";
 const PERIOD: Duration = Duration::from_secs(5);
 /// A cluster that has just been made grows: whoever joined it early must know the others before the first one is lost.
 const EARLY: Duration = Duration::from_secs(30);
@@ -43,7 +46,25 @@ async fn ask(masters: &Masters) -> Option<Vec<SocketAddr>> {
         return None;
     }
     let slice: EndpointSlice = crate::readable::decode(&body).ok()?;
-    Some(addresses(&slice))
+    let (mut listed, external) = (addresses(&slice), external_addresses(&slice));
+    // Whoever reaches such a master at its own address is in the masters' network.
+    if !external.contains_key(&master.address) {
+        listed.extend(external.values());
+    }
+    masters.shared.table.lock().external = external.into_values().collect();
+    Some(listed)
+}
+
+/// By the masters' own addresses.
+fn external_addresses(slice: &EndpointSlice) -> BTreeMap<SocketAddr, SocketAddr> {
+    let text = slice.metadata.annotations.as_ref().and_then(|all| all.get(EXTERNAL_ADDRESSES));
+    let pair = |text: &str| -> Option<(IpAddr, IpAddr)> {
+        let (own, external) = text.split_once('=')?;
+        Some((own.parse().ok()?, external.parse().ok()?))
+    };
+    let pairs: BTreeMap<IpAddr, IpAddr> = text.map_or("", String::as_str).split(',').filter_map(pair).collect();
+    let with_external = |own: SocketAddr| Some((own, SocketAddr::new(*pairs.get(&own.ip())?, own.port())));
+    addresses(slice).into_iter().filter_map(with_external).collect()
 }
 
 fn addresses(slice: &EndpointSlice) -> Vec<SocketAddr> {
@@ -65,6 +86,7 @@ mod tests {
     #[test]
     fn every_address_of_the_slice_is_a_master() {
         let slice = serde_json::from_value(serde_json::json!({
+            "metadata": {"annotations": {EXTERNAL_ADDRESSES: "10.0.0.2=203.0.113.2,10.0.0.9=203.0.113.9,wrong"}},
             "addressType": "IPv4",
             "endpoints": [{"addresses": ["10.0.0.1"]}, {"addresses": ["10.0.0.2"]}],
             "ports": [{"name": "https", "port": 6443}],
@@ -72,5 +94,7 @@ mod tests {
         .unwrap();
         let expect: Vec<SocketAddr> = vec!["10.0.0.1:6443".parse().unwrap(), "10.0.0.2:6443".parse().unwrap()];
         assert_eq!(addresses(&slice), expect);
+        let external: SocketAddr = "203.0.113.2:6443".parse().unwrap();
+        assert_eq!(external_addresses(&slice), BTreeMap::from([(expect[1], external)]));
     }
 }

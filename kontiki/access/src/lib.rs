@@ -6,6 +6,7 @@ pub mod backup_record;
 pub mod backup_report;
 pub mod cluster;
 pub mod etcd;
+pub mod external_address;
 pub mod kubeconfig;
 pub mod objects;
 pub mod routes;

@@ -112,6 +112,8 @@ async fn masters(admin: &Admin) -> Result<Vec<(String, String)>> {
         name: String,
         address: IpAddr,
         port: u16,
+        #[serde(default)]
+        external_address: Option<IpAddr>,
     }
     let own = &admin.via.master;
     let mut masters: BTreeMap<SocketAddr, String> = BTreeMap::new();
@@ -122,6 +124,9 @@ async fn masters(admin: &Admin) -> Result<Vec<(String, String)>> {
     for row in admin.range(records::all(MASTERS)).await? {
         let record: Record = serde_json::from_slice(&row.value).context("a master's record is damaged")?;
         masters.retain(|address, name| (address.ip(), &*name) != (record.address, &record.name));
+        if let Some(external) = record.external_address {
+            masters.insert(SocketAddr::new(external, record.port), format!("{}-external", record.name));
+        }
         masters.insert(SocketAddr::new(record.address, record.port), record.name);
     }
     // Two masters may have the same host name.

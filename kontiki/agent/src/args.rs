@@ -43,6 +43,9 @@ pub struct AgentArgs {
     /// The node's address, and optionally one of the other IP family; a new one at a later start moves the node
     #[arg(long, value_name = "ADDRESS", value_delimiter = ',', env = "KONTIKI_NODE_ADDRESS")]
     pub node_address: Vec<IpAddr>,
+    /// The address that leads to this node from outside, shown as its ExternalIP [default: that of a master on this machine]
+    #[arg(long, value_name = "ADDRESS", value_parser = flags::external_address)]
+    pub node_external_address: Option<IpAddr>,
     /// A label of the Node, set at every start; repeatable
     #[arg(long = "node-label", value_name = "KEY=VALUE", value_delimiter = ',', value_parser = values::label)]
     pub node_labels: Vec<(String, String)>,
@@ -79,6 +82,11 @@ impl AgentArgs {
     /// For what outlives a reboot.
     pub(crate) fn state_dir(&self) -> PathBuf {
         self.dir.join("state")
+    }
+
+    /// The given one, or that of the master on this machine.
+    pub(crate) fn external_address(&self) -> Option<IpAddr> {
+        self.node_external_address.or_else(|| kontiki_access::external_address::read(self.server_dir.as_deref()?))
     }
 }
 

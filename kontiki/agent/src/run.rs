@@ -66,6 +66,7 @@ async fn serve(args: AgentArgs, restart: &Restart) -> Result<()> {
     let (down, masters_down) = watch::channel(false);
     options.service.masters_down = Some(masters_down);
     options.service.masters = Some(link.masters.clone());
+    options.service.external_address = args.external_address();
     renewal.spawn(outage::follow(link.masters.clone(), down));
     renewal.spawn(known_masters::keep(args.dir.clone(), link.masters.clone()));
     let (ready, readiness) = watch::channel(Err("waiting for a master".to_owned()));

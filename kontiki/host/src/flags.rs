@@ -49,9 +49,26 @@ pub fn with_port(text: &str, port: u16) -> Result<SocketAddr, String> {
     alone.or_else(|_| text.parse()).map_err(|_| format!("{text} is not an address"))
 }
 
+/// An address by which other machines reach this one.
+pub fn external_address(text: &str) -> Result<IpAddr, String> {
+    let address = text.parse::<IpAddr>().ok().map(|address| address.to_canonical());
+    let is_usable = |address: &IpAddr| !address.is_loopback() && !address.is_unspecified() && !address.is_multicast();
+    address
+        .filter(is_usable)
+        .ok_or_else(|| "write an IP address that other machines can reach, without a port".to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_external_address_leads_to_one_other_machine() {
+        assert_eq!(external_address("::ffff:203.0.113.1"), Ok(IpAddr::from([203, 0, 113, 1])));
+        for bad in ["", "example.com", "203.0.113.1:6443", "127.0.0.1", "::", "224.0.0.1"] {
+            assert!(external_address(bad).is_err(), "{bad}");
+        }
+    }
 
     #[test]
     fn a_duration_may_have_days_and_is_bounded() {

@@ -9,7 +9,7 @@ use std::{
     path::Path,
 };
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use kontiki_host::{files, machine};
 use kontiki_pki::identity::Master;
 
@@ -42,6 +42,22 @@ pub fn current_address(args: &ServerArgs, master: &Master) -> Result<IpAddr> {
              --advertise-address one that `ip address` shows"
         )
     })
+}
+
+/// A master listens only in the IP family of its own address.
+pub(crate) fn check_external(args: &ServerArgs, own: IpAddr) -> Result<()> {
+    ensure!(
+        args.external_address.is_none_or(|external| external != own && external.is_ipv4() == own.is_ipv4()),
+        "--external-address: give the address that NAT translates to {own}, of the same IP family, or leave the flag out"
+    );
+    Ok(())
+}
+
+/// Notes the external address for the agent of this machine. A failure does not keep the master from starting.
+pub(crate) fn remember_external(args: &ServerArgs) {
+    if let Err(error) = kontiki_access::external_address::write(&args.dir, args.external_address) {
+        tracing::warn!(error = format!("{error:#}"), "cannot record --external-address for this machine's agent");
+    }
 }
 
 /// Notes which interface has the address. A failure, as on a full disk, does not keep the master from starting.

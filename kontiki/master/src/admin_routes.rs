@@ -122,7 +122,8 @@ pub(crate) fn body_holding<E: Into<BoxError> + Send>(
 impl Routes {
     fn masters(&self) -> Result<Response> {
         let rows = self.service.store.view().prefix(MASTERS.as_bytes(), b"", usize::MAX, 0)?.kvs;
-        Ok(Json(api_addresses(&rows, self.service.api_address)?).into_response())
+        let own = api_addresses(&rows, self.service.api_address)?;
+        Ok(Json([own, self.service.external_addresses()?].concat()).into_response())
     }
 
     async fn status(&self) -> Result<Response> {

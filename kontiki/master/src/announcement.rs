@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result};
-use apiserver::{DirectDialer, NodeDialer as _};
+use apiserver::NodeDialer;
 use futures_util::{StreamExt as _, stream};
 use http::{Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
@@ -19,7 +19,7 @@ const CONCURRENCY: usize = 64;
 const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 
 /// Tells the nodes that exist at the start, until each has responded or is deleted. Later nodes have joined through this cluster.
-pub(crate) async fn run(service: Arc<JoinService>, dialer: DirectDialer, stop: CancellationToken) -> Result<()> {
+pub(crate) async fn run(service: Arc<JoinService>, dialer: Arc<dyn NodeDialer>, stop: CancellationToken) -> Result<()> {
     let (kube, own) = (crate::components::reader(&service.api), service.api_address);
     let rounds = async {
         let (mut waiting, mut pause) = (None::<Vec<String>>, PAUSE.0);
@@ -31,6 +31,10 @@ pub(crate) async fn run(service: Arc<JoinService>, dialer: DirectDialer, stop: C
                 waiting = Some(told.filter_map(std::future::ready).collect().await);
             }
             sleep(pause).await;
+            let is_late = pause < PAUSE.1 && 2 * pause >= PAUSE.1;
+            if let Some(nodes) = waiting.as_ref().filter(|names| is_late && !names.is_empty()) {
+                tracing::warn!(?nodes, "cannot tell these nodes this master's address: give one behind NAT --master");
+            }
             pause = (2 * pause).min(PAUSE.1);
         }
     };
@@ -42,7 +46,7 @@ pub(crate) async fn run(service: Arc<JoinService>, dialer: DirectDialer, stop: C
 }
 
 /// The node's name, if it must be told again.
-async fn unless_settled(dialer: &DirectDialer, node: Node, own: SocketAddr) -> Option<String> {
+async fn unless_settled(dialer: &Arc<dyn NodeDialer>, node: Node, own: SocketAddr) -> Option<String> {
     match timeout(TIMEOUT, tell(dialer, &node, own)).await {
         Ok(Ok(StatusCode::OK | StatusCode::CONFLICT)) => None,
         Ok(Ok(StatusCode::NOT_FOUND)) => {
@@ -56,7 +60,7 @@ async fn unless_settled(dialer: &DirectDialer, node: Node, own: SocketAddr) -> O
     }
 }
 
-async fn tell(dialer: &DirectDialer, node: &Node, own: SocketAddr) -> Result<StatusCode> {
+async fn tell(dialer: &Arc<dyn NodeDialer>, node: &Node, own: SocketAddr) -> Result<StatusCode> {
     let stream = dialer.connect(&node.name, node.address.parse()?, KUBELET_PORT).await?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let path = format!("/masters/{own}").replace('[', "%5B").replace(']', "%5D");

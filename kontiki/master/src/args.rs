@@ -58,6 +58,9 @@ pub struct ServerArgs {
     /// A further DNS name or IP address for the API's certificate, such as that of a load balancer; repeatable
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = tls_san)]
     pub tls_san: Vec<String>,
+    /// The address that leads to this master from outside, behind 1:1 NAT; nodes and clients there use it
+    #[arg(long, value_name = "ADDRESS", value_parser = flags::external_address)]
+    pub external_address: Option<IpAddr>,
     /// A free address on the masters' link, which the leader holds for the API; give every master the same
     #[arg(long, value_name = "ADDRESS")]
     pub api_vip: Option<IpAddr>,
@@ -122,7 +125,8 @@ pub struct ServerArgs {
 impl ServerArgs {
     /// The DNS names and IP addresses that the API's certificate has beyond the usual ones.
     pub fn extra_names(&self) -> Vec<String> {
-        self.tls_san.iter().cloned().chain(self.api_vip.map(|address| address.to_string())).collect()
+        let addresses = self.api_vip.iter().chain(&self.external_address).map(IpAddr::to_string);
+        self.tls_san.iter().cloned().chain(addresses).collect()
     }
 }
 

@@ -5,7 +5,7 @@ use apiserver::{AdmissionOptions, RuntimeConfig};
 use controllers::load_balancer::Pool;
 use kontiki_pki::identity::Master;
 
-use crate::{api_vip, args::ServerArgs};
+use crate::{address, api_vip, args::ServerArgs};
 
 /// Finds mistakes before anything is written or joined.
 pub fn check_flags(args: &ServerArgs) -> Result<()> {
@@ -13,6 +13,7 @@ pub fn check_flags(args: &ServerArgs) -> Result<()> {
     args.snapshots.schedule(&args.dir)?;
     args.backup.check()?;
     check_access_flags(args)?;
+    args.master.advertise_address.map_or(Ok(()), |own| address::check_external(args, own))?;
     args.api_vip.map_or(Ok(()), |address| api_vip::check(address, args.master.advertise_address))?;
     if let Some(address) = args.api_vip.filter(|it| args.load_balancer_pool.iter().any(|pool| pool.contains(*it))) {
         bail!("--load-balancer-pool contains {address}, which is the --api-vip: leave it out of the pool");

@@ -7,7 +7,7 @@ use std::{net::IpAddr, sync::Arc};
 
 use anyhow::{Context as _, Result};
 use api::{env::Surroundings, stored::StoredObject};
-use apiserver::{AdmissionOptions, ApiServer, Cidr, DirectDialer, Fence, RuntimeConfig, SourceItem, UserInfo};
+use apiserver::{AdmissionOptions, ApiServer, Cidr, Fence, NodeDialer, RuntimeConfig, SourceItem, UserInfo};
 use axum::body::Body;
 use client::{Identity, Selection, Source, SourceEvent, readable};
 use futures_util::{
@@ -30,7 +30,7 @@ pub(crate) fn api_server(
     store: &Store,
     master: &Master,
     keys: &Keys,
-    dialer: DirectDialer,
+    dialer: Arc<dyn NodeDialer>,
     master_key: [u8; 32],
     args: &ServerArgs,
 ) -> Result<ApiServer> {
@@ -51,10 +51,11 @@ pub(crate) fn api_server(
         retention: args.auto_compaction_retention,
         runtime_config: RuntimeConfig::parse(&args.runtime_config)?,
         surroundings: Surroundings::real(),
-        dialer: Arc::new(dialer),
+        dialer,
     };
     let mut admission = AdmissionOptions::enabling(&args.enable_admission_plugins)?;
     admission.virtual_address = args.api_vip;
+    admission.external_address = args.external_address;
     admission.pod_cidrs = kontiki_pki::ranges::pods(settings)?.into_iter().map(|(range, _)| range).collect();
     let api = apiserver::router(store.clone(), config).context("the API server did not start")?;
     api.set_admission(admission)?;

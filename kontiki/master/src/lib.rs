@@ -20,6 +20,7 @@ mod server;
 mod signer;
 mod snapshot_schedule;
 mod systemd;
+mod tunnels;
 mod upgrade;
 mod volume_backups;
 

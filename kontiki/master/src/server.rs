@@ -14,7 +14,7 @@
 use std::{convert::Infallible, net::IpAddr, path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Context as _, Result, bail};
-use apiserver::{ApiServer, DirectDialer};
+use apiserver::{ApiServer, DirectDialer, NodeDialer};
 use kontiki_host::{clock_offset, files, machine, runtime::block_on, shutdown};
 use kontiki_pki::{
     Pair, Validity,
@@ -44,6 +44,7 @@ use crate::{
     signer,
     snapshot_schedule::{self, Schedule},
     systemd,
+    tunnels::{self, Tunnels},
     upgrade::{self, Upgrades},
     volume_backups,
 };
@@ -85,7 +86,9 @@ async fn serve_and_rejoin(args: ServerArgs, restart: &Restart) -> Result<()> {
     // Whoever waits to be admitted can be told to end, too.
     let Some(found) = stop.run_until_cancelled(own_master(&args)).await else { return Ok(()) };
     let mut master = found?;
+    address::check_external(&args, master.address)?;
     address::remember(&args.dir, master.address);
+    address::remember_external(&args);
     let was_to_leave = leaving::is_requested(&args.dir);
     loop {
         master.extra_names = args.extra_names();
@@ -160,7 +163,9 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, r
     };
     let (master_key, bundle) = (master_key::read(dir)?, keys.cluster_bundle());
     let dialer = DirectDialer::new(tls::kubelet_client(&bundle, &pki, &store)?);
-    let api = components::api_server(&store, master, &keys, dialer.clone(), master_key, args)?;
+    let tunnels = Tunnels::new(dialer.clone());
+    let nodes: Arc<dyn NodeDialer> = tunnels.clone();
+    let api = components::api_server(&store, master, &keys, nodes.clone(), master_key, args)?;
     api.set_keys_pending(true);
     let verifier = ClientVerifier::new(&bundle)?;
     let signer = &keys.for_masters().cluster.cert;
@@ -175,16 +180,14 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, r
     });
     let upgrades = Arc::new(Upgrades { dir: dir.clone(), master: master.clone(), service: join_service.clone() });
     let backups = Arc::new(backups::Local::new(&store, master, master_key, args));
-    let router = api.router().merge(api.audited(own_routes(&upgrades, &backups, args)?));
+    let router = tunnels::routes::with_the_api(&tunnels, &join_service);
+    let router = router.merge(api.audited(own_routes(&upgrades, &backups, &nodes, args)?));
     let mut tasks = JoinSet::new();
     // The parts are told to end only after leadership is handed over.
     let parts = CancellationToken::new();
-    tasks.spawn({
-        let stop = parts.clone();
-        async move { apiserver::serve_tcp(listener, serving, router, stop).await.map_err(anyhow::Error::from) }
-    });
+    tasks.spawn(tunnels.close_after(apiserver::serve_tcp(listener, serving, router, parts.clone())));
     components::spawn(&mut tasks, &api, &store, master, join_service.keys.subscribe(), args, &parts)?;
-    tasks.spawn(announcement::run(join_service.clone(), dialer.clone(), parts.clone()));
+    tasks.spawn(announcement::run(join_service.clone(), nodes.clone(), parts.clone()));
     let service = join_service.clone();
     let credentials =
         CredentialManager { dir: dir.clone(), master: master.clone(), service, certificate, verifier, dialer };
@@ -217,7 +220,12 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, r
 }
 
 /// What a master serves beside the API.
-fn own_routes(upgrades: &Arc<Upgrades>, backups: &Arc<backups::Local>, args: &ServerArgs) -> Result<axum::Router> {
+fn own_routes(
+    upgrades: &Arc<Upgrades>,
+    backups: &Arc<backups::Local>,
+    nodes: &Arc<dyn NodeDialer>,
+    args: &ServerArgs,
+) -> Result<axum::Router> {
     let Upgrades { dir, master, service } = &**upgrades;
     Ok(admin_routes::routes(dir.clone(), master.clone(), service.clone(), backups.clone())
         .merge(upgrade::routes::routes(upgrades.clone()))

@@ -54,7 +54,7 @@ pub(crate) fn address(address: IpAddr) -> Finding {
     if !address.is_unspecified() && !address.is_multicast() && UdpSocket::bind((address, 0)).is_ok() {
         return Finding::ok("address", format!("{address} belongs to this machine"));
     }
-    let fix = "use an address that `ip address` lists; a public address behind NAT goes in --tls-san";
+    let fix = "use an address that `ip address` lists; a public address behind NAT goes in --external-address";
     Finding::failed("address", format!("{address} is not an address of this machine"), fix)
 }
 

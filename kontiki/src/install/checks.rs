@@ -150,7 +150,11 @@ async fn reach(url: Option<&str>, token: Option<&Token>) -> Result<Option<IpAddr
 fn check_address(address: IpAddr, flag: &str) -> Result<()> {
     ensure!(!address.is_loopback(), "pods and other machines cannot reach {address}: give {flag} another address");
     let checked = machine::check_local(address, flag);
-    checked.map_err(|error| anyhow::anyhow!("{error}. A master's public address behind NAT goes in --tls-san"))
+    checked.map_err(|error| {
+        anyhow::anyhow!(
+            "{error}. A public address behind NAT goes in --external-address, or a node's --node-external-address"
+        )
+    })
 }
 
 /// Whether the token, if there is one, belongs to the cluster that this directory trusts.

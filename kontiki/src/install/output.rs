@@ -1,6 +1,6 @@
 //! What `install` leaves for its user: a kubeconfig for root on a master, and the lines for the next machines.
 
-use std::{fs, os::unix::fs::MetadataExt as _, path::Path};
+use std::{fs, net::SocketAddr, os::unix::fs::MetadataExt as _, path::Path};
 
 use anyhow::{Context as _, Result};
 use kontiki_access::admin::Admin;
@@ -114,6 +114,10 @@ async fn join_lines(config: &Config, args: &ServerArgs, master: &Master) -> Stri
                 format!("\n{what}, with a TOKEN from `sudo kontiki token create --role {file}`:\n  {}", line("TOKEN"))
             }
         });
+    }
+    if let Some(external) = args.external_address {
+        let url = format!("https://{}", SocketAddr::new(external, master.ports.api));
+        text.push_str(&format!("\nA node outside this network uses --join {url}"));
     }
     let files = shared_flags::files(config);
     if !files.is_empty() {

@@ -1,5 +1,6 @@
 //! Options for an agent that runs under a service manager.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::Args;
@@ -26,9 +27,12 @@ pub struct ServiceOptions {
     /// True while the agent's owner finds no master ready. Without it, the agent notices when a request fails.
     #[arg(skip)]
     pub masters_down: Option<watch::Receiver<bool>>,
-    /// The masters behind the agent's client. With them, a restored master can announce its address.
+    /// The masters behind the agent's client. With them, it opens tunnels, and a restored master can announce its address.
     #[arg(skip)]
     pub masters: Option<client::Masters>,
+    /// The address that leads to the node from outside, and its `ExternalIP`.
+    #[arg(skip)]
+    pub external_address: Option<IpAddr>,
     /// The systemd service that the agent runs in. With it, the default parent cgroup of pods is a delegated scope.
     #[arg(skip)]
     pub systemd_unit: Option<String>,

@@ -21,6 +21,8 @@ const LIFETIME_SECONDS: i64 = 10;
 const RENEW: Duration = Duration::from_secs(3);
 /// On the slices: the masters' virtual address, which the nodes keep from external IPs.
 const VIRTUAL_ADDRESS: &str = "kontiki.io/api-vip";
+/// On the slices: `OWN=EXTERNAL,...` for the masters that have an external address, by which clients outside find them.
+const EXTERNAL_ADDRESSES: &str = "kontiki.io/external-addresses";
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -30,6 +32,8 @@ struct Master {
     port: u16,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     virtual_address: Option<IpAddr>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    external_address: Option<IpAddr>,
 }
 
 /// Says where this master is, from when it is ready until it shuts down.
@@ -68,9 +72,13 @@ async fn renew(server: &Server, lease: Option<i64>) -> Result<i64, store::Error>
     }
     let id = store.lease_grant(LeaseGrantRequest { ttl: LIFETIME_SECONDS, id: 0 }).await?.id;
     let config = &server.config;
-    let virtual_address = server.admission_options().virtual_address;
-    let master =
-        Master { name: config.name.clone(), address: config.advertise_address, port: config.port, virtual_address };
+    let master = Master {
+        name: config.name.clone(),
+        address: config.advertise_address,
+        port: config.port,
+        virtual_address: server.admission_options().virtual_address,
+        external_address: server.admission_options().external_address,
+    };
     let put = PutRequest {
         key: format!("{PREFIX}{:016x}", config.member_id).into(),
         value: json!(master).to_string().into(),
@@ -113,18 +121,28 @@ async fn write(writer: &Writer, server: &Server) -> bool {
     let slices = slices(&by_port);
     remove_others(writer, server, &slices).await;
     let mut written = writer.ensure(endpoints(&by_port)).await;
-    let virtual_address = by_port.values().flatten().find_map(|master| master.virtual_address);
+    let annotations = annotations(&by_port);
     for mut slice in slices {
         let name = slice["metadata"]["name"].as_str().unwrap_or_default();
         let present = server.storage.local_json("discovery.k8s.io", "endpointslices", "default", name);
-        if virtual_address.is_some()
-            || present.is_some_and(|it| it["metadata"]["annotations"][VIRTUAL_ADDRESS].is_string())
-        {
-            slice["metadata"]["annotations"] = json!({ VIRTUAL_ADDRESS: virtual_address });
+        for (key, value) in &annotations {
+            if value.is_some() || present.as_ref().is_some_and(|it| it["metadata"]["annotations"][*key].is_string()) {
+                slice["metadata"]["annotations"][*key] = json!(value);
+            }
         }
         written &= writer.ensure(slice).await;
     }
     written
+}
+
+fn annotations(by_port: &BTreeMap<u16, Vec<Master>>) -> [(&'static str, Option<String>); 2] {
+    let virtual_address = by_port.values().flatten().find_map(|master| master.virtual_address);
+    let pair = |master: &Master| master.external_address.map(|external| format!("{}={external}", master.address));
+    let pairs: Vec<String> = by_port.values().flatten().filter_map(pair).collect();
+    [
+        (VIRTUAL_ADDRESS, virtual_address.map(|address| address.to_string())),
+        (EXTERNAL_ADDRESSES, (!pairs.is_empty()).then(|| pairs.join(","))),
+    ]
 }
 
 fn family(address: IpAddr) -> &'static str {
@@ -200,7 +218,16 @@ mod tests {
     use super::*;
 
     fn master(name: &str, address: &str, port: u16) -> Master {
-        Master { name: name.into(), address: address.parse().unwrap(), port, virtual_address: None }
+        let address = address.parse().unwrap();
+        Master { name: name.into(), address, port, virtual_address: None, external_address: None }
+    }
+
+    #[test]
+    fn external_addresses_stand_beside_the_own_ones() {
+        let outside = Master { external_address: "203.0.113.2".parse().ok(), ..master("b", "10.0.0.2", 6443) };
+        let by_port = BTreeMap::from([(6443, vec![master("a", "10.0.0.1", 6443), outside])]);
+        let external = (EXTERNAL_ADDRESSES, Some("10.0.0.2=203.0.113.2".to_owned()));
+        assert_eq!(annotations(&by_port), [(VIRTUAL_ADDRESS, None), external]);
     }
 
     #[test]

@@ -75,6 +75,10 @@ async fn node(call: &Call, path: &str, body: Body) -> Result<Response> {
         }
         Some(port) => {
             name.check_direct()?;
+            if call.server.config.dialer.is_behind_nat(name.object) {
+                let why = format!("node {} is behind NAT, where only its agent's port can be reached", name.object);
+                return Err(Status::unavailable(format!("{why}: use the proxy of a pod with hostNetwork")).into());
+            }
             let target = Target::Direct { address: agent.address(), port };
             to(call, &target, path, body).await
         }

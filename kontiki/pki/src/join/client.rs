@@ -132,7 +132,7 @@ async fn connect(url: &str, token: &Token) -> Result<(String, TlsStream<TcpStrea
     let stream = connector.connect(name, tcp).await.map_err(|error| {
         let advice = match error.get_ref().and_then(|cause| cause.downcast_ref::<Error>()) {
             Some(Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })) => {
-                format!("the master's certificate lacks {host}: join by its own address, or start it with --tls-san {host}")
+                format!("the master's certificate lacks {host}: join by its own address, or start it with --tls-san {host} (behind NAT: --external-address)")
             }
             Some(Error::InvalidCertificate(
                 CertificateError::NotValidYetContext { .. } | CertificateError::ExpiredContext { .. },

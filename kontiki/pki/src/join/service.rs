@@ -14,7 +14,7 @@ use axum::{
     Json, Router,
     body::Bytes,
     extract::{DefaultBodyLimit, State},
-    http::{Extensions, StatusCode, Uri, header},
+    http::{Extensions, HeaderMap, StatusCode, Uri, header},
     response::{IntoResponse, Response},
     routing::post,
 };
@@ -45,6 +45,8 @@ pub const MASTERS: &str = "/kontiki/masters/";
 struct MasterRecord {
     address: IpAddr,
     port: u16,
+    #[serde(default)]
+    external_address: Option<IpAddr>,
 }
 
 /// What a master admits others with.
@@ -79,8 +81,17 @@ async fn master(State(service): State<Arc<JoinService>>, uri: Uri, body: Bytes) 
     answer(service.admit_master(&body, uri.query() == Some(FOLLOWS_ROTATIONS)).await)
 }
 
-async fn node(State(service): State<Arc<JoinService>>, body: Bytes) -> Response {
-    match async { service.admit_node(decode(&body)?).await }.await {
+async fn node(State(service): State<Arc<JoinService>>, headers: HeaderMap, body: Bytes) -> Response {
+    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()?.parse::<IpAddr>().ok());
+    let admit = async {
+        let mut response = service.admit_node(decode(&body)?).await?;
+        // A machine that has come to this master's own address is in the masters' network.
+        if host != Some(service.api_address.ip()) {
+            response.masters.extend(service.external_addresses()?);
+        }
+        anyhow::Ok(response)
+    };
+    match admit.await {
         // The machine repeats the request, which costs no further use of its token.
         Err(error) if error.is::<store::Error>() => {
             (StatusCode::SERVICE_UNAVAILABLE, format!("{error:#}\n")).into_response()
@@ -192,6 +203,16 @@ impl JoinService {
     /// The API addresses of all masters that say where they are, and of this one.
     pub async fn masters(&self) -> Result<Vec<String>> {
         api_addresses(&self.store.range(records::all(MASTERS)).await?.kvs, self.api_address)
+    }
+
+    /// The API addresses of the masters from outside their network, for those that have one, by the local replica.
+    pub fn external_addresses(&self) -> Result<Vec<String>> {
+        let rows = self.store.view().prefix(MASTERS.as_bytes(), b"", usize::MAX, 0)?.kvs;
+        let records = rows.iter().filter_map(|row| serde_json::from_slice::<MasterRecord>(&row.value).ok());
+        let all = records.map(|record| (record.external_address, record.port));
+        let all = all.chain([(self.api.external_address(), self.api_address.port())]);
+        let all: BTreeSet<_> = all.filter_map(|(address, port)| Some(SocketAddr::new(address?, port))).collect();
+        Ok(all.iter().map(SocketAddr::to_string).collect())
     }
 
     /// Takes one use from a token: compare-and-swap, so that two machines never share one.

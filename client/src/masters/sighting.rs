@@ -1,0 +1,134 @@
+//! What a master adds to its response when the probe is a node's: where it sees the node, and whether it needs a [`crate::tunnel`].
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::Ordering;
+
+use tokio::sync::watch;
+
+use super::{Health, Master, Masters, Table};
+
+/// A master's view of this node. A master without tunnels reports none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sighting {
+    /// The address that the probe came from.
+    pub seen: IpAddr,
+    /// The master's own address. The node may have reached it at another.
+    pub master: SocketAddr,
+    /// A call to the node is waiting, because the master cannot connect to it.
+    pub wants_tunnel: bool,
+}
+
+impl Sighting {
+    /// The header of the response that holds its text.
+    pub const HEADER: &str = "kontiki-sighting";
+    /// The header of a probe that says that the node would open a tunnel.
+    pub const OFFER: &str = "kontiki-tunnel";
+
+    /// Words of later releases are skipped.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let mut words = text.split(' ');
+        let (seen, master) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        Some(Self { seen, master, wants_tunnel: words.any(|word| word == "tunnel") })
+    }
+}
+
+impl fmt::Display for Sighting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}{}", self.seen, self.master, if self.wants_tunnel { " tunnel" } else { "" })
+    }
+}
+
+impl Masters {
+    /// The sighting of each master that responds, by the address at which it is reached. Of several addresses of one master, only
+    /// one counts: its own, unless that is dead.
+    pub fn sightings(&self) -> BTreeMap<SocketAddr, Sighting> {
+        self.shared.table.lock().sightings()
+    }
+
+    /// Changes whenever [`Self::list`] or [`Self::sightings`] may have.
+    pub fn changes(&self) -> watch::Receiver<u64> {
+        self.shared.changed.subscribe()
+    }
+
+    /// Tells the masters, with every probe from now on, that this node opens a tunnel to whoever wants one.
+    pub fn offer_tunnels(&self) {
+        self.shared.offers_tunnels.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn record_sighting(&self, address: SocketAddr, sighting: Option<Sighting>) {
+        let is_new = self.shared.table.lock().masters.get_mut(&address).is_some_and(|it| it.record_sighting(sighting));
+        if is_new {
+            self.bump();
+        }
+    }
+}
+
+impl Table {
+    fn sightings(&self) -> BTreeMap<SocketAddr, Sighting> {
+        let mut found = BTreeMap::<SocketAddr, Sighting>::new();
+        for (address, master) in &self.masters {
+            let Some(sighting) = master.sighting.filter(|_| master.health != Health::Dead) else { continue };
+            let is_only_way = self.masters.get(&sighting.master).is_none_or(|own| own.health == Health::Dead)
+                && found.values().all(|other| other.master != sighting.master);
+            if *address == sighting.master || is_only_way {
+                found.insert(*address, sighting);
+            }
+        }
+        found
+    }
+}
+
+impl Master {
+    /// True if it differs from the last.
+    fn record_sighting(&mut self, sighting: Option<Sighting>) -> bool {
+        let former = std::mem::replace(&mut self.sighting, sighting);
+        // The connections from the former address are dead, and nothing may come to say so.
+        if former.zip(sighting).is_some_and(|(former, now)| former.seen != now.seen) {
+            self.cut();
+        }
+        former != sighting
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sighting(text: &str) -> Option<Sighting> {
+        Some(Sighting::parse(text).unwrap())
+    }
+
+    #[test]
+    fn a_sighting_is_read_back() {
+        for text in ["203.0.113.7 10.0.0.1:6443", "2001:db8::7 [fd00::1]:6443 tunnel"] {
+            assert_eq!(Sighting::parse(text).unwrap().to_string(), text);
+        }
+        assert!(Sighting::parse("203.0.113.7 10.0.0.1:6443 later tunnel").unwrap().wants_tunnel);
+        assert!(["", "203.0.113.7", "node 10.0.0.1:6443"].iter().all(|text| Sighting::parse(text).is_none()));
+    }
+
+    #[test]
+    fn a_new_address_of_the_node_cuts_its_connections() {
+        let mut master = Master::new();
+        let life = master.life.clone();
+        assert!(master.record_sighting(sighting("203.0.113.7 10.0.0.1:6443")));
+        assert!(!master.record_sighting(sighting("203.0.113.7 10.0.0.1:6443")));
+        assert!(master.record_sighting(sighting("203.0.113.7 10.0.0.1:6443 tunnel")) && !life.is_cancelled());
+        assert!(master.record_sighting(sighting("203.0.113.8 10.0.0.1:6443")) && life.is_cancelled());
+    }
+
+    #[test]
+    fn a_master_counts_once_and_at_its_own_address_unless_that_is_dead() {
+        let [own, external, balancer] = [1, 2, 3].map(|host: u8| SocketAddr::from(([10, 0, 0, host], 6443)));
+        for (health, expected) in [(Health::Ready, own), (Health::Suspect, own), (Health::Dead, external)] {
+            let mut table = Table::default();
+            for (address, health) in [(own, health), (external, Health::Ready), (balancer, Health::Ready)] {
+                let sighting = sighting("203.0.113.7 10.0.0.1:6443");
+                table.masters.insert(address, Master { health, sighting, ..Master::new() });
+            }
+            assert_eq!(table.sightings().into_keys().collect::<Vec<_>>(), [expected], "{health:?}");
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! The route at which a node opens its tunnel, and what a master tells a node in the responses to its probes.
+
+use std::{io, sync::Arc};
+
+use api::status::Status;
+use apiserver::UserInfo;
+use axum::{
+    Router,
+    extract::{Request, State},
+    response::{IntoResponse as _, Response},
+    routing::{any, get},
+};
+use client::{masters::Sighting, tunnel};
+use http::{HeaderValue, StatusCode, header};
+use hyper_util::rt::TokioIo;
+use kontiki_pki::join::service::JoinService;
+use tower::ServiceExt as _;
+
+use super::Tunnels;
+use crate::admin_routes::failure;
+
+struct Routes {
+    tunnels: Arc<Tunnels>,
+    service: Arc<JoinService>,
+    api: Router,
+}
+
+/// The whole API, with sightings and the route for tunnels.
+pub(crate) fn with_the_api(tunnels: &Arc<Tunnels>, service: &Arc<JoinService>) -> Router {
+    let api = &service.api;
+    api.add_metrics(|registry| tunnels.register_metrics(registry));
+    let routes = Arc::new(Routes { tunnels: tunnels.clone(), service: service.clone(), api: api.router() });
+    // The API records a probe itself.
+    let probes: Router = Router::new().route("/readyz", any(probe)).with_state(routes.clone());
+    api.router().merge(probes).merge(api.audited(Router::new().route(tunnel::PATH, get(open)).with_state(routes)))
+}
+
+async fn probe(State(routes): State<Arc<Routes>>, request: Request) -> Response {
+    let sighting = routes.sighting(&request).and_then(|sighting| HeaderValue::try_from(sighting.to_string()).ok());
+    let mut response = routes.api.clone().oneshot(request).await.into_response();
+    if let Some(sighting) = sighting {
+        response.headers_mut().insert(Sighting::HEADER, sighting);
+    }
+    response
+}
+
+impl Routes {
+    /// For a caller with a node's certificate. A revoked one learns its own address, and gets no tunnel.
+    fn sighting(&self, request: &Request) -> Option<Sighting> {
+        let name = request.extensions().get::<Arc<UserInfo>>()?.node_name()?;
+        let seen = self.service.api.client_address(request.extensions())?;
+        let wants_tunnel = request.headers().contains_key(Sighting::OFFER) && self.tunnels.note_offer(name, seen);
+        Some(Sighting { seen, master: self.service.api_address, wants_tunnel })
+    }
+}
+
+/// The tunnel is that of the node in the certificate. The API's listener closes it when that is revoked, or its CA is retired.
+async fn open(State(routes): State<Arc<Routes>>, mut request: Request) -> Response {
+    let name = match routes.service.calling_node_name(request.extensions()) {
+        Ok(name) => name,
+        Err(status) => return failure(&status),
+    };
+    if request.headers().get(header::UPGRADE).is_none_or(|protocol| protocol != tunnel::PROTOCOL) {
+        return failure(&Status::bad_request(format!("use HTTP/1.1 with `Upgrade: {}`", tunnel::PROTOCOL)));
+    }
+    let is_behind_nat = request.uri().query() == Some(tunnel::BEHIND_NAT);
+    let nat = routes.service.api.client_address(request.extensions()).filter(|_| is_behind_nat);
+    let (upgrade, tunnels) = (hyper::upgrade::on(&mut request), routes.tunnels.clone());
+    // It ends with the master's port, at the latest.
+    drop(tokio::spawn(async move {
+        let held = match upgrade.await {
+            Ok(upgraded) => tunnels.hold(&name, Box::new(TokioIo::new(upgraded)), nat).await,
+            Err(error) => Err(io::Error::other(error)),
+        };
+        if let Err(error) = held {
+            tracing::debug!(node = name, %error, "a node's tunnel did not open");
+        }
+    }));
+    let headers = [(header::CONNECTION, "Upgrade"), (header::UPGRADE, tunnel::PROTOCOL)];
+    (StatusCode::SWITCHING_PROTOCOLS, headers).into_response()
+}
