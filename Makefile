@@ -96,4 +96,5 @@ endif
 	@$(SUDO) target/$(BUILD)/kontiki-bench-rules --kontiki target/$(BUILD)/kontiki
 	@$(SUDO) target/$(BUILD)/kontiki-bench-volumes --kontiki target/$(BUILD)/kontiki
 	@$(SUDO) target/$(BUILD)/kontiki-bench-backups --kontiki target/$(BUILD)/kontiki
+	@$(SUDO) target/$(BUILD)/kontiki-bench-images --kontiki target/$(BUILD)/kontiki
 	@tools/ui bench target/$(BUILD)/kontiki

@@ -212,7 +212,8 @@ impl Masters {
         *self.shared.tls.write() = tls;
     }
 
-    pub(crate) fn tls(&self) -> Arc<ClientConfig> {
+    /// The certificates that new connections present and trust.
+    pub fn tls(&self) -> Arc<ClientConfig> {
         self.shared.tls.read().clone()
     }
 

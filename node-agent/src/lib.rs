@@ -16,6 +16,7 @@ mod eviction;
 mod fence;
 mod grpc;
 mod image_gc;
+mod image_sharing;
 mod lease;
 mod metrics;
 mod nat;

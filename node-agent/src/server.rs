@@ -2,7 +2,7 @@
 //!
 //! Callers are authenticated by client certificate or bearer token. Masters and cluster administrators have full access; others
 //! need the permission `nodes/proxy`, or `nodes/metrics`, `nodes/stats` or `nodes/pods` for those paths. The streams of the node's tunnels
-//! are served like connections to the port.
+//! are served like connections to the port. Other nodes may only fetch the parts of images.
 
 mod authorization;
 mod container_logs;

@@ -47,6 +47,7 @@ mod released_interface;
 mod remote_access;
 mod rolling_upgrade;
 mod services;
+mod shared_images;
 mod simulated_nodes;
 mod smoke;
 mod stateful_set;

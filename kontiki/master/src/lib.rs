@@ -12,6 +12,7 @@ mod components;
 mod creation;
 mod credentials;
 mod first_tokens;
+mod image_sharing;
 pub mod leaving;
 pub mod recovery;
 mod rejoin;

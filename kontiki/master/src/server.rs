@@ -39,7 +39,7 @@ use crate::{
     creation::{self, check_unchanged},
     credentials::CredentialManager,
     first_tokens::first_tokens,
-    leaving, recovery,
+    image_sharing, leaving, recovery,
     rejoin::{self, Loss},
     signer,
     snapshot_schedule::{self, Schedule},
@@ -229,6 +229,7 @@ fn own_routes(
     let Upgrades { dir, master, service } = &**upgrades;
     Ok(admin_routes::routes(dir.clone(), master.clone(), service.clone(), backups.clone())
         .merge(upgrade::routes::routes(upgrades.clone()))
+        .merge(image_sharing::routes(service.clone(), nodes.clone()))
         .merge(volume_backups::routes(service, &args.backup)?)
         .merge(join::service::routes(service.clone())))
 }

@@ -6,25 +6,32 @@
 //! [`Image::layers`] itself.
 //!
 //! Images come from the program itself (the demo and its own executable), archives in a directory (`docker save` or OCI
-//! layout; plain, gzip or zstd), and registries. Layers are verified while they are unpacked, and the compressed form
-//! is not kept.
+//! layout; plain, gzip or zstd), registries, and other nodes ([`peers`]). Layers are verified while they are unpacked.
+//! The compressed form is not kept: a node that sends a layer puts its tar stream together again.
 
 mod archive;
 mod attributes;
+mod claims;
 mod client;
 mod config;
 mod demo;
 mod digest;
 mod error;
+mod fallback;
 mod importer;
 mod index;
 mod inventory;
 mod keyring;
 mod manifest;
+mod neighbours;
+pub mod peers;
 pub mod program;
+mod recipe;
 mod reference;
 mod registries;
 mod registry;
+mod serving;
+mod sources;
 mod stack;
 mod store;
 mod tar_reader;
@@ -142,6 +149,18 @@ pub struct Ensured {
     pub pulled: Option<Duration>,
 }
 
+/// An image that was pulled.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Pulled {
+    /// The image.
+    pub image: Arc<Image>,
+    /// `the registry` and `node NAME`, for those that sent a part of it.
+    pub sources: Vec<String>,
+    /// Which nodes sent something wrong.
+    pub warnings: Vec<String>,
+}
+
 /// How registries are asked. Start from [`Settings::default`] and change fields: later releases add more.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
@@ -156,6 +175,8 @@ pub struct Settings {
     pub progress_deadline: Duration,
     /// Whether an image that was pulled with a secret is only for those who have one that gives access.
     pub verify_credentials: bool,
+    /// The way to other nodes. Without it, no image is shared.
+    pub peers: Option<Arc<dyn peers::Peers>>,
 }
 
 impl Default for Settings {
@@ -166,6 +187,7 @@ impl Default for Settings {
             default_endpoint: true,
             progress_deadline: Duration::from_secs(30),
             verify_credentials: true,
+            peers: None,
         }
     }
 }
@@ -181,7 +203,9 @@ impl Settings {
 const MIN_AGE: Duration = Duration::from_secs(120);
 
 /// A pull ends when nobody waits for it any more.
-type Pull = WeakShared<BoxFuture<'static, Result<Arc<Image>, Error>>>;
+type Pull = WeakShared<BoxFuture<'static, Result<Pulled, Error>>>;
+/// The reference, the matching secrets, and whether the policy is `Always`.
+type PullKey = (String, Vec<PullSecret>, bool);
 
 /// The images of this node; clones are the same store.
 #[derive(Debug, Clone)]
@@ -196,10 +220,11 @@ struct Inner {
     store: Arc<Store>,
     importer: Importer,
     program: program::Program,
+    serving: serving::Serving,
     /// By registry, so that one that stalls holds up no other.
     permits: Mutex<HashMap<String, Weak<Semaphore>>>,
     /// Pulls under way: whoever wants the same image with the same credentials waits for the same one.
-    pulls: Mutex<HashMap<(String, Vec<PullSecret>), Pull>>,
+    pulls: Mutex<HashMap<PullKey, Pull>>,
     /// When an image (by id) was last asked for.
     asked: Mutex<HashMap<String, Instant>>,
     /// One import at a time.
@@ -226,8 +251,8 @@ impl Images {
             }
             let importer = Importer::new(archives);
             importer.update(&store, None)?;
-            let (program, permits, pulls, asked, imports) = Default::default();
-            Ok(Inner { config, settings, store, importer, program, permits, pulls, asked, imports })
+            let (program, serving, permits, pulls, asked, imports) = Default::default();
+            Ok(Inner { config, settings, store, importer, program, serving, permits, pulls, asked, imports })
         };
         Ok(Self { inner: Arc::new(blocking(open).await?) })
     }
@@ -237,7 +262,11 @@ impl Images {
         let secrets: Vec<_> = credentials.iter().map(|one| PullSecret { uid: None, credential: one.clone() }).collect();
         match self.usable(name, policy, &secrets).await? {
             Some(image) => Ok(Ensured { image, pulled: None }),
-            None => self.pull(name, &secrets).await,
+            None => {
+                let begin = Instant::now();
+                let Pulled { image, .. } = self.pull(name, policy, &secrets).await?;
+                Ok(Ensured { image, pulled: Some(begin.elapsed()) })
+            }
         }
     }
 
@@ -271,21 +300,23 @@ impl Images {
         }
     }
 
-    /// Asks the registry which image the name stands for, and downloads what the node lacks of it.
-    pub async fn pull(&self, name: &str, secrets: &[PullSecret]) -> Result<Ensured, Error> {
-        let (reference, begin) = (Reference::parse(name)?, Instant::now());
-        let key = (reference.to_string(), keyring::matching(&reference, secrets));
+    /// Asks the registry which image the name stands for, and downloads what the node lacks of it. The policy says
+    /// whether other nodes may stand in for a registry that does not tell.
+    pub async fn pull(&self, name: &str, policy: PullPolicy, secrets: &[PullSecret]) -> Result<Pulled, Error> {
+        let (reference, is_always) = (Reference::parse(name)?, policy == PullPolicy::Always);
+        let key = (reference.to_string(), keyring::matching(&reference, secrets), is_always);
         let pull = {
             let mut pulls = self.inner.pulls.lock();
             pulls.retain(|_, pull| pull.upgrade().is_some_and(|pull| pull.peek().is_none()));
             pulls.get(&key).and_then(WeakShared::upgrade).unwrap_or_else(|| {
                 let (inner, secrets) = (Arc::clone(&self.inner), key.1.clone());
-                let pull = async move { inner.pull(&reference, &secrets).await }.boxed().shared();
+                let pull = async move { inner.pull(&reference, &secrets, is_always).await }.boxed().shared();
                 pulls.extend(pull.downgrade().map(|weak| (key, weak)));
                 pull
             })
         };
-        Ok(Ensured { image: self.asked(pull.await?), pulled: Some(begin.elapsed()) })
+        let pulled = pull.await?;
+        Ok(Pulled { image: self.asked(pulled.image), ..pulled })
     }
 
     /// The image, if it is on this node or in the directory of archives.
@@ -391,7 +422,7 @@ impl Images {
 }
 
 impl Inner {
-    async fn pull(&self, reference: &Reference, secrets: &[PullSecret]) -> Result<Arc<Image>, Error> {
+    async fn pull(&self, reference: &Reference, secrets: &[PullSecret], is_always: bool) -> Result<Pulled, Error> {
         let registry = reference.registry();
         let permits = {
             let mut all = self.permits.lock();
@@ -403,8 +434,10 @@ impl Inner {
             })
         };
         let plain = self.config.insecure_registries.iter().any(|name| name == registry);
-        let (store, settings) = (&self.store, &self.settings);
-        registry::Pull { store, settings, reference, secrets, permits: &permits, plain }.run().await.map(Arc::new)
+        let (store, settings, serving, report) =
+            (&self.store, &self.settings, &self.serving, registry::Report::default());
+        let permits = &*permits;
+        registry::Pull { store, settings, serving, reference, secrets, permits, plain, is_always, report }.run().await
     }
 }
 

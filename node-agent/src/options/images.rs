@@ -1,9 +1,11 @@
 //! Flags for images and registries.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use node_agent_runtime::image::peers::Peers;
 use node_agent_runtime::image::{self, Images, Settings};
 
 use crate::config::Config;
@@ -33,17 +35,21 @@ pub struct ImageOptions {
     /// NeverVerify lets every pod use a private image that another pod has pulled
     #[arg(long, value_name = "POLICY", default_value = VERIFY_PULLED, value_parser = [VERIFY_PULLED, NEVER_VERIFY])]
     pub image_pull_credentials_verification_policy: String,
+    /// Neither fetch images from other nodes nor send any to them
+    #[arg(long)]
+    pub disable_image_sharing: bool,
 }
 
 impl ImageOptions {
     /// Opens the agent's image store.
-    pub(crate) async fn open(&self, config: &Config) -> Result<Images, image::Error> {
+    pub(crate) async fn open(&self, config: &Config, peers: Option<Arc<dyn Peers>>) -> Result<Images, image::Error> {
         let mut settings = Settings::default();
         settings.registries_file = self.private_registry.clone().or_else(|| self.default_private_registry.clone());
         settings.registries_file_required = self.private_registry.is_some();
         settings.default_endpoint = !self.disable_default_registry_endpoint;
         settings.progress_deadline = self.image_pull_progress_deadline;
         settings.verify_credentials = self.image_pull_credentials_verification_policy != NEVER_VERIFY;
+        settings.peers = peers;
         Images::open_with(images_config(config), settings).await
     }
 }

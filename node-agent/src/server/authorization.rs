@@ -9,6 +9,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec};
 use kube::api::PostParams;
+use node_agent_runtime::image::peers;
 
 use super::tokens::Tokens;
 use crate::config::Config;
@@ -16,6 +17,7 @@ use crate::config::Config;
 /// The name in the certificates with which masters call.
 const MASTERS: &str = "kontiki:kubelet-client";
 const ADMINISTRATORS: &str = "system:masters";
+const NODES: &str = "system:nodes";
 /// Where a GET does more than look.
 const ACTING: [&str; 4] = ["/exec/", "/attach/", "/portForward/", "/podConnect/"];
 
@@ -54,12 +56,17 @@ pub(crate) struct Identity {
 
 impl Identity {
     /// Common name and organizations of a verified certificate.
-    pub(super) fn of_certificate(der: &[u8]) -> Option<Self> {
+    pub(crate) fn of_certificate(der: &[u8]) -> Option<Self> {
         let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
         let subject = certificate.subject();
         let user = subject.iter_common_name().next()?.as_str().ok()?.to_owned();
         let groups = subject.iter_organization().filter_map(|name| name.as_str().ok().map(str::to_owned)).collect();
         Some(Self { user, groups })
+    }
+
+    /// The node that it is, if it is one.
+    pub(crate) fn node(&self) -> Option<&str> {
+        self.user.strip_prefix("system:node:").filter(|_| self.groups.iter().any(|group| group == NODES))
     }
 
     pub(super) fn is_trusted(&self) -> bool {
@@ -71,6 +78,13 @@ impl Identity {
 pub(super) async fn authorize(State(authorizer): State<Arc<Authorizer>>, request: Request, next: Next) -> Response {
     let identity = match request.extensions().get::<Identity>().cloned() {
         Some(identity) if identity.is_trusted() => return next.run(request).await,
+        Some(identity) if identity.node().is_some() && request.uri().path() == peers::CONTENT_PATH => {
+            return next.run(request).await;
+        }
+        // No role opens these.
+        _ if request.uri().path().starts_with(peers::NODE_PREFIX) => {
+            return (StatusCode::FORBIDDEN, "Forbidden: only masters and nodes may ask for images").into_response();
+        }
         Some(identity) => identity,
         // Probes and load balancers have no credentials.
         None if request.uri().path() == "/healthz" && !request.headers().contains_key(header::AUTHORIZATION) => {

@@ -119,6 +119,7 @@ async fn certificates_decide_who_may_ask() {
         volumes: Default::default(),
     };
     let further = Router::new().route("/exec/{namespace}/{pod}/{container}", get_route(|| async { "" }));
+    let further = further.route("/images/{what}", get_route(|| async { "" }));
     let shutdown = CancellationToken::new();
     let serving = tokio::task::spawn(server.run(api, further, shutdown.clone()));
     // More than the port keeps: they must displace each other, not the callers below.
@@ -142,6 +143,13 @@ async fn certificates_decide_who_may_ask() {
         (None, "/exec/shop/none/a", 401),
         (Some(("metrics", "tools")), "/exec/shop/none/a", 403),
         (Some(("executor", "tools")), "/exec/shop/none/a", 200),
+        (Some(("system:node:n2", "system:nodes")), "/images/content", 200),
+        (Some(("system:node:n2", "system:nodes")), "/images/question", 403),
+        (Some(("system:node:n2", "system:nodes")), "/pods", 403),
+        (Some(("system:node:n2", "tools")), "/images/content", 403),
+        (Some(("metrics", "tools")), "/images/content", 403),
+        (None, "/images/content", 403),
+        (Some(("kontiki:kubelet-client", "masters")), "/images/question", 200),
     ] {
         assert_eq!(get(address, &authority, identity, path).await, status, "{identity:?} {path}");
     }

@@ -25,7 +25,8 @@ use crate::{
     records::{self, MOVED_NODES, NODE_OBJECTS},
 };
 
-/// In every node's serving certificate, and asked for by no client (RFC 2606). Without any DNS name some would match the common name.
+/// In every node's serving certificate, and asked for only by other nodes (RFC 2606). Without any DNS name some clients would match the
+/// common name.
 const SERVING_NAME: &str = "node.kontiki.invalid";
 
 impl JoinService {

@@ -1,6 +1,13 @@
 //! Requests to one repository of a registry, with Basic or token authentication.
 
-use std::{collections::HashMap, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use http::{HeaderValue, Method, StatusCode, header};
 use parking_lot::Mutex;
@@ -40,6 +47,8 @@ pub(super) struct Connection {
     http: reqwest::Client,
     /// How long the endpoint may be silent.
     timeout: Duration,
+    /// Set at its first response.
+    has_responded: Arc<AtomicBool>,
 }
 
 /// A connection that is used with one login.
@@ -64,7 +73,7 @@ struct TokenResponse {
 
 impl Connection {
     /// Reads certificates, and blocks.
-    pub(super) fn new(endpoint: Endpoint, timeout: Duration) -> Result<Self, String> {
+    pub(super) fn new(endpoint: Endpoint, timeout: Duration, has_responded: Arc<AtomicBool>) -> Result<Self, String> {
         let mut builder = reqwest::Client::builder()
             .tls_backend_preconfigured(endpoint.tls.client_config(endpoint.url.scheme() == "https")?)
             .user_agent(concat!("kontiki/", env!("CARGO_PKG_VERSION")))
@@ -73,7 +82,7 @@ impl Connection {
         if is_loopback(endpoint.url.authority()) {
             builder = builder.no_proxy();
         }
-        Ok(Self { http: builder.build().map_err(describe)?, endpoint, timeout })
+        Ok(Self { http: builder.build().map_err(describe)?, endpoint, timeout, has_responded })
     }
 
     pub(super) fn client(&self, login: Login) -> Client<'_> {
@@ -176,6 +185,7 @@ impl Client<'_> {
         for _ in 0..=REDIRECTS_MAX {
             let again = request.try_clone();
             let response = self.in_time(self.connection.http.execute(request)).await?;
+            self.connection.has_responded.store(true, Ordering::Relaxed);
             let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
             let location = response.headers().get(header::LOCATION).filter(|_| is_redirect);
             let next = location.and_then(|location| response.url().join(location.to_str().ok()?).ok());

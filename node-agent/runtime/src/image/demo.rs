@@ -28,7 +28,10 @@ pub(super) fn add(store: &Arc<Store>) -> Result<(), Error> {
         let reference = format!("{REPOSITORY}:{version}");
         let configuration = Configuration::parse(&reference, configuration(version, &diff))?;
         let _pins = store.pin(&configuration);
-        store.unpack(layer.as_slice(), &configuration.layers).map_err(broken)?;
+        // No node asks for it, so it needs no recipe, for which a full disk would have no room.
+        if !store.has(&diff) {
+            store.unpack(layer.as_slice(), &configuration.layers).map_err(broken)?;
+        }
         if store.get(&reference)?.is_none_or(|image| image.id != configuration.id.to_string()) {
             store.commit(&reference, &configuration, None)?;
         }

@@ -1,6 +1,7 @@
 //! The image store's index: its images, their origins, and the credentials that may use them.
 //!
-//! Version 1 had only `images` and `archives`, and no `inode` in an archive's stamp.
+//! Version 1 had only `images` and `archives`, and no `inode` in an archive's stamp. Releases that do not know `manifests`
+//! and `copied` skip them and lose nothing that they use, so these have no version of their own.
 
 use std::{
     collections::BTreeMap,
@@ -11,7 +12,11 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::{Error, digest::Digest};
+use super::{
+    Error,
+    digest::Digest,
+    peers::{Answer, Offer},
+};
 
 pub(super) const FILE: &str = "index.json";
 const VERSION: u32 = 2;
@@ -36,6 +41,12 @@ pub(super) struct Index {
     /// Where the agent looks for archives.
     #[serde(default)]
     pub(super) archive_directory: Option<PathBuf>,
+    /// By `repository@digest`: the blobs that lead from that digest to the configuration, in that order.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) manifests: BTreeMap<String, Vec<Digest>>,
+    /// By reference: the images that were imported on another node, with the time of that import.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) copied: BTreeMap<String, i64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,6 +108,11 @@ impl Archive {
         Self { length: stamp.length, modified_nanos: stamp.modified_nanos, inode: Some(stamp.inode), references }
     }
 
+    /// When the file was put in place. A copy may keep an older modification time.
+    fn time(&self) -> i64 {
+        i64::try_from(self.inode.map_or(self.modified_nanos, |(_, changed)| changed)).unwrap_or_default()
+    }
+
     pub(super) fn is(&self, stamp: Stamp) -> bool {
         (self.length, self.modified_nanos) == (stamp.length, stamp.modified_nanos)
             && self.inode.is_none_or(|inode| inode == stamp.inode)
@@ -131,6 +147,7 @@ impl Index {
     }
 
     pub(super) fn insert(&mut self, reference: &str, entry: Entry) {
+        self.copied.remove(reference);
         self.replaced.retain(|replaced| *replaced != entry);
         if let Some(old) = self.images.insert(reference.to_owned(), entry)
             && self.entries().all(|entry| *entry != old)
@@ -146,6 +163,36 @@ impl Index {
         let pulled: Vec<_> = self.entries().filter_map(|entry| entry.repo_digest.clone()).collect();
         self.private.retain(|repo_digest, _| pulled.contains(repo_digest));
         self.public.retain(|repo_digest| pulled.contains(repo_digest));
+        self.manifests.retain(|repo_digest, _| pulled.contains(repo_digest));
+        self.copied.retain(|reference, _| self.images.contains_key(reference));
+    }
+
+    /// The last archive that came with this reference, and when.
+    pub(super) fn archive_of(&self, reference: &str) -> Option<(i64, &PathBuf)> {
+        let archives = self.archives.iter().filter(|(_, archive)| archive.references.iter().any(|it| it == reference));
+        archives.map(|(path, archive)| (archive.time(), path)).max()
+    }
+
+    /// Whether this is the digest of an image's configuration, or of its first manifest.
+    pub(super) fn has_image(&self, digest: &Digest) -> bool {
+        self.entries().any(|entry| entry.id == *digest)
+            || self.manifests.values().any(|all| all.first() == Some(digest))
+    }
+
+    /// What the reference stands for, if other nodes can get that from this one.
+    pub(super) fn offer(&self, reference: &str) -> Option<Answer> {
+        let entry = self.find(reference)?;
+        let Some(repo_digest) = &entry.repo_digest else {
+            let time = self.copied.get(reference).copied().or_else(|| Some(self.archive_of(reference)?.0));
+            let offer = Offer::Imported { id: entry.id.to_string(), time: time.unwrap_or_default() };
+            return Some(Answer { offer: Some(offer), ..Answer::default() });
+        };
+        let (digest, known) = (self.manifests.get(repo_digest)?.first()?.to_string(), self.private.get(repo_digest));
+        Some(Answer {
+            offer: Some(Offer::Pulled { digest, is_private: known.is_some() }),
+            fingerprints: known.into_iter().flatten().map(Digest::to_string).collect(),
+            ..Answer::default()
+        })
     }
 
     pub(super) fn grant(&mut self, repo_digest: String, grant: Grant) {

@@ -42,7 +42,7 @@ pub struct Listed {
     pub id: Option<String>,
     /// Bytes of its files; `None` until the node has unpacked it.
     pub size: Option<u64>,
-    /// `built-in`, `archive` or `registry`.
+    /// `built-in`, `archive`, `registry`, or `node` for a copy of another node's import.
     pub source: &'static str,
 }
 
@@ -62,6 +62,7 @@ impl Inventory {
             let source = match &entry.repo_digest {
                 Some(_) => "registry",
                 None if super::is_built_in(reference) => "built-in",
+                None if self.index.copied.contains_key(reference) => "node",
                 None => "archive",
             };
             let (id, size) = (Some(entry.id.to_string()), Some(unpacked_size(&self.store, entry)));

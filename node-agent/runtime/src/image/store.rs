@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! <dir>/index.json             which references there are, and what they consist of: the truth
-//! <dir>/blobs/sha256/<hex>     image configurations
-//! <dir>/snapshots/<chain>/fs   one unpacked layer, named by the chain of the layers up to it
+//! <dir>/blobs/sha256/<hex>     image configurations and manifests
+//! <dir>/snapshots/<chain>/fs   one unpacked layer, named by the chain of the layers up to it; its recipe is beside it
 //! <dir>/tmp/                   work in progress; emptied at start
 //! ```
 //! Everything is made in `tmp`, then renamed. The index is written last, after what it names is on disk; whatever it does
@@ -29,6 +29,7 @@ use super::{
     config::Configuration,
     digest::Digest,
     index::{self, Entry, Grant, Index},
+    recipe::{self, TREE, Tar},
     unpack,
 };
 
@@ -132,12 +133,48 @@ impl Store {
 
     /// The directories of these layers, lowest first.
     fn directories(&self, layers: &[Digest]) -> Vec<PathBuf> {
-        chains(layers).iter().map(|chain| self.snapshot(chain).join("fs")).collect()
+        chains(layers).iter().map(|chain| self.snapshot(chain).join(TREE)).collect()
     }
 
     /// Whether the layer on top of this chain is unpacked.
     pub(super) fn has(&self, chain: &Digest) -> bool {
         self.snapshot(chain).join(SIZE_FILE).is_file()
+    }
+
+    /// Whether it also has a recipe.
+    pub(super) fn can_send(&self, chain: &Digest) -> bool {
+        recipe::exists(&self.snapshot(chain))
+    }
+
+    pub(super) fn open_layer(&self, chain: &Digest) -> io::Result<Tar> {
+        Tar::open(&self.snapshot(chain))
+    }
+
+    /// The archive that an image was imported from, if a layer of the image has no recipe.
+    pub(super) fn archive_of_unsendable(&self, reference: &str) -> Option<PathBuf> {
+        let index = self.index();
+        let entry = index.images.get(reference).filter(|entry| entry.repo_digest.is_none())?;
+        let is_complete =
+            index.copied.contains_key(reference) || chains(&entry.layers).iter().all(|it| self.can_send(it));
+        index.archive_of(reference).filter(|_| !is_complete).map(|(_, path)| path.clone())
+    }
+
+    pub(super) fn has_blob(&self, digest: &Digest) -> bool {
+        self.blob(digest).is_file()
+    }
+
+    pub(super) fn open_blob(&self, digest: &Digest) -> io::Result<fs::File> {
+        fs::File::open(self.blob(digest))
+    }
+
+    /// Adds a blob, which must be pinned, unless it is there.
+    pub(super) fn put_blob(&self, digest: &Digest, bytes: &[u8]) -> io::Result<()> {
+        if self.has_blob(digest) {
+            return Ok(());
+        }
+        let work = self.temporary();
+        fs::write(work.path(), bytes)?;
+        fs::rename(work.path(), self.blob(digest))
     }
 
     pub(super) fn temporary(&self) -> Temporary {
@@ -146,7 +183,15 @@ impl Store {
 
     /// Keeps a configuration and its layers until the result is dropped.
     pub(super) fn pin(self: &Arc<Self>, configuration: &Configuration) -> Pins {
-        let names = parts(&configuration.id, &configuration.layers);
+        self.pin_names(parts(&configuration.id, &configuration.layers))
+    }
+
+    /// Keeps one blob or snapshot until the result is dropped.
+    pub(super) fn pin_part(self: &Arc<Self>, digest: &Digest) -> Pins {
+        self.pin_names(vec![digest.hex().to_owned()])
+    }
+
+    fn pin_names(self: &Arc<Self>, names: Vec<String>) -> Pins {
         let mut pinned = self.pinned.lock();
         for name in &names {
             *pinned.entry(name.clone()).or_default() += 1;
@@ -163,10 +208,13 @@ impl Store {
         Ok(self.is_whole(entry).then_some((configuration, pins)))
     }
 
-    /// Unpacks the last of `layers`, unless it is there. The others must be unpacked and pinned.
+    /// Unpacks the last of `layers`, unless it is there with its recipe. The others must be unpacked and pinned.
     pub(super) fn unpack(&self, packed: impl io::Read, layers: &[Digest]) -> io::Result<()> {
         let (Some((diff, lower)), Some(chain)) = (layers.split_last(), chains(layers).pop()) else { return Ok(()) };
-        self.fill(&chain, |to| unpack::layer(packed, to, &self.directories(lower), diff))
+        if self.can_send(&chain) {
+            return Ok(());
+        }
+        self.make(&chain, |snapshot| unpack::layer(packed, snapshot, &self.directories(lower), diff))
     }
 
     /// Makes the layer on top of this chain, unless it is there. `write` fills a directory and returns its size.
@@ -174,13 +222,20 @@ impl Store {
         if self.has(chain) {
             return Ok(());
         }
+        self.make(chain, |snapshot| write(&snapshot.join(TREE)))
+    }
+
+    fn make(&self, chain: &Digest, write: impl FnOnce(&Path) -> io::Result<u64>) -> io::Result<()> {
         let work = self.temporary();
-        fs::create_dir_all(work.path().join("fs"))?;
-        let size = write(&work.path().join("fs"))?;
+        fs::create_dir_all(work.path().join(TREE))?;
+        let size = write(work.path())?;
         fs::write(work.path().join(SIZE_FILE), size.to_string())?;
         match fs::rename(work.path(), self.snapshot(chain)) {
-            // Another image with the same layer was faster.
-            Err(_) if self.has(chain) => Ok(()),
+            // Another image with the same layer was faster, or an earlier release has unpacked it.
+            Err(_) if self.has(chain) => {
+                let _writing = self.writing.lock();
+                recipe::hand_over(work.path(), &self.snapshot(chain))
+            }
             result => result,
         }
     }
@@ -193,14 +248,19 @@ impl Store {
         configuration: &Configuration,
         pulled: Option<(String, Grant)>,
     ) -> Result<(), Error> {
+        self.commit_and(reference, configuration, pulled, |_| {})
+    }
+
+    /// The same, with a further change of the index.
+    pub(super) fn commit_and(
+        &self,
+        reference: &str,
+        configuration: &Configuration,
+        pulled: Option<(String, Grant)>,
+        change: impl FnOnce(&mut Index),
+    ) -> Result<(), Error> {
         let failed = |error| Error::store(format!("adding {reference}"))(error);
-        let blob = self.blob(&configuration.id);
-        if !blob.is_file() {
-            let work = self.temporary();
-            fs::write(work.path(), &configuration.bytes)
-                .and_then(|()| fs::rename(work.path(), &blob))
-                .map_err(failed)?;
-        }
+        self.put_blob(&configuration.id, &configuration.bytes).map_err(failed)?;
         let repo_digest = pulled.as_ref().map(|(repo_digest, _)| repo_digest.clone());
         let entry = Entry { id: configuration.id.clone(), layers: configuration.layers.clone(), repo_digest };
         if !self.is_whole(&entry) {
@@ -216,6 +276,7 @@ impl Store {
             if let Some((repo_digest, grant)) = pulled {
                 index.grant(repo_digest, grant);
             }
+            change(index);
         })
     }
 
@@ -289,7 +350,9 @@ impl Store {
         {
             // An image is pinned until it is in the index, so with this lock held it is seen in one of the two.
             let pinned = self.pinned.lock();
-            let used: BTreeSet<_> = self.index().entries().flat_map(|entry| parts(&entry.id, &entry.layers)).collect();
+            let index = self.index();
+            let mut used: BTreeSet<_> = index.entries().flat_map(|entry| parts(&entry.id, &entry.layers)).collect();
+            used.extend(index.manifests.values().flatten().map(|digest| digest.hex().to_owned()));
             for directory in [BLOBS, SNAPSHOTS] {
                 for found in fs::read_dir(self.dir.join(directory)).map_err(failed)? {
                     let found = found.map_err(failed)?;
@@ -303,7 +366,7 @@ impl Store {
                 }
             }
         }
-        Ok(unused.iter().map(|work| size_of(work.path())).sum())
+        Ok(unused.iter().map(|work| size_of(work.path()) + recipe::size(work.path())).sum())
     }
 }
 
@@ -386,7 +449,7 @@ mod tests {
     #[test]
     fn a_store_of_version_1_opens_whole() {
         let dir = tempfile::tempdir().unwrap();
-        let (configuration, _) = image(0);
+        let (configuration, layer) = image(0);
         let (id, diff) = (&configuration.id, &configuration.layers[0]);
         let index = format!(
             r#"{{"version":1,"images":{{"r.test/a:1":{{"id":"{id}","layers":["{diff}"],"repo_digest":"r.test/a@{id}"}}}},
@@ -403,6 +466,10 @@ mod tests {
         assert_eq!((image.size, image.layers), (7, vec![snapshot.join("fs")]));
         assert!(store.index().admits(&image.repo_digest.unwrap(), &[]), "it counts as preloaded");
         assert_eq!(store.index().archives[Path::new("/a.tar")].references, ["b:1"]);
+        assert!(!store.can_send(diff) && store.index().offer("r.test/a:1").is_none());
+        store.unpack(layer.as_slice(), &configuration.layers).unwrap();
+        assert_eq!(io::copy(&mut store.open_layer(diff).unwrap(), &mut io::sink()).unwrap(), 1024);
+        assert_eq!(store.get("r.test/a:1").unwrap().unwrap().size, 7, "only the recipe is new");
     }
 
     #[test]

@@ -66,6 +66,20 @@ impl<R: Read> Reader<R> {
         Self { stream: stream.take(0), padding: 0, sparse: None }
     }
 
+    /// The stream that it reads.
+    pub(super) fn source(&mut self) -> &mut R {
+        self.stream.get_mut()
+    }
+
+    pub(super) fn into_source(self) -> R {
+        self.stream.into_inner()
+    }
+
+    /// Whether the current entry is a file with holes.
+    pub(super) fn is_sparse(&self) -> bool {
+        self.sparse.is_some()
+    }
+
     pub(super) fn next_entry(&mut self) -> io::Result<Option<Entry>> {
         let mut records = Records::default();
         loop {

@@ -19,7 +19,6 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use node_agent_host::files;
 use rustix::{
     fs::{CWD, FileType, Mode, OFlags, ResolveFlags, Timespec, XattrFlags, mknodat, openat2},
     io::Errno,
@@ -29,6 +28,7 @@ use super::{
     attributes::set_time,
     client::printable,
     digest::{Digest, DigestReader},
+    recipe::{Recorder, TREE},
     stack::{Files, Node, OPAQUE_XATTR},
     tar_reader::{Entry, Kind, Reader, invalid},
 };
@@ -37,19 +37,19 @@ const WHITEOUT: &[u8] = b".wh.";
 const OPAQUE: &[u8] = b".wh..wh..opq";
 const BUFFER: usize = 128 * 1024;
 
-/// Unpacks a layer, plain or compressed, into the empty directory `to`; returns the size of its files. `lower` are the
-/// unpacked layers below it, lowest first. The uncompressed stream must have the digest `expected`.
-pub(crate) fn layer(packed: impl Read, to: &Path, lower: &[PathBuf], expected: &Digest) -> io::Result<u64> {
+/// Unpacks a layer, plain or compressed, into a snapshot whose tree is empty, and writes its recipe; returns the size of
+/// its files. `lower` are the trees below it, lowest first. The uncompressed stream must have the digest `expected`.
+pub(crate) fn layer(packed: impl Read, snapshot: &Path, lower: &[PathBuf], expected: &Digest) -> io::Result<u64> {
     let mut stream = DigestReader::new(decompressed(packed)?);
-    let mut reader = Reader::new(io::BufReader::with_capacity(BUFFER, &mut stream));
-    let mut layer = Layer::open(to, lower)?;
+    let mut reader = Reader::new(Recorder::new(io::BufReader::with_capacity(BUFFER, &mut stream), snapshot)?);
+    let mut layer = Layer::open(&snapshot.join(TREE), lower)?;
     while let Some(entry) = reader.next_entry()? {
         layer.add(&entry, &mut reader).map_err(|error| {
             io::Error::new(error.kind(), format!("{}: {error}", printable(&entry.path.to_string_lossy())))
         })?;
     }
     layer.finish()?;
-    drop(reader);
+    reader.into_source().finish()?;
     stream.verify(expected)?;
     Ok(layer.size)
 }
@@ -92,7 +92,7 @@ impl Layer {
         })
     }
 
-    fn add(&mut self, entry: &Entry, reader: &mut Reader<impl Read>) -> io::Result<()> {
+    fn add(&mut self, entry: &Entry, reader: &mut Reader<Recorder<impl Read>>) -> io::Result<()> {
         let path = inside(&entry.path)?;
         // An entry for the root itself says nothing: a container's root has the attributes of its writable layer.
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
@@ -141,11 +141,11 @@ impl Layer {
     }
 
     /// An entry replaces what the layer has at its path, except that a directory stays one.
-    fn make(&mut self, entry: &Entry, reader: &mut Reader<impl Read>, path: PathBuf) -> io::Result<()> {
+    fn make(&mut self, entry: &Entry, reader: &mut Reader<Recorder<impl Read>>, path: PathBuf) -> io::Result<()> {
         let on_disk = self.root.path.join(&path);
         let stays = entry.kind == Kind::Directory && self.check(&path).is_ok();
         if !stays {
-            files::remove_all(&on_disk)?;
+            reader.source().remove(&path)?;
         }
         match &entry.kind {
             Kind::Directory => {
@@ -154,7 +154,14 @@ impl Layer {
                 }
                 self.directory_times.insert(path, entry.attributes.mtime);
             }
-            Kind::File => self.size += reader.copy_to(&mut fs::File::create_new(&on_disk)?)?,
+            Kind::File => {
+                // A file with holes differs from its part of the stream, so the recipe keeps that part.
+                if !reader.is_sparse() {
+                    reader.source().begin_file();
+                }
+                self.size += reader.copy_to(&mut fs::File::create_new(&on_disk)?)?;
+                reader.source().end_file(&path);
+            }
             Kind::Symlink(target) => symlink(target, &on_disk)?,
             Kind::HardLink(target) => {
                 let original = self.link_target(target)?;

@@ -3,6 +3,7 @@
 mod archives;
 mod model;
 mod pulls;
+mod sharing;
 
 use std::{
     collections::HashSet,

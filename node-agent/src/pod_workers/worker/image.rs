@@ -4,10 +4,11 @@ use std::cell::Cell;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Instant;
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Container, ImageVolumeSource, Pod, VolumeMount};
-use node_agent_runtime::image::{Ensured, Error, Image, PullPolicy, volumes};
+use node_agent_runtime::image::{Error, Image, PullPolicy, Pulled, volumes};
 use node_agent_runtime::runtime::{ContainerSpec, Mount};
 
 use super::Worker;
@@ -44,17 +45,11 @@ impl Worker {
             result = self.ensure(pod, name, reference, policy) => result,
             _ = stop => return None,
         };
-        let Ensured { image, pulled } = match result {
+        let (image, message) = match result {
             Ok(ensured) => ensured,
             Err(error) => return Some(Err(self.image_failed(name, reference, &error))),
         };
         self.memory.pulls.reset(reference);
-        let message = match pulled {
-            None => format!("Container image \"{reference}\" already present on machine"),
-            Some(time) => {
-                format!("Successfully pulled image \"{reference}\" in {time:.3?}. Image size: {} bytes.", image.size)
-            }
-        };
         self.events.tell_of(name, "Pulled", message);
         Some(Ok(match image.repo_digest.clone() {
             Some(id) => Arc::new(Image { id, ..Image::clone(&image) }),
@@ -62,21 +57,37 @@ impl Worker {
         }))
     }
 
-    async fn ensure(&self, pod: &Pod, name: &str, reference: &str, policy: PullPolicy) -> Result<Ensured, Error> {
+    /// The image, and the message of the Event `Pulled`.
+    async fn ensure(
+        &self,
+        pod: &Pod,
+        name: &str,
+        reference: &str,
+        policy: PullPolicy,
+    ) -> Result<(Arc<Image>, String), Error> {
         let images = &self.context.images;
+        let present = || format!("Container image \"{reference}\" already present on machine");
         let secrets = self.pull_secrets(pod).await;
         // Containers restart also while no master answers: the pod has shown its secrets for this image before.
         if secrets.api_failed
             && policy != PullPolicy::Always
             && let Some(image) = images.get(reference).await?.filter(|image| self.has_run(image))
         {
-            return Ok(Ensured { image, pulled: None });
+            return Ok((image, present()));
         }
         if let Some(image) = images.usable(reference, policy, &secrets.found).await? {
-            return Ok(Ensured { image, pulled: None });
+            return Ok((image, present()));
         }
         self.events.tell_of(name, "Pulling", format!("Pulling image \"{reference}\""));
-        images.pull(reference, &secrets.found).await
+        let began = Instant::now();
+        let Pulled { image, sources, warnings, .. } = images.pull(reference, policy, &secrets.found).await?;
+        for warning in warnings {
+            self.events.warn_of(name, "WrongImageContent", format!("Pulling image \"{reference}\": {warning}"));
+        }
+        let (time, size) = (began.elapsed(), image.size);
+        let source = if sources.is_empty() { "this node".to_owned() } else { sources.join(", ") };
+        let pulled = format!("Successfully pulled image \"{reference}\" in {time:.3?}. Image size: {size} bytes.");
+        Ok((image, format!("{pulled} Source: {source}.")))
     }
 
     fn has_run(&self, image: &Image) -> bool {

@@ -7,6 +7,7 @@ use std::{
 use tar::EntryType;
 
 use super::*;
+use crate::image::recipe::Tar;
 
 /// A layer from (path, type, mode, content or link target).
 fn archive(entries: &[(&str, EntryType, u32, &str)]) -> Vec<u8> {
@@ -35,6 +36,16 @@ fn archive(entries: &[(&str, EntryType, u32, &str)]) -> Vec<u8> {
         builder.append(&header, body).unwrap();
     }
     builder.into_inner().unwrap()
+}
+
+/// Unpacks into the empty directory `to`. Every layer of these tests must come back from its recipe as it was.
+fn layer(packed: &[u8], to: &Path, lower: &[PathBuf], expected: &Digest) -> io::Result<u64> {
+    let snapshot = tempfile::tempdir().unwrap();
+    fs::create_dir(snapshot.path().join(TREE)).unwrap();
+    let size = super::layer(packed, snapshot.path(), lower, expected)?;
+    DigestReader::new(Tar::open(snapshot.path()).unwrap()).verify(expected).unwrap();
+    fs::rename(snapshot.path().join(TREE), to).unwrap();
+    Ok(size)
 }
 
 fn unpack(bytes: &[u8]) -> (tempfile::TempDir, io::Result<u64>) {
@@ -217,6 +228,23 @@ fn later_entries_replace_earlier_ones_without_touching_what_links_point_to() {
     assert_eq!(fs::read_to_string(dir.path().join("b")).unwrap(), "new");
     assert_ne!(fs::metadata(outside.path().join("sub")).unwrap().mtime(), 1_000_000_000);
     assert_ne!(fs::metadata(outside.path()).unwrap().mode() & 0o7777, 0o4777);
+}
+
+#[test]
+fn the_stream_comes_back_with_replaced_trees_whiteouts_that_have_content_and_a_tail() {
+    testing::require_root();
+    let file = |path, content| (path, EntryType::Regular, 0o644, content);
+    let entries = archive(&[
+        file("a/one two", "1"),
+        file("a/sub/x", "22"),
+        file("a.txt", "333"),
+        file("a", "4444"),
+        file(".wh.gone", "ignored"),
+        file("a", "last"),
+    ]);
+    let (dir, result) = unpack(&[entries.as_slice(), b"after the end"].concat());
+    result.unwrap();
+    assert_eq!(["a", "a.txt"].map(|name| fs::read_to_string(dir.path().join(name)).unwrap()), ["last", "333"]);
 }
 
 #[test]

@@ -1,0 +1,343 @@
+//! The routes by which nodes find images on each other, and reach a node that they cannot connect to.
+//!
+//! A master keeps nothing. It asks the nodes at each survey, and brings a claim to the node that ranks first for its digest,
+//! which is the same on all masters. [`node_agent::image::peers`] has the protocol.
+
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
+
+use anyhow::{Context as _, Result, ensure};
+use api::{
+    node_network::{RECORD, Record},
+    status::{Reason, Status},
+};
+use apiserver::NodeDialer;
+use axum::{
+    BoxError, Json, Router,
+    body::{Body, Bytes, to_bytes},
+    extract::{DefaultBodyLimit, Path, State},
+    http::{Extensions, Request, StatusCode, header},
+    response::{IntoResponse as _, Response},
+    routing::post,
+};
+use futures_util::{StreamExt as _, stream};
+use hyper_util::rt::TokioIo;
+use kontiki_pki::join::service::JoinService;
+use node_agent::image::peers::{self, Answer, Claim, Findings, Peer, Question, Survey};
+use serde::{Deserialize, de::DeserializeOwned};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, timeout, timeout_at},
+};
+
+use crate::admin_routes::{body_holding, failure, respond};
+
+/// These routes are outside flow control, so they have their own limits.
+const SURVEYS_MAX: usize = 64;
+const RELAYS_MAX: usize = 32;
+const ASKED_AT_ONCE: usize = 32;
+/// How many nodes are asked for parts, and for how long. Every pull waits for this, and a node behind a firewall needs
+/// over a second to open its tunnel.
+const FOR_PARTS: (usize, Duration) = (32, Duration::from_millis(1500));
+/// The same for a name, without which the pull fails.
+const FOR_NAME: (usize, Duration) = (256, Duration::from_secs(4));
+/// For a claim at one node, and at all that are tried.
+const CLAIM_TIMEOUTS: (Duration, Duration) = (Duration::from_millis(1500), Duration::from_secs(3));
+const COORDINATORS_MAX: usize = 16;
+/// How long the holder of a relayed part may be silent.
+const STALL_TIMEOUT: Duration = Duration::from_secs(15);
+
+type Reply = Result<Response, Response>;
+
+struct Routes {
+    service: Arc<JoinService>,
+    kube: kube::Client,
+    dialer: Arc<dyn NodeDialer>,
+    surveys: Semaphore,
+    relays: Arc<Semaphore>,
+}
+
+/// A node whose agent knows these routes.
+struct Member {
+    name: String,
+    address: IpAddr,
+    record: Record,
+    is_ready: bool,
+    architecture: String,
+    /// The names in its status.
+    images: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct NodeList {
+    items: Vec<Node>,
+}
+
+#[derive(Deserialize)]
+struct Node {
+    metadata: Metadata,
+    #[serde(default)]
+    status: serde_json::Value,
+}
+
+#[derive(Deserialize)]
+struct Metadata {
+    name: String,
+    annotations: Option<BTreeMap<String, String>>,
+}
+
+pub(crate) fn routes(service: Arc<JoinService>, dialer: Arc<dyn NodeDialer>) -> Router {
+    let (surveys, relays) = (Semaphore::new(SURVEYS_MAX), Arc::new(Semaphore::new(RELAYS_MAX)));
+    let kube = crate::components::reader(&service.api);
+    Router::new()
+        .route(peers::SURVEY_PATH, post(survey))
+        .route(&format!("{}{{node}}", peers::RELAY_PATH), post(relay))
+        .layer(DefaultBodyLimit::max(peers::MESSAGE_BYTES_MAX))
+        .with_state(Arc::new(Routes { service, kube, dialer, surveys, relays }))
+}
+
+async fn survey(State(routes): State<Arc<Routes>>, request: Extensions, body: Bytes) -> Reply {
+    let asker = routes.service.calling_node_name(&request).map_err(|it| failure(&it))?;
+    let survey = decode(&body).map_err(|error| failure(&Status::failure(Reason::BadRequest, format!("{error:#}"))))?;
+    let find = async {
+        let _turn = routes.surveys.try_acquire().ok().context("too many nodes are looking for images: try again")?;
+        let members = routes.members("").await?;
+        Ok(Json(find(&*routes.dialer, &members, &asker, survey).await?).into_response())
+    };
+    Ok(respond(find.await))
+}
+
+async fn relay(State(routes): State<Arc<Routes>>, Path(node): Path<String>, request: Extensions, body: Bytes) -> Reply {
+    routes.service.calling_node_name(&request).map_err(|it| failure(&it))?;
+    Ok(respond(routes.relay(&node, body).await))
+}
+
+fn decode(body: &[u8]) -> Result<Survey> {
+    let survey: Survey = serde_json::from_slice(body).context("the survey is not understood")?;
+    let most = peers::FINGERPRINTS_MAX;
+    ensure!(survey.fingerprints.len() <= most, "a survey has at most {most} fingerprints");
+    Ok(survey)
+}
+
+impl Routes {
+    /// According to the local replica, which needs no quorum.
+    async fn members(&self, selector: &str) -> Result<Vec<Member>> {
+        let request = Request::get(format!("/api/v1/nodes?resourceVersion=0{selector}")).body(Vec::new())?;
+        let list: NodeList = self.kube.request(request).await.context("cannot list the nodes")?;
+        Ok(list.items.into_iter().filter_map(Member::of).collect())
+    }
+
+    async fn relay(&self, node: &str, want: Bytes) -> Result<Response> {
+        let Ok(turn) = self.relays.clone().try_acquire_owned() else { return Ok(StatusCode::ACCEPTED.into_response()) };
+        let selector = format!("&fieldSelector=metadata.name%3D{}", client::percent_encode(node));
+        let holder = self.members(&selector).await?.pop().with_context(|| format!("node {node} shares no images"))?;
+        let response = timeout(STALL_TIMEOUT, send(&*self.dialer, &holder, peers::CONTENT_PATH, want)).await;
+        let (mut parts, body) = response.with_context(|| format!("node {node} does not respond"))??.into_parts();
+        let pieces = stream::try_unfold(body.into_data_stream(), |mut pieces| async move {
+            let piece = timeout(STALL_TIMEOUT, pieces.next()).await?.transpose()?;
+            Ok::<_, BoxError>(piece.map(|piece| (piece, pieces)))
+        });
+        let mut relayed = (parts.status, body_holding(turn, pieces)).into_response();
+        if let Some(slow) = parts.headers.remove(peers::SLOW_HEADER) {
+            relayed.headers_mut().insert(peers::SLOW_HEADER, slow);
+        }
+        Ok(relayed)
+    }
+}
+
+impl Member {
+    fn of(Node { metadata, status }: Node) -> Option<Self> {
+        let entries = |key: &str| status[key].as_array().into_iter().flatten();
+        let address = entries("addresses").find(|address| address["type"] == "InternalIP")?;
+        let names = entries("images").flat_map(|image| image["names"].as_array().into_iter().flatten());
+        Some(Self {
+            record: Record::parse(metadata.annotations?.get(RECORD)?).ok()?,
+            name: metadata.name,
+            address: address["address"].as_str()?.parse().ok()?,
+            is_ready: entries("conditions").any(|it| it["type"] == "Ready" && it["status"] == "True"),
+            architecture: status["nodeInfo"]["architecture"].as_str().unwrap_or_default().to_owned(),
+            images: names.filter_map(|name| name.as_str().map(str::to_owned)).collect(),
+        })
+    }
+
+    /// Its own address leads to it from behind the same NAT, and if it is behind none.
+    fn seen_from(&self, asker: &Self) -> Peer {
+        let Record { nat, external, .. } = self.record;
+        let address = if nat == asker.record.nat { Some(self.address) } else { external };
+        Peer { name: self.name.clone(), address: address.or(nat.is_none().then_some(self.address)) }
+    }
+}
+
+/// A node's place in an order that depends only on `key`.
+fn rank(key: &str, node: &str) -> Vec<u8> {
+    ring::digest::digest(&ring::digest::SHA256, format!("{key} {node}").as_bytes()).as_ref().to_vec()
+}
+
+async fn find(dialer: &dyn NodeDialer, members: &[Member], asker: &str, survey: Survey) -> Result<Findings> {
+    let own = members.iter().find(|member| member.name == asker).context("the node has not registered yet")?;
+    let is_alike = |member: &&Member| member.is_ready && member.architecture == own.architecture;
+    let alike: Vec<&Member> = members.iter().filter(is_alike).collect();
+    let mut asked = alike.clone();
+    asked.retain(|member| member.name != asker);
+    if asked.is_empty() {
+        return Ok(Findings::default());
+    }
+    asked.retain(|member| !survey.skip.contains(&member.name));
+    // Nodes that ask at the same time begin with different holders.
+    asked.sort_by_cached_key(|member| {
+        let is_listed = member.images.iter().any(|name| name.starts_with(&survey.repository));
+        (!is_listed, rank(asker, &member.name))
+    });
+    let (most, time) = if matches!(survey.question, Question::Name(_)) { FOR_NAME } else { FOR_PARTS };
+    asked.truncate(most);
+    let (question, deadline) = (Bytes::from(serde_json::to_vec(&survey.question)?), Instant::now() + time);
+    let requests: Vec<_> = asked.iter().map(|member| answer(dialer, member, question.clone(), deadline)).collect();
+    let answers = stream::iter(requests).buffer_unordered(ASKED_AT_ONCE).collect::<BTreeMap<String, Option<Answer>>>();
+    let claim = survey.claim.map(|claim| Claim { node: asker.to_owned(), ..claim });
+    let (mut answers, leaders) = tokio::join!(answers, leaders(dialer, alike, claim));
+    let mut findings = Findings::default();
+    for member in asked {
+        let Some(mut answer) = answers.remove(&member.name).flatten() else {
+            findings.silent.push(member.name.clone());
+            continue;
+        };
+        // No node learns a hash of a password that it does not have.
+        answer.fingerprints.retain(|fingerprint| survey.fingerprints.contains(fingerprint));
+        findings.answers.push((member.seen_from(own), answer));
+    }
+    findings.answers.sort_by_key(|(peer, _)| peer.address.is_none());
+    if !leaders.iter().any(|leader| leader == asker) {
+        // The asker finds out that a leader is gone, and claims again.
+        let known = |name: &str| members.iter().find(|member| member.name == name).map(|it| it.seen_from(own));
+        findings.leaders =
+            leaders.into_iter().map(|name| known(&name).unwrap_or(Peer { name, address: None })).collect();
+    }
+    Ok(findings)
+}
+
+async fn answer(
+    dialer: &dyn NodeDialer,
+    member: &Member,
+    question: Bytes,
+    deadline: Instant,
+) -> (String, Option<Answer>) {
+    (member.name.clone(), ask(dialer, member, peers::QUESTION_PATH, question, deadline).await)
+}
+
+/// What the first coordinator that responds has decided.
+async fn leaders(dialer: &dyn NodeDialer, mut coordinators: Vec<&Member>, claim: Option<Claim>) -> Vec<String> {
+    let Some(claim) = claim else { return Vec::new() };
+    coordinators.sort_by_cached_key(|member| rank(&claim.digest, &member.name));
+    coordinators.truncate(COORDINATORS_MAX);
+    let (body, end) = (Bytes::from(serde_json::to_vec(&claim).unwrap_or_default()), Instant::now() + CLAIM_TIMEOUTS.1);
+    for member in coordinators {
+        let deadline = end.min(Instant::now() + CLAIM_TIMEOUTS.0);
+        if let Some(mut leaders) = ask::<Vec<String>>(dialer, member, peers::CLAIM_PATH, body.clone(), deadline).await {
+            leaders.retain(|name| kontiki_host::machine::check_name(name).is_ok());
+            leaders.truncate(peers::LEADERS_MAX);
+            return leaders;
+        }
+    }
+    Vec::new()
+}
+
+async fn ask<T: DeserializeOwned>(
+    dialer: &dyn NodeDialer,
+    member: &Member,
+    path: &str,
+    body: Bytes,
+    deadline: Instant,
+) -> Option<T> {
+    let exchange = async {
+        ensure!(Instant::now() < deadline, "no time is left");
+        let response = send(dialer, member, path, body).await?;
+        ensure!(response.status().is_success(), "the response is {}", response.status());
+        Ok(to_bytes(response.into_body(), peers::MESSAGE_BYTES_MAX).await?)
+    };
+    let bytes: Result<Bytes> = timeout_at(deadline, exchange).await.map_err(anyhow::Error::from).flatten();
+    let decoded = bytes.and_then(|bytes| serde_json::from_slice(&bytes).map_err(anyhow::Error::from));
+    decoded.inspect_err(|error| tracing::debug!(node = member.name, path, %error, "no answer about images")).ok()
+}
+
+async fn send(dialer: &dyn NodeDialer, member: &Member, path: &str, body: Bytes) -> Result<Response> {
+    let stream = dialer.connect(&member.name, member.address, peers::NODE_PORT).await?;
+    let (mut sender, connection) = hyper::client::conn::http1::handshake::<_, Body>(TokioIo::new(stream)).await?;
+    // It ends with the response, or when nobody waits for that.
+    tokio::spawn(connection);
+    let request =
+        Request::post(path).header(header::HOST, &member.name).header(header::CONTENT_TYPE, "application/json");
+    let request = request.body(Body::from(body))?;
+    Ok(sender.send_request(request).await?.map(Body::new))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use apiserver::Connection;
+    use hyper::{body::Incoming, server::conn::http1, service::service_fn};
+    use serde_json::json;
+
+    use super::*;
+
+    /// Agents that have everything, and take the coordinator for the leader. Those named `hung` never respond.
+    struct Agents;
+
+    #[async_trait::async_trait]
+    impl NodeDialer for Agents {
+        async fn connect(&self, name: &str, _: IpAddr, _: u16) -> io::Result<Box<dyn Connection>> {
+            if name == "hung" {
+                std::future::pending::<()>().await;
+            }
+            let ((near, far), name) = (tokio::io::duplex(4096), name.to_owned());
+            let service = service_fn(move |request: Request<Incoming>| {
+                let is_claim = request.uri().path() == peers::CLAIM_PATH;
+                let body = if is_claim { json!([name]) } else { json!({"parts": [0], "fingerprints": ["a", "b"]}) };
+                std::future::ready(Ok::<_, io::Error>(http::Response::new(body.to_string())))
+            });
+            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(far), service));
+            Ok(Box::new(near))
+        }
+    }
+
+    fn member(name: &str, architecture: &str, record: &str) -> Member {
+        let status = json!({
+            "addresses": [{"type": "InternalIP", "address": "10.0.0.1"}],
+            "conditions": [{"type": "Ready", "status": "True"}],
+            "nodeInfo": {"architecture": architecture},
+        });
+        let annotations = BTreeMap::from([(RECORD.to_owned(), format!(r#"{{"port":1{record}}}"#))]);
+        Member::of(Node { metadata: Metadata { name: name.to_owned(), annotations: Some(annotations) }, status })
+            .unwrap()
+    }
+
+    #[test]
+    fn a_node_behind_another_nat_is_reached_at_its_external_address_or_through_a_master() {
+        let (open, home) = (member("a", "", ""), member("b", "", r#","nat":"192.0.2.1""#));
+        let rented = member("c", "", r#","nat":"192.0.2.2","external":"192.0.2.2""#);
+        let pairs = [(&open, &home), (&home, &home), (&home, &open), (&rented, &home), (&rented, &rented)];
+        let seen =
+            pairs.map(|(holder, asker)| holder.seen_from(asker).address.map(|it| it.to_string()).unwrap_or_default());
+        assert_eq!(seen, ["10.0.0.1", "10.0.0.1", "", "192.0.2.2", "10.0.0.1"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn nodes_of_one_platform_are_asked_agree_on_a_leader_and_learn_no_other_fingerprints() {
+        let mut members = Vec::from(["a", "b", "c", "hung"].map(|name| member(name, "amd64", "")));
+        members.push(member("pi", "arm64", ""));
+        let mut leaders = Vec::new();
+        for asker in ["a", "b", "c"] {
+            let survey = Survey {
+                question: Question::Parts(Vec::new()),
+                repository: "r".to_owned(),
+                skip: Vec::new(),
+                claim: Some(Claim { digest: "d".to_owned(), node: String::new(), failed: Vec::new(), is_slow: false }),
+                fingerprints: vec!["b".to_owned(), "c".to_owned()],
+            };
+            let findings = find(&Agents, &members, asker, survey).await.unwrap();
+            assert_eq!((findings.answers.len(), findings.silent), (2, vec!["hung".to_owned()]));
+            assert!(findings.answers.iter().all(|(peer, answer)| peer.name != asker && answer.fingerprints == ["b"]));
+            leaders.extend(findings.leaders.into_iter().map(|leader| leader.name));
+        }
+        assert!(leaders.len() == 2 && leaders[0] == leaders[1], "one is told to lead itself: {leaders:?}");
+    }
+}

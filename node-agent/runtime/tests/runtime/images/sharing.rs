@@ -1,0 +1,239 @@
+//! Stores that share images, joined by function calls in place of a master and a network.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    fs,
+    path::PathBuf,
+    sync::Arc,
+};
+
+use futures_util::{
+    FutureExt,
+    future::{BoxFuture, join_all},
+};
+use node_agent_runtime::image::{
+    Error, Images,
+    PullPolicy::{self, Always, IfNotPresent, Never},
+    PullSecret, Pulled,
+    peers::{Claim, Content, Findings, Peer, Peers, Survey, Want},
+};
+use parking_lot::Mutex;
+
+use super::{
+    archive,
+    model::{Model, directory, mark, open},
+};
+use crate::harness::TIMEOUT;
+
+/// The nodes that run, by number. The last is the coordinator.
+type Running = Arc<Mutex<BTreeMap<usize, Images>>>;
+
+#[derive(Debug)]
+struct Link {
+    own: usize,
+    running: Running,
+}
+
+impl Link {
+    async fn find(&self, survey: &Survey) -> Result<Findings, String> {
+        let (running, own, mut findings) = (self.running.lock().clone(), self.own.to_string(), Findings::default());
+        let coordinator = running.values().next_back().ok_or("no master responds")?;
+        if let Some(claim) = survey.claim.clone() {
+            let leaders = coordinator.claim(Claim { node: own.clone(), ..claim });
+            if !leaders.contains(&own) {
+                findings.leaders = leaders.into_iter().map(|name| Peer { name, address: None }).collect();
+            }
+        }
+        for (number, images) in &running {
+            let name = number.to_string();
+            if name != own && !survey.skip.contains(&name) {
+                let mut answer = images.answer(survey.question.clone()).await;
+                answer.fingerprints.retain(|fingerprint| survey.fingerprints.contains(fingerprint));
+                findings.answers.push((Peer { name, address: None }, answer));
+            }
+        }
+        Ok(findings)
+    }
+}
+
+impl Peers for Link {
+    fn survey<'a>(&'a self, survey: &'a Survey) -> BoxFuture<'a, Result<Findings, String>> {
+        self.find(survey).boxed()
+    }
+
+    fn fetch<'a>(&'a self, peer: &'a mut Peer, want: &'a Want) -> BoxFuture<'a, Result<Content, String>> {
+        let holder = self.running.lock().get(&peer.name.parse::<usize>().unwrap()).cloned();
+        Box::pin(async move {
+            match holder {
+                Some(holder) => Ok(holder.content(want).await),
+                None => Err("it is down".to_owned()),
+            }
+        })
+    }
+}
+
+struct Nodes {
+    all: Vec<Images>,
+    running: Running,
+    dir: tempfile::TempDir,
+}
+
+impl Nodes {
+    async fn start(count: usize) -> Self {
+        let mut nodes = Self { all: Vec::new(), running: Running::default(), dir: directory() };
+        for own in 0..count {
+            let link: Arc<dyn Peers> = Arc::new(Link { own, running: Arc::clone(&nodes.running) });
+            let images = open(&nodes.path(own, ""), |settings| settings.peers = Some(link)).await.unwrap();
+            nodes.running.lock().insert(own, images.clone());
+            nodes.all.push(images);
+        }
+        nodes
+    }
+
+    fn path(&self, node: usize, below: &str) -> PathBuf {
+        self.dir.path().join(node.to_string()).join(below)
+    }
+
+    fn import(&self, node: usize, mark: &str, name: &str) {
+        fs::create_dir_all(self.path(node, "archives")).unwrap();
+        fs::write(self.path(node, "archives/new"), archive(b"tool", mark, name)).unwrap();
+        fs::rename(self.path(node, "archives/new"), self.path(node, "archives/app.tar")).unwrap();
+    }
+
+    async fn pull(&self, node: usize, name: &str) -> Result<Pulled, Error> {
+        self.all[node].pull(name, IfNotPresent, &[]).await
+    }
+
+    async fn mark(&self, node: usize, name: &str, policy: PullPolicy) -> String {
+        mark(self.all[node].ensure(name, policy, &[]).await)
+    }
+}
+
+async fn stop(model: Model) {
+    let host = model.host.clone();
+    drop(model);
+    let is_closed = async || tokio::net::TcpStream::connect(&host).await.err().ok_or("it still listens");
+    testing::eventually(TIMEOUT, is_closed).await;
+}
+
+#[tokio::test]
+async fn nodes_that_start_together_fetch_each_layer_at_most_twice_and_manifests_from_each_other() {
+    let (model, nodes) = (Model::start().await, Nodes::start(6).await);
+    model.push("1", "first", "linux");
+    let name = |tag: &str| format!("{}/app:{tag}", model.host);
+    let first = name("1");
+    assert_eq!(join_all((0..5).map(|node| nodes.mark(node, &first, Always))).await, ["first"; 5]);
+    let requests = model.requests();
+    let count = |wanted: &String| requests.iter().filter(|request| *request == wanted).count();
+    assert!(requests.iter().all(|request| request.starts_with("HEAD") || count(request) <= 2), "{requests:?}");
+    // Another image, whose lower layer the others have.
+    model.push("2", "second", "linux");
+    let pulled = nodes.pull(5, &name("2")).await.unwrap();
+    assert_eq!(pulled.sources, ["node 0", "the registry"]);
+    assert_eq!(model.requests().iter().filter(|request| request.contains("/blobs/")).count(), 2);
+    assert_eq!(nodes.pull(0, &name("2")).await.unwrap().sources, ["node 5"]);
+    assert_eq!(model.requests(), ["HEAD /v2/app/manifests/2"]);
+}
+
+#[tokio::test]
+async fn a_leader_that_dies_is_replaced() {
+    let (model, nodes) = (Model::start().await, Nodes::start(3).await);
+    let digest = model.push("1", "first", "linux");
+    nodes.all[2].claim(Claim { digest, node: "0".to_owned(), failed: Vec::new(), is_slow: false });
+    nodes.running.lock().remove(&0);
+    assert_eq!(nodes.pull(1, &format!("{}/app:1", model.host)).await.unwrap().sources, ["the registry"]);
+}
+
+#[tokio::test]
+async fn a_leader_that_stalls_gets_a_second_one() {
+    let (model, nodes) = (Model::start().await, Nodes::start(2).await);
+    model.push("1", "first", "linux");
+    let (stalls, works) = (format!("{}/stalls:1", model.host), format!("{}/app:1", model.host));
+    let follow = async {
+        let downloads = || model.requests().iter().any(|request| request.contains("/blobs/"));
+        testing::eventually(TIMEOUT, async || downloads().then_some(()).ok_or("no download")).await;
+        nodes.pull(1, &works).await.unwrap()
+    };
+    tokio::select! {
+        _ = nodes.pull(0, &stalls) => panic!("it was to stall"),
+        pulled = follow => assert_eq!(pulled.sources, ["node 0", "the registry"]),
+    }
+}
+
+#[tokio::test]
+async fn other_nodes_stand_in_for_a_registry_that_is_down_but_not_for_one_that_refuses() {
+    let (model, nodes) = (Model::start().await, Nodes::start(3).await);
+    let digest = model.push("1", "old", "linux");
+    let (name, pinned) = (format!("{}/app:1", model.host), format!("{}/app@{digest}", model.host));
+    let (private, right) = (format!("{}/private:1", model.host), model.credential("made-up"));
+    let wrong = model.credential("wrong");
+    let secret = |uid: &str, credential| [PullSecret { uid: Some(uid.to_owned()), credential }];
+    nodes.pull(0, &name).await.unwrap();
+    nodes.all[0].pull(&private, IfNotPresent, &secret("a", right.clone())).await.unwrap();
+    let error = nodes.all[1].pull(&private, IfNotPresent, &secret("a", wrong.clone())).await.unwrap_err();
+    assert!(error.to_string().contains("denied"), "{error}");
+    stop(model).await;
+
+    for policy in [Always, Never] {
+        assert!(nodes.all[1].ensure(&name, policy, &[]).await.is_err(), "{policy:?}");
+    }
+    assert_eq!(nodes.mark(1, &name, IfNotPresent).await, "old");
+    assert_eq!(nodes.mark(2, &pinned, IfNotPresent).await, "old");
+    for secrets in [&[][..], &secret("b", wrong)] {
+        let error = nodes.all[1].pull(&private, IfNotPresent, secrets).await.unwrap_err();
+        assert!(error.to_string().contains("only for pods with a pull secret"), "{error}");
+    }
+    nodes.all[1].pull(&private, IfNotPresent, &secret("c", right)).await.unwrap();
+    assert!(nodes.all[1].ensure(&private, IfNotPresent, &[]).await.is_err(), "the copy is private too");
+}
+
+#[tokio::test]
+async fn a_wrong_layer_is_refused_and_its_node_named() {
+    let (model, nodes) = (Model::start().await, Nodes::start(4).await);
+    model.push("1", "right", "linux");
+    let name = format!("{}/app:1", model.host);
+    fs::write(nodes.pull(0, &name).await.unwrap().image.layers[1].join("mark"), "wrong").unwrap();
+    let pulled = nodes.pull(1, &name).await.unwrap();
+    assert!(pulled.warnings[0].contains("node 0 sent a wrong layer for sha256:"), "{pulled:?}");
+    assert_eq!(pulled.sources, ["node 0", "the registry"]);
+    stop(model).await;
+    assert_eq!(nodes.mark(2, &name, IfNotPresent).await, "right");
+    nodes.running.lock().retain(|node, _| *node == 0);
+    assert!(nodes.pull(3, &name).await.unwrap_err().to_string().contains("node 0 sent a wrong layer"));
+}
+
+#[tokio::test]
+async fn an_import_reaches_other_nodes_whether_its_registry_refuses_or_is_silent() {
+    let (model, nodes) = (Model::start().await, Nodes::start(2).await);
+    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let name = format!("{}/app:1", silent.local_addr().unwrap());
+    nodes.import(0, "silent", &name);
+    let ensured = tokio::time::timeout(std::time::Duration::from_secs(25), nodes.mark(1, &name, IfNotPresent));
+    assert_eq!(ensured.await.expect("it does not wait for the registry's deadline"), "silent");
+
+    let name = format!("{}/absent:latest", model.host);
+    for version in ["one", "two"] {
+        nodes.import(0, version, &name);
+        assert_eq!(nodes.mark(1, &name, Always).await, version);
+    }
+    nodes.running.lock().clear();
+    assert_eq!(nodes.mark(1, &name, Always).await, "two", "containers restart without masters");
+}
+
+#[tokio::test]
+async fn an_import_of_an_earlier_release_is_read_again_and_collection_leaves_nothing() {
+    let (model, nodes) = (Model::start().await, Nodes::start(2).await);
+    let name = format!("{}/absent:1", model.host);
+    nodes.import(0, "old", &name);
+    for layer in &nodes.all[0].get(&name).await.unwrap().unwrap().layers {
+        for file in ["tar-files", "tar-rest"] {
+            fs::remove_file(layer.with_file_name(file)).unwrap();
+        }
+    }
+    assert_eq!(nodes.mark(1, &name, IfNotPresent).await, "old");
+    model.push("1", "pulled", "linux");
+    nodes.pull(1, &format!("{}/app:1", model.host)).await.unwrap();
+    open(&nodes.path(1, ""), |_| {}).await.unwrap().collect(&HashSet::new()).await.unwrap();
+    let left = ["images/blobs/sha256", "images/snapshots"].map(|it| fs::read_dir(nodes.path(1, it)).unwrap().count());
+    assert_eq!(left, [2, 1], "only the demo stays");
+}
