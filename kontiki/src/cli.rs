@@ -130,6 +130,16 @@ enum Command {
     /// Serve cluster DNS on a node; the agent starts it
     #[command(hide = true)]
     NodeDns,
+    /// Run a WireGuard device in user space; the agent starts it
+    #[command(hide = true)]
+    NodeWireguard {
+        /// The name of the TUN device
+        #[arg(long)]
+        device: String,
+        /// The Unix socket at which it is configured
+        #[arg(long)]
+        socket: PathBuf,
+    },
     /// Print the version and the feature levels of this binary, for `kontiki upgrade`
     #[command(hide = true, name = DESCRIBE_COMMAND)]
     DescribeBinary,
@@ -201,6 +211,9 @@ fn run(command: Command) -> Result<bool> {
         Command::NodeDns => {
             log_to_stderr();
             node_agent::serve_dns().map_err(Into::into)
+        }
+        Command::NodeWireguard { device, socket } => {
+            node_agent::network::wireguard::serve(&device, &socket).map_err(Into::into)
         }
         Command::Agent(mut args) => {
             args.options.network.dns_program = Some("/proc/self/exe".into());

@@ -36,8 +36,10 @@ pub(crate) struct Checkpoint {
     contact: Contact,
 }
 
-/// Removes the checkpoint of the agent with this [`crate::Config::dir`], and its key unless that is kept elsewhere.
+/// Removes the checkpoint of the agent with this [`crate::Config::dir`], its key unless that is kept elsewhere, and the node's
+/// WireGuard keys.
 pub fn remove_checkpoint(dir: &Path) -> io::Result<()> {
+    node_agent_network::network::wireguard::forget_keys(&dir.join(crate::config::NETWORK_DIR))?;
     let path = dir.join(DIRECTORY);
     [directory::set_aside_path(&path), path, dir.join(KEY)]
         .iter()

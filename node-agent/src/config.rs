@@ -5,6 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+/// In [`Config::dir`].
+pub(crate) const NETWORK_DIR: &str = "network";
+
 /// The configuration of one agent. Several agents live on one machine when their directories, cgroup roots and network
 /// namespaces differ.
 #[derive(Clone)]

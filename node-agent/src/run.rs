@@ -1,5 +1,6 @@
 //! The agent's start-up order, tasks and shutdown.
 
+mod api_endpoints;
 mod networking;
 mod pod_health;
 mod tasks;
@@ -39,7 +40,7 @@ use crate::server::{self, ServeError, Server};
 use crate::stats::{self, Sampler};
 use crate::streaming::Streaming;
 use crate::volumes::{self, KubeletDir, VolumeManager, Volumes, local_report};
-use crate::{image_gc, lease};
+use crate::{image_gc, image_sharing, lease, nat};
 use tasks::Tasks;
 
 /// Changes between a watch and its consumer.
@@ -133,7 +134,7 @@ async fn open(
         admission,
         fences: Arc::new(Fences::new(&config, &runtime)),
         runtime,
-        images: options.images.open(&config).await?,
+        images: options.images.open(&config, image_sharing::other_nodes(&config, &options)).await?,
         network: Arc::new(open_network(&config, &options.network).await?),
         volumes: Volumes::new(config.client.clone(), checkpoint.clone(), kubelet_dir, var_log),
         policies: NetworkPolicies::new(config.client.clone(), !options.disabled.contains(Component::NetworkPolicy)),
@@ -165,12 +166,14 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     let context = Arc::new(open(config.clone(), options, recorder, own.clone()).await?);
     let mut tasks = Tasks::default();
     let stop = tasks.stop_token();
+    follow_addresses(&mut tasks, &context);
     // Pods of the last agent ask already, whether or not a master answers.
     let names = networking::serve_names(&mut tasks, &context).await.map_err(RunError::Names)?;
     let node = node_status::Inputs {
         config: config.clone(),
         contact: context.contact.clone(),
         taints: context.options.register_with_taints.clone(),
+        external_address: context.options.service.external_address,
         eviction: context.eviction.clone(),
         images: context.images.clone(),
         network: context.network.clone(),
@@ -198,7 +201,9 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
         server::Api { config: config.clone(), pods: context.table.clone(), volumes: context.volume_manager.usage() };
     let streaming = Streaming::new(context.runtime.clone(), context.table.clone(), stop.clone());
     let routes = streaming.clone().router().merge(sampler.router()).merge(network::monitor::router(monitor));
+    let routes = routes.merge(image_sharing::router(context.images.clone()));
     let routes = routes.merge(server::successor::router(context.options.service.masters.clone()));
+    let server = server.with_tunnels(context.options.service.masters.clone());
     tasks.spawn("server", server.run(api, routes.merge(crate::diagnosis::router(config)), stop.clone()));
     tasks.spawn("pods", run_pods_to_the_end(context.clone(), readiness, shutdown.clone(), stop));
 
@@ -208,6 +213,15 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     streaming.drain().await;
     context.runtime.shutdown(false).await?;
     if shutdown.is_cancelled() { Ok(()) } else { Err(RunError::TaskEnded(ended)) }
+}
+
+/// Tells the pod network how the node is seen from outside.
+fn follow_addresses(tasks: &mut Tasks, context: &Context) {
+    let Context { config, network, options, .. } = context;
+    network.set_external_address(options.service.external_address);
+    if let Some(masters) = options.service.masters.clone() {
+        tasks.spawn_until_stop("NAT", nat::follow(masters, config.node_ip, network.clone()));
+    }
 }
 
 /// Starts what measures the node's resources and keeps them from running out.
@@ -313,7 +327,7 @@ fn network_settings(config: &Config) -> network::Settings {
     network::Settings {
         agent: config.agent_identity(),
         run_dir: config.run_dir.clone(),
-        state_dir: config.dir.join("network"),
+        state_dir: config.dir.join(crate::config::NETWORK_DIR),
         node_ip: config.node_ip,
     }
 }

@@ -118,14 +118,19 @@ pub(super) async fn pod_cidrs(change: &Change<'_>, node: &Object) -> Result<()> 
         return Ok(());
     }
     change.storage.barrier().await?;
+    let fix = "leave spec.podCIDRs empty, and the masters assign a free one";
     // Validation refuses more than two.
     for range in ranges.iter().take(2).filter_map(|range| range.as_str()?.parse::<Cidr>().ok()) {
         let overlaps = |other: &Ranged| {
             other.spec.pod_cidrs.iter().any(|text| text.parse::<Cidr>().is_ok_and(|theirs| theirs.overlaps(range)))
         };
         if let Some(owner) = find_other(change, node, "\"podCIDRs\"", overlaps) {
-            let fix = "leave spec.podCIDRs empty, and the masters assign a free one";
             return Err(refuse(node, &format!("the pod CIDR {range} overlaps that of node \"{owner}\": {fix}")));
+        }
+        // Other nodes would route it to this one, and with encryption drop its packets on their own links.
+        let pods = &change.options.pod_cidrs;
+        if !pods.is_empty() && !pods.iter().any(|all| all.strictly_contains(range)) {
+            return Err(refuse(node, &format!("the pod CIDR {range} is not a part of the cluster's range: {fix}")));
         }
     }
     Ok(())

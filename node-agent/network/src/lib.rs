@@ -4,6 +4,7 @@
 //! again in the crate that spawns it. Nothing here knows the kubelet or the container runtime.
 
 pub mod dns;
+mod helper_process;
 mod listener;
 pub mod lists;
 pub mod load_balancer;

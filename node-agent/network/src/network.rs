@@ -1,5 +1,5 @@
 //! The pod network: a network namespace per pod, a routed veth pair, an address of the node's pod CIDRs, and routes
-//! to the pods of the other nodes: direct on one link, through VXLAN across routers.
+//! to the pods of the other nodes: direct on one link, through VXLAN across routers, or through [`wireguard`].
 //!
 //! Everything is idempotent and derived from the pod UID, so a restarted agent finds its earlier work.
 //! [`PodNetwork::retain`] removes what belongs to no pod. Masquerading, host ports and source address checks are in
@@ -20,6 +20,7 @@ pub(crate) mod netlink;
 pub mod netns;
 mod node_address;
 pub mod node_routes;
+mod places;
 mod pod_locks;
 mod probe;
 mod reconcile;
@@ -29,6 +30,7 @@ mod sysctl;
 mod veth;
 pub mod virtual_address;
 mod vxlan;
+pub mod wireguard;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -120,6 +122,14 @@ pub struct PodAddress {
     pub addresses: Vec<IpAddr>,
 }
 
+/// How the node appears from outside its own network.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Outside {
+    /// `None` until a master has told, and `Some(None)` without NAT.
+    nat: Option<Option<IpAddr>>,
+    external: Option<IpAddr>,
+}
+
 /// The pod network of one agent.
 #[derive(Debug)]
 pub struct PodNetwork {
@@ -128,7 +138,14 @@ pub struct PodNetwork {
     pool: Mutex<AddressPool>,
     firewall: Arc<Firewall>,
     host: Host,
+    /// That of pods, unless WireGuard needs a smaller one.
     mtu: u32,
+    /// The value of `--pod-mtu`, and the MTU of the link that has the node's address.
+    given_mtu: Option<u32>,
+    uplink_mtu: Option<u32>,
+    /// The most that WireGuard carries, while the node runs it.
+    wireguard_mtu: Mutex<Option<u32>>,
+    outside: watch::Sender<Outside>,
     /// The node's address if this host has it: the source of what the host sends to pods.
     source: Option<IpAddr>,
     /// The node's address of the other IP family, if one was given.
@@ -189,6 +206,10 @@ impl PodNetwork {
             pool: Mutex::new(pool),
             host,
             mtu: mtu.unwrap_or(path_mtu.saturating_sub(overhead)),
+            given_mtu: mtu,
+            uplink_mtu,
+            wireguard_mtu: Mutex::default(),
+            outside: watch::Sender::default(),
             source: uplink_mtu.map(|_| settings.node_ip).filter(|address| !address.is_loopback()),
             second_address: None,
             uplink,
@@ -242,9 +263,26 @@ impl PodNetwork {
         });
     }
 
-    /// An address of each other node, by name; IPv4 if it has one.
+    /// Sets the address that the masters see this node at, if it is none of the machine's own.
+    pub fn set_nat_address(&self, address: Option<IpAddr>) {
+        self.outside.send_if_modified(|outside| outside.nat.replace(address) != Some(address));
+    }
+
+    /// Sets the address that leads to this node from outside.
+    pub fn set_external_address(&self, address: Option<IpAddr>) {
+        self.outside.send_if_modified(|outside| std::mem::replace(&mut outside.external, address) != address);
+    }
+
+    /// The MTU that a new pod gets.
+    fn pod_mtu(&self) -> u32 {
+        self.wireguard_mtu.lock().map_or(self.mtu, |most| most.min(self.mtu))
+    }
+
+    /// An address of each other node that is not behind NAT, by name; IPv4 if it has one.
     pub(crate) fn other_nodes(&self) -> BTreeMap<String, IpAddr> {
-        self.peers.lock().iter().flatten().rev().map(|peer| (peer.node.clone(), peer.address)).collect()
+        let peers = self.peers.lock();
+        let near = peers.iter().flatten().rev().filter(|peer| peer.way.as_ref().is_none_or(|way| !way.is_remote));
+        near.map(|peer| (peer.node.clone(), peer.address)).collect()
     }
 
     /// What makes the names of this agent unique.
@@ -270,7 +308,8 @@ impl PodNetwork {
         } else if self.mtu < IPV6_MTU_MIN {
             format!("the pods' MTU is {}: IPv6 needs a --pod-mtu of at least {IPV6_MTU_MIN}", self.mtu)
         } else {
-            return sysctl::ensure_ipv6_forwarding(|link| link.starts_with(&self.prefix) || link == self.tunnel);
+            let is_own = |link: &str| link.starts_with(&self.prefix) || link.starts_with(wireguard::DEVICE_PREFIX);
+            return sysctl::ensure_ipv6_forwarding(|link| is_own(link) || link == self.tunnel);
         };
         Err(io::Error::other(format!("the node has the pod CIDR {cidr}, but {why}")))
     }
@@ -301,7 +340,7 @@ impl PodNetwork {
             veth::disconnect(&self.host, &name).await?;
         }
         tokio::task::spawn_blocking(move || netns::create(&path)).await.map_err(io::Error::other)??;
-        veth::connect(&self.host, &name, &namespace, &addresses, self.mtu, self.source).await?;
+        veth::connect(&self.host, &name, &namespace, &addresses, self.pod_mtu(), self.source).await?;
         Ok(PodAddress { namespace, addresses })
     }
 
@@ -382,6 +421,7 @@ impl PodNetwork {
             veth::disconnect(&self.host, &veth::link_name(&self.prefix, link)).await?;
         }
         veth::disconnect(&self.host, &self.tunnel).await?;
+        wireguard::remove_all(self).await?;
         routes::remove_all(&self.host).await?;
         Ok(self.with_firewall(Firewall::remove).await?)
     }

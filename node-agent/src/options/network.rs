@@ -3,9 +3,11 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use apimachinery::node_network::{DEFAULT_PORT, PORT_MAX};
 use clap::Args;
 use node_agent_network::network::PodRouting;
 use node_agent_network::network::cidr::Cidr;
+use node_agent_network::network::wireguard::Implementation;
 
 /// The pod network, DNS and egress.
 #[derive(Debug, Clone, Args)]
@@ -23,10 +25,18 @@ pub struct NetworkOptions {
     /// The MTU of new pods [default: that of the node's link, at most 1500, less 50 unless --pod-routing is direct]
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(576..=65_485))]
     pub pod_mtu: Option<u32>,
+    /// Which WireGuard carries encrypted pod traffic
+    #[arg(long, value_name = "IMPLEMENTATION", value_enum, default_value_t = Implementation::Auto)]
+    pub wireguard: Implementation,
+    /// WireGuard's UDP port; the next one is used in turn with it, and the two after that inside the tunnel
+    #[arg(long, value_name = "PORT", default_value_t = DEFAULT_PORT)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(PORT_MAX)))]
+    pub wireguard_port: u16,
     /// The node's address of the other IP family. A dual-stack node without one looks on the link of its primary address.
     #[arg(skip)]
     pub second_node_ip: Option<IpAddr>,
-    /// A `kontiki` executable, which serves cluster DNS as a process that outlives the agent. Without one, the agent serves it.
+    /// A `kontiki` executable, which serves cluster DNS, and WireGuard if the kernel has none, in processes that outlive the agent.
+    /// Without one, the agent serves DNS itself.
     #[arg(skip)]
     pub dns_program: Option<PathBuf>,
 }

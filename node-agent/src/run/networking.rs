@@ -8,7 +8,7 @@ use client::built_in::Component;
 use client::changes::follow;
 use k8s_openapi::api::core::v1::{Node, Pod};
 use node_agent_network::load_balancer::{self, Balancers};
-use node_agent_network::network::{monitor, node_routes, service_routes};
+use node_agent_network::network::{monitor, node_routes, service_routes, wireguard};
 use node_agent_network::{dns, network_policy, service_proxy};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -86,10 +86,14 @@ fn start_routes(
     let report = move |network: Result<(), String>| {
         readiness.send_if_modified(|readiness| std::mem::replace(&mut readiness.network, network) != readiness.network);
     };
+    let options = &context.options.network;
+    let (port, implementation) = (options.wireguard_port, options.wireguard);
     let inputs = node_routes::Inputs {
         network: context.network.clone(),
         node_name: context.config.node_name.clone(),
-        non_masquerade_cidrs: context.options.network.non_masquerade_cidrs.clone(),
+        non_masquerade_cidrs: options.non_masquerade_cidrs.clone(),
+        client: client.clone(),
+        wireguard: wireguard::Options { port, implementation, program: options.dns_program.clone() },
         own,
         report: Box::new(report),
     };
@@ -146,6 +150,7 @@ fn start_service_proxy(tasks: &mut Tasks, context: &Context, names: Names, balan
     tasks.spawn_until_stop("watch services", follow(source(), sender));
     let (sender, slices) = mpsc::channel(CHANGES_MAX);
     tasks.spawn_until_stop("watch endpoint slices", follow(source(), sender));
+    let slices = super::api_endpoints::translate(tasks, context, slices);
     tasks.spawn("services", service_proxy::run(inputs, services, slices, tasks.stop_token()));
 }
 

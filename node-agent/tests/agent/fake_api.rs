@@ -196,7 +196,7 @@ fn failure(code: u16, reason: &str) -> Response<Answer> {
 }
 
 const COLLECTIONS: &[&str] =
-    &["endpointslices", "events", "namespaces", "networkpolicies", "nodes", "pods", "services"];
+    &["configmaps", "endpointslices", "events", "namespaces", "networkpolicies", "nodes", "pods", "services"];
 
 fn is_collection(path: &str) -> bool {
     COLLECTIONS.contains(&path.rsplit('/').next().unwrap_or_default())

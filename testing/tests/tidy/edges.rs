@@ -40,9 +40,10 @@ const EDGES: &str = "
     kontiki-upgrade: kontiki-access kontiki-host store;
     node-agent: apimachinery client node-agent-host node-agent-network node-agent-runtime node-agent-sys proto;
     node-agent-host:;
-    node-agent-network: apimachinery client node-agent-host node-agent-sys;
+    node-agent-network: apimachinery client node-agent-host node-agent-sys node-agent-wireguard;
     node-agent-runtime: node-agent-host node-agent-sys;
     node-agent-sys:;
+    node-agent-wireguard: apimachinery;
     proto:;
     released-api: api apimachinery apiserver bench cel client controllers ingress kontiki node-agent proto
         scheduler store test-cluster testing;

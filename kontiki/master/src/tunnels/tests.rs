@@ -109,7 +109,7 @@ async fn a_call_to_a_closed_port_asks_for_a_tunnel_and_goes_through_it() {
     assert!(!cluster.tunnels.note_offer("w1", LOOPBACK), "no call is waiting");
     let agent = async {
         cluster.probe_until_wanted().await;
-        cluster.open(cluster.agent("w1", "tunnel"), None).await
+        Some(cluster.open(cluster.agent("w1", "tunnel"), None).await)
     };
     let (said, _node) = timeout(DEADLINE, async { tokio::join!(cluster.call("w1"), agent) }).await.unwrap();
     assert_eq!(said.unwrap(), "tunnel");

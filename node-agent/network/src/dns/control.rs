@@ -6,12 +6,11 @@
 //!
 //! Only the first byte has to stay the same between releases: an agent replaces a process whose settings are not its own.
 
-use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
-use std::path::{Path, PathBuf};
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use rustix::net::{
@@ -57,11 +56,6 @@ pub(super) struct Sockets {
     pub(super) address: SocketAddr,
     pub(super) udp: std::net::UdpSocket,
     pub(super) tcp: std::net::TcpListener,
-}
-
-/// A path to `name` that fits a socket address, however long that of the directory is.
-pub(super) fn short_path(directory: &File, name: &str) -> PathBuf {
-    Path::new("/proc/self/fd").join(directory.as_raw_fd().to_string()).join(name)
 }
 
 pub(super) async fn greet(stream: &mut UnixStream, settings: &Settings, sockets: &[Sockets]) -> io::Result<()> {

@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::control::{self, SIGN_INTERVAL, SOCKET, Settings, Sockets, Update};
 use super::{Server, Zone};
+use crate::helper_process::short_path;
 use crate::network::cidr::Cidr;
 
 struct Process {
@@ -85,11 +86,11 @@ async fn serve(first: UnixStream) -> io::Result<()> {
 /// Takes the socket's name over from any other process. Returns the inode that the name leads to.
 fn listen(run_dir: &Path) -> io::Result<(UnixListener, u64)> {
     let directory = File::open(run_dir)?;
-    let new = control::short_path(&directory, &format!("{SOCKET}.new"));
+    let new = short_path(&directory, &format!("{SOCKET}.new"));
     node_agent_host::files::remove_all(&new)?;
     let listener = UnixListener::bind(&new)?;
     let inode = new.metadata()?.ino();
-    std::fs::rename(new, control::short_path(&directory, SOCKET))?;
+    std::fs::rename(new, short_path(&directory, SOCKET))?;
     Ok((listener, inode))
 }
 

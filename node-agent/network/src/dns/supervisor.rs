@@ -13,8 +13,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
-use tokio::io::unix::AsyncFd;
+use rustix::process::Signal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 use tokio::net::unix::{ReadHalf, WriteHalf};
@@ -22,6 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::control::{self, SOCKET, Settings, Sockets, Update};
 use super::{BIND_RETRY, Inputs, Server, Zone};
+use crate::helper_process::{self, Handle};
 use crate::network::PodNetwork;
 
 /// A process that gives no sign for this long hangs.
@@ -53,9 +53,6 @@ struct Process {
     /// `None` if it is of a release whose settings cannot be read.
     settings: Option<Settings>,
 }
-
-/// A pidfd, which no other process can inherit as it can a pid.
-struct Handle(AsyncFd<OwnedFd>);
 
 impl Supervisor {
     /// Takes the sockets of a running process, or opens them at the node's address. `program` is a `kontiki` executable.
@@ -145,13 +142,8 @@ impl Supervisor {
         if let Some(log) = log.iter().find(|log| log.metadata().is_ok_and(|file| file.len() > LOG_BYTES_MAX)) {
             log.set_len(0).ok();
         }
-        let child = tokio::process::Command::new(&self.program)
-            .arg0("kontiki")
-            .arg("node-dns")
-            .env_clear()
-            .current_dir("/")
+        let child = helper_process::command(&self.program, "node-dns")
             .stdin(OwnedFd::from(theirs))
-            .stdout(Stdio::null())
             .stderr(log.map_or_else(|_| Stdio::null(), Stdio::from))
             .spawn()?;
         let handle = Handle::open(child.id().map(u32::cast_signed))?;
@@ -231,15 +223,9 @@ async fn feed(mut updates: WriteHalf<'_>, network: &PodNetwork, zone: &Zone) -> 
     }
 }
 
-async fn connect(run_dir: &Path) -> io::Result<(Handle, UnixStream)> {
-    let directory = File::open(run_dir)?;
-    let control = UnixStream::connect(control::short_path(&directory, SOCKET)).await?;
-    Ok((Handle::open(control.peer_cred()?.pid())?, control))
-}
-
 /// The running process and its sockets. One that hangs is killed, which frees its port.
 async fn adopt(run_dir: &Path) -> Option<(Process, Vec<Sockets>)> {
-    let (handle, control) = connect(run_dir).await.ok()?;
+    let (handle, control) = helper_process::connect(run_dir, SOCKET).await.ok()?;
     let mut control = BufReader::new(control);
     if let Ok(Ok((settings, sockets))) = timeout(SILENCE_MAX, control::read_greeting(&mut control)).await {
         return Some((Process { handle, control: control.into_inner(), settings }, sockets));
@@ -251,25 +237,8 @@ async fn adopt(run_dir: &Path) -> Option<(Process, Vec<Sockets>)> {
 
 /// Stops the DNS process of the agent with this run directory, and removes its files.
 pub async fn clean_up(run_dir: &Path) -> io::Result<()> {
-    if let Ok((handle, _)) = connect(run_dir).await {
+    if let Ok((handle, _)) = helper_process::connect(run_dir, SOCKET).await {
         handle.kill().await;
     }
     [SOCKET, LOG].iter().try_for_each(|name| node_agent_host::files::remove_all(&run_dir.join(name)))
-}
-
-impl Handle {
-    fn open(pid: Option<i32>) -> io::Result<Self> {
-        let pid = pid.and_then(Pid::from_raw).ok_or_else(|| io::Error::other("the DNS process has no pid"))?;
-        Ok(Self(node_agent_sys::poll::register(pidfd_open(pid, PidfdFlags::empty())?)?))
-    }
-
-    fn signal(&self, signal: Signal) {
-        // It may have ended already.
-        pidfd_send_signal(&self.0, signal).ok();
-    }
-
-    async fn kill(self) {
-        self.signal(Signal::KILL);
-        timeout(SILENCE_MAX, self.0.readable()).await.ok();
-    }
 }

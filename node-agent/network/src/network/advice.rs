@@ -5,6 +5,7 @@ use super::iptables;
 use super::netfilter::nf_tables::Chain;
 use super::netfilter::{Family, Socket};
 use super::vxlan::PORT;
+use super::wireguard::{DEVICE_PREFIX, INNER};
 
 /// `NF_INET_LOCAL_IN` and `NF_INET_FORWARD`.
 const INPUT: u32 = 1;
@@ -21,6 +22,8 @@ pub(super) enum Traffic {
     Services,
     /// VXLAN from other nodes.
     Tunnel,
+    /// WireGuard at this port and the next, and what nodes send each other inside it.
+    Wireguard(u16),
 }
 
 /// What is known of the firewalls in the calling thread's network namespace.
@@ -31,6 +34,10 @@ pub(super) struct Firewalls {
     link_prefix: String,
     /// A range around all pod CIDRs. Nodes are not told the cluster CIDR.
     pods: Cidr,
+}
+
+fn inner() -> String {
+    format!("{}/{}", INNER.0, INNER.1)
 }
 
 impl Firewalls {
@@ -83,6 +90,11 @@ impl Firewalls {
         let change = match traffic {
             Traffic::Pods | Traffic::Services => format!("--zone=trusted --add-source={}", self.pods),
             Traffic::Tunnel => format!("--add-port={PORT}/udp"),
+            Traffic::Wireguard(port) => format!(
+                "--add-port={port}-{}/udp && firewall-cmd --permanent --zone=trusted --add-source={}",
+                port + 1,
+                inner()
+            ),
         };
         [format!("firewall-cmd --permanent {change}"), "firewall-cmd --reload".to_owned()]
     }
@@ -93,6 +105,9 @@ impl Firewalls {
             Traffic::Pods => vec![format!("ufw route allow from {pods}"), format!("ufw route allow to {pods}")],
             Traffic::Services => vec![format!("ufw allow from {pods}")],
             Traffic::Tunnel => vec![format!("ufw allow {PORT}/udp")],
+            Traffic::Wireguard(port) => {
+                vec![format!("ufw allow {port}:{}/udp", port + 1), format!("ufw allow from {}", inner())]
+            }
         }
     }
 
@@ -101,6 +116,12 @@ impl Firewalls {
             Traffic::Pods => vec![format!("FORWARD -s {}", self.pods), format!("FORWARD -d {}", self.pods)],
             Traffic::Services => vec![format!("INPUT -i {}+ -m conntrack --ctstate DNAT", self.link_prefix)],
             Traffic::Tunnel => vec![format!("INPUT -p udp --dport {PORT}")],
+            Traffic::Wireguard(port) => {
+                vec![
+                    format!("INPUT -p udp --dport {port}:{}", port + 1),
+                    format!("INPUT -i {DEVICE_PREFIX}+ -s {}", inner()),
+                ]
+            }
         };
         rules.iter().map(|rule| format!("{program} -I {rule} -j ACCEPT")).collect()
     }
@@ -110,6 +131,7 @@ impl Firewalls {
             Traffic::Pods => vec![format!("ip saddr {}", self.pods), format!("ip daddr {}", self.pods)],
             Traffic::Services => vec![format!("ip saddr {} ct status dnat", self.pods)],
             Traffic::Tunnel => vec![format!("udp dport {PORT}")],
+            Traffic::Wireguard(port) => vec![format!("udp dport {port}-{}", port + 1), format!("ip saddr {}", inner())],
         };
         let Chain { family, table, name, .. } = chain;
         rules.iter().map(|rule| format!("nft insert rule {family} {table} {name} {rule} accept")).collect()

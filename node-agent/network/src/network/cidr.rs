@@ -36,6 +36,11 @@ impl Cidr {
         self.0.contains(address)
     }
 
+    /// Whether the two have an address in common.
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        self.0.overlaps(other.0)
+    }
+
     /// The number of addresses, capped at 2^32.
     pub fn size(&self) -> u64 {
         u64::try_from(self.0.size()).unwrap_or(u64::MAX).min(1 << 32)
@@ -45,6 +50,23 @@ impl Cidr {
     pub fn nth(&self, offset: u64) -> Option<IpAddr> {
         self.0.nth(offset.into()).filter(|_| offset < self.size())
     }
+}
+
+/// The first and last address of each run of ranges that overlap or touch. The ranges are of one family, and in order.
+pub(crate) fn spans<'a>(ranges: impl Iterator<Item = &'a Cidr>) -> Vec<(IpAddr, IpAddr)> {
+    let bits = |address: IpAddr| match address {
+        IpAddr::V4(address) => u128::from(address.to_bits()),
+        IpAddr::V6(address) => address.to_bits(),
+    };
+    let mut spans: Vec<(IpAddr, IpAddr)> = Vec::new();
+    for range in ranges {
+        let (first, last) = (range.network(), range.0.nth(range.0.size() - 1).unwrap_or(range.network()));
+        match spans.last_mut() {
+            Some(span) if bits(first) <= bits(span.1).saturating_add(1) => span.1 = span.1.max(last),
+            _ => spans.push((first, last)),
+        }
+    }
+    spans
 }
 
 impl FromStr for Cidr {

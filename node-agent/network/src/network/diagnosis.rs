@@ -37,6 +37,12 @@ pub(super) struct PeerCheck {
     pub(super) node: String,
     pub(super) address: IpAddr,
     pub(super) path: Path,
+    /// The relay's name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) via: Option<String>,
+    /// Why a path that works is not as good as it could be.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) warning: Option<String>,
     #[serde(flatten)]
     pub(super) check: Check,
 }
@@ -65,16 +71,18 @@ impl PodNetwork {
         let mut slot = self.prober.lock().await;
         let prober = Prober::prepare(&mut slot, self, own).await?;
         let routed = peers.iter().filter(|peer| peer.refused.is_none());
-        let mut nodes: BTreeMap<Cidr, IpAddr> = routed.map(|peer| (peer.cidr, peer.address)).collect();
+        let pod_mtu = self.pod_mtu();
+        let mtu = |peer: &Peer| peer.way.as_ref().map_or(pod_mtu, |way| way.mtu.min(pod_mtu));
+        let mut nodes: BTreeMap<Cidr, _> = routed.map(|peer| (peer.cidr, (peer.address, mtu(peer)))).collect();
         // This node has its namespaces, so its own "host unreachable" is no success.
-        nodes.insert(own, Ipv4Addr::UNSPECIFIED.into());
+        nodes.insert(own, (Ipv4Addr::UNSPECIFIED.into(), pod_mtu));
         let resolve = async {
             match &dns {
                 Some((server, name)) => prober.resolve(*server, name).await.map(|code| Some((*server, code))),
                 None => Ok(None),
             }
         };
-        let (outcomes, resolved) = tokio::try_join!(prober.reach(&nodes, self.mtu), resolve)?;
+        let (outcomes, resolved) = tokio::try_join!(prober.reach(&nodes), resolve)?;
         drop(slot);
 
         let is_reached = |cidr: &Cidr| outcomes.get(cidr) == Some(&Outcome::Reached);
@@ -97,18 +105,20 @@ impl PodNetwork {
                 Some(Outcome::Reached) => None,
                 Some(Outcome::SmallOnly) => Some(format!(
                     "small packets arrive, but those of {} bytes are lost: start the agents with a lower --pod-mtu",
-                    self.mtu
+                    mtu(peer)
                 )),
                 Some(Outcome::Lost) if local.is_some() => {
                     Some("this node does not forward its pods' packets".to_owned())
                 }
-                Some(Outcome::Lost) => Some(lost(peer.path, commands)),
+                Some(Outcome::Lost) => Some(lost(peer, commands)),
                 None => peer.refused.clone(),
             };
-            PeerCheck { node: peer.node.clone(), address: peer.address, path: peer.path, check: problem.into() }
+            let (via, warning) = peer.way.clone().map(|way| (way.via, way.warning)).unwrap_or_default();
+            let (node, check) = (peer.node.clone(), problem.into());
+            PeerCheck { node, address: peer.address, path: peer.path, via, warning, check }
         };
         let peers = peers.iter().map(check).collect();
-        Ok(Some(Diagnosis { mtu: self.mtu, local: local.into(), dns: dns.map(Check::from), peers }))
+        Ok(Some(Diagnosis { mtu: pod_mtu, local: local.into(), dns: dns.map(Check::from), peers }))
     }
 
     async fn firewalls(&self, own: Cidr) -> io::Result<Firewalls> {
@@ -119,16 +129,18 @@ impl PodNetwork {
 }
 
 /// What to do about a peer that does not respond.
-fn lost(path: Path, commands: impl Fn(Traffic) -> Option<String>) -> String {
-    let (advice, traffic) = match path {
-        Path::Vxlan => {
-            (format!("allow UDP port {} between the nodes in both directions", vxlan::PORT), Traffic::Tunnel)
+fn lost(peer: &Peer, commands: impl Fn(Traffic) -> Option<String>) -> String {
+    let silent = "no response; if that node is up and reports no fault of its own,";
+    let (advice, traffic) = match (&peer.way, peer.path) {
+        (Some(way), _) => (way.advice.clone(), Traffic::Wireguard(way.own_port)),
+        (None, Path::Vxlan) => {
+            (format!("{silent} allow UDP port {} between the nodes in both directions", vxlan::PORT), Traffic::Tunnel)
         }
-        Path::Direct => {
+        (None, _) => {
             let advice = "the network may drop packets with pod addresses, as clouds do: start the agents with --pod-routing=vxlan";
-            (advice.to_owned(), Traffic::Pods)
+            (format!("{silent} {advice}"), Traffic::Pods)
         }
     };
     let here = commands(traffic).map(|commands| format!("; this node's firewall may need `{commands}`"));
-    format!("no response; if that node is up and reports no fault of its own, {advice}{}", here.unwrap_or_default())
+    advice + &here.unwrap_or_default()
 }

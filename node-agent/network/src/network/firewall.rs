@@ -1,10 +1,11 @@
-//! The packet filter rules of the pod network: masquerading, host ports, and the checks of pods' source addresses and of VXLAN.
+//! The packet filter rules of the pod network: masquerading, host ports, the checks of pods' source addresses and of VXLAN, and WireGuard's.
 //!
 //! They depend on the nodes' addresses and pod CIDRs and on host ports alone, so a pod without a host port costs no transaction. Each
 //! change replaces the table in one transaction. Host ports are recorded on disk: a restarted agent leaves the table as it
 //! is until it knows the nodes, and then builds the same one.
 
 mod rules;
+mod wireguard;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,6 +22,7 @@ use super::host_ports::{self, HostPort, Targets};
 use super::iptables::{self, Exceptions, FORWARD, INPUT, SERVICE_MARK};
 use super::netfilter::nf_tables::Batch;
 use super::netfilter::{Family, Socket};
+use super::wireguard::Filter;
 use super::{Settings, families, own_addresses, sysctl, veth, vxlan};
 use rules::Rules;
 
@@ -40,6 +42,10 @@ pub(super) struct Ranges {
     pub(super) direct: BTreeSet<Cidr>,
     /// The addresses that may send VXLAN packets; none if this node has no VXLAN device.
     pub(super) nodes: BTreeSet<Ipv4Addr>,
+    /// The networks outside the cluster that have a route to pods.
+    pub(super) routed: Vec<Cidr>,
+    /// `None` while the node runs no WireGuard.
+    pub(super) wireguard: Option<Filter>,
 }
 
 impl Ranges {
@@ -167,6 +173,7 @@ impl Firewall {
     pub(super) fn sync(&self, ranges: Ranges) -> io::Result<()> {
         let mut kernel = self.kernel.lock();
         let used: Vec<Family> = families().filter(|family| *family == Family::V4 || ranges.has(*family)).collect();
+        let has_wireguard = ranges.wireguard.is_some();
         kernel.ranges = Some(ranges);
         let record = self.record.lock().clone();
         self.program(&mut kernel, record.targets())?;
@@ -179,7 +186,7 @@ impl Firewall {
                 || (at.elapsed() >= LEGACY_CHECK && (failed || used.iter().copied().any(iptables::uses_legacy)))
         });
         if is_due {
-            let exceptions = used.iter().flat_map(|family| self.exceptions(*family));
+            let exceptions = used.iter().flat_map(|family| self.exceptions(*family, has_wireguard));
             let error = exceptions.filter_map(|exceptions| exceptions.add().err()).reduce(|first, _| first);
             if let Some(error) = error.as_ref().filter(|_| last.is_none_or(|(_, _, failed)| !failed)) {
                 tracing::warn!(%error, "cannot add rules to iptables: if its FORWARD policy is DROP, pods are cut off");
@@ -198,7 +205,7 @@ impl Firewall {
             batch.discard_table();
             socket.commit(batch)?;
         }
-        families().flat_map(|family| self.exceptions(family)).try_for_each(|exceptions| exceptions.remove())
+        families().flat_map(|family| self.exceptions(family, true)).try_for_each(|exceptions| exceptions.remove())
     }
 
     fn program(&self, kernel: &mut Kernel, host_ports: Targets) -> io::Result<()> {
@@ -239,12 +246,13 @@ impl Firewall {
         Ok(())
     }
 
-    fn exceptions(&self, family: Family) -> [Exceptions; 2] {
+    fn exceptions(&self, family: Family, has_wireguard: bool) -> [Exceptions; 2] {
         let prefix = &self.link_prefix;
         let marked = format!("-m mark --mark {SERVICE_MARK:#x}/{SERVICE_MARK:#x}");
         // Pods reach the node only through a Service: cluster DNS, a local API server, a pod on the host's network.
         let mut input = vec![format!("-i {prefix}+ -m conntrack --ctstate DNAT")];
         input.extend((family == Family::V4).then(|| format!("-p udp --dport {} {marked}", vxlan::PORT)));
+        input.extend(has_wireguard.then(|| marked.clone()));
         let forward = vec![format!("-i {prefix}+"), format!("-o {prefix}+"), marked];
         [(FORWARD, forward), (INPUT, input)].map(|(chain, matches)| Exceptions {
             family,

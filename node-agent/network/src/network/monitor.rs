@@ -163,7 +163,11 @@ impl Failures {
         self.note(Subject::Local, None, diagnosis.local.problem);
         self.note(Subject::Dns, None, diagnosis.dns.and_then(|dns| dns.problem));
         for peer in diagnosis.peers {
-            let path = if peer.path == Path::Vxlan { "VXLAN" } else { "direct route" };
+            let path = match peer.path {
+                Path::Direct => "direct route",
+                Path::Vxlan => "VXLAN",
+                Path::Wireguard | Path::Relayed => "WireGuard",
+            };
             let label = format!("{} ({path} to {})", peer.node, peer.address);
             self.note(Subject::Peer(peer.node), Some(label), peer.check.problem);
         }
@@ -212,6 +216,7 @@ mod tests {
             cidr: format!("10.244.{number}.0/24").parse().unwrap(),
             path: Path::Vxlan,
             refused: None,
+            way: None,
         };
         (0..count).map(peer).collect()
     }
@@ -224,6 +229,8 @@ mod tests {
             node: peer.node,
             address: peer.address,
             path: peer.path,
+            via: None,
+            warning: None,
         };
         let peers = chosen.into_iter().map(check).collect();
         failures.take(Ok(Diagnosis { mtu: 1450, local: None.into(), dns: None, peers }));

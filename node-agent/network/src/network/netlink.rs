@@ -6,12 +6,12 @@ use std::path::Path;
 
 use futures_util::{Stream, TryStreamExt};
 use netlink_packet_route::address::AddressAttribute;
-use netlink_packet_route::link::LinkAttribute;
+use netlink_packet_route::link::{LinkAttribute, LinkMessage};
 use rtnetlink::{Handle, LinkUnspec};
 use tokio::sync::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{NetworkError, netns, veth};
+use super::{NetworkError, is_errno, netns, veth};
 
 /// The socket of the agent's own namespace, shared by all pods.
 #[derive(Debug)]
@@ -69,6 +69,14 @@ pub(crate) async fn set_up(handle: &Handle, name: &str) -> Result<u32, NetworkEr
         .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, format!("no network link {name}")))?;
     handle.link().set(LinkUnspec::new_with_index(index).up().build()).execute().await?;
     Ok(index)
+}
+
+/// The link of this name, if there is one.
+pub(super) async fn find_link(host: &Host, name: &str) -> Result<Option<LinkMessage>, NetworkError> {
+    match host.handle().link().get().match_name(name).execute().try_next().await {
+        Err(error) if is_errno(&error, nix::errno::Errno::ENODEV) => Ok(None),
+        found => Ok(found?),
+    }
 }
 
 /// The name and the MTU of the link that carries `address`, if this host has it.

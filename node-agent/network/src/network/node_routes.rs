@@ -1,5 +1,5 @@
-//! Derives this node's network from the Node objects: its pod CIDRs, routes to other nodes' pods, and destinations that
-//! are not masqueraded.
+//! Derives this node's network from the Node objects: its pod CIDRs, routes to other nodes' pods, WireGuard, and
+//! destinations that are not masqueraded.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use client::HttpSource;
 use client::changes::Change;
+use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Request};
 use k8s_openapi::api::core::v1::Node;
@@ -17,7 +18,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::network::PodNetwork;
 use crate::network::cidr::Cidr;
+use crate::network::places::{self, Place, Places};
 use crate::network::reconcile::Topology;
+use crate::network::wireguard::{self, Annotations, Mesh, Overlay};
 
 /// Routes and firewall rules that someone removed are set again after this time.
 const RESYNC: Duration = Duration::from_secs(2);
@@ -27,6 +30,8 @@ const RESYNC_PER_NODE: Duration = Duration::from_millis(2);
 const FAILURES_MAX: u32 = 3;
 /// What failed is tried again after this time at first; each time it waits twice as long, up to [`RESYNC`].
 const RETRY: Duration = Duration::from_millis(100);
+/// One pass takes in at most so many changes.
+const CHANGES_MAX: usize = 1024;
 
 /// What the routes are derived from, and who hears of the result.
 pub struct Inputs {
@@ -36,22 +41,18 @@ pub struct Inputs {
     pub node_name: String,
     /// Destinations that see pod addresses instead of the node's.
     pub non_masquerade_cidrs: Vec<Cidr>,
+    /// For the cluster's setting, and for what this node publishes.
+    pub client: kube::Client,
+    /// This node's choices for WireGuard.
+    pub wireguard: wireguard::Options,
     /// Receives this node's own object.
     pub own: watch::Sender<Option<Node>>,
     /// Is told after a pass whether pods can be given a network, or why not.
     pub report: Box<dyn Fn(Result<(), String>) + Send + Sync>,
 }
 
-/// The part of a Node that routes depend on.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Place {
-    cidrs: Vec<Cidr>,
-    /// Its internal addresses, the primary one first.
-    addresses: Vec<IpAddr>,
-}
-
-/// Where the Nodes come from. A node may not list them, but it may ask for this view: its own Node, and the pod CIDRs and internal
-/// addresses of the others. A master of an older release ignores the header and sends whole Nodes.
+/// Where the Nodes come from. A node may not list them, but it may ask for this view: its own Node, and the pod CIDRs, internal
+/// addresses and records of the others. A master of an older release ignores the header and sends whole Nodes.
 pub fn source(client: kube::Client) -> HttpSource {
     let service = tower::service_fn(move |mut request: Request<kube::client::Body>| {
         request.headers_mut().insert("kontiki-view", HeaderValue::from_static("routes"));
@@ -70,41 +71,115 @@ pub fn run(
     Box::pin(follow(inputs, changes, shutdown))
 }
 
-async fn follow(inputs: Inputs, mut changes: mpsc::Receiver<Change<Node>>, shutdown: CancellationToken) {
-    let mut places: BTreeMap<String, Place> = BTreeMap::new();
-    let (mut listed, mut is_ready) = (false, false);
-    let mut retry = RETRY;
-    let mut failures = 0;
-    let mut next = Instant::now() + RESYNC;
-    loop {
-        let is_news = tokio::select! {
-            change = changes.recv() => match change {
-                Some(change) => {
-                    listed = true;
-                    tell_own(&inputs.node_name, &change, &inputs.own);
-                    apply(&mut places, change)
+async fn follow(inputs: Inputs, changes: mpsc::Receiver<Change<Node>>, shutdown: CancellationToken) {
+    let (annotations, wanted) = watch::channel(None);
+    let publishing = wireguard::publish(inputs.client.clone(), wanted, inputs.own.subscribe());
+    let mesh = loop {
+        match Mesh::open(inputs.network.clone(), &inputs.node_name, inputs.wireguard.clone()) {
+            Ok(mesh) => break mesh,
+            Err(error) => (inputs.report)(Err(error.to_string())),
+        }
+        if shutdown.run_until_cancelled(tokio::time::sleep(RESYNC)).await.is_none() {
+            return;
+        }
+    };
+    let follower = Follower { inputs, changes, mesh, annotations, places: Places::new(), overlay: Overlay::default() };
+    tokio::select! {
+        () = follower.run(shutdown) => {}
+        () = publishing => {}
+    }
+}
+
+struct Follower {
+    inputs: Inputs,
+    changes: mpsc::Receiver<Change<Node>>,
+    mesh: Mesh,
+    annotations: watch::Sender<Option<Annotations>>,
+    places: Places,
+    /// As of the last pass.
+    overlay: Overlay,
+}
+
+impl Follower {
+    async fn run(mut self, shutdown: CancellationToken) {
+        if shutdown.run_until_cancelled(self.begin()).await.flatten().is_none() {
+            return;
+        }
+        let mut settings = wireguard::settings(self.inputs.client.clone());
+        let mut outside = self.inputs.network.outside.subscribe();
+        let (mut is_ready, mut retry, mut failures) = (false, RETRY, 0);
+        let mut next = Instant::now();
+        loop {
+            let is_news = tokio::select! {
+                change = self.changes.recv() => match change.map(|change| self.take(change)) {
+                    Some(true) => true,
+                    Some(false) => continue,
+                    None => return,
+                },
+                Some(setting) = settings.next() => {
+                    self.mesh.set(setting);
+                    false
                 }
-                None => return,
-            },
-            () = tokio::time::sleep_until(next), if listed => true,
-            () = shutdown.cancelled() => return,
-        };
-        if !is_news {
-            continue;
+                Ok(()) = outside.changed() => false,
+                () = self.mesh.watch() => false,
+                () = tokio::time::sleep_until(next) => true,
+                () = shutdown.cancelled() => return,
+            };
+            let Some(result) = self.pass(is_news || !is_ready).await else { continue };
+            let (network, complete) = (result.clone().map(drop), result == Ok(true));
+            failures = if network.is_ok() { 0 } else { FAILURES_MAX.min(failures + 1) };
+            let scaled = RESYNC + RESYNC_PER_NODE * u32::try_from(self.places.len()).unwrap_or(u32::MAX);
+            next = Instant::now() + if complete { scaled } else { retry };
+            retry = if complete { RETRY } else { (retry * 2).min(RESYNC) };
+            if (1..FAILURES_MAX).contains(&failures) && is_ready {
+                continue;
+            }
+            is_ready = network.is_ok();
+            (self.inputs.report)(network);
         }
-        let (network, complete) = match sync(&inputs, &places).await {
-            Ok(complete) => (Ok(()), complete),
-            Err(error) => (Err(error), false),
+    }
+
+    /// Waits for the Nodes and for the cluster's setting.
+    async fn begin(&mut self) -> Option<()> {
+        let first = self.changes.recv().await?;
+        // A list from the checkpoint has no revisions, and means that no master responds.
+        let is_old = |node: &Node| node.metadata.resource_version.as_deref() == Some("0");
+        let is_recalled = matches!(&first, Change::Reset(nodes) if nodes.first().is_some_and(is_old));
+        self.take(first);
+        let setting = match (is_recalled, self.mesh.saved_setting()) {
+            (true, saved) => saved.unwrap_or_default(),
+            (false, saved) => wireguard::first_setting(&self.inputs.client, saved).await,
         };
-        failures = if network.is_ok() { 0 } else { FAILURES_MAX.min(failures + 1) };
-        let scaled = RESYNC + RESYNC_PER_NODE * u32::try_from(places.len()).unwrap_or(u32::MAX);
-        next = Instant::now() + if complete { scaled } else { retry };
-        retry = if complete { RETRY } else { (retry * 2).min(RESYNC) };
-        if (1..FAILURES_MAX).contains(&failures) && is_ready {
-            continue;
+        self.mesh.set(setting);
+        Some(())
+    }
+
+    /// Takes in a change and those that wait behind it. Returns whether any matters.
+    fn take(&mut self, first: Change<Node>) -> bool {
+        let waiting = std::iter::from_fn(|| self.changes.try_recv().ok()).take(CHANGES_MAX);
+        std::iter::once(first).chain(waiting).fold(false, |is_news, change| {
+            tell_own(&self.inputs.node_name, &change, &self.inputs.own);
+            apply(&mut self.places, change) | is_news
+        })
+    }
+
+    /// Whether every route stands; an error when pods cannot be given a network at all. `None` if nothing had to be compared.
+    async fn pass(&mut self, is_due: bool) -> Option<Result<bool, String>> {
+        let (places, complaints) = places::without_overlaps(&self.places, &self.inputs.node_name);
+        let (overlay, mut annotations) = self.mesh.pass(&places).await;
+        let is_due = std::mem::replace(&mut self.overlay, overlay) != self.overlay || is_due;
+        let result = if is_due { Some(sync(&self.inputs, &places, self.overlay.clone()).await) } else { None };
+        if let Some(Annotations { report, .. }) = &mut annotations {
+            let known = self.annotations.borrow().as_ref().map(|known| known.report.clone()).unwrap_or_default();
+            // It is not said before the rules are in place.
+            report.enforced &= known.enforced || matches!(result, Some(Ok(_)));
+            report.problem = report.problem.take().or_else(|| complaints.into_iter().next());
+            if let Some(problem) = report.problem.as_ref().filter(|_| report.problem != known.problem) {
+                tracing::warn!(problem, "the network between the nodes has a fault");
+            }
         }
-        is_ready = network.is_ok();
-        (inputs.report)(network);
+        self.annotations.send_if_modified(|known| std::mem::replace(known, annotations) != *known);
+        result
     }
 }
 
@@ -120,46 +195,25 @@ fn tell_own(name: &str, change: &Change<Node>, own: &watch::Sender<Option<Node>>
     own.send_replace(now);
 }
 
-fn apply(places: &mut BTreeMap<String, Place>, change: Change<Node>) -> bool {
+fn apply(places: &mut Places, change: Change<Node>) -> bool {
     let name = |node: &Node| node.metadata.name.clone().unwrap_or_default();
     match change {
         Change::Reset(nodes) => {
-            let new: BTreeMap<String, Place> = nodes
-                .iter()
-                .map(|node| (name(node), place(node)))
-                .filter(|(_, place)| *place != Place::default())
-                .collect();
-            let changed = *places != new;
-            *places = new;
-            changed
+            let new = nodes.iter().filter_map(|node| Some((name(node), Place::of(node)?))).collect();
+            std::mem::replace(places, new) != *places
         }
-        // Simulated nodes have neither a pod CIDR nor an address, and come by the thousand.
-        Change::Applied(node) if place(&node) == Place::default() => places.remove(&name(&node)).is_some(),
-        Change::Applied(node) => {
-            let new = place(&node);
-            places.insert(name(&node), new.clone()) != Some(new)
-        }
+        Change::Applied(node) => match Place::of(&node) {
+            Some(new) => places.insert(name(&node), new.clone()) != Some(new),
+            None => places.remove(&name(&node)).is_some(),
+        },
         Change::Deleted(node) => places.remove(&name(&node)).is_some(),
     }
 }
 
-fn place(node: &Node) -> Place {
-    let spec = node.spec.as_ref();
-    let mut texts: Vec<&String> = spec.and_then(|spec| spec.pod_cidrs.as_ref()).into_iter().flatten().collect();
-    if texts.is_empty() {
-        texts.extend(spec.and_then(|spec| spec.pod_cidr.as_ref()));
-    }
-    let addresses = node.status.as_ref().and_then(|status| status.addresses.as_deref()).unwrap_or_default();
-    let internal = addresses.iter().filter(|address| address.type_ == "InternalIP");
-    Place {
-        cidrs: texts.into_iter().filter_map(|text| text.parse().ok()).collect(),
-        addresses: internal.filter_map(|address| address.address.parse().ok()).collect(),
-    }
-}
-
-/// The routes of this node: to every other node that has both a range and an address of its own.
-fn peers(places: &BTreeMap<String, Place>, own_name: &str, own_address: IpAddr) -> BTreeMap<Cidr, (String, IpAddr)> {
-    let others = places.iter().filter(|(name, place)| *name != own_name && !place.addresses.contains(&own_address));
+/// The routes of this node: to every other node that has both a range and an address of its own. Behind NAT, it may have this node's.
+fn peers(places: &Places, own_name: &str, own_address: IpAddr, overlay: &Overlay) -> BTreeMap<Cidr, (String, IpAddr)> {
+    let others = places.iter().filter(|(name, _)| *name != own_name);
+    let others = others.filter(|(name, place)| !place.addresses.contains(&own_address) || overlay.crosses_nat(name));
     let own = places.get(own_name).map_or(&[][..], |own| &own.cidrs);
     let mut peers = BTreeMap::new();
     for (name, place) in others {
@@ -175,8 +229,7 @@ fn peers(places: &BTreeMap<String, Place>, own_name: &str, own_address: IpAddr) 
     peers
 }
 
-/// Whether every route stands; an error when pods cannot be given a network at all.
-async fn sync(inputs: &Inputs, places: &BTreeMap<String, Place>) -> Result<bool, String> {
+async fn sync(inputs: &Inputs, places: &Places, overlay: Overlay) -> Result<bool, String> {
     let own = places.get(&inputs.node_name).cloned().unwrap_or_default();
     if own.cidrs.is_empty() {
         return Err("the node has no pod CIDR yet".to_owned());
@@ -185,8 +238,10 @@ async fn sync(inputs: &Inputs, places: &BTreeMap<String, Place>) -> Result<bool,
     let unmasqueraded = pods.chain(&inputs.non_masquerade_cidrs).copied().collect();
     let topology = Topology {
         own: own.cidrs,
-        peers: peers(places, &inputs.node_name, inputs.network.settings.node_ip),
+        peers: peers(places, &inputs.node_name, inputs.network.settings.node_ip, &overlay),
         unmasqueraded,
+        routed: inputs.non_masquerade_cidrs.clone(),
+        overlay,
     };
     // One node that cannot be reached does not make this one useless: the monitor reports it.
     inputs.network.reconcile(&topology).await.map_err(|error| error.to_string())
@@ -219,11 +274,11 @@ mod tests {
         assert!(apply(&mut places, Change::Reset(nodes.clone())));
         assert!(!apply(&mut places, Change::Applied(nodes[1].clone())), "a heartbeat is no news");
         assert!(!apply(&mut places, Change::Applied(node("simulated", None, None))));
-        let found = peers(&places, "me", "10.0.0.1".parse().unwrap());
+        let found = peers(&places, "me", "10.0.0.1".parse().unwrap(), &Overlay::default());
         let expected =
             BTreeMap::from([("10.244.1.0/24".parse().unwrap(), ("a".to_owned(), "10.0.0.2".parse().unwrap()))]);
         assert_eq!(found, expected);
         assert!(apply(&mut places, Change::Deleted(nodes[1].clone())));
-        assert!(peers(&places, "me", "10.0.0.1".parse().unwrap()).is_empty());
+        assert!(peers(&places, "me", "10.0.0.1".parse().unwrap(), &Overlay::default()).is_empty());
     }
 }

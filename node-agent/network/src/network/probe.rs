@@ -100,8 +100,8 @@ impl Prober {
         Ok(prober)
     }
 
-    /// Probes pod CIDRs, each given with the address of its node.
-    pub(super) async fn reach(&self, nodes: &BTreeMap<Cidr, IpAddr>, mtu: u32) -> io::Result<BTreeMap<Cidr, Outcome>> {
+    /// Probes pod CIDRs, each given with the address of its node and the MTU of the way there.
+    pub(super) async fn reach(&self, nodes: &BTreeMap<Cidr, (IpAddr, u32)>) -> io::Result<BTreeMap<Cidr, Outcome>> {
         let (sender, receiver) =
             (self.open(SockType::Datagram, None).await?, self.open(SockType::Raw, Some(SockProtocol::Icmp)).await?);
         let mut pending: BTreeMap<Ipv4Addr, Cidr> =
@@ -115,21 +115,26 @@ impl Prober {
             }
             !is_known
         });
-        let large = vec![0; usize::try_from(mtu).map_err(io::Error::other)?.saturating_sub(HEADERS)];
+        let large: BTreeMap<Ipv4Addr, usize> = nodes
+            .iter()
+            .filter_map(|(cidr, (_, mtu))| Some((target(cidr)?, usize::try_from(*mtu).ok()?.saturating_sub(HEADERS))))
+            .collect();
         let mut packet = [0; 128];
         for _ in 0..TRIES {
             let targets: Vec<Ipv4Addr> = pending.keys().copied().collect();
             for burst in targets.chunks(BURST) {
                 for target in burst {
                     sender.send_to(&[0], (*target, SMALL)).await?;
-                    sender.send_to(&large, (*target, LARGE)).await?;
+                    sender.send_to(&vec![0; large[target]], (*target, LARGE)).await?;
                 }
                 let deadline = Instant::now() + if burst.last() == targets.last() { TRY } else { BURST_PAUSE };
                 while !pending.is_empty() && Instant::now() < deadline {
                     let Ok(length) = timeout_at(deadline, receiver.recv(&mut packet)).await else { break };
                     let Some(error) = IcmpError::read(&packet[..length?]) else { continue };
                     let Some(cidr) = pending.get(&error.target).copied() else { continue };
-                    let Some(outcome) = nodes.get(&cidr).and_then(|node| error.shows(&cidr, *node)) else { continue };
+                    let Some(outcome) = nodes.get(&cidr).and_then(|(node, _)| error.shows(&cidr, *node)) else {
+                        continue;
+                    };
                     outcomes.insert(cidr, outcome);
                     if error.code == HOST_UNREACHABLE {
                         self.rationed.lock().insert(cidr, Instant::now());
@@ -209,7 +214,7 @@ impl IcmpError {
 }
 
 /// The source, the destination and the payload.
-fn split_ipv4(packet: &[u8]) -> Option<(Ipv4Addr, Ipv4Addr, &[u8])> {
+pub(super) fn split_ipv4(packet: &[u8]) -> Option<(Ipv4Addr, Ipv4Addr, &[u8])> {
     let address = |at: usize| Some(Ipv4Addr::from(*packet.get(at..)?.first_chunk::<4>()?));
     let header = usize::from(packet.first()? & 0xf) * 4;
     Some((address(12)?, address(16)?, packet.get(header..)?))

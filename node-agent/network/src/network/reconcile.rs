@@ -10,6 +10,7 @@ use serde::Serialize;
 use super::cidr::Cidr;
 use super::firewall::Ranges;
 use super::routes::{self, Hop, Hops, Table};
+use super::wireguard::{Overlay, Way};
 use super::{NetworkError, PodNetwork, ipv4, netns, sysctl, veth, vxlan};
 use crate::network::PodRouting;
 
@@ -22,6 +23,9 @@ pub(crate) struct Topology {
     pub(crate) peers: BTreeMap<Cidr, (String, IpAddr)>,
     /// Destinations that see a pod's own address.
     pub(crate) unmasqueraded: BTreeSet<Cidr>,
+    /// Those of them that are outside the cluster.
+    pub(crate) routed: Vec<Cidr>,
+    pub(crate) overlay: Overlay,
 }
 
 /// How packets get to another node's pods.
@@ -30,6 +34,9 @@ pub(crate) struct Topology {
 pub(super) enum Path {
     Direct,
     Vxlan,
+    Wireguard,
+    /// WireGuard, by way of another node.
+    Relayed,
 }
 
 /// One pod CIDR of another node, after a pass.
@@ -41,11 +48,29 @@ pub(super) struct Peer {
     pub(super) path: Path,
     /// Why there is no route.
     pub(super) refused: Option<String>,
+    /// For a node that is to be reached through WireGuard.
+    pub(super) way: Option<Way>,
+}
+
+impl Peer {
+    /// `ends` are the nodes' ends of the VXLAN tunnel, and `vxlan` is the index of its device.
+    fn hop(&self, ends: &BTreeMap<&str, (Ipv4Addr, Ipv4Addr)>, vxlan: Option<&u32>) -> Option<Hop> {
+        let (device, end) = match self.path {
+            Path::Direct => return self.refused.is_none().then_some(Hop::Direct(self.address)),
+            Path::Vxlan => (*vxlan?, ends.get(self.node.as_str())?.0),
+            // The device has no neighbours, so any gateway will do.
+            Path::Wireguard | Path::Relayed => (self.way.as_ref()?.device?, Ipv4Addr::UNSPECIFIED),
+        };
+        let first = self.cidr.network();
+        Some(Hop::Tunnel(device, if first.is_ipv4() { first } else { vxlan::link_local(end) }))
+    }
 }
 
 impl PodNetwork {
     /// One pass. Returns whether everything is in place, or an error if pods cannot be given a network at all.
     pub(crate) async fn reconcile(&self, topology: &Topology) -> Result<bool, NetworkError> {
+        let overlay = &topology.overlay;
+        *self.wireguard_mtu.lock() = overlay.mtu;
         let cidrs = topology.peers.iter().map(|(cidr, (_, address))| (*cidr, *address)).collect();
         self.peer_cidrs.send_if_modified(|known| std::mem::replace(known, cidrs) != *known);
         self.prepare_ipv6(&topology.own)?;
@@ -59,17 +84,19 @@ impl PodNetwork {
         let tunnel = topology.own.iter().find_map(|cidr| ipv4(cidr.network()));
         // It also gives a node without an IPv6 address one to reach its pods from.
         let lacks_address = topology.own.len() > self.node_addresses().len();
-        let tunnel =
-            tunnel.filter(|_| self.routing != PodRouting::Direct && (!topology.peers.is_empty() || lacks_address));
+        let is_allowed = self.routing != PodRouting::Direct && !overlay.is_enforced();
+        let tunnel = tunnel.filter(|_| is_allowed && (!topology.peers.is_empty() || lacks_address));
         let mut nodes = BTreeSet::new();
         if tunnel.is_some() {
-            let addresses = topology.peers.values().map(|(_, address)| *address);
+            let addresses =
+                topology.peers.values().filter(|(node, _)| !overlay.crosses_nat(node)).map(|(_, address)| *address);
             nodes.extend(addresses.chain(self.node_addresses()).filter_map(ipv4));
         } else {
             veth::disconnect(&self.host, &self.tunnel).await?;
         }
         // The rules come before the device, which accepts packets from anywhere without them.
-        let ranges = Ranges { own: topology.own.clone(), direct: topology.unmasqueraded.clone(), nodes };
+        let (own, direct) = (topology.own.clone(), topology.unmasqueraded.clone());
+        let ranges = Ranges { own, direct, nodes, routed: topology.routed.clone(), wireguard: overlay.filter.clone() };
         self.with_firewall(move |firewall| firewall.sync(ranges)).await?;
         let peers = self.route_peers(&table, topology, tunnel).await?;
         let is_complete = peers.iter().all(|peer| peer.refused.is_none());
@@ -99,6 +126,11 @@ impl PodNetwork {
             ends.extend(ipv4(cidr.network()).zip(ipv4(*address)).map(|end| (node.as_str(), end)));
         }
         let peer = |(cidr, (node, address)): (&Cidr, &(String, IpAddr))| {
+            let way = topology.overlay.ways.get(node).cloned();
+            if let Some(used) = way.as_ref().filter(|way| way.device.is_some() || topology.overlay.is_enforced()) {
+                let (path, refused) = (used.path, used.device.is_none().then(|| used.advice.clone()));
+                return Peer { node: node.clone(), address: *address, cidr: *cidr, path, refused, way };
+            }
             let is_routable = address.is_ipv4() == cidr.network().is_ipv4();
             let path = match self.routing {
                 _ if !ends.contains_key(node.as_str()) => Path::Direct,
@@ -108,7 +140,7 @@ impl PodNetwork {
             };
             let refused = (path == Path::Direct && !is_routable)
                 .then(|| format!("a direct route to {cidr} needs a node address of its family: see --node-address"));
-            Peer { node: node.clone(), address: *address, cidr: *cidr, path, refused }
+            Peer { node: node.clone(), address: *address, cidr: *cidr, path, refused, way }
         };
         let mut peers: Vec<Peer> = topology.peers.iter().map(peer).collect();
         let tunnelled = peers.iter().filter(|peer| peer.path == Path::Vxlan);
@@ -122,15 +154,8 @@ impl PodNetwork {
             }
             None => Err("VXLAN needs an IPv4 pod CIDR on this node".to_owned()),
         };
-        let hop = |peer: &Peer| match peer.path {
-            Path::Direct => peer.refused.is_none().then_some((peer.cidr, Hop::Direct(peer.address))),
-            Path::Vxlan => {
-                let (end, _) = *ends.get(peer.node.as_str())?;
-                let gateway = if peer.cidr.network().is_ipv4() { IpAddr::V4(end) } else { vxlan::link_local(end) };
-                Some((peer.cidr, Hop::Tunnel(*index.as_ref().ok()?, gateway)))
-            }
-        };
-        let hops: Hops = peers.iter().filter_map(hop).collect();
+        let hops: Hops =
+            peers.iter().filter_map(|peer| Some((peer.cidr, peer.hop(&ends, index.as_ref().ok())?))).collect();
         let mut refused = table.sync(&self.host, &hops).await?;
         for peer in peers.iter_mut().filter(|peer| peer.refused.is_none()) {
             peer.refused = match (peer.path, &index, refused.remove(&peer.cidr)) {
@@ -159,7 +184,8 @@ impl PodNetwork {
             let namespace = self.namespace(&uid);
             let Some(addresses) = self.addresses(&uid).filter(|_| netns::is_namespace(&namespace)) else { continue };
             let link = veth::link_name(&self.prefix, &uid);
-            if let Err(error) = veth::reconnect(&self.host, &link, &namespace, &addresses, self.mtu, self.source).await
+            if let Err(error) =
+                veth::reconnect(&self.host, &link, &namespace, &addresses, self.pod_mtu(), self.source).await
             {
                 tracing::warn!(%error, uid, "cannot restore the route to a pod");
             }

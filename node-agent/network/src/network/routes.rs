@@ -20,7 +20,7 @@ const SERVICE_METRIC: u32 = 1 << 20;
 pub(super) enum Hop {
     /// The node itself, at this address.
     Direct(IpAddr),
-    /// The VXLAN device with this index, and the node's address in the tunnel.
+    /// The VXLAN or WireGuard device with this index, and the node's address in the tunnel.
     Tunnel(u32, IpAddr),
 }
 

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use futures_util::TryStreamExt;
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::link::{InfoData, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
 use netlink_packet_route::neighbour::{
@@ -17,7 +16,7 @@ use netlink_packet_route::neighbour::{
 use nix::errno::Errno;
 use rtnetlink::{LinkUnspec, LinkVxlan};
 
-use super::netlink::Host;
+use super::netlink::{Host, find_link};
 use super::{NetworkError, is_errno, sysctl, veth};
 
 /// The UDP port: Linux's default, which flannel and k3s use too.
@@ -51,7 +50,7 @@ pub(super) struct Device<'a> {
 impl Device<'_> {
     /// Creates or repairs the device and its entries for `ends`, and returns its index.
     pub(super) async fn sync(&self, host: &Host, ends: &Ends) -> Result<u32, NetworkError> {
-        let link = match self.find(host).await? {
+        let link = match find_link(host, self.name).await? {
             Some(link) if self.matches(&link) => link,
             Some(_) | None => self.create(host).await?,
         };
@@ -75,13 +74,6 @@ impl Device<'_> {
             sync_entries(host, index, family, ends).await?;
         }
         Ok(index)
-    }
-
-    async fn find(&self, host: &Host) -> Result<Option<LinkMessage>, NetworkError> {
-        match host.handle().link().get().match_name(self.name).execute().try_next().await {
-            Err(error) if is_errno(&error, Errno::ENODEV) => Ok(None),
-            found => Ok(found?),
-        }
     }
 
     /// Whether the device was made for this pod CIDR and this node address.
@@ -110,7 +102,7 @@ impl Device<'_> {
         }
         host.handle().link().add(link.address(mac(self.address)).mtu(self.mtu).build()).execute().await?;
         let vanished = || io::Error::new(io::ErrorKind::NotFound, format!("link {} vanished", self.name));
-        Ok(self.find(host).await?.ok_or_else(vanished)?)
+        Ok(find_link(host, self.name).await?.ok_or_else(vanished)?)
     }
 }
 

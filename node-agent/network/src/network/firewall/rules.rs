@@ -46,6 +46,7 @@ impl Rules {
             // The pods have link-local addresses alone.
             Family::V6 => return batch,
         }
+        super::wireguard::add(&mut batch, family, &self.ranges, link_prefix);
         batch.add_base_chain("postrouting", Hook::Postrouting);
         if !self.host_ports.is_empty() {
             self.publish(family, &mut batch);
@@ -156,7 +157,7 @@ impl Rules {
 }
 
 /// For each of the ranges that is of this family, the test of the address in the first register.
-fn within<'a>(family: Family, ranges: impl IntoIterator<Item = &'a Cidr>) -> impl Iterator<Item = Step> {
+pub(super) fn within<'a>(family: Family, ranges: impl IntoIterator<Item = &'a Cidr>) -> impl Iterator<Item = Step> {
     let alike = ranges.into_iter().filter(move |cidr| Family::of(cidr.network()) == family);
     alike.map(|cidr| Step::Within(R0, cidr.network(), cidr.prefix()))
 }

@@ -135,6 +135,10 @@ pub(crate) enum Hook {
     LatePrerouting,
     /// As [`Self::Output`], for connections that it did not translate.
     LateOutput,
+    /// As [`Self::Postrouting`], but before it.
+    EarlyPostrouting,
+    /// Every packet that leaves, before its source is translated.
+    Leaving,
 }
 
 impl Hook {
@@ -150,6 +154,8 @@ impl Hook {
             Self::Forward => (2, -1, "filter"),
             Self::LatePrerouting => (0, -99, "nat"),
             Self::LateOutput => (3, -99, "nat"),
+            Self::EarlyPostrouting => (4, 99, "nat"),
+            Self::Leaving => (4, 0, "filter"),
         }
     }
 }

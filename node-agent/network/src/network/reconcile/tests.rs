@@ -86,6 +86,7 @@ impl Node {
             own: vec![cidr.parse().unwrap()],
             peers: others.map(|node| (node.2.parse().unwrap(), (node.0.to_owned(), node.1.parse().unwrap()))).collect(),
             unmasqueraded: NODES.iter().map(|node| node.2.parse().unwrap()).collect(),
+            ..Topology::default()
         };
         let node = Self { network: Arc::new(network), runtime, topology, host };
         node.reconcile();

@@ -19,7 +19,8 @@ const ACCEPT: u32 = 1;
 const MARK: u32 = 3;
 const INPUT_NAME: u32 = 6;
 const OUTPUT_NAME: u32 = 7;
-/// `IPPROTO_UDP` and `IPPROTO_ICMPV6`.
+/// `IPPROTO_TCP`, `IPPROTO_UDP` and `IPPROTO_ICMPV6`.
+const TCP: u8 = 6;
 const UDP: u8 = 17;
 const ICMPV6: u8 = 58;
 /// `NFT_CMP_EQ`, `NFT_CMP_NEQ`, `NFT_CMP_LTE` and `NFT_CMP_GTE`.
@@ -130,6 +131,15 @@ pub(crate) enum Step {
     Jump(String),
     /// Counts packets and bytes.
     Count,
+    /// Holds when the packet leaves by an interface whose name begins so; uses the first four registers.
+    ToInterfaces(String),
+    /// Holds when the packet's mark has one of these bits; uses the first register.
+    Marked(u32),
+    /// Translates the source to this address; uses the first four registers. Unlike a masqueraded connection, it survives a change
+    /// of the interface that it leaves by.
+    TranslateSource(IpAddr),
+    /// Lowers the maximum segment size in a TCP SYN to what the route can carry; uses the first register.
+    ClampSegmentSize,
 }
 
 impl Step {
@@ -163,10 +173,7 @@ impl Step {
             Self::Within(register, network, prefix) => within(message, *register, *network, *prefix),
             Self::FromInterfaces(prefix) => input_name(message, prefix.as_bytes()),
             Self::FromInterface(name) => input_name(message, format!("{name:\0<16}").as_bytes()),
-            Self::ToInterface(name) => {
-                meta(message, OUTPUT_NAME, Register(0));
-                compare(message, Register(0), EQUAL, format!("{name:\0<16}").as_bytes());
-            }
+            Self::ToInterface(name) => output_name(message, format!("{name:\0<16}").as_bytes()),
             Self::Vxlan(port, identifier) => vxlan(message, *port, *identifier),
             // The output interface (1) for the source address (1) and the input interface (8); 0 without a route.
             Self::Spoofed(by) => route(message, 1, 1 | 8, *by, 0),
@@ -192,6 +199,10 @@ impl Step {
                 transport_between(message, 0, &[135], &[136]);
             }
             Self::Count => expression(message, "counter", |_| {}),
+            Self::ToInterfaces(prefix) => output_name(message, prefix.as_bytes()),
+            Self::Marked(bits) => marked(message, *bits),
+            Self::TranslateSource(address) => translate_source(message, *address),
+            Self::ClampSegmentSize => clamp_segment_size(message),
         }
     }
 }
@@ -300,6 +311,45 @@ fn translate(message: &mut Message, family: Family, address: Register, port: Reg
     });
 }
 
+fn translate_source(message: &mut Message, address: IpAddr) {
+    let by = Register(0).number();
+    expression(message, "immediate", |message| {
+        message.number(1, by);
+        message.nested(2, |message| message.put(1, &octets(address)));
+    });
+    expression(message, "nat", |message| {
+        message.number(1, 0);
+        message.number(2, u32::from(family_number(Family::of(address))));
+        message.number(3, by);
+        message.number(7, RANDOM_PORT);
+    });
+}
+
+fn marked(message: &mut Message, bits: u32) {
+    meta(message, MARK, Register(0));
+    bitwise(message, Register(0), &bits.to_ne_bytes(), &[0; 4]);
+    compare(message, Register(0), UNEQUAL, &[0; 4]);
+}
+
+/// `tcp flags syn tcp option maxseg size set rt mtu`. The kernel never raises the value.
+fn clamp_segment_size(message: &mut Message) {
+    let by = Register(0);
+    let numbers = |message: &mut Message, all: &[(u16, u32)]| all.iter().for_each(|it| message.number(it.0, it.1));
+    meta_is(message, 16, TCP);
+    payload(message, 2, 13, 1, by);
+    bitwise(message, by, &[2], &[0]);
+    compare(message, by, UNEQUAL, &[0]);
+    // The route's segment size (3), in the network's byte order (1), into the two bytes at offset 2 of TCP's (1) option 2.
+    expression(message, "rt", |message| numbers(message, &[(1, by.number()), (2, 3)]));
+    expression(message, "byteorder", |message| {
+        numbers(message, &[(1, by.number()), (2, by.number()), (3, 1), (4, 2), (5, 2)]);
+    });
+    expression(message, "exthdr", |message| {
+        message.put(2, &[2]);
+        numbers(message, &[(3, 2), (4, 2), (6, 1), (7, by.number())]);
+    });
+}
+
 /// Goes to a chain, or calls it.
 fn enter(message: &mut Message, code: i32, chain: &str) {
     expression(message, "immediate", |message| {
@@ -310,6 +360,11 @@ fn enter(message: &mut Message, code: i32, chain: &str) {
 
 fn input_name(message: &mut Message, start: &[u8]) {
     meta(message, INPUT_NAME, Register(0));
+    compare(message, Register(0), EQUAL, start);
+}
+
+fn output_name(message: &mut Message, start: &[u8]) {
+    meta(message, OUTPUT_NAME, Register(0));
     compare(message, Register(0), EQUAL, start);
 }
 

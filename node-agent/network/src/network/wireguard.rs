@@ -1,0 +1,100 @@
+//! WireGuard between nodes. See docs/decisions/0090.
+//!
+//! A node has up to four devices ([`link`]): a direct one and a relayed one, for each of the two keys that it holds during a
+//! rotation. All accept at all times, and each is tested by [`echo`]es. So the choice among them is only a route, which each node
+//! makes for itself and changes without loss. [`mesh`] makes it, from a [`plan`] of the cluster.
+
+mod device;
+mod echo;
+mod keys;
+mod layout;
+mod link;
+mod mesh;
+mod plan;
+mod publish;
+mod setting;
+mod ways;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use super::cidr::Cidr;
+use super::reconcile::Path;
+pub(super) use device::remove_all;
+pub use keys::forget_keys;
+pub(super) use layout::{DEVICE_PREFIX, INNER, TRANSIT};
+pub(super) use mesh::Mesh;
+pub use node_agent_wireguard::userspace::run as serve;
+pub(super) use publish::{Annotations, publish};
+pub(super) use setting::{first_setting, settings};
+
+/// Which WireGuard a node uses.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+#[non_exhaustive]
+pub enum Implementation {
+    /// The kernel's if it has one, else the other
+    Auto,
+    /// The kernel's
+    Kernel,
+    /// A process of Kontiki, over a TUN device
+    Userspace,
+}
+
+/// A node's own choices.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// The first of its UDP ports.
+    pub port: u16,
+    /// Which implementation.
+    pub implementation: Implementation,
+    /// A `kontiki` executable, for WireGuard in user space.
+    pub program: Option<PathBuf>,
+}
+
+/// What WireGuard asks of the routes and of the packet filter.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Overlay {
+    /// By the name of each node that is to be reached through WireGuard.
+    pub(super) ways: BTreeMap<String, Way>,
+    /// `None` while the node runs no WireGuard.
+    pub(super) filter: Option<Filter>,
+    /// The most that new pods get, while it does.
+    pub(super) mtu: Option<u32>,
+}
+
+/// How one node is reached.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Way {
+    /// The device's index. Without one, the node gets its clear path unless that is forbidden.
+    pub(super) device: Option<u32>,
+    pub(super) path: Path,
+    pub(super) mtu: u32,
+    /// The relay's name.
+    pub(super) via: Option<String>,
+    /// There is NAT in between, so the node's own addresses mean nothing here.
+    pub(super) is_remote: bool,
+    /// This node's first UDP port.
+    pub(super) own_port: u16,
+    /// What to say if packets are lost, and why a relay should not be needed.
+    pub(super) advice: String,
+    pub(super) warning: Option<String>,
+}
+
+/// What the packet filter has to know.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Filter {
+    pub(super) port: u16,
+    /// While clear pod traffic is forbidden: all pod CIDRs, also those of deleted nodes.
+    pub(super) guarded: Option<BTreeSet<Cidr>>,
+}
+
+impl Overlay {
+    /// Whether this node is reached through WireGuard and NAT.
+    pub(super) fn crosses_nat(&self, node: &str) -> bool {
+        self.ways.get(node).is_some_and(|way| way.is_remote && way.device.is_some())
+    }
+
+    pub(super) fn is_enforced(&self) -> bool {
+        self.filter.as_ref().is_some_and(|filter| filter.guarded.is_some())
+    }
+}

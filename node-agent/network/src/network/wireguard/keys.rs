@@ -1,0 +1,125 @@
+//! A node's private keys and the last setting that it knew, on its disk: both have to be there at a start without a master.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+
+use apimachinery::node_network::{Key, Setting};
+use node_agent_wireguard::config::PrivateKey;
+use serde::{Deserialize, Serialize};
+
+use super::layout;
+
+const FILE: &str = "wireguard.json";
+const FORMAT: u32 = 6;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Stored {
+    format: u32,
+    pub(super) setting: Setting,
+    /// At most one in each slot.
+    keys: Vec<OwnKey>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct OwnKey {
+    generation: u64,
+    private: PrivateKey,
+}
+
+impl Default for Stored {
+    fn default() -> Self {
+        Self { format: FORMAT, setting: Setting::default(), keys: Vec::new() }
+    }
+}
+
+impl Stored {
+    /// `None` if there is no file.
+    pub(super) fn load(state_dir: &Path) -> io::Result<Option<Self>> {
+        let path = state_dir.join(FILE);
+        let bytes = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            bytes => bytes?,
+        };
+        let known = serde_json::from_slice(&bytes).ok().filter(|stored: &Self| stored.format == FORMAT);
+        let why = "is damaged or of a later release: remove it, and the node makes new keys";
+        known.map(Some).ok_or_else(|| io::Error::other(format!("{} {why}", path.display())))
+    }
+
+    pub(super) fn save(&self, state_dir: &Path) -> io::Result<()> {
+        let temporary = state_dir.join(format!("{FILE}.tmp"));
+        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+        file.write_all(&serde_json::to_vec(self)?)?;
+        file.sync_all()?;
+        fs::rename(temporary, state_dir.join(FILE))?;
+        File::open(state_dir)?.sync_all()
+    }
+
+    pub(super) fn private(&self, slot: u8) -> Option<&PrivateKey> {
+        self.keys.iter().find(|key| layout::slot(key.generation) == slot).map(|key| &key.private)
+    }
+
+    pub(super) fn public(&self) -> Vec<Key> {
+        self.keys.iter().map(|key| Key { generation: key.generation, public: key.private.public() }).collect()
+    }
+
+    /// The slot of the setting's generation.
+    pub(super) fn slot(&self) -> u8 {
+        layout::slot(self.setting.key_generation)
+    }
+
+    /// Makes the key of the setting's generation. One of a later generation, as after a restore of the cluster, will do.
+    pub(super) fn ensure_key(&mut self) -> io::Result<()> {
+        let (generation, slot) = (self.setting.key_generation, self.slot());
+        self.keys.retain(|key| layout::slot(key.generation) != slot || key.generation >= generation);
+        match self.keys.iter_mut().find(|key| layout::slot(key.generation) == slot) {
+            Some(key) => key.generation = generation,
+            None => self.keys.push(OwnKey { generation, private: PrivateKey::generate()? }),
+        }
+        Ok(())
+    }
+
+    /// Drops all keys but that of this slot.
+    pub(super) fn keep_only(&mut self, slot: Option<u8>) {
+        self.keys.retain(|key| Some(layout::slot(key.generation)) == slot);
+    }
+}
+
+/// Removes the keys in this [`crate::network::Settings::state_dir`], so that the next agent makes new ones.
+pub fn forget_keys(state_dir: &Path) -> io::Result<()> {
+    node_agent_host::files::remove_all(&state_dir.join(FILE))
+}
+
+#[cfg(test)]
+mod tests {
+    use apimachinery::node_network::Encryption;
+
+    use super::*;
+
+    #[test]
+    fn a_file_of_format_6_opens_and_a_later_one_is_named() {
+        let dir = tempfile::tempdir().unwrap();
+        let text = include_str!("../../../../../testing/fixtures/format-6/wireguard.json");
+        fs::write(dir.path().join(FILE), text).unwrap();
+        let stored = Stored::load(dir.path()).unwrap().unwrap();
+        assert_eq!(stored.setting, Setting { encryption: Encryption::Always, key_generation: 1 });
+        // Alice's key of RFC 7748, section 6.1.
+        assert_eq!(stored.public()[0].public.to_string(), "hSDwCYkwp1R0i33ctD73Wg2/Og0mOBr066SpjqqbTmo=");
+        fs::write(dir.path().join(FILE), text.replace(r#""format":6"#, r#""format":99"#)).unwrap();
+        assert!(Stored::load(dir.path()).unwrap_err().to_string().contains(FILE));
+    }
+
+    #[test]
+    fn a_key_is_replaced_only_by_a_later_generation() {
+        let mut stored = Stored::default();
+        let mut at = |generation| {
+            stored.setting.key_generation = generation;
+            stored.ensure_key().unwrap();
+            stored.public().into_iter().find(|key| key.generation == generation).unwrap().public
+        };
+        let (first, second, third) = (at(0), at(1), at(2));
+        assert!(first != second && first != third);
+        assert_eq!((at(1), at(0)), (second, third));
+    }
+}

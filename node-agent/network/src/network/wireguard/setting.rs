@@ -1,0 +1,54 @@
+//! Reads the cluster's setting from its ConfigMap.
+
+use std::time::Duration;
+
+use apimachinery::node_network::{CONFIG_MAP, NAMESPACE, Setting};
+use client::{HttpSource, Resource, Selection, Source as _, SourceEvent};
+use futures_util::StreamExt as _;
+use futures_util::stream::BoxStream;
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::Api;
+use tokio::time::{sleep, timeout};
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY: Duration = Duration::from_millis(500);
+
+/// `None` for one that is not valid, which only a master of an earlier release accepts.
+fn read(map: &ConfigMap) -> Option<Setting> {
+    let entries = map.data.iter().flatten().map(|(key, value)| (key.as_str(), value.as_str()));
+    Setting::parse(entries).inspect_err(|error| tracing::warn!(error, "ignoring the ConfigMap {CONFIG_MAP}")).ok()
+}
+
+/// The setting to start with. A node that has none `saved` waits for a master, since it must not begin in the clear.
+pub(in crate::network) async fn first_setting(client: &kube::Client, saved: Option<Setting>) -> Setting {
+    let maps = Api::<ConfigMap>::namespaced(client.clone(), NAMESPACE);
+    loop {
+        match (timeout(TIMEOUT, maps.get_opt(CONFIG_MAP)).await, saved) {
+            (Ok(Ok(None)), _) => return Setting::default(),
+            (Ok(Ok(Some(map))), _) => return read(&map).or(saved).unwrap_or_default(),
+            (_, Some(saved)) => return saved,
+            // A master of an earlier release.
+            (Ok(Err(kube::Error::Api(status))), None) if status.code == 403 => return Setting::default(),
+            (_, None) => sleep(RETRY).await,
+        }
+    }
+}
+
+/// The setting, whenever it may have changed.
+pub(in crate::network) fn settings(client: kube::Client) -> BoxStream<'static, Setting> {
+    let maps = Selection::all(Resource::new("", "v1", "configmaps")).in_namespace(NAMESPACE);
+    let selection = maps.with_fields(format!("metadata.name={CONFIG_MAP}"));
+    let setting = |event: SourceEvent| {
+        let object = match event {
+            SourceEvent::Reset(all, _) => all.into_iter().find(|object| *object.header().name == *CONFIG_MAP),
+            SourceEvent::Applied(object) => Some(object),
+            SourceEvent::Deleted(..) => None,
+            SourceEvent::Bookmark(_) => return None,
+        };
+        object.map_or_else(|| Some(Setting::default()), |object| read(&serde_json::from_slice(object.json()).ok()?))
+    };
+    HttpSource::new(client)
+        .list_and_watch(selection)
+        .filter_map(move |event| std::future::ready(setting(event)))
+        .boxed()
+}

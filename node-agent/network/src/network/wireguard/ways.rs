@@ -1,0 +1,120 @@
+//! Chooses the device for each peer, and says what to do about a peer that none reaches.
+
+use std::collections::BTreeMap;
+
+use apimachinery::node_network::{PathKind, Paths};
+
+use super::Way;
+use super::layout::{self, Id};
+use super::link::{Link, Standing};
+use super::plan::{Member, Plan};
+use crate::network::reconcile::Path;
+
+pub(super) type Links = BTreeMap<Id, Link>;
+
+pub(super) struct Terms {
+    /// That of the newest key.
+    pub(super) slot: u8,
+    /// Otherwise only peers behind NAT get WireGuard.
+    pub(super) is_for_all: bool,
+    pub(super) is_enforced: bool,
+    /// Of the direct and of the relayed devices.
+    pub(super) mtus: [u32; 2],
+}
+
+pub(super) struct Choice {
+    pub(super) ways: BTreeMap<String, Way>,
+    pub(super) paths: Vec<Paths>,
+    /// A peer is reached better, or only, with the key of the other slot.
+    pub(super) needs_former_key: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Chooser {
+    /// The device that last reached each peer. A peer that had one never falls back to a clear path.
+    last: BTreeMap<String, Id>,
+}
+
+impl Chooser {
+    pub(super) fn choose(&mut self, plan: &Plan, links: &Links, terms: &Terms) -> Choice {
+        let (new, old) = (terms.slot, 1 - terms.slot);
+        let order = [Id::direct(new), Id::direct(old), Id::relayed(new), Id::relayed(old)];
+        let (before, mut ways, mut kinds) = (std::mem::take(&mut self.last), BTreeMap::new(), Vec::new());
+        let mut needs_former_key = false;
+        for peer in &plan.peers {
+            let standing = |id: &Id| links.get(id).filter(|link| link.index.is_some())?.standing(&peer.key(id.slot)?);
+            let best = order.into_iter().find(|id| standing(id) > Some(Standing::Down));
+            needs_former_key |= best.is_some_and(|id| id.slot == old);
+            let is_remote = peer.is_remote_from(&plan.own);
+            if !terms.is_for_all && !is_remote {
+                kinds.push((peer.name.as_str(), PathKind::Clear));
+                continue;
+            }
+            let last = before.get(&peer.name).copied();
+            let mut fallbacks = last.into_iter().chain(order).filter(|_| last.is_some() || terms.is_enforced);
+            let id = best.or_else(|| fallbacks.find(|id| standing(id).is_some()));
+            self.last.extend(id.or(last).map(|id| (peer.name.clone(), id)));
+            let relayed = id.filter(|id| id.is_relayed);
+            let via = relayed.filter(|_| best.is_some()).and_then(|id| relay(plan, links.get(&id)?, id, peer));
+            let fix = fix(plan, peer, id.map_or(new, |id| id.slot));
+            let is_avoidable = peer.is_open() || plan.own.is_open() || !is_remote;
+            let warning = via.as_ref().filter(|_| is_avoidable);
+            let way = Way {
+                device: id.and_then(|id| links.get(&id)?.index),
+                path: if via.is_some() { Path::Relayed } else { Path::Wireguard },
+                mtu: terms.mtus[usize::from(relayed.is_some())],
+                is_remote,
+                own_port: plan.own.record.as_ref().map_or(0, |record| record.port),
+                warning: warning.map(|via| format!("no packet passes directly, so {via} relays: {fix}")),
+                advice: advice(plan, peer, is_avoidable, &fix),
+                via,
+            };
+            kinds.push(match best {
+                Some(id) => (peer.name.as_str(), if id.is_relayed { PathKind::Relayed } else { PathKind::Encrypted }),
+                None if id.is_none() && !is_remote && !terms.is_enforced => (peer.name.as_str(), PathKind::Clear),
+                None => (peer.name.as_str(), PathKind::Down),
+            });
+            ways.insert(peer.name.clone(), way);
+        }
+        let via = |name: &str| ways.get(name).and_then(|way: &Way| way.via.as_deref());
+        let paths = Paths::group(kinds.into_iter().map(|(name, kind)| (name, kind, via(name))));
+        Choice { ways, paths, needs_former_key }
+    }
+}
+
+/// The name of the relay that the peer's datagrams take.
+fn relay(plan: &Plan, link: &Link, id: Id, peer: &Member) -> Option<String> {
+    let lane = layout::lane_of(link.endpoint(&peer.key(id.slot)?)?.ip())?;
+    plan.relays.iter().find(|relay| relay.number.lane() == lane).map(|relay| relay.name.clone())
+}
+
+/// What opens a direct path.
+fn fix(plan: &Plan, peer: &Member, slot: u8) -> String {
+    let port = |member: &Member| member.record.as_ref().map_or(0, |record| Id::direct(slot).port(record.port));
+    match (peer.is_remote_from(&plan.own), peer.is_open()) {
+        (false, _) => format!("allow UDP port {} between the nodes in both directions", port(peer)),
+        (true, true) => format!("allow UDP port {} to {}, also through its NAT if it has one", port(peer), peer.name),
+        (true, false) => format!("allow UDP port {} to {} from behind NAT", port(&plan.own), plan.own.name),
+    }
+}
+
+fn advice(plan: &Plan, peer: &Member, has_direct_path: bool, fix: &str) -> String {
+    if (0..2).all(|slot| peer.key(slot).is_none()) {
+        return "that node has no WireGuard key: start or upgrade its agent, or let it join again if it was revoked"
+            .to_owned();
+    }
+    if has_direct_path {
+        return format!("no response through WireGuard; if that node is up and reports no fault of its own, {fix}");
+    }
+    match plan.relays.first().and_then(|relay| Some((relay, relay.record.as_ref()?.port))) {
+        Some((relay, port)) => format!(
+            "both nodes are behind NAT, and no relay reaches that one; if it is up, allow UDP port {port} and the next to {}",
+            relay.name
+        ),
+        None => {
+            "both nodes are behind NAT, and no node can relay: run an agent on a machine that both reach, or forward \
+                 the WireGuard ports to one and give it --node-external-address"
+                .to_owned()
+        }
+    }
+}
