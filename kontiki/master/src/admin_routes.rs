@@ -49,6 +49,7 @@ pub(crate) fn routes(dir: PathBuf, master: Master, service: Arc<JoinService>, ba
     let (reports, snapshots) = (Semaphore::new(REPORTS_MAX), Arc::new(Semaphore::new(SNAPSHOTS_MAX)));
     Router::new()
         .route(client::masters::DISCOVERY_PATH, get(masters))
+        .route(node_agent::network::wireguard::POD_RANGES_PATH, get(pod_ranges))
         .route(STATUS_PATH, get(status))
         .route(SNAPSHOT_PATH, get(snapshot))
         .route(BACKUP_PATH, post(backup))
@@ -61,6 +62,14 @@ async fn masters(State(routes): State<Arc<Routes>>, request: Request) -> Respons
         Ok(()) => respond(routes.masters()),
         Err(status) => failure(&status),
     }
+}
+
+async fn pod_ranges(State(routes): State<Arc<Routes>>, request: Request) -> Response {
+    if let Err(status) = routes.service.calling_node_name(request.extensions()) {
+        return failure(&status);
+    }
+    let ranges = kontiki_pki::ranges::pods(&routes.service.settings);
+    respond(ranges.map(|all| Json(all.iter().map(|(range, _)| range.to_string()).collect::<Vec<_>>()).into_response()))
 }
 
 async fn status(State(routes): State<Arc<Routes>>, request: Request) -> Response {

@@ -22,6 +22,14 @@ impl PrivateKey {
         random().map(Self)
     }
 
+    /// As X25519 uses it, and as the kernel stores it. The kernel takes any other spelling for a new key, and ends all sessions.
+    pub(crate) fn clamped(&self) -> [u8; 32] {
+        let mut bytes = self.0;
+        bytes[0] &= 248;
+        bytes[31] = (bytes[31] & 127) | 64;
+        bytes
+    }
+
     /// Its public half.
     pub fn public(&self) -> PublicKey {
         PublicKey(x25519::PublicKey::from(&x25519::StaticSecret::from(self.0)).to_bytes())
@@ -95,4 +103,17 @@ pub struct PeerState {
     pub has_session: bool,
     /// It grows with the authentic data that comes in.
     pub received: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_kernel_gets_the_same_key_in_the_form_that_it_stores() {
+        let (key, mut stored) = (PrivateKey([0xbf; 32]), [0xbf; 32]);
+        (stored[0], stored[31]) = (0xb8, 0x7f);
+        assert_eq!(key.clamped(), stored);
+        assert_eq!(PrivateKey(stored).public(), key.public());
+    }
 }

@@ -56,8 +56,10 @@ impl Device {
 
     /// Changes it. Sessions stay, unless the key is another.
     pub async fn apply(&mut self, change: &Change) -> io::Result<()> {
-        let own =
-            vec![WireguardAttribute::PrivateKey(change.private_key.0), WireguardAttribute::ListenPort(change.port)];
+        let own = vec![
+            WireguardAttribute::PrivateKey(change.private_key.clamped()),
+            WireguardAttribute::ListenPort(change.port),
+        ];
         self.request(WireguardCmd::SetDevice, NLM_F_ACK, own).await?;
         let removal = |key: &PublicKey| {
             let flags = WireguardPeerAttribute::Flags(WireguardPeerFlags::RemoveMe);

@@ -44,6 +44,8 @@ pub(super) struct Ranges {
     pub(super) nodes: BTreeSet<Ipv4Addr>,
     /// The networks outside the cluster that have a route to pods.
     pub(super) routed: Vec<Cidr>,
+    /// The addresses of other nodes in them, while clear pod traffic is forbidden.
+    pub(super) routed_nodes: BTreeSet<IpAddr>,
     /// `None` while the node runs no WireGuard.
     pub(super) wireguard: Option<Filter>,
 }

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use apimachinery::node_network::{Encryption, REPORT, Report, Setting};
 use client::HttpSource;
 use client::changes::Change;
 use futures_util::StreamExt as _;
@@ -20,7 +21,7 @@ use crate::network::PodNetwork;
 use crate::network::cidr::Cidr;
 use crate::network::places::{self, Place, Places};
 use crate::network::reconcile::Topology;
-use crate::network::wireguard::{self, Annotations, Mesh, Overlay};
+use crate::network::wireguard::{self, Annotations, Mesh, News, Overlay};
 
 /// Routes and firewall rules that someone removed are set again after this time.
 const RESYNC: Duration = Duration::from_secs(2);
@@ -105,7 +106,7 @@ impl Follower {
         if shutdown.run_until_cancelled(self.begin()).await.flatten().is_none() {
             return;
         }
-        let mut settings = wireguard::settings(self.inputs.client.clone());
+        let mut news = wireguard::news(self.inputs.client.clone());
         let mut outside = self.inputs.network.outside.subscribe();
         let (mut is_ready, mut retry, mut failures) = (false, RETRY, 0);
         let mut next = Instant::now();
@@ -116,8 +117,11 @@ impl Follower {
                     Some(false) => continue,
                     None => return,
                 },
-                Some(setting) = settings.next() => {
-                    self.mesh.set(setting);
+                Some(news) = news.next() => {
+                    match news {
+                        News::Setting(setting) => self.mesh.set(setting),
+                        News::Ranges(ranges) => self.mesh.set_ranges(ranges),
+                    }
                     false
                 }
                 Ok(()) = outside.changed() => false,
@@ -147,11 +151,19 @@ impl Follower {
         let is_recalled = matches!(&first, Change::Reset(nodes) if nodes.first().is_some_and(is_old));
         self.take(first);
         let setting = match (is_recalled, self.mesh.saved_setting()) {
-            (true, saved) => saved.unwrap_or_default(),
+            (true, saved) => saved.unwrap_or_else(|| self.reported_setting()),
             (false, saved) => wireguard::first_setting(&self.inputs.client, saved).await,
         };
         self.mesh.set(setting);
         Some(())
+    }
+
+    /// For a node that has lost its file: it does not go back to clear traffic for that.
+    fn reported_setting(&self) -> Setting {
+        let own = self.inputs.own.borrow();
+        let text = own.as_ref().and_then(|node| node.metadata.annotations.as_ref()?.get(REPORT));
+        let report: Report = text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+        Setting { encryption: if report.enforced { Encryption::Always } else { Encryption::Auto }, key_generation: 0 }
     }
 
     /// Takes in a change and those that wait behind it. Returns whether any matters.

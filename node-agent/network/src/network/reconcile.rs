@@ -96,7 +96,10 @@ impl PodNetwork {
         }
         // The rules come before the device, which accepts packets from anywhere without them.
         let (own, direct) = (topology.own.clone(), topology.unmasqueraded.clone());
-        let ranges = Ranges { own, direct, nodes, routed: topology.routed.clone(), wireguard: overlay.filter.clone() };
+        let (routed, wireguard) = (topology.routed.clone(), overlay.filter.clone());
+        let is_routed = |address: &IpAddr| overlay.is_enforced() && routed.iter().any(|range| range.contains(*address));
+        let routed_nodes = topology.peers.values().map(|(_, address)| *address).filter(is_routed).collect();
+        let ranges = Ranges { own, direct, nodes, routed, routed_nodes, wireguard };
         self.with_firewall(move |firewall| firewall.sync(ranges)).await?;
         let peers = self.route_peers(&table, topology, tunnel).await?;
         let is_complete = peers.iter().all(|peer| peer.refused.is_none());

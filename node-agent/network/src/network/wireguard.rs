@@ -26,7 +26,8 @@ pub(super) use layout::{DEVICE_PREFIX, INNER, TRANSIT};
 pub(super) use mesh::Mesh;
 pub use node_agent_wireguard::userspace::run as serve;
 pub(super) use publish::{Annotations, publish};
-pub(super) use setting::{first_setting, settings};
+pub use setting::POD_RANGES_PATH;
+pub(super) use setting::{News, first_setting, news};
 
 /// Which WireGuard a node uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -84,7 +85,7 @@ pub(super) struct Way {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Filter {
     pub(super) port: u16,
-    /// While clear pod traffic is forbidden: all pod CIDRs, also those of deleted nodes.
+    /// While clear pod traffic is forbidden: all pod addresses, also those of nodes that are not known.
     pub(super) guarded: Option<BTreeSet<Cidr>>,
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::convert::Infallible;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use apimachinery::cidr::Cidr;
@@ -15,7 +15,7 @@ use boringtun::x25519;
 use parking_lot::{Mutex, RwLock};
 use tun_rs::{GROTable, IDEAL_BATCH_SIZE, SyncDevice, VIRTIO_NET_HDR_LEN};
 
-use super::udp::Socket;
+use super::udp::{Endpoint, Socket};
 use crate::config::{self, Change, KEEPALIVE, PeerState, PrivateKey, State};
 
 /// The longest packet with its headers, and room for those that the protocol adds.
@@ -58,7 +58,7 @@ struct Peer {
 
 struct Session {
     tunnel: Tunn,
-    endpoint: Option<SocketAddr>,
+    endpoint: Option<Endpoint>,
 }
 
 impl Peers {
@@ -82,7 +82,7 @@ impl Engine {
             let (handshake, _, received, ..) = session.tunnel.stats();
             PeerState {
                 key: peer.key,
-                endpoint: session.endpoint,
+                endpoint: session.endpoint.map(|endpoint| endpoint.address),
                 allowed: peer.allowed.iter().map(|range| (range.address(), range.prefix())).collect(),
                 has_session: handshake.is_some(),
                 received: u64::try_from(received).unwrap_or(u64::MAX),
@@ -125,7 +125,7 @@ impl Engine {
         let ranges = wanted.allowed.iter().filter_map(|(address, prefix)| Cidr::new(*address, *prefix));
         peer.allowed = ranges.map(Cidr::network).collect();
         let session = peer.session.get_mut();
-        session.endpoint = wanted.endpoint.or(session.endpoint);
+        session.endpoint = wanted.endpoint.map(Endpoint::from).or(session.endpoint);
         if wanted.keep_alive {
             self.send(session.tunnel.encapsulate(&[], &mut [0; MESSAGE_BYTES_MAX]), session.endpoint);
         }
@@ -133,7 +133,7 @@ impl Engine {
     }
 
     /// Sends what the protocol wants sent, and returns whether there was something.
-    fn send(&self, result: TunnResult<'_>, to: Option<SocketAddr>) -> bool {
+    fn send(&self, result: TunnResult<'_>, to: Option<Endpoint>) -> bool {
         let TunnResult::WriteToNetwork(datagram) = result else { return false };
         if let Some(to) = to {
             self.socket.send(datagram, datagram.len(), to);
@@ -216,8 +216,8 @@ impl Engine {
     }
 
     /// Handles one datagram. Returns the length of the packet at the start of `scratch`, if it held one that its peer may send.
-    fn take(&self, peers: &Peers, datagram: &[u8], from: SocketAddr, scratch: &mut [u8]) -> Option<usize> {
-        let (index, is_data) = match self.limiter.verify_packet(Some(from.ip()), datagram, scratch) {
+    fn take(&self, peers: &Peers, datagram: &[u8], from: Endpoint, scratch: &mut [u8]) -> Option<usize> {
+        let (index, is_data) = match self.limiter.verify_packet(Some(from.address.ip()), datagram, scratch) {
             Ok(Packet::HandshakeInit(first)) => {
                 let sender = parse_handshake_anon(&self.secret, &self.public, &first).ok()?.peer_static_public;
                 (*peers.by_key.get(&PublicKey(sender))?, false)
@@ -232,7 +232,7 @@ impl Engine {
         };
         let peer = peers.by_index.get(&index)?;
         let mut session = peer.session.lock();
-        let (length, source) = match session.tunnel.decapsulate(Some(from.ip()), datagram, scratch) {
+        let (length, source) = match session.tunnel.decapsulate(Some(from.address.ip()), datagram, scratch) {
             TunnResult::WriteToTunnelV4(packet, source) => (packet.len(), Some(IpAddr::V4(source))),
             TunnResult::WriteToTunnelV6(packet, source) => (packet.len(), Some(IpAddr::V6(source))),
             TunnResult::WriteToNetwork(response) => {

@@ -6,12 +6,13 @@ use super::Ranges;
 use super::rules::within;
 use crate::network::cidr::{self, Cidr};
 use crate::network::iptables::SERVICE_MARK;
-use crate::network::netfilter::Family;
-use crate::network::netfilter::nf_tables::{Batch, Hook, Part, Register, Step, Values};
+use crate::network::netfilter::nf_tables::{Batch, Hook, Part, Register, Step, Value, Values};
+use crate::network::netfilter::{Family, octets};
 use crate::network::wireguard::{DEVICE_PREFIX, INNER, TRANSIT};
 
 /// All pod CIDRs.
 const PODS: &str = "pod-ranges";
+const ROUTED_NODES: &str = "routed-nodes";
 const R0: Register = Register(0);
 const ICMP: u8 = 1;
 const UDP: u8 = 17;
@@ -20,7 +21,7 @@ const UDP: u8 = 17;
 pub(super) fn add(batch: &mut Batch, family: Family, ranges: &Ranges, link_prefix: &str) {
     let Some(filter) = &ranges.wireguard else { return };
     accept(batch, family, filter.port);
-    translate(batch, family, &ranges.own);
+    translate(batch, family, ranges);
     if let Some(guarded) = &filter.guarded {
         let alike = guarded.iter().filter(|cidr| Family::of(cidr.network()) == family);
         batch.add_set(PODS, &[Part::Address], &Values::Ranges);
@@ -62,15 +63,22 @@ fn accept(batch: &mut Batch, family: Family, port: u16) {
 
 /// A peer accepts only this node's pod CIDRs as a source. What the service proxy would masquerade, which it has marked, is
 /// translated here too: a masqueraded connection would not survive the move to another device.
-fn translate(batch: &mut Batch, family: Family, own: &[Cidr]) {
-    let chain = "into-wireguard";
+fn translate(batch: &mut Batch, family: Family, ranges: &Ranges) {
+    let (chain, own) = ("into-wireguard", &ranges.own);
     let Some(end) = own.iter().map(Cidr::network).find(|end| Family::of(*end) == family) else { return };
     batch.add_base_chain(chain, Hook::EarlyPostrouting);
     if family == Family::V4 {
         batch.add_rule(chain, &[source_in(INNER).as_slice(), &[Step::Accept]].concat());
     }
     batch.add_rule(chain, &[to_device(), Step::Marked(SERVICE_MARK), Step::TranslateSource(end)]);
+    let nodes: Vec<_> =
+        ranges.routed_nodes.iter().filter(|it| Family::of(**it) == family).map(|it| octets(*it)).collect();
+    batch.add_set(ROUTED_NODES, &[Part::Address], &Values::None);
+    batch.add_elements(ROUTED_NODES, &nodes.iter().map(|node| (node.as_slice(), &Value::None)).collect::<Vec<_>>());
     for range in within(family, own) {
+        // Another node drops a pod's address on its own link, even if its network is to see pod addresses.
+        let to_node = [Step::Destination(R0), Step::In(ROUTED_NODES, R0), Step::Masquerade];
+        batch.add_rule(chain, &[[Step::Source(R0), range.clone()].as_slice(), &to_node].concat());
         batch.add_rule(chain, &[Step::Source(R0), range, Step::Accept]);
     }
     batch.add_rule(chain, &[to_device(), Step::TranslateSource(end)]);

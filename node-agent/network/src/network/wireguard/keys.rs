@@ -1,5 +1,6 @@
-//! A node's private keys and the last setting that it knew, on its disk: both have to be there at a start without a master.
+//! A node's private keys and what it last knew of the cluster, on its disk, for a start without a master.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -20,6 +21,12 @@ pub(super) struct Stored {
     pub(super) setting: Setting,
     /// At most one in each slot.
     keys: Vec<OwnKey>,
+    /// The ranges that the masters take pod CIDRs from.
+    #[serde(default)]
+    pub(super) ranges: Vec<String>,
+    /// The nodes that WireGuard has reached across NAT. They get no clear path again.
+    #[serde(default)]
+    pub(super) reached: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +37,13 @@ struct OwnKey {
 
 impl Default for Stored {
     fn default() -> Self {
-        Self { format: FORMAT, setting: Setting::default(), keys: Vec::new() }
+        Self {
+            format: FORMAT,
+            setting: Setting::default(),
+            keys: Vec::new(),
+            ranges: Vec::new(),
+            reached: BTreeSet::new(),
+        }
     }
 }
 

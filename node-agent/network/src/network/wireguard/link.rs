@@ -122,9 +122,9 @@ impl Trial {
         }
         let Some(state) = state else {
             self.tries = 0;
-            return self.next(wanted, is_relayed, now);
+            return self.next(wanted, is_relayed, now).or(self.known);
         };
-        let is_left = is_relayed && state.endpoint.is_none_or(|endpoint| !self.endpoints.contains(&endpoint));
+        let is_left = state.endpoint.is_none_or(|endpoint| is_relayed && !self.endpoints.contains(&endpoint));
         if self.standing() > Standing::Down {
             (self.tries, self.due, self.received) = (0, now + DWELL, state.received);
             return None;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::node_network::{Encryption, Record, Report, Setting};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::echo::Echo;
 use super::keys::Stored;
@@ -49,16 +49,18 @@ pub(in crate::network) struct Mesh {
     started: Instant,
     /// When [`Setting::encryption`] changed while this agent ran.
     switched: Option<Instant>,
-    /// When WireGuard, and the key of the other slot, were last needed.
+    /// When WireGuard was last needed.
     needed: Option<Instant>,
-    former_needed: Instant,
+    /// Since when no peer has needed the key of the other slot.
+    former_spare: Option<Instant>,
     links: Links,
     echo: Option<Echo>,
     chooser: Chooser,
-    /// All pod CIDRs since clear traffic ended.
+    /// The cluster's ranges, and all pod CIDRs since clear traffic ended.
     guarded: BTreeSet<Cidr>,
     /// `None` before the first pass.
     next_pass: Option<Instant>,
+    next_tick: Instant,
     interval: Duration,
 }
 
@@ -75,12 +77,13 @@ impl Mesh {
             saved,
             started: now,
             switched: None,
-            former_needed: now,
+            former_spare: None,
             links: BTreeMap::new(),
             echo: None,
             chooser: Chooser::default(),
             guarded: BTreeSet::new(),
             next_pass: None,
+            next_tick: now,
             interval: INTERVAL,
         })
     }
@@ -97,9 +100,14 @@ impl Mesh {
             self.switched = Some(Instant::now());
         }
         if setting.key_generation != self.stored.setting.key_generation {
-            self.former_needed = Instant::now();
+            self.former_spare = None;
         }
         self.stored.setting = setting;
+    }
+
+    /// Sets the ranges that the masters take pod CIDRs from.
+    pub(in crate::network) fn set_ranges(&mut self, ranges: Vec<String>) {
+        self.stored.ranges = ranges;
     }
 
     /// Returns when a [`Self::pass`] is due. Never, while the node runs no WireGuard.
@@ -108,7 +116,7 @@ impl Mesh {
             return std::future::pending().await;
         }
         loop {
-            sleep(TICK).await;
+            sleep_until(self.next_tick).await;
             if self.tick() || self.next_pass.is_none_or(|due| due <= Instant::now()) {
                 return;
             }
@@ -116,6 +124,7 @@ impl Mesh {
     }
 
     fn tick(&mut self) -> bool {
+        self.next_tick = Instant::now() + TICK;
         let Some(echo) = &self.echo else { return false };
         let (replies, now) = (echo.replies(), Instant::now());
         self.links.values_mut().fold(false, |changed, link| link.tick(echo, &replies, self.interval, now) | changed)
@@ -145,11 +154,10 @@ impl Mesh {
         problems.extend(self.sync_links(&plan, is_first).await);
         for _ in (0..ADOPTION_ROUNDS).filter(|_| is_first) {
             if self.links.values().any(Link::awaits_replies) {
-                self.tick();
                 sleep(ADOPTION_PAUSE).await;
+                self.tick();
             }
         }
-        self.tick();
         self.next_pass = Some(Instant::now() + self.interval);
         let (overlay, mut report) = self.choose(&plan);
         problems.extend(plan.complaints.into_iter().filter(|_| self.needed.is_some()));
@@ -175,9 +183,6 @@ impl Mesh {
             self.stored.keep_only(None);
         } else {
             self.stored.ensure_key()?;
-            if now - self.former_needed > LINGER {
-                self.stored.keep_only(Some(self.stored.slot()));
-            }
         }
         if self.stored != self.saved.clone().unwrap_or_default() {
             self.stored.save(&self.network.settings.state_dir)?;
@@ -217,7 +222,6 @@ impl Mesh {
         let link = self.links.entry(id).or_insert_with(|| Link::new(id));
         link.sync(&self.network, &self.options, key, &wanted).await?;
         let ends: Vec<_> = plan.own.cidrs.iter().map(Cidr::network).collect();
-        link.index = None;
         link.index = Some(device::sync_link(&self.network, &id.name(), mtu, &ends, &inner).await?);
         Ok(())
     }
@@ -230,7 +234,7 @@ impl Mesh {
             let is_used = self.is_for_all() || peer.is_remote_from(&plan.own);
             (relays.filter_map(|relay| Plan::through(id, relay, peer)).collect(), is_used && !is_direct)
         } else {
-            (plan.endpoints(id, peer), true)
+            (plan.endpoints(id, peer), self.is_for_all() || plan.needs(peer))
         };
         let (address, allowed) = (id.address(peer.number), plan.allowed(id, peer));
         Some(Wanted { key: peer.key(id.slot)?, address, allowed, endpoints, is_sought, yields: peer.name < self.name })
@@ -259,12 +263,15 @@ impl Mesh {
             is_enforced: enforced,
             mtus: [false, true].map(|is_relayed| self.mtu(is_relayed, plan)),
         };
-        let choice = self.chooser.choose(plan, &self.links, &terms);
-        if choice.needs_former_key {
-            self.former_needed = Instant::now();
+        let choice = self.chooser.choose(plan, &self.links, &terms, &mut self.stored.reached);
+        self.former_spare = self.former_spare.or(Some(Instant::now())).filter(|_| !choice.needs_former_key);
+        // The next pass removes its devices, which no route uses.
+        if self.former_spare.is_some_and(|since| since.elapsed() > LINGER) {
+            self.stored.keep_only(Some(terms.slot));
         }
         let guarded = enforced.then(|| {
-            self.guarded.extend(plan.peers.iter().chain([&plan.own]).flat_map(|member| &member.cidrs));
+            let cluster = self.stored.ranges.iter().filter_map(|text| text.parse::<Cidr>().ok());
+            self.guarded.extend(cluster.chain(plan.ranges.values().copied()));
             self.guarded.clone()
         });
         let wireguard = self.links.values().find_map(Link::implementation).map(str::to_owned);

@@ -34,6 +34,8 @@ pub(super) struct Plan {
     pub(super) relays: Vec<Member>,
     /// About refused records.
     pub(super) complaints: Vec<String>,
+    /// All pod CIDRs, by their first address.
+    pub(super) ranges: BTreeMap<IpAddr, Cidr>,
 }
 
 impl Member {
@@ -68,7 +70,8 @@ impl Plan {
     /// `record` is that of node `own`, whether or not it is published yet. `None` while the node has no pod CIDR.
     pub(super) fn new(places: &Places, own: &str, record: Record) -> Option<Self> {
         let own = Member::new(own, places.get(own)?, Some(record))?;
-        let mut plan = Self { own, peers: Vec::new(), relays: Vec::new(), complaints: Vec::new() };
+        let ranges = places.values().flat_map(|place| &place.cidrs).map(|cidr| (cidr.network(), *cidr)).collect();
+        let mut plan = Self { own, peers: Vec::new(), relays: Vec::new(), complaints: Vec::new(), ranges };
         let mut numbers = BTreeMap::from([(plan.own.number, plan.own.name.clone())]);
         let mut keys: BTreeMap<_, _> =
             plan.own.key_bits().into_iter().map(|key| (key, plan.own.name.clone())).collect();
@@ -114,6 +117,11 @@ impl Plan {
         self.relays.iter().any(|relay| relay.name == member.name)
     }
 
+    /// Whether a path to `peer` is needed even if only traffic across NAT is encrypted.
+    pub(super) fn needs(&self, peer: &Member) -> bool {
+        peer.is_remote_from(&self.own) || self.is_relay(peer) || self.is_relay(&self.own)
+    }
+
     pub(super) fn has_nat(&self) -> bool {
         self.peers.iter().any(|peer| peer.is_remote_from(&self.own))
     }
@@ -150,10 +158,10 @@ impl Plan {
         };
         // Datagrams to an address in the tunnel would go round for ever.
         let is_usable = |address: &IpAddr| {
-            let mut ranges = self.peers.iter().chain([&self.own]).flat_map(|member| &member.cidrs);
+            let nearest = self.ranges.range(..=*address).next_back();
             !self.own.addresses.contains(address)
                 && !layout::inner().contains(*address)
-                && !ranges.any(|range| range.contains(*address))
+                && nearest.is_none_or(|(_, range)| !range.contains(*address))
         };
         addresses.into_iter().filter(is_usable).map(|address| SocketAddr::new(address, id.port(record.port))).collect()
     }

@@ -2,14 +2,17 @@
 
 use std::time::Duration;
 
-use apimachinery::node_network::{CONFIG_MAP, NAMESPACE, Setting};
+use apimachinery::node_network::{CONFIG_MAP, Encryption, NAMESPACE, Setting};
 use client::{HttpSource, Resource, Selection, Source as _, SourceEvent};
 use futures_util::StreamExt as _;
-use futures_util::stream::BoxStream;
+use futures_util::stream::{self, BoxStream};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
 use tokio::time::{sleep, timeout};
 
+/// Where a master lists the ranges that pod CIDRs are taken from.
+pub const POD_RANGES_PATH: &str = "/kontiki/v1/pod-ranges";
+const RANGES_TRIES: usize = 6;
 const TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(500);
 
@@ -34,8 +37,40 @@ pub(in crate::network) async fn first_setting(client: &kube::Client, saved: Opti
     }
 }
 
-/// The setting, whenever it may have changed.
-pub(in crate::network) fn settings(client: kube::Client) -> BoxStream<'static, Setting> {
+/// What a master has said.
+pub(in crate::network) enum News {
+    Setting(Setting),
+    /// The ranges that pod CIDRs are taken from.
+    Ranges(Vec<String>),
+}
+
+/// The setting, whenever it may have changed, and then the ranges if it is `always`.
+pub(in crate::network) fn news(client: kube::Client) -> BoxStream<'static, News> {
+    let with_ranges = {
+        let client = client.clone();
+        move |setting: Setting| {
+            let asker = (setting.encryption == Encryption::Always).then(|| client.clone());
+            stream::iter([News::Setting(setting)]).chain(stream::iter(asker).filter_map(ranges))
+        }
+    };
+    settings(client).flat_map(with_ranges).boxed()
+}
+
+async fn ranges(client: kube::Client) -> Option<News> {
+    for _ in 0..RANGES_TRIES {
+        let request = http::Request::get(POD_RANGES_PATH).body(Vec::new()).ok()?;
+        match timeout(TIMEOUT, client.request(request)).await {
+            Ok(Ok(ranges)) => return Some(News::Ranges(ranges)),
+            Ok(Err(_)) | Err(_) => sleep(RETRY).await,
+        }
+    }
+    tracing::warn!(
+        "no master tells the cluster's pod range, so only the pod CIDRs of known nodes are kept from clear links"
+    );
+    None
+}
+
+fn settings(client: kube::Client) -> BoxStream<'static, Setting> {
     let maps = Selection::all(Resource::new("", "v1", "configmaps")).in_namespace(NAMESPACE);
     let selection = maps.with_fields(format!("metadata.name={CONFIG_MAP}"));
     let setting = |event: SourceEvent| {

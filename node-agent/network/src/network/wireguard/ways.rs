@@ -1,6 +1,6 @@
 //! Chooses the device for each peer, and says what to do about a peer that none reaches.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::node_network::{PathKind, Paths};
 
@@ -31,54 +31,93 @@ pub(super) struct Choice {
 
 #[derive(Default)]
 pub(super) struct Chooser {
-    /// The device that last reached each peer. A peer that had one never falls back to a clear path.
+    /// The device that last reached each peer.
     last: BTreeMap<String, Id>,
 }
 
 impl Chooser {
-    pub(super) fn choose(&mut self, plan: &Plan, links: &Links, terms: &Terms) -> Choice {
+    /// `reached` are the nodes that WireGuard has ever reached across NAT.
+    pub(super) fn choose(
+        &mut self,
+        plan: &Plan,
+        links: &Links,
+        terms: &Terms,
+        reached: &mut BTreeSet<String>,
+    ) -> Choice {
         let (new, old) = (terms.slot, 1 - terms.slot);
         let order = [Id::direct(new), Id::direct(old), Id::relayed(new), Id::relayed(old)];
-        let (before, mut ways, mut kinds) = (std::mem::take(&mut self.last), BTreeMap::new(), Vec::new());
-        let mut needs_former_key = false;
+        let (before, reached_before) = (std::mem::take(&mut self.last), std::mem::take(reached));
+        let (mut ways, mut kinds, mut uses) = (BTreeMap::new(), Vec::new(), Vec::new());
         for peer in &plan.peers {
-            let standing = |id: &Id| links.get(id).filter(|link| link.index.is_some())?.standing(&peer.key(id.slot)?);
+            let standing = |id: &Id| links.get(id)?.standing(&peer.key(id.slot)?);
             let best = order.into_iter().find(|id| standing(id) > Some(Standing::Down));
-            needs_former_key |= best.is_some_and(|id| id.slot == old);
+            let last = best.or(before.get(&peer.name).copied());
+            self.last.extend(last.map(|id| (peer.name.clone(), id)));
             let is_remote = peer.is_remote_from(&plan.own);
+            if terms.is_for_all || plan.needs(peer) {
+                let has = |slot| peer.key(slot).is_some();
+                uses.push(KeyUse {
+                    has_new: has(new),
+                    has_old: has(old),
+                    responds: best.is_some(),
+                    last: last.map(|id| id.slot == new),
+                });
+            }
             if !terms.is_for_all && !is_remote {
                 kinds.push((peer.name.as_str(), PathKind::Clear));
                 continue;
             }
-            let last = before.get(&peer.name).copied();
-            let mut fallbacks = last.into_iter().chain(order).filter(|_| last.is_some() || terms.is_enforced);
-            let id = best.or_else(|| fallbacks.find(|id| standing(id).is_some()));
-            self.last.extend(id.or(last).map(|id| (peer.name.clone(), id)));
-            let relayed = id.filter(|id| id.is_relayed);
-            let via = relayed.filter(|_| best.is_some()).and_then(|id| relay(plan, links.get(&id)?, id, peer));
-            let fix = fix(plan, peer, id.map_or(new, |id| id.slot));
-            let is_avoidable = peer.is_open() || plan.own.is_open() || !is_remote;
-            let warning = via.as_ref().filter(|_| is_avoidable);
-            let way = Way {
-                device: id.and_then(|id| links.get(&id)?.index),
-                path: if via.is_some() { Path::Relayed } else { Path::Wireguard },
-                mtu: terms.mtus[usize::from(relayed.is_some())],
-                is_remote,
-                own_port: plan.own.record.as_ref().map_or(0, |record| record.port),
-                warning: warning.map(|via| format!("no packet passes directly, so {via} relays: {fix}")),
-                advice: advice(plan, peer, is_avoidable, &fix),
-                via,
-            };
+            let has_worked = last.is_some() || reached_before.contains(&peer.name);
+            reached.extend((is_remote && has_worked).then(|| peer.name.clone()));
+            // A device that does not know the peer drops its packets, which is better than the default route.
+            let usable =
+                last.into_iter().chain(order).filter(|id| links.get(id).is_some_and(|link| link.index.is_some()));
+            let id = usable.min_by_key(|id| standing(id).is_none()).filter(|_| has_worked || terms.is_enforced);
             kinds.push(match best {
                 Some(id) => (peer.name.as_str(), if id.is_relayed { PathKind::Relayed } else { PathKind::Encrypted }),
                 None if id.is_none() && !is_remote && !terms.is_enforced => (peer.name.as_str(), PathKind::Clear),
                 None => (peer.name.as_str(), PathKind::Down),
             });
-            ways.insert(peer.name.clone(), way);
+            ways.insert(peer.name.clone(), way(plan, links, terms, peer, id, best.is_some()));
         }
         let via = |name: &str| ways.get(name).and_then(|way: &Way| way.via.as_deref());
         let paths = Paths::group(kinds.into_iter().map(|(name, kind)| (name, kind, via(name))));
-        Choice { ways, paths, needs_former_key }
+        Choice { ways, paths, needs_former_key: needs_former_key(&uses) }
+    }
+}
+
+/// What one peer means for a rotation.
+#[derive(Clone, Copy)]
+struct KeyUse {
+    /// The slots in which it publishes a key.
+    has_new: bool,
+    has_old: bool,
+    responds: bool,
+    /// Whether it was the new key that last reached it.
+    last: Option<bool>,
+}
+
+/// A silent peer holds a rotation up only if it takes part in it, or if the new key has not worked with anybody.
+fn needs_former_key(peers: &[KeyUse]) -> bool {
+    let is_proven = peers.iter().any(|peer| peer.last == Some(true));
+    peers.iter().any(|peer| peer.has_old && peer.last != Some(true) && (peer.responds || peer.has_new || !is_proven))
+}
+
+fn way(plan: &Plan, links: &Links, terms: &Terms, peer: &Member, id: Option<Id>, responds: bool) -> Way {
+    let (relayed, is_remote) = (id.filter(|id| id.is_relayed), peer.is_remote_from(&plan.own));
+    let via = relayed.filter(|_| responds).and_then(|id| relay(plan, links.get(&id)?, id, peer));
+    let fix = fix(plan, peer, id.map_or(terms.slot, |id| id.slot));
+    let is_avoidable = peer.is_open() || plan.own.is_open() || !is_remote;
+    let warning = via.as_ref().filter(|_| is_avoidable);
+    Way {
+        device: id.and_then(|id| links.get(&id)?.index),
+        path: if via.is_some() { Path::Relayed } else { Path::Wireguard },
+        mtu: terms.mtus[usize::from(relayed.is_some())],
+        is_remote,
+        own_port: plan.own.record.as_ref().map_or(0, |record| record.port),
+        warning: warning.map(|via| format!("no packet passes directly, so {via} relays: {fix}")),
+        advice: advice(plan, peer, is_avoidable, &fix),
+        via,
     }
 }
 
@@ -116,5 +155,21 @@ fn advice(plan: &Plan, peer: &Member, has_direct_path: bool, fix: &str) -> Strin
                  the WireGuard ports to one and give it --node-external-address"
                 .to_owned()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_former_key_stays_while_it_may_be_the_only_one_that_works() {
+        let moved = KeyUse { has_new: true, has_old: true, responds: true, last: Some(true) };
+        let blocked = KeyUse { last: Some(false), ..moved };
+        let rebooting = KeyUse { responds: false, ..blocked };
+        let long_dead = KeyUse { has_new: false, last: None, ..rebooting };
+        assert!(!needs_former_key(&[]) && !needs_former_key(&[moved, long_dead]));
+        assert!(needs_former_key(&[moved, blocked]) && needs_former_key(&[moved, rebooting]));
+        assert!(needs_former_key(&[long_dead]));
     }
 }
