@@ -32,7 +32,7 @@ use crate::server::Identity;
 const NODE_SERVER_NAME: &str = "node.kontiki.invalid";
 /// A master needs at most 4 s.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
-/// With the TLS handshake. A node that takes longer is reached through a master.
+/// With the TLS handshake. A node that takes longer is reached at its other address, or through a master.
 const DIRECT_TIMEOUT: Duration = Duration::from_millis(1500);
 const MASTER_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -75,13 +75,13 @@ impl Link {
 
     /// A relay has a connection of its own, so that no layer holds up the node's heartbeats.
     async fn ask_node(&self, peer: &mut Peer, want: &Want) -> io::Result<Content> {
-        if let Some(address) = peer.address {
+        while let Some(address) = peer.address {
             let connected = timeout(DIRECT_TIMEOUT, self.connect_to_node(&peer.name, address)).await;
             match connected.map_err(io::Error::from).flatten() {
                 Ok(stream) => return exchange(stream, peers::CONTENT_PATH, want).await,
-                Err(error) => tracing::debug!(node = peer.name, %address, %error, "fetching images through a master"),
+                Err(error) => tracing::debug!(node = peer.name, %address, %error, "cannot reach a node for images"),
             }
-            peer.address = None;
+            peer.address = peer.alternative.take();
         }
         let master = self.masters.pick(Instant::now() + MASTER_TIMEOUT).await.map_err(io::Error::other)?;
         let stream = self.connect(master.address, SERVER_NAME).await?;

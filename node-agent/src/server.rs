@@ -26,7 +26,9 @@ use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use k8s_openapi::api::core::v1::PodStatus;
+use rustls::pki_types::CertificateDer;
 use rustls::server::danger::ClientCertVerifier;
+use rustls::time_provider::TimeProvider as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
@@ -48,6 +50,8 @@ const HEADER_LIMIT: Duration = Duration::from_secs(15);
 const ANONYMOUS_LIMIT: Duration = Duration::from_secs(30);
 /// An HTTP/2 connection is pinged after this time, and closed if no response comes in the same time.
 const PING: Duration = Duration::from_secs(30);
+/// How often the certificate of another node's open connection is verified again.
+const VERIFY_AGAIN: Duration = Duration::from_secs(1);
 const HEADER_BYTES_MAX: usize = 128 * 1024;
 /// Past this, a new connection displaces one of the address with the most.
 const UNTRUSTED_MAX: usize = 512;
@@ -83,6 +87,7 @@ pub enum ServeError {
 pub(crate) struct Server {
     listener: TcpListener,
     acceptor: tokio_rustls::TlsAcceptor,
+    verifier: Option<Arc<dyn ClientCertVerifier>>,
     masters: Option<Masters>,
 }
 
@@ -93,9 +98,9 @@ impl Server {
         tls: &ServerTls,
         verifier: Option<Arc<dyn ClientCertVerifier>>,
     ) -> Result<Self, ServeError> {
-        let config = tls::server_config(tls, verifier)?;
+        let config = tls::server_config(tls, verifier.clone())?;
         let listener = TcpListener::bind(address).await.map_err(|source| ServeError::Listen { address, source })?;
-        Ok(Self { listener, acceptor: tokio_rustls::TlsAcceptor::from(Arc::new(config)), masters: None })
+        Ok(Self { listener, acceptor: tokio_rustls::TlsAcceptor::from(Arc::new(config)), verifier, masters: None })
     }
 
     /// Serves through a tunnel too, for those of these masters that cannot reach the port.
@@ -110,11 +115,11 @@ impl Server {
 
     /// Serves until `shutdown`, then lets open requests end for a moment. `further` are routes beside its own.
     pub(crate) async fn run(self, api: Api, further: Router<Api>, shutdown: CancellationToken) {
-        let Self { listener, acceptor, masters } = self;
+        let Self { listener, acceptor, verifier, masters } = self;
         let (node_ip, stop) = (api.config.node_ip, shutdown.clone());
         let router = router(api, further);
         let accept = move |stream: Box<dyn Socket>, trust: Trust| {
-            serve(stream, trust, acceptor.clone(), router.clone(), stop.clone()).boxed()
+            serve(stream, trust, acceptor.clone(), verifier.clone(), router.clone(), stop.clone()).boxed()
         };
         let tunnelled = accept.clone();
         let tunnelled: Arc<client::tunnel::Accept> =
@@ -151,6 +156,7 @@ async fn serve(
     stream: Box<dyn Socket>,
     trust: Trust,
     acceptor: tokio_rustls::TlsAcceptor,
+    verifier: Option<Arc<dyn ClientCertVerifier>>,
     router: Router,
     shutdown: CancellationToken,
 ) {
@@ -165,6 +171,13 @@ async fn serve(
         trust.grant();
     }
     match identity {
+        Some(identity) if identity.node().is_some() => {
+            let chain = certificates.unwrap_or_default().to_vec();
+            tokio::select! {
+                () = requests(stream, router.layer(axum::Extension(identity)), shutdown) => {}
+                () = until_refused(verifier, chain) => {}
+            }
+        }
         Some(identity) => requests(stream, router.layer(axum::Extension(identity)), shutdown).await,
         None => {
             let token = TokenAccepted::default();
@@ -176,6 +189,21 @@ async fn serve(
                 () = requests(stream, router.layer(axum::Extension(token.clone())), shutdown) => {}
                 true = is_anonymous => {}
             }
+        }
+    }
+}
+
+/// Returns when a handshake with these certificates would fail. No master authorizes a node's requests for images, so nothing else would
+/// notice that it is revoked.
+async fn until_refused(verifier: Option<Arc<dyn ClientCertVerifier>>, chain: Vec<CertificateDer<'static>>) {
+    let (Some(verifier), Some((leaf, others))) = (verifier, chain.split_first()) else {
+        return std::future::pending().await;
+    };
+    loop {
+        tokio::time::sleep(VERIFY_AGAIN).await;
+        let now = client::tls::ProcessClock.current_time();
+        if now.is_some_and(|now| verifier.verify_client_cert(leaf, others, now).is_err()) {
+            return;
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{
     fs,
+    os::unix::fs::symlink,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -14,10 +15,7 @@ use chaos_tests::{
 use serde_json::json;
 use testing::eventually_blocking;
 
-use crate::{
-    outside::{PASSWORD, Registry, USER, on_machine, sh, up},
-    program,
-};
+use crate::outside::{PASSWORD, Registry, USER, on_machine, sh, up};
 
 /// The nodes know the password of the first host. Pods bring that of the second.
 const DAMAGED: &str = "mirror.example.test/shop/damaged:1";
@@ -60,12 +58,12 @@ fn nodes_share_images_refuse_wrong_layers_and_keep_private_ones_private() {
         kubectl.ok("wait --for=condition=Ready pod/damaged-1 pod/public-1 pod/private-1 --timeout=60s");
         await_event(&kubectl, "public-1", "Source: the registry.");
 
-        // The nodes of a local cluster share their archives, so this one is removed once w1 has read it.
-        let mut import = Command::new(program());
-        succeed(import.args(["image", "import", "--dir"]).arg(cluster.dir()).arg(build(work.path(), IMPORTED, &demo)));
+        // The nodes of a local cluster share their archives, so this is a link that only w1's agent can follow.
+        let archive = build(work.path(), IMPORTED, &demo);
+        let target = format!("/proc/self/task/{}/root{}", cluster.pid("w1", "agent"), archive.display());
+        symlink(target, cluster.dir().join("images/imported.tar")).expect("the link is made");
         start(&kubectl, "imported-1", IMPORTED, "w1", false);
         await_event(&kubectl, "imported-1", "already present");
-        fs::remove_dir_all(cluster.dir().join("images")).expect("the archives are removed");
         start(&kubectl, "imported-2", IMPORTED, "w2", false);
         await_event(&kubectl, "imported-2", "Source: node w1.");
 

@@ -1,6 +1,6 @@
 //! The routes by which nodes find images on each other, and reach a node that they cannot connect to.
 //!
-//! A master keeps nothing. It asks the nodes at each survey, and brings a claim to the node that ranks first for its digest,
+//! A master keeps no catalogue. It asks the nodes at each survey, and brings a claim to the node that ranks first for its image,
 //! which is the same on all masters. [`node_agent::image::peers`] has the protocol.
 
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
@@ -21,12 +21,13 @@ use axum::{
 };
 use futures_util::{StreamExt as _, stream};
 use hyper_util::rt::TokioIo;
+use k8s_openapi::api::core::v1::{ContainerImage, NodeAddress};
 use kontiki_pki::join::service::JoinService;
 use node_agent::image::peers::{self, Answer, Claim, Findings, Peer, Question, Survey};
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::{
-    sync::Semaphore,
-    time::{Instant, timeout, timeout_at},
+    sync::{Mutex, Semaphore},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 
 use crate::admin_routes::{body_holding, failure, respond};
@@ -45,6 +46,8 @@ const CLAIM_TIMEOUTS: (Duration, Duration) = (Duration::from_millis(1500), Durat
 const COORDINATORS_MAX: usize = 16;
 /// How long the holder of a relayed part may be silent.
 const STALL_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long one list of the nodes serves all requests.
+const LIST_LIFE: Duration = Duration::from_secs(1);
 
 type Reply = Result<Response, Response>;
 
@@ -54,7 +57,12 @@ struct Routes {
     dialer: Arc<dyn NodeDialer>,
     surveys: Semaphore,
     relays: Arc<Semaphore>,
+    list: SharedList,
 }
+
+/// The members, while their list is recent.
+#[derive(Default)]
+struct SharedList(Arc<Mutex<Option<Arc<[Member]>>>>);
 
 /// A node whose agent knows these routes.
 struct Member {
@@ -76,13 +84,33 @@ struct NodeList {
 struct Node {
     metadata: Metadata,
     #[serde(default)]
-    status: serde_json::Value,
+    status: NodeStatus,
 }
 
 #[derive(Deserialize)]
 struct Metadata {
     name: String,
     annotations: Option<BTreeMap<String, String>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct NodeStatus {
+    addresses: Option<Vec<NodeAddress>>,
+    conditions: Option<Vec<Condition>>,
+    node_info: Option<NodeInfo>,
+    images: Option<Vec<ContainerImage>>,
+}
+
+#[derive(Deserialize)]
+struct Condition {
+    r#type: Option<String>,
+    status: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct NodeInfo {
+    architecture: Option<String>,
 }
 
 pub(crate) fn routes(service: Arc<JoinService>, dialer: Arc<dyn NodeDialer>) -> Router {
@@ -92,7 +120,7 @@ pub(crate) fn routes(service: Arc<JoinService>, dialer: Arc<dyn NodeDialer>) -> 
         .route(peers::SURVEY_PATH, post(survey))
         .route(&format!("{}{{node}}", peers::RELAY_PATH), post(relay))
         .layer(DefaultBodyLimit::max(peers::MESSAGE_BYTES_MAX))
-        .with_state(Arc::new(Routes { service, kube, dialer, surveys, relays }))
+        .with_state(Arc::new(Routes { service, kube, dialer, surveys, relays, list: SharedList::default() }))
 }
 
 async fn survey(State(routes): State<Arc<Routes>>, request: Extensions, body: Bytes) -> Reply {
@@ -100,7 +128,7 @@ async fn survey(State(routes): State<Arc<Routes>>, request: Extensions, body: By
     let survey = decode(&body).map_err(|error| failure(&Status::failure(Reason::BadRequest, format!("{error:#}"))))?;
     let find = async {
         let _turn = routes.surveys.try_acquire().ok().context("too many nodes are looking for images: try again")?;
-        let members = routes.members("").await?;
+        let members = routes.members().await?;
         Ok(Json(find(&*routes.dialer, &members, &asker, survey).await?).into_response())
     };
     Ok(respond(find.await))
@@ -118,19 +146,41 @@ fn decode(body: &[u8]) -> Result<Survey> {
     Ok(survey)
 }
 
+impl SharedList {
+    /// Runs `list` unless there is a recent result. Those who come meanwhile wait for it.
+    async fn get(&self, list: impl Future<Output = Result<Vec<Member>>> + Send) -> Result<Arc<[Member]>> {
+        let mut kept = self.0.lock().await;
+        if let Some(members) = kept.as_ref() {
+            return Ok(Arc::clone(members));
+        }
+        let (members, shared) = (Arc::<[Member]>::from(list.await?), Arc::clone(&self.0));
+        *kept = Some(Arc::clone(&members));
+        tokio::spawn(async move {
+            sleep(LIST_LIFE).await;
+            *shared.lock().await = None;
+        });
+        Ok(members)
+    }
+}
+
 impl Routes {
+    async fn members(&self) -> Result<Arc<[Member]>> {
+        self.list.get(self.list_members()).await
+    }
+
     /// According to the local replica, which needs no quorum.
-    async fn members(&self, selector: &str) -> Result<Vec<Member>> {
-        let request = Request::get(format!("/api/v1/nodes?resourceVersion=0{selector}")).body(Vec::new())?;
+    async fn list_members(&self) -> Result<Vec<Member>> {
+        let request = Request::get("/api/v1/nodes?resourceVersion=0").body(Vec::new())?;
         let list: NodeList = self.kube.request(request).await.context("cannot list the nodes")?;
         Ok(list.items.into_iter().filter_map(Member::of).collect())
     }
 
     async fn relay(&self, node: &str, want: Bytes) -> Result<Response> {
         let Ok(turn) = self.relays.clone().try_acquire_owned() else { return Ok(StatusCode::ACCEPTED.into_response()) };
-        let selector = format!("&fieldSelector=metadata.name%3D{}", client::percent_encode(node));
-        let holder = self.members(&selector).await?.pop().with_context(|| format!("node {node} shares no images"))?;
-        let response = timeout(STALL_TIMEOUT, send(&*self.dialer, &holder, peers::CONTENT_PATH, want)).await;
+        let members = self.members().await?;
+        let holder =
+            members.iter().find(|it| it.name == node).with_context(|| format!("node {node} shares no images"))?;
+        let response = timeout(STALL_TIMEOUT, send(&*self.dialer, holder, peers::CONTENT_PATH, want)).await;
         let (mut parts, body) = response.with_context(|| format!("node {node} does not respond"))??.into_parts();
         let pieces = stream::try_unfold(body.into_data_stream(), |mut pieces| async move {
             let piece = timeout(STALL_TIMEOUT, pieces.next()).await?.transpose()?;
@@ -146,24 +196,25 @@ impl Routes {
 
 impl Member {
     fn of(Node { metadata, status }: Node) -> Option<Self> {
-        let entries = |key: &str| status[key].as_array().into_iter().flatten();
-        let address = entries("addresses").find(|address| address["type"] == "InternalIP")?;
-        let names = entries("images").flat_map(|image| image["names"].as_array().into_iter().flatten());
+        let address = status.addresses?.into_iter().find(|address| address.type_ == "InternalIP")?;
+        let is_ready = |it: &Condition| it.r#type.as_deref() == Some("Ready") && it.status.as_deref() == Some("True");
         Some(Self {
             record: Record::parse(metadata.annotations?.get(RECORD)?).ok()?,
             name: metadata.name,
-            address: address["address"].as_str()?.parse().ok()?,
-            is_ready: entries("conditions").any(|it| it["type"] == "Ready" && it["status"] == "True"),
-            architecture: status["nodeInfo"]["architecture"].as_str().unwrap_or_default().to_owned(),
-            images: names.filter_map(|name| name.as_str().map(str::to_owned)).collect(),
+            address: address.address.parse().ok()?,
+            is_ready: status.conditions.iter().flatten().any(is_ready),
+            architecture: status.node_info.and_then(|info| info.architecture).unwrap_or_default(),
+            images: status.images.into_iter().flatten().flat_map(|image| image.names.unwrap_or_default()).collect(),
         })
     }
 
-    /// Its own address leads to it from behind the same NAT, and if it is behind none.
+    /// Its own address comes first from behind the same NAT or none, and last if only the asker is behind one.
     fn seen_from(&self, asker: &Self) -> Peer {
-        let Record { nat, external, .. } = self.record;
-        let address = if nat == asker.record.nat { Some(self.address) } else { external };
-        Peer { name: self.name.clone(), address: address.or(nat.is_none().then_some(self.address)) }
+        let (Record { nat, external, .. }, own) = (&self.record, Some(self.address));
+        let order =
+            if *nat == asker.record.nat { [own, *external] } else { [*external, own.filter(|_| nat.is_none())] };
+        let address = order[0].or(order[1]);
+        Peer { name: self.name.clone(), address, alternative: order[1].filter(|it| Some(*it) != address) }
     }
 }
 
@@ -209,7 +260,7 @@ async fn find(dialer: &dyn NodeDialer, members: &[Member], asker: &str, survey: 
         // The asker finds out that a leader is gone, and claims again.
         let known = |name: &str| members.iter().find(|member| member.name == name).map(|it| it.seen_from(own));
         findings.leaders =
-            leaders.into_iter().map(|name| known(&name).unwrap_or(Peer { name, address: None })).collect();
+            leaders.into_iter().map(|name| known(&name).unwrap_or(Peer { name, ..Peer::default() })).collect();
     }
     Ok(findings)
 }
@@ -226,7 +277,8 @@ async fn answer(
 /// What the first coordinator that responds has decided.
 async fn leaders(dialer: &dyn NodeDialer, mut coordinators: Vec<&Member>, claim: Option<Claim>) -> Vec<String> {
     let Some(claim) = claim else { return Vec::new() };
-    coordinators.sort_by_cached_key(|member| rank(&claim.digest, &member.name));
+    let image = format!("{}@{}", claim.repository, claim.digest);
+    coordinators.sort_by_cached_key(|member| rank(&image, &member.name));
     coordinators.truncate(COORDINATORS_MAX);
     let (body, end) = (Bytes::from(serde_json::to_vec(&claim).unwrap_or_default()), Instant::now() + CLAIM_TIMEOUTS.1);
     for member in coordinators {
@@ -305,6 +357,7 @@ mod tests {
             "conditions": [{"type": "Ready", "status": "True"}],
             "nodeInfo": {"architecture": architecture},
         });
+        let status = serde_json::from_value(status).unwrap();
         let annotations = BTreeMap::from([(RECORD.to_owned(), format!(r#"{{"port":1{record}}}"#))]);
         Member::of(Node { metadata: Metadata { name: name.to_owned(), annotations: Some(annotations) }, status })
             .unwrap()
@@ -320,6 +373,25 @@ mod tests {
         assert_eq!(seen, ["10.0.0.1", "10.0.0.1", "", "192.0.2.2", "10.0.0.1"]);
     }
 
+    #[test]
+    fn an_external_address_is_tried_also_where_masters_see_no_nat() {
+        let (open, rented) = (member("a", "", ""), member("b", "", r#","external":"192.0.2.2""#));
+        let Peer { address, alternative, .. } = rented.seen_from(&open);
+        assert_eq!([address, alternative].map(|it| it.unwrap().to_string()), ["10.0.0.1", "192.0.2.2"]);
+        assert_eq!(open.seen_from(&rented).alternative, None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_share_one_list_of_the_nodes_for_a_second_and_then_it_is_dropped() {
+        let shared = SharedList::default();
+        let list = |name: &str| std::future::ready(anyhow::Ok(vec![member(name, "", "")]));
+        let first = Arc::downgrade(&shared.get(list("a")).await.unwrap());
+        assert_eq!(shared.get(list("b")).await.unwrap()[0].name, "a");
+        sleep(LIST_LIFE * 2).await;
+        assert!(first.upgrade().is_none());
+        assert_eq!(shared.get(list("c")).await.unwrap()[0].name, "c");
+    }
+
     #[tokio::test(start_paused = true)]
     async fn nodes_of_one_platform_are_asked_agree_on_a_leader_and_learn_no_other_fingerprints() {
         let mut members = Vec::from(["a", "b", "c", "hung"].map(|name| member(name, "amd64", "")));
@@ -327,10 +399,16 @@ mod tests {
         let mut leaders = Vec::new();
         for asker in ["a", "b", "c"] {
             let survey = Survey {
-                question: Question::Parts(Vec::new()),
+                question: Question::Parts { repository: "r".to_owned(), parts: Vec::new() },
                 repository: "r".to_owned(),
                 skip: Vec::new(),
-                claim: Some(Claim { digest: "d".to_owned(), node: String::new(), failed: Vec::new(), is_slow: false }),
+                claim: Some(Claim {
+                    repository: "r".to_owned(),
+                    digest: "d".to_owned(),
+                    node: String::new(),
+                    failed: Vec::new(),
+                    is_slow: false,
+                }),
                 fingerprints: vec!["b".to_owned(), "c".to_owned()],
             };
             let findings = find(&Agents, &members, asker, survey).await.unwrap();

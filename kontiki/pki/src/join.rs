@@ -155,7 +155,7 @@ pub struct Trust {
     pub authorities: String,
     /// The key ID of the CA that signs the certificates of nodes.
     pub signer: String,
-    /// The revocation rows of keys and users.
+    /// The revocation rows of keys and users, and of nodes that are or have been revoked.
     pub revocations: BTreeMap<String, String>,
 }
 

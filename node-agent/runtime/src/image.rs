@@ -280,6 +280,12 @@ impl Images {
         let reference = Reference::parse(name)?;
         let image = self.get(name).await?;
         let index = self.inner.store.index();
+        if policy == PullPolicy::Always
+            && self.is_shared()
+            && let Some(path) = fallback::archive_of_latest(&index, &reference)
+        {
+            return self.last_import(&reference, path).await;
+        }
         let is_usable = |image: &Arc<Image>| match (&image.repo_digest, policy) {
             (Some(_), PullPolicy::Always) => false,
             // Always is the API's default for `latest`, so there it does not say that the user wants a registry.

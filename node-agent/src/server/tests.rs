@@ -6,9 +6,12 @@ use http_body_util::{BodyExt, Empty};
 use hyper::body::Bytes;
 use k8s_openapi::api::authorization::v1::SubjectAccessReview;
 use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
+use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerified;
+use rustls::{ClientConfig, DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
+use tokio_rustls::client::TlsStream;
 
 use super::*;
 use axum::routing::get as get_route;
@@ -81,7 +84,7 @@ fn reviewer() -> kube::Client {
     kube::Client::new(service, "default")
 }
 
-async fn get(address: SocketAddr, authority: &Authority, identity: Option<(&str, &str)>, path: &str) -> u16 {
+async fn connect(address: SocketAddr, authority: &Authority, identity: Option<(&str, &str)>) -> TlsStream<TcpStream> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.certificate.as_bytes()).unwrap()).unwrap();
     let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
@@ -98,7 +101,11 @@ async fn get(address: SocketAddr, authority: &Authority, identity: Option<(&str,
     };
     let stream = TcpStream::connect(address).await.unwrap();
     let connector = tokio_rustls::TlsConnector::from(Arc::new(config));
-    let stream = connector.connect(ServerName::try_from("n1").unwrap(), stream).await.unwrap();
+    connector.connect(ServerName::try_from("n1").unwrap(), stream).await.unwrap()
+}
+
+async fn get(address: SocketAddr, authority: &Authority, identity: Option<(&str, &str)>, path: &str) -> u16 {
+    let stream = connect(address, authority, identity).await;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.unwrap();
     let connection = tokio::task::spawn(connection);
     let request = http::Request::get(path).header("host", "n1").body(Empty::<Bytes>::new()).unwrap();
@@ -158,6 +165,71 @@ async fn certificates_decide_who_may_ask() {
     drop(silent);
     shutdown.cancel();
     serving.await.unwrap();
+}
+
+/// Accepts every certificate until the flag is set.
+#[derive(Debug, Default)]
+struct Revoking(AtomicBool);
+
+impl ClientCertVerifier for Revoking {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        match self.0.load(Ordering::Relaxed) {
+            true => Err(rustls::CertificateError::Revoked.into()),
+            false => Ok(ClientCertVerified::assertion()),
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        vec![SignatureScheme::ECDSA_NISTP256_SHA256]
+    }
+}
+
+#[tokio::test]
+async fn a_transfer_to_a_node_ends_when_that_is_revoked() {
+    let (authority, revoking, dir) = (Authority::new(), Arc::new(Revoking::default()), tempfile::tempdir().unwrap());
+    let verifier: Arc<dyn ClientCertVerifier> = revoking.clone();
+    let server = Server::bind("127.0.0.1:0".parse().unwrap(), &authority.server(), Some(verifier)).await.unwrap();
+    let (address, config) = (server.address(), Arc::new(config(dir.path(), reviewer())));
+    let api = Api { config, pods: PodTable::default(), volumes: Default::default() };
+    let endless = || async { axum::body::Body::from_stream(futures_util::stream::pending::<std::io::Result<Bytes>>()) };
+    let further = Router::new().route("/images/content", get_route(endless));
+    let _serving = AbortOnDropHandle::new(tokio::spawn(server.run(api, further, CancellationToken::new())));
+    let stream = connect(address, &authority, Some(("system:node:n2", "system:nodes"))).await;
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.unwrap();
+    let _connection = AbortOnDropHandle::new(tokio::spawn(connection));
+    let request = http::Request::get("/images/content").header("host", "n1").body(Empty::<Bytes>::new()).unwrap();
+    let response = sender.send_request(request).await.unwrap();
+    assert_eq!(response.status().as_u16(), 200);
+    revoking.0.store(true, Ordering::Relaxed);
+    let body = tokio::time::timeout(Duration::from_secs(30), response.into_body().collect()).await;
+    assert!(body.expect("the connection is closed").is_err());
 }
 
 #[tokio::test(start_paused = true)]

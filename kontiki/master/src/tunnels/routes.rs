@@ -49,7 +49,11 @@ impl Routes {
     fn sighting(&self, request: &Request) -> Option<Sighting> {
         let name = request.extensions().get::<Arc<UserInfo>>()?.node_name()?;
         let seen = self.service.api.client_address(request.extensions())?;
-        let wants_tunnel = request.headers().contains_key(Sighting::OFFER) && self.tunnels.note_offer(name, seen);
+        let is_offer = request.headers().contains_key(Sighting::OFFER);
+        if !is_offer {
+            self.tunnels.note_no_offer(name);
+        }
+        let wants_tunnel = is_offer && self.tunnels.note_offer(name, seen);
         Some(Sighting { seen, master: self.service.api_address, wants_tunnel })
     }
 }

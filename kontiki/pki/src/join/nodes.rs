@@ -3,7 +3,10 @@
 //! A node is its two keys, which a row of the store ties to its name (see [`apiserver::revocation`]). A token gives a name that is
 //! free or revoked, and never that of an existing Node.
 
-use std::net::IpAddr;
+use std::{
+    net::IpAddr,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use apiserver::{
@@ -11,7 +14,8 @@ use apiserver::{
     revocation::{self, Certificate, Record},
 };
 use kontiki_host::machine;
-use store::Proposal;
+use parking_lot::Mutex;
+use store::{Proposal, View, mvccpb::KeyValue};
 
 use super::{
     NameRequest, NodeRequest, NodeResponse, RenewalRequest, RenewalResponse, Trust, TrustRequest,
@@ -28,6 +32,41 @@ use crate::{
 /// In every node's serving certificate, and asked for only by other nodes (RFC 2606). Without any DNS name some clients would match the
 /// common name.
 const SERVING_NAME: &str = "node.kontiki.invalid";
+
+/// How long [`RevokedNodes`] are kept. Every node asks every two seconds, and finding them reads a row of each.
+const REVOKED_LIFE: Duration = Duration::from_secs(1);
+
+/// A revocation row's key and value.
+type Row = (String, String);
+
+/// The rows by which agents refuse former nodes, and when they were read.
+#[derive(Default)]
+pub(super) struct RevokedNodes(Mutex<Option<(Instant, Vec<Row>)>>);
+
+impl RevokedNodes {
+    fn rows(&self, view: &View) -> Result<Vec<Row>> {
+        let mut kept = self.0.lock();
+        if let Some((_, rows)) = kept.as_ref().filter(|(at, _)| at.elapsed() < REVOKED_LIFE) {
+            return Ok(rows.clone());
+        }
+        let all = view.prefix(revocation::NODES.as_bytes(), b"", usize::MAX, 0)?.kvs;
+        let rows: Vec<Row> = all.iter().filter_map(for_agents).collect();
+        *kept = Some((Instant::now(), rows.clone()));
+        Ok(rows)
+    }
+}
+
+/// A node's row, unless only its first join has written it: then the name has had no other keys.
+fn for_agents(row: &KeyValue) -> Option<Row> {
+    // The default refuses every certificate, as a row of an unknown format does.
+    let mut record = Record::decode(&row.value).unwrap_or_default();
+    record.token.clear();
+    (row.version > 1 || record.keys.is_empty()).then(|| (text(&row.key), text(&record.encode())))
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
 
 impl JoinService {
     pub(super) async fn admit_node(&self, request: NodeRequest) -> Result<NodeResponse> {
@@ -157,7 +196,12 @@ impl JoinService {
     }
 
     /// Whom a node is to trust; `None` if it knows that already. Notes when it has moved to the new CA of a rotation.
-    pub(super) async fn trust(&self, caller: &Certificate, request: TrustRequest) -> Result<Option<Trust>> {
+    pub(super) async fn trust(
+        &self,
+        caller: &Certificate,
+        request: TrustRequest,
+        revoked: &RevokedNodes,
+    ) -> Result<Option<Trust>> {
         let name = caller.node().context("only a node may ask this")?;
         let (keys, view) = (self.keys(), self.store.view());
         if let Some(rotation) = &keys.rotation.authorities {
@@ -175,10 +219,10 @@ impl JoinService {
             ..Trust::default()
         };
         for prefix in [revocation::KEYS, revocation::USERS] {
-            let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
             let rows = view.prefix(prefix.as_bytes(), b"", usize::MAX, 0)?.kvs;
             trust.revocations.extend(rows.iter().map(|row| (text(&row.key), text(&row.value))));
         }
+        trust.revocations.extend(revoked.rows(&view)?);
         Ok((trust.version()? != request.version).then_some(trust))
     }
 }
@@ -222,6 +266,29 @@ fn node_certificates(name: &str, former: Option<Validity>) -> [Leaf; 2] {
 mod tests {
     use super::*;
     use crate::certificates::Pair;
+
+    #[test]
+    fn agents_refuse_a_deleted_or_replaced_node_and_get_no_row_of_a_healthy_one() {
+        let [client, _] = node_certificates("w1", None);
+        let pair = Authority::generate("cluster").unwrap().issue(&client).unwrap();
+        let node = certificates::certificate(&pair.cert).unwrap();
+        let (own, other) = (vec![node.key.clone()], vec!["other".to_owned()]);
+        for (version, keys, is_refused) in [
+            (1, own.clone(), None),
+            (1, Vec::new(), Some(true)),
+            (2, Vec::new(), Some(true)),
+            (3, other, Some(true)),
+            (3, own, Some(false)),
+        ] {
+            let mut record = Record::default();
+            record.keys = keys;
+            let key = revocation::name_row(&node.name).into();
+            let sent = for_agents(&KeyValue { key, value: record.encode(), version, ..KeyValue::default() });
+            let refuses =
+                |(key, value): Row| node.refusal(|asked| (asked == key).then(|| value.clone().into())).is_some();
+            assert_eq!(sent.map(refuses), is_refused, "{version} {record:?}");
+        }
+    }
 
     #[test]
     fn only_a_node_renews_and_only_for_its_own_keys() {

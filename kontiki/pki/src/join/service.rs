@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result};
 use api::status::{Reason, Status};
 use apiserver::{ApiServer, UserInfo, revocation::Certificate};
 use axum::{
-    Json, Router,
+    Extension, Json, Router,
     body::Bytes,
     extract::{DefaultBodyLimit, State},
     http::{Extensions, HeaderMap, StatusCode, Uri, header},
@@ -25,6 +25,7 @@ use tokio::sync::watch;
 
 use super::{
     FOLLOWS_ROTATIONS, MASTER_PATH, MasterRequest, MasterResponse, NAME_PATH, NODE_PATH, RENEWAL_PATH, TRUST_PATH,
+    nodes::RevokedNodes,
     token::{Role, Token},
 };
 use crate::{
@@ -73,6 +74,7 @@ pub fn routes(service: Arc<JoinService>) -> Router {
         .route(NAME_PATH, post(name))
         .route(RENEWAL_PATH, post(renewal))
         .route(TRUST_PATH, post(trust))
+        .layer(Extension(Arc::new(RevokedNodes::default())))
         .layer(DefaultBodyLimit::max(REQUEST_BYTES_MAX))
         .with_state(service)
 }
@@ -111,9 +113,14 @@ async fn renewal(State(service): State<Arc<JoinService>>, request: Extensions, b
     }
 }
 
-async fn trust(State(service): State<Arc<JoinService>>, request: Extensions, body: Bytes) -> Response {
+async fn trust(
+    State(service): State<Arc<JoinService>>,
+    Extension(revoked): Extension<Arc<RevokedNodes>>,
+    request: Extensions,
+    body: Bytes,
+) -> Response {
     match service.calling_node(&request) {
-        Ok(caller) => answer(async { service.trust(caller, decode(&body)?).await }.await),
+        Ok(caller) => answer(async { service.trust(caller, decode(&body)?, &revoked).await }.await),
         Err(status) => refuse(&status),
     }
 }

@@ -14,6 +14,7 @@ use super::{
 const LIFE: Duration = Duration::from_secs(60);
 const CLAIMS_MAX: usize = 1024;
 
+/// By a hash of `repository@digest`.
 #[derive(Debug, Default)]
 pub(super) struct Claims(Mutex<HashMap<Digest, Held>>);
 
@@ -26,7 +27,7 @@ struct Held {
 impl Claims {
     /// The leaders after this claim; none if it cannot be recorded.
     pub(super) fn decide(self: &Arc<Self>, claim: Claim) -> Vec<String> {
-        let Ok(digest) = claim.digest.parse::<Digest>() else { return Vec::new() };
+        let digest = Digest::of(format!("{}@{}", claim.repository, claim.digest).as_bytes());
         let (mut all, until) = (self.0.lock(), Instant::now() + LIFE);
         if !all.contains_key(&digest) {
             if all.len() >= CLAIMS_MAX {
@@ -69,6 +70,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn one_node_leads_until_it_fails_a_slow_one_gets_one_helper_and_nothing_stays() {
         let claims = Arc::new(Claims::default());
+        let decide = |repository: &str, node: &str, failed: &str, is_slow: bool| {
+            let (repository, node, failed) = (repository.to_owned(), node.to_owned(), vec![failed.to_owned()]);
+            claims.decide(Claim { repository, digest: Digest::of(b"").to_string(), node, failed, is_slow }).join(" ")
+        };
+        assert_eq!(decide("other.test/app", "z", "", false), "z", "it leads for that repository only");
         for (node, failed, is_slow, leaders) in [
             ("a", "", false, "a"),
             ("b", "", false, "a"),
@@ -79,8 +85,7 @@ mod tests {
             ("d", "", true, "b c"),
             ("d", "b", false, "c"),
         ] {
-            let (digest, failed) = (Digest::of(b"").to_string(), vec![failed.to_owned()]);
-            assert_eq!(claims.decide(Claim { digest, node: node.to_owned(), failed, is_slow }).join(" "), leaders);
+            assert_eq!(decide("r.test/app", node, failed, is_slow), leaders);
         }
         tokio::time::advance(LIFE).await;
         testing::eventually(LIFE, async || claims.0.lock().is_empty().then_some(()).ok_or("it is kept")).await;

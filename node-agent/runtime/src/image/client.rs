@@ -96,6 +96,11 @@ impl Client<'_> {
         self.authorization.lock().is_some()
     }
 
+    /// Whether access may have depended on this login or on the node's client certificate.
+    pub(super) fn has_used_credentials(&self) -> bool {
+        (self.login != Login::Anonymous && self.was_challenged()) || self.connection.endpoint.tls.identity.is_some()
+    }
+
     /// A successful response for `path` below the repository.
     pub(super) async fn fetch(&self, method: Method, path: &str) -> Result<Response, Failure> {
         let response = self.request(method, path).await?;

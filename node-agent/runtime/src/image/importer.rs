@@ -67,7 +67,10 @@ impl Importer {
     fn import(&self, store: &Arc<Store>, path: PathBuf, stamp: Stamp) {
         let imported = archive::import(store, &path, None).and_then(|references| {
             tracing::info!(archive = %path.display(), images = ?references, "imported");
-            store.change(|index| drop(index.archives.insert(path.clone(), Archive::new(stamp, references))))
+            store.change(|index| {
+                let ids = references.iter().filter_map(|name| index.images.get(name)).map(|it| it.id.clone()).collect();
+                index.archives.insert(path.clone(), Archive::new(stamp, references, ids));
+            })
         });
         match imported {
             Ok(()) => drop(self.failed.lock().remove(&path)),

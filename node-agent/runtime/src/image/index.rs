@@ -1,10 +1,10 @@
 //! The image store's index: its images, their origins, and the credentials that may use them.
 //!
-//! Version 1 had only `images` and `archives`, and no `inode` in an archive's stamp. Releases that do not know `manifests`
-//! and `copied` skip them and lose nothing that they use, so these have no version of their own.
+//! Version 1 had only `images` and `archives`, and no `inode` in an archive's stamp. Releases that do not know `manifests`,
+//! `copied`, `node_only` and an archive's `ids` skip them and lose nothing that they use, so these have no version of their own.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs, io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
@@ -38,6 +38,9 @@ pub(super) struct Index {
     /// Images that anybody has been shown to get, by `repository@digest`; no secret makes them private again.
     #[serde(default)]
     public: Vec<String>,
+    /// Images that a node's own credentials gave access to, by `repository@digest`: open to all pods of this node only.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    node_only: BTreeSet<String>,
     /// Where the agent looks for archives.
     #[serde(default)]
     pub(super) archive_directory: Option<PathBuf>,
@@ -65,6 +68,9 @@ pub(super) struct Archive {
     #[serde(default)]
     inode: Option<(u64, i128)>,
     pub(super) references: Vec<String>,
+    /// Those of its images. Empty if an earlier release has imported it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    ids: Vec<Digest>,
 }
 
 /// Tells one version of a file from another; sorts by modification time.
@@ -79,8 +85,13 @@ pub(super) struct Stamp {
 /// Who has been shown to have access to an image.
 #[derive(Debug, Clone)]
 pub(super) enum Grant {
-    /// The pull needed no secret of a pod.
+    /// The pull needed no credentials.
     Everyone,
+    /// All pods of this node, which has credentials of its own for the registry.
+    Node {
+        /// The registry has accepted them. Otherwise the image is a copy from another node that has some.
+        is_verified: bool,
+    },
     /// Whoever has a secret with one of these fingerprints.
     To(Vec<Digest>),
 }
@@ -104,8 +115,12 @@ impl Stamp {
 }
 
 impl Archive {
-    pub(super) fn new(stamp: Stamp, references: Vec<String>) -> Self {
-        Self { length: stamp.length, modified_nanos: stamp.modified_nanos, inode: Some(stamp.inode), references }
+    pub(super) fn new(stamp: Stamp, references: Vec<String>, ids: Vec<Digest>) -> Self {
+        Self { length: stamp.length, modified_nanos: stamp.modified_nanos, inode: Some(stamp.inode), references, ids }
+    }
+
+    fn has(&self, reference: &str, id: &Digest) -> bool {
+        self.references.iter().any(|name| name == reference) && (self.ids.is_empty() || self.ids.contains(id))
     }
 
     /// When the file was put in place. A copy may keep an older modification time.
@@ -163,6 +178,7 @@ impl Index {
         let pulled: Vec<_> = self.entries().filter_map(|entry| entry.repo_digest.clone()).collect();
         self.private.retain(|repo_digest, _| pulled.contains(repo_digest));
         self.public.retain(|repo_digest| pulled.contains(repo_digest));
+        self.node_only.retain(|repo_digest| pulled.contains(repo_digest));
         self.manifests.retain(|repo_digest, _| pulled.contains(repo_digest));
         self.copied.retain(|reference, _| self.images.contains_key(reference));
     }
@@ -173,26 +189,47 @@ impl Index {
         archives.map(|(path, archive)| (archive.time(), path)).max()
     }
 
-    /// Whether this is the digest of an image's configuration, or of its first manifest.
-    pub(super) fn has_image(&self, digest: &Digest) -> bool {
-        self.entries().any(|entry| entry.id == *digest)
-            || self.manifests.values().any(|all| all.first() == Some(digest))
+    /// Earlier releases, which kept no manifests, also took a pull with the node's credentials for public.
+    fn is_public(&self, repo_digest: &str) -> bool {
+        self.manifests.contains_key(repo_digest) && self.public.iter().any(|public| public == repo_digest)
     }
 
-    /// What the reference stands for, if other nodes can get that from this one.
-    pub(super) fn offer(&self, reference: &str) -> Option<Answer> {
-        let entry = self.find(reference)?;
-        let Some(repo_digest) = &entry.repo_digest else {
-            let time = self.copied.get(reference).copied().or_else(|| Some(self.archive_of(reference)?.0));
-            let offer = Offer::Imported { id: entry.id.to_string(), time: time.unwrap_or_default() };
-            return Some(Answer { offer: Some(offer), ..Answer::default() });
+    /// The images whose parts another node gets for a pod that names this repository: its own, and public ones. Any
+    /// registry can claim to have any digest, so its word counts only for itself.
+    pub(super) fn shared_with(&self, repository: &str) -> Vec<&Entry> {
+        let is_of_it = |name: &str| {
+            name.strip_prefix(repository).is_some_and(|rest| rest.starts_with([':', '@']) && !rest.contains('/'))
         };
-        let (digest, known) = (self.manifests.get(repo_digest)?.first()?.to_string(), self.private.get(repo_digest));
-        Some(Answer {
-            offer: Some(Offer::Pulled { digest, is_private: known.is_some() }),
-            fingerprints: known.into_iter().flatten().map(Digest::to_string).collect(),
+        let is_pulled_for_it =
+            |entry: &&Entry| entry.repo_digest.as_deref().is_some_and(|name| is_of_it(name) || self.is_public(name));
+        let imported = self.images.iter().filter(|(name, entry)| entry.repo_digest.is_none() && is_of_it(name));
+        self.entries().filter(is_pulled_for_it).chain(imported.map(|(_, entry)| entry)).collect()
+    }
+
+    /// An image's manifests and configuration.
+    pub(super) fn blobs(&self, entry: &Entry) -> Vec<Digest> {
+        let manifests = entry.repo_digest.as_ref().and_then(|name| self.manifests.get(name));
+        manifests.into_iter().flatten().chain([&entry.id]).cloned().collect()
+    }
+
+    /// What the reference stands for, as other nodes are told.
+    pub(super) fn answer(&self, reference: &str) -> Answer {
+        let Some(entry) = self.find(reference) else { return Answer::default() };
+        let Some(repo_digest) = &entry.repo_digest else {
+            let archives = self.archives.values().filter(|archive| archive.has(reference, &entry.id));
+            let copied = self.copied.get(reference).copied();
+            let time = copied.or(archives.map(Archive::time).max());
+            let offer = time.map(|time| Offer::Imported { id: entry.id.to_string(), time, is_copy: copied.is_some() });
+            return Answer { offer, is_withdrawn: time.is_none(), ..Answer::default() };
+        };
+        let (is_private, is_for_nodes) = (!self.is_public(repo_digest), self.node_only.contains(repo_digest));
+        let digest = self.manifests.get(repo_digest).and_then(|all| all.first());
+        Answer {
+            offer: digest.map(|digest| Offer::Pulled { digest: digest.to_string(), is_private, is_for_nodes }),
+            has_pulled: true,
+            fingerprints: self.private.get(repo_digest).into_iter().flatten().map(Digest::to_string).collect(),
             ..Answer::default()
-        })
+        }
     }
 
     pub(super) fn grant(&mut self, repo_digest: String, grant: Grant) {
@@ -200,7 +237,12 @@ impl Index {
             _ if self.public.contains(&repo_digest) => {}
             Grant::Everyone => {
                 self.private.remove(&repo_digest);
+                self.node_only.remove(&repo_digest);
                 self.public.push(repo_digest);
+            }
+            Grant::Node { is_verified: false } if self.private.contains_key(&repo_digest) => {}
+            Grant::Node { .. } => {
+                self.node_only.insert(repo_digest);
             }
             Grant::To(mut fingerprints) => {
                 let known = self.private.entry(repo_digest).or_default();
@@ -213,6 +255,37 @@ impl Index {
 
     /// Whether a pod with secrets of these fingerprints may use the image without asking its registry.
     pub(super) fn admits(&self, repo_digest: &str, fingerprints: &[Digest]) -> bool {
-        self.private.get(repo_digest).is_none_or(|known| fingerprints.iter().any(|one| known.contains(one)))
+        self.node_only.contains(repo_digest)
+            || self.private.get(repo_digest).is_none_or(|known| fingerprints.iter().any(|one| known.contains(one)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_registry_opens_a_private_image_to_all_pods_of_a_node() {
+        let (mut index, name) = (Index::default(), "r.test/a@d");
+        index.grant(name.to_owned(), Grant::To(vec![Digest::of(b"secret")]));
+        for is_verified in [false, true] {
+            index.grant(name.to_owned(), Grant::Node { is_verified });
+            assert_eq!(index.admits(name, &[]), is_verified);
+            assert!(index.private.contains_key(name) && index.public.is_empty());
+        }
+    }
+
+    #[test]
+    fn an_import_is_shared_with_its_own_repository_and_offered_by_its_own_archive() {
+        let (mut index, name, id) = (Index::default(), "r.test/a:1", Digest::of(b"new"));
+        index.insert(name, Entry { id: id.clone(), layers: Vec::new(), repo_digest: None });
+        let shared = ["r.test/a", "r.test/", "r.test/ab", ""].map(|repository| index.shared_with(repository).len());
+        assert_eq!(shared, [1, 0, 0, 0]);
+        let stamp = Stamp { modified_nanos: 0, inode: (0, 0), length: 0 };
+        for (ids, is_offered) in [(vec![id], true), (Vec::new(), true), (vec![Digest::of(b"old")], false)] {
+            index.archives.insert("/a.tar".into(), Archive::new(stamp, vec![name.to_owned()], ids));
+            let answer = index.answer(name);
+            assert_eq!((answer.offer.is_some(), answer.is_withdrawn), (is_offered, !is_offered));
+        }
     }
 }

@@ -110,7 +110,13 @@ impl<'a> Neighbours<'a> {
         let has_registry = holders.is_empty();
         let sources = holders.into_iter().map(|peer| Source { peer, layers: None }).collect();
         let state = Mutex::new(State { sources, is_outdated: true, ..State::default() });
-        Self { peers, pull, underway: pull.serving.begin(image), image: image.clone(), has_registry, state }
+        let underway = pull.serving.begin(pull.reference.repository(), image);
+        Self { peers, pull, underway, image: image.clone(), has_registry, state }
+    }
+
+    /// These belong to the image, so other nodes may have them before the pull ends.
+    pub(super) fn share(&self, kind: Kind, parts: Vec<Digest>) {
+        self.underway.share(kind, parts);
     }
 
     /// Counts bytes from the registry as progress.
@@ -166,12 +172,13 @@ impl<'a> Neighbours<'a> {
     }
 
     async fn survey(&self, state: &mut State, is_slow: bool) {
-        let digest = self.image.to_string();
+        let (repository, digest) = (self.pull.reference.repository(), self.image.to_string());
         let parts = std::iter::once(&self.image).chain(&state.layers).map(Digest::to_string).collect();
-        let claim = Claim { digest, node: String::new(), failed: state.failed.clone(), is_slow };
+        let failed = state.failed.clone();
+        let claim = Claim { repository: repository.clone(), digest, node: String::new(), failed, is_slow };
         let survey = Survey {
-            question: Question::Parts(parts),
-            repository: self.pull.reference.repository(),
+            question: Question::Parts { repository: repository.clone(), parts },
+            repository,
             skip: state.failed.iter().chain(&state.silent).cloned().collect(),
             claim: (self.has_registry && !state.is_leading).then_some(claim),
             fingerprints: Vec::new(),
@@ -195,7 +202,7 @@ impl<'a> Neighbours<'a> {
         // An address that led nowhere is not tried again.
         for source in &mut sources {
             if let Some(known) = state.sources.iter().find(|known| known.peer.name == source.peer.name) {
-                source.peer.address = known.peer.address;
+                source.peer.clone_from(&known.peer);
             }
         }
         state.sources = sources;
@@ -241,7 +248,8 @@ impl<'a> Neighbours<'a> {
     }
 
     async fn download(&self, peer: &mut Peer, part: &Part) -> Result<Temporary, Miss> {
-        let want = Want { kind: part.kind, digest: part.name.to_string(), image: self.image.to_string() };
+        let repository = self.pull.reference.repository();
+        let want = Want { kind: part.kind, digest: part.name.to_string(), image: self.image.to_string(), repository };
         let content = timeout(RESPONSE_TIMEOUT, self.peers.fetch(peer, &want)).await;
         let mut pieces = match content.unwrap_or_else(|_| Err("it does not respond".to_owned())) {
             Ok(Content::Pieces(pieces)) => pieces,

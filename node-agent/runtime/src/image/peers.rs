@@ -65,8 +65,13 @@ pub struct Survey {
 pub enum Question {
     /// Which image it has under this reference.
     Name(String),
-    /// Which of these it has: whole images by the digest of their manifest or configuration, and layers by their chain.
-    Parts(Vec<String>),
+    /// Which of these it can send.
+    Parts {
+        /// As in [`Want::repository`].
+        repository: String,
+        /// Whole images by the digest of their manifest or configuration, and layers by their chain.
+        parts: Vec<String>,
+    },
 }
 
 /// What a node has.
@@ -75,8 +80,12 @@ pub enum Question {
 pub struct Answer {
     /// Positions in [`Question::Parts`].
     pub parts: Vec<usize>,
-    /// The image of [`Question::Name`].
+    /// The image of [`Question::Name`], if the node can send all of it.
     pub offer: Option<Offer>,
+    /// The node has pulled that name from a registry, so no import may stand in for it.
+    pub has_pulled: bool,
+    /// The node has imported that name and its archive is gone, so copies on other nodes do not count either.
+    pub is_withdrawn: bool,
     /// An archive that may have the name is being imported: ask again.
     pub is_importing: bool,
     /// Those of the secrets that gave access to a private image. The master removes all that the asker has not shown.
@@ -91,8 +100,10 @@ pub enum Offer {
     Pulled {
         /// Of its manifest or index.
         digest: String,
-        /// Only pods with one of [`Answer::fingerprints`] may use it.
+        /// It is not known to be open to all. Pods with one of [`Answer::fingerprints`] may use it.
         is_private: bool,
+        /// A node's own credentials gave access, so nodes that have some for its registry may use it too.
+        is_for_nodes: bool,
     },
     /// An image from an archive, on this node or another.
     Imported {
@@ -100,6 +111,8 @@ pub enum Offer {
         id: String,
         /// When the archive was put in place, in nanoseconds since 1970.
         time: i64,
+        /// It came from another node.
+        is_copy: bool,
     },
 }
 
@@ -107,6 +120,8 @@ pub enum Offer {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Claim {
+    /// The image's repository.
+    pub repository: String,
     /// Of the image's manifest or index.
     pub digest: String,
     /// The asker's name, which the master fills in.
@@ -130,12 +145,14 @@ pub struct Findings {
 }
 
 /// Another node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
     /// The name of its Node.
     pub name: String,
     /// Where the asker may reach it; `None` if only a master does.
     pub address: Option<IpAddr>,
+    /// Where to try if that leads nowhere.
+    pub alternative: Option<IpAddr>,
 }
 
 /// A request for one part of an image.
@@ -147,6 +164,8 @@ pub struct Want {
     pub digest: String,
     /// The digest that names the image. While the holder pulls that, a part that it lacks is yet to come.
     pub image: String,
+    /// The repository that the asker's pod has named. Other repositories' parts are sent only if their image is public.
+    pub repository: String,
 }
 
 /// The kinds of parts.

@@ -185,6 +185,13 @@ impl Registries {
     }
 }
 
+impl Endpoint {
+    /// Whether the node has a login or a client certificate for it.
+    pub(super) fn has_credentials(&self) -> bool {
+        self.login != Login::Anonymous || self.tls.identity.is_some()
+    }
+}
+
 impl Mirror {
     fn new(entry: MirrorEntry) -> Result<Self, String> {
         let endpoints = entry.endpoint.iter().flatten().map(|text| endpoint_url(text)).collect::<Result<_, _>>()?;

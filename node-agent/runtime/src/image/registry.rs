@@ -93,20 +93,28 @@ impl Pull<'_> {
         let registries = blocking(move || Ok(settings.registries())).await?.map_err(failed)?;
         let endpoints = registries.endpoints(self.reference, self.plain, self.settings.default_endpoint);
         let endpoints = endpoints.map_err(failed)?;
-        let result = tokio::select! {
-            result = self.try_endpoints(endpoints) => match result {
-                Ok(image) => Ok(image),
-                Err(failure) => self.without_registry(failure).await,
-            },
-            import = self.import_during_silence() => {
-                self.copy(import).await.map_err(|failure| format!("the registry does not respond; {}", failure.message))
-            }
+        let result = match self.import_after_own().await {
+            Some(import) => self.copy(import).await.map_err(|failure| failure.message),
+            None => self.registry_or_nodes(endpoints).await,
         };
         let warnings = self.report.warnings.lock().clone();
         let (sources, notes) = (self.report.sources.lock().clone(), self.report.notes.lock().clone());
         match result {
             Ok(image) => Ok(Pulled { image: Arc::new(image), sources: Vec::from_iter(sources), warnings }),
             Err(message) => Err(failed([vec![message], warnings, notes].concat().join("; "))),
+        }
+    }
+
+    async fn registry_or_nodes(&self, endpoints: Vec<Endpoint>) -> Result<Image, String> {
+        let has_credentials = endpoints.iter().any(Endpoint::has_credentials);
+        tokio::select! {
+            result = self.try_endpoints(endpoints) => match result {
+                Ok(image) => Ok(image),
+                Err(failure) => self.without_registry(failure, has_credentials).await,
+            },
+            import = self.import_during_silence() => {
+                self.copy(import).await.map_err(|failure| format!("the registry does not respond; {}", failure.message))
+            }
         }
     }
 
@@ -153,6 +161,7 @@ impl Pull<'_> {
         let repo_digest = format!("{}@{}", self.reference.repository(), resolved.digest);
         let grant = || match secret.filter(|_| client.was_challenged()) {
             Some(secret) => Grant::To(secret.fingerprints(&repo_digest)),
+            None if client.has_used_credentials() => Grant::Node { is_verified: true },
             None => Grant::Everyone,
         };
         self.by_digest(resolved, Some(client), Vec::new(), grant).await

@@ -1,6 +1,7 @@
 //! What a node does for the others: says which images it has, and sends their parts.
 
 use std::{
+    collections::BTreeSet,
     io::{self, Read},
     sync::{
         Arc,
@@ -28,7 +29,7 @@ use super::{
     is_built_in,
     peers::{Answer, Claim, Content, Kind, Question, Want},
     recipe,
-    store::Store,
+    store::{Store, chains},
 };
 
 /// How long a request waits for a part, a turn or an import before it is told to come again.
@@ -54,7 +55,10 @@ pub(super) struct Serving {
 /// A pull that other nodes may wait for.
 #[derive(Debug)]
 struct Progress {
+    repository: String,
     image: Digest,
+    /// What is known to belong to the image so far.
+    parts: Mutex<Vec<(Kind, Digest)>>,
     began: Instant,
     received: AtomicU64,
 }
@@ -73,22 +77,35 @@ impl Default for Serving {
 }
 
 impl Serving {
-    pub(super) fn begin(&self, image: &Digest) -> Underway<'_> {
-        let progress = Arc::new(Progress { image: image.clone(), began: Instant::now(), received: AtomicU64::new(0) });
+    pub(super) fn begin(&self, repository: String, image: &Digest) -> Underway<'_> {
+        let (parts, began, received) = (Mutex::default(), Instant::now(), AtomicU64::new(0));
+        let progress = Arc::new(Progress { repository, image: image.clone(), parts, began, received });
         self.pulls.lock().push(Arc::clone(&progress));
         Underway { serving: self, progress }
     }
 
     /// `None` if the image is not being pulled.
-    fn is_slow(&self, image: &Digest) -> Option<bool> {
-        let pulls = self.pulls.lock();
-        let pull = pulls.iter().find(|pull| pull.image == *image)?;
-        let time = pull.began.elapsed();
-        Some(time > SLOW_AFTER && pull.received.load(Ordering::Relaxed) / RATE_MIN < time.as_secs())
+    fn progress(&self, repository: &str, image: &Digest) -> Option<Arc<Progress>> {
+        self.pulls.lock().iter().find(|pull| pull.repository == repository && pull.image == *image).cloned()
+    }
+}
+
+impl Progress {
+    fn is_slow(&self) -> bool {
+        let time = self.began.elapsed();
+        time > SLOW_AFTER && self.received.load(Ordering::Relaxed) / RATE_MIN < time.as_secs()
+    }
+
+    fn has(&self, kind: Kind, part: &Digest) -> bool {
+        self.parts.lock().contains(&(kind, part.clone()))
     }
 }
 
 impl Underway<'_> {
+    pub(super) fn share(&self, kind: Kind, parts: Vec<Digest>) {
+        self.progress.parts.lock().extend(parts.into_iter().map(|part| (kind, part)));
+    }
+
     pub(super) fn received(&self, bytes: usize) {
         self.progress.received.fetch_add(bytes as u64, Ordering::Relaxed);
     }
@@ -118,9 +135,9 @@ impl Images {
                 let offer = timeout(HOLD, self.offer(&name)).await;
                 offer.unwrap_or_else(|_| Ok(Answer { is_importing: true, ..Answer::default() }))
             }
-            Question::Parts(parts) => {
+            Question::Parts { repository, parts } => {
                 let store = Arc::clone(&self.inner.store);
-                blocking(move || Ok(Answer { parts: present(&store, &parts), ..Answer::default() })).await
+                blocking(move || Ok(Answer { parts: present(&store, &repository, &parts), ..Answer::default() })).await
             }
         };
         answer.inspect_err(|error| tracing::debug!(%error, "cannot offer an image to other nodes")).unwrap_or_default()
@@ -137,7 +154,12 @@ impl Images {
             let only = reference.clone();
             self.importing(move |inner| archive::import(&inner.store, &path, Some(&only))).await?;
         }
-        Ok(store.index().offer(&reference).unwrap_or_default())
+        let index = store.index();
+        let mut answer = index.answer(&reference);
+        if !index.find(&reference).is_some_and(|entry| store.can_send_all(entry)) {
+            answer.offer = None;
+        }
+        Ok(answer)
     }
 
     /// A part of an image, for another node.
@@ -147,10 +169,13 @@ impl Images {
         };
         let (store, serving, deadline) = (&self.inner.store, &self.inner.serving, Instant::now() + HOLD);
         let is_layer = want.kind == Kind::Layer;
-        let has = || if is_layer { store.can_send(&digest) } else { store.has_blob(&digest) };
+        let is_stored = || if is_layer { store.can_send(&digest) } else { store.has_blob(&digest) };
         loop {
             // Before the store: a pull has stored its parts when it ends.
-            match (serving.is_slow(&image), has()) {
+            let pull = serving.progress(&want.repository, &image);
+            let has = is_stored()
+                && (pull.as_ref().is_some_and(|pull| pull.has(want.kind, &digest)) || is_shared(store, want, &digest));
+            match (pull.map(|pull| pull.is_slow()), has) {
                 (_, true) => break,
                 (None, false) => return Content::Absent,
                 (Some(is_slow), false) if Instant::now() >= deadline => return Content::Later { is_slow },
@@ -173,9 +198,25 @@ impl Images {
     }
 }
 
-fn present(store: &Store, parts: &[String]) -> Vec<usize> {
+/// The kind matters: an image may list any digest as a layer, such as that of another image's manifest.
+fn is_shared(store: &Store, want: &Want, part: &Digest) -> bool {
     let index = store.index();
-    let has = |part: Digest| store.can_send(&part) || (index.has_image(&part) && store.has_blob(&part));
+    index.shared_with(&want.repository).into_iter().any(|entry| match want.kind {
+        Kind::Blob => index.blobs(entry).contains(part),
+        Kind::Layer => chains(&entry.layers).contains(part),
+    })
+}
+
+fn present(store: &Store, repository: &str, parts: &[String]) -> Vec<usize> {
+    let (index, mut sendable) = (store.index(), BTreeSet::<Digest>::new());
+    for entry in index.shared_with(repository) {
+        let layers: Vec<_> = chains(&entry.layers).into_iter().filter(|chain| store.can_send(chain)).collect();
+        if layers.len() == entry.layers.len() {
+            sendable.extend(index.blobs(entry));
+        }
+        sendable.extend(layers);
+    }
+    let has = |part: Digest| sendable.contains(&part);
     (0..parts.len()).filter(|position| parts[*position].parse().is_ok_and(has)).collect()
 }
 

@@ -127,6 +127,9 @@ impl<'a> Sources<'a> {
         let configuration = Configuration::parse(&self.pull.reference.to_string(), bytes)?;
         let pins = self.pull.store.pin(&configuration);
         self.pins.lock().push(pins);
+        if let Some(neighbours) = &self.neighbours {
+            neighbours.share(Kind::Layer, chains(&configuration.layers));
+        }
         self.keep(id, configuration.bytes.clone()).await?;
         Ok(configuration)
     }
@@ -136,6 +139,9 @@ impl<'a> Sources<'a> {
         let (store, digest) = (Arc::clone(self.pull.store), digest.clone());
         let pins = store.pin_part(&digest);
         self.pins.lock().push(pins);
+        if let Some(neighbours) = &self.neighbours {
+            neighbours.share(Kind::Blob, vec![digest.clone()]);
+        }
         blocking(move || store.put_blob(&digest, &bytes).map_err(Error::store(format!("adding {digest}")))).await
     }
 
@@ -164,10 +170,7 @@ impl<'a> Sources<'a> {
     /// `descriptors`.
     async fn layers(&self, descriptors: &[Descriptor], config: &Configuration) -> Result<(), Failure> {
         let (chains, store) = (chains(&config.layers), self.pull.store);
-        // A layer of an earlier release is fetched once more, so that this node can send all of a new image.
-        let needs_recipe = self.neighbours.is_some() && self.client.is_some();
-        let is_missing = |chain: &Digest| if needs_recipe { !store.can_send(chain) } else { !store.has(chain) };
-        let missing: Vec<usize> = (0..chains.len()).filter(|number| is_missing(&chains[*number])).collect();
+        let missing: Vec<usize> = (0..chains.len()).filter(|number| !store.has(&chains[*number])).collect();
         if let Some(neighbours) = &self.neighbours {
             let size = descriptors.iter().fold(0_u64, |sum, layer| sum.saturating_add(layer.size));
             let layers: Vec<Digest> = missing.iter().map(|number| chains[*number].clone()).collect();

@@ -146,6 +146,11 @@ impl Store {
         recipe::exists(&self.snapshot(chain))
     }
 
+    /// Whether all layers of the image have one.
+    pub(super) fn can_send_all(&self, entry: &Entry) -> bool {
+        chains(&entry.layers).iter().all(|chain| self.can_send(chain))
+    }
+
     pub(super) fn open_layer(&self, chain: &Digest) -> io::Result<Tar> {
         Tar::open(&self.snapshot(chain))
     }
@@ -154,8 +159,7 @@ impl Store {
     pub(super) fn archive_of_unsendable(&self, reference: &str) -> Option<PathBuf> {
         let index = self.index();
         let entry = index.images.get(reference).filter(|entry| entry.repo_digest.is_none())?;
-        let is_complete =
-            index.copied.contains_key(reference) || chains(&entry.layers).iter().all(|it| self.can_send(it));
+        let is_complete = index.copied.contains_key(reference) || self.can_send_all(entry);
         index.archive_of(reference).filter(|_| !is_complete).map(|(_, path)| path.clone())
     }
 
@@ -466,7 +470,7 @@ mod tests {
         assert_eq!((image.size, image.layers), (7, vec![snapshot.join("fs")]));
         assert!(store.index().admits(&image.repo_digest.unwrap(), &[]), "it counts as preloaded");
         assert_eq!(store.index().archives[Path::new("/a.tar")].references, ["b:1"]);
-        assert!(!store.can_send(diff) && store.index().offer("r.test/a:1").is_none());
+        assert!(!store.can_send(diff) && store.index().answer("r.test/a:1").offer.is_none());
         store.unpack(layer.as_slice(), &configuration.layers).unwrap();
         assert_eq!(io::copy(&mut store.open_layer(diff).unwrap(), &mut io::sink()).unwrap(), 1024);
         assert_eq!(store.get("r.test/a:1").unwrap().unwrap().size, 7, "only the recipe is new");

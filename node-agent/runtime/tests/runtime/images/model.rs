@@ -70,6 +70,18 @@ impl Model {
         digest
     }
 
+    /// Adds a manifest or a blob under its digest, which it returns.
+    pub(super) fn put(&self, bytes: &[u8]) -> String {
+        let digest = format!("sha256:{}", hex(bytes));
+        self.state.lock().files.insert(digest.clone(), bytes.to_vec());
+        digest
+    }
+
+    /// Says that it has this digest, and sends something else.
+    pub(super) fn pretend(&self, digest: &str) {
+        self.state.lock().files.insert(digest.to_owned(), b"{}".to_vec());
+    }
+
     /// A repository on another host, which redirects to the repository `app` of this one.
     pub(super) fn vanity(&self) -> String {
         format!("{}/vanity", self.state.lock().cdn)

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, HashSet},
     fs,
+    os::unix::fs::MetadataExt,
     path::PathBuf,
     sync::Arc,
 };
@@ -15,12 +16,13 @@ use node_agent_runtime::image::{
     Error, Images,
     PullPolicy::{self, Always, IfNotPresent, Never},
     PullSecret, Pulled,
-    peers::{Claim, Content, Findings, Peer, Peers, Survey, Want},
+    peers::{Claim, Content, Findings, Kind, Peer, Peers, Question, Survey, Want},
 };
 use parking_lot::Mutex;
+use serde_json::json;
 
 use super::{
-    archive,
+    archive, hex, image,
     model::{Model, directory, mark, open},
 };
 use crate::harness::TIMEOUT;
@@ -41,7 +43,7 @@ impl Link {
         if let Some(claim) = survey.claim.clone() {
             let leaders = coordinator.claim(Claim { node: own.clone(), ..claim });
             if !leaders.contains(&own) {
-                findings.leaders = leaders.into_iter().map(|name| Peer { name, address: None }).collect();
+                findings.leaders = leaders.into_iter().map(|name| Peer { name, ..Peer::default() }).collect();
             }
         }
         for (number, images) in &running {
@@ -49,7 +51,7 @@ impl Link {
             if name != own && !survey.skip.contains(&name) {
                 let mut answer = images.answer(survey.question.clone()).await;
                 answer.fingerprints.retain(|fingerprint| survey.fingerprints.contains(fingerprint));
-                findings.answers.push((Peer { name, address: None }, answer));
+                findings.answers.push((Peer { name, ..Peer::default() }, answer));
             }
         }
         Ok(findings)
@@ -100,6 +102,14 @@ impl Nodes {
         fs::rename(self.path(node, "archives/new"), self.path(node, "archives/app.tar")).unwrap();
     }
 
+    fn withdraw(&self, node: usize) {
+        fs::remove_file(self.path(node, "archives/app.tar")).unwrap();
+    }
+
+    fn configure(&self, node: usize, registries: &str) {
+        fs::write(self.path(node, "registries.yaml"), registries).unwrap();
+    }
+
     async fn pull(&self, node: usize, name: &str) -> Result<Pulled, Error> {
         self.all[node].pull(name, IfNotPresent, &[]).await
     }
@@ -139,7 +149,8 @@ async fn nodes_that_start_together_fetch_each_layer_at_most_twice_and_manifests_
 async fn a_leader_that_dies_is_replaced() {
     let (model, nodes) = (Model::start().await, Nodes::start(3).await);
     let digest = model.push("1", "first", "linux");
-    nodes.all[2].claim(Claim { digest, node: "0".to_owned(), failed: Vec::new(), is_slow: false });
+    let repository = format!("{}/app", model.host);
+    nodes.all[2].claim(Claim { repository, digest, node: "0".to_owned(), failed: Vec::new(), is_slow: false });
     nodes.running.lock().remove(&0);
     assert_eq!(nodes.pull(1, &format!("{}/app:1", model.host)).await.unwrap().sources, ["the registry"]);
 }
@@ -148,14 +159,15 @@ async fn a_leader_that_dies_is_replaced() {
 async fn a_leader_that_stalls_gets_a_second_one() {
     let (model, nodes) = (Model::start().await, Nodes::start(2).await);
     model.push("1", "first", "linux");
-    let (stalls, works) = (format!("{}/stalls:1", model.host), format!("{}/app:1", model.host));
+    let (host, name) = (&model.host, format!("{}/app:1", model.host));
+    nodes.configure(0, &format!("mirrors: {{'{host}': {{endpoint: ['http://{host}/v2/stalls']}}}}"));
     let follow = async {
         let downloads = || model.requests().iter().any(|request| request.contains("/blobs/"));
         testing::eventually(TIMEOUT, async || downloads().then_some(()).ok_or("no download")).await;
-        nodes.pull(1, &works).await.unwrap()
+        nodes.pull(1, &name).await.unwrap()
     };
     tokio::select! {
-        _ = nodes.pull(0, &stalls) => panic!("it was to stall"),
+        _ = nodes.pull(0, &name) => panic!("it was to stall"),
         pulled = follow => assert_eq!(pulled.sources, ["node 0", "the registry"]),
     }
 }
@@ -236,4 +248,129 @@ async fn an_import_of_an_earlier_release_is_read_again_and_collection_leaves_not
     open(&nodes.path(1, ""), |_| {}).await.unwrap().collect(&HashSet::new()).await.unwrap();
     let left = ["images/blobs/sha256", "images/snapshots"].map(|it| fs::read_dir(nodes.path(1, it)).unwrap().count());
     assert_eq!(left, [2, 1], "only the demo stays");
+}
+
+#[tokio::test]
+async fn parts_of_a_private_or_imported_image_go_only_to_its_own_repository() {
+    let (model, own, nodes) = (Model::start().await, Model::start().await, Nodes::start(2).await);
+    let (digest, right) = (model.push("1", "secret", "linux"), [model.credential("made-up")]);
+    let private = format!("{}/private:1", model.host);
+    nodes.all[0].ensure(&private, IfNotPresent, &right).await.unwrap();
+    nodes.import(0, "imported", "r.test/imported:1");
+    nodes.all[0].get("r.test/imported:1").await.unwrap().unwrap();
+    own.pretend(&digest);
+    let error = nodes.pull(1, &format!("{}/app@{digest}", own.host)).await.unwrap_err();
+    assert!(error.to_string().contains("digest mismatch"), "{error}");
+    for content in ["secret", "imported"] {
+        let (layers, config) = image(b"tool", content);
+        let layers: Vec<_> = layers.iter().map(|it| json!({"digest": format!("sha256:{}", hex(it))})).collect();
+        let manifest = json!({"schemaVersion": 2, "config": {"digest": own.put(&config)}, "layers": layers});
+        let name = format!("{}/app@{}", own.host, own.put(manifest.to_string().as_bytes()));
+        let error = nodes.pull(1, &name).await.unwrap_err();
+        assert!(error.to_string().contains("not found"), "{error}");
+    }
+    let base = format!("sha256:{}", hex(&image(b"tool", "").0[0]));
+    for (kind, part) in [(Kind::Blob, &digest), (Kind::Layer, &base)] {
+        for (repository, is_sent) in [(format!("{}/app", own.host), false), (format!("{}/private", model.host), true)] {
+            let want = Want { kind, digest: part.clone(), image: digest.clone(), repository };
+            assert_eq!(matches!(nodes.all[0].content(&want).await, Content::Pieces(_)), is_sent, "{want:?}");
+        }
+    }
+    // A public image's layers go to any repository.
+    model.push("2", "public", "linux");
+    own.push("2", "other", "linux");
+    nodes.pull(0, &format!("{}/app:2", model.host)).await.unwrap();
+    assert_eq!(nodes.pull(1, &format!("{}/app:2", own.host)).await.unwrap().sources, ["node 0", "the registry"]);
+}
+
+#[tokio::test]
+async fn what_a_nodes_credentials_have_pulled_goes_only_to_nodes_with_credentials() {
+    let (model, nodes) = (Model::start().await, Nodes::start(3).await);
+    model.push("1", "secret", "linux");
+    let name = format!("{}/private:1", model.host);
+    for node in [0, 1] {
+        nodes.configure(
+            node,
+            &format!("configs: {{'{}': {{auth: {{username: tester, password: made-up}}}}}}", model.host),
+        );
+    }
+    nodes.pull(0, &name).await.unwrap();
+    stop(model).await;
+    assert_eq!(nodes.mark(1, &name, IfNotPresent).await, "secret");
+    assert_eq!(nodes.mark(1, &name, Never).await, "secret", "containers restart with the copy");
+    let error = nodes.pull(2, &name).await.unwrap_err();
+    assert!(error.to_string().contains("nodes that have some in registries.yaml"), "{error}");
+}
+
+#[tokio::test]
+async fn copies_stand_in_for_a_dead_importer_but_not_for_a_deleted_archive() {
+    let (model, nodes) = (Model::start().await, Nodes::start(3).await);
+    let name = format!("{}/absent:1", model.host);
+    nodes.import(0, "imported", &name);
+    assert_eq!(nodes.mark(1, &name, IfNotPresent).await, "imported");
+    nodes.withdraw(0);
+    assert!(nodes.pull(2, &name).await.is_err());
+    nodes.running.lock().remove(&0);
+    assert_eq!(nodes.pull(2, &name).await.unwrap().sources, ["node 1"]);
+}
+
+#[tokio::test]
+async fn no_import_takes_the_place_of_a_pulled_image() {
+    let (model, nodes) = (Model::start().await, Nodes::start(3).await);
+    model.push("latest", "pulled", "linux");
+    let name = format!("{}/private:latest", model.host);
+    nodes.all[1].ensure(&name, Always, &[model.credential("made-up")]).await.unwrap();
+    nodes.import(0, "imported", &name);
+    for node in [1, 2] {
+        let error = nodes.all[node].ensure(&name, Always, &[]).await.unwrap_err();
+        assert!(error.to_string().contains("a node has pulled this name"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_later_import_of_latest_wins_over_a_nodes_own_until_it_is_withdrawn() {
+    let (model, nodes) = (Model::start().await, Nodes::start(2).await);
+    model.push("latest", "pulled", "linux");
+    let name = format!("{}/app:latest", model.host);
+    nodes.import(0, "first", &name);
+    assert!(nodes.all[0].ensure(&name, Always, &[]).await.unwrap().pulled.is_none());
+    // The times of files advance in ticks.
+    let changed = |node: usize| {
+        let file = fs::metadata(nodes.path(node, "archives/app.tar")).unwrap();
+        (file.ctime(), file.ctime_nsec())
+    };
+    let is_later = async || {
+        nodes.import(1, "second", &name);
+        (changed(1) > changed(0)).then_some(()).ok_or("the time is the same")
+    };
+    testing::eventually(TIMEOUT, is_later).await;
+    assert_eq!(nodes.mark(0, &name, IfNotPresent).await, "first");
+    for node in [0, 1] {
+        assert_eq!(nodes.mark(node, &name, Always).await, "second");
+    }
+    nodes.withdraw(1);
+    assert_eq!(nodes.mark(0, &name, Always).await, "first");
+    assert!(model.requests().is_empty());
+}
+
+#[tokio::test]
+async fn layers_of_an_earlier_release_are_used_and_not_offered() {
+    let (model, nodes) = (Model::start().await, Nodes::start(2).await);
+    let name = |tag: &str| format!("{}/app:{tag}", model.host);
+    let downloads = || model.requests().iter().filter(|request| request.contains("/blobs/")).count();
+    model.push("1", "first", "linux");
+    model.push("2", "second", "linux");
+    let base = nodes.pull(0, &name("1")).await.unwrap().image.layers[0].clone();
+    for file in ["tar-files", "tar-rest"] {
+        fs::remove_file(base.with_file_name(file)).unwrap();
+    }
+    assert_eq!(downloads(), 3);
+    nodes.pull(0, &name("2")).await.unwrap();
+    assert_eq!(downloads(), 2, "the configuration and the upper layer");
+    let answer = nodes.all[0].answer(Question::Name(name("2"))).await;
+    assert!(answer.offer.is_none() && answer.has_pulled, "{answer:?}");
+    let digest = model.push("2", "second", "linux");
+    let question = Question::Parts { repository: format!("{}/app", model.host), parts: vec![digest] };
+    assert!(nodes.all[0].answer(question).await.parts.is_empty());
+    assert_eq!(nodes.mark(1, &name("2"), IfNotPresent).await, "second");
 }
