@@ -51,6 +51,7 @@ use crate::{
 mod access;
 mod heartbeats;
 mod permission;
+mod webhooks;
 
 pub use permission::Permission;
 
@@ -103,7 +104,7 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
             storage.clone(),
             config.surroundings.clone(),
         ),
-        authorizer: Authorizer { roles, node: NodeAuthorizer::new(storage.clone()) },
+        authorizer: Authorizer::new(roles, NodeAuthorizer::new(storage.clone())),
         config,
         storage,
         keys,

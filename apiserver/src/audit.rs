@@ -7,12 +7,17 @@ use std::{path::PathBuf, sync::Arc};
 use api::env::Surroundings;
 use arc_swap::ArcSwap;
 use http::request::Parts;
-use prometheus_client::{metrics::counter::Counter, registry::Registry};
+use prometheus_client::{
+    metrics::{counter::Counter, family::Family},
+    registry::Registry,
+};
 
 use crate::{
+    authorization::Authorizer,
     config::file::{self, ConfigError},
     error::Result,
     request::{info::RequestInfo, user::UserInfo},
+    service_dialer::{ServiceDialer, kubeconfig::read_webhook_config},
 };
 
 mod body;
@@ -20,10 +25,12 @@ mod event;
 mod log_file;
 mod policy;
 mod record;
+pub(crate) mod webhook;
 mod writer;
 
 use policy::Policy;
 pub(crate) use record::Record;
+use webhook::{AuditWebhookOptions, Webhook};
 use writer::Writer;
 
 /// Holds the ID of a request's events.
@@ -59,20 +66,26 @@ pub struct AuditOptions {
     pub max_age_days: u32,
     /// Whether rotated files are compressed.
     pub compress: bool,
+    /// Where the events go besides the log.
+    pub webhook: Option<AuditWebhookOptions>,
 }
 
 impl AuditOptions {
     /// A blocking log that is never rotated.
     pub fn new(policy_file: PathBuf, path: PathBuf) -> Self {
         let mode = AuditMode::Blocking;
-        Self { policy_file, path, mode, max_bytes: 0, max_backups: 0, max_age_days: 0, compress: false }
+        Self { policy_file, path, mode, max_bytes: 0, max_backups: 0, max_age_days: 0, compress: false, webhook: None }
     }
 
-    /// Reads the policy, and writes nothing.
+    /// Reads the policy and the webhook's kubeconfig, and writes nothing.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// What is wrong with them.
     pub fn check(&self) -> Result<(), ConfigError> {
+        if let Some(webhook) = &self.webhook {
+            webhook.check_bounds()?;
+            read_webhook_config(&webhook.config_file)?;
+        }
         self.policy().map(drop)
     }
 
@@ -82,10 +95,13 @@ impl AuditOptions {
     }
 }
 
-/// A policy and its log.
+/// A policy, its log and its webhook.
 pub(crate) struct Auditor {
     policy: ArcSwap<Policy>,
     writer: Writer,
+    webhook: Option<Webhook>,
+    /// Knows who waits for no webhook.
+    authorizer: Authorizer,
     mode: AuditMode,
     rejected: Counter,
     surroundings: Surroundings,
@@ -96,16 +112,31 @@ impl Auditor {
     pub(crate) fn start(
         options: &AuditOptions,
         surroundings: Surroundings,
+        dialer: &ServiceDialer,
+        authorizer: &Authorizer,
         registry: &mut Registry,
     ) -> Result<(Arc<Self>, impl Future<Output = ()> + Send + use<>), ConfigError> {
         let (policy, text) = options.policy()?;
-        let writer = Writer::start(options, surroundings.clone(), registry)
+        options.webhook.as_ref().map_or(Ok(()), AuditWebhookOptions::check_bounds)?;
+        let remote = options.webhook.as_ref().map(|webhook| dialer.remote(&webhook.config_file)).transpose()?;
+        let lost = Family::<[(&'static str, &'static str); 1], Counter>::default();
+        let lost_by = |plugin: &'static str| lost.get_or_create_owned(&[("plugin", plugin)]);
+        let writer = Writer::start(options, surroundings.clone(), lost_by("log"), registry)
             .map_err(|error| ConfigError::in_file(&options.path, format!("cannot open the audit log: {error}")))?;
+        let webhook = remote.zip(options.webhook.as_ref());
+        let webhook = webhook.map(|(remote, options)| Webhook::start(remote, options, lost_by("webhook")));
+        let (name, help) = ("apiserver_audit_error", "Audit events that were lost");
+        // With the log alone, the counter has no label.
+        match webhook {
+            Some(_) => registry.register(name, help, lost.clone()),
+            None => registry.register(name, help, lost_by("log")),
+        }
         let rejected: Counter = Counter::default();
         let help = "Requests that were rejected because their audit event could not be written";
         registry.register("apiserver_audit_requests_rejected", help, rejected.clone());
-        let policy = ArcSwap::from_pointee(policy);
-        let auditor = Arc::new(Self { policy, writer, mode: options.mode, rejected, surroundings });
+        let (policy, authorizer) = (ArcSwap::from_pointee(policy), authorizer.clone());
+        let auditor =
+            Arc::new(Self { policy, writer, webhook, authorizer, mode: options.mode, rejected, surroundings });
         let shared = auditor.clone();
         let reload = move |text: &str| Policy::parse(text).map(|policy| shared.policy.store(Arc::new(policy)));
         Ok((auditor, file::follow(options.policy_file.clone(), text, reload)))
@@ -129,5 +160,8 @@ impl Auditor {
     /// Waits until what is queued is written, for a bounded time.
     pub(crate) async fn flush(&self) {
         self.writer.flush().await;
+        if let Some(webhook) = &self.webhook {
+            webhook.flush().await;
+        }
     }
 }

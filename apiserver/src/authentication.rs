@@ -6,7 +6,7 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicI64, Ordering},
     },
     time::Duration,
@@ -37,12 +37,14 @@ pub(crate) mod impersonation;
 pub(crate) mod jwt;
 pub(crate) mod peers;
 pub(crate) mod service_account;
+pub(crate) mod webhook;
 mod websocket;
 pub(crate) mod x509;
 
-use jwt::{Issuers, KeySet, Refusal};
+use jwt::{Issuers, Refusal};
 use peers::{Peer, Peers};
 use service_account::{Claims, KeyError, Reference, StoredClaims, TokenError, TokenKeys};
+use webhook::TokenWebhook;
 
 /// How long a verified token is believed without looking again.
 const REMEMBERED: Duration = Duration::from_secs(10);
@@ -63,9 +65,9 @@ pub(crate) struct Verified {
     pub audiences: Vec<String>,
 }
 
-/// A request extension: the token that newer keys of its issuer might verify.
+/// A request extension: the token that newer keys of its issuer, or the webhook, might verify.
 #[derive(Clone)]
-struct Unverified(String, Arc<KeySet>);
+struct Unverified(String);
 
 /// Finds out who calls.
 pub(crate) struct Authenticator {
@@ -74,6 +76,7 @@ pub(crate) struct Authenticator {
     pub(crate) authorities: watch::Sender<Option<String>>,
     /// The OIDC issuers, and what anonymous callers may ask.
     pub(crate) issuers: ArcSwapOption<Issuers>,
+    pub(crate) webhook: OnceLock<TokenWebhook>,
     /// The second in which a refused token of an issuer was last logged.
     logged_at: AtomicI64,
     keys: Arc<TokenKeys>,
@@ -97,6 +100,7 @@ impl Authenticator {
             peers,
             authorities,
             issuers,
+            webhook: OnceLock::new(),
             logged_at,
             keys,
             audiences,
@@ -119,8 +123,8 @@ impl Authenticator {
         self.remembered.lock().clear();
     }
 
-    /// The caller of a request, or 401. After a 401, [`Self::retry`] may still find the caller.
-    pub(crate) fn authenticate(&self, parts: &mut Parts) -> Result<Arc<UserInfo>> {
+    /// The caller, if that is known without waiting. After a 401, [`Self::retry`] may still find it.
+    fn authenticate(&self, parts: &mut Parts) -> Result<Arc<UserInfo>> {
         // Taken out whoever calls: a connection to an agent passes on what is left.
         let offered = websocket::take_token(&mut parts.headers);
         // A revoked client has to find a ready master, to be told by it.
@@ -144,19 +148,46 @@ impl Authenticator {
         };
         match self.verify(&token, &self.audiences) {
             Ok(verified) => Ok(verified.user),
-            Err(TokenError::Issuer(Refusal { awaits: Some(keys), .. })) => {
-                parts.extensions.insert(Unverified(token, keys));
+            Err(error) if self.may_verify_later(&error) => {
+                parts.extensions.insert(Unverified(token));
                 Err(Status::unauthorized().into())
             }
             Err(error) => Err(self.refuse(&error)),
         }
     }
 
-    /// For a request that [`Self::authenticate`] refused with `error`: waits for the issuer's new keys, if they may help.
-    pub(crate) async fn retry(&self, parts: &mut Parts, error: Error) -> Result<Arc<UserInfo>> {
-        let Some(Unverified(token, keys)) = parts.extensions.remove() else { return Err(error) };
-        keys.refreshed().await;
-        self.verify(&token, &self.audiences).map(|verified| verified.user).map_err(|error| self.refuse(&error))
+    fn may_verify_later(&self, error: &TokenError) -> bool {
+        match error {
+            TokenError::Issuer(refusal) => refusal.awaits.is_some(),
+            TokenError::Foreign => self.webhook.get().is_some(),
+            _ => false,
+        }
+    }
+
+    /// For a request that [`Self::authenticate`] refused with `error`: waits for the issuer's new keys or the webhook, if they may help.
+    async fn retry(&self, parts: &mut Parts, error: Error) -> Result<Arc<UserInfo>> {
+        let Some(Unverified(token)) = parts.extensions.remove() else { return Err(error) };
+        self.review(&token, &self.audiences).await.map(|verified| verified.user).map_err(|error| self.refuse(&error))
+    }
+
+    /// The caller of a request, or 401.
+    pub(crate) async fn identify(&self, parts: &mut Parts) -> Result<Arc<UserInfo>> {
+        match self.authenticate(parts) {
+            Err(error) => Box::pin(self.retry(parts, error)).await,
+            user => user,
+        }
+    }
+
+    /// As [`Self::verify`], but waits for an issuer's new keys or for the webhook. That never sees a token of a known issuer.
+    pub(crate) async fn review(&self, token: &str, audiences: &[String]) -> Result<Verified, TokenError> {
+        match (self.verify(token, audiences), self.webhook.get()) {
+            (Err(TokenError::Issuer(Refusal { awaits: Some(keys), .. })), _) => {
+                keys.refreshed().await;
+                self.verify(token, audiences)
+            }
+            (Err(TokenError::Foreign), Some(webhook)) => webhook.verify(token, audiences, &self.audiences).await,
+            (result, _) => result,
+        }
     }
 
     /// The caller is not told why. The administrator is, at most once a second.
@@ -164,6 +195,8 @@ impl Authenticator {
         let now = self.surroundings.now().as_second();
         if matches!(error, TokenError::Issuer(_)) && self.logged_at.swap(now, Ordering::Relaxed) != now {
             tracing::warn!(%error, "refused an OIDC token");
+        } else if matches!(error, TokenError::Webhook(_)) {
+            tracing::debug!("the webhook did not accept a bearer token");
         } else {
             tracing::debug!(%error, "bearer token refused");
         }
@@ -176,7 +209,7 @@ impl Authenticator {
     }
 
     /// The holder of a token for one of `audiences`.
-    pub(crate) fn verify(&self, token: &str, audiences: &[String]) -> Result<Verified, TokenError> {
+    fn verify(&self, token: &str, audiences: &[String]) -> Result<Verified, TokenError> {
         let id: [u8; 32] = digest(&SHA256, token.as_bytes()).as_ref().try_into().map_err(|_| TokenError::Foreign)?;
         let now = Instant::now();
         let known = self.remembered.lock().get(&id).filter(|(_, until)| *until > now).cloned();

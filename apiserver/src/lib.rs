@@ -40,8 +40,9 @@ pub use admission::options::AdmissionOptions;
 pub use aggregation::front_proxy::{FRONT_PROXY_CLIENT, FrontProxyError};
 pub use api_server::{ApiServer, Permission, StartError, router};
 pub use apimachinery::cidr::{BadCidr, Cidr};
-pub use audit::{AuditMode, AuditOptions};
+pub use audit::{AuditMode, AuditOptions, webhook::AuditWebhookOptions};
 pub use authentication::jwt::{AuthenticationOptions, OidcOptions};
+pub use authorization::webhook::WebhookOrder;
 pub use config::file::ConfigError;
 pub use config::{
     Config, MAX_BODY,
@@ -54,4 +55,8 @@ pub use registry::storage::{
 };
 pub use request::user::{AUTHENTICATED, Fence, MASTERS, NODE_PREFIX, NODES, UserInfo};
 pub use serve::{Port, serve, serve_tcp};
+pub use service_dialer::{
+    kubeconfig::read_webhook_config,
+    reviewer::{ReviewVersion, ReviewWebhookOptions},
+};
 pub use watch::source::{SourceEvent, SourceItem};

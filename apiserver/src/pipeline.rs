@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 use crate::{
     audit::{self, Record},
     authentication::{self, impersonation, peers::Peer},
-    authorization::{Attributes, node::view},
+    authorization::{Attributes, Verdict, node::view},
     error::Result,
     flow_control::{Cost, Ticket},
     handlers::{aggregated, cost, resource_metrics, verbs},
@@ -95,17 +95,15 @@ async fn caller(
     if let Some(peer) = parts.extensions.get::<Arc<Peer>>() {
         server.metrics.certificate_used(peer.certificate().not_after - server.config.surroundings.now().as_second());
     }
-    let mut user = server.authenticator.authenticate(parts);
-    if let Err(error) = user {
-        user = Box::pin(server.authenticator.retry(parts, error)).await;
-    }
+    let user = server.authenticator.identify(parts).await;
     if let Some(auditor) = server.auditor.get() {
         Box::pin(auditor.open(record, user.as_deref().ok(), info, parts)).await?;
     }
     let user = user?;
-    let Some(record) = record else { return impersonation::impersonate(&server.authorizer, user, &parts.headers) };
-    let acting = impersonation::impersonate(&server.authorizer, user.clone(), &parts.headers)?;
-    if !Arc::ptr_eq(&acting, &user) {
+    let acting = impersonation::impersonate(&server.authorizer, user.clone(), &parts.headers).await?;
+    if let Some(record) = record
+        && !Arc::ptr_eq(&acting, &user)
+    {
         record.impersonates(&acting);
     }
     Ok(acting)
@@ -125,11 +123,8 @@ async fn serve<'a>(
     let ticket = ticket.insert(server.flow_control.classify(&user, &info, parts.extensions.get()));
     ticket.open(&info, &parts.uri)?;
     // Every node may have the views; the verbs narrow their response by the same test.
-    let allowed = if view::is_requested(&user, &info, &parts) { Ok(()) } else { authorize(server, &user, &info) };
-    if let Some(record) = record {
-        record.authorized(&server.authorizer, &user, &info, allowed.is_ok());
-    }
-    allowed?;
+    let is_open = view::is_requested(&user, &info, &parts) || authentication::is_health(&info);
+    authorize(server, &user, &info, is_open, record).await?;
     if let Some(backend) = server.aggregation.backend_of(&info) {
         return Box::pin(aggregated::serve(server, &backend, &info, (parts, body), &user)).await;
     }
@@ -220,10 +215,18 @@ fn route(server: &Arc<Server>, info: RequestInfo, parts: Parts, user: Arc<UserIn
     Ok(Some(call))
 }
 
-fn authorize(server: &Server, user: &UserInfo, info: &RequestInfo) -> Result<()> {
+/// `is_open`: the request needs no permission.
+async fn authorize(
+    server: &Server,
+    user: &UserInfo,
+    info: &RequestInfo,
+    is_open: bool,
+    record: &mut Option<Box<Record>>,
+) -> Result<()> {
     let attributes = Attributes::from(info);
-    if authentication::is_health(info) || server.authorizer.allows(user, &attributes) {
-        return Ok(());
+    let verdict = if is_open { Verdict::local(true) } else { server.authorizer.decide(user, &attributes).await };
+    if let Some(record) = record {
+        record.authorized(&server.authorizer, user, info, &verdict);
     }
-    Err(forbidden(user, info, &attributes))
+    if verdict.allowed { Ok(()) } else { Err(verdict.refusal(forbidden(user, info, &attributes))) }
 }

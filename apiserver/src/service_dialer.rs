@@ -1,4 +1,4 @@
-//! HTTPS clients for servers that extend the API: admission webhooks, conversion webhooks and aggregated API servers.
+//! HTTPS clients for servers that extend the API: webhooks of all kinds, and aggregated API servers.
 //!
 //! A master may have no route to the pod network, so a pod is reached through the agent on its node. TLS runs from here
 //! to the pod. Each [`Client`] has its own pool of HTTP/1.1 connections, which closes when the client is dropped.
@@ -23,7 +23,10 @@ use crate::{config::dialer::NodeDialer, registry::storage::Storage};
 
 mod connect;
 mod endpoints;
+pub(crate) mod kubeconfig;
 mod pool;
+pub(crate) mod remote;
+pub(crate) mod reviewer;
 pub(crate) mod tls;
 pub(crate) mod webhook;
 
@@ -107,7 +110,8 @@ impl ServiceDialer {
         let settings = tls::connector(tls).and_then(|connector| {
             let invalid = || DialError::Failed(format!("{host:?} is not a valid host name"));
             let name = ServerName::try_from(host.clone()).map_err(|_| invalid())?;
-            Ok(Settings { connector, name, host: HeaderValue::from_str(&authority).map_err(|_| invalid())? })
+            let host = HeaderValue::from_str(&authority).map_err(|_| invalid())?;
+            Ok(Settings { connector, name, host, is_plain: false })
         });
         let pool = Pool::new(self.tasks.clone(), self.shutdown.clone());
         Client { dialer: self.clone(), target, authority, settings, pool, large_reads: Semaphore::new(LARGE_READS) }
@@ -123,6 +127,8 @@ struct Settings {
     connector: TlsConnector,
     name: ServerName<'static>,
     host: HeaderValue,
+    /// Without TLS, which only a webhook's kubeconfig can ask for.
+    is_plain: bool,
 }
 
 /// A client of one server. It sets no deadline for a response: that is the caller's choice.

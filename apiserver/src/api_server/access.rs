@@ -61,20 +61,22 @@ impl ApiServer {
     /// Records requests from now on.
     ///
     /// # Errors
-    /// If the policy is wrong, the log cannot be opened, or there is one already.
+    /// If the policy or the webhook's settings are wrong, the log cannot be opened, or there is one already.
     pub fn enable_audit_log(&self, options: &AuditOptions) -> Result<(), ConfigError> {
         let server = &self.0;
         let mut registry = server.registry.write();
         if server.auditor.get().is_some() {
             return Err(ConfigError("the audit log is enabled already".to_owned()));
         }
-        let (auditor, reload) = Auditor::start(options, server.config.surroundings.clone(), &mut registry)?;
+        let surroundings = server.config.surroundings.clone();
+        let (auditor, reload) =
+            Auditor::start(options, surroundings, &server.services, &server.authorizer, &mut registry)?;
         server.auditor.get_or_init(|| auditor);
         self.spawn_until_shutdown(reload);
         Ok(())
     }
 
-    /// Waits until the audit events so far are written, for a bounded time.
+    /// Waits until the audit events so far are written and sent, for a bounded time.
     pub async fn flush_audit_log(&self) {
         if let Some(auditor) = self.0.auditor.get() {
             auditor.flush().await;
@@ -101,10 +103,10 @@ async fn record(State(server): State<Arc<Server>>, request: Request, next: Next)
     let (mut copy, info) = (parts.clone(), RequestInfo::new(&parts.method, &parts.uri));
     let id = HeaderValue::from_str(&random::uuid(&server.config.surroundings));
     parts.headers.insert(audit::ID_HEADER, id.unwrap_or(HeaderValue::from_static("")));
-    let (user, mut record) = (server.authenticator.authenticate(&mut copy).unwrap_or_default(), None);
+    let (user, mut record) = (server.authenticator.identify(&mut copy).await.unwrap_or_default(), None);
     let opened = auditor.open(&mut record, Some(&*user), &info, &mut parts).await;
     if let Some(record) = &mut record
-        && let Ok(acting) = impersonation::impersonate(&server.authorizer, user.clone(), &parts.headers)
+        && let Ok(acting) = impersonation::impersonate(&server.authorizer, user.clone(), &parts.headers).await
         && !Arc::ptr_eq(&acting, &user)
     {
         record.impersonates(&acting);

@@ -16,7 +16,8 @@ use super::{
     policy::{Decision, Level, Stage},
 };
 use crate::{
-    authorization::{Attributes, Authorizer},
+    authentication::is_health,
+    authorization::{Attributes, Authorizer, Verdict},
     error::Result,
     flow_control::connections::Connection,
     request::{annotations::Annotations, info::RequestInfo, user::UserInfo},
@@ -39,6 +40,7 @@ pub(crate) struct Record {
     is_long_running: bool,
     is_secret: bool,
     is_complete: bool,
+    waits_for_webhook: bool,
 }
 
 impl Record {
@@ -69,12 +71,15 @@ impl Record {
             is_long_running: info.is_long_running(),
             is_secret: info.group.is_empty() && info.resource == "secrets",
             is_complete: false,
+            waits_for_webhook: auditor.webhook.is_some()
+                && !auditor.authorizer.is_essential(user.unwrap_or(&nobody))
+                && !is_health(info),
         }))
     }
 
     /// Writes the first event. In strict mode the request fails if that does.
     pub(super) async fn received(&mut self) -> Result<()> {
-        if self.write(Stage::RequestReceived).await || self.auditor.mode != AuditMode::BlockingStrict {
+        if self.write(Stage::RequestReceived).await {
             return Ok(());
         }
         self.auditor.rejected.inc();
@@ -85,9 +90,9 @@ impl Record {
         self.event.impersonated_user = Some(event::user(user));
     }
 
-    pub(crate) fn authorized(&self, authorizer: &Authorizer, user: &UserInfo, info: &RequestInfo, is_allowed: bool) {
-        let reason = if is_allowed { authorizer.reason(user, &Attributes::from(info)) } else { String::new() };
-        self.annotations.add(|| ("authorization.k8s.io/decision", if is_allowed { "allow" } else { "forbid" }));
+    pub(crate) fn authorized(&self, authorizer: &Authorizer, user: &UserInfo, info: &RequestInfo, verdict: &Verdict) {
+        let reason = authorizer.reason(user, &Attributes::from(info), verdict);
+        self.annotations.add(|| ("authorization.k8s.io/decision", if verdict.allowed { "allow" } else { "forbid" }));
         self.annotations.add(|| ("authorization.k8s.io/reason", reason));
     }
 
@@ -203,14 +208,21 @@ impl Record {
         Some(self.event.line())
     }
 
-    /// False if the event is known to be lost.
+    /// False if a log or webhook in strict mode does not have the event.
     async fn write(&mut self, stage: Stage) -> bool {
         let Some(line) = self.line(stage) else { return true };
-        if self.auditor.mode == AuditMode::Batch {
-            self.auditor.writer.push(line);
-            return true;
+        let auditor = &self.auditor;
+        let receipt = auditor.webhook.as_ref().and_then(|webhook| webhook.push(&line, self.waits_for_webhook));
+        let log_permits = if auditor.mode == AuditMode::Batch {
+            auditor.writer.push(line);
+            true
+        } else {
+            auditor.writer.write(line).await || auditor.mode != AuditMode::BlockingStrict
+        };
+        match receipt {
+            Some(receipt) => receipt.permits().await && log_permits,
+            None => log_permits,
         }
-        self.auditor.writer.write(line).await
     }
 }
 
@@ -228,6 +240,9 @@ impl Drop for Record {
             self.note_status(status.http_code(), Some(&status));
         }
         if let Some(line) = self.line(stage) {
+            if let Some(webhook) = &self.auditor.webhook {
+                webhook.push(&line, false);
+            }
             self.auditor.writer.push(line);
         }
     }

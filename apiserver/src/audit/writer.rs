@@ -16,9 +16,9 @@ use tokio::{
 use super::{AuditOptions, log_file::LogFile};
 
 /// The bound of the queue.
-const QUEUE_BYTES: u32 = 64 << 20;
+pub(super) const QUEUE_BYTES: u32 = 64 << 20;
 /// How long a request waits for its event to be written.
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
 struct Entry {
     line: Vec<u8>,
@@ -35,12 +35,16 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn start(options: &AuditOptions, clock: Surroundings, registry: &mut Registry) -> io::Result<Self> {
+    pub(super) fn start(
+        options: &AuditOptions,
+        clock: Surroundings,
+        errors: Counter,
+        registry: &mut Registry,
+    ) -> io::Result<Self> {
         let mut file = LogFile::open(options, clock.now())?;
         let (queue, entries) = mpsc::channel::<Entry>();
-        let (events, errors): (Counter, Counter) = Default::default();
+        let events: Counter = Counter::default();
         registry.register("apiserver_audit_event", "Audit events that were generated", events.clone());
-        registry.register("apiserver_audit_error", "Audit events that were lost", errors.clone());
         let lost = errors.clone();
         std::thread::Builder::new().name("audit-log".into()).spawn(move || {
             let mut was_written = true;
@@ -93,6 +97,6 @@ impl Writer {
     }
 }
 
-fn size(line: &[u8]) -> u32 {
+pub(super) fn size(line: &[u8]) -> u32 {
     u32::try_from(line.len()).unwrap_or(QUEUE_BYTES).min(QUEUE_BYTES)
 }

@@ -29,12 +29,17 @@ struct Wanted {
 }
 
 /// The caller a request is served as: the one that `user` asks to be, if it may, or `user` itself.
-pub(crate) fn impersonate(authorizer: &Authorizer, user: Arc<UserInfo>, headers: &HeaderMap) -> Result<Arc<UserInfo>> {
+pub(crate) async fn impersonate(
+    authorizer: &Authorizer,
+    user: Arc<UserInfo>,
+    headers: &HeaderMap,
+) -> Result<Arc<UserInfo>> {
     let Some(wanted) = wanted(headers)? else { return Ok(user) };
     for asked in wanted.questions() {
-        if !authorizer.allows(&user, &asked) {
+        let verdict = Box::pin(authorizer.decide(&user, &asked)).await;
+        if !verdict.allowed {
             let resource = Grouped::new(asked.group, asked.resource);
-            return Err(Status::forbidden(resource, asked.name, &asked.refusal(&user)).into());
+            return Err(verdict.refusal(Status::forbidden(resource, asked.name, &asked.refusal(&user))));
         }
     }
     tracing::debug!(user = user.name, acting_as = wanted.name, "impersonation");

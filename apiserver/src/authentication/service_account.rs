@@ -41,6 +41,9 @@ pub(crate) enum TokenError {
     /// It names an OIDC issuer, whose rules refuse it.
     #[error("oidc: {:.1024}", .0.reason)]
     Issuer(super::jwt::Refusal),
+    /// The webhook refuses it, or failed. The text may quote the token, so it must not be logged.
+    #[error("{0:.1024}")]
+    Webhook(String),
 }
 
 /// A reference to the object a token is bound to.

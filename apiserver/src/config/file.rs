@@ -63,7 +63,17 @@ fn remove_nulls(value: &mut Value) {
 }
 
 /// Calls `apply` with each new text of the file, forever. A text counts once it was read twice, so a half-written file does not.
-pub(crate) async fn follow(path: PathBuf, text: String, mut apply: impl FnMut(&str) -> Result<(), String>) {
+pub(crate) async fn follow(path: PathBuf, text: String, apply: impl FnMut(&str) -> Result<(), String>) {
+    follow_with(path, text, read, apply).await;
+}
+
+/// As [`follow`], for a text that `read` puts together.
+pub(crate) async fn follow_with(
+    path: PathBuf,
+    text: String,
+    read: impl Fn(&Path) -> Result<String, String> + Copy + Send + 'static,
+    mut apply: impl FnMut(&str) -> Result<(), String>,
+) {
     let (mut handled, mut last) = (Ok(text.clone()), Ok(text));
     loop {
         tokio::time::sleep(INTERVAL).await;

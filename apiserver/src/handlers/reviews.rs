@@ -10,14 +10,10 @@ use axum::{body::Body, response::Response};
 use http::StatusCode;
 
 use crate::{
-    authentication::{jwt::Refusal, service_account::TokenError},
     authorization::Attributes,
     error::Result,
     handlers::verbs,
-    request::{
-        options::WriteOptions,
-        user::{MASTERS, UserInfo},
-    },
+    request::{options::WriteOptions, user::UserInfo},
     rest::{call::Call, field_manager},
 };
 
@@ -40,50 +36,72 @@ pub(crate) async fn create(call: &Call, body: Body) -> Result<Response> {
         }
         ("authentication.k8s.io", "tokenreviews") => Box::pin(token(call, &mut review)).await?,
         ("authorization.k8s.io", "selfsubjectrulesreviews") => rules(call, &mut review)?,
-        ("authorization.k8s.io", "selfsubjectaccessreviews") => access(call, &mut review, &call.user),
+        ("authorization.k8s.io", "selfsubjectaccessreviews") => access(call, &mut review, &call.user).await,
         ("authorization.k8s.io", "subjectaccessreviews" | "localsubjectaccessreviews") => {
             let subject = subject(&review);
-            access(call, &mut review, &subject);
+            access(call, &mut review, &subject).await;
         }
         _ => return Err(Status::method_not_supported(Grouped::new(kind.group, kind.plural), "create").into()),
     }
     Ok(call.answer(StatusCode::CREATED, review))
 }
 
-fn access(call: &Call, review: &mut Object, user: &UserInfo) {
-    let text = |path: &str| review.str_at(path).to_owned();
-    let (allowed, reason) = if review.at("spec.nonResourceAttributes").is_some() {
-        let (path, verb) = (text("spec.nonResourceAttributes.path"), text("spec.nonResourceAttributes.verb"));
-        decide(call, user, &Attributes { verb: &verb, path: &path, ..Attributes::default() })
-    } else {
-        let field = |name: &str| text(&format!("spec.resourceAttributes.{name}"));
-        let (verb, group, namespace) = (field("verb"), field("group"), field("namespace"));
-        let (resource, subresource, name) = (field("resource"), field("subresource"), field("name"));
-        decide(
-            call,
-            user,
-            &Attributes {
-                verb: &verb,
-                is_resource: true,
-                group: &group,
-                namespace: &namespace,
-                resource: &resource,
-                subresource: &subresource,
-                name: &name,
-                ..Attributes::default()
-            },
-        )
-    };
-    review.set("status.allowed", allowed);
+async fn access(call: &Call, review: &mut Object, user: &UserInfo) {
+    let (fields, labels) = (selector(review, "fieldSelector"), selector(review, "labelSelector"));
+    let attributes = attributes(review, &fields, &labels);
+    let verdict = call.server.authorizer.decide(user, &attributes).await;
+    review.set("status.allowed", verdict.allowed);
+    if verdict.is_denied() {
+        review.set("status.denied", true);
+    }
+    let reason = verdict.reason(user);
     if !reason.is_empty() {
         review.set("status.reason", reason);
     }
+    if let Some(error) = verdict.error() {
+        review.set("status.evaluationError", error);
+    }
 }
 
-fn decide(call: &Call, user: &UserInfo, attributes: &Attributes<'_>) -> (bool, &'static str) {
-    let allowed = call.server.authorizer.allows(user, attributes);
-    // Who may do everything needs no role.
-    (allowed, if allowed && !user.in_group(MASTERS) { "RBAC: allowed" } else { "" })
+fn attributes<'a>(review: &'a Object, field_selector: &'a str, label_selector: &'a str) -> Attributes<'a> {
+    if let Some(asked) = review.at("spec.nonResourceAttributes") {
+        return Attributes { verb: asked.str_at("verb"), path: asked.str_at("path"), ..Attributes::default() };
+    }
+    let field = |name: &str| review.str_at(&format!("spec.resourceAttributes.{name}"));
+    Attributes {
+        verb: field("verb"),
+        is_resource: true,
+        group: field("group"),
+        version: field("version"),
+        namespace: field("namespace"),
+        resource: field("resource"),
+        subresource: field("subresource"),
+        name: field("name"),
+        field_selector,
+        label_selector,
+        ..Attributes::default()
+    }
+}
+
+/// A selector of the question as a query would have it. A requirement that no query can express is left out.
+fn selector(review: &Object, name: &str) -> String {
+    let Some(selector) = review.at(&format!("spec.resourceAttributes.{name}")) else { return String::new() };
+    let escaped = |value: &str| value.replace('\\', r"\\").replace(',', r"\,").replace('=', r"\=");
+    let term = |requirement: &Node| {
+        let key = requirement.str_at("key");
+        let values: Vec<&str> = requirement.items_at("values").iter().filter_map(Node::as_str).collect();
+        match (name, requirement.str_at("operator"), values.as_slice()) {
+            ("fieldSelector", "In", &[value]) => Some(format!("{key}={}", escaped(value))),
+            ("fieldSelector", "NotIn", &[value]) => Some(format!("{key}!={}", escaped(value))),
+            ("labelSelector", "In", _) => Some(format!("{key} in ({})", values.join(","))),
+            ("labelSelector", "NotIn", _) => Some(format!("{key} notin ({})", values.join(","))),
+            ("labelSelector", "Exists", _) => Some(key.to_owned()),
+            ("labelSelector", "DoesNotExist", _) => Some(format!("!{key}")),
+            _ => None,
+        }
+    };
+    let terms: Vec<String> = selector.items_at("requirements").iter().filter_map(term).collect();
+    if terms.is_empty() { selector.str_at("rawSelector").to_owned() } else { terms.join(",") }
 }
 
 fn subject(review: &Object) -> UserInfo {
@@ -124,11 +142,7 @@ async fn token(call: &Call, review: &mut Object) -> Result<()> {
     if audiences.is_empty() {
         audiences = authenticator.audiences().to_vec();
     }
-    let mut result = authenticator.verify(review.str_at("spec.token"), &audiences);
-    if let Err(TokenError::Issuer(Refusal { awaits: Some(keys), .. })) = &result {
-        keys.refreshed().await;
-        result = authenticator.verify(review.str_at("spec.token"), &audiences);
-    }
+    let result = authenticator.review(review.str_at("spec.token"), &audiences).await;
     match result {
         Ok(verified) => {
             review.set("status.authenticated", true);
@@ -171,6 +185,10 @@ fn rules(call: &Call, review: &mut Object) -> Result<()> {
     });
     status.set("resourceRules", resources);
     status.set("nonResourceRules", paths);
-    status.set("incomplete", false);
+    let is_incomplete = call.server.authorizer.webhook_for(&call.user).is_some();
+    status.set("incomplete", is_incomplete);
+    if is_incomplete {
+        status.set("evaluationError", "the authorization webhook cannot list what it allows or denies");
+    }
     Ok(())
 }

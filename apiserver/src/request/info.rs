@@ -31,6 +31,10 @@ pub(crate) struct RequestInfo {
     pub rest: Vec<String>,
     /// The field selector of a list, watch or deletecollection.
     pub field_selector: String,
+    /// Its label selector.
+    pub label_selector: String,
+    /// True when the selectors narrow a collection, and none is given twice: an aggregated server would take the other one.
+    pub is_narrowed: bool,
     /// True when nothing of the request is to last.
     pub dry_run: bool,
     /// True for server-side apply, which only the body's media type tells.
@@ -94,14 +98,16 @@ impl RequestInfo {
         if !matches!(self.verb, "list" | "deletecollection" | "get") || !self.subresource.is_empty() {
             return;
         }
-        let mut watch = legacy_watch;
+        let (mut watch, mut fields, mut labels) = (legacy_watch, 0, 0);
         for (key, value) in query_pairs(query) {
             match key.as_ref() {
                 "watch" => watch |= is_true(&value),
-                "fieldSelector" => self.field_selector = value,
+                "fieldSelector" => (self.field_selector, fields) = (value, fields + 1),
+                "labelSelector" => (self.label_selector, labels) = (value, labels + 1),
                 _ => {}
             }
         }
+        self.is_narrowed = self.name.is_empty() && fields <= 1 && labels <= 1;
         if watch && (self.verb == "list" || (self.verb == "get" && legacy_watch)) {
             self.verb = "watch";
         }

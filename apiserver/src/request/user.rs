@@ -14,6 +14,13 @@ pub const NODE_PREFIX: &str = "system:node:";
 pub(crate) const API_SERVER: &str = "system:apiserver";
 /// What a service account's user name begins with.
 pub(crate) const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
+/// Agents let this user do everything.
+const MASTERS_AT_AGENTS: &str = "kontiki:kubelet-client";
+
+/// Whether no outside authenticator may give this name. These identities are tied to keys that can be revoked.
+pub(crate) fn is_reserved(name: &str) -> bool {
+    name.starts_with(NODE_PREFIX) || name == MASTERS_AT_AGENTS
+}
 
 /// An authenticated caller. As a request extension it can only come from inside this process or from the TLS layer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

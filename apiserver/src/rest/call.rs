@@ -127,12 +127,13 @@ impl Call {
     }
 
     /// Refuses a caller who may do what the method says, but not this.
-    pub(crate) fn authorize_also(&self, verb: &str) -> Result<()> {
+    pub(crate) async fn authorize_also(&self, verb: &str) -> Result<()> {
         let attributes = Attributes { verb, ..Attributes::from(&self.info) };
-        if self.server.authorizer.allows(&self.user, &attributes) {
+        let verdict = self.server.authorizer.decide(&self.user, &attributes).await;
+        if verdict.allowed {
             return Ok(());
         }
-        Err(forbidden(&self.user, &self.info, &attributes))
+        Err(verdict.refusal(forbidden(&self.user, &self.info, &attributes)))
     }
 
     /// The time of day and chance.
@@ -162,8 +163,8 @@ pub(crate) struct Written {
 }
 
 /// The refusal of a caller who may not do this.
-pub(crate) fn forbidden(user: &UserInfo, info: &RequestInfo, attributes: &Attributes<'_>) -> Error {
+pub(crate) fn forbidden(user: &UserInfo, info: &RequestInfo, attributes: &Attributes<'_>) -> Status {
     let resource = api::status::Grouped::new(&info.group, &info.resource);
     let name = if info.is_resource { info.name.as_str() } else { "" };
-    Status::forbidden(resource, name, &attributes.refusal(user)).into()
+    Status::forbidden(resource, name, &attributes.refusal(user))
 }

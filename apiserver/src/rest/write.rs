@@ -93,7 +93,7 @@ pub(crate) async fn write_as(
         let permitted = match (&live, presence) {
             (None, Presence::Present) => Err(call.not_found()),
             // An update or apply that finds nothing creates, which is a right of its own.
-            (None, Presence::Either) => call.authorize_also("create"),
+            (None, Presence::Either) => call.authorize_also("create").await,
             _ => Ok(()),
         };
         let attempt = match permitted {

@@ -42,6 +42,9 @@ impl Client {
             };
             let tcp = tcp.map_err(unreachable)?;
             let settings = self.settings()?;
+            if settings.is_plain {
+                return self.handshake(tcp).await;
+            }
             let secured = settings.connector.connect(settings.name.clone(), tcp).await;
             self.handshake(Box::new(secured.map_err(|error| tls::explain(&error))?)).await
         };

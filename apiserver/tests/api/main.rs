@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "what fails in a helper fails its test")]
 
 mod access;
+mod access_webhooks;
 mod answers;
 mod audit;
 mod beside_kubernetes;

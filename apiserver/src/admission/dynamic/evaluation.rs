@@ -26,7 +26,7 @@ use tokio::{
 use super::request::Request;
 use crate::{
     authorization::Attributes,
-    request::user::{AUTHENTICATED, MASTERS, UserInfo},
+    request::user::{AUTHENTICATED, UserInfo},
 };
 
 /// Beyond this cost, about a millisecond, an evaluation first hands its thread's other tasks to another thread.
@@ -245,10 +245,12 @@ impl Authorizer for Scope<'_> {
             name: &check.name,
             path: check.path.as_deref().unwrap_or_default(),
             selected_node: fields.required("spec.nodeName"),
+            version: "",
+            field_selector: &check.field_selector,
+            label_selector: &check.label_selector,
         };
-        let allowed = change.authorizer.allows(user, &attributes);
-        let reason = if allowed && !user.in_group(MASTERS) { "RBAC: allowed" } else { "" };
-        Decision { allowed, reason: reason.to_owned(), error: None }
+        let verdict = change.authorizer.decide_blocking(user, &attributes);
+        Decision { allowed: verdict.allowed, reason: verdict.reason(user), error: verdict.error().map(str::to_owned) }
     }
 }
 

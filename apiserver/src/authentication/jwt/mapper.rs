@@ -8,10 +8,7 @@ use super::{
     config::{Extra, Jwt, Mapping, Rule},
     expression::{Expression, Variable},
 };
-use crate::request::user::{AUTHENTICATED, NODE_PREFIX, UserInfo};
-
-/// Agents let this user do everything.
-const MASTERS_AT_AGENTS: &str = "kontiki:kubelet-client";
+use crate::request::user::{AUTHENTICATED, UserInfo, is_reserved};
 
 enum Check {
     Claim { name: String, value: String },
@@ -71,8 +68,7 @@ impl Mapper {
         if is_email && claims.get("email_verified").is_some_and(|verified| verified.as_bool() != Some(true)) {
             return Err("email not verified".to_owned());
         }
-        // These identities are tied to keys that can be revoked.
-        if name.starts_with(NODE_PREFIX) || name == MASTERS_AT_AGENTS {
+        if is_reserved(&name) {
             return Err(format!("the user name {name:?} is reserved: configure a prefix"));
         }
         let mut user = UserInfo { name, ..UserInfo::default() };

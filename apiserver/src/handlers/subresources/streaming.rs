@@ -60,7 +60,7 @@ pub(super) async fn port_forward(call: &Call) -> Result<Response> {
 /// Whoever may only look must not act, though a WebSocket begins with a GET.
 async fn begin(call: &Call) -> Result<Object> {
     if call.info.verb == "get" {
-        call.authorize_also("create")?;
+        call.authorize_also("create").await?;
     }
     Ok(call.load(&call.info.name, true).await?.ok_or_else(|| call.not_found())?.object)
 }

@@ -54,7 +54,7 @@ pub(crate) fn is_requested(call: &Call) -> bool {
 }
 
 pub(super) async fn history(call: &Call) -> Result<Response> {
-    call.authorize_also("watch")?;
+    call.authorize_also("watch").await?;
     let (count, before) = options(call.query())?;
     let view = call.server.storage.view_at_least(None).await?;
     let key = call.resource.key(call.namespace(), &call.info.name);
