@@ -16,23 +16,23 @@ use testing::eventually_blocking;
 
 use crate::program;
 
-const ADDRESS: &str = "192.0.2.1";
+pub(crate) const ADDRESS: &str = "192.0.2.1";
 const PASSWORD: &str = "aW4tcGxhaW4tc2lnaHQ=";
 
 /// A directory in a network namespace of its own, with at most one master at a time.
-struct Site {
-    dir: tempfile::TempDir,
+pub(crate) struct Site {
+    pub(crate) dir: tempfile::TempDir,
     master: Option<(&'static str, Child)>,
 }
 
 impl Site {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         close_network();
         succeed(Command::new("ip").args(["address", "add", ADDRESS, "dev", "lo"]));
         Self { dir: tempfile::tempdir().expect("a directory"), master: None }
     }
 
-    fn command(&self, program: &Path, words: &str) -> Command {
+    pub(crate) fn command(&self, program: &Path, words: &str) -> Command {
         let mut command = Command::new(program);
         command.current_dir(&self.dir).env_clear().env("PATH", std::env::var_os("PATH").expect("a PATH"));
         command.env("HOME", self.dir.path()).env("KONTIKI_CONFIG", "/dev/null").args(words.split(' '));
@@ -44,18 +44,18 @@ impl Site {
     }
 
     #[track_caller]
-    fn ok(&self, words: &str) -> String {
+    pub(crate) fn ok(&self, words: &str) -> String {
         succeed(&mut self.command(program(), words))
     }
 
-    fn kubectl(&self, words: &str) -> Said {
+    pub(crate) fn kubectl(&self, words: &str) -> Said {
         let pki = format!("{}/pki", self.master.as_ref().expect("a master").0);
         let flags = format!("--client-certificate={pki}/admin.crt --client-key={pki}/admin.key");
         let flags = format!("--server=https://{ADDRESS}:6443 --certificate-authority={pki}/cluster-ca.crt {flags}");
         run(&mut self.command(Path::new("kubectl"), &format!("{flags} {words}")))
     }
 
-    fn start(&mut self, dir: &'static str, flags: &str) {
+    pub(crate) fn start(&mut self, dir: &'static str, flags: &str) {
         self.stop();
         let log = fs::File::create(self.dir.path().join("log")).expect("a log file");
         let mut server = self.command(program(), format!("server --dir {dir} {flags}").trim_end());
@@ -63,7 +63,7 @@ impl Site {
         self.until(|| self.kubectl("get namespace default"), "Active");
     }
 
-    fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         if let Some((_, mut process)) = self.master.take() {
             // It may have ended by itself.
             drop(process.kill());
@@ -73,7 +73,7 @@ impl Site {
 
     /// The first output that has this text.
     #[track_caller]
-    fn until(&self, command: impl Fn() -> Said, text: &str) -> String {
+    pub(crate) fn until(&self, command: impl Fn() -> Said, text: &str) -> String {
         let log = || fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
         eventually_blocking(TIMEOUT, || match command() {
             said if said.out.contains(text) => Ok(said.out),
@@ -81,7 +81,7 @@ impl Site {
         })
     }
 
-    fn restore(&self, source: &str, key: &str) -> Said {
+    pub(crate) fn restore(&self, source: &str, key: &str) -> Said {
         self.kontiki(&format!(
             "backup restore {source} --recovery-key {key} --dir new --name m2 --advertise-address {ADDRESS}"
         ))

@@ -2,6 +2,7 @@
 //!
 //! They need root. Each test has its own cluster in a temporary directory, and removes it completely.
 
+mod access_webhooks;
 mod agent_formats;
 mod availability;
 mod backups;

@@ -58,7 +58,7 @@ pub(crate) fn routes(dir: PathBuf, master: Master, service: Arc<JoinService>, ba
 
 async fn masters(State(routes): State<Arc<Routes>>, request: Request) -> Response {
     let (mut parts, _) = request.into_parts();
-    match routes.service.api.authorize(&mut parts, Permission::Authenticated) {
+    match routes.service.api.permit(&mut parts, Permission::Authenticated).await {
         Ok(()) => respond(routes.masters()),
         Err(status) => failure(&status),
     }
@@ -74,7 +74,7 @@ async fn pod_ranges(State(routes): State<Arc<Routes>>, request: Request) -> Resp
 
 async fn status(State(routes): State<Arc<Routes>>, request: Request) -> Response {
     let (mut parts, _) = request.into_parts();
-    match routes.service.api.authorize(&mut parts, Permission::GetPath) {
+    match routes.service.api.permit(&mut parts, Permission::GetPath).await {
         Ok(()) if parts.uri.query() == Some(OWN_QUERY) => Json(own_report(&routes.service.store)).into_response(),
         Ok(()) => respond(routes.status().await),
         Err(status) => failure(&status),
@@ -84,7 +84,7 @@ async fn status(State(routes): State<Arc<Routes>>, request: Request) -> Response
 async fn snapshot(State(routes): State<Arc<Routes>>, request: Request) -> Response {
     let (mut parts, _) = request.into_parts();
     // Not the path's permission: roles for monitoring often have `get` on every path.
-    match routes.service.api.authorize(&mut parts, Permission::Administrator) {
+    match routes.service.api.permit(&mut parts, Permission::Administrator).await {
         Ok(()) => respond(routes.snapshot().await),
         Err(status) => failure(&status),
     }
@@ -92,7 +92,7 @@ async fn snapshot(State(routes): State<Arc<Routes>>, request: Request) -> Respon
 
 async fn backup(State(routes): State<Arc<Routes>>, request: Request) -> Response {
     let (mut parts, _) = request.into_parts();
-    match routes.service.api.authorize(&mut parts, Permission::Administrator) {
+    match routes.service.api.permit(&mut parts, Permission::Administrator).await {
         Ok(()) => respond(routes.backup().await),
         Err(status) => failure(&status),
     }

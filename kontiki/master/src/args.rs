@@ -17,10 +17,12 @@ use kontiki_host::{
 
 use self::auth_and_audit::{AuditArgs, AuthenticationArgs};
 pub use self::backups::{BackupArgs, BucketArgs, SavedFlags};
+use self::webhooks::ReviewWebhookArgs;
 use crate::{scheduler_config::SchedulerConfig, snapshot_schedule::Schedule};
 
 mod auth_and_audit;
 mod backups;
+mod webhooks;
 
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
@@ -118,6 +120,8 @@ pub struct ServerArgs {
     pub(crate) cluster_signing_duration: Duration,
     #[command(flatten)]
     pub(crate) authentication: AuthenticationArgs,
+    #[command(flatten)]
+    pub(crate) webhooks: ReviewWebhookArgs,
     #[command(flatten)]
     pub(crate) audit: AuditArgs,
 }

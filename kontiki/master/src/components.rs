@@ -61,6 +61,7 @@ pub(crate) fn api_server(
     api.set_admission(admission)?;
     args.audit.options(&args.dir)?.map_or(Ok(()), |options| api.enable_audit_log(&options))?;
     args.authentication.options()?.map_or(Ok(()), |options| api.set_authentication(&options))?;
+    args.webhooks.apply(&api)?;
     api.start_storage_version_migrator();
     Ok(api)
 }
@@ -158,6 +159,7 @@ fn client_factory(api: &ApiServer, identity: &'static Identity) -> Arc<dyn Fn(u6
 
 /// A client whose requests are function calls, made as `identity` and fenced.
 pub(crate) fn in_process(api: &ApiServer, identity: &Identity, fence: Option<Fence>) -> kube::Client {
+    api.add_component(identity.user);
     let user = UserInfo::new(identity.user, Vec::<String>::new());
     let service = api.router().map_request(move |request: http::Request<kube::client::Body>| {
         let mut request = request.map(Body::new);

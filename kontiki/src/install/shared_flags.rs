@@ -7,7 +7,7 @@ use clap::{Args as _, Command, parser::ValueSource};
 use kontiki_config::{Config, Service};
 use kontiki_master::{SavedFlags, ServerArgs};
 
-/// The keys of a master's settings that further masters need too, besides those for OIDC and the audit log.
+/// The keys of a master's settings that further masters need too, besides those for authentication, authorization and audit.
 const OF_MASTERS: [&str; 19] = [
     "api-vip",
     "authentication-config",
@@ -31,9 +31,12 @@ const OF_MASTERS: [&str; 19] = [
 ];
 const OF_NODES: [&str; 2] = ["disable", "pod-routing"];
 /// Those of them that name a file to read.
-const FILES: [&str; 6] = [
+const FILES: [&str; 9] = [
     "audit-policy-file",
+    "audit-webhook-config-file",
     "authentication-config",
+    "authentication-token-webhook-config-file",
+    "authorization-webhook-config-file",
     "backup-ca-file",
     "backup-credentials",
     "oidc-ca-file",
@@ -44,7 +47,8 @@ const FILES: [&str; 6] = [
 const OF_SUCCESSOR: [&str; 4] = ["api-port", "client-port", "peer-port", kontiki_config::DISABLE_AGENT];
 
 fn is_masters(key: &str) -> bool {
-    OF_MASTERS.contains(&key) || ["oidc-", "audit-"].iter().any(|prefix| key.starts_with(prefix))
+    OF_MASTERS.contains(&key)
+        || ["oidc-", "audit-", "authentication-", "authorization-"].iter().any(|prefix| key.starts_with(prefix))
 }
 
 /// Whether backups keep this setting.

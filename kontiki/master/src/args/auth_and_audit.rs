@@ -6,6 +6,8 @@ use anyhow::{Result, ensure};
 use apiserver::{AuditMode, AuditOptions, AuthenticationOptions, OidcOptions};
 use clap::{Args, ValueEnum};
 
+use super::webhooks::AuditWebhookArgs;
+
 /// Whose tokens are accepted.
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Authentication (give every master the same)")]
@@ -70,16 +72,28 @@ pub(crate) struct AuditArgs {
     /// The format of the log
     #[arg(long, value_name = "FORMAT", value_parser = ["json"], hide = true)]
     audit_log_format: Option<String>,
+    #[command(flatten)]
+    webhook: AuditWebhookArgs,
 }
 
 #[derive(ValueEnum, Clone, Copy, Debug)]
-enum Mode {
+pub(super) enum Mode {
     /// They do not
     Batch,
     /// They do, and go on if an event cannot be written
     Blocking,
     /// They do, and fail if their first event cannot be written
     BlockingStrict,
+}
+
+impl From<Mode> for AuditMode {
+    fn from(mode: Mode) -> Self {
+        match mode {
+            Mode::Batch => Self::Batch,
+            Mode::Blocking => Self::Blocking,
+            Mode::BlockingStrict => Self::BlockingStrict,
+        }
+    }
 }
 
 fn claim(text: &str) -> Result<(String, String), String> {
@@ -124,11 +138,8 @@ impl AuditArgs {
         let path = self.audit_log_path.clone().unwrap_or_else(|| dir.join("audit/audit.log"));
         ensure!(!path.is_dir(), "--audit-log-path: {} is a directory; name a file", path.display());
         let mut options = AuditOptions::new(policy.clone(), path);
-        options.mode = match self.audit_log_mode {
-            Mode::Batch => AuditMode::Batch,
-            Mode::Blocking => AuditMode::Blocking,
-            Mode::BlockingStrict => AuditMode::BlockingStrict,
-        };
+        options.mode = self.audit_log_mode.into();
+        options.webhook = self.webhook.options();
         options.max_bytes = u64::from(self.audit_log_maxsize) << 20;
         options.max_backups = self.audit_log_maxbackup;
         options.max_age_days = self.audit_log_maxage;

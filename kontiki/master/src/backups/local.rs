@@ -111,6 +111,13 @@ impl Local {
     fn head(&self) -> Result<Head> {
         let mut files = BTreeMap::new();
         for (key, path) in &self.args.saved_flags.files {
+            // A webhook's kubeconfig is of no use without the certificates and keys that it names.
+            if key.ends_with("-webhook-config-file")
+                && let Ok(whole) = apiserver::read_webhook_config(path)
+            {
+                files.insert(key.clone(), whole);
+                continue;
+            }
             let mut text = String::new();
             match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)) {
                 Ok(bytes) if bytes as u64 <= FILE_BYTES_MAX => drop(files.insert(key.clone(), text)),

@@ -56,19 +56,19 @@ async fn read<T: DeserializeOwned>(body: Body, limit: usize) -> Result<T> {
 }
 
 impl Routes {
-    fn authorize(&self, request: &mut Parts, needed: Permission) -> Result<(), Box<Status>> {
-        self.upgrades.service.api.authorize(request, needed)
+    async fn permit(&self, request: &mut Parts, needed: Permission) -> Result<(), Box<Status>> {
+        self.upgrades.service.api.permit(request, needed).await
     }
 }
 
 async fn status(State(routes): State<Arc<Routes>>, mut parts: Parts) -> Reply {
-    routes.authorize(&mut parts, Permission::GetPath).map_err(|it| failure(&it))?;
+    routes.permit(&mut parts, Permission::GetPath).await.map_err(|it| failure(&it))?;
     Ok(respond(routes.upgrades.status().await.map(|status| Json(status).into_response())))
 }
 
 async fn decide(State(routes): State<Arc<Routes>>, request: Request) -> Reply {
     let (mut parts, body) = request.into_parts();
-    routes.authorize(&mut parts, Permission::Administrator).map_err(|it| failure(&it))?;
+    routes.permit(&mut parts, Permission::Administrator).await.map_err(|it| failure(&it))?;
     let request = read(body, REQUEST_BYTES_MAX).await.map_err(|error| refuse(Reason::BadRequest, &error))?;
     let decided = routes.upgrades.decide(&request).await.map_err(|error| respond(Err(error)))?;
     decided.map_err(|error| refuse(Reason::Conflict, &error))?;
@@ -85,7 +85,7 @@ async fn order(State(routes): State<Arc<Routes>>, request: Request) -> Reply {
 
 async fn upload(State(routes): State<Arc<Routes>>, Path(digest): Path<String>, request: Request) -> Reply {
     let (mut parts, body) = request.into_parts();
-    routes.authorize(&mut parts, Permission::Administrator).map_err(|it| failure(&it))?;
+    routes.permit(&mut parts, Permission::Administrator).await.map_err(|it| failure(&it))?;
     let digest = Digest::try_from(digest).map_err(|error| refuse(Reason::BadRequest, &error))?;
     let mut pieces = body.into_data_stream().map_err(anyhow::Error::from);
     match Programs::of(&routes.upgrades.dir).receive(&digest, &mut pieces).await {
@@ -101,7 +101,7 @@ async fn upload(State(routes): State<Arc<Routes>>, Path(digest): Path<String>, r
 
 async fn download(State(routes): State<Arc<Routes>>, Path(digest): Path<String>, mut parts: Parts) -> Reply {
     if routes.upgrades.service.calling_node_name(&parts.extensions).is_err() {
-        routes.authorize(&mut parts, Permission::Administrator).map_err(|it| failure(&it))?;
+        routes.permit(&mut parts, Permission::Administrator).await.map_err(|it| failure(&it))?;
     }
     let digest = Digest::try_from(digest).map_err(|error| refuse(Reason::BadRequest, &error))?;
     let send = async {
