@@ -20,6 +20,7 @@ pub mod kubeconfig;
 pub mod listener;
 pub mod load_balancer;
 pub mod local_storage;
+pub mod manifests;
 pub mod masters;
 pub mod matching;
 pub mod pod;

@@ -166,8 +166,8 @@ fn connect(cluster: &Cluster, settings: &Settings, say: &mut dyn FnMut(&str)) ->
     if settings.offline { gateway::close(cluster) } else { gateway::open(cluster, say) }
 }
 
-/// What the user put into the directory of a new cluster: `images`, and `registries.yaml` with its certificates. Anything
-/// else is refused, because `kontiki down` deletes the directory.
+/// What the user put into the directory of a new cluster: `images`, `registries.yaml` with its certificates, and a link
+/// `manifests`. Anything else is refused, because `kontiki down` deletes the directory.
 fn prepared_files(dir: &Path) -> Result<Vec<OsString>> {
     let names: Vec<OsString> = dir.read_dir().into_iter().flatten().flatten().map(|entry| entry.file_name()).collect();
     let has_registries = names.iter().any(|name| name == start::REGISTRIES);
@@ -178,6 +178,7 @@ fn prepared_files(dir: &Path) -> Result<Vec<OsString>> {
     };
     let is_expected = |name: &OsString| match name.to_str() {
         Some(start::REGISTRIES) => true,
+        Some(kontiki_master::MANIFESTS_DIR) => dir.join(name).is_symlink(),
         Some("images") => holds_only_archives(&dir.join(name)),
         _ => has_registries && is_certificate(name),
     };

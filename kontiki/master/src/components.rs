@@ -160,7 +160,16 @@ fn client_factory(api: &ApiServer, identity: &'static Identity) -> Arc<dyn Fn(u6
 /// A client whose requests are function calls, made as `identity` and fenced.
 pub(crate) fn in_process(api: &ApiServer, identity: &Identity, fence: Option<Fence>) -> kube::Client {
     api.add_component(identity.user);
-    let user = UserInfo::new(identity.user, Vec::<String>::new());
+    in_process_as(api, UserInfo::new(identity.user, Vec::<String>::new()), identity.component, fence)
+}
+
+/// The same as any user. `component` is the User-Agent.
+pub(crate) fn in_process_as(
+    api: &ApiServer,
+    user: Arc<UserInfo>,
+    component: &'static str,
+    fence: Option<Fence>,
+) -> kube::Client {
     let service = api.router().map_request(move |request: http::Request<kube::client::Body>| {
         let mut request = request.map(Body::new);
         request.extensions_mut().insert(user.clone());
@@ -169,7 +178,7 @@ pub(crate) fn in_process(api: &ApiServer, identity: &Identity, fence: Option<Fen
         }
         request
     });
-    client::kube_client::over(service, identity.component)
+    client::kube_client::over(service, component)
 }
 
 /// Turns "who leads" into "the term this master acts under".

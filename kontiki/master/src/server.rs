@@ -8,6 +8,7 @@
 //! <dir>/master.key    wraps the keys that encrypt Secrets; never in the store
 //! <dir>/tokens/       on the first master: a token for masters and one for nodes
 //! <dir>/backups/      encrypted backups
+//! <dir>/manifests/    objects to keep applied
 //! <dir>/data/         the store's
 //! ```
 
@@ -39,7 +40,7 @@ use crate::{
     creation::{self, check_unchanged},
     credentials::CredentialManager,
     first_tokens::first_tokens,
-    image_sharing, leaving, recovery,
+    image_sharing, leaving, manifests, recovery,
     rejoin::{self, Loss},
     signer,
     snapshot_schedule::{self, Schedule},
@@ -198,6 +199,7 @@ async fn serve(args: &ServerArgs, master: &Master, schedule: Option<Schedule>, r
     tasks.spawn(systemd::report_master(api.clone(), stop.clone(), parts.clone()));
     tasks.spawn(upgrades.run(restart.clone(), args.disable_upgrade, parts.clone()));
     tasks.spawn(api_vip::run(store.clone(), args.api_vip, master.address, parts.clone()));
+    tasks.spawn(manifests::Manifests::new(dir, &master.name, &join_service).run(parts.clone()));
     tasks.spawn(backups::run(backups, api.clone(), parts.clone()));
     if let Some(schedule) = schedule {
         tasks.spawn(snapshot_schedule::run(store.clone(), schedule, parts.clone()));

@@ -69,12 +69,13 @@ fn spawn(cluster: &Cluster, host: &Host, role: &str, creates: bool, program: &Pa
         let pool = settings.load_balancer_pool.unwrap_or_else(|| cluster.load_balancer_pool());
         command.env("KONTIKI_LOAD_BALANCER_POOL", pool);
         command.args(server_arguments(cluster, host, &dir, creates)).args(settings.server_args);
+        link(cluster, &dir, kontiki_master::MANIFESTS_DIR)?;
     } else {
         command.args(agent_arguments(cluster, host, &dir)).args(settings.agent_args);
         if let Some(working_dir) = settings.agent_working_dir.filter(|working_dir| working_dir.is_dir()) {
             command.current_dir(working_dir);
         }
-        link_registries(cluster, &dir)?;
+        link(cluster, &dir, REGISTRIES)?;
     }
     let (netns, log) = (cluster.netns_path(&host.name), folder.join(format!("{role}.log")));
     if let Some(former) = Process::load(&cluster.process_file(&host.name, role)) {
@@ -87,12 +88,12 @@ fn spawn(cluster: &Cluster, host: &Host, role: &str, creates: bool, program: &Pa
     Ok(child)
 }
 
-/// The cluster's file need not exist yet: agents read it at every pull.
-fn link_registries(cluster: &Cluster, agent_dir: &Path) -> Result<()> {
-    fs::create_dir_all(agent_dir)?;
-    match std::os::unix::fs::symlink(cluster.dir.join(REGISTRIES), agent_dir.join(REGISTRIES)) {
+/// Links an entry of the cluster's directory into that of a server or an agent. It need not exist yet: they keep looking for it.
+fn link(cluster: &Cluster, dir: &Path, name: &str) -> Result<()> {
+    fs::create_dir_all(dir)?;
+    match std::os::unix::fs::symlink(cluster.dir.join(name), dir.join(name)) {
         Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
-            Err(error).with_context(|| format!("cannot link {REGISTRIES} into {}", agent_dir.display()))
+            Err(error).with_context(|| format!("cannot link {name} into {}", dir.display()))
         }
         Ok(()) | Err(_) => Ok(()),
     }

@@ -1,0 +1,190 @@
+//! Turns the bytes of a YAML or JSON file into objects. Errors never quote the file, which may hold Secrets.
+
+use std::error::Error as _;
+
+use apimachinery::codec::yaml;
+use serde_json::Value;
+
+/// `"true"` or `"false"`: whether the object is deleted when it is removed from the files.
+pub const PRUNE_ANNOTATION: &str = "kontiki.io/prune";
+/// Aliases can make a small file huge.
+const EXPANDED_BYTES_MAX: usize = 32 << 20;
+/// An export has these, and an apply would fail with them.
+const SERVER_SET: [&str; 6] =
+    ["uid", "resourceVersion", "creationTimestamp", "generation", "managedFields", "selfLink"];
+
+/// A line, and what is wrong there.
+type Error = (usize, String);
+
+/// One object of a file.
+pub struct Object {
+    /// Where its document begins.
+    pub line: usize,
+    /// As in `apps/v1`.
+    pub api_version: String,
+    /// As in `Deployment`.
+    pub kind: String,
+    /// `default` if it names none, whatever its scope.
+    pub namespace: String,
+    /// Never empty.
+    pub name: String,
+    /// The value of [`PRUNE_ANNOTATION`].
+    pub prune: Option<bool>,
+    /// Compact, and without what only a server sets.
+    pub json: Vec<u8>,
+}
+
+/// The file's text, and all of its objects or its first error.
+pub(super) fn read(bytes: &[u8]) -> (String, Result<Vec<Object>, Error>) {
+    let decoded = match bytes {
+        [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => utf16(bytes, u16::from_le_bytes),
+        [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => utf16(bytes, u16::from_be_bytes),
+        _ => String::from_utf8(bytes.to_vec()).map_err(|_| String::from_utf8_lossy(bytes).into_owned()),
+    };
+    match decoded {
+        Ok(text) => {
+            // Files that were joined have a byte order mark at each seam.
+            let text = text.replace("\r\n", "\n").replace('\r', "\n").replace("\n\u{feff}", "\n");
+            let objects = objects(text.trim_start_matches('\u{feff}'));
+            (text, objects)
+        }
+        Err(text) => {
+            let line = line_at(&text, text.find(char::REPLACEMENT_CHARACTER).unwrap_or(text.len()));
+            (text, Err((line, "this is neither UTF-8 nor UTF-16: save the file as UTF-8".to_owned())))
+        }
+    }
+}
+
+/// The error has as much as can be decoded.
+fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, String> {
+    let (pairs, rest) = bytes.as_chunks::<2>();
+    let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
+    String::from_utf16(&units).ok().filter(|_| rest.is_empty()).ok_or_else(|| String::from_utf16_lossy(&units))
+}
+
+fn line_at(text: &str, offset: usize) -> usize {
+    1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count()
+}
+
+fn objects(text: &str) -> Result<Vec<Object>, Error> {
+    if text.trim().is_empty() {
+        return Err((1, "the file is empty, and taken as half-written: fill it or remove it".to_owned()));
+    }
+    if !text.trim_start().starts_with('{') {
+        return of_yaml(text);
+    }
+    let (mut stream, mut values) = (serde_json::Deserializer::from_str(text).into_iter::<Value>(), Vec::new());
+    let (mut line, mut counted) = (1, 0);
+    loop {
+        let start = text.len() - text[stream.byte_offset()..].trim_start().len();
+        line += text[counted..start].matches('\n').count();
+        counted = start;
+        match stream.next() {
+            Some(Ok(value)) => values.push((line, value)),
+            // YAML can begin with a brace too.
+            Some(Err(error)) => return of_yaml(text).map_err(|_| (error.line(), error.to_string())),
+            None => break,
+        }
+    }
+    let mut objects = Vec::new();
+    for (line, value) in values {
+        add(&mut objects, line, value).map_err(|message| (line, message))?;
+    }
+    Ok(objects)
+}
+
+fn of_yaml(text: &str) -> Result<Vec<Object>, Error> {
+    let (mut objects, mut expanded) = (Vec::new(), 0);
+    for Document { first_line, content_line, text } in split(text) {
+        let Some(line) = content_line else { continue };
+        let json = yaml::to_json(&text).map_err(|_| syntax_error(first_line, line, &text))?;
+        expanded += json.len();
+        if expanded > EXPANDED_BYTES_MAX {
+            return Err((line, "the file expands to more than 32 MiB: use fewer aliases".to_owned()));
+        }
+        let value = serde_json::from_slice(&json).map_err(|error| (line, error.to_string()))?;
+        add(&mut objects, line, value).map_err(|message| (line, message))?;
+    }
+    Ok(objects)
+}
+
+#[derive(Default)]
+struct Document {
+    /// Counted from 0.
+    first_line: usize,
+    /// Counted from 1; `None` if it has only comments.
+    content_line: Option<usize>,
+    text: String,
+}
+
+/// A marker at the start of a line ends a document wherever it stands, even in a block scalar.
+fn split(text: &str) -> Vec<Document> {
+    let (mut documents, mut current) = (Vec::new(), Document::default());
+    for (index, mut line) in text.split_inclusive('\n').enumerate() {
+        let rest = line.strip_prefix("---").or_else(|| line.strip_prefix("..."));
+        if let Some(rest) = rest.filter(|rest| rest.chars().next().is_none_or(char::is_whitespace)) {
+            documents.push(std::mem::replace(&mut current, Document { first_line: index, ..Document::default() }));
+            line = rest.trim_start_matches([' ', '\t']);
+        }
+        let is_blank = line.trim().is_empty() || line.trim_start().starts_with('#') || line.starts_with('%');
+        if !is_blank && current.content_line.is_none() {
+            current.content_line = Some(index + 1);
+        }
+        current.text.push_str(line);
+    }
+    documents.push(current);
+    documents
+}
+
+/// Parses the document again where it stands in the file, so that the parser's line numbers are the file's.
+fn syntax_error(first_line: usize, content_line: usize, text: &str) -> Error {
+    let error = yaml::to_json(&format!("{}{text}", "\n".repeat(first_line))).err();
+    let cause = error.as_ref().and_then(|error| error.source()).and_then(|cause| {
+        let boxed = cause.downcast_ref::<Box<serde_saphyr::Error>>().map(|boxed| &**boxed);
+        boxed.or_else(|| cause.downcast_ref::<serde_saphyr::Error>())
+    });
+    let Some(cause) = cause.map(serde_saphyr::Error::without_snippet) else {
+        return (content_line, "this is not valid YAML".to_owned());
+    };
+    let line = cause.location().and_then(|location| usize::try_from(location.line()).ok());
+    (line.unwrap_or(content_line), cause.to_string())
+}
+
+/// Adds an object, or the items of a list.
+fn add(objects: &mut Vec<Object>, line: usize, mut value: Value) -> Result<(), String> {
+    if value.is_null() {
+        return Ok(());
+    }
+    let text = |pointer: &str| value.pointer(pointer).and_then(Value::as_str).filter(|text| !text.is_empty());
+    let required = |field: &str| {
+        let found = text(&format!("/{}", field.replace('.', "/"))).map(str::to_owned);
+        found.ok_or_else(|| format!("this is no Kubernetes object: it needs {field}, as a string"))
+    };
+    let (api_version, kind, name) = (required("apiVersion")?, required("kind")?, required("metadata.name"));
+    let namespace = text("/metadata/namespace").unwrap_or("default").to_owned();
+    if let Some(item_kind) = kind.strip_suffix("List")
+        && let Some(items) = value.get_mut("items")
+    {
+        let items: Option<Vec<Value>> =
+            serde_json::from_value(items.take()).map_err(|_| "items must be a list".to_owned())?;
+        for mut item in items.into_iter().flatten() {
+            if let Some(fields) = item.as_object_mut().filter(|_| !item_kind.is_empty()) {
+                fields.entry("apiVersion").or_insert_with(|| api_version.as_str().into());
+                fields.entry("kind").or_insert_with(|| item_kind.into());
+            }
+            add(objects, line, item)?;
+        }
+        return Ok(());
+    }
+    let prune = match value["metadata"]["annotations"].get(PRUNE_ANNOTATION).map(Value::as_str) {
+        None => None,
+        Some(Some("true")) => Some(true),
+        Some(Some("false")) => Some(false),
+        Some(_) => return Err(format!("the annotation {PRUNE_ANNOTATION} must be \"true\" or \"false\", in quotes")),
+    };
+    if let Some(metadata) = value.get_mut("metadata").and_then(Value::as_object_mut) {
+        metadata.retain(|field, _| !SERVER_SET.contains(&field.as_str()));
+    }
+    objects.push(Object { line, api_version, kind, namespace, name: name?, prune, json: value.to_string().into() });
+    Ok(())
+}

@@ -1,0 +1,286 @@
+//! Several masters' directories against one real store and API server.
+
+use std::{collections::BTreeMap, fs, io, net::IpAddr, path::Path, sync::Arc, time::Duration};
+
+use api::env::Surroundings;
+use apiserver::{Connection, MASTERS, NodeDialer, UserInfo};
+use client::manifests::Directory;
+use http::{Method, Request, header};
+use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType};
+use serde_json::Value;
+use store::Store;
+use tempfile::TempDir;
+use testing::{eventually, free_address};
+
+use super::{
+    applier::{Applier, Report},
+    claims::{self, Members},
+};
+use crate::components::in_process_as;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+const SHOP: &str = "
+apiVersion: example.com/v1
+kind: Shelf
+metadata: {name: top, namespace: shop}
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: shelves.example.com}
+spec:
+  group: example.com
+  scope: Cluster
+  names: {kind: Shelf, plural: shelves}
+  versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}]
+---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: inside, namespace: shop}}
+---
+{apiVersion: v1, kind: Namespace, metadata: {name: shop}}
+";
+
+struct NoNodes;
+
+#[async_trait::async_trait]
+impl NodeDialer for NoNodes {
+    async fn connect(&self, _: &str, _: IpAddr, _: u16) -> io::Result<Box<dyn Connection>> {
+        Err(io::Error::other("there are no nodes"))
+    }
+}
+
+async fn start_store(dir: &Path) -> Store {
+    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let ca_pem = params.self_signed(&key).unwrap().pem();
+    let issuer = Issuer::new(params, key);
+    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    let uri = format!("kontiki://{0:016x}/member/{0:016x}", 1);
+    params.subject_alt_names = vec![SanType::URI(uri.as_str().try_into().unwrap())];
+    let cert_pem = params.signed_by(&key, &issuer).unwrap().pem();
+    let (peer_listen, client_listen) = (free_address(), free_address());
+    let config = store::Config {
+        dir: dir.join("data"),
+        cluster_id: 1,
+        member_id: 1,
+        name: "m1".into(),
+        peer_listen,
+        client_listen,
+        peer_url: format!("https://{peer_listen}"),
+        client_url: format!("https://{client_listen}"),
+        tls: store::Tls { ca_pem, cert_pem, key_pem: key.serialize_pem(), clock: std::time::SystemTime::now },
+        start: store::Start::Init,
+        introduced: BTreeMap::new(),
+        timing: store::Timing::default(),
+        limits: store::Limits::default(),
+    };
+    Store::start(config).await.unwrap()
+}
+
+struct Cluster {
+    store: Store,
+    client: kube::Client,
+    members: Members,
+    dir: TempDir,
+}
+
+struct Master {
+    root: std::path::PathBuf,
+    directory: Directory,
+    applier: Applier,
+}
+
+impl Cluster {
+    async fn start() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let store = start_store(dir.path()).await;
+        let config = apiserver::Config {
+            member_id: 1,
+            name: "m1".into(),
+            advertise_address: [127, 0, 0, 1].into(),
+            port: 6443,
+            service_cidrs: vec!["10.96.0.0/24".parse().unwrap()],
+            resolvers: Vec::new(),
+            node_ports: apiserver::Config::NODE_PORTS,
+            issuer: "https://kubernetes.default.svc".into(),
+            token_keys: vec![KeyPair::generate().unwrap().serialize_der()],
+            master_key: [42; 32],
+            cluster_ca: String::new(),
+            unreachable_toleration_seconds: 1,
+            retention: apiserver::Config::RETENTION,
+            runtime_config: apiserver::RuntimeConfig::default(),
+            surroundings: Surroundings::real(),
+            dialer: Arc::new(NoNodes),
+        };
+        let api = apiserver::router(store.clone(), config).unwrap();
+        eventually(TIMEOUT, async || api.is_ready().then_some(()).ok_or("the API server is not ready")).await;
+        let client = in_process_as(&api, UserInfo::new("admin", [MASTERS]), "test", None);
+        Self { store, client, members: (1..=3).map(|id| (id, format!("m{id}"))).collect(), dir }
+    }
+
+    /// Starts the master, or starts it again.
+    fn master(&self, id: u64) -> Master {
+        let root = self.dir.path().join(id.to_string());
+        fs::create_dir_all(&root).unwrap();
+        let applier = Applier::new(id, self.store.clone(), self.client.clone(), &[42; 32], Duration::ZERO);
+        Master { directory: Directory::new(root.clone(), true), root, applier }
+    }
+
+    /// Enough rounds for any change to take effect. Returns the problems that are left.
+    async fn settle(&self, master: &mut Master) -> String {
+        master.directory.refresh().await;
+        master.directory.refresh().await;
+        let mut report = Report::default();
+        for _ in 0..3 {
+            report = Report::default();
+            master.applier.round(&master.directory, &self.members, &mut report).await.unwrap();
+        }
+        let lines = report.problems.iter().map(|it| format!("{}:{}: {}", it.file, it.line.unwrap_or(0), it.message));
+        lines.collect::<Vec<_>>().join("\n")
+    }
+
+    async fn send(&self, method: Method, path: &str, body: &str) -> Option<Value> {
+        let content = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
+        let request = Request::builder().method(method).uri(path).header(header::CONTENT_TYPE, content);
+        self.client.request(request.body(body.as_bytes().to_vec()).unwrap()).await.ok()
+    }
+
+    /// As in `a=1 b=2`.
+    async fn maps(&self) -> String {
+        let list = self.send(Method::GET, MAPS, "").await.unwrap();
+        let shown = |map: &Value| Some(format!("{}={}", map["metadata"]["name"].as_str()?, map["data"]["v"].as_str()?));
+        list["items"].as_array().unwrap().iter().filter_map(shown).collect::<Vec<_>>().join(" ")
+    }
+}
+
+impl Master {
+    fn write(&self, file: &str, text: &str) {
+        fs::write(self.root.join(file), text).unwrap();
+    }
+
+    fn remove(&self, file: &str) {
+        fs::remove_file(self.root.join(file)).unwrap();
+    }
+}
+
+fn map(name: &str, value: u32) -> String {
+    format!("---\napiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {name}}}\ndata: {{v: '{value}'}}\n")
+}
+
+#[tokio::test]
+async fn objects_are_applied_kept_and_pruned_and_mistakes_delete_nothing() {
+    let cluster = Cluster::start().await;
+    let mut m1 = cluster.master(1);
+    m1.write("a.yaml", &(map("first", 1) + &map("second", 1)));
+    m1.write("b.yaml", &(map("wrong", 1).replace("\ndata", "\ndate") + &map("third", 1)));
+    let problems = cluster.settle(&mut m1).await;
+    assert!(problems.starts_with("b.yaml:2: ConfigMap wrong: ") && problems.contains(".date"), "{problems}");
+    m1.write("b.yaml", &map("third", 1));
+    cluster.send(Method::PATCH, &format!("{MAPS}/first"), r#"{"data": {"v": "9"}}"#).await.unwrap();
+    cluster.send(Method::DELETE, &format!("{MAPS}/second"), "").await.unwrap();
+    assert_eq!(cluster.settle(&mut m1).await, "");
+    assert_eq!(cluster.maps().await, "first=1 second=1 third=1");
+
+    for broken in [String::new(), "data: [".to_owned(), map("first", 1).replace("v1", "v1000/v1")] {
+        m1.write("a.yaml", &broken);
+        assert!(cluster.settle(&mut m1).await.starts_with("a.yaml:"), "{broken}");
+        assert_eq!(cluster.maps().await, "first=1 second=1 third=1", "{broken}");
+    }
+    m1.remove("a.yaml");
+    m1.write("moved.yaml", &(map("first", 2) + "data: ["));
+    cluster.settle(&mut m1).await;
+    assert_eq!(cluster.maps().await, "first=1 third=1");
+
+    m1.write("moved.yaml", &map("first", 2));
+    m1.write("b.yaml.skip", "");
+    cluster.settle(&mut m1).await;
+    m1.remove("b.yaml");
+    m1.remove("b.yaml.skip");
+    cluster.settle(&mut m1).await;
+    assert_eq!(cluster.maps().await, "first=2 third=1");
+
+    // A master that starts with an empty directory may lack a mount.
+    m1.remove("moved.yaml");
+    let mut m1 = cluster.master(1);
+    assert!(cluster.settle(&mut m1).await.contains("missing or empty"));
+    assert_eq!(cluster.maps().await, "first=2 third=1");
+    m1.write("none.yaml", "# nothing\n");
+    assert_eq!(cluster.settle(&mut m1).await, "");
+    assert_eq!(cluster.maps().await, "third=1");
+    cluster.store.shutdown().await;
+}
+
+#[tokio::test]
+async fn definitions_and_namespaces_come_first_and_are_not_pruned() {
+    const SHELF: &str = "/apis/example.com/v1/shelves/top";
+    let cluster = Cluster::start().await;
+    let mut m1 = cluster.master(1);
+    m1.write("shop.yaml", SHOP);
+    eventually(TIMEOUT, async || {
+        let problems = cluster.settle(&mut m1).await;
+        if problems.is_empty() { Ok(()) } else { Err(problems) }
+    })
+    .await;
+    cluster.settle(&mut m1).await;
+    let shelf = cluster.send(Method::GET, SHELF, "").await.unwrap();
+    // The same object under another key.
+    m1.write("shop.yaml", &SHOP.replace("{name: top, namespace: shop}", "{name: top}"));
+    assert_eq!(cluster.settle(&mut m1).await, "");
+    assert_eq!(cluster.send(Method::GET, SHELF, "").await.unwrap()["metadata"]["uid"], shelf["metadata"]["uid"]);
+
+    m1.remove("shop.yaml");
+    assert_eq!(cluster.settle(&mut m1).await, "");
+    for pruned in [SHELF, "/api/v1/namespaces/shop/configmaps/inside"] {
+        assert_eq!(cluster.send(Method::GET, pruned, "").await, None);
+    }
+    for kept in
+        ["/api/v1/namespaces/shop", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/shelves.example.com"]
+    {
+        assert!(cluster.send(Method::GET, kept, "").await.unwrap()["metadata"]["deletionTimestamp"].is_null());
+    }
+    cluster.store.shutdown().await;
+}
+
+#[tokio::test]
+async fn masters_with_different_directories_agree() {
+    let mut cluster = Cluster::start().await;
+    let [mut m1, mut m2, mut m3] = [1, 2, 3].map(|id| cluster.master(id));
+    m1.write("a.yaml", &(map("both", 1) + &map("own", 1)));
+    cluster.settle(&mut m1).await;
+    m2.write("a.yaml", &map("both", 2));
+    assert!(cluster.settle(&mut m2).await.contains("differs in a.yaml on m1"));
+    assert_eq!(cluster.settle(&mut m3).await, "");
+    assert_eq!(cluster.maps().await, "both=1 own=1");
+
+    m2.write("a.yaml", &map("both", 3));
+    assert_eq!(cluster.settle(&mut m2).await, "");
+    let mut m1 = cluster.master(1);
+    assert!(cluster.settle(&mut m1).await.contains("differs in a.yaml on m2"));
+    assert_eq!(cluster.maps().await, "both=3 own=1");
+
+    m2.remove("a.yaml");
+    cluster.settle(&mut m2).await;
+    assert_eq!(cluster.maps().await, "both=3 own=1");
+    assert_eq!(cluster.settle(&mut m1).await, "");
+    assert_eq!(cluster.maps().await, "both=1 own=1");
+
+    // A new machine takes the name of m1, and has none of its files.
+    cluster.members.remove(&1);
+    cluster.members.insert(4, "m1".to_owned());
+    let mut m4 = cluster.master(4);
+    m4.write("b.yaml", &map("both", 4));
+    assert_eq!(cluster.settle(&mut m4).await, "");
+    assert_eq!(cluster.maps().await, "both=4 own=1");
+    m4.remove("b.yaml");
+    cluster.settle(&mut m4).await;
+    assert_eq!(cluster.maps().await, "own=1");
+    assert!([1, 2, 4].iter().all(|id| cluster.store.view().get(claims::row(*id).as_bytes()).is_none()));
+    cluster.store.shutdown().await;
+}
+
+#[test]
+fn claims_of_format_7_are_read_and_later_ones_refused() {
+    let row = include_str!("../../../../testing/fixtures/format-7/claims.json");
+    let claims = claims::decode(row.as_bytes()).unwrap();
+    assert_eq!((claims[0].key.to_string().as_str(), claims[0].rank, claims[0].prune), ("Deployment shop/web", 2, true));
+    assert!(claims::decode(row.replace("\"format\":7", "\"format\":70").as_bytes()).is_err());
+}
