@@ -14,6 +14,9 @@ pub use network::NetworkOptions;
 pub use security::SecurityOptions;
 pub use service::ServiceOptions;
 
+/// Takes the JSON of a static pod, and returns it with its defaults, or says what is wrong with it.
+pub type PodValidator = fn(&[u8]) -> Result<Vec<u8>, String>;
+
 /// Settings that have a default. Start from [`Options::default`] and change fields: later releases add more.
 #[derive(Debug, Clone, Args)]
 #[non_exhaustive]
@@ -27,6 +30,12 @@ pub struct Options {
     /// The key of the node's checkpoint, which holds its pods' Secrets; created if missing [default: beside the checkpoint]
     #[arg(long, value_name = "FILE")]
     pub checkpoint_key: Option<std::path::PathBuf>,
+    /// The directory of static pods [default: <dir>/pod-manifests]
+    #[arg(long, value_name = "DIR")]
+    pub pod_manifest_path: Option<std::path::PathBuf>,
+    /// Without it, static pods are taken as they are written.
+    #[arg(skip)]
+    pub pod_validator: Option<PodValidator>,
     /// Images and registries.
     #[command(flatten)]
     pub images: ImageOptions,

@@ -43,6 +43,12 @@ impl Rejection {
     }
 }
 
+/// Whether this is the UID of a static pod: 32 hexadecimal digits. The API's have dashes, and no user can choose one, whereas
+/// any user can set an annotation.
+pub(crate) fn is_static(uid: &str) -> bool {
+    uid.len() == 32 && uid.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
 /// The container of that name, regular or init.
 pub(crate) fn container<'a>(pod: &'a Pod, name: &str) -> Option<&'a Container> {
     init_containers(pod).iter().chain(containers(pod)).find(|container| container.name == name)

@@ -40,7 +40,7 @@ use crate::server::{self, ServeError, Server};
 use crate::stats::{self, Sampler};
 use crate::streaming::Streaming;
 use crate::volumes::{self, KubeletDir, VolumeManager, Volumes, local_report};
-use crate::{image_gc, image_sharing, lease, nat};
+use crate::{image_gc, image_sharing, lease, nat, static_pods};
 use tasks::Tasks;
 
 /// Changes between a watch and its consumer.
@@ -139,6 +139,7 @@ async fn open(
         volumes: Volumes::new(config.client.clone(), checkpoint.clone(), kubelet_dir, var_log),
         policies: NetworkPolicies::new(config.client.clone(), !options.disabled.contains(Component::NetworkPolicy)),
         services: Services::default(),
+        static_pods: Arc::default(),
         table: PodTable::default(),
         amounts: amounts(&config.dir),
         checkpoint,
@@ -167,6 +168,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     let mut tasks = Tasks::default();
     let stop = tasks.stop_token();
     follow_addresses(&mut tasks, &context);
+    follow_static_pods(&mut tasks, &context);
     // Pods of the last agent ask already, whether or not a master answers.
     let names = networking::serve_names(&mut tasks, &context).await.map_err(RunError::Names)?;
     let node = node_status::Inputs {
@@ -222,6 +224,19 @@ fn follow_addresses(tasks: &mut Tasks, context: &Context) {
     if let Some(masters) = options.service.masters.clone() {
         tasks.spawn_until_stop("NAT", nat::follow(masters, config.node_ip, network.clone()));
     }
+}
+
+fn follow_static_pods(tasks: &mut Tasks, context: &Context) {
+    let inputs = static_pods::Inputs {
+        directory: context.options.pod_manifest_path.clone(),
+        validator: context.options.pod_validator,
+        config: context.config.clone(),
+        contact: context.contact.clone(),
+        checkpoint: context.checkpoint.clone(),
+        table: context.table.clone(),
+        recorder: context.recorder.clone(),
+    };
+    tasks.spawn_until_stop("static pods", context.static_pods.clone().run(inputs));
 }
 
 /// Starts what measures the node's resources and keeps them from running out.
@@ -332,11 +347,12 @@ fn network_settings(config: &Config) -> network::Settings {
     }
 }
 
-/// Waits until the node is registered, or no master responds and there is a checkpoint to start from.
+/// Waits until the node is registered, or no master responds and there is a checkpoint or a static pod to start from.
 async fn wait_for_a_job(context: &Context, registered: &CancellationToken) {
     tokio::select! {
         () = registered.cancelled() => {}
         () = context.contact.lost(), if !context.checkpoint.was_empty() => {}
+        () = context.static_pods.any().then(|()| context.contact.lost()) => {}
     }
 }
 
@@ -400,19 +416,18 @@ async fn forward_readiness(context: &Context, readiness: &watch::Sender<Readines
 
 /// Pods have to wait for the network, before which nothing but failures would be reported, and for what they are told of Services.
 async fn run_pods(context: Arc<Context>, mut readiness: watch::Receiver<Readiness>, stop: CancellationToken) {
-    let begin = async {
+    let ((sender, changes), ready) = (mpsc::channel(CHANGES_MAX), CancellationToken::new());
+    let watch = async {
         context.services.listed().await;
-        readiness.wait_for(|readiness| readiness.network.is_ok()).await.is_ok()
+        if readiness.wait_for(|readiness| readiness.network.is_ok()).await.is_err() {
+            return;
+        }
+        ready.cancel();
+        let mine = format!("spec.nodeName={}", context.config.node_name);
+        follow_with_placeholders::<Pod>(HttpSource::new(context.config.client.clone()), mine, sender).await;
     };
-    tokio::select! {
-        ready = begin => if !ready { return },
-        () = stop.cancelled() => return,
-    }
-    let (sender, changes) = mpsc::channel(CHANGES_MAX);
-    let mine = format!("spec.nodeName={}", context.config.node_name);
-    let watch = follow_with_placeholders::<Pod>(HttpSource::new(context.config.client.clone()), mine, sender);
     let events = context.runtime.events();
-    let manager = Manager::new(context, stop.clone()).run(changes, events);
+    let manager = Manager::new(context.clone(), stop.clone()).run(changes, events, ready.clone());
     tokio::pin!(manager);
     // The manager ends last: it waits for its workers.
     tokio::select! {

@@ -34,6 +34,7 @@ mod kubectl_versions;
 mod load_balancer;
 mod local_volumes;
 mod machine;
+mod manifests;
 mod names;
 #[path = "behind_nat/site.rs"]
 mod nat_site;

@@ -6,6 +6,7 @@ mod joining;
 pub mod known_masters;
 mod outage;
 mod run;
+mod static_pods;
 mod systemd;
 mod upgrade;
 

@@ -14,7 +14,7 @@ use crate::{
     args::{AgentArgs, DEFAULT_DIR},
     certificates::{Certificates, Link, Standing},
     joining::{own_node, refused_at_first_contact},
-    known_masters, outage, systemd,
+    known_masters, outage, static_pods, systemd,
     upgrade::NodeLink,
 };
 
@@ -29,6 +29,8 @@ const LEASE_DURATION: Duration = Duration::from_secs(10);
 /// Runs until told to end; pods stay.
 pub fn run(mut args: AgentArgs) -> Result<()> {
     args.options.images.default_private_registry = Some(args.dir.join("registries.yaml"));
+    args.options.pod_manifest_path.get_or_insert_with(|| args.dir.join(static_pods::DIRECTORY));
+    args.options.pod_validator = Some(static_pods::validate);
     block_on(async {
         let restart = Restart::new(&args.dir, shutdown::on_signal());
         restart.finish(serve(args, &restart).await)

@@ -60,7 +60,7 @@ pub(super) fn priority(pod: &Pod) -> i32 {
 }
 
 pub(super) fn is_critical(pod: &Pod) -> bool {
-    priority(pod) >= CRITICAL_PRIORITY
+    priority(pod) >= CRITICAL_PRIORITY || crate::pod::is_static(crate::pod::uid(pod))
 }
 
 /// The pods that may be evicted.

@@ -24,6 +24,7 @@ use crate::pod::field_ref::Facts;
 use crate::pod::host_files::ClusterDns;
 use crate::pod::resources::amount;
 use crate::pod::table::PodTable;
+use crate::static_pods::StaticPods;
 use crate::volumes::{VolumeManager, Volumes};
 
 /// The node, as a worker sees it.
@@ -45,6 +46,7 @@ pub(crate) struct Context {
     pub(crate) volume_manager: Arc<VolumeManager>,
     pub(crate) recorder: EventRecorder,
     pub(crate) services: Services,
+    pub(crate) static_pods: Arc<StaticPods>,
     pub(crate) table: PodTable,
     pub(crate) amounts: Amounts,
 }

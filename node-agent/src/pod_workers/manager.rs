@@ -1,7 +1,10 @@
 //! The pod manager: runs a worker for every pod known to the API or the runtime, until the pod is gone.
 
+mod static_pods;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::changes::Change;
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
@@ -15,8 +18,21 @@ use tokio_util::sync::CancellationToken;
 
 use super::context::Context;
 use super::worker::{self, Desired};
+use crate::pod::is_static;
 use crate::pod::resize::Sizes;
 use crate::pod::table::Eviction;
+
+/// Static pods on the node's network wait this long for the pod network and the Services, and then start without.
+const STATIC_PODS_WAIT: Duration = Duration::from_secs(3);
+
+/// Whether the node has its network, and knows the Services.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Waiting,
+    /// For longer than [`STATIC_PODS_WAIT`].
+    Late,
+    Ready,
+}
 
 /// The workers of this node.
 pub(crate) struct Manager {
@@ -30,6 +46,7 @@ pub(crate) struct Manager {
     has_list: bool,
     /// The pods of the checkpoint have been started.
     has_recalled: bool,
+    stage: Stage,
 }
 
 struct Handle {
@@ -47,19 +64,26 @@ impl Manager {
             shutdown,
             has_list: false,
             has_recalled: false,
+            stage: Stage::Waiting,
         }
     }
 
-    /// Serves until the shutdown; then waits for the workers, whose pods go on.
+    /// Serves until the shutdown; then waits for the workers, whose pods go on. No change comes before `ready`.
     pub(crate) async fn run(
         mut self,
         mut changes: mpsc::Receiver<Change<Pod>>,
         mut events: broadcast::Receiver<Event>,
+        ready: CancellationToken,
     ) {
+        self.shutdown.run_until_cancelled(self.context.static_pods.loaded()).await;
+        let mut files = self.context.static_pods.subscribe();
+        let late = tokio::time::Instant::now() + STATIC_PODS_WAIT;
+        self.sync_static_pods().await;
         loop {
             tokio::select! {
                 change = changes.recv() => match change {
                     Some(change) => {
+                        let Some(change) = self.context.static_pods.without_mirrors(change) else { continue };
                         // Workers first: one that attaches its pod meanwhile then sees this version itself.
                         let for_policies = PodChange::of(&change);
                         self.apply(change).await;
@@ -75,18 +99,42 @@ impl Manager {
                 evictions = self.context.table.evictions() => {
                     evictions.into_iter().for_each(|(uid, eviction)| self.evict(&uid, eviction));
                 }
-                () = self.context.contact.lost(), if !self.has_list && !self.has_recalled => self.recall().await,
-                Some(ended) = self.tasks.join_next() => self.ended(ended),
+                () = self.context.contact.lost(), if self.may_recall() => self.recall().await,
+                () = ready.cancelled(), if self.stage != Stage::Ready => {
+                    self.stage = Stage::Ready;
+                    // First, so that no static pod takes the address of one of these.
+                    if self.may_recall() && self.context.contact.is_lost() {
+                        self.recall().await;
+                    }
+                    self.sync_static_pods().await;
+                }
+                () = tokio::time::sleep_until(late), if self.stage == Stage::Waiting => {
+                    self.stage = Stage::Late;
+                    self.sync_static_pods().await;
+                }
+                Ok(()) = files.changed() => self.sync_static_pods().await,
+                Some(ended) = self.tasks.join_next() => {
+                    let was_static = ended.as_ref().is_ok_and(|uid| is_static(uid));
+                    self.ended(ended);
+                    if was_static {
+                        self.sync_static_pods().await;
+                    }
+                }
                 () = self.shutdown.cancelled() => break,
             }
         }
         while self.tasks.join_next().await.is_some() {}
     }
 
+    fn may_recall(&self) -> bool {
+        self.stage == Stage::Ready && !self.has_list && !self.has_recalled
+    }
+
     /// Runs the pods of the checkpoint. It may lack the latest ones, so nothing is removed for not being in it.
     async fn recall(&mut self) {
         self.has_recalled = true;
-        let pods = self.context.checkpoint.pods().await;
+        let mut pods = self.context.checkpoint.pods().await;
+        pods.retain(|pod| !is_static(crate::pod::uid(pod)));
         tracing::info!(pods = pods.len(), "starting from the checkpoint");
         self.keep_admitted(&pods);
         for pod in &pods {
@@ -96,7 +144,7 @@ impl Manager {
         // The rules of a running pod that is not known here have to stay as they are.
         let mut running = self.context.runtime.pods();
         running.retain(|sandbox| sandbox.state == SandboxState::Ready && sandbox.spec.netns.is_some());
-        if running.iter().all(|sandbox| self.workers.contains_key(&sandbox.spec.uid)) {
+        if running.iter().all(|sandbox| self.workers.contains_key(&sandbox.spec.uid) || is_static(&sandbox.spec.uid)) {
             self.context.policies.observe(PodChange::of(&Change::Reset(pods))).await;
         }
     }
@@ -152,7 +200,8 @@ impl Manager {
     async fn apply(&mut self, change: Change<Pod>) {
         match change {
             Change::Reset(mut pods) => {
-                let present: BTreeSet<String> = pods.iter().map(|pod| crate::pod::uid(pod).to_owned()).collect();
+                let listed = pods.iter().map(|pod| crate::pod::uid(pod).to_owned());
+                let present: BTreeSet<String> = listed.chain(self.static_uids()).collect();
                 self.over.retain(|uid| present.contains(uid));
                 for (uid, handle) in self.workers.iter().filter(|(uid, _)| !present.contains(*uid)) {
                     self.context.admission.release(uid);

@@ -43,6 +43,7 @@ pub(crate) async fn stop_pods(context: &Context) {
 
 fn is_critical(pod: &Pod) -> bool {
     pod.spec.as_ref().and_then(|spec| spec.priority).is_some_and(|priority| priority >= CRITICAL_PRIORITY)
+        || crate::pod::is_static(crate::pod::uid(pod))
 }
 
 async fn stop_pod(context: &Context, pod: &Pod, sandbox: &SandboxStatus) {

@@ -168,7 +168,10 @@ impl World {
 
     /// The events of an object that a field selector admits, newest first.
     pub(super) fn events(&self, object: &ObjectMeta, selector: &'static str) -> Vec<&Event> {
-        let mut events = self.about::<Event>(object, selector).unwrap_or_default();
+        // A mirror pod's events are about its static pod.
+        let static_uid = client::storage::annotation(object, "kubernetes.io/config.mirror");
+        let mirrored = static_uid.map(|uid| ObjectMeta { uid: Some(uid.to_owned()), ..object.clone() });
+        let mut events = self.about::<Event>(mirrored.as_ref().unwrap_or(object), selector).unwrap_or_default();
         events.reverse();
         events.sort_by_key(|event| self.event_age(event));
         events

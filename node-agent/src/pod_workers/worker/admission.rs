@@ -10,8 +10,12 @@ use crate::pod_workers::Context;
 /// The reason of a pod that its node has ended.
 pub(super) const EVICTED: &str = "Evicted";
 
-/// Whether an earlier agent has admitted the pod, which then keeps its place.
+/// Whether an earlier agent has admitted the pod, which then keeps its place. A static pod always has one: nothing would
+/// replace it, and no master may be there to ask.
 pub(crate) fn was_admitted(context: &Context, pod: &Pod) -> bool {
+    if crate::pod::is_static(crate::pod::uid(pod)) {
+        return true;
+    }
     let status = pod.status.as_ref();
     let has_begun = status.is_some_and(|status| status.start_time.is_some());
     !status.is_some_and(status::is_final) && (has_begun || context.runtime.pod(crate::pod::uid(pod)).is_some())

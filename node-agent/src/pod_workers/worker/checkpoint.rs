@@ -32,6 +32,8 @@ pub(super) struct Record {
     /// The pod's object has been recorded.
     has_pod: bool,
     has_unreported_status: bool,
+    /// The recorded status of a static pod, which has no other place.
+    static_status: Option<Box<PodStatus>>,
     /// The pod comes from the checkpoint, and starts only once a master has listed it.
     pub(super) is_held: bool,
     /// When the objects behind its variables are to be read again; at once if it runs already and has no record.
@@ -119,6 +121,15 @@ impl Worker {
 
     /// Keeps a status that the recorded object may lack: without it, a pod that has finished would run again after a restart.
     pub(super) fn record_status(&mut self, reported: Option<Reported>) {
+        if crate::pod::is_static(&self.uid) {
+            // A rejection does not last, since the next agent may have other rules.
+            let lasts = !self.memory.rejected && !self.desired.borrow().gone;
+            if lasts && self.record.static_status.as_deref() != Some(&self.status) {
+                self.context.checkpoint.put(&self.uid, UNREPORTED, &self.status);
+                self.record.static_status = Some(Box::new(self.status.clone()));
+            }
+            return;
+        }
         let ends_unseen = status::is_final(&self.status) && !self.seen.status.as_ref().is_some_and(status::is_final);
         if reported == Some(Reported::Refused) || ends_unseen {
             self.record.has_unreported_status = true;

@@ -34,7 +34,8 @@ impl Worker {
         let (network, policies) = (&self.context.network, &self.context.policies);
         // The checkpoint has no pod without the policies that it was started under.
         let is_recalled = self.desired.borrow().is_recalled;
-        let snapshot = async { if is_recalled { None } else { policies.snapshot(namespace(pod)).await } };
+        let is_alone = is_recalled || (crate::pod::is_static(&self.uid) && self.context.contact.is_lost());
+        let snapshot = async { if is_alone { None } else { policies.snapshot(namespace(pod)).await } };
         let (attached, snapshot) = tokio::join!(network.attach(&self.uid), snapshot);
         let attached = attached.map_err(|error| chain(&error))?;
         // The labels may have changed meanwhile.

@@ -70,7 +70,9 @@ impl Reporter {
 
     /// Sends what is new in `status`. It does not wait while no master responds: the pod may need its worker.
     pub(super) async fn report(&mut self, status: &PodStatus, gone: bool) -> Reported {
-        let Some(target) = self.target.as_ref().filter(|_| !gone) else { return Reported::Accepted };
+        // The status of a static pod reaches its mirror pod from the table.
+        let has_object = |target: &&Target| !gone && !crate::pod::is_static(&target.uid);
+        let Some(target) = self.target.as_ref().filter(has_object) else { return Reported::Accepted };
         let Some(patch) = status::patch(&target.uid, &self.acknowledged, status) else { return Reported::Accepted };
         if self.is_withheld {
             return Reported::Refused;

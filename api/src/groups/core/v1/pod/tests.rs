@@ -295,6 +295,19 @@ fn little_of_a_pod_may_change() {
 }
 
 #[test]
+fn a_pod_neither_becomes_a_mirror_pod_nor_stops_being_one() {
+    let plain = pod("nodeName: n1");
+    let mirror = |hash: &str| format!("metadata: {{annotations: {{kubernetes.io/config.mirror: {hash}}}}}\n{plain}");
+    assert_eq!(update_errors(&KIND, &mirror("a"), &mirror("a")), [""; 0]);
+    assert!(update_errors(&KIND, &plain, &mirror("a"))[0].ends_with("may not add mirror pod annotation"));
+    for new in [plain.clone(), mirror("b")] {
+        assert!(
+            update_errors(&KIND, &mirror("a"), &new)[0].ends_with("may not remove or update mirror pod annotation")
+        );
+    }
+}
+
+#[test]
 fn a_gated_pod_may_be_told_to_run_on_fewer_nodes() {
     let affinity = |terms: &str| {
         let required = format!("requiredDuringSchedulingIgnoredDuringExecution: {{nodeSelectorTerms: [{terms}]}}");

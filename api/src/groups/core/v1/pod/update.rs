@@ -9,6 +9,7 @@ use crate::value::{Map, Node, Struct};
 const ONLY: &str = "pod updates may not change fields other than `spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
 pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
+    check_mirror(new, old, errors);
     let path = Path::Root.field("spec");
     let (Some(new), Some(old)) = (spec(new), spec(old)) else { return };
     for list in ["containers", "initContainers"] {
@@ -44,6 +45,16 @@ pub(super) fn check(new: &Object, old: &Object, errors: &mut Errors) {
     if allowed != *old {
         errors.forbidden(&path, format!("{ONLY}\nchanged: {}", changed(&allowed, old).join(", ")));
     }
+}
+
+/// The annotation decides whether a node runs the pod.
+fn check_mirror(new: &Object, old: &Object, errors: &mut Errors) {
+    let detail = match (old.annotation(super::MIRROR), new.annotation(super::MIRROR)) {
+        (old, new) if old == new => return,
+        (None, _) => "may not add mirror pod annotation",
+        (Some(_), _) => "may not remove or update mirror pod annotation",
+    };
+    errors.forbidden(&Path::Root.field("metadata").field("annotations").key(super::MIRROR), detail);
 }
 
 fn spec(pod: &Object) -> Option<&Struct> {

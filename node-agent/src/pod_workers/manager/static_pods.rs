@@ -1,0 +1,52 @@
+//! Starts and stops the workers of static pods.
+
+use std::sync::Arc;
+
+use client::changes::Change;
+use k8s_openapi::api::core::v1::Pod;
+use node_agent_network::network_policy::PodChange;
+
+use super::{Manager, Stage, stand_in};
+use crate::pod::{is_host_network, is_static};
+use crate::static_pods::same_name;
+
+impl Manager {
+    /// The static pods that run, or are to run. No list of the API has them.
+    pub(super) fn static_uids(&self) -> Vec<String> {
+        let running = self.workers.keys().filter(|uid| is_static(uid)).cloned();
+        running.chain(self.context.static_pods.wanted().into_keys()).collect()
+    }
+
+    fn static_workers(&self) -> Vec<Arc<Pod>> {
+        let workers = self.workers.iter().filter(|(uid, _)| is_static(uid));
+        workers.map(|(_, handle)| handle.desired.borrow().pod.clone()).collect()
+    }
+
+    /// Brings the workers in line with the files. A pod starts only after the last one of its name has stopped.
+    pub(super) async fn sync_static_pods(&mut self) {
+        if self.shutdown.is_cancelled() {
+            return;
+        }
+        let wanted = self.context.static_pods.wanted();
+        for pod in self.static_workers() {
+            if !wanted.contains_key(crate::pod::uid(&pod)) {
+                self.want(Arc::unwrap_or_clone(pod), true);
+            }
+        }
+        for sandbox in self.context.runtime.pods() {
+            let uid = &sandbox.spec.uid;
+            if is_static(uid) && !wanted.contains_key(uid) && !self.workers.contains_key(uid) {
+                self.want(stand_in(&sandbox), true);
+            }
+        }
+        let running = self.static_workers();
+        for pod in wanted.into_values().map(Arc::unwrap_or_clone) {
+            // A pod that an earlier agent has started keeps its rules by its labels.
+            self.context.policies.observe(PodChange::of(&Change::Applied(pod.clone()))).await;
+            let may_start = self.stage == Stage::Ready || (self.stage == Stage::Late && is_host_network(&pod));
+            if may_start && !running.iter().any(|other| same_name(other, &pod)) {
+                self.want(pod, false);
+            }
+        }
+    }
+}
