@@ -15,6 +15,7 @@ mod latency;
 mod leader_losses;
 mod lost_nodes;
 mod lost_site;
+mod move_from_k3s;
 #[path = "../processes/behind_nat/site.rs"]
 mod nat_site;
 mod pod_network;
