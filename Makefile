@@ -17,7 +17,7 @@ BUILD := release
 export KONTIKI_REQUIRE_UI := 1
 # The shim is no member of the workspace.
 SHIM := node-agent/shim/Cargo.toml
-SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 cluster dist gate image-archives.sh link-static make-fixtures package rustc-wrapper stack-images stock storage-test systemd-test test-images ui vm-image vm-test wireguard-test) \
+SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 cluster dist gate helm-image image-archives.sh link-static make-fixtures package rustc-wrapper stack-images stock storage-test systemd-test test-images ui vm-image vm-test wireguard-test) \
 	$(wildcard chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run) $(wildcard chaos-tests/tests/vm/* chaos-tests/tests/volumes/*.sh)
 PYTHON_SCRIPTS := tools/list-interface tools/record-api
 
@@ -58,6 +58,7 @@ lint: ## Format, clippy, shellcheck, ruff, mypy, ESLint, tsc, licences; the tidy
 	cargo fmt --manifest-path apiserver/descriptions/Cargo.toml --check
 	tools/ui lint
 	shellcheck --shell=bash $(SCRIPTS)
+	shellcheck --shell=sh controllers/src/helm/run.sh
 	target/tools/python-lint/bin/ruff format --no-cache --line-length 120 --check $(PYTHON_SCRIPTS)
 	target/tools/python-lint/bin/ruff check --no-cache --line-length 120 $(PYTHON_SCRIPTS)
 	target/tools/python-lint/bin/mypy --strict --scripts-are-modules --cache-dir target/mypy $(PYTHON_SCRIPTS)

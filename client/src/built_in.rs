@@ -17,10 +17,13 @@ pub enum Component {
     NetworkPolicy,
     /// The StorageClasses for volumes on the nodes' disks.
     LocalStorage,
+    /// The controller of HelmCharts, and the creation of their CRDs.
+    Helm,
 }
 
 impl Component {
-    const ALL: [Self; 5] = [Self::LoadBalancer, Self::Ingress, Self::Gateway, Self::NetworkPolicy, Self::LocalStorage];
+    const ALL: [Self; 6] =
+        [Self::LoadBalancer, Self::Ingress, Self::Gateway, Self::NetworkPolicy, Self::LocalStorage, Self::Helm];
 
     /// Its name after `--disable`.
     pub fn name(self) -> &'static str {
@@ -30,6 +33,7 @@ impl Component {
             Self::Gateway => "gateway",
             Self::NetworkPolicy => "network-policy",
             Self::LocalStorage => "local-storage",
+            Self::Helm => "helm",
         }
     }
 

@@ -18,6 +18,7 @@
 //! | [`ephemeral_volume`] | pods with generic ephemeral volumes | their claims |
 //! | [`garbage_collector`] | every object with an owner, every deletion | deletes dependents, takes off finalizers |
 //! | [`gateway`] | Gateway API's kinds, and what they refer to | the built-in class, a proxy for each Gateway, statuses |
+//! | [`helm`] | HelmCharts, their configs, Secrets and jobs | their CRDs, jobs that run Helm, chart status |
 //! | [`ingress`](mod@crate::ingress) | ingresses, their classes, and what they refer to | the built-in class, the proxy, ingress status |
 //! | [`job`] | jobs, their pods | pods, job status |
 //! | [`load_balancer`] | services, nodes, slices | the addresses in the status of services |
@@ -63,6 +64,7 @@ pub mod ephemeral_volume;
 mod framework;
 pub mod garbage_collector;
 pub mod gateway;
+pub mod helm;
 mod horizontal_pod_autoscaler;
 pub mod ingress;
 pub mod job;

@@ -3,8 +3,8 @@
 use crate::framework::Controller;
 use crate::{
     attach_detach, cluster_role_aggregation, cron_job, csr_cleaner, daemon_set, deployment, disruption, endpoint_slice,
-    endpoints, ephemeral_volume, garbage_collector, gateway, ingress, job, load_balancer, local_storage, namespace,
-    node_ipam, node_lifecycle, persistent_volume, pod_gc, pv_protection, pvc_protection, replica_set,
+    endpoints, ephemeral_volume, garbage_collector, gateway, helm, ingress, job, load_balancer, local_storage,
+    namespace, node_ipam, node_lifecycle, persistent_volume, pod_gc, pv_protection, pvc_protection, replica_set,
     replication_controller, root_ca_publisher, service_account, service_account_token, service_cidr, shared_storage,
     stateful_set, ttl_after_finished, vac_protection,
 };
@@ -24,6 +24,7 @@ pub static ALL: &[&Controller] = &[
     &ephemeral_volume::CONTROLLER,
     &garbage_collector::CONTROLLER,
     &gateway::CONTROLLER,
+    &helm::CONTROLLER,
     &ingress::CONTROLLER,
     &job::CONTROLLER,
     &load_balancer::CONTROLLER,

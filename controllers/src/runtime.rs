@@ -76,6 +76,8 @@ pub struct Options {
     pub disabled: client::built_in::Disabled,
     /// The address pool of Services of type LoadBalancer, and the ports that they must not get.
     pub load_balancer: crate::load_balancer::Options,
+    /// How the Jobs of HelmCharts run. Without it, their CRDs are not created and no chart is touched.
+    pub helm: Option<crate::helm::Options>,
     /// The nodes' heartbeats that are not stored. Without them the source must be an API watch, which has them stored every few
     /// seconds, and the fence of a node that sends heartbeats is not relied on.
     pub renewals: Option<caches::Renewals>,
@@ -115,6 +117,9 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     }
     if let Some(renewals) = options.renewals.clone() {
         caches.set_renewals(renewals);
+    }
+    if let Some(helm) = options.helm.clone() {
+        caches.set_helm(helm);
     }
     caches.set_disabled(options.disabled);
     caches.set_load_balancer(options.load_balancer.clone());

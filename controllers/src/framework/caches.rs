@@ -21,6 +21,7 @@ use crate::pod_digest::PodDigest;
 
 mod digests;
 mod discovery;
+pub(crate) mod helm;
 mod indexes;
 pub(crate) mod load_balancers;
 pub(crate) mod local_volumes;
@@ -182,6 +183,7 @@ struct Inner {
     /// Unset means the default.
     terminated_pod_threshold: std::sync::OnceLock<i32>,
     disabled: RwLock<Disabled>,
+    helm: std::sync::OnceLock<helm::Options>,
     load_balancer: RwLock<Arc<address_pool::Options>>,
     renewals: std::sync::OnceLock<Renewals>,
 }
@@ -233,6 +235,7 @@ impl Caches {
             grown: watch::channel(0).0,
             terminated_pod_threshold: std::sync::OnceLock::new(),
             disabled: RwLock::default(),
+            helm: std::sync::OnceLock::new(),
             load_balancer: RwLock::default(),
             renewals: std::sync::OnceLock::new(),
         };

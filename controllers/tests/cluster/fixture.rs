@@ -145,6 +145,10 @@ fn in_process(server: &ApiServer, user: &'static str, groups: &[&'static str], t
 
 impl Fixture {
     pub(crate) async fn start(node_grace: Duration, nodes: &[&str]) -> Self {
+        Self::start_with(controllers::Options::default(), node_grace, nodes).await
+    }
+
+    pub(crate) async fn start_with(options: controllers::Options, node_grace: Duration, nodes: &[&str]) -> Self {
         let filter = tracing_subscriber::EnvFilter::from_default_env();
         tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init().ok();
         let dir = tempfile::tempdir().unwrap();
@@ -190,7 +194,7 @@ impl Fixture {
             host: "one".into(),
             surroundings: Surroundings::real(),
         };
-        tokio::spawn(controllers::run(controllers, stop.clone()));
+        tokio::spawn(controllers::run_with(controllers, options, stop.clone()));
         tokio::spawn(scheduler::run(scheduler, stop.clone()));
         let client = in_process(&server, "admin", &[MASTERS], None);
         let silent = Arc::new(Mutex::new(Vec::new()));

@@ -13,6 +13,8 @@ mod disruption;
 #[cfg(test)]
 mod fixture;
 #[cfg(test)]
+mod helm;
+#[cfg(test)]
 mod ingress;
 #[cfg(test)]
 mod tokens;

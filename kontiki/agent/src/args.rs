@@ -64,7 +64,7 @@ pub struct AgentArgs {
     /// The parent cgroup of this node's pods
     #[arg(long, default_value = "kontiki")]
     pub cgroup_root: String,
-    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage; give every machine the same
+    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage, helm; give every machine the same
     #[arg(long, value_name = "NAME,...")]
     pub disable: Vec<Disabled>,
     /// The flags that the node agent defines.

@@ -86,9 +86,16 @@ pub struct ServerArgs {
     /// Free addresses in the nodes' subnet for Services of type LoadBalancer, as FIRST-LAST or CIDR; give every master the same
     #[arg(long, value_name = "RANGE,...")]
     pub load_balancer_pool: Vec<controllers::load_balancer::Pool>,
-    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage; give every machine the same
+    /// Turn off built-in components: load-balancer, ingress, gateway, network-policy, local-storage, helm; give every machine the same
     #[arg(long, value_name = "NAME,...")]
     pub disable: Vec<Disabled>,
+    /// The image that runs Helm for a HelmChart without a jobImage; give every master the same
+    #[arg(long, value_name = "IMAGE", default_value = controllers::helm::DEFAULT_IMAGE)]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) helm_job_image: String,
+    /// The namespaces whose HelmCharts run as cluster-admin, or * for all; whoever can edit one gets that role. Give every master the same
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',', default_value = "kube-system")]
+    pub(crate) helm_admin_namespaces: Vec<String>,
     /// Enable or disable API versions, as with kube-apiserver: api/beta=true, batch/v1/cronjobs=false
     #[arg(long, value_name = "API=BOOL", value_delimiter = ',', env = "KONTIKI_RUNTIME_CONFIG")]
     pub(crate) runtime_config: Vec<String>,

@@ -115,6 +115,7 @@ pub(crate) fn spawn(
     options.terminated_pod_gc_threshold = Some(args.terminated_pod_gc_threshold);
     options.disabled = client::built_in::Disabled::union(&args.disable);
     options.load_balancer = load_balancer(master, args)?;
+    options.helm = Some(helm(args));
     api.add_metrics(controllers::register_metrics);
     api.add_metrics(scheduler::register_metrics);
     api.add_counter(readable::METRIC, readable::METRIC_HELP, readable::METRIC_LABEL, readable::counts);
@@ -137,6 +138,13 @@ pub(crate) fn spawn(
         Ok(())
     });
     Ok(())
+}
+
+fn helm(args: &ServerArgs) -> controllers::helm::Options {
+    let mut options = controllers::helm::Options::default();
+    options.job_image.clone_from(&args.helm_job_image);
+    options.admin_namespaces.clone_from(&args.helm_admin_namespaces);
+    options
 }
 
 fn load_balancer(master: &Master, args: &ServerArgs) -> Result<controllers::load_balancer::Options> {

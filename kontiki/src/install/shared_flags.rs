@@ -7,7 +7,7 @@ use clap::{Args as _, Command, parser::ValueSource};
 use kontiki_config::{Config, Service};
 use kontiki_master::{SavedFlags, ServerArgs};
 
-/// The keys of a master's settings that further masters need too, besides those for authentication, authorization and audit.
+/// The keys of a master's settings that further masters need too, besides those with a shared prefix.
 const OF_MASTERS: [&str; 19] = [
     "api-vip",
     "authentication-config",
@@ -48,7 +48,7 @@ const OF_SUCCESSOR: [&str; 4] = ["api-port", "client-port", "peer-port", kontiki
 
 fn is_masters(key: &str) -> bool {
     OF_MASTERS.contains(&key)
-        || ["oidc-", "audit-", "authentication-", "authorization-"].iter().any(|prefix| key.starts_with(prefix))
+        || ["oidc-", "audit-", "authentication-", "authorization-", "helm-"].iter().any(|prefix| key.starts_with(prefix))
 }
 
 /// Whether backups keep this setting.

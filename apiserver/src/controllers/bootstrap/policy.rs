@@ -129,6 +129,10 @@ const CONTROLLER_MANAGER: &[Rule] = &[
     ("gateway.networking.k8s.io", "gatewayclasses", "create"),
     ("networking.k8s.io", "ingressclasses", "create"),
     ("rbac.authorization.k8s.io", "rolebindings roles", "create"),
+    // The CRDs of HelmCharts, and the rights of their Jobs.
+    ("apiextensions.k8s.io", "customresourcedefinitions", "create"),
+    ("rbac.authorization.k8s.io", "clusterrolebindings", "create"),
+    ("rbac.authorization.k8s.io", "clusterroles", "bind"),
     ("discovery.k8s.io", "endpointslices", "create patch update"),
     ("coordination.k8s.io", "leases", "create patch update"),
     ("authentication.k8s.io", "tokenreviews", "create"),

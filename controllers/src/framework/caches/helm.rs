@@ -1,0 +1,23 @@
+//! What an operator chose for HelmCharts.
+
+use super::Caches;
+
+/// How the Jobs of HelmCharts run.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// The image of a chart that names none. It needs `sh`, `cat`, `cut`, `sed` and `helm`.
+    pub job_image: String,
+    /// The namespaces whose charts run as `cluster-admin`; `*` is all. The others get `edit` in their own namespace.
+    pub admin_namespaces: Vec<String>,
+}
+
+impl Caches {
+    pub(crate) fn set_helm(&self, options: Options) {
+        self.inner.helm.get_or_init(|| options);
+    }
+
+    pub(crate) fn helm(&self) -> Option<&Options> {
+        self.inner.helm.get()
+    }
+}

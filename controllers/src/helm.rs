@@ -1,0 +1,250 @@
+//! The Helm controller: installs, upgrades and uninstalls the HelmCharts of k3s' API, by running Helm in a Job.
+//!
+//! A chart has one Job at a time. It bears a hash of all inputs, and stays as the record of the outcome. Its account has rights
+//! only until it has finished. The chart's namespace alone decides which.
+
+use std::time::Duration;
+
+use client::built_in::Component;
+use client::{Key, Resource};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::framework::caches::resources::{
+    CONFIG_MAPS, CUSTOM_RESOURCE_DEFINITIONS, JOBS, NAMESPACES, PODS, ROLE_BINDINGS, SECRETS, SERVICE_ACCOUNTS,
+};
+use crate::framework::caches::{Caches, decode, mentions};
+use crate::framework::plan::{Act, Action, Plan, normal};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::meta::{at_revision, reference};
+
+mod definitions;
+mod job;
+mod parts;
+mod run;
+mod status;
+
+pub use crate::framework::caches::helm::Options;
+use parts::{BINDING_PREFIX, CHART_LABEL, Parts, Progress};
+use run::{Operation, Run};
+use status::State;
+
+/// The job image of k3s, which has Helm 4.1.
+pub const DEFAULT_IMAGE: &str = "docker.io/rancher/klipper-helm:v0.13.3-build20260727";
+
+const GROUP: &str = "helm.cattle.io";
+const CHARTS: Resource = Resource::new(GROUP, "v1", "helmcharts");
+const CONFIGS: Resource = Resource::new(GROUP, "v1", "helmchartconfigs");
+const CLUSTER_ROLE_BINDINGS: Resource = Resource::new("rbac.authorization.k8s.io", "v1", "clusterrolebindings");
+/// By these two annotations, k3s' controllers share charts with others.
+const MANAGED_BY: &str = "helmcharts.cattle.io/managed-by";
+const UNMANAGED: &str = "helmcharts.helm.cattle.io/unmanaged";
+const MANAGER: &str = "kontiki";
+/// Where Helm keeps the release, as `NAMESPACE/DRIVER`.
+const RELEASE: &str = "kontiki.io/helm-release";
+const FINALIZER: &str = "kontiki.io/helm-uninstall";
+const DISCOVERY_WAIT: Duration = Duration::from_millis(500);
+/// Not every cause of a refusal is watched.
+const RECHECK: Duration = Duration::from_secs(10);
+
+/// See the module's documentation.
+pub static CONTROLLER: Controller = Controller {
+    name: "helm",
+    component: "helm-controller",
+    workers: 1,
+    watches: &[
+        Watch { resource: None, keys: of_discovered },
+        Watch { resource: Some(CUSTOM_RESOURCE_DEFINITIONS), keys: of_definition },
+        Watch { resource: Some(NAMESPACES), keys: of_namespace },
+        Watch { resource: Some(SECRETS), keys: of_secret },
+        // Only so that their cache is filled before a chart is refused for lack of one.
+        Watch { resource: Some(CONFIG_MAPS), keys: |_, _| {} },
+        Watch { resource: Some(JOBS), keys: of_part },
+        Watch { resource: Some(PODS), keys: of_part },
+        Watch { resource: Some(SERVICE_ACCOUNTS), keys: of_part },
+        Watch { resource: Some(ROLE_BINDINGS), keys: of_part },
+    ],
+    reconcile,
+};
+
+/// The resources that get their caches from discovery.
+fn of_discovered(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    if occurrence.resource.group == GROUP {
+        wake(Item::new(CHARTS, occurrence.key.clone()));
+    } else if let Some((namespace, name)) =
+        occurrence.key.name.strip_prefix(BINDING_PREFIX).and_then(|rest| rest.split_once(':'))
+    {
+        wake(Item::new(CHARTS, Key::new(namespace, name)));
+    }
+}
+
+fn of_definition(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    if occurrence.key.name.ends_with(GROUP) {
+        wake(Item::new(CUSTOM_RESOURCE_DEFINITIONS, Key::new("", GROUP)));
+    }
+}
+
+fn of_namespace(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    // It always exists, so every new leader comes by here.
+    if &*occurrence.key.name == "kube-system" {
+        wake(Item::new(CUSTOM_RESOURCE_DEFINITIONS, Key::new("", GROUP)));
+    }
+    if occurrence.after.is_some_and(|namespace| namespace.object.header().deleting) {
+        for chart in occurrence.caches.of(&CHARTS).in_namespace(&occurrence.key.name) {
+            wake(Item::new(CHARTS, Key::of(&chart.object)));
+        }
+    }
+}
+
+fn of_secret(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    of_part(occurrence, wake);
+    for resource in [CHARTS, CONFIGS] {
+        for entry in occurrence.caches.of(&resource).in_namespace(&occurrence.key.namespace) {
+            if mentions(&entry, &format!("\"{}\"", occurrence.key.name)) {
+                wake(Item::new(CHARTS, Key::of(&entry.object)));
+            }
+        }
+    }
+}
+
+fn of_part(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    for name in occurrence.both().filter_map(|entry| entry.object.header().label(CHART_LABEL)) {
+        wake(Item::new(CHARTS, Key::new(occurrence.key.namespace.clone(), name)));
+    }
+}
+
+/// A HelmChart or a HelmChartConfig.
+#[derive(Deserialize)]
+struct Chart {
+    metadata: ObjectMeta,
+    #[serde(default)]
+    spec: Value,
+    #[serde(default)]
+    status: Value,
+}
+
+impl Chart {
+    fn key(&self) -> Key {
+        let text = |field: &Option<String>| field.clone().unwrap_or_default();
+        Key::new(text(&self.metadata.namespace), text(&self.metadata.name))
+    }
+
+    fn annotation(&self, key: &str) -> Option<&str> {
+        self.metadata.annotations.as_ref()?.get(key).map(String::as_str)
+    }
+
+    fn is_deleted(&self) -> bool {
+        self.metadata.deletion_timestamp.is_some()
+    }
+
+    fn has_finalizer(&self) -> bool {
+        self.metadata.finalizers.iter().flatten().any(|finalizer| finalizer == FINALIZER)
+    }
+
+    /// Marks it as this controller's, with the place of its release; or, without one, removes the marks.
+    fn mark(&self, release: Option<&str>) -> Act {
+        let others = self.metadata.finalizers.iter().flatten().map(String::as_str).filter(|it| *it != FINALIZER);
+        let finalizers: Vec<&str> = others.chain(release.map(|_| FINALIZER)).collect();
+        let manager = release.map(|_| MANAGER).or(self.annotation(MANAGED_BY).filter(|it| *it != MANAGER));
+        let metadata = json!({"finalizers": finalizers, "annotations": {MANAGED_BY: manager, RELEASE: release}});
+        let patch = at_revision(json!({"metadata": metadata}), self.metadata.resource_version.as_deref());
+        Action::Patch { resource: CHARTS, key: self.key(), subresource: "", patch }.into()
+    }
+}
+
+/// Whether an object that the caches lack does not exist.
+fn is_complete(caches: &Caches) -> bool {
+    let is_known =
+        |resource: &Resource| caches.of(resource).has_synced() || definitions::find(caches, resource).is_none();
+    is_known(&CHARTS) && is_known(&CONFIGS) && caches.of(&CLUSTER_ROLE_BINDINGS).has_synced()
+}
+
+/// Whether the release is to be left as it is. No Job can start in a namespace that is being deleted.
+fn is_left_alone(caches: &Caches, chart: &Chart) -> bool {
+    let namespace = caches.get(&NAMESPACES, &Key::new("", chart.key().namespace));
+    caches.is_disabled(Component::Helm)
+        || chart.annotation(UNMANAGED).is_some()
+        || chart.annotation(MANAGED_BY).is_some_and(|manager| manager != MANAGER)
+        || (chart.is_deleted() && !chart.has_finalizer())
+        || namespace.into_iter().chain(definitions::find(caches, &CHARTS)).any(|it| it.object.header().deleting)
+}
+
+fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
+    let (caches, mut plan) = (context.caches, Plan::default());
+    let Some(options) = caches.helm() else { return plan };
+    if item.resource == CUSTOM_RESOURCE_DEFINITIONS {
+        return definitions::create_missing(caches);
+    }
+    if !is_complete(caches) {
+        plan.wake(DISCOVERY_WAIT);
+        return plan;
+    }
+    let parts = Parts::new(caches, options, &item.key);
+    let Some(entry) = caches.get(&CHARTS, &item.key) else {
+        parts.remove(&mut plan);
+        return plan;
+    };
+    let Some(chart) = decode::<Chart>(&CHARTS, &entry) else { return plan };
+    if is_left_alone(caches, &chart) {
+        parts.remove(&mut plan);
+        if chart.has_finalizer() {
+            plan.act(chart.mark(None));
+        }
+        return plan;
+    }
+    let state = match parts.check_names().and_then(|()| Run::of(caches, &chart)) {
+        Ok(run) => advance(context, &mut plan, &chart, &parts, &run),
+        Err(refusal) => {
+            if !parts.has_running_job() {
+                parts.withdraw(&mut plan);
+            }
+            plan.wake(RECHECK);
+            Some(State::Failed(status::REFUSED, refusal))
+        }
+    };
+    if let Some(state) = state {
+        status::report(&mut plan, &chart, &parts, &state);
+    }
+    plan
+}
+
+/// Plans the next step. `None` if that changes the chart itself, which wakes it again.
+fn advance(context: &Context<'_>, plan: &mut Plan, chart: &Chart, parts: &Parts<'_>, run: &Run) -> Option<State> {
+    let is_marked =
+        chart.has_finalizer() && chart.annotation(MANAGED_BY).is_some() && chart.annotation(RELEASE).is_some();
+    if !is_marked {
+        plan.act(chart.mark(Some(&format!("{}/{}", run.namespace, run.driver))));
+        return None;
+    }
+    if parts.stop_other_jobs(plan, run) {
+        return Some(State::Running);
+    }
+    let Some(job) = parts.job(run.operation) else {
+        parts.provide(plan, run);
+        plan.act(Action::Create { resource: JOBS, body: job::manifest(parts, run) });
+        return Some(status::of_creation(context.last_failure.as_ref()));
+    };
+    match Progress::of(&job) {
+        Progress::Running => {
+            parts.provide(plan, run);
+            let failure = status::failure(context.caches, chart, parts, run, &job);
+            Some(failure.map_or(State::Running, |(reason, message)| State::Failed(reason, message)))
+        }
+        Progress::Failed => {
+            parts.withdraw(plan);
+            let message = status::failure(context.caches, chart, parts, run, &job).map(|(_, message)| message);
+            Some(State::Failed(status::JOB_FAILED, message.unwrap_or_else(|| "the Job has failed".to_owned())))
+        }
+        Progress::Complete if run.operation == Operation::Delete => {
+            let about = reference(&CHARTS.api_version(), "HelmChart", &chart.metadata);
+            parts.withdraw(plan);
+            plan.act(chart.mark(None).say(normal(&about, "Uninstalled", "Helm has uninstalled the release")));
+            None
+        }
+        Progress::Complete => {
+            parts.withdraw(plan);
+            Some(State::Installed)
+        }
+    }
+}

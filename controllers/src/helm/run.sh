@@ -1,0 +1,61 @@
+# The command of a HelmChart's Job, for any POSIX shell. Its arguments go to `helm upgrade`.
+set -eu
+inputs=${INPUTS:?}
+# Helm goes on for the pod's grace period: an interrupted release has to be repaired.
+trap : TERM
+
+uninstall() {
+	helm uninstall --ignore-not-found --wait --timeout="$TIMEOUT" -- "$NAME"
+}
+
+if [ "$ACTION" = delete ]; then
+	uninstall
+	exit
+fi
+
+# The flags for the chart's server. They hold no text of the user's, so they may be split.
+access=${ACCESS:-}
+for file in "$inputs"/chart/ca.pem "$inputs"/ca/*; do
+	[ -f "$file" ] || continue
+	cat "$file"
+	echo
+done >"$HOME/ca.pem"
+[ ! -s "$HOME/ca.pem" ] || access="$access --ca-file=$HOME/ca.pem"
+[ ! -f "$inputs/auth/tls.crt" ] || access="$access --cert-file=$inputs/auth/tls.crt --key-file=$inputs/auth/tls.key"
+[ ! -f "$inputs/registry/config.json" ] || export HELM_REGISTRY_CONFIG="$inputs/registry/config.json"
+
+if [ -n "$REPO" ]; then
+	add() {
+		# shellcheck disable=SC2086
+		helm repo add --force-update $access "$@" -- repository "$REPO" >/dev/null
+	}
+	if [ -f "$inputs/auth/username" ]; then
+		add --username="$(cat "$inputs/auth/username")" --password-stdin <"$inputs/auth/password"
+	else
+		add
+	fi
+	CHART=repository/$CHART
+elif [ -f "$inputs/auth/username" ]; then
+	set -- "$@" --username="$(cat "$inputs/auth/username")" --password="$(cat "$inputs/auth/password")"
+fi
+for file in "$inputs"/chart/values-*; do
+	[ ! -f "$file" ] || set -- "$@" --values="$file"
+done
+
+# If the release cannot be read, `helm upgrade` says why.
+release=$(helm status -- "$NAME" 2>/dev/null) || release=
+state=$(printf '%s\n' "$release" | sed -n '/^STATUS: /{s///p;q;}')
+case $state:$FAILURE_POLICY in
+:* | deployed:* | superseded:* | uninstalled:* | failed:retry) ;;
+*:abort)
+	why=$(helm history --max=1 -- "$NAME" | sed 1d | cut -f6-)
+	echo "Error: the release is $state, and failurePolicy is abort; roll it back or uninstall it: $why" >&2
+	exit 1
+	;;
+pending-upgrade:* | pending-rollback:*) helm rollback --timeout="$TIMEOUT" -- "$NAME" ;;
+*) uninstall ;;
+esac
+
+# Without --reset-values, a release keeps its values when the last one is removed.
+# shellcheck disable=SC2086
+helm upgrade --install --reset-values --timeout="$TIMEOUT" $access "$@" -- "$NAME" "$CHART"

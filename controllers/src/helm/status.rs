@@ -1,0 +1,144 @@
+//! A chart's conditions and Events. `JobCreated` and `Failed` are those of k3s; `Ready` is for `kubectl wait`.
+
+use serde_json::{Value, json};
+
+use super::parts::Parts;
+use super::run::{Operation, Run};
+use super::{CHARTS, Chart};
+use crate::framework::Failure;
+use crate::framework::caches::resources::PODS;
+use crate::framework::caches::{Cached, Caches};
+use crate::framework::plan::{Action, Plan, normal, warning};
+use crate::meta::reference;
+
+pub(super) const REFUSED: &str = "Refused";
+/// The Job has used up `backOffLimit`.
+pub(super) const JOB_FAILED: &str = "JobFailed";
+/// The Job will try again.
+const HELM_FAILED: &str = "HelmFailed";
+const MESSAGE_CHARACTERS_MAX: usize = 800;
+const RIGHTS_HINT: &str = "Here Helm has only the role edit. For more, move the HelmChart to kube-system, or add its \
+                           namespace to the masters' --helm-admin-namespaces";
+
+pub(super) enum State {
+    Running,
+    Installed,
+    /// With the reason and the message.
+    Failed(&'static str, String),
+}
+
+/// The state of a chart whose Job is about to be created.
+pub(super) fn of_creation(last_failure: Option<&Failure>) -> State {
+    let lasting = ["BadRequest", "Forbidden", "InternalError", "Invalid", "RequestEntityTooLarge"];
+    match last_failure.filter(|failure| lasting.contains(&failure.reason.as_str())) {
+        Some(failure) => State::Failed("FailedCreate", shorten(&failure.message)),
+        None => State::Running,
+    }
+}
+
+fn shorten(text: &str) -> String {
+    let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    line.chars().take(MESSAGE_CHARACTERS_MAX).collect()
+}
+
+/// Helm's error, from the end of its output.
+fn helm_message(terminated: &Value, is_admin: bool) -> String {
+    let output = terminated["message"].as_str().unwrap_or_default();
+    let error = output.strip_prefix("Error: ").or_else(|| Some(output.split_once("\nError: ")?.1)).unwrap_or(output);
+    let message = shorten(error);
+    if message.is_empty() {
+        let reason = terminated["reason"].as_str().unwrap_or("Error");
+        format!("Helm ended with code {} ({reason})", terminated["exitCode"])
+    } else if !is_admin && error.contains("is forbidden: ") && error.contains("system:serviceaccount:") {
+        format!("{message}. {RIGHTS_HINT}")
+    } else {
+        message
+    }
+}
+
+fn condition<'a>(chart: &'a Chart, kind: &str) -> Option<&'a Value> {
+    chart.status["conditions"].as_array()?.iter().find(|condition| condition["type"] == kind)
+}
+
+/// The reason and the message of the Job's last failure.
+pub(super) fn failure(
+    caches: &Caches,
+    chart: &Chart,
+    parts: &Parts<'_>,
+    run: &Run,
+    job: &Cached,
+) -> Option<(&'static str, String)> {
+    for pod in caches.of(&PODS).owned_by(&job.object.header().uid) {
+        let pod: Value = pod.decode().unwrap_or_default();
+        let mut containers = pod["status"]["containerStatuses"].as_array().into_iter().flatten();
+        let Some(helm) = containers.find(|container| container["name"] == "helm") else { continue };
+        let waits_for = helm["state"]["waiting"]["reason"].as_str();
+        if matches!(waits_for, Some("ErrImagePull" | "ImagePullBackOff" | "InvalidImageName")) {
+            let fix = "import it, or name another in spec.jobImage or the masters' --helm-job-image";
+            return Some(("ImagePull", format!("the image {} cannot be pulled: {fix}", parts.image(run))));
+        }
+        let ends = [&helm["state"]["terminated"], &helm["lastState"]["terminated"]];
+        if let Some(end) = ends.into_iter().find(|end| end["exitCode"].as_i64().is_some_and(|code| code != 0)) {
+            return Some((HELM_FAILED, helm_message(end, parts.is_admin())));
+        }
+    }
+    // A Job that gives up deletes its pod.
+    let known = condition(chart, "Failed").filter(|it| it["reason"] == HELM_FAILED || it["reason"] == JOB_FAILED)?;
+    Some((HELM_FAILED, known["message"].as_str()?.to_owned()))
+}
+
+/// Plans the status, and an Event if it says something new.
+pub(super) fn report(plan: &mut Plan, chart: &Chart, parts: &Parts<'_>, state: &State) {
+    let operation = if chart.is_deleted() { Operation::Delete } else { Operation::Install };
+    let (_, job) = parts.job_place(operation);
+    let (reason, message) = match state {
+        State::Running if chart.is_deleted() => ("Uninstalling", format!("Helm runs in the Job {}", job.name)),
+        State::Running => ("Installing", format!("Helm runs in the Job {}", job.name)),
+        State::Installed => ("Installed", "Helm has installed the release".to_owned()),
+        State::Failed(reason, message) => (*reason, message.clone()),
+    };
+    let (has_job, has_failed) = (parts.job(operation).is_some(), matches!(state, State::Failed(..)));
+    let make = |kind: &str, holds: bool, is_explained: bool| {
+        let status = if holds { "True" } else { "False" };
+        let mut made = json!({"type": kind, "status": status, "observedGeneration": chart.metadata.generation});
+        if is_explained {
+            (made["reason"], made["message"]) = (reason.into(), message.as_str().into());
+        }
+        made
+    };
+    let ready = make("Ready", matches!(state, State::Installed), true);
+    let says_the_same = |new: &Value| {
+        let old = condition(chart, new["type"].as_str().unwrap_or_default());
+        old.is_some_and(|old| ["status", "reason", "message"].into_iter().all(|field| old[field] == new[field]))
+    };
+    if !says_the_same(&ready) {
+        let about = reference(&CHARTS.api_version(), "HelmChart", &chart.metadata);
+        let text = message.as_str();
+        plan.notes.push(if has_failed { warning(&about, reason, text) } else { normal(&about, reason, text) });
+    }
+    // The CRD of k3s has no field for the generation.
+    let observed = condition(chart, "Ready").and_then(|old| old["observedGeneration"].as_i64());
+    let is_outdated = observed.is_some() && observed != chart.metadata.generation;
+    let conditions = [make("JobCreated", has_job, false), make("Failed", has_failed, has_failed), ready];
+    let job_name = has_job.then_some(&*job.name);
+    if is_outdated || chart.status["jobName"].as_str() != job_name || !conditions.iter().all(says_the_same) {
+        let patch = json!({"status": {"jobName": job_name, "conditions": conditions}});
+        plan.always(Action::Patch { resource: CHARTS, key: chart.key(), subresource: "status", patch });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn helms_error_is_taken_from_the_end_of_its_output() {
+        let said = |output: &str| helm_message(&json!({"exitCode": 137, "message": output}), false);
+        assert_eq!(said("level=WARN msg=failed\nError: 1 error occurred:\n\t* no\n\n"), "1 error occurred: * no");
+        assert_eq!(said("sh: helm: not found\n"), "sh: helm: not found");
+        assert_eq!(said(""), "Helm ended with code 137 (Error)");
+        assert_eq!(said(&"é".repeat(2000)).chars().count(), MESSAGE_CHARACTERS_MAX);
+        let forbidden = r#"Error: secrets is forbidden: User "system:serviceaccount:a:helm-b" cannot list"#;
+        assert!(said(forbidden).ends_with(RIGHTS_HINT));
+    }
+}

@@ -1,0 +1,133 @@
+//! HelmCharts on a real API server, with a node that only pretends to run Helm: Jobs, rights, status and deletion.
+
+use std::time::Duration;
+
+use client::built_in::Component;
+use serde_json::{Value, json};
+use testing::eventually;
+
+use crate::fixture::{Fixture, NODE_GRACE_LONG, SOON};
+
+const API: &str = "/apis/helm.cattle.io/v1";
+const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
+const CHART: &str = "/apis/helm.cattle.io/v1/namespaces/kube-system/helmcharts/web";
+const JOBS: &str = "/apis/batch/v1/namespaces/kube-system/jobs";
+const READY: &str = "/status/conditions/2";
+
+fn options() -> controllers::Options {
+    let mut helm = controllers::helm::Options::default();
+    (helm.job_image, helm.admin_namespaces) = ("image:succeeds".to_owned(), vec!["kube-system".to_owned()]);
+    let mut options = controllers::Options::default();
+    options.helm = Some(helm);
+    options
+}
+
+async fn start() -> Fixture {
+    let cluster = Fixture::start_with(options(), NODE_GRACE_LONG, &["n1"]).await;
+    cluster.exists(&format!("{API}/helmcharts")).await;
+    cluster.exists(&format!("{API}/helmchartconfigs")).await;
+    cluster
+}
+
+/// Waits until the JSON at `pointer` contains `text`, and returns the object.
+async fn shows(cluster: &Fixture, path: &str, pointer: &str, text: &str) -> Value {
+    eventually(SOON, async || {
+        let object = cluster.get(path).await;
+        let is_there = object.pointer(pointer).is_some_and(|found| found.to_string().contains(text));
+        if is_there { Ok(object) } else { Err(format!("no {text} at {pointer} in {object}")) }
+    })
+    .await
+}
+
+async fn create(cluster: &Fixture, namespace: &str, metadata: Value, mut spec: Value) {
+    spec["chart"] = "oci://registry.test/web".into();
+    let chart = json!({"metadata": metadata, "spec": spec});
+    cluster.post(&format!("{API}/namespaces/{namespace}/helmcharts"), &chart).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_chart_is_installed_upgraded_and_uninstalled_and_leaves_no_rights_behind() {
+    const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
+    let cluster = start().await;
+    let foreign = json!({"name": "theirs", "annotations": {"helmcharts.cattle.io/managed-by": "helm-controller"}});
+    create(&cluster, "kube-system", foreign, json!({})).await;
+    let spec = json!({"valuesSecrets": [{"name": "words", "keys": ["a"]}]});
+    create(&cluster, "kube-system", json!({"name": "web"}), spec).await;
+    shows(&cluster, CHART, READY, "does not exist").await;
+    cluster.post(SECRETS, &json!({"metadata": {"name": "words"}, "stringData": {"a": "a: 1"}})).await;
+    shows(&cluster, CHART, READY, "Installed").await;
+    cluster.gone(&format!("{RBAC}/clusterrolebindings/kontiki:helm:kube-system:web")).await;
+    cluster.gone(&format!("{SECRETS}/chart-values-web")).await;
+
+    let job = format!("{JOBS}/helm-install-web");
+    let first = cluster.get(&job).await["metadata"]["uid"].clone();
+    cluster.patch(&format!("{SECRETS}/words"), &json!({"stringData": {"a": "a: 2"}})).await;
+    eventually(SOON, async || match &cluster.get(&job).await["metadata"]["uid"] {
+        uid if uid.is_null() || *uid == first => Err("no new Job"),
+        _ => Ok(()),
+    })
+    .await;
+    let config = json!({"metadata": {"name": "web"}, "spec": {"failurePolicy": "abort"}});
+    cluster.post(&format!("{API}/namespaces/kube-system/helmchartconfigs"), &config).await;
+    shows(&cluster, &job, "/spec/template/spec/containers/0/env", "abort").await;
+    cluster.patch(CHART, &json!({"spec": {"targetNamespace": "other"}})).await;
+    shows(&cluster, CHART, READY, "cannot change").await;
+    cluster.quiet_for(Duration::from_millis(500)).await;
+
+    cluster.delete(CHART).await;
+    cluster.gone(CHART).await;
+    shows(&cluster, "/api/v1/namespaces/kube-system/events", "/items", "Helm has uninstalled").await;
+    cluster.none_left(JOBS).await;
+    cluster.gone("/api/v1/namespaces/kube-system/serviceaccounts/helm-web").await;
+    let theirs = cluster.get(&format!("{API}/namespaces/kube-system/helmcharts/theirs")).await;
+    assert!(theirs["status"].is_null() && theirs["metadata"]["finalizers"].is_null(), "{theirs}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenants_chart_has_only_the_role_edit_reports_helms_error_and_goes_with_its_namespace() {
+    const PODS: &str = "/api/v1/namespaces/team/pods";
+    let cluster = start().await;
+    let labels = json!({"pod-security.kubernetes.io/enforce": "restricted"});
+    cluster.post("/api/v1/namespaces", &json!({"metadata": {"name": "team", "labels": labels}})).await;
+    for namespace in ["kube-system", "team"] {
+        create(&cluster, namespace, json!({"name": "web"}), json!({"jobImage": "image:runs"})).await;
+    }
+    let binding = format!("{RBAC}/clusterrolebindings/kontiki:helm:kube-system:web");
+    shows(&cluster, &binding, "/roleRef/name", "cluster-admin").await;
+    let binding = format!("{RBAC}/namespaces/team/rolebindings/kontiki:helm:team:web");
+    shows(&cluster, &binding, "/roleRef/name", "edit").await;
+    let pods = shows(&cluster, PODS, "/items/0/status/phase", "Running").await;
+    assert!(cluster.get(&format!("{RBAC}/clusterrolebindings/kontiki:helm:team:web")).await.is_null());
+
+    let ended = json!({"terminated": {"exitCode": 1, "message": "Pulled\nError: chart not found\n"}});
+    let status = json!({"name": "helm", "image": "image:runs", "restartCount": 1, "lastState": ended});
+    let pod = pods["items"][0]["metadata"]["name"].as_str().unwrap();
+    cluster.patch(&format!("{PODS}/{pod}/status"), &json!({"status": {"containerStatuses": [status]}})).await;
+    let chart = format!("{API}/namespaces/team/helmcharts/web");
+    shows(&cluster, &chart, READY, "\"chart not found\"").await;
+    shows(&cluster, "/api/v1/namespaces/team/events", "/items", "\"chart not found\"").await;
+
+    cluster.delete("/api/v1/namespaces/team").await;
+    cluster.gone("/api/v1/namespaces/team").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn disabled_helm_creates_no_crds_and_lets_its_charts_go() {
+    const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    let mut options = options();
+    options.disabled = Component::Helm.into();
+    let cluster = Fixture::start_with(options, NODE_GRACE_LONG, &[]).await;
+    let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+    let spec = json!({
+        "group": "helm.cattle.io", "scope": "Namespaced", "names": {"plural": "helmcharts", "kind": "HelmChart"},
+        "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
+    });
+    cluster.post(DEFINITIONS, &json!({"metadata": {"name": "helmcharts.helm.cattle.io"}, "spec": spec})).await;
+    cluster.exists(&format!("{API}/helmcharts")).await;
+    let metadata = json!({"name": "web", "finalizers": ["kontiki.io/helm-uninstall"]});
+    create(&cluster, "kube-system", metadata, json!({})).await;
+    cluster.delete(CHART).await;
+    cluster.gone(CHART).await;
+    cluster.none_left(JOBS).await;
+    assert!(cluster.get(&format!("{DEFINITIONS}/helmchartconfigs.helm.cattle.io")).await.is_null());
+}
