@@ -20,6 +20,7 @@ mod cluster;
 mod fields;
 mod finding;
 mod gateway;
+mod helm;
 mod ingress;
 mod object;
 mod overview;
@@ -162,6 +163,7 @@ fn diagnose(world: &World, subject: &Subject, object: &Object) -> Finding {
         Object::Pod(pod) => pod::diagnose(world, pod),
         Object::Namespace(namespace) => cluster::namespace(world, namespace),
         Object::PersistentVolumeClaim(claim) => storage::claim(world, claim),
+        Object::Other(other) if helm::explains(subject, other) => helm::diagnose(world, subject, other),
         _ if fields::is_deleted(object.metadata()) => cluster::deletion(world, subject, object.metadata()),
         Object::Node(node) => cluster::node(node),
         Object::Service(service) => service::diagnose(world, service),

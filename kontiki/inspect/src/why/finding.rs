@@ -37,6 +37,7 @@ causes! {
     Crash "crash" Exits "exits" OutOfMemory "out-of-memory" Hook "post-start-hook" Liveness "liveness-probe"
     Startup "startup-probe" Readiness "readiness-probe" ReadinessGate "readiness-gate"
     Paused "paused" Quota "quota" CreateRefused "create-refused" JobFailed "job-failed"
+    ChartFailed "chart-failed" ChartIgnored "chart-ignored"
     Selector "selector" ScaledToZero "scaled-to-zero" TargetPort "target-port" NoEndpoints "no-endpoints"
     NetworkPolicy "network-policy" NoAddress "no-address"
     IngressClass "ingress-class" MissingService "missing-service" InvalidBackend "invalid-backend"

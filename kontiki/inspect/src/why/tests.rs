@@ -25,7 +25,8 @@ fn types() -> Vec<Type> {
     let gateway_api =
         [("Gateway", "gateways"), ("HTTPRoute", "httproutes"), ("BackendTLSPolicy", "backendtlspolicies")];
     let gateway_api = gateway_api.map(|(kind, plural)| Type::new("gateway.networking.k8s.io/v1", kind, plural, true));
-    known.cloned().chain(gateway_api).chain([Type::new("example.com/v1", "Widget", "widgets", true)]).collect()
+    let chart = Type::new("helm.cattle.io/v1", "HelmChart", "helmcharts", true);
+    known.cloned().chain(gateway_api).chain([chart, Type::new("example.com/v1", "Widget", "widgets", true)]).collect()
 }
 
 fn type_of(kind: &str) -> Option<Type> {
