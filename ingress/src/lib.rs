@@ -2,6 +2,7 @@
 //!
 //! **The proxy knows only the route [`table`], never an Ingress or a route object.**
 
+pub mod acme;
 pub mod feed;
 mod passwords;
 pub mod proxy;

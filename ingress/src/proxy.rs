@@ -11,6 +11,7 @@ mod alarm;
 mod authentication;
 mod basic;
 mod body;
+mod challenges;
 mod compile;
 mod connection;
 mod cors;
@@ -132,6 +133,7 @@ struct Shared {
     routes: ArcSwap<routes::Routes>,
     tls: tls::Tls,
     passwords: basic::Passwords,
+    challenges: challenges::Challenges,
     metrics: metrics::Metrics,
     log: Option<access_log::AccessLog>,
     connections: Arc<Semaphore>,
@@ -162,6 +164,7 @@ impl Proxy {
             routes: ArcSwap::default(),
             tls: tls::Tls::new().map_err(io::Error::other)?,
             passwords: basic::Passwords::new().map_err(io::Error::other)?,
+            challenges: challenges::Challenges::default(),
             metrics: metrics::Metrics::default(),
             log: options.access_log.map(access_log::AccessLog::start).transpose()?,
             connections: Arc::new(Semaphore::new(options.connections_max.min(Semaphore::MAX_PERMITS))),
@@ -193,6 +196,7 @@ impl Proxy {
         let routes = state.compiler.update(table, &shared.metrics);
         shared.tls.update(certificates, routes.is_some());
         shared.passwords.update(certificates);
+        shared.challenges.update(certificates);
         if let Some(routes) = routes {
             shared.routes.store(Arc::new(routes));
         }

@@ -30,7 +30,7 @@ pub struct Table {
 }
 
 /// The certificates of one proxy, by the `NAMESPACE/NAME` of their Secret. It also holds the users of basic
-/// authentication, under keys that begin with `users:`, and CA certificates, under keys that begin with `ca:`.
+/// authentication, CA certificates and ACME challenges, under keys that begin with `users:`, `ca:` and `acme:`.
 pub type Certificates = BTreeMap<String, Certificate>;
 
 /// A certificate chain and its private key.

@@ -1,4 +1,4 @@
-//! The admin port: `/healthz`, `/readyz` and `/metrics`.
+//! The admin port: `/healthz`, `/readyz`, `/metrics`, and the ACME challenges, by which a master sees that they have arrived.
 
 use std::{
     convert::Infallible,
@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use http::{HeaderValue, Request, Response, StatusCode, header::CONTENT_TYPE};
+use http::{HeaderValue, Method, Request, Response, StatusCode, header::CONTENT_TYPE};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use tokio::{net::TcpListener, task::JoinSet};
@@ -52,6 +52,7 @@ fn respond(path: &str, shared: &Shared) -> Response<String> {
             }
             Err(_) => (StatusCode::INTERNAL_SERVER_ERROR, "cannot encode the metrics"),
         },
+        _ if shared.challenges.response(&Method::GET, path).is_some() => (StatusCode::OK, "ok"),
         _ => (StatusCode::NOT_FOUND, "not found"),
     };
     let mut response = Response::new(format!("{text}\n"));

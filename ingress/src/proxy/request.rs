@@ -73,13 +73,19 @@ pub(super) async fn respond(
         Err(refusal) => (client.origin.clone(), Err(refusal)),
     };
     let mut exchange = Exchange::begin(client, origin, &request);
-    let (mut response, is_malformed) = match fault.and_then(|()| route(&mut request, &exchange)) {
-        Ok((rule, asked)) => (follow(&rule, asked, request, body, &mut exchange).await, false),
-        Err(refusal) => (refuse(refusal, &mut exchange), refusal.0 != StatusCode::NOT_FOUND),
+    let challenge = exchange.client.shared.challenges.response(&request.method, request.uri.path());
+    let (mut response, is_last) = if let Some(text) = challenge {
+        // The request's framing is not checked, so nothing may follow it.
+        (Response::new(Content::Text((!exchange.is_head).then(|| text.into()))), true)
+    } else {
+        match fault.and_then(|()| route(&mut request, &exchange)) {
+            Ok((rule, asked)) => (follow(&rule, asked, request, body, &mut exchange).await, false),
+            Err(refusal) => (refuse(refusal, &mut exchange), refusal.0 != StatusCode::NOT_FOUND),
+        }
     };
     exchange.status = response.status().as_u16();
     // While the proxy stops, clients move to another one between two requests.
-    let closes = is_malformed
+    let closes = is_last
         || response.status() == StatusCode::MISDIRECTED_REQUEST && exchange.error.is_some()
         || exchange.client.shared.is_stopping.load(Ordering::Relaxed);
     if closes && is_http1 && response.status() != StatusCode::SWITCHING_PROTOCOLS {

@@ -24,6 +24,7 @@ use super::{
     Stream,
     verification::{AnyClient, BackendVerifier},
 };
+use crate::acme::CHALLENGES;
 use crate::table::{
     Certificate, Certificates, Protocol,
     extension::{AUTHORITIES, BackendTls, ClientValidation},
@@ -105,7 +106,7 @@ impl Tls {
     /// New handshakes use these certificates. Only those that have changed are parsed.
     pub(super) fn update(&self, certificates: &Certificates, routes_changed: bool) {
         let previous = self.loaded.load_full();
-        let wanted = certificates.iter().filter(|(name, _)| !name.starts_with(USERS));
+        let wanted = certificates.iter().filter(|(name, _)| !name.starts_with(USERS) && !name.starts_with(CHALLENGES));
         if !routes_changed && wanted.clone().eq(previous.certificates.iter().map(|(name, (known, _))| (name, known))) {
             return;
         }

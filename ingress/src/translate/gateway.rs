@@ -31,6 +31,7 @@ mod objects;
 mod policies;
 mod rules;
 mod status;
+mod wishes;
 
 /// The API group.
 pub const GROUP: &str = "gateway.networking.k8s.io";

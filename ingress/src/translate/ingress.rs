@@ -26,6 +26,7 @@ mod fall_through;
 mod foreign;
 mod guards;
 mod objects;
+mod wishes;
 
 /// The proxy's port for HTTP.
 pub const HTTP_PORT: u16 = 80;

@@ -136,6 +136,18 @@ impl Claims {
         self.0.values().flatten().any(|claimant| claimant.left.is_some())
     }
 
+    /// Whether a namespace holds a host. `None` if it has no claim to it.
+    pub fn holds(&self, host: &str, namespace: &str) -> Option<bool> {
+        self.find(host, namespace).map(|claimant| claimant.standing == Standing::Holder)
+    }
+
+    /// The first namespace that holds a host, or else the wildcard over it.
+    pub fn holder(&self, host: &str) -> Option<&str> {
+        let wildcard = host.split_once('.').map(|(_, domain)| format!("*.{domain}")).unwrap_or_default();
+        let mut claimants = self.of(host).iter().chain(self.of(&wildcard));
+        claimants.find(|claimant| claimant.standing == Standing::Holder).map(|claimant| claimant.namespace.as_str())
+    }
+
     fn of(&self, name: &str) -> &[Claimant] {
         self.0.get(name).map_or(&[], Vec::as_slice)
     }

@@ -13,7 +13,7 @@ const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 
 /// A `networking.k8s.io/v1` Ingress.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(from = "super::wishes::Written")]
 pub struct Ingress {
     /// Its metadata.
     pub metadata: Metadata,
@@ -27,6 +27,9 @@ pub(super) struct Spec {
     pub(super) default_backend: Option<Backend>,
     pub(super) tls: Vec<Tls>,
     pub(super) rules: Vec<HostRule>,
+    /// Whether it has the ACME annotation and no `tls` of its own.
+    #[serde(skip)]
+    pub(super) is_tls_implied: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]

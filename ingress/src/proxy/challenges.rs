@@ -1,0 +1,28 @@
+//! The responses to ACME's HTTP-01 challenges. They come before all routes; the path of an unknown token is routed as usual.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use arc_swap::ArcSwap;
+use http::Method;
+
+use crate::{
+    acme::{CHALLENGE_PATH, CHALLENGES},
+    table::Certificates,
+};
+
+/// The responses, by token.
+#[derive(Default)]
+pub(super) struct Challenges(ArcSwap<BTreeMap<String, String>>);
+
+impl Challenges {
+    pub(super) fn update(&self, certificates: &Certificates) {
+        let all = certificates.iter();
+        let open = all.filter_map(|(name, entry)| Some((name.strip_prefix(CHALLENGES)?.to_owned(), entry.key.clone())));
+        self.0.store(Arc::new(open.collect()));
+    }
+
+    pub(super) fn response(&self, method: &Method, path: &str) -> Option<String> {
+        let token = path.strip_prefix(CHALLENGE_PATH).filter(|_| matches!(*method, Method::GET | Method::HEAD))?;
+        self.0.load().get(token).cloned()
+    }
+}
