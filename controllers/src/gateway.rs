@@ -23,6 +23,7 @@ use crate::framework::caches::resources::{
 use crate::framework::caches::{Cached, Caches};
 use crate::framework::plan::{Act, Action, Pace, Plan, Step};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
+use crate::ingress::challenges;
 use crate::ingress::class::NAME as CLASS;
 use crate::ingress::manifests::{MANAGED_BY_LABEL, Spec};
 use crate::ingress::proxy::{Proxy, changes_release, deletion, event_subject};
@@ -163,6 +164,9 @@ fn of_definition(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
 }
 
 fn of_config_map(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    if challenges::is_key(occurrence.key) {
+        return wake_gateways(occurrence.caches, None, wake);
+    }
     let term = term("ConfigMap", &occurrence.key.namespace, &occurrence.key.name);
     let concerns_policy = !entries(occurrence.caches, POLICIES, Some(&term)).is_empty();
     wake_gateways(occurrence.caches, (!concerns_policy).then_some(&term), wake);
@@ -230,7 +234,7 @@ fn served_versions(definition: &Value) -> impl Iterator<Item = &Value> {
 }
 
 /// Whether every kind whose CRD serves a version is in the caches. A table without one of them would drop traffic.
-fn is_complete(caches: &Caches) -> bool {
+pub(crate) fn is_complete(caches: &Caches) -> bool {
     let others = ["gatewayclasses", "gateways", "listenersets", GRANTS, POLICIES];
     others.into_iter().chain(ROUTES.map(|(plural, _)| plural)).all(|plural| {
         caches.served_resource(GROUP, plural).is_some_and(|resource| caches.of(&resource).has_synced())
@@ -382,6 +386,11 @@ fn is_served(caches: &Caches, gateway: &Key) -> bool {
             Some((_, class)) => class.decode::<GatewayClass>().is_ok_and(|class| class.is_built_in()),
             None => gateway.class() == CLASS,
         }
+}
+
+/// The proxy of a Gateway that is served.
+pub(crate) fn proxy_of(caches: &Caches, gateway: &Key) -> Option<Key> {
+    is_served(caches, gateway).then(|| Key::new(gateway.namespace.clone(), proxy_name(&gateway.name)))
 }
 
 /// Takes back the statuses of a ListenerSet and its routes, unless its Gateway keeps them.

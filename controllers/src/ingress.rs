@@ -30,6 +30,7 @@ use crate::framework::plan::{Action, Pace, Plan, warning};
 use crate::framework::{Context, Controller, Item, Occurrence, Watch};
 use crate::meta::{Strings, at_revision, fnv1a};
 
+pub(crate) mod challenges;
 pub(crate) mod class;
 mod hosts;
 pub(crate) mod manifests;
@@ -70,7 +71,7 @@ pub static CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-fn proxy_key() -> Key {
+pub(crate) fn proxy_key() -> Key {
     Key::new(NAMESPACE, PROXY)
 }
 

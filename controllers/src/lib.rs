@@ -43,12 +43,14 @@
 //! | [`vac_protection`] | classes of volume attributes, claims, volumes | the finalizer of those that are used |
 //!
 //! The module `horizontal_pod_autoscaler` is pure too, but needs metrics and a history, so the runtime has a loop for it alone.
+//! It has another for [`acme`], which talks to a CA.
 //!
 //! Imports go one way: `runtime` starts what `registry` lists, controllers use `shared`, and all of them use `framework`.
 //!
 //! Controllers run only on the leader. Every write is fenced by the Raft term, so the store rejects a deposed leader's
 //! writes, without any lock, lease or clock.
 
+pub mod acme;
 mod address_pool;
 pub mod attach_detach;
 pub mod cidr;

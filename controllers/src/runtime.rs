@@ -24,6 +24,7 @@ use crate::framework::IDENTITY;
 use crate::framework::caches::Caches;
 use crate::registry::ALL;
 
+mod acme;
 mod apply_plan;
 mod autoscaler;
 mod expectations;
@@ -81,6 +82,8 @@ pub struct Options {
     /// The nodes' heartbeats that are not stored. Without them the source must be an API watch, which has them stored every few
     /// seconds, and the fence of a node that sends heartbeats is not relied on.
     pub renewals: Option<caches::Renewals>,
+    /// The CA of the Ingresses and Gateways that ask for certificates.
+    pub acme: Option<crate::acme::Options>,
 }
 
 /// Everything that lives as long as one term of acting.
@@ -169,6 +172,9 @@ async fn act(config: &Config, options: &Options, caches: &Caches, term: u64) {
     let (recorder, writer) = EventRecorder::new(autoscaler::COMPONENT, &config.host);
     tasks.spawn(writer.surrounded_by(config.surroundings.clone()).run(client.clone(), CancellationToken::new()));
     tasks.spawn(autoscaler::run(acting.clone(), recorder));
+    let (recorder, writer) = EventRecorder::new(acme::COMPONENT, &config.host);
+    tasks.spawn(writer.surrounded_by(config.surroundings.clone()).run(client.clone(), CancellationToken::new()));
+    tasks.spawn(acme::run(acting.clone(), options.acme.clone(), recorder));
     let mut queues = Vec::new();
     for controller in ALL {
         let (recorder, writer) = EventRecorder::new(controller.component, &config.host);

@@ -46,13 +46,13 @@ impl Class {
 }
 
 /// All IngressClasses.
-pub(super) struct Classes {
+pub(crate) struct Classes {
     all: Vec<Class>,
     disabled: bool,
 }
 
 impl Classes {
-    pub(super) fn of(caches: &Caches) -> Self {
+    pub(crate) fn of(caches: &Caches) -> Self {
         let all = caches.of(&INGRESS_CLASSES).list().iter().filter_map(|entry| entry.decode().ok()).collect();
         Self { all, disabled: caches.is_disabled(Component::Ingress) }
     }
@@ -67,7 +67,7 @@ impl Classes {
     }
 
     /// An Ingress without a class is served if the default class is a built-in one.
-    pub(super) fn serves(&self, ingress: &Ingress) -> bool {
+    pub(crate) fn serves(&self, ingress: &Ingress) -> bool {
         let usable = |class: &Class| class.is_built_in() && class.spec.parameters.is_null();
         let defaults = || self.all.iter().filter(|class| class.is_default());
         !self.disabled

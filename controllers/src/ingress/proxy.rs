@@ -142,7 +142,8 @@ impl Proxy<'_> {
             ));
         }
         // Certificates come first, so that a new host is never served with the default one.
-        let mut steps = self.publish(spec, Kind::Certificates, &Document::new(&configuration.certificates))?;
+        let certificates = super::challenges::added(self.caches, &self.key, &configuration.certificates);
+        let mut steps = self.publish(spec, Kind::Certificates, &Document::new(&*certificates))?;
         steps.extend(self.publish(spec, Kind::Routes, &Document::new(&configuration.table))?);
         let deployment = self.own(&DEPLOYMENTS);
         let current = deployment["spec"]["template"]["metadata"]["annotations"][RELEASE_ANNOTATION].as_str();

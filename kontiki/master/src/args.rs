@@ -20,6 +20,7 @@ pub use self::backups::{BackupArgs, BucketArgs, SavedFlags};
 use self::webhooks::ReviewWebhookArgs;
 use crate::{scheduler_config::SchedulerConfig, snapshot_schedule::Schedule};
 
+mod acme;
 mod auth_and_audit;
 mod backups;
 mod webhooks;
@@ -125,6 +126,8 @@ pub struct ServerArgs {
     /// The longest lifetime of a certificate for a CertificateSigningRequest
     #[arg(long, value_name = "DURATION", default_value = "365d", value_parser = flags::long_duration)]
     pub(crate) cluster_signing_duration: Duration,
+    #[command(flatten)]
+    pub(crate) acme: acme::AcmeArgs,
     #[command(flatten)]
     pub(crate) authentication: AuthenticationArgs,
     #[command(flatten)]

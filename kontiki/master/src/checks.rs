@@ -32,9 +32,10 @@ pub fn check_flags(args: &ServerArgs) -> Result<()> {
     Ok(())
 }
 
-/// Checks the admission plugins, and reads the files that the flags for OIDC, webhooks and the audit log name.
+/// Checks the admission plugins, and reads the files that the flags for ACME, OIDC, webhooks and the audit log name.
 pub fn check_access_flags(args: &ServerArgs) -> Result<()> {
     AdmissionOptions::enabling(&args.enable_admission_plugins)?;
+    args.acme.options()?;
     args.authentication.options()?.map_or(Ok(()), |options| options.check())?;
     args.webhooks.check()?;
     Ok(args.audit.options(&args.dir)?.map_or(Ok(()), |options| options.check())?)

@@ -116,6 +116,7 @@ pub(crate) fn spawn(
     options.disabled = client::built_in::Disabled::union(&args.disable);
     options.load_balancer = load_balancer(master, args)?;
     options.helm = Some(helm(args));
+    options.acme = args.acme.options()?;
     api.add_metrics(controllers::register_metrics);
     api.add_metrics(scheduler::register_metrics);
     api.add_counter(readable::METRIC, readable::METRIC_HELP, readable::METRIC_LABEL, readable::counts);

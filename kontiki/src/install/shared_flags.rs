@@ -31,7 +31,9 @@ const OF_MASTERS: [&str; 19] = [
 ];
 const OF_NODES: [&str; 2] = ["disable", "pod-routing"];
 /// Those of them that name a file to read.
-const FILES: [&str; 9] = [
+const FILES: [&str; 11] = [
+    "acme-ca-file",
+    "acme-eab-key-file",
     "audit-policy-file",
     "audit-webhook-config-file",
     "authentication-config",
@@ -48,7 +50,7 @@ const OF_SUCCESSOR: [&str; 4] = ["api-port", "client-port", "peer-port", kontiki
 
 fn is_masters(key: &str) -> bool {
     OF_MASTERS.contains(&key)
-        || ["oidc-", "audit-", "authentication-", "authorization-", "helm-"].iter().any(|prefix| key.starts_with(prefix))
+        || ["acme-", "oidc-", "audit-", "authentication-", "authorization-", "helm-"].iter().any(|prefix| key.starts_with(prefix))
 }
 
 /// Whether backups keep this setting.

@@ -1,0 +1,258 @@
+//! What is ordered, and what is not. Orders at a real CA are tested in `chaos-tests/tests/slow/acme.rs`.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use ::ingress::acme::{ANNOTATION, RETRY};
+use ::ingress::translate::gateway::GROUP;
+use client::source::wire::stored_object;
+use client::{Resource, SourceEvent};
+use serde_json::{Value, json};
+
+use super::ledger::HOUR;
+use super::*;
+use crate::framework::caches::Served;
+use crate::framework::caches::resources::{CONFIG_MAPS, INGRESS_CLASSES, INGRESSES, SERVICES};
+
+/// The beginning of 2026.
+const NOW: i64 = 1_767_225_600;
+const DAY: i64 = 24 * HOUR;
+const CA: &str = "https://ca.test/dir";
+const GATEWAYS: Resource = Resource::new(GROUP, "v1", "gateways");
+const CERTIFICATES: Resource = Resource::new("cert-manager.io", "v1", "certificates");
+
+struct Cluster {
+    caches: Caches,
+    options: Option<Options>,
+}
+
+impl Cluster {
+    /// With the Ingresses' proxy, and this record of claims.
+    fn new(claims: &str) -> Self {
+        let caches = crate::testing::caches("");
+        let served = |resource| Served { resource, kind: String::new(), namespaced: true, deletable: true };
+        caches.set_served(vec![served(GATEWAYS), served(CERTIFICATES)]);
+        let cluster = Self { caches, options: Some(Options::new(CA.to_owned())) };
+        cluster.put(&INGRESS_CLASSES, "/kontiki", json!({"spec": {"controller": "kontiki.io/ingress-controller"}}));
+        cluster.put(&CONFIG_MAPS, "kube-system/kontiki-ingress-hosts", json!({"data": {"hosts": claims}}));
+        cluster.proxy("kube-system/kontiki-ingress");
+        cluster
+    }
+
+    fn put(&self, resource: &Resource, key: &str, mut object: Value) {
+        static REVISION: AtomicI64 = AtomicI64::new(10);
+        let (namespace, name) = key.split_once('/').unwrap();
+        object["metadata"]["namespace"] = namespace.into();
+        object["metadata"]["name"] = name.into();
+        object["metadata"]["resourceVersion"] = REVISION.fetch_add(1, Ordering::Relaxed).to_string().into();
+        self.caches.of(resource).apply(SourceEvent::Applied(Arc::new(stored_object(&object.to_string()).unwrap())));
+    }
+
+    fn proxy(&self, key: &str) {
+        let metadata = json!({"labels": {PROXY_LABEL: key.split_once('/').unwrap().1}});
+        let address = json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}});
+        self.put(&SERVICES, key, json!({"metadata": metadata, "status": address}));
+        let ready = json!({"conditions": [{"type": "Ready", "status": "True"}]});
+        self.put(&PODS, key, json!({"metadata": metadata, "status": ready}));
+    }
+
+    fn ingress(&self, key: &str, hosts: &[&str], mut annotations: Value) {
+        annotations[ANNOTATION] = "true".into();
+        let rules: Vec<Value> = hosts.iter().map(|host| json!({"host": host})).collect();
+        let spec = json!({"ingressClassName": "kontiki", "rules": rules});
+        self.put(&INGRESSES, key, json!({"metadata": {"annotations": annotations}, "spec": spec}));
+    }
+
+    fn gateway(&self, key: &str, host: &str, secret: &Value, port: u16) {
+        let https = json!({"protocol": "HTTPS", "port": 443, "hostname": host, "tls": {"certificateRefs": [secret]}});
+        let spec = json!({"gatewayClassName": "kontiki", "listeners": [{"protocol": "HTTP", "port": port}, https]});
+        self.put(&GATEWAYS, key, json!({"metadata": {"annotations": {ANNOTATION: "true"}}, "spec": spec}));
+    }
+
+    fn survey(&self, now: i64) -> Survey {
+        survey(&self.caches, self.options.as_ref(), &Troubles::new(), now)
+    }
+
+    /// The tasks, as `PURPOSE SECRET HOSTS`.
+    fn tasks(&self, now: i64) -> Vec<String> {
+        let describe = |task: &Task| {
+            let hosts: Vec<&str> = task.hosts.keys().map(String::as_str).collect();
+            format!("{:?} {} {}", task.purpose, task.secret, hosts.join(","))
+        };
+        self.survey(now).tasks.iter().map(describe).collect()
+    }
+
+    #[track_caller]
+    fn says(&self, namespace: &str, now: i64, text: &str) {
+        let own = self.survey(now).applicants.into_iter().filter(|it| it.metadata.namespace == namespace);
+        let lines: Vec<String> = own.flat_map(|it| it.lines).collect();
+        assert!(lines.iter().any(|line| line.contains(text)), "{text:?} is not in {lines:#?}");
+    }
+
+    fn save(&self, task: &Task) {
+        let namespace = &task.secret.namespace;
+        self.put(&CONFIG_MAPS, &ledger::key(namespace).to_string(), task.ledger.config_map(&self.caches, namespace));
+    }
+
+    fn begin(&self, now: i64) -> Task {
+        let mut task = self.survey(now).tasks.remove(0);
+        task.ledger.begin(&task.secret.name, task.purpose, task.digest, now);
+        task
+    }
+
+    /// The first task fails.
+    fn fail(&self, now: i64, retry_after: i64) {
+        let mut task = self.begin(now);
+        task.ledger.refund(task.purpose);
+        task.ledger.fail(&task.secret.name, "the CA refuses\n(dns)", retry_after, now);
+        self.save(&task);
+    }
+
+    /// The first task gets a certificate for the 90 days from [`NOW`].
+    fn succeed(&self, now: i64) {
+        let mut task = self.begin(now);
+        let mut params = rcgen::CertificateParams::new(task.hosts.keys().cloned().collect::<Vec<_>>()).unwrap();
+        (params.not_before, params.not_after) = (rcgen::date_time_ymd(2026, 1, 1), rcgen::date_time_ymd(2026, 4, 1));
+        params.use_authority_key_identifier_extension = true;
+        let chain = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().pem();
+        let mut stored = Secret::default();
+        secret::fill(&mut stored, CA, &chain, "key");
+        self.put(&SECRETS, &task.secret.to_string(), json!(stored));
+        task.ledger.issue(&task.secret.name, Leaf::parse(chain.as_bytes()).unwrap(), now);
+        task.ledger.succeed(&task.secret.name);
+        self.save(&task);
+    }
+
+    /// A tenant empties its Secret.
+    fn empty(&self, key: &str) {
+        self.put(&SECRETS, key, json!({"metadata": {"labels": {secret::LABEL: "acme"}}}));
+    }
+}
+
+#[test]
+fn a_certificate_is_ordered_once_and_renewed_when_it_or_the_ca_says() {
+    let mut cluster = Cluster::new("a.test a\nb.test a");
+    assert_eq!(cluster.survey(NOW).next, None);
+    cluster.ingress("a/web", &["a.test"], json!({}));
+    assert_eq!(cluster.tasks(NOW), ["New a/web-acme a.test"]);
+    cluster.succeed(NOW);
+    assert!(cluster.tasks(NOW).is_empty() && cluster.survey(NOW).applicants[0].lines.is_empty());
+    assert_eq!(cluster.tasks(NOW + 60 * DAY - 1), ["Advice a/web-acme a.test"]);
+    assert_eq!(cluster.tasks(NOW + 60 * DAY), ["Renewal a/web-acme a.test"]);
+
+    let mut task = cluster.survey(NOW + DAY).tasks.remove(0);
+    task.ledger.advise("web-acme", Some(NOW + 2 * DAY), NOW + 3 * DAY);
+    cluster.save(&task);
+    assert!(cluster.tasks(NOW + DAY).is_empty());
+    assert_eq!(cluster.tasks(NOW + 2 * DAY), ["Renewal a/web-acme a.test"]);
+
+    cluster.options = Some(Options::new("https://other.test/dir".to_owned()));
+    assert_eq!(cluster.tasks(NOW), ["New a/web-acme a.test"]);
+    cluster.options = Some(Options::new(CA.to_owned()));
+    cluster.ingress("a/web", &["a.test", "b.test"], json!({}));
+    assert_eq!(cluster.tasks(NOW), ["New a/web-acme a.test,b.test"]);
+}
+
+#[test]
+fn failures_back_off_and_the_ledger_remembers_an_open_order() {
+    let cluster = Cluster::new("a.test a");
+    cluster.ingress("a/web", &["a.test"], json!({}));
+    let mut now = NOW;
+    for wait in [300, 600, 1200, 2400] {
+        cluster.fail(now, 0);
+        now += wait;
+        assert!(cluster.tasks(now - 1).is_empty());
+    }
+    cluster.says("a", now - 1, "CertificateFailed: Secret web-acme: the CA refuses (dns); the next attempt is at 2026");
+    cluster.fail(now, 2 * DAY);
+    assert!(cluster.tasks(now + 2 * DAY - 1).is_empty());
+    cluster.ingress("a/web", &["a.test"], json!({RETRY: "1"}));
+    cluster.save(&cluster.begin(now));
+    assert_eq!((cluster.tasks(now + 59).len(), cluster.tasks(now + 60).len()), (0, 1));
+}
+
+#[test]
+fn a_namespace_cannot_use_up_the_limits_of_the_ca() {
+    let cluster = Cluster::new("a.test a\nb.test b");
+    for round in 0..30 {
+        cluster.ingress("a/web", &["a.test"], json!({RETRY: round.to_string()}));
+        cluster.fail(NOW, 0);
+    }
+    cluster.says("a", NOW + HOUR, "namespace a has made 30 orders in three hours");
+    for round in 0..20 {
+        cluster.succeed(NOW + DAY + round);
+        cluster.empty("a/web-acme");
+    }
+    cluster.says("a", NOW + 2 * DAY, "namespace a has had its 20 new certificates of a week");
+    cluster.ingress("b/web", &["b.test"], json!({}));
+    assert_eq!(cluster.tasks(NOW + 2 * DAY), ["New b/web-acme b.test"]);
+    assert_eq!(cluster.tasks(NOW + 8 * DAY).len(), 2);
+}
+
+#[test]
+fn only_the_holder_of_a_host_gets_its_certificate() {
+    let cluster = Cluster::new("a.test a +b\nb.test b\n*.wild.test a");
+    cluster.ingress("b/web", &["a.test", "b.test", "*.b.test", "new.test"], json!({}));
+    assert_eq!(cluster.tasks(NOW), ["New b/web-acme b.test"]);
+    for text in ["host a.test belongs to namespace a", "*.b.test is a wildcard", "holds host new.test"] {
+        cluster.says("b", NOW, text);
+    }
+    cluster.succeed(NOW);
+    cluster.proxy("c/gw-kontiki");
+    for (host, text) in [("b.test", "to namespace b"), ("x.wild.test", "to namespace a"), ("10.0.0.1", "no DNS name")] {
+        cluster.gateway("c/gw", host, &json!({"name": "tls"}), 80);
+        cluster.says("c", NOW, text);
+        assert!(cluster.tasks(NOW).is_empty());
+    }
+
+    // Once a Gateway has the certificate, a later claim neither gets one nor keeps it from being renewed.
+    cluster.gateway("c/gw", "c.test", &json!({"name": "tls"}), 80);
+    let proxies = cluster.survey(NOW).tasks.remove(0).hosts.remove("c.test").unwrap();
+    assert_eq!(Vec::from_iter(proxies), [Key::new("c", "gw-kontiki")]);
+    cluster.succeed(NOW);
+    cluster.put(&CONFIG_MAPS, "kube-system/kontiki-ingress-hosts", json!({"data": {"hosts": "c.test b"}}));
+    cluster.ingress("b/web", &["c.test"], json!({}));
+    cluster.says("b", NOW, "host c.test has a certificate in namespace c");
+    assert_eq!(cluster.tasks(NOW + 60 * DAY), ["Renewal c/tls c.test"]);
+}
+
+#[test]
+fn what_others_manage_is_left_alone_and_nothing_is_ignored_silently() {
+    let refuses = |text: &str, change: &dyn Fn(&mut Cluster)| {
+        let mut cluster = Cluster::new("a.test a");
+        cluster.ingress("a/web", &["a.test"], json!({}));
+        change(&mut cluster);
+        cluster.says("a", NOW, text);
+        assert!(cluster.tasks(NOW).is_empty(), "{text}");
+    };
+    refuses("--acme-directory", &|it| it.options = None);
+    refuses("somebody else has written it", &|it| it.put(&SECRETS, "a/web-acme", json!({})));
+    let taken = json!({"labels": {secret::LABEL: "acme"}, "annotations": {"cert-manager.io/certificate-name": "x"}});
+    refuses("somebody else has written it", &|it| it.put(&SECRETS, "a/web-acme", json!({"metadata": taken})));
+    refuses("cert-manager names it", &|it| it.put(&CERTIFICATES, "a/x", json!({"spec": {"secretName": "web-acme"}})));
+    refuses("to cert-manager", &|it| it.ingress("a/web", &["a.test"], json!({"cert-manager.io/issuer": "x"})));
+    refuses("needs a host", &|it| it.ingress("a/web", &[""], json!({})));
+    refuses("give it the class kontiki", &|it| it.put(&INGRESS_CLASSES, "/kontiki", json!({})));
+    refuses("has a ready pod", &|it| it.put(&PODS, "kube-system/kontiki-ingress", json!({})));
+    refuses("is damaged", &|it| it.put(&CONFIG_MAPS, "kube-system/kontiki-acme-a", json!({})));
+
+    let cluster = Cluster::new("");
+    cluster.proxy("a/gw-kontiki");
+    for (secret, port, text) in [
+        (json!({"name": "tls", "namespace": "b"}), 80, "in another namespace"),
+        (json!({"name": "../tls"}), 80, "no valid name"),
+        (json!({"name": "tls"}), 8080, "on port 80"),
+    ] {
+        cluster.gateway("a/gw", "a.test", &secret, port);
+        cluster.says("a", NOW, text);
+        assert!(cluster.tasks(NOW).is_empty());
+    }
+}
+
+#[test]
+fn a_ledger_of_format_8_is_read_and_written_unchanged() {
+    let (cluster, text) = (Cluster::new(""), include_str!("../../../testing/fixtures/format-8/ledger.json"));
+    cluster.put(&CONFIG_MAPS, "kube-system/kontiki-acme-a", json!({"data": {"ledger.json": text}}));
+    let ledger = Ledger::read(&cluster.caches, "a", CA).unwrap();
+    assert_eq!(json!(ledger), serde_json::from_str::<Value>(text).unwrap());
+}

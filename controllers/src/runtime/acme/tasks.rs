@@ -1,0 +1,270 @@
+//! Carries out one task: the ledger, the account, the challenges on the proxies, and the certificate's Secret.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use ::ingress::acme::{CHALLENGE_PATH, token};
+use ::ingress::table::ADMIN_PORT;
+use client::{EventRecorder, Key, Resource};
+use http::{Method, Request, StatusCode};
+use instant_acme::{Account, AccountCredentials, ExternalAccountKey, NewAccount, Order};
+use k8s_openapi::api::core::v1::Secret;
+use kube::api::{Api, Patch, PatchParams, PostParams};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::authority::{self, Challenges, describe};
+use super::transport::{RetryAfter, Transport};
+use crate::acme::ledger::{self, ADVICE_PERIOD, SYSTEM};
+use crate::acme::secret::{self, Leaf};
+use crate::acme::{Options, Purpose, Task, ready_pods, time};
+use crate::framework::Failure;
+use crate::framework::caches::resources::{CONFIG_MAPS, PODS, SECRETS};
+use crate::framework::plan::normal;
+use crate::ingress::challenges;
+use crate::ingress::manifests::MANAGED_BY_LABEL;
+use crate::meta::fnv1a;
+use crate::runtime::apply_plan::request;
+use crate::runtime::{Acting, object_path};
+
+/// The keys of the account's Secret.
+const CREDENTIALS: &str = "account.json";
+const CONTACTS: &str = "contacts";
+/// For all pods of an order's proxies to get its challenges.
+const SPREAD_TIMEOUT: Duration = Duration::from_secs(60);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// For a write to reach the caches.
+const CACHE_TIMEOUT: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// What the tasks of one term share.
+pub(super) struct Issuer {
+    acting: Arc<Acting>,
+    pub(super) options: Options,
+    recorder: EventRecorder,
+    /// Held while the account is read, so that only one task creates it.
+    account: tokio::sync::Mutex<()>,
+}
+
+fn unwritten(kind: &str, key: &Key, error: kube::Error) -> String {
+    format!("{kind} {key} cannot be written: {}", Failure::from(error).message)
+}
+
+impl Issuer {
+    pub(super) fn new(acting: Arc<Acting>, options: Options, recorder: EventRecorder) -> Self {
+        Self { acting, options, recorder, account: tokio::sync::Mutex::new(()) }
+    }
+
+    fn now(&self) -> i64 {
+        self.acting.surroundings.now().as_second()
+    }
+
+    /// Fails only if the ledger cannot be written. All other failures are entered there.
+    pub(super) async fn carry_out(&self, mut task: Task) -> Result<(), String> {
+        let (name, retry_after) = (task.secret.name.clone(), RetryAfter::default());
+        if task.purpose == Purpose::Advice {
+            let id = task.ledger.issued(&name).map(|issued| issued.id.clone()).unwrap_or_default();
+            let (renew_at, again) = match self.account(&retry_after).await {
+                Ok(account) => authority::advice(&account, &id).await,
+                Err(_) => (None, ADVICE_PERIOD),
+            };
+            task.ledger.advise(&name, renew_at, self.now() + again);
+            return self.save(&mut task).await;
+        }
+        task.ledger.begin(&name, task.purpose, task.digest, self.now());
+        self.save(&mut task).await?;
+        let outcome = match self.validated(&task, &retry_after).await {
+            Ok(mut order) => {
+                let collected = self.collect(&mut task, &mut order).await;
+                authority::close(&mut order).await;
+                collected
+            }
+            Err(why) => {
+                task.ledger.refund(task.purpose);
+                Err(why)
+            }
+        };
+        match outcome {
+            Ok(()) => task.ledger.succeed(&name),
+            Err(why) => task.ledger.fail(&name, &why, retry_after.load(Ordering::Relaxed), self.now()),
+        }
+        self.save(&mut task).await
+    }
+
+    /// Writes the ledger, unless it has changed since it was read.
+    async fn save(&self, task: &mut Task) -> Result<(), String> {
+        let key = ledger::key(&task.secret.namespace);
+        let body = task.ledger.config_map(&self.acting.caches, &task.secret.namespace);
+        let (method, path) = match task.ledger.revision {
+            Some(_) => (Method::PUT, object_path(&CONFIG_MAPS, &key, "")),
+            None => (Method::POST, CONFIG_MAPS.path(SYSTEM)),
+        };
+        let written = request(&self.acting.client, method, &path, Some(&body)).await;
+        let written = written.map_err(|error| unwritten("ConfigMap", &key, error))?;
+        task.ledger.revision = written["metadata"]["resourceVersion"].as_str().map(str::to_owned);
+        self.await_cache(&CONFIG_MAPS, task.ledger.revision.as_deref()).await;
+        Ok(())
+    }
+
+    /// The next survey must see what a task has written, or it would order again.
+    async fn await_cache(&self, resource: &Resource, revision: Option<&str>) {
+        let revision: i64 = revision.and_then(|text| text.parse().ok()).unwrap_or(0);
+        let (cache, began) = (self.acting.caches.of(resource), Instant::now());
+        while cache.revision() < revision && began.elapsed() < CACHE_TIMEOUT {
+            sleep(PAUSE / 10).await;
+        }
+    }
+
+    /// The cluster's account at the CA, which the first order creates.
+    async fn account(&self, retry_after: &RetryAfter) -> Result<Account, String> {
+        let _alone = self.account.lock().await;
+        let Options { directory, contacts, external_account, .. } = &self.options;
+        let transport = Transport::new(&self.options, retry_after.clone()).map_err(|error| error.to_string())?;
+        let builder = Account::builder_with_http(Box::new(transport));
+        let key = Key::new(SYSTEM, format!("kontiki-acme-account-{:08x}", fnv1a(&[directory.as_bytes()])));
+        let failed = |error: kube::Error| unwritten("Secret", &key, error);
+        let secrets: Api<Secret> = Api::namespaced(self.acting.client.clone(), SYSTEM);
+        let (listed, contact) = (contacts.join(","), contacts.iter().map(String::as_str).collect::<Vec<&str>>());
+        let Some(stored) = secrets.get_opt(&key.name).await.map_err(failed)? else {
+            let new = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
+            let binding = external_account.as_ref().map(|(id, key)| ExternalAccountKey::new(id.clone(), key));
+            let created = builder.create(&new, directory.clone(), binding.as_ref()).await;
+            let (account, credentials) = created.map_err(|error| format!("no account: {}", describe(error)))?;
+            let body = json!({
+                "apiVersion": "v1", "kind": "Secret",
+                "metadata": {"name": &*key.name, "labels": {MANAGED_BY_LABEL: "kontiki"}},
+                "stringData": {CREDENTIALS: json!(credentials).to_string(), CONTACTS: listed},
+            });
+            request(&self.acting.client, Method::POST, &SECRETS.path(SYSTEM), Some(&body)).await.map_err(failed)?;
+            return Ok(account);
+        };
+        let mut data = stored.data.unwrap_or_default();
+        let credentials = serde_json::from_slice::<AccountCredentials>(&data.remove(CREDENTIALS).unwrap_or_default().0);
+        let credentials =
+            credentials.map_err(|_| format!("Secret {key} is damaged: have an administrator delete it"))?;
+        let account = builder.from_credentials(credentials).await.map_err(describe)?;
+        if data.remove(CONTACTS).unwrap_or_default().0 != listed.as_bytes() {
+            account.update_contacts(&contact).await.map_err(|error| format!("--acme-email: {}", describe(error)))?;
+            let patch = Patch::Merge(json!({"stringData": {CONTACTS: listed}}));
+            secrets.patch(&key.name, &PatchParams::default(), &patch).await.map_err(failed)?;
+        }
+        Ok(account)
+    }
+
+    /// An order whose hosts the CA has found at the task's proxies.
+    async fn validated(&self, task: &Task, retry_after: &RetryAfter) -> Result<Order, String> {
+        // A quota or a policy would otherwise waste a certificate at each attempt.
+        self.store(&task.secret, None).await?;
+        let account = self.account(retry_after).await?;
+        let hosts: Vec<String> = task.hosts.keys().cloned().collect();
+        let replaced = task.ledger.issued(&task.secret.name).filter(|_| task.purpose == Purpose::Renewal);
+        let replaced = replaced.map(|issued| issued.id.clone()).unwrap_or_default();
+        let (mut order, challenges) = authority::open(&account, &hosts, &replaced).await?;
+        let verdict = match self.spread(task, &challenges).await {
+            Ok(()) => authority::validate(&mut order).await,
+            Err(why) => Err(why),
+        };
+        self.publish(&task.secret.namespace, Value::Null).await.ok();
+        match verdict {
+            Ok(()) => Ok(order),
+            Err(why) => Err(authority::close(&mut order).await.unwrap_or(why)),
+        }
+    }
+
+    /// Gives each proxy its challenges, and waits until all its ready pods have them.
+    async fn spread(&self, task: &Task, open: &Challenges) -> Result<(), String> {
+        // A pod gets all its challenges at once, so one token stands for them.
+        let (mut lines, mut tokens) = (String::new(), BTreeMap::<Key, String>::new());
+        for (host, response) in open {
+            for proxy in task.hosts.get(host).into_iter().flatten() {
+                lines.push_str(&challenges::line(proxy, response));
+                tokens.insert(proxy.clone(), token(response).to_owned());
+            }
+        }
+        self.publish(&task.secret.namespace, lines.into()).await?;
+        let (began, mut confirmed) = (Instant::now(), BTreeSet::<Key>::new());
+        for (proxy, token) in &tokens {
+            loop {
+                let pods = ready_pods(&self.acting.caches, proxy);
+                let lacking = pods.iter().find(|pod| !confirmed.contains(*pod)).cloned();
+                let why = match lacking {
+                    None if pods.is_empty() => format!("the proxy {proxy} has no ready pod"),
+                    None => break,
+                    Some(pod) if began.elapsed() < SPREAD_TIMEOUT && self.serves(&pod, token).await => {
+                        confirmed.insert(pod);
+                        continue;
+                    }
+                    Some(pod) => {
+                        format!("pod {pod} does not serve the challenge: check its log, and its agent's release")
+                    }
+                };
+                if began.elapsed() >= SPREAD_TIMEOUT {
+                    return Err(why);
+                }
+                sleep(PAUSE).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks a pod through its agent, never the host itself. The pod may be a tenant's, so no body is asked for.
+    async fn serves(&self, pod: &Key, token: &str) -> bool {
+        let path = format!("{}:{ADMIN_PORT}/proxy{CHALLENGE_PATH}{token}", object_path(&PODS, pod, ""));
+        let Ok(probe) = Request::head(path).body(kube::client::Body::from(Vec::<u8>::new())) else { return false };
+        let response = timeout(PROBE_TIMEOUT, self.acting.client.send(probe)).await;
+        matches!(response, Ok(Ok(response)) if response.status() == StatusCode::OK)
+    }
+
+    /// Sets the open challenges of a namespace; null removes them.
+    async fn publish(&self, namespace: &str, lines: Value) -> Result<(), String> {
+        let (key, client) = (challenges::key(), &self.acting.client);
+        if self.acting.caches.get(&CONFIG_MAPS, &key).is_none() {
+            let metadata = json!({"name": &*key.name, "labels": {MANAGED_BY_LABEL: "kontiki"}});
+            let body = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata});
+            // Another task may have been first. If not, the patch fails too.
+            request(client, Method::POST, &CONFIG_MAPS.path(&key.namespace), Some(&body)).await.ok();
+        }
+        let patch = json!({"data": {namespace: lines}});
+        let written = request(client, Method::PATCH, &object_path(&CONFIG_MAPS, &key, ""), Some(&patch)).await;
+        written.map(drop).map_err(|error| unwritten("ConfigMap", &key, error))
+    }
+
+    /// Gets the certificate of a validated order into its Secret.
+    async fn collect(&self, task: &mut Task, order: &mut Order) -> Result<(), String> {
+        let (chain, key) = authority::finalize(order).await?;
+        let leaf = Leaf::parse(chain.as_bytes()).filter(|leaf| task.hosts.keys().all(|host| leaf.hosts.contains(host)));
+        let leaf = leaf.ok_or("the CA has sent no certificate for these hosts")?;
+        if leaf.renew_at <= self.now() {
+            return Err(format!("the new certificate expires at {}: check the masters' clocks", time(leaf.expires)));
+        }
+        let message = format!("Secret {}: the certificate is valid until {}", task.secret.name, time(leaf.expires));
+        task.ledger.issue(&task.secret.name, leaf, self.now());
+        self.store(&task.secret, Some((chain.as_str(), key.as_str()))).await?;
+        for about in &task.about {
+            self.recorder.record(normal(about, "CertificateIssued", message.as_str()));
+        }
+        Ok(())
+    }
+
+    /// Writes a chain and its key, unless the Secret is somebody else's. Without them it is a dry run.
+    async fn store(&self, key: &Key, files: Option<(&str, &str)>) -> Result<(), String> {
+        let failed = |error: kube::Error| format!("it cannot be written: {}", Failure::from(error).message);
+        let secrets: Api<Secret> = Api::namespaced(self.acting.client.clone(), &key.namespace);
+        let old = secrets.get_opt(&key.name).await.map_err(failed)?;
+        if old.as_ref().is_some_and(|old| !secret::is_own(old)) {
+            return Err("somebody else has written it meanwhile".to_owned());
+        }
+        let (exists, mut new) = (old.is_some(), old.unwrap_or_default());
+        new.metadata.name = Some(key.name.to_string());
+        let (chain, private) = files.unwrap_or(("-", "-"));
+        secret::fill(&mut new, &self.options.directory, chain, private);
+        let params = PostParams { dry_run: files.is_none(), ..PostParams::default() };
+        let written =
+            if exists { secrets.replace(&key.name, &params, &new).await } else { secrets.create(&params, &new).await };
+        let revision = written.map_err(failed)?.metadata.resource_version.filter(|_| files.is_some());
+        self.await_cache(&SECRETS, revision.as_deref()).await;
+        Ok(())
+    }
+}
