@@ -1,5 +1,6 @@
 //! Tests of the built program that take minutes. `make test-slow` runs them; they need root.
 
+mod acme;
 mod behind_nat;
 mod chaos_applications;
 mod chaos_clock;

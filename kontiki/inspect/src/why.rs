@@ -16,6 +16,7 @@ use crate::{
     args::{Format, ObjectArgs},
 };
 
+mod acme;
 mod cluster;
 mod fields;
 mod finding;

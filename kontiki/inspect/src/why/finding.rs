@@ -42,7 +42,7 @@ causes! {
     NetworkPolicy "network-policy" NoAddress "no-address"
     IngressClass "ingress-class" MissingService "missing-service" InvalidBackend "invalid-backend"
     Certificate "certificate" RouteRefused "route-refused" RouteConflict "route-conflict"
-    NoAuthenticator "no-authenticator" InvalidUser "invalid-user"
+    NoAuthenticator "no-authenticator" InvalidUser "invalid-user" Acme "acme"
     NotAttached "not-attached" ReferenceGrant "reference-grant"
     MissingClaim "missing-claim" StorageClass "storage-class" NoVolume "no-volume" Provisioning "provisioning"
     NoConsumer "no-consumer" ClaimLost "claim-lost" ClaimInUse "claim-in-use"

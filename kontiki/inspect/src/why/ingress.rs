@@ -114,6 +114,7 @@ pub(super) fn diagnose(world: &World, object: &Ingress) -> Finding {
         let proxy = world.get(&proxy).typed::<Service>().map(|service| super::service::diagnose(world, service));
         causes.extend(proxy.filter(|finding| !finding.is_healthy() && finding.cause != Cause::Unknown));
     }
+    super::acme::explain(&it, &object.metadata, &mut causes);
     match addresses.first() {
         _ if !causes.is_empty() => Finding::because(&it, "cannot serve all of its routes", causes),
         Some(address) => Finding::new(
