@@ -26,6 +26,7 @@ mod manifest;
 mod neighbours;
 pub mod peers;
 pub mod program;
+mod providers;
 mod recipe;
 mod reference;
 mod registries;
@@ -57,6 +58,7 @@ pub use error::Error;
 use importer::Importer;
 pub use inventory::{Inventory, Listed};
 pub use keyring::PullSecret;
+pub use providers::CredentialProviders;
 pub use reference::Reference;
 use registries::Registries;
 pub use registries::decode_auth;
@@ -177,6 +179,8 @@ pub struct Settings {
     pub verify_credentials: bool,
     /// The way to other nodes. Without it, no image is shared.
     pub peers: Option<Arc<dyn peers::Peers>>,
+    /// Plugins that give the node credentials of its own.
+    pub credential_providers: Option<Arc<CredentialProviders>>,
 }
 
 impl Default for Settings {
@@ -188,6 +192,7 @@ impl Default for Settings {
             progress_deadline: Duration::from_secs(30),
             verify_credentials: true,
             peers: None,
+            credential_providers: None,
         }
     }
 }

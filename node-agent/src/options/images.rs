@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use node_agent_runtime::image::peers::Peers;
-use node_agent_runtime::image::{self, Images, Settings};
+use node_agent_runtime::image::{self, CredentialProviders, Images, Settings};
 
 use crate::config::Config;
 
@@ -38,6 +38,12 @@ pub struct ImageOptions {
     /// Neither fetch images from other nodes nor send any to them
     #[arg(long)]
     pub disable_image_sharing: bool,
+    /// A CredentialProviderConfig, or a directory of them: the plugins that give the node passwords for registries
+    #[arg(long, value_name = "PATH")]
+    pub image_credential_provider_config: Option<PathBuf>,
+    /// The directory of those plugins
+    #[arg(long, value_name = "DIR")]
+    pub image_credential_provider_bin_dir: Option<PathBuf>,
 }
 
 impl ImageOptions {
@@ -50,7 +56,17 @@ impl ImageOptions {
         settings.progress_deadline = self.image_pull_progress_deadline;
         settings.verify_credentials = self.image_pull_credentials_verification_policy != NEVER_VERIFY;
         settings.peers = peers;
+        let failed = |message| image::Error::Store { what: "credential providers".to_owned(), message };
+        settings.credential_providers = self.credential_providers().map_err(failed)?.map(Arc::new);
         Images::open_with(images_config(config), settings).await
+    }
+
+    fn credential_providers(&self) -> Result<Option<CredentialProviders>, String> {
+        match (&self.image_credential_provider_config, &self.image_credential_provider_bin_dir) {
+            (Some(config), Some(bin_dir)) => CredentialProviders::load(config, bin_dir).map(Some),
+            (None, None) => Ok(None),
+            _ => Err("give both --image-credential-provider-config and --image-credential-provider-bin-dir".to_owned()),
+        }
     }
 }
 

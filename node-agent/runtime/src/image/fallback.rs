@@ -180,7 +180,8 @@ impl Pull<'_> {
         };
         if pulled.is_none() && !private.is_empty() {
             let note = "other nodes have it, but only for pods with a pull secret that it was pulled with or, if it was \
-                        pulled with a node's credentials, for nodes that have some in registries.yaml";
+                        pulled with a node's credentials, for nodes that have some in registries.yaml or from a \
+                        credential provider";
             self.report.note(note.to_owned());
         }
         pulled

@@ -30,6 +30,11 @@ pub(super) fn matching(reference: &Reference, secrets: &[PullSecret]) -> Vec<Pul
     found.into_iter().map(|(_, secret)| secret.clone()).collect()
 }
 
+/// Whether a key of a Docker configuration, or a pattern of that form, matches the image.
+pub(super) fn key_matches(key: &str, reference: &Reference) -> bool {
+    Key::parse(key).matches(reference)
+}
+
 /// A key of a Docker configuration: `[scheme://]host[:port][/path]`, with `*` allowed in the labels of the host.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Key<'a> {

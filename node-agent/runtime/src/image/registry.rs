@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use super::{
-    Error, Image, Pulled, Settings, blocking,
+    Credential, Error, Image, Pulled, Settings, blocking,
     client::{Client, Connection, Failure},
     digest::Digest,
     index::Grant,
@@ -106,7 +106,8 @@ impl Pull<'_> {
     }
 
     async fn registry_or_nodes(&self, endpoints: Vec<Endpoint>) -> Result<Image, String> {
-        let has_credentials = endpoints.iter().any(Endpoint::has_credentials);
+        let has_provider = self.settings.credential_providers.as_ref().is_some_and(|all| all.matches(self.reference));
+        let has_credentials = has_provider || endpoints.iter().any(Endpoint::has_credentials);
         tokio::select! {
             result = self.try_endpoints(endpoints) => match result {
                 Ok(image) => Ok(image),
@@ -146,9 +147,26 @@ impl Pull<'_> {
                 result => return result,
             }
         }
+        for Credential { username, password, .. } in self.provided(&connection.endpoint).await {
+            match self.try_login(&connection.client(Login::Password { username, password }), None).await {
+                Err(failure) if failure.is_refusal => refusal = refusal.or(Some(failure)),
+                result => return result,
+            }
+        }
         let result = self.try_login(&connection.client(connection.endpoint.login.clone()), None).await;
         // Why the pod's own secret was refused says more than that the node is refused too.
         result.map_err(|failure| refusal.filter(|_| failure.is_refusal).unwrap_or(failure))
+    }
+
+    /// The node's credentials from its plugins. They are the registry's, so no mirror gets them.
+    async fn provided(&self, endpoint: &Endpoint) -> Vec<Credential> {
+        let providers = self.settings.credential_providers.as_ref().filter(|_| endpoint.mirror_of.is_none());
+        let Some(providers) = providers else { return Vec::new() };
+        let (credentials, failures) = providers.credentials(self.reference).await;
+        for failure in failures {
+            self.report.note(failure);
+        }
+        credentials
     }
 
     async fn try_login(&self, client: &Client<'_>, secret: Option<&PullSecret>) -> Result<Image, Failure> {

@@ -13,7 +13,7 @@ use futures_util::{
     future::{BoxFuture, join_all},
 };
 use node_agent_runtime::image::{
-    Error, Images,
+    CredentialProviders, Error, Images,
     PullPolicy::{self, Always, IfNotPresent, Never},
     PullSecret, Pulled,
     peers::{Claim, Content, Findings, Kind, Peer, Peers, Question, Survey, Want},
@@ -300,6 +300,39 @@ async fn what_a_nodes_credentials_have_pulled_goes_only_to_nodes_with_credential
     assert_eq!(nodes.mark(1, &name, Never).await, "secret", "containers restart with the copy");
     let error = nodes.pull(2, &name).await.unwrap_err();
     assert!(error.to_string().contains("nodes that have some in registries.yaml"), "{error}");
+}
+
+#[tokio::test]
+async fn a_credential_providers_password_is_the_nodes_own() {
+    let (model, mut nodes) = (Model::start().await, Nodes::start(3).await);
+    model.push("1", "secret", "linux");
+    let (name, version) = (format!("{}/private:1", model.host), "credentialprovider.kubelet.k8s.io/v1");
+    let auth = BTreeMap::from([(model.host.clone(), json!({"username": "tester", "password": "made-up"}))]);
+    let response =
+        json!({"apiVersion": version, "kind": "CredentialProviderResponse", "cacheKeyType": "Registry", "auth": auth});
+    for (own, script) in [(0, format!("echo '{response}'")), (1, "exit 3".to_owned())] {
+        let provider = json!({
+            "name": "sh", "args": ["-c", script], "apiVersion": version, "matchImages": [model.host],
+            "defaultCacheDuration": "1m",
+        });
+        let config = json!({"apiVersion": "kubelet.config.k8s.io/v1", "kind": "CredentialProviderConfig", "providers": [provider]});
+        let file = nodes.path(own, "providers.json");
+        fs::write(&file, config.to_string()).unwrap();
+        let providers = Arc::new(CredentialProviders::load(&file, "/bin".as_ref()).unwrap());
+        let link: Arc<dyn Peers> = Arc::new(Link { own, running: Arc::clone(&nodes.running) });
+        let dir = nodes.path(own, "");
+        let opened = open(&dir, |it| (it.peers, it.credential_providers) = (Some(link), Some(providers))).await;
+        nodes.all[own] = opened.unwrap();
+        nodes.running.lock().insert(own, nodes.all[own].clone());
+    }
+    assert_eq!(nodes.mark(0, &name, IfNotPresent).await, "secret");
+    assert_eq!(nodes.mark(0, &name, Never).await, "secret", "every pod of the node may use it");
+    let error = nodes.pull(1, &name).await.unwrap_err().to_string();
+    assert!(error.contains("the credential provider sh failed (exit status: 3)"), "{error}");
+    stop(model).await;
+    assert_eq!(nodes.mark(1, &name, IfNotPresent).await, "secret");
+    let error = nodes.pull(2, &name).await.unwrap_err().to_string();
+    assert!(error.contains("from a credential provider"), "{error}");
 }
 
 #[tokio::test]
