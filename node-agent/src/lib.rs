@@ -26,6 +26,7 @@ mod pod;
 mod pod_tls;
 mod pod_workers;
 mod run;
+mod runtime_handlers;
 mod server;
 mod static_pods;
 mod stats;

@@ -29,6 +29,7 @@ use crate::config::Config;
 use crate::contact::Contact;
 use crate::eviction::{EvictionManager, Pressure, Pressures};
 use crate::pod::status::seconds;
+use crate::runtime_handlers::{self, Handler};
 
 /// How often the machine is looked at.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -53,6 +54,8 @@ pub(crate) struct Inputs {
     pub(crate) images: Images,
     pub(crate) network: Arc<PodNetwork>,
     pub(crate) runtime: Runtime,
+    /// The values of `--oci-runtime`.
+    pub(crate) oci_runtimes: Vec<String>,
 }
 
 /// What has to work before the node calls itself ready; an entry is what still keeps it from that.
@@ -259,6 +262,17 @@ fn patch(old: &NodeStatus, new: &NodeStatus) -> Option<Value> {
     (!changed.is_empty()).then(|| json!({ "status": changed }))
 }
 
+/// The default handler, which has no name, and those that a RuntimeClass can name.
+fn handlers(inputs: &Inputs) -> Vec<Value> {
+    let user_namespaces = inputs.runtime.supports_user_namespaces();
+    let all = std::iter::once((String::new(), Handler::BuiltIn)).chain(runtime_handlers::all(&inputs.oci_runtimes));
+    let entry = |(name, handler): (String, Handler)| {
+        let user_namespaces = user_namespaces && !matches!(handler, Handler::Oci(_));
+        json!({ "name": name, "features": { "recursiveReadOnlyMounts": true, "userNamespaces": user_namespaces } })
+    };
+    all.map(entry).collect()
+}
+
 fn status(inputs: &Inputs, old: &NodeStatus, readiness: &Readiness, now: Timestamp) -> NodeStatus {
     let config = &inputs.config;
     let amounts = amounts(&config.dir);
@@ -272,8 +286,6 @@ fn status(inputs: &Inputs, old: &NodeStatus, readiness: &Readiness, now: Timesta
             "hugepages-1Gi": "0", "hugepages-2Mi": "0",
         })
     };
-    let user_namespaces = inputs.runtime.supports_user_namespaces();
-    let features = json!({ "recursiveReadOnlyMounts": true, "userNamespaces": user_namespaces });
     let internal = inputs.network.node_addresses().into_iter().map(|ip| json!({ "type": "InternalIP", "address": ip }));
     let addresses: Vec<Value> = internal.chain([json!({ "type": "Hostname", "address": config.node_name })]).collect();
     let said = json!({
@@ -283,7 +295,7 @@ fn status(inputs: &Inputs, old: &NodeStatus, readiness: &Readiness, now: Timesta
         "daemonEndpoints": { "kubeletEndpoint": { "Port": config.listen.port() } },
         "features": { "supplementalGroupsPolicy": true },
         "nodeInfo": system::info(),
-        "runtimeHandlers": [{ "name": "", "features": features }],
+        "runtimeHandlers": handlers(inputs),
     });
     let mut status: NodeStatus = serde_json::from_value(said).unwrap_or_default();
     keep_extended_resources(old, &mut status);

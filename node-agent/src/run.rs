@@ -180,6 +180,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
         images: context.images.clone(),
         network: context.network.clone(),
         runtime: context.runtime.clone(),
+        oci_runtimes: context.options.security.oci_runtime.clone(),
     };
     let registered = CancellationToken::new();
     tasks.spawn_until_stop("contact", context.contact.clone().follow(context.options.service.masters_down.clone()));

@@ -18,6 +18,7 @@ mod upgrade;
 mod websocket;
 mod wire;
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -59,6 +60,8 @@ struct Network {
     pod_uid: String,
     /// The node's own without it.
     namespace: Option<PathBuf>,
+    /// The pod's address, if it has a network stack of its own, whose loopback interface cannot be reached.
+    address: Option<IpAddr>,
 }
 
 impl Streaming {
@@ -117,7 +120,11 @@ impl Streaming {
         let missing =
             || Refusal(StatusCode::INTERNAL_SERVER_ERROR, format!("pod \"{pod}\" in \"{namespace}\" is not running"));
         let sandbox = self.runtime.pod(&pod_uid).ok_or_else(missing)?;
-        Ok(Network { pod_uid, namespace: sandbox.spec.netns })
+        let address = match self.runtime.has_own_network_stack(&pod_uid) {
+            true => Some(entry.status.pod_ip.as_deref().and_then(|ip| ip.parse().ok()).ok_or_else(missing)?),
+            false => None,
+        };
+        Ok(Network { pod_uid, namespace: sandbox.spec.netns, address })
     }
 }
 

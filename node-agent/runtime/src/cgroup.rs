@@ -247,7 +247,15 @@ impl Cgroups {
         let deadline = tokio::time::Instant::now() + REMOVE_TIMEOUT;
         loop {
             let folders: Vec<_> = self.mounts.hierarchies(true).map(|hierarchy| hierarchy.mount.join(group)).collect();
-            let attempt = move || folders.iter().try_for_each(|folder| remove_tree(folder).map_err(Error::at(folder)));
+            let others: Vec<_> = self.mounts.others.iter().map(|mount| mount.join(group)).collect();
+            let attempt = move || -> Result<(), Error> {
+                folders.iter().try_for_each(|folder| remove_tree(folder).map_err(Error::at(folder)))?;
+                for folder in &others {
+                    // It limits nothing, and may be systemd's.
+                    remove_tree(folder).ok();
+                }
+                Ok(())
+            };
             let result = tokio::task::spawn_blocking(attempt)
                 .await
                 .unwrap_or_else(|failure| Err(Error { path: group.to_owned(), source: io::Error::other(failure) }));
@@ -269,8 +277,8 @@ impl Cgroups {
         self.remove(&self.root).await?;
         // Parents may be shared with other agents; what is empty goes.
         for parent in self.root.ancestors().skip(1).filter(|parent| !parent.as_os_str().is_empty()) {
-            for hierarchy in self.mounts.hierarchies(true) {
-                fs::remove_dir(hierarchy.mount.join(parent)).ok();
+            for mount in self.mounts.hierarchies(true).map(|hierarchy| &hierarchy.mount).chain(&self.mounts.others) {
+                fs::remove_dir(mount.join(parent)).ok();
             }
         }
         Ok(())

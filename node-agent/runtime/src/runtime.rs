@@ -13,6 +13,7 @@ mod capabilities;
 mod error;
 mod exec;
 mod fence;
+mod oci;
 mod options;
 mod pod;
 mod programs;
@@ -151,7 +152,9 @@ impl Runtime {
 
     /// The file that freezes a container: `cgroup.freeze`, or `freezer.state` on cgroup v1.
     pub fn freezer(&self, uid: &str, container: &str) -> Option<PathBuf> {
-        self.inner.cgroups.freezer(&self.find(uid).ok()?.group.join(container))
+        let pod = self.find(uid).ok()?;
+        let group = if pod.record.is_gvisor() { oci::GVISOR_GROUP } else { container };
+        self.inner.cgroups.freezer(&pod.group.join(group))
     }
 
     /// One pod.
@@ -209,7 +212,7 @@ impl Runtime {
     pub async fn container_stats(&self, pod_uid: &str, id: &str) -> Result<Stats, Error> {
         let pod = self.find(pod_uid)?;
         pod.record_of(id)?;
-        self.stats(pod.group.join(id)).await
+        self.stats(pod.usage_group(id)).await
     }
 
     async fn stats(&self, group: PathBuf) -> Result<Stats, Error> {

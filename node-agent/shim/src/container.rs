@@ -22,6 +22,7 @@ use crate::{
     error::Refusal,
     init::{self, Ends, Fault, Step},
     logs::{LogFile, Stream},
+    oci::{Process, Runtime, Task},
     plan::{Bounds, Plan},
     protocol::{ContainerRecord, ContainerSetup, EXIT_FILE, ExitRecord, Failure},
     sys::{self, Cloned},
@@ -45,6 +46,8 @@ pub(crate) struct Container {
     pub(crate) pidfd: OwnedFd,
     pub(crate) bounds: Bounds,
     pub(crate) placement: Placement,
+    /// An OCI runtime runs it.
+    pub(crate) task: Option<Rc<Task>>,
     /// The writing end of its standard input.
     stdin: Option<OwnedFd>,
     terminal: bool,
@@ -84,8 +87,9 @@ impl Container {
         id: &str,
         setup: &ContainerSetup,
         folder: PathBuf,
-        pid_namespace: Option<&OwnedFd>,
+        pid_namespace: Option<(u32, &OwnedFd)>,
         users: Option<Rc<UserNamespace>>,
+        runtime: Option<&Rc<Runtime>>,
     ) -> Result<Self, Refusal> {
         let plan = Plan::new(setup, users)?;
         let log = LogFile::open(&setup.log_path)
@@ -100,20 +104,24 @@ impl Container {
             cgroup_procs: setup.cgroup_procs.clone(),
             oom_score_adj: setup.oom_score_adj,
         };
-        let group = placement.open().map_err(|error| io(error.into()))?;
-        let group = group.as_ref().map(AsFd::as_fd);
-        let cloned = match pid_namespace {
-            Some(member) => clone_beside(member, libc::CLONE_NEWNS, group),
-            None => sys::clone3(libc::CLONE_NEWNS | if setup.private_pid { libc::CLONE_NEWPID } else { 0 }, group),
-        };
-        let (pid, pidfd) = match cloned.map_err(io)? {
-            Cloned::Child => init::run(&plan, &ends),
-            Cloned::Parent { pid, pidfd } => (pid, pidfd),
+        let (pid, pidfd, task) = if let Some(runtime) = runtime {
+            let beside = pid_namespace.map(|(pid, _)| pid);
+            let (task, process) = runtime.start(id, setup, &plan, &folder, &ends.stdio, beside)?;
+            let Process { pid, pidfd, console } = process;
+            streams.console = console;
+            (pid, pidfd, Some(Rc::new(task)))
+        } else {
+            let (pid, pidfd) = clone(setup, &plan, &ends, &placement, pid_namespace).map_err(io)?;
+            (pid, pidfd, None)
         };
         drop(ends);
-        let released = release(pid, &placement, &reins, |fault| words(fault, setup));
+        let released =
+            if task.is_some() { Ok(()) } else { release(pid, &placement, &reins, |fault| words(fault, setup)) };
         if let Err(refusal) = released.and_then(|()| streams.take_terminal()) {
             kill(pid, &pidfd);
+            if let Some(task) = &task {
+                task.delete();
+            }
             return Err(refusal);
         }
         Ok(Self {
@@ -125,6 +133,7 @@ impl Container {
             pidfd,
             bounds: plan.bounds,
             placement,
+            task,
             stdin: streams.stdin,
             terminal: setup.terminal,
             started_nanos: clock::now_nanos(),
@@ -180,14 +189,25 @@ impl Container {
         if !self.runs() {
             return Err(gone());
         }
+        if let Some(task) = self.task.as_ref().filter(|task| task.is_in_gvisor()) {
+            return task.kill(None, number);
+        }
         sys::send_signal(self.pidfd.as_fd(), number).map_err(|error| match error {
             rustix::io::Errno::SRCH => gone(),
             error => Refusal { failure: Failure::Refused, message: format!("signal {number}: {error}") },
         })
     }
 
+    /// Has the OCI runtime, if there is one, remove the ended container.
+    pub(crate) fn delete(&self) {
+        if let Some(task) = &self.task {
+            task.delete();
+        }
+    }
+
     /// Writes down how the process ended, once its output is in the log.
     pub(crate) fn ended(&mut self, code: i32, signal: Option<i32>, buffer: &mut [u8]) -> ExitRecord {
+        let code = self.task.as_ref().and_then(|task| task.exit_code()).unwrap_or(code);
         let mut entries = Vec::new();
         for stream in &mut self.streams {
             stream.drain(buffer, &mut entries, &mut self.log);
@@ -217,11 +237,30 @@ impl Streams {
     fn take_terminal(&mut self) -> Result<(), Refusal> {
         let Some(console) = self.console.take() else { return Ok(()) };
         let failed = |what: &str| Refusal::create(format!("taking over the container's terminal: {what}"));
-        let near = terminal::receive(&console).map_err(|error| failed(&error.to_string()))?;
-        let near = near.ok_or_else(|| failed("none came"))?;
+        let near = terminal::take(&console).map_err(|error| failed(&error.to_string()))?;
         self.stdin = Some(near.try_clone().map_err(|error| failed(&error.to_string()))?);
         self.stdout = Some(near);
         Ok(())
+    }
+}
+
+/// Makes a container's first process, which waits until it is released.
+fn clone(
+    setup: &ContainerSetup,
+    plan: &Plan,
+    ends: &Ends,
+    placement: &Placement,
+    pid_namespace: Option<(u32, &OwnedFd)>,
+) -> io::Result<(u32, OwnedFd)> {
+    let group = placement.open()?;
+    let group = group.as_ref().map(AsFd::as_fd);
+    let cloned = match pid_namespace {
+        Some((_, member)) => clone_beside(member, libc::CLONE_NEWNS, group),
+        None => sys::clone3(libc::CLONE_NEWNS | if setup.private_pid { libc::CLONE_NEWPID } else { 0 }, group),
+    };
+    match cloned? {
+        Cloned::Child => init::run(plan, ends),
+        Cloned::Parent { pid, pidfd } => Ok((pid, pidfd)),
     }
 }
 

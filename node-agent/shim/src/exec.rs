@@ -4,6 +4,7 @@ use std::{
     fs,
     io::ErrorKind,
     os::fd::{AsFd, OwnedFd},
+    rc::Rc,
 };
 
 use crate::{
@@ -11,8 +12,10 @@ use crate::{
     container::{self, Container},
     error::Refusal,
     init::{self, Fault, Join, Step},
+    oci::{Process, Task},
     protocol::{ExecSetup, Failure},
     sys::{self, Cloned},
+    terminal,
 };
 
 /// A process that the shim started beside a container's first one.
@@ -21,6 +24,10 @@ pub(crate) struct Exec {
     pub(crate) number: u64,
     pub(crate) pid: u32,
     pidfd: OwnedFd,
+    /// The near end of the terminal that an OCI runtime has made, until the agent gets it.
+    pub(crate) terminal: Option<OwnedFd>,
+    /// In gVisor: its container, and its process ID there.
+    inner: Option<(Rc<Task>, String)>,
 }
 
 impl Exec {
@@ -31,6 +38,9 @@ impl Exec {
         setup: &ExecSetup,
         stdio: [OwnedFd; 3],
     ) -> Result<Self, Refusal> {
+        if let Some(task) = &container.task {
+            return Self::delegate(number, container, task, setup, &stdio);
+        }
         let program = container.bounds.program(&setup.args, &setup.env)?;
         let io = |error: std::io::Error| Refusal::create(format!("creating a process: {error}"));
         let uid = container.bounds.uid_on_node();
@@ -57,10 +67,30 @@ impl Exec {
             child::kill(pid, &pidfd);
             return Err(refusal);
         }
-        Ok(Self { number, pid, pidfd })
+        Ok(Self { number, pid, pidfd, terminal: None, inner: None })
+    }
+
+    /// Only the container's OCI runtime knows what confines its processes.
+    fn delegate(
+        number: u64,
+        container: &Container,
+        task: &Rc<Task>,
+        setup: &ExecSetup,
+        stdio: &[OwnedFd; 3],
+    ) -> Result<Self, Refusal> {
+        let failed = |error: rustix::io::Errno| Refusal::create(format!("connecting the standard streams: {error}"));
+        stdio.iter().try_for_each(|end| container::own(end, container.bounds.uid_on_node())).map_err(failed)?;
+        let started = task.exec(&setup.args, &container.bounds.env_with(&setup.env), setup.terminal, stdio);
+        let (Process { pid, pidfd, console }, inner) =
+            started.map_err(|message| Refusal { failure: Failure::Run, message })?;
+        let terminal = console.as_ref().map(terminal::take).transpose().map_err(failed)?;
+        Ok(Self { number, pid, pidfd, terminal, inner: inner.map(|pid| (Rc::clone(task), pid)) })
     }
 
     pub(crate) fn signal(&self, number: i32) -> Result<(), Refusal> {
+        if let Some((task, pid)) = &self.inner {
+            return task.kill(Some(pid.as_str()), number);
+        }
         sys::send_signal(self.pidfd.as_fd(), number)
             .map_err(|error| Refusal { failure: Failure::NotFound, message: format!("signal {number}: {error}") })
     }

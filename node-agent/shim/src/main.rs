@@ -12,6 +12,7 @@ mod exec;
 mod fence;
 mod init;
 mod logs;
+mod oci;
 mod overlay;
 mod pause;
 mod plan;
@@ -48,7 +49,7 @@ use rustix::{
 use error::during;
 use fence::Fence;
 use pause::Pause;
-use protocol::{CONTAINERS, HOLD_NAMESPACES, SOCKET, SPEC_MAX, Setup, SetupResult, VERSION};
+use protocol::{CONTAINERS, HOLD_NAMESPACES, PAUSE, SOCKET, SPEC_MAX, Setup, SetupResult, VERSION};
 use server::{Namespaces, Server};
 use user_namespace::UserNamespace;
 
@@ -57,6 +58,9 @@ fn main() -> ExitCode {
         let Err(message) = hold_namespaces() else { return ExitCode::SUCCESS };
         drop(report(&SetupResult::Failed(message)));
         return ExitCode::FAILURE;
+    }
+    if std::env::args_os().nth(1).is_some_and(|argument| argument == PAUSE) {
+        pause::for_ever();
     }
     let ready = match prepare() {
         Ok(mut server) => {
@@ -106,7 +110,8 @@ fn prepare() -> Result<Server, String> {
     fs::create_dir_all(setup.pod_dir.join(CONTAINERS)).map_err(during(setup.pod_dir.display()))?;
     let listener = listen(&setup.pod_dir)?;
     let fence = Fence::new(&setup);
-    Ok(Server::new(listener, child_signals, setup.pod_dir, Namespaces { users, pause }).with_fence(fence))
+    let runtime = setup.oci.as_ref().map(|oci| oci::Runtime::open(oci, &setup.pod_dir)).transpose()?.map(Rc::new);
+    Ok(Server::new(listener, child_signals, setup.pod_dir, Namespaces { users, pause, runtime }).with_fence(fence))
 }
 
 fn read_setup() -> Result<Setup, String> {

@@ -56,12 +56,19 @@ fn map_in_place(layer: &Path, users: &UserNamespace) -> Result<(), Failed> {
     map().map_err(during(format_args!("idmapped mount of {} (needs Linux 5.19)", layer.display())))
 }
 
-/// Runs `work` in a mount namespace that is dropped afterwards, with all that was attached in it.
 fn in_scratch_namespace(work: impl FnOnce() -> Result<OwnedFd, Failed>) -> Result<OwnedFd, Failed> {
+    in_mount_namespace(libc::MS_PRIVATE, work)
+}
+
+/// Runs `work` in a mount namespace that is dropped afterwards, with all that was attached in it.
+pub(crate) fn in_mount_namespace<T>(
+    propagation: libc::c_ulong,
+    work: impl FnOnce() -> Result<T, Failed>,
+) -> Result<T, Failed> {
     let home = rustix::fs::open("/proc/thread-self/ns/mnt", OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
     let home = home.map_err(during("opening the mount namespace"))?;
     sys::unshare(UnshareFlags::NEWNS).map_err(during("creating a mount namespace"))?;
-    let private = sys::mount_setattr(CWD, c"/", 0, libc::MS_PRIVATE, true).map_err(during("making mounts private"));
+    let private = sys::mount_setattr(CWD, c"/", 0, propagation, true).map_err(during("making mounts private"));
     let result = private.and_then(|()| work());
     rustix::thread::move_into_link_name_space(home.as_fd(), Some(LinkNameSpaceType::Mount))
         .map_err(during("returning to the node's mount namespace"))?;

@@ -57,6 +57,14 @@ impl Pause {
     }
 }
 
+/// The whole program of a gVisor sandbox's first container.
+pub(crate) fn for_ever() -> ! {
+    sys::reap_automatically();
+    loop {
+        std::thread::park();
+    }
+}
+
 fn run(directory: &CStr, id: u32) -> Result<Infallible, Errno> {
     sys::close_from(2)?;
     rustix::thread::set_name(c"pause")?;

@@ -74,11 +74,15 @@ impl Bounds {
 
     /// A further program within the same bounds; lines of `env` replace the container's.
     pub(crate) fn program(&self, args: &[String], env: &[String]) -> Result<Program, Refusal> {
+        Program::new(args, &self.env_with(env))
+    }
+
+    /// The container's environment, with these lines in place of its own.
+    pub(crate) fn env_with(&self, env: &[String]) -> Vec<String> {
         let name = |line: &str| line.split('=').next().map(str::to_owned);
         let replaced: Vec<_> = env.iter().map(|line| name(line)).collect();
         let kept = self.env.iter().filter(|line| !replaced.contains(&name(line)));
-        let env: Vec<String> = kept.chain(env).cloned().collect();
-        Program::new(args, &env)
+        kept.chain(env).cloned().collect()
     }
 }
 
@@ -126,7 +130,7 @@ pub(crate) struct Device {
 pub(crate) struct Bind {
     pub(crate) mount: OwnedFd,
     pub(crate) target: Target,
-    folder: bool,
+    pub(crate) folder: bool,
 }
 
 impl Plan {

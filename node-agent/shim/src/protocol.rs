@@ -13,6 +13,13 @@ pub(crate) const VERSION: u32 = 4;
 /// With this argument the program is no shim: it makes a user namespace with a network namespace, prints a
 /// [`SetupResult`] line and waits for the end of its standard input.
 pub(crate) const HOLD_NAMESPACES: &str = "hold-namespaces";
+/// With this argument the program is no shim: it reaps orphans for ever, as the first process of a gVisor sandbox.
+pub(crate) const PAUSE: &str = "pause";
+/// Where an OCI runtime looks for the programs that it calls.
+pub(crate) const OCI_PATH: &str =
+    "/usr/local/nvidia/toolkit:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+/// How long one command of an OCI runtime may take.
+pub(crate) const OCI_TIMEOUT: Duration = Duration::from_secs(60);
 /// The size of a pod's user namespace.
 pub(crate) const IDS_PER_POD: u32 = 65536;
 /// No packet is longer.
@@ -51,6 +58,30 @@ pub(crate) struct Setup {
     pub(crate) shared_pid: bool,
     /// Containers run in the user namespace that owns `netns`, whose root is this ID of the node.
     pub(crate) first_id: Option<u32>,
+    /// An OCI runtime runs the containers. Such a shim starts none without [`ContainerSetup::oci`], and no other is sent
+    /// that field, so neither needs a version.
+    #[serde(default)]
+    pub(crate) oci: Option<OciSetup>,
+}
+
+/// A pod's OCI runtime.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct OciSetup {
+    /// The program and its own flags.
+    pub(crate) command: Vec<String>,
+    /// The runtime is gVisor.
+    pub(crate) gvisor: Option<GvisorSetup>,
+}
+
+/// The container that holds a pod's gVisor sandbox.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct GvisorSetup {
+    /// Unique on the machine.
+    pub(crate) id: String,
+    /// Its `config.json`.
+    pub(crate) config: serde_json::Value,
+    /// `cgroup.procs` files for its processes.
+    pub(crate) cgroup_procs: Vec<PathBuf>,
 }
 
 /// What the shim says once on its standard output.
@@ -101,7 +132,7 @@ pub(crate) enum Request {
         id: String,
     },
     /// Run a further program in a container. Attached: its [`ExecSetup`] in a memory file, then its three standard
-    /// streams. Since version 2.
+    /// streams. An OCI runtime makes the terminal itself, whose near end is attached to the answer. Since version 2.
     Exec {
         /// The container's id.
         id: String,
@@ -332,6 +363,10 @@ pub(crate) struct ContainerSetup {
     /// A last line without a line break is logged as partial. Since version 3.
     #[serde(default)]
     pub(crate) partial_last_line: bool,
+    /// The `config.json` for the pod's OCI runtime. The shim adds the user, the environment and a PID namespace to join.
+    /// Its first bind mounts are `binds`, in order; the shim sets their sources and adds their flags.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) oci: Option<serde_json::Value>,
 }
 
 /// A further program in a container that runs. All that is not said here is as for the container's own program.

@@ -25,6 +25,7 @@ use crate::{
     exec::Exec,
     fence::Fence,
     logs::Drained,
+    oci::Runtime,
     pause::Pause,
     protocol::{
         CONTAINERS, ContainerSetup, ExecSetup, FILES_MAX, Failure, PACKET_MAX, Reply, Request, SPEC_MAX, ToAgent,
@@ -49,6 +50,8 @@ pub(crate) struct Namespaces {
     pub(crate) users: Option<Rc<UserNamespace>>,
     /// PID 1 of the shared PID namespace.
     pub(crate) pause: Option<Pause>,
+    /// The OCI runtime that makes the containers' own.
+    pub(crate) runtime: Option<Rc<Runtime>>,
 }
 
 /// The state of a running shim.
@@ -190,7 +193,7 @@ impl Server {
     }
 
     /// A shared PID namespace ends with its PID 1 and takes no process again: the shim ends too, and the agent makes a
-    /// new sandbox. So it does when the fence's watchdog has died.
+    /// new sandbox. So it does when the fence's watchdog, or gVisor, has died.
     fn reap(&mut self) -> Flow {
         let mut flow = Flow::Continue;
         let mut signals = [0; 128];
@@ -198,8 +201,18 @@ impl Server {
             // Each record begins with the signal's number.
             self.terminating |= signals.starts_with(&libc::SIGTERM.to_ne_bytes());
         }
-        while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
+        let runtime = self.namespaces.runtime.clone();
+        let mut earlier = runtime.as_deref().map(Runtime::take_reaped).unwrap_or_default();
+        while let Some((pid, status)) = earlier.pop().or_else(|| rustix::process::wait(WaitOptions::NOHANG).ok()?) {
             let pid = pid.as_raw_nonzero().get().cast_unsigned();
+            if let Some(runtime) = runtime.as_ref().filter(|runtime| runtime.sandbox_pid == Some(pid)) {
+                // The agent reads these records when the shim is gone.
+                for container in self.containers.iter_mut().filter(|container| container.runs()) {
+                    container.ended(128 + libc::SIGKILL, None, &mut self.buffer[..READ_SIZE]);
+                }
+                runtime.delete_sandbox();
+                flow = Flow::End;
+            }
             if self.namespaces.pause.as_ref().is_some_and(|pause| pause.pid == pid) || self.fence.reaped(pid) {
                 flow = Flow::End;
             }
@@ -259,7 +272,7 @@ impl Server {
     fn answer(&mut self, request: Request, mut files: Files, flow: &mut Flow) -> Result<Answer, Refusal> {
         match request {
             Request::Start { id } => return Ok((self.start(&id, files.next())?, None)),
-            Request::Exec { id, number } => return Ok((self.exec(&id, number, files)?, None)),
+            Request::Exec { id, number } => return self.exec(&id, number, files),
             Request::SignalExec { number, signal } => {
                 let found = self.execs.iter().find(|exec| exec.number == number);
                 let gone = || Refusal { failure: Failure::NotFound, message: format!("no process {number}") };
@@ -280,6 +293,7 @@ impl Server {
                 if self.find(&id)?.runs() {
                     return Err(refused(format!("container {id} is running")));
                 }
+                self.find(&id)?.delete();
                 self.containers.retain(|container| container.id != id);
             }
             Request::ArmFence { deadline } => self.fence.arm(deadline).map_err(of_fence)?,
@@ -294,6 +308,10 @@ impl Server {
                     return Err(refused("containers are running".to_owned()));
                 }
                 self.fence.disarm().map_err(of_fence)?;
+                if let Some(runtime) = &self.namespaces.runtime {
+                    self.containers.iter().for_each(Container::delete);
+                    runtime.delete_sandbox();
+                }
                 *flow = Flow::End;
             }
         }
@@ -319,19 +337,20 @@ impl Server {
         let pid_namespace = match &setup.pid_namespace_of {
             Some(target) => {
                 let found = self.containers.iter().find(|container| container.id == *target && container.runs());
-                Some(&found.ok_or_else(|| Refusal::create("the target container is not running"))?.pidfd)
+                let target = found.ok_or_else(|| Refusal::create("the target container is not running"))?;
+                Some((target.pid, &target.pidfd))
             }
-            None => self.namespaces.pause.as_ref().filter(|_| !setup.private_pid).map(|pause| &pause.pidfd),
+            None => self.namespaces.pause.as_ref().filter(|_| !setup.private_pid).map(|it| (it.pid, &it.pidfd)),
         };
         let (folder, users) = (self.containers_dir.join(id), self.namespaces.users.clone());
-        let container = Container::start(id, &setup, folder, pid_namespace, users)?;
+        let container = Container::start(id, &setup, folder, pid_namespace, users, self.namespaces.runtime.as_ref())?;
         let user = container.bounds.identity.record();
         let reply = Reply::Started { pid: container.pid, started_nanos: container.started_nanos(), user };
         self.containers.push(container);
         Ok(reply)
     }
 
-    fn exec(&mut self, id: &str, number: u64, mut files: Files) -> Result<Reply, Refusal> {
+    fn exec(&mut self, id: &str, number: u64, mut files: Files) -> Result<Answer, Refusal> {
         if self.execs.len() == EXECS_MAX {
             return Err(refused(format!("{EXECS_MAX} exec processes are already running in the pod's containers")));
         }
@@ -346,10 +365,11 @@ impl Server {
         if !container.runs() {
             return Err(Refusal { failure: Failure::NotFound, message: format!("container {id} has exited") });
         }
-        let exec = Exec::start(number, container, &setup, [stdin, stdout, stderr])?;
+        let mut exec = Exec::start(number, container, &setup, [stdin, stdout, stderr])?;
         let reply = Reply::Started { pid: exec.pid, started_nanos: clock::now_nanos(), user: None };
+        let terminal = exec.terminal.take();
         self.execs.push(exec);
-        Ok(reply)
+        Ok((reply, terminal))
     }
 }
 

@@ -4,7 +4,11 @@
 use std::{
     ffi::{CStr, CString, c_char, c_int, c_ulong},
     io,
-    os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd},
+    os::{
+        fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd},
+        unix::process::CommandExt,
+    },
+    process::Command,
     ptr,
     time::Duration,
 };
@@ -70,6 +74,12 @@ pub(crate) fn execve(path: &CStr, args: &PointerList, env: &PointerList) -> c_in
     // SAFETY: `path` is a C string; both lists end in null and point to C strings that the caller keeps alive.
     unsafe { libc::execve(path.as_ptr(), args.0.as_ptr(), env.0.as_ptr()) };
     errno()
+}
+
+/// Has the command's process run `prepare` before it executes.
+pub(crate) fn before_exec(command: &mut Command, prepare: impl FnMut() -> io::Result<()> + Send + Sync + 'static) {
+    // SAFETY: the shim has one thread, so the child finds every lock free and may allocate.
+    unsafe { command.pre_exec(prepare) };
 }
 
 /// Ends the process without running any destructor.

@@ -8,7 +8,7 @@ use std::{
 
 use rustix::{
     fs::{Gid, Mode, OFlags, Uid},
-    io::Result,
+    io::{Errno, Result},
     net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags},
 };
 
@@ -33,7 +33,7 @@ pub(crate) fn open(console: BorrowedFd<'_>, uid: u32, first_id: u32) -> Result<O
 }
 
 /// Takes the near end that [`open`] sent; nothing if none came.
-pub(crate) fn receive(console: &OwnedFd) -> Result<Option<OwnedFd>> {
+fn receive(console: &OwnedFd) -> Result<Option<OwnedFd>> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     let mut byte = [0];
@@ -45,4 +45,11 @@ pub(crate) fn receive(console: &OwnedFd) -> Result<Option<OwnedFd>> {
         _ => None,
     });
     Ok(files)
+}
+
+/// As [`receive`], for a terminal that has to be there. An OCI runtime sends one that blocks.
+pub(crate) fn take(console: &OwnedFd) -> Result<OwnedFd> {
+    let near = receive(console)?.ok_or(Errno::NOTTY)?;
+    rustix::fs::fcntl_setfl(&near, OFlags::NONBLOCK)?;
+    Ok(near)
 }

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::{ArgAction, Args};
 
+use crate::runtime_handlers::parse_flag;
+
 /// Container isolation.
 #[derive(Debug, Clone, Args)]
 #[non_exhaustive]
@@ -15,4 +17,7 @@ pub struct SecurityOptions {
     /// The directory of Localhost seccomp profiles [default: state/seccomp in the agent's directory]
     #[arg(long, value_name = "DIR")]
     pub seccomp_profile_root: Option<PathBuf>,
+    /// The OCI runtime of a RuntimeClass handler: the path of its program and any flags, or `kontiki` for the agent's own
+    #[arg(long, value_name = "HANDLER=COMMAND,...", value_delimiter = ',', value_parser = parse_flag)]
+    pub oci_runtime: Vec<String>,
 }

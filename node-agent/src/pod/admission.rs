@@ -19,10 +19,8 @@ use node_agent_runtime::runtime::Runtime;
 use parking_lot::Mutex;
 
 use super::{Rejection, resources, security, uid};
+use crate::runtime_handlers::{self, Handler};
 use claims::Claim;
-
-/// RuntimeClass handlers that name an ordinary container, which is what this runtime makes.
-const HANDLERS: [&str; 3] = ["runc", "crun", "kontiki"];
 
 /// The pods that this node has admitted, and its rules for more.
 pub(crate) struct Admission {
@@ -117,22 +115,29 @@ impl Admission {
     }
 }
 
-/// Why the pod has to wait for a runtime that this node does not have.
-pub(crate) async fn unknown_handler<F>(pod: &Pod, read: impl FnOnce(String) -> F) -> Option<Rejection>
+/// What runs the pod's containers, or why it has to wait. `flags` are the values of `--oci-runtime`.
+pub(crate) async fn handler<F>(
+    pod: &Pod,
+    flags: &[String],
+    read: impl FnOnce(String) -> F,
+) -> Result<Handler, Rejection>
 where
     F: Future<Output = Result<RuntimeClass, kube::Error>>,
 {
-    let name = pod.spec.as_ref()?.runtime_class_name.as_deref().filter(|name| !name.is_empty())?;
-    let message = match read(name.to_owned()).await {
-        Ok(class) if HANDLERS.contains(&class.handler.as_str()) => return None,
-        Ok(class) => format!(
-            "no runtime for {:?} is configured: RuntimeClass {name:?} must name one of the handlers {}",
+    let name = pod.spec.as_ref().and_then(|spec| spec.runtime_class_name.as_deref()).filter(|name| !name.is_empty());
+    let Some(name) = name else { return Ok(Handler::BuiltIn) };
+    let refusal = |message: String| Rejection::new(fields::REASON, message);
+    let class = read(name.to_owned()).await;
+    let class = class.map_err(|error| refusal(format!("cannot read RuntimeClass {name:?}: {error}")))?;
+    runtime_handlers::find(flags, &class.handler).ok_or_else(|| {
+        let known: Vec<String> = runtime_handlers::all(flags).into_iter().map(|(handler, _)| handler).collect();
+        refusal(format!(
+            "no runtime for {:?} is configured: install it on the node or name it with the agent's --oci-runtime, or give \
+             RuntimeClass {name:?} one of the handlers {}",
             class.handler,
-            HANDLERS.join(", ")
-        ),
-        Err(error) => format!("cannot read RuntimeClass {name:?}: {error}"),
-    };
-    Some(Rejection::new(fields::REASON, message))
+            known.join(", ")
+        ))
+    })
 }
 
 fn other_system(pod: &Pod) -> Option<Rejection> {

@@ -137,7 +137,11 @@ async fn channels(io: TokioIo<Upgraded>, text: bool, ports: &[u16], network: Arc
 
 /// One connection: until both sides have closed, or the pod has and the client does not.
 async fn forward(network: Arc<Network>, port: u16, input: mpsc::Receiver<Bytes>, data: Output, error: Output) {
-    match connect(network.namespace.clone(), port).await {
+    let connected = match network.address {
+        Some(address) => connect_from_node(SocketAddr::new(address, port)).await,
+        None => connect(network.namespace.clone(), port).await,
+    };
+    match connected {
         Ok(connection) => {
             error.finish().await;
             copy(connection, input, data).await;
@@ -177,6 +181,12 @@ async fn copy(connection: TcpStream, mut input: mpsc::Receiver<Bytes>, data: Out
         () = &mut inwards => outwards.await,
         () = &mut outwards => drop(tokio::time::timeout(CLOSE_TIMEOUT, inwards).await),
     }
+}
+
+async fn connect_from_node(address: SocketAddr) -> Result<TcpStream, String> {
+    let dialled = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
+    let dialled = dialled.map_err(io::Error::from).flatten().and_then(|tcp| tcp.set_nodelay(true).map(|()| tcp));
+    dialled.map_err(|error| format!("failed to connect to {address}, where a server in gVisor has to listen: {error}"))
 }
 
 /// Connects to the port as a process of the pod would, to `localhost`.

@@ -38,6 +38,33 @@
     an Event names the handler
     started: .
 
+- name: oci-runtime
+  about: The handler runc is the node's runc, which runs probes and exec too, and whose errors are Events.
+  stock: containerd's handlers and messages are its own
+  run: |
+    trap 'kubectl delete runtimeclass "$ns" >/dev/null' EXIT
+    kubectl create -f - >/dev/null <<E
+    {apiVersion: node.k8s.io/v1, kind: RuntimeClass, metadata: {name: $ns}, handler: runc}
+    E
+    create() { pod "$1" <<E
+    restartPolicy: Never
+    terminationGracePeriodSeconds: 0
+    runtimeClassName: $ns
+    containers: [{name: c, image: "busybox:1", command: [$2, "300"], readinessProbe: {exec: {command: ["true"]}, timeoutSeconds: 20}}]
+    E
+    }
+    within 30 create p sleep
+    within 30 create bad no-such-program
+    up p
+    k exec p -- hostname
+    told() { events bad Failed | grep 'runc create failed.*no-such-program'; }
+    within 60 told && echo "an Event has the error of runc"
+    kubectl get node "$(first_node)" -o 'jsonpath={.status.runtimeHandlers[?(@.name=="runc")].features.userNamespaces}'
+  expect: |
+    p
+    an Event has the error of runc
+    false
+
 - name: unsafe-sysctl
   about: A pod that asks for a sysctl outside the safe set is refused with SysctlForbidden.
   run: |

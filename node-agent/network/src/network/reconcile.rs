@@ -188,7 +188,7 @@ impl PodNetwork {
             let Some(addresses) = self.addresses(&uid).filter(|_| netns::is_namespace(&namespace)) else { continue };
             let link = veth::link_name(&self.prefix, &uid);
             if let Err(error) =
-                veth::reconnect(&self.host, &link, &namespace, &addresses, self.pod_mtu(), self.source).await
+                veth::reconnect_pod(&self.host, &link, &namespace, &addresses, self.pod_mtu(), self.source).await
             {
                 tracing::warn!(%error, uid, "cannot restore the route to a pod");
             }

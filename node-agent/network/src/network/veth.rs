@@ -10,7 +10,7 @@ use std::os::fd::AsRawFd;
 use std::path::Path;
 
 use futures_util::TryStreamExt;
-use netlink_packet_route::address::AddressHeaderFlags;
+use netlink_packet_route::address::{AddressHeaderFlags, AddressScope};
 use netlink_packet_route::link::{InfoData, InfoVeth, LinkAttribute};
 use netlink_packet_route::route::RouteScope;
 use rtnetlink::{Handle, LinkMessageBuilder, LinkUnspec, LinkVeth, RouteMessageBuilder};
@@ -57,6 +57,16 @@ pub(crate) async fn connect(
     // No pod is the node's router.
     sysctl::ensure_ipv6(name, "accept_ra", "0")?;
     let pod_mac = configure_pod_side(namespace, addresses).await?;
+    route_to(host, index, addresses, pod_mac, node_ip).await
+}
+
+async fn route_to(
+    host: &Host,
+    index: u32,
+    addresses: &[IpAddr],
+    pod_mac: Option<Vec<u8>>,
+    node_ip: Option<IpAddr>,
+) -> Result<(), NetworkError> {
     for address in addresses {
         if let Some(mac) = pod_mac.as_ref().filter(|_| address.is_ipv6()) {
             host.handle().neighbours().add(index, *address).link_layer_address(mac).replace().execute().await?;
@@ -87,6 +97,28 @@ pub(super) async fn reconnect(
         host.handle().link().set(LinkUnspec::new_with_index(index).up().build()).execute().await?;
     }
     connect(host, name, namespace, addresses, mtu, node_ip).await
+}
+
+/// As [`reconnect`], for a pod. gVisor has taken the addresses off its link; given them again, the kernel would reset its connections.
+pub(super) async fn reconnect_pod(
+    host: &Host,
+    name: &str,
+    namespace: &Path,
+    addresses: &[IpAddr],
+    mtu: u32,
+    node_ip: Option<IpAddr>,
+) -> Result<(), NetworkError> {
+    if let Some(index) = index_of(host.handle(), name).await? {
+        let (pod, _connection) = super::netlink::within(namespace).await?;
+        if let Some(own) = index_of(&pod, POD_LINK).await? {
+            let held: Vec<_> = pod.address().get().set_link_index_filter(own).execute().try_collect().await?;
+            if held.iter().all(|address| address.header.scope != AddressScope::Universe) {
+                host.handle().link().set(LinkUnspec::new_with_index(index).up().build()).execute().await?;
+                return route_to(host, index, addresses, None, node_ip).await;
+            }
+        }
+    }
+    reconnect(host, name, namespace, addresses, mtu, node_ip).await
 }
 
 /// Removes a link, and its peer if it has one; a missing one is fine.

@@ -47,6 +47,8 @@ pub(super) struct Mounts {
     hierarchies: Vec<Hierarchy>,
     /// The v2 mount, alone or beside v1.
     pub(super) unified: Option<PathBuf>,
+    /// The v1 hierarchies in which only an OCI runtime makes groups.
+    pub(super) others: Vec<PathBuf>,
 }
 
 impl Mounts {
@@ -65,7 +67,7 @@ impl Mounts {
 
     fn of(table: Vec<Mount>, controllers_of: impl Fn(&Path) -> String) -> Self {
         let mut hierarchies: Vec<Hierarchy> = Vec::new();
-        let mut unified = None;
+        let (mut unified, mut others) = (None, Vec::new());
         for Mount { point: mount, file_system, options, .. } in table {
             match file_system.as_str() {
                 "cgroup2" if unified.is_none() => unified = Some(mount),
@@ -75,6 +77,8 @@ impl Mounts {
                     let controllers: BTreeSet<_> = named.difference(&known).cloned().collect();
                     if controllers.iter().any(|name| WANTED.contains(&name.as_str()) || name == "cpuset") {
                         hierarchies.push(Hierarchy { mount, version: Version::V1, delegates: false, controllers });
+                    } else {
+                        others.push(mount);
                     }
                 }
                 _ => {}
@@ -92,7 +96,7 @@ impl Mounts {
             }
             hierarchies.push(Hierarchy { mount: mount.clone(), version: Version::V2, delegates, controllers });
         }
-        Self { hierarchies, unified }
+        Self { hierarchies, unified, others }
     }
 
     /// The hierarchies to make a group in.

@@ -70,6 +70,12 @@ pub(crate) fn bit(name: &str) -> Option<u64> {
     NAMES.iter().position(|known| *known == name).map(|number| 1 << number)
 }
 
+/// The names in a set, with `CAP_`.
+pub(crate) fn names(set: u64) -> Vec<String> {
+    let held = NAMES.iter().enumerate().filter(|(number, _)| set & (1 << *number) != 0);
+    held.map(|(_, name)| format!("CAP_{name}")).collect()
+}
+
 fn parse(name: &str) -> Result<u64, Error> {
     let upper = name.to_ascii_uppercase();
     let short = upper.strip_prefix("CAP_").unwrap_or(&upper);

@@ -95,14 +95,14 @@ impl Runtime {
         let pod = self.find(pod_uid)?;
         let mut ends = Ends::make(&pod, id, &spec)?;
         let env = if spec.terminal { vec!["TERM=xterm".to_owned()] } else { Vec::new() };
-        let setup = ExecSetup { args: spec.args, env, terminal: spec.terminal };
+        let setup = ExecSetup { args: spec.args.clone(), env, terminal: spec.terminal };
         let text = serde_json::to_vec(&setup).map_err(|error| Error::io("a program's arguments")(error.into()))?;
         let file = sealed_file("exec", &text).map_err(Error::io("a program's arguments"))?;
         let number = self.inner.next_exec.fetch_add(1, Ordering::Relaxed);
         let exit = pod.expect_exec(number);
         let files = [file].into_iter().chain(ends.far.drain(..)).collect();
         let result = match pod.call_with(Request::Exec { id: id.to_owned(), number }, files).await {
-            Ok((Reply::Started { .. }, _)) => Ok(()),
+            Ok((Reply::Started { .. }, near)) => Ok(near),
             Ok((Reply::Failed { failure: Failure::NotFound, .. }, _)) => Err(Error::ContainerNotFound(id.to_owned())),
             Ok((Reply::Failed { failure, message }, _)) => {
                 Err(StartError { reason: start::reason(failure), message }.into())
@@ -110,9 +110,8 @@ impl Runtime {
             Ok(_) => Err(Error::Invalid("unexpected response from the shim to an exec".to_owned())),
             Err(error) => Err(error),
         };
-        if let Err(error) = result {
-            pod.forget_exec(number);
-            return Err(error);
+        if let Some(near) = result.inspect_err(|_| pod.forget_exec(number))? {
+            ends = Ends::on(Stream::new(near).map_err(Error::io("taking over a terminal"))?, &spec);
         }
         let Ends { stdin, stdout, stderr, terminal, .. } = ends;
         Ok(Exec { stdin, stdout, stderr, terminal, exit, number })
@@ -199,6 +198,8 @@ impl Ends {
         let state = pod.container(id).ok_or_else(|| Error::ContainerNotFound(id.to_owned()))?.state;
         let ContainerState::Running { pid, .. } = state else { return Err(Error::ContainerNotFound(id.to_owned())) };
         match spec.terminal {
+            // The runtime makes the terminal, and the process's streams with it.
+            true if pod.record.oci.is_some() => Self::pipes(&ExecSpec::default()).map_err(Error::io("/dev/null")),
             // Should the process have ended meanwhile, and its number belong to another: then the shim, which knows, refuses.
             true => Self::terminal(pid, spec).map_err(Error::io("creating a terminal")),
             false => Self::pipes(spec).map_err(Error::io("creating pipes")),
@@ -207,14 +208,18 @@ impl Ends {
 
     fn terminal(pid: u32, spec: &ExecSpec) -> std::io::Result<Self> {
         let (near, far) = terminal::open(pid)?;
-        let near = Stream::new(near)?;
-        Ok(Self {
+        Ok(Self { far: vec![far.try_clone()?, far.try_clone()?, far], ..Self::on(Stream::new(near)?, spec) })
+    }
+
+    /// The agent's ends of a terminal.
+    fn on(near: Stream, spec: &ExecSpec) -> Self {
+        Self {
             stdin: spec.stdin.then(|| near.clone()),
             stdout: spec.stdout.then(|| near.clone()),
             stderr: None,
             terminal: Some(near),
-            far: vec![far.try_clone()?, far.try_clone()?, far],
-        })
+            far: Vec::new(),
+        }
     }
 
     fn pipes(spec: &ExecSpec) -> std::io::Result<Self> {

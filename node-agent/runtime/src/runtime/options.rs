@@ -13,6 +13,8 @@ pub struct SandboxOptions {
     pub share_pid: bool,
     /// The containers run in the user namespace that [`super::Runtime::create_user_namespace`] made for the pod.
     pub user_namespace: bool,
+    /// The program of the OCI runtime that runs the containers, and its flags; empty is the shim's own runtime.
+    pub oci_runtime: Vec<String>,
 }
 
 /// Further settings of a container. Start from the default and change fields.

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
     Exit, Resources, SandboxSpec,
+    oci::OciRuntime,
     protocol::{CONTAINERS, EXIT_FILE, ExitRecord, VERSION},
 };
 
@@ -33,6 +34,9 @@ pub(super) struct SandboxRecord {
     /// The node's ID that is root in the pod's user namespace.
     #[serde(default)]
     pub(super) first_id: Option<u32>,
+    /// The OCI runtime that runs the containers. An earlier release skips it, and the shim then starts no container.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) oci: Option<OciRuntime>,
 }
 
 fn first_release() -> u32 {
@@ -58,7 +62,11 @@ pub(super) struct ContainerRecord {
 
 impl SandboxRecord {
     pub(super) fn new(spec: SandboxSpec) -> Self {
-        Self { spec, created_at: Timestamp::now(), version: VERSION, share_pid: false, first_id: None }
+        Self { spec, created_at: Timestamp::now(), version: VERSION, share_pid: false, first_id: None, oci: None }
+    }
+
+    pub(super) fn is_gvisor(&self) -> bool {
+        self.oci.as_ref().is_some_and(|runtime| runtime.is_gvisor)
     }
 
     pub(super) fn write(&self, pod_dir: &Path) -> io::Result<()> {

@@ -13,6 +13,7 @@ use node_agent_host::files;
 
 use super::{
     ContainerState, Error, QosClass, Resources, Runtime, SandboxOptions, SandboxSpec, blocking,
+    oci::{GVISOR_GROUP, OciRuntime},
     pod::{Pod, PodListener},
     protocol::{self, Reply, Request, Setup, VERSION},
     record::{ContainerRecord, SandboxRecord, timestamp},
@@ -46,9 +47,11 @@ impl Runtime {
         if options.user_namespace && (spec.host_pid || spec.host_ipc || spec.netns.is_none()) {
             return Err(invalid("a pod with a user namespace cannot use the node's network, PID or IPC namespace"));
         }
+        let oci = OciRuntime::of(&spec, &options).await?;
         let missing = || invalid("the pod's user namespace has not been created");
         let first_id = options.user_namespace.then(|| self.user_namespace(&uid).ok_or_else(missing)).transpose()?;
-        let pod = self.pod_of(SandboxRecord { share_pid: options.share_pid, first_id, ..SandboxRecord::new(spec) });
+        let pod =
+            self.pod_of(SandboxRecord { share_pid: options.share_pid, first_id, oci, ..SandboxRecord::new(spec) });
         // Held before the pod can be found, so that nobody uses half of it.
         let changes = pod.changes.lock().await;
         {
@@ -92,6 +95,9 @@ impl Runtime {
                     .map_err(Error::io("mounting the pod's shared memory"))?;
             }
             cgroups.create(&group, &spec.resources, DeviceAccess::Inherited)?;
+            if record.is_gvisor() {
+                cgroups.create(&group.join(GVISOR_GROUP), &Resources::default(), DeviceAccess::Inherited)?;
+            }
             Ok(cgroups.create(&shim_group, &Resources::default(), DeviceAccess::Inherited)?)
         };
         blocking(prepare).await?;
@@ -106,8 +112,9 @@ impl Runtime {
             hostname: (!spec.hostname.is_empty()).then(|| spec.hostname.clone()),
             sysctls: spec.sysctls.iter().map(|(key, value)| (key.clone(), value.clone())).collect(),
             cgroup_procs,
-            shared_pid: pod.record.share_pid,
+            shared_pid: pod.record.share_pid && !pod.record.is_gvisor(),
             first_id: pod.record.first_id,
+            oci: self.oci_setup(pod),
         };
         shim::spawn(&self.inner.shim, &setup, &self.inner.tasks).await.map_err(Error::io("starting the pod's shim"))?;
         self.connect(pod).map_err(Error::io("connecting to the pod's shim"))

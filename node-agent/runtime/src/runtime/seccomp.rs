@@ -8,6 +8,7 @@ mod names;
 mod profile;
 
 use nix::libc;
+use serde_json::{Value, json};
 
 use super::capabilities;
 use emit::{Answer, Rule};
@@ -22,6 +23,29 @@ const PERSONALITIES: [u32; 5] = [0x0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 
 /// The default filter for a container with these capabilities, one instruction per number.
 pub(crate) fn default_filter(held: u64) -> Vec<u64> {
+    emit::program(default_rules(held), Answer::Error(libc::EPERM), Answer::Error(libc::ENOSYS))
+}
+
+/// The same rules for an OCI runtime.
+pub(crate) fn default_profile(held: u64) -> Value {
+    let (rules, mut syscalls) = (default_rules(held), Vec::new());
+    for (number, name) in names::all() {
+        let Some(rule) = rules.iter().find(|rule| rule.number == number) else { continue };
+        let allow_if = |index: u32, op: &str, value: u32| json!({ "names": [name], "action": "SCMP_ACT_ALLOW", "args": [{ "index": index, "op": op, "value": value }] });
+        syscalls.extend(match rule.answer {
+            Answer::Allow => vec![json!({ "names": [name], "action": "SCMP_ACT_ALLOW" })],
+            Answer::Error(errno) => vec![json!({ "names": [name], "action": "SCMP_ACT_ERRNO", "errnoRet": errno })],
+            Answer::AllowWithout { argument, bits } => vec![allow_if(argument, "SCMP_CMP_MASKED_EQ", bits)],
+            Answer::AllowOnly { argument, values } => {
+                values.iter().map(|value| allow_if(argument, "SCMP_CMP_EQ", *value)).collect()
+            }
+            Answer::AllowExcept { argument, value } => vec![allow_if(argument, "SCMP_CMP_NE", value)],
+        });
+    }
+    json!({ "defaultAction": "SCMP_ACT_ERRNO", "syscalls": syscalls })
+}
+
+fn default_rules(held: u64) -> Vec<Rule> {
     let mut rules: Vec<Rule> =
         lists::ALWAYS.iter().chain(lists::OLD).map(|call| Rule::new(*call, Answer::Allow)).collect();
     let holds = |name: &str| capabilities::bit(name).is_some_and(|bit| held & bit != 0);
@@ -37,7 +61,7 @@ pub(crate) fn default_filter(held: u64) -> Vec<u64> {
     }
     rules.push(Rule::new(libc::SYS_personality, Answer::AllowOnly { argument: 0, values: &PERSONALITIES }));
     rules.push(Rule::new(libc::SYS_socket, Answer::AllowExcept { argument: 0, value: AF_VSOCK }));
-    emit::program(rules, Answer::Error(libc::EPERM), Answer::Error(libc::ENOSYS))
+    rules
 }
 
 #[cfg(test)]
@@ -78,6 +102,21 @@ mod tests {
             check(admin, call, 0x1000_0000, ALLOW);
         }
         check(capabilities::bit("SYS_CHROOT").unwrap(), libc::SYS_chroot, 0, ALLOW);
+    }
+
+    #[test]
+    fn an_oci_runtime_gets_the_same_rules() {
+        for held in [0, u64::MAX] {
+            let profile = SeccompProfile::parse(default_profile(held).to_string().as_bytes()).unwrap();
+            let again = SeccompProfile::parse(profile.to_oci(held).to_string().as_bytes()).unwrap();
+            let (own, passed) = (default_filter(held), again.compile(held).unwrap());
+            for (number, name) in names::all() {
+                for first in [0, 8, 40, 0x1000_0011] {
+                    let allows = |filter: &[u64]| run(filter, emit::ARCHITECTURE, i64::from(number), first) == ALLOW;
+                    assert_eq!(allows(&passed), allows(&own), "{name} with {first:#x}");
+                }
+            }
+        }
     }
 
     #[test]

@@ -20,11 +20,11 @@ use crate::{
     image::ImageConfig,
 };
 
-const READ_ONLY: u32 = 1;
-const NO_SUID: u32 = 2;
-const NO_DEV: u32 = 4;
-const NO_EXEC: u32 = 8;
-const STRICT_ACCESS_TIME: u32 = 0x20;
+pub(super) const READ_ONLY: u32 = 1;
+pub(super) const NO_SUID: u32 = 2;
+pub(super) const NO_DEV: u32 = 4;
+pub(super) const NO_EXEC: u32 = 8;
+pub(super) const STRICT_ACCESS_TIME: u32 = 0x20;
 const TTY_GROUP: u32 = 5;
 
 /// Hidden from unprivileged containers, as other runtimes do.
@@ -137,6 +137,7 @@ pub(super) fn container(
         pid_namespace_of: options.pid_namespace_of.clone(),
         apparmor: node.apparmor.clone(),
         partial_last_line: options.partial_last_line,
+        oci: None,
     })
 }
 

@@ -28,7 +28,9 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     programs::ShimProgram,
-    protocol::{ExitRecord, FILES_MAX, PACKET_MAX, Reply, Request, SOCKET, Setup, SetupResult, ToAgent, ToShim},
+    protocol::{
+        ExitRecord, FILES_MAX, OCI_TIMEOUT, PACKET_MAX, Reply, Request, SOCKET, Setup, SetupResult, ToAgent, ToShim,
+    },
 };
 
 const START_TIMEOUT: Duration = Duration::from_secs(10);
@@ -94,7 +96,9 @@ pub(super) async fn spawn(program: &ShimProgram, setup: &Setup, tasks: &TaskTrac
             SetupResult::Failed(message) => Err(io::Error::other(message)),
         }
     };
-    let result = tokio::time::timeout(START_TIMEOUT, handshake)
+    // The shim starts gVisor before it is ready.
+    let limit = if setup.oci.is_some() { START_TIMEOUT + OCI_TIMEOUT } else { START_TIMEOUT };
+    let result = tokio::time::timeout(limit, handshake)
         .await
         .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "the shim did not become ready")));
     if result.is_err() {

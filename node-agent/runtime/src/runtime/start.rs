@@ -99,9 +99,11 @@ impl Runtime {
         let views = self.inner.cgroups.views();
         let apparmor = self.apparmor_profile(&options.apparmor, spec.security.privileged).await?;
         let node = Node { capabilities: self.inner.capabilities, cgroup_views: &views, apparmor };
-        let setup = setup::container(&pod.record, spec, options, &node, places, placement)?;
+        let mut setup = setup::container(&pod.record, spec, options, &node, places, placement)?;
+        self.add_oci_config(pod, &id, spec, options, &mut setup)?;
         let (cgroups, resources) = (Arc::clone(&self.inner.cgroups), spec.resources.clone());
-        let all_devices = setup::has_all_devices(&pod.record, spec);
+        // An OCI runtime restricts devices itself.
+        let all_devices = setup::has_all_devices(&pod.record, spec) || pod.record.oci.is_some();
         let volumes = options.block_devices.clone();
         let owner = pod.record.first_id;
         let pod_dir = pod.dir.clone();

@@ -16,7 +16,7 @@ impl Runtime {
     /// Of a pod or, given its ID, of one of its containers. `None` if the pod is gone.
     pub fn statistics(&self, pod_uid: &str, container_id: Option<&str>) -> Option<Statistics> {
         let pod = self.find(pod_uid).ok()?;
-        let group = container_id.map_or_else(|| pod.group.clone(), |id| pod.group.join(id));
+        let group = container_id.map_or_else(|| pod.group.clone(), |id| pod.usage_group(id));
         Some(self.inner.cgroups.statistics(&group))
     }
 }

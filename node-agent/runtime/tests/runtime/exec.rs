@@ -6,7 +6,7 @@ use node_agent_runtime::runtime::{Error, Exec, ExecSpec, Security, StartReason, 
 
 use crate::harness::{Node, TIMEOUT, node, status_field};
 
-fn words(words: &[&str]) -> Vec<String> {
+pub(crate) fn words(words: &[&str]) -> Vec<String> {
     words.iter().map(|word| (*word).to_owned()).collect()
 }
 
@@ -19,7 +19,7 @@ async fn read_all(stream: &Stream) -> String {
     String::from_utf8(text).unwrap()
 }
 
-async fn read_until(stream: &Stream, word: &str) -> String {
+pub(crate) async fn read_until(stream: &Stream, word: &str) -> String {
     let mut text = String::new();
     let mut buffer = [0; 4096];
     while !text.contains(word) {
@@ -31,7 +31,7 @@ async fn read_until(stream: &Stream, word: &str) -> String {
 }
 
 impl Node {
-    async fn ran(&self, id: &str, program: &[&str]) -> (Option<i32>, String) {
+    pub(crate) async fn ran(&self, id: &str, program: &[&str]) -> (Option<i32>, String) {
         let ran = self.runtime.exec_sync("pod", id, words(program), TIMEOUT).await.unwrap();
         (ran.code, ran.output)
     }

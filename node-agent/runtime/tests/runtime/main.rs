@@ -11,6 +11,7 @@ mod isolation;
 mod life;
 mod limits;
 mod namespaces;
+mod oci;
 mod profiles;
 mod resize;
 mod restart;

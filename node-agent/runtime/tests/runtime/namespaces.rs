@@ -21,7 +21,7 @@ fn sandbox(uid: &str, sysctls: &[(&str, &str)]) -> SandboxSpec {
 }
 
 /// Unmounts a path when the test ends.
-struct Mounted(PathBuf);
+pub(crate) struct Mounted(pub(crate) PathBuf);
 
 impl Drop for Mounted {
     fn drop(&mut self) {

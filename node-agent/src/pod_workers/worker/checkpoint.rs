@@ -11,8 +11,9 @@ use tokio::time::Instant;
 
 use super::report::Reported;
 use super::{Desired, Worker};
-use crate::pod::{admission, containers, init_containers, namespace, status};
+use crate::pod::{Rejection, admission, containers, init_containers, namespace, status};
 use crate::pod_workers::Context;
+use crate::runtime_handlers::Handler;
 use crate::volumes;
 
 /// `"true"` or `"false"`: whether the pod may start before a master has confirmed that it is still this node's.
@@ -157,10 +158,14 @@ impl Worker {
             self.sources(pod, container).await.ok();
         }
         self.pull_secrets(pod).await;
-        admission::unknown_handler(pod, |name| self.runtime_class(name)).await;
+        self.runtime_handler(pod).await.ok();
     }
 
-    pub(super) async fn runtime_class(&self, name: String) -> Result<RuntimeClass, kube::Error> {
+    pub(super) async fn runtime_handler(&self, pod: &Pod) -> Result<Handler, Rejection> {
+        admission::handler(pod, &self.context.options.security.oci_runtime, |name| self.runtime_class(name)).await
+    }
+
+    async fn runtime_class(&self, name: String) -> Result<RuntimeClass, kube::Error> {
         let api: Api<RuntimeClass> = Api::all(self.context.config.client.clone());
         self.context.checkpoint.remember(&self.uid, "runtime-class", api.get(&name)).await
     }

@@ -15,6 +15,7 @@ use super::network::host_name;
 use super::sandbox::chain;
 use crate::metrics::runtime_operation;
 use crate::pod::{ConfigError, containers, init_containers, is_host_network, name, namespace, resources, security};
+use crate::runtime_handlers::Handler;
 use crate::volumes::mount_target;
 
 /// A container's confinement beyond its [`ContainerSpec`].
@@ -47,7 +48,12 @@ impl Worker {
         self.context.runtime.release_user_namespace(&self.uid).map_err(|error| chain(&error))
     }
 
-    pub(super) async fn run_sandbox(&mut self, pod: &Pod, netns: Option<PathBuf>) -> Result<(), String> {
+    pub(super) async fn run_sandbox(
+        &mut self,
+        pod: &Pod,
+        netns: Option<PathBuf>,
+        handler: Handler,
+    ) -> Result<(), String> {
         let context = self.context.clone();
         let spec = pod.spec.as_ref();
         let sysctls = spec.and_then(|spec| spec.security_context.as_ref()).and_then(|c| c.sysctls.as_deref());
@@ -68,6 +74,14 @@ impl Worker {
         let mut options = SandboxOptions::default();
         options.share_pid = spec.and_then(|spec| spec.share_process_namespace).unwrap_or(false);
         options.user_namespace = security::has_user_namespace(pod);
+        match handler {
+            Handler::BuiltIn => {}
+            Handler::StandIn(program) => {
+                let message = format!("{program} is not installed on this node: the agent's own runtime runs the pod");
+                self.events.warn("NotEnforced", message);
+            }
+            Handler::Oci(command) => options.oci_runtime = command,
+        }
         let began = Instant::now();
         let result = match context.runtime.run_pod_sandbox_with(sandbox, options).await {
             Ok(()) | Err(Error::PodExists(_)) => Ok(()),

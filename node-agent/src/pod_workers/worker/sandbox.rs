@@ -4,8 +4,9 @@ use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::Worker;
-use crate::pod::admission::{self, fields};
+use crate::pod::admission::fields;
 use crate::pod::worker_state::Failure;
+use crate::runtime_handlers::Handler;
 
 /// Between two tries to make a sandbox or mount a volume.
 const RETRY: SignedDuration = SignedDuration::from_secs(2);
@@ -20,10 +21,11 @@ impl Worker {
             return self.reject(rejection);
         }
         let findings = fields::check(pod);
-        self.memory.refusal = match findings.refusal() {
-            None => admission::unknown_handler(pod, |name| self.runtime_class(name)).await,
-            refusal => refusal,
+        let handler = match findings.refusal() {
+            None => self.runtime_handler(pod).await,
+            Some(refusal) => Err(refusal),
         };
+        self.memory.refusal = handler.as_ref().err().cloned();
         if self.memory.refusal.is_none() && !self.wait_for_managed_volumes(pod).await {
             // The next round waits again, unless the pod is to stop.
             return;
@@ -31,9 +33,9 @@ impl Worker {
         if let Some(message) = findings.warning().filter(|_| self.memory.sandbox_failure.is_none()) {
             self.events.warn("NotEnforced", message);
         }
-        let result = match &self.memory.refusal {
-            Some(refusal) => Err((refusal.message.clone(), RETRY_REFUSED)),
-            None => self.try_create_sandbox(pod).await.map_err(|message| (message, RETRY)),
+        let result = match handler {
+            Err(refusal) => Err((refusal.message, RETRY_REFUSED)),
+            Ok(handler) => self.try_create_sandbox(pod, handler).await.map_err(|message| (message, RETRY)),
         };
         let now = self.clock.now();
         self.memory.sandbox_failure = result.err().map(|(message, pause)| {
@@ -43,14 +45,14 @@ impl Worker {
         });
     }
 
-    async fn try_create_sandbox(&mut self, pod: &Pod) -> Result<(), String> {
+    async fn try_create_sandbox(&mut self, pod: &Pod, handler: Handler) -> Result<(), String> {
         self.prepare_isolation(pod).await?;
         let (netns, addresses) = self.attach_network(pod).await?;
         if !self.set_up_volumes(pod).await {
             return Err("its volumes are not ready".to_owned());
         }
         self.write_host_files(pod, &addresses).map_err(|error| format!("cannot write the pod's files: {error}"))?;
-        self.run_sandbox(pod, netns).await
+        self.run_sandbox(pod, netns, handler).await
     }
 
     pub(super) async fn remove_sandbox(&mut self) -> bool {

@@ -48,8 +48,8 @@ pub(super) enum Answer {
 /// One system call and its answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Rule {
-    number: u32,
-    answer: Answer,
+    pub(super) number: u32,
+    pub(super) answer: Answer,
 }
 
 impl Rule {

@@ -76,10 +76,14 @@ const COMMON: &str = "\
     statmount listmount lsm_get_self_attr lsm_set_self_attr lsm_list_modules mseal setxattrat getxattrat listxattrat \
     removexattrat open_tree_attr file_getattr file_setattr";
 
+/// The calls of this architecture.
+pub(super) fn all() -> impl Iterator<Item = (u32, &'static str)> {
+    (0..).zip(OWN.split(' ')).chain((FIRST_COMMON..).zip(COMMON.split(' '))).filter(|(_, name)| *name != "-")
+}
+
 /// `None` for a call that this architecture does not have.
 pub(super) fn number(name: &str) -> Option<u32> {
-    let mut all = (0..).zip(OWN.split(' ')).chain((FIRST_COMMON..).zip(COMMON.split(' ')));
-    all.find(|(_, known)| *known == name && name != "-").map(|(number, _)| number)
+    all().find(|(_, known)| *known == name).map(|(number, _)| number)
 }
 
 #[cfg(test)]

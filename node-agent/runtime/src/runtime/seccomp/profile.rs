@@ -3,7 +3,8 @@
 use std::{collections::BTreeMap, io::Read, path::Path};
 
 use nix::libc;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use super::{
     emit::{
@@ -63,7 +64,7 @@ struct Scope {
     arches: Option<Vec<String>>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum Action {
     #[serde(rename = "SCMP_ACT_ALLOW")]
     Allow,
@@ -81,7 +82,7 @@ enum Action {
     KillProcess,
 }
 
-#[derive(Debug, Clone, Copy, Deserialize)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Condition {
     index: u32,
@@ -92,7 +93,7 @@ struct Condition {
     op: Operator,
 }
 
-#[derive(Debug, Clone, Copy, Deserialize)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 enum Operator {
     #[serde(rename = "SCMP_CMP_EQ")]
     Equal,
@@ -141,6 +142,26 @@ impl SeccompProfile {
             }
         }
         Ok(Self(document))
+    }
+
+    /// The profile for an OCI runtime, which knows none of Docker's extensions.
+    pub(crate) fn to_oci(&self, held: u64) -> Value {
+        let Document { default_action, default_errno_ret, syscalls, .. } = &self.0;
+        let mut rules = Vec::new();
+        for rule in syscalls.iter().flatten().filter(|rule| rule.applies(held)) {
+            let names: Vec<_> = rule.names.iter().chain(&rule.name).collect();
+            let args = rule.args.as_deref().unwrap_or_default();
+            let mut entry = json!({ "names": names, "action": rule.action, "args": args });
+            if let Some(errno) = rule.errno_ret {
+                entry["errnoRet"] = json!(errno);
+            }
+            rules.push(entry);
+        }
+        let mut profile = json!({ "defaultAction": default_action, "syscalls": rules });
+        if let Some(errno) = default_errno_ret {
+            profile["defaultErrnoRet"] = json!(errno);
+        }
+        profile
     }
 
     /// The filter for a container with these capabilities.
@@ -281,8 +302,6 @@ impl Condition {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
-
     use super::{super::emit::testing::run, *};
 
     const EPERM: u32 = ERROR | 1;
