@@ -1,5 +1,6 @@
 //! Reads the machine's CPUs, memory, disk space and process limits from the kernel.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 /// Amounts of the machine, in bytes and whole numbers.
@@ -45,6 +46,18 @@ pub fn amounts(dir: &Path) -> Amounts {
         amounts.inodes_free = i64::try_from(stat.files_available()).unwrap_or(i64::MAX);
     }
     amounts
+}
+
+/// The memory that is set aside for huge pages: bytes by page size, for each size that the kernel has.
+pub fn huge_pages() -> BTreeMap<u64, u64> {
+    let pools = std::fs::read_dir("/sys/kernel/mm/hugepages").into_iter().flatten().flatten();
+    let sized = |pool: std::fs::DirEntry| -> Option<(u64, u64)> {
+        let name = pool.file_name();
+        let size = name.to_str()?.strip_prefix("hugepages-")?.strip_suffix("kB")?.parse::<u64>().ok()? * 1024;
+        let count: u64 = std::fs::read_to_string(pool.path().join("nr_hugepages")).ok()?.trim().parse().ok()?;
+        Some((size, size.saturating_mul(count)))
+    };
+    pools.filter_map(sized).collect()
 }
 
 /// How large the disk is for whoever may not touch its reserved blocks, as df(1) counts: a share of `available` says

@@ -7,6 +7,7 @@
 mod cpu;
 mod cpuset;
 mod devices;
+mod hugetlb;
 mod memory;
 mod mounts;
 mod pids;
@@ -20,7 +21,7 @@ use std::{
 };
 
 use crate::resources::{QosClass, Resources, Stats};
-pub(crate) use devices::DeviceAccess;
+pub(crate) use devices::{AllowedDevice, DeviceAccess};
 pub(crate) use mounts::ControllerView;
 use mounts::Mounts;
 pub use statistics::{DeviceIo, Statistics};
@@ -128,7 +129,8 @@ impl Cgroups {
             let folder = hierarchy.mount.join(group);
             fs::create_dir_all(&folder).map_err(Error::at(&folder))?;
             if hierarchy.delegates {
-                delegate(&hierarchy.mount, group)?;
+                // `io` sets no limit here, but a cgroup without it counts no disk I/O.
+                delegate(&hierarchy.mount, group, &[mounts::CONTROLLERS.as_slice(), &["io"]].concat())?;
             }
             if hierarchy.has("cpuset") && hierarchy.version == Version::V1 {
                 cpuset::inherit(&hierarchy.mount, group)?;
@@ -319,15 +321,14 @@ fn write_all(folder: &Path, settings: &[Setting]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Lets every group above `group` hand its controllers down.
-fn delegate(mount: &Path, group: &Path) -> Result<(), Error> {
+/// Lets every group above `group` hand down those of the controllers that it has.
+fn delegate(mount: &Path, group: &Path, controllers: &[&str]) -> Result<(), Error> {
     let mut folder = mount.to_owned();
     for part in group.components() {
         let available = fs::read_to_string(folder.join("cgroup.controllers")).map_err(Error::at(&folder))?;
         let control = folder.join("cgroup.subtree_control");
         let enabled = fs::read_to_string(&control).map_err(Error::at(&control))?;
-        // `io` sets no limit here, but a cgroup without it counts no disk I/O.
-        for controller in mounts::CONTROLLERS.into_iter().chain(["io"]) {
+        for &controller in controllers {
             let has = |list: &str| list.split_whitespace().any(|name| name == controller);
             if has(&available) && !has(&enabled) {
                 fs::write(&control, format!("+{controller}")).map_err(Error::at(&control))?;

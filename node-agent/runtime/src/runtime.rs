@@ -10,6 +10,8 @@
 
 pub mod apparmor;
 mod capabilities;
+pub mod cdi;
+mod devices;
 mod error;
 mod exec;
 mod fence;
@@ -48,6 +50,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::cgroup::Cgroups;
 pub use crate::resources::{BlockDevice, QosClass, Resources, Stats};
+pub use devices::{Device, Hook};
 pub use error::{Error, StartError, StartReason};
 pub use exec::{Attached, Exec, ExecSpec, Ran};
 pub use fence::{Deadline, FenceState};

@@ -1,5 +1,7 @@
 //! One container's lifecycle, from its start to its exit record.
 
+mod hooks;
+
 use std::{
     fs,
     io::{self, Write},
@@ -30,6 +32,7 @@ use crate::{
     terminal,
     user_namespace::UserNamespace,
 };
+use hooks::{Hooks, Process};
 
 /// A process that has not executed its program by then is killed: a mount may hang on a dead server.
 const START_TIMEOUT: Timespec = Timespec { tv_sec: 30, tv_nsec: 0 };
@@ -55,6 +58,7 @@ pub(crate) struct Container {
     folder: PathBuf,
     oom_events: Option<PathBuf>,
     exit: Option<ExitRecord>,
+    hooks: Hooks,
 }
 
 /// Where the processes of a container belong.
@@ -92,6 +96,7 @@ impl Container {
         runtime: Option<&Rc<Runtime>>,
     ) -> Result<Self, Refusal> {
         let plan = Plan::new(setup, users)?;
+        let mut hooks = Hooks::new(id, setup, &folder, &plan.bounds)?;
         let log = LogFile::open(&setup.log_path)
             .map_err(|error| Refusal::create(format!("log file {}: {error}", setup.log_path.display())))?;
         let io = |error: io::Error| Refusal::create(format!("creating a process: {error}"));
@@ -115,13 +120,17 @@ impl Container {
             (pid, pidfd, None)
         };
         drop(ends);
+        let process = Process { pid, pidfd: &pidfd, bounds: &plan.bounds, placement: &placement };
+        let paused = |pause| hooks.during(pause, &process);
         let released =
-            if task.is_some() { Ok(()) } else { release(pid, &placement, &reins, |fault| words(fault, setup)) };
-        if let Err(refusal) = released.and_then(|()| streams.take_terminal()) {
+            if task.is_some() { Ok(()) } else { release_in_steps(pid, &placement, &reins, |fault| words(fault, setup), paused);
+        let started = released.and_then(|()| streams.take_terminal()) };
+        if let Err(refusal) = started.and_then(|()| hooks.after_start(&process)) {
             kill(pid, &pidfd);
             if let Some(task) = &task {
                 task.delete();
             }
+            hooks.after_stop();
             return Err(refusal);
         }
         Ok(Self {
@@ -140,6 +149,7 @@ impl Container {
             folder,
             oom_events: setup.oom_events.clone(),
             exit: None,
+            hooks,
         })
     }
 
@@ -216,6 +226,8 @@ impl Container {
         let oom_killed = code != 0 && self.oom_events.as_deref().is_some_and(saw_oom_kill);
         let (started_nanos, finished_nanos) = (self.started_nanos, clock::now_nanos());
         let exit = ExitRecord { code, signal, oom_killed, started_nanos, finished_nanos };
+        // Before anybody learns of the end, and starts the container again.
+        self.hooks.after_stop();
         if let Err(error) = write_exit(&self.folder, &exit) {
             // The agent still hears of it by socket; this line is for the shim's own log file.
             drop(writeln!(io::stderr(), "{}: {EXIT_FILE}: {error}", self.folder.display()));
@@ -320,6 +332,17 @@ pub(crate) fn release(
     reins: &Reins,
     words: impl FnOnce(Fault) -> Refusal,
 ) -> Result<(), Refusal> {
+    release_in_steps(pid, placement, reins, words, |_| Ok(()))
+}
+
+/// As [`release`], for a process that pauses on its way.
+fn release_in_steps(
+    pid: u32,
+    placement: &Placement,
+    reins: &Reins,
+    words: impl FnOnce(Fault) -> Refusal,
+    paused: impl Fn(u16) -> Result<(), Refusal>,
+) -> Result<(), Refusal> {
     for procs in &placement.cgroup_procs {
         fs::write(procs, pid.to_string()).map_err(|error| Refusal::create(format!("{}: {error}", procs.display())))?;
     }
@@ -327,6 +350,17 @@ pub(crate) fn release(
         // Lowering needs a capability that nodes may lack; the agent says so once, and pods run without.
         drop(fs::write(format!("/proc/{pid}/oom_score_adj"), adjustment.to_string()));
     }
+    loop {
+        match advance(reins)? {
+            None => return Ok(()),
+            Some(Fault { step: Step::Wait, index, errno: 0 }) => paused(index)?,
+            Some(fault) => return Err(words(fault)),
+        }
+    }
+}
+
+/// Lets a waiting process go on; returns what it reports next, or `None` when it has executed its program.
+fn advance(reins: &Reins) -> Result<Option<Fault>, Refusal> {
     let failed = |what: &str| Refusal::create(format!("starting the container's process: {what}"));
     rustix::io::write(&reins.go, &[1]).map_err(|error| failed(&error.to_string()))?;
     let mut wait = [PollFd::new(&reins.fault, PollFlags::IN)];
@@ -340,8 +374,8 @@ pub(crate) fn release(
     }
     let mut bytes = [0; Fault::LEN];
     match rustix::io::read(&reins.fault, &mut bytes) {
-        Ok(0) => Ok(()),
-        Ok(Fault::LEN) => Err(Fault::decode(bytes).map_or_else(|| failed("unknown fault"), words)),
+        Ok(0) => Ok(None),
+        Ok(Fault::LEN) => Fault::decode(bytes).map(Some).ok_or_else(|| failed("unknown fault")),
         Ok(_) => Err(failed("torn fault")),
         Err(error) => Err(failed(&error.to_string())),
     }

@@ -118,6 +118,26 @@ pub(crate) struct Join<'a> {
     pub(crate) terminal: bool,
 }
 
+/// The namespaces of a hook that keeps the shim's privileges.
+#[derive(Clone, Copy)]
+pub(crate) enum Place<'a> {
+    /// These of the node.
+    Node(&'a [OwnedFd]),
+    /// Those of a container's first process, which has not changed its root yet.
+    Container(BorrowedFd<'a>),
+}
+
+/// The pause in which the container's mounts are complete, and its root is still the node's.
+pub(crate) const BEFORE_PIVOT: u16 = 0;
+/// The pause in which the container is complete but for its program.
+const BEFORE_EXEC: u16 = 1;
+
+/// Becomes a hook, or reports why not and ends.
+pub(crate) fn hook(place: Place<'_>, program: &Program, ends: &Ends) -> ! {
+    let Err(fault) = enter_as_hook(place, program, ends);
+    give_up(fault, ends)
+}
+
 /// Becomes the container's program, or reports why not and ends.
 pub(crate) fn run(plan: &Plan, ends: &Ends) -> ! {
     let Err(fault) = enter(plan, ends);
@@ -155,6 +175,15 @@ fn wait(ends: &Ends) -> Result<(), Fault> {
     }
 }
 
+/// Lets the shim run hooks. It is announced as a fault of [`Step::Wait`] without an error number.
+fn pause(plan: &Plan, ends: &Ends, index: u16) -> Result<(), Fault> {
+    if !plan.pauses {
+        return Ok(());
+    }
+    rustix::io::write(&ends.fault, &Fault { step: Step::Wait, index, errno: 0 }.encode()).map_err(at(Step::Wait, 0))?;
+    wait(ends)
+}
+
 fn enter(plan: &Plan, ends: &Ends) -> Result<Infallible, Fault> {
     sys::reset_signals();
     wait(ends)?;
@@ -167,6 +196,11 @@ fn enter(plan: &Plan, ends: &Ends) -> Result<Infallible, Fault> {
         user_namespace::create_files_as(users.first_id).map_err(at(Step::Namespaces, 2))?;
     }
     build_root(plan)?;
+    // Hooks write to the root file system, also to one that the container cannot write to.
+    pause(plan, ends, BEFORE_PIVOT)?;
+    if plan.read_only_root {
+        sys::mount_setattr(plan.root.as_fd(), c"", sys::ATTR_READ_ONLY, 0, false).map_err(at(Step::Root, 2))?;
+    }
     pivot(plan.root.as_fd()).map_err(at(Step::Pivot, 0))?;
     rustix::process::umask(Mode::from_raw_mode(0o022));
     let (uid, first_id) = (plan.bounds.identity.uid, plan.bounds.first_id());
@@ -178,6 +212,7 @@ fn enter(plan: &Plan, ends: &Ends) -> Result<Infallible, Fault> {
         // made writable.
         sys::unshare(UnshareFlags::NEWNS | UnshareFlags::NEWCGROUP).map_err(at(Step::Namespaces, 4))?;
     }
+    pause(plan, ends, BEFORE_EXEC)?;
     match &own {
         Some(own) => streams([own, own, own], &ends.fault),
         None => streams(ends.stdio.each_ref(), &ends.fault),
@@ -206,6 +241,23 @@ fn enter_running(join: &Join<'_>, ends: &Ends) -> Result<Infallible, Fault> {
         rustix::process::ioctl_tiocsctty(sys::borrow(0)).map_err(at(Step::Session, 0))?;
     }
     finish(join.bounds, join.program)
+}
+
+fn enter_as_hook(place: Place<'_>, program: &Program, ends: &Ends) -> Result<Infallible, Fault> {
+    sys::reset_signals();
+    wait(ends)?;
+    let entered = match place {
+        Place::Node(all) => all.iter().try_for_each(|one| rustix::thread::move_into_link_name_space(one.as_fd(), None)),
+        Place::Container(process) => {
+            let spaces = ThreadNameSpaceType::MOUNT | ThreadNameSpaceType::CONTROL_GROUP;
+            rustix::thread::move_into_thread_name_spaces(process, spaces)
+        }
+    };
+    entered.map_err(at(Step::Namespaces, 0))?;
+    rustix::process::setsid().map_err(at(Step::Namespaces, 1))?;
+    rustix::process::umask(Mode::from_raw_mode(0o022));
+    streams(ends.stdio.each_ref(), &ends.fault).map_err(at(Step::Streams, 0))?;
+    execute(program)
 }
 
 /// Names the AppArmor profile for the exec, through the node's `/proc`, which no container can cover.
@@ -255,9 +307,6 @@ fn build_root(plan: &Plan) -> Result<(), Fault> {
         Ok(_) | Err(Errno::ROFS) => {}
         Err(errno) => return Err(at(Step::Root, 3)(errno)),
     }
-    if plan.read_only_root {
-        sys::mount_setattr(root, c"", sys::ATTR_READ_ONLY, 0, false).map_err(at(Step::Root, 2))?;
-    }
     Ok(())
 }
 
@@ -279,8 +328,11 @@ fn make_device(root: BorrowedFd<'_>, device: &Device) -> rustix::io::Result<()> 
     let parent = device.parent.ensure(root, Links::Refuse)?;
     let mode = Mode::from_raw_mode(device.mode);
     rustix::fs::mknodat(&parent, &device.name, device.kind, mode, device.number)?;
-    let Some(group) = device.group else { return Ok(()) };
-    rustix::fs::chownat(&parent, &device.name, None, Some(Gid::from_raw(group)), AtFlags::SYMLINK_NOFOLLOW)
+    if device.user.is_none() && device.group.is_none() {
+        return Ok(());
+    }
+    let (user, group) = (device.user.map(Uid::from_raw), device.group.map(Gid::from_raw));
+    rustix::fs::chownat(&parent, &device.name, user, group, AtFlags::SYMLINK_NOFOLLOW)
 }
 
 fn make_device_links(root: BorrowedFd<'_>) -> rustix::io::Result<()> {

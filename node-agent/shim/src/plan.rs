@@ -45,6 +45,8 @@ pub(crate) struct Plan {
     pub(crate) cwd: Target,
     pub(crate) bounds: Bounds,
     pub(crate) program: Program,
+    /// The process waits for the shim wherever hooks may run.
+    pub(crate) pauses: bool,
 }
 
 /// What every process of a container is and may, its first one and those that are run in it later.
@@ -106,6 +108,11 @@ impl Program {
             _strings: strings,
         })
     }
+
+    /// The program at `path`, whatever its first argument is.
+    pub(crate) fn at(path: &str, args: &[String], env: &[String]) -> Result<Self, Refusal> {
+        Ok(Self { candidates: vec![c_string(path.as_bytes())?], ..Self::new(args, env)? })
+    }
 }
 
 /// A file system to make inside the container's namespaces.
@@ -123,6 +130,7 @@ pub(crate) struct Device {
     pub(crate) kind: FileType,
     pub(crate) number: u64,
     pub(crate) mode: u32,
+    pub(crate) user: Option<u32>,
     pub(crate) group: Option<u32>,
 }
 
@@ -154,11 +162,12 @@ impl Plan {
                 .try_for_each(|(path, folder)| settle(root.as_fd(), path, folder))
         })?;
         let program = Program::new(&setup.args, &env)?;
+        let first_id = users.as_ref().map_or(0, |users| users.first_id);
         Ok(Self {
             attach_at: c_string(setup.attach_at.as_os_str().as_bytes())?,
             read_only_root: setup.read_only_root,
             filesystems: setup.filesystems.iter().map(filesystem).collect::<Result<_, _>>()?,
-            devices: setup.devices.iter().map(device).collect::<Result<_, _>>()?,
+            devices: setup.devices.iter().map(|one| device(one, &identity, first_id)).collect::<Result<_, _>>()?,
             masked: c_strings(&setup.masked_paths)?,
             read_only: c_strings(&setup.read_only_paths)?,
             binds,
@@ -174,6 +183,7 @@ impl Plan {
                 env,
             },
             program,
+            pauses: !setup.hooks.is_empty(),
             root,
         })
     }
@@ -270,7 +280,8 @@ fn filesystem(setup: &FilesystemSetup) -> Result<Filesystem, Refusal> {
     })
 }
 
-fn device(setup: &crate::protocol::DeviceSetup) -> Result<Device, Refusal> {
+fn device(setup: &crate::protocol::DeviceSetup, identity: &Identity, first_id: u32) -> Result<Device, Refusal> {
+    let owner = |id: Option<u32>, own: u32| if setup.granted { first_id.checked_add(id.unwrap_or(own)) } else { id };
     let path = Path::new("/dev").join(&setup.path);
     Ok(Device {
         parent: target(path.parent().unwrap_or(Path::new("/dev")), true)?,
@@ -278,7 +289,8 @@ fn device(setup: &crate::protocol::DeviceSetup) -> Result<Device, Refusal> {
         kind: if setup.block { FileType::BlockDevice } else { FileType::CharacterDevice },
         number: rustix::fs::makedev(setup.major, setup.minor),
         mode: setup.mode,
-        group: setup.group,
+        user: owner(setup.user, identity.uid),
+        group: owner(setup.group, identity.gid),
     })
 }
 

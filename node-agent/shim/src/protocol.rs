@@ -4,7 +4,7 @@
 //! spec, is passed as a sealed memfd. Unknown fields are ignored, so fields can be added at any time. A new request
 //! needs a new [`VERSION`], and the agent must keep supporting the versions of shims that may still be running.
 
-use std::{path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -367,6 +367,30 @@ pub(crate) struct ContainerSetup {
     /// Its first bind mounts are `binds`, in order; the shim sets their sources and adds their flags.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) oci: Option<serde_json::Value>,
+    /// OCI hooks; those of one stage run in this order. The pod's record says whether its shim knows them.
+    #[serde(default)]
+    pub(crate) hooks: Vec<HookSetup>,
+    /// OCI annotations, which hooks read.
+    #[serde(default)]
+    pub(crate) annotations: BTreeMap<String, String>,
+    /// The `ns` directory of a thread in the node's namespaces; empty without hooks.
+    #[serde(default)]
+    pub(crate) node_namespaces: PathBuf,
+}
+
+/// A program that runs at one stage of a container's life, with the OCI state on its standard input.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct HookSetup {
+    /// Its list in an OCI configuration, for example `createContainer`.
+    pub(crate) stage: String,
+    /// Absolute path of the program.
+    pub(crate) path: String,
+    /// With the program's name; never empty.
+    pub(crate) args: Vec<String>,
+    /// `NAME=value` lines.
+    pub(crate) env: Vec<String>,
+    /// In seconds.
+    pub(crate) timeout: u32,
 }
 
 /// A further program in a container that runs. All that is not said here is as for the container's own program.
@@ -414,7 +438,7 @@ pub(crate) struct FilesystemSetup {
 /// A device node.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct DeviceSetup {
-    /// Path below `/dev`.
+    /// Path below `/dev`, or an absolute one.
     pub(crate) path: String,
     /// Block device instead of character device.
     pub(crate) block: bool,
@@ -427,6 +451,12 @@ pub(crate) struct DeviceSetup {
     /// Its group, unless that is root's. Since version 3.
     #[serde(default)]
     pub(crate) group: Option<u32>,
+    /// It was granted to this container: `user` and `group` are IDs of the container, by default those of its process.
+    #[serde(default)]
+    pub(crate) granted: bool,
+    /// The owner of a granted device.
+    #[serde(default)]
+    pub(crate) user: Option<u32>,
 }
 
 /// A file or directory of the node in the container.

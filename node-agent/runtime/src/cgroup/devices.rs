@@ -10,6 +10,7 @@ use crate::resources::BlockDevice;
 /// The kinds of access, as the kernel passes them to the program.
 const MAKE: i32 = 1;
 const READ: i32 = 2;
+const WRITE: i32 = 4;
 const ALL: i32 = 7;
 
 /// Access to devices.
@@ -17,8 +18,24 @@ const ALL: i32 = 7;
 pub(crate) enum DeviceAccess<'a> {
     /// What the parent group has.
     Inherited,
-    /// Only devices that are harmless in every container, and these block volumes.
-    Container(&'a [BlockDevice]),
+    /// Only devices that are harmless in every container, and these.
+    Container(&'a [AllowedDevice]),
+}
+
+/// A block volume, or a device that was granted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct AllowedDevice {
+    pub(crate) block: bool,
+    pub(crate) major: u32,
+    pub(crate) minor: u32,
+    pub(crate) read: bool,
+    pub(crate) write: bool,
+}
+
+impl From<BlockDevice> for AllowedDevice {
+    fn from(volume: BlockDevice) -> Self {
+        Self { block: true, major: volume.major, minor: volume.minor, read: true, write: !volume.read_only }
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -54,34 +71,32 @@ const CONTAINER: [Rule; 11] = [
     character(136, None),
 ];
 
-fn rules(volumes: &[BlockDevice]) -> Vec<Rule> {
-    let volumes = volumes.iter().map(|volume| {
-        let allowed = if volume.read_only { MAKE | READ } else { ALL };
-        Rule { kind: 'b', major: Some(volume.major), minor: Some(volume.minor), allowed }
+fn rules(devices: &[AllowedDevice]) -> Vec<Rule> {
+    let devices = devices.iter().map(|device| {
+        let (read, write) = (if device.read { READ } else { 0 }, if device.write { WRITE } else { 0 });
+        let kind = if device.block { 'b' } else { 'c' };
+        Rule { kind, major: Some(device.major), minor: Some(device.minor), allowed: MAKE | read | write }
     });
-    CONTAINER.into_iter().chain(volumes).collect()
+    CONTAINER.into_iter().chain(devices).collect()
 }
 
 pub(super) fn limit(folder: &Path, access: DeviceAccess, version: Version) -> io::Result<()> {
     match (access, version) {
         (DeviceAccess::Inherited, _) => Ok(()),
-        (DeviceAccess::Container(volumes), Version::V1) => {
+        (DeviceAccess::Container(devices), Version::V1) => {
             fs::write(folder.join("devices.deny"), "a")?;
-            rules(volumes).iter().try_for_each(|rule| fs::write(folder.join("devices.allow"), line(rule)))
+            rules(devices).iter().try_for_each(|rule| fs::write(folder.join("devices.allow"), line(rule)))
         }
-        (DeviceAccess::Container(volumes), Version::V2) => {
-            bpf::attach_device_program(&program(&rules(volumes)), fs::File::open(folder)?.as_fd())
+        (DeviceAccess::Container(devices), Version::V2) => {
+            bpf::attach_device_program(&program(&rules(devices)), fs::File::open(folder)?.as_fd())
         }
     }
 }
 
 fn line(rule: &Rule) -> String {
     let number = |number: Option<u32>| number.map_or("*".to_owned(), |number| number.to_string());
-    let access = match rule.allowed {
-        MAKE => "m",
-        ALL => "rwm",
-        _ => "rm",
-    };
+    let letters = [(READ, 'r'), (WRITE, 'w'), (MAKE, 'm')].into_iter();
+    let access: String = letters.filter(|(bit, _)| rule.allowed & bit != 0).map(|(_, letter)| letter).collect();
     format!("{} {}:{} {access}", rule.kind, number(rule.major), number(rule.minor))
 }
 
@@ -139,7 +154,7 @@ mod tests {
 
     /// A tiny machine for the instructions above.
     fn allowed(kind: u32, access: u32, major: u32, minor: u32) -> bool {
-        let code = program(&rules(&[BlockDevice::new(7, 1, false), BlockDevice::new(7, 2, true)]));
+        let code = program(&rules(&[BlockDevice::new(7, 1, false).into(), BlockDevice::new(7, 2, true).into()]));
         let context = [access << 16 | kind, major, minor];
         let mut registers = [0_u64; 6];
         let mut at = 0;
@@ -185,7 +200,7 @@ mod tests {
         assert_eq!(lines[0], "c *:* m");
         assert_eq!(lines[2], "c 1:3 rwm");
         assert_eq!(lines[10], "c 136:* rwm");
-        assert_eq!(line(&rules(&[BlockDevice::new(7, 2, true)])[11]), "b 7:2 rm");
+        assert_eq!(line(&rules(&[BlockDevice::new(7, 2, true).into()])[11]), "b 7:2 rm");
     }
 
     #[test]

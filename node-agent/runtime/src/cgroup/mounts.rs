@@ -12,8 +12,10 @@ use super::Version;
 
 /// The controllers this runtime uses of a v2 hierarchy.
 pub(super) const CONTROLLERS: [&str; 4] = ["cpu", "memory", "pids", "cpuset"];
-/// What a v1 hierarchy must have to be of use here. `cpuset` is left alone unless a pod asks for it.
+/// What a v1 hierarchy must have to be of use here.
 const WANTED: [&str; 6] = ["cpu", "cpuacct", "memory", "pids", "devices", "freezer"];
+/// The v1 hierarchies that are left alone until they are needed.
+const ON_DEMAND: [&str; 2] = ["cpuset", "hugetlb"];
 
 /// One mounted hierarchy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,7 +77,7 @@ impl Mounts {
                     let known = hierarchies.iter().flat_map(|hierarchy| &hierarchy.controllers).cloned().collect();
                     let named: BTreeSet<_> = options.into_iter().collect();
                     let controllers: BTreeSet<_> = named.difference(&known).cloned().collect();
-                    if controllers.iter().any(|name| WANTED.contains(&name.as_str()) || name == "cpuset") {
+                    if controllers.iter().any(|name| WANTED.iter().chain(&ON_DEMAND).any(|used| name == used)) {
                         hierarchies.push(Hierarchy { mount, version: Version::V1, delegates: false, controllers });
                     } else {
                         others.push(mount);

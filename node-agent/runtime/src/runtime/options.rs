@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use super::SeccompProfile;
+use super::{Device, Hook, SeccompProfile};
 use crate::resources::BlockDevice;
 
 /// Further namespaces of a pod. Start from the default and change fields.
@@ -37,6 +37,16 @@ pub struct ContainerOptions {
     pub partial_last_line: bool,
     /// Devices that the container may open besides the harmless ones. Their files come as mounts.
     pub block_devices: Vec<BlockDevice>,
+    /// Device files to create, whose devices the container may open. Of two with one path, the later counts.
+    pub devices: Vec<Device>,
+    /// OCI hooks; those of one stage run in this order.
+    pub hooks: Vec<Hook>,
+    /// OCI annotations, which hooks read.
+    pub annotations: BTreeMap<String, String>,
+    /// The container's limits on huge pages: bytes by page size. Of any other size it gets none.
+    pub huge_pages: BTreeMap<u64, u64>,
+    /// The same for its pod as a whole.
+    pub pod_huge_pages: BTreeMap<u64, u64>,
 }
 
 /// Which AppArmor profile confines a container.

@@ -37,6 +37,9 @@ pub(super) struct SandboxRecord {
     /// The OCI runtime that runs the containers. An earlier release skips it, and the shim then starts no container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) oci: Option<OciRuntime>,
+    /// The shim runs hooks and knows granted devices. Older ones of version 4 would ignore both.
+    #[serde(default)]
+    pub(super) has_hooks: bool,
 }
 
 fn first_release() -> u32 {
@@ -62,7 +65,7 @@ pub(super) struct ContainerRecord {
 
 impl SandboxRecord {
     pub(super) fn new(spec: SandboxSpec) -> Self {
-        Self { spec, created_at: Timestamp::now(), version: VERSION, share_pid: false, first_id: None, oci: None }
+        Self { spec, created_at: Timestamp::now(), version: VERSION, share_pid: false, first_id: None, oci: None, has_hooks: true }
     }
 
     pub(super) fn is_gvisor(&self) -> bool {
@@ -163,6 +166,7 @@ mod tests {
         );
         let sandbox: SandboxRecord = serde_json::from_str(&sandbox).unwrap();
         assert_eq!((sandbox.version, sandbox.share_pid, sandbox.first_id), (2, false, None));
+        assert!(!sandbox.has_hooks);
         assert_eq!(sandbox.spec.resources.memory_limit, Some(4096));
         let container = format!(
             r#"{{"id":"0a","name":"c","attempt":1,"image":"i","image_id":"sha256:0","log_path":"/l","stop_signal":15,

@@ -11,6 +11,7 @@ use std::{
 
 use super::{
     ContainerOptions, ContainerSpec, Error, Propagation, SandboxSpec, Seccomp, StartError, StartReason, capabilities,
+    devices,
     protocol::{BindSetup, ContainerSetup, DeviceSetup, FilesystemSetup, UserSetup},
     record::SandboxRecord,
     seccomp,
@@ -107,6 +108,7 @@ pub(super) fn container(
     if !security.privileged {
         read_only_paths.push("/sys/fs/cgroup".to_owned());
     }
+    let usual = if has_all_devices(pod, spec) { host_devices(Path::new("/dev"))? } else { default_devices() };
     Ok(ContainerSetup {
         lower: spec.image.layers.iter().rev().filter(|layer| seen.insert(*layer)).cloned().collect(),
         upper: places.upper,
@@ -118,7 +120,7 @@ pub(super) fn container(
         cwd: working_dir(spec, config)?,
         user: user(spec, options, config),
         filesystems: filesystems(security.privileged, node.cgroup_views, pod.first_id.unwrap_or(0)),
-        devices: if has_all_devices(pod, spec) { host_devices(Path::new("/dev"))? } else { default_devices() },
+        devices: devices::add_granted(usual, &options.devices),
         masked_paths: if open { Vec::new() } else { owned(&MASKED) },
         read_only_paths,
         binds: binds(pod, spec, options, places.shm)?,
@@ -138,6 +140,9 @@ pub(super) fn container(
         apparmor: node.apparmor.clone(),
         partial_last_line: options.partial_last_line,
         oci: None,
+        hooks: options.hooks.iter().map(super::Hook::setup).collect(),
+        annotations: options.annotations.clone(),
+        node_namespaces: if options.hooks.is_empty() { PathBuf::new() } else { devices::node_namespaces() },
     })
 }
 
@@ -256,6 +261,8 @@ fn default_devices() -> Vec<DeviceSetup> {
         minor: *minor,
         mode: 0o666,
         group: None,
+        granted: false,
+        user: None,
     };
     DEVICES.iter().map(device).collect()
 }
@@ -285,6 +292,8 @@ fn host_devices(dev: &Path) -> Result<Vec<DeviceSetup>, Error> {
                     minor: rustix::fs::minor(metadata.rdev()),
                     mode: metadata.mode() & 0o777,
                     group: Some(metadata.gid()).filter(|group| *group != 0),
+                    granted: false,
+                    user: None,
                 });
             }
         }

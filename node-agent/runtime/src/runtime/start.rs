@@ -1,17 +1,19 @@
 //! Creates and removes containers.
 
 use std::{
+    collections::BTreeMap,
     fs,
     os::unix::fs::{DirBuilderExt, PermissionsExt},
+    path::{Path, PathBuf},
     sync::Arc,
 };
 
-use node_agent_host::files;
+use node_agent_host::{capacity, files};
 use ring::digest;
 
 use super::{
     AppArmor, ContainerOptions, ContainerSpec, ContainerState, ContainerStatus, Error, Runtime, StartError,
-    StartReason, User, blocking,
+    StartReason, User, blocking, devices,
     pod::Pod,
     programs::sealed_file,
     protocol::{Failure, Reply, Request, SPEC_MAX},
@@ -95,7 +97,8 @@ impl Runtime {
             shm: super::sandbox::shm(&pod.dir, &pod.record.spec),
         };
         let group = pod.group.join(&id);
-        let placement = self.inner.cgroups.placement(&group, &spec.resources);
+        let mut placement = self.inner.cgroups.placement(&group, &spec.resources);
+        placement.procs.extend(self.limit_huge_pages(pod, &group, options)?);
         let views = self.inner.cgroups.views();
         let apparmor = self.apparmor_profile(&options.apparmor, spec.security.privileged).await?;
         let node = Node { capabilities: self.inner.capabilities, cgroup_views: &views, apparmor };
@@ -104,7 +107,7 @@ impl Runtime {
         let (cgroups, resources) = (Arc::clone(&self.inner.cgroups), spec.resources.clone());
         // An OCI runtime restricts devices itself.
         let all_devices = setup::has_all_devices(&pod.record, spec) || pod.record.oci.is_some();
-        let volumes = options.block_devices.clone();
+        let allowed = devices::allowed(options);
         let owner = pod.record.first_id;
         let pod_dir = pod.dir.clone();
         let file = blocking(move || {
@@ -120,7 +123,7 @@ impl Runtime {
                 std::os::unix::fs::chown(&setup.upper, owner, owner).map_err(io)?;
             }
             record.write(&pod_dir).map_err(io)?;
-            let devices = if all_devices { DeviceAccess::Inherited } else { DeviceAccess::Container(&volumes) };
+            let devices = if all_devices { DeviceAccess::Inherited } else { DeviceAccess::Container(&allowed) };
             cgroups.create_container(&group, &resources, devices)?;
             let text = serde_json::to_vec(&setup).map_err(|error| io(error.into()))?;
             if text.len() > SPEC_MAX {
@@ -139,6 +142,27 @@ impl Runtime {
             Reply::Done | Reply::Attached { .. } | Reply::State { .. } => {
                 Err(Error::Invalid("unexpected response from the shim to a start".to_owned()))
             }
+        }
+    }
+
+    /// On a node with huge pages, a container gets only those that it has asked for. Returns a further file for its process ID.
+    fn limit_huge_pages(&self, pod: &Pod, group: &Path, options: &ContainerOptions) -> Result<Option<PathBuf>, Error> {
+        let pools = capacity::huge_pages();
+        let is_asked = !options.huge_pages.is_empty() || !options.pod_huge_pages.is_empty();
+        if !is_asked && pools.values().all(|bytes| *bytes == 0) {
+            return Ok(None);
+        }
+        let limit = |group: &Path, own: &BTreeMap<u64, u64>| {
+            let mut limits: BTreeMap<u64, u64> = pools.keys().map(|size| (*size, 0)).collect();
+            limits.extend(own);
+            self.inner.cgroups.limit_huge_pages(group, &limits)
+        };
+        match limit(&pod.group, &options.pod_huge_pages).and_then(|_| limit(group, &options.huge_pages)) {
+            Err(error) if !is_asked => {
+                tracing::debug!(pod = pod.uid(), %error, "cannot keep a container from using huge pages");
+                Ok(None)
+            }
+            result => Ok(result?),
         }
     }
 
@@ -200,8 +224,13 @@ fn container_id(pod_uid: &str, name: &str, attempt: u32) -> String {
     hash.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A shim of version 2 would ignore these settings.
+/// An older shim would ignore these settings.
 fn check_shim(pod: &Pod, options: &ContainerOptions) -> Result<(), Error> {
+    let has_devices = !options.hooks.is_empty() || !options.devices.is_empty();
+    if has_devices && !pod.record.has_hooks {
+        let message = "the pod was started by an older release, without devices: recreate the pod".to_owned();
+        return Err(StartError { reason: StartReason::Create, message }.into());
+    }
     let names_profile = matches!(options.apparmor, AppArmor::RuntimeDefault | AppArmor::Localhost(_));
     let is_new = names_profile || options.pid_namespace_of.is_some() || !options.mount_options.is_empty();
     if pod.record.version >= 3 || !is_new {
