@@ -1,4 +1,8 @@
-//! One unary gRPC call, by tonic, on a connection that the caller has opened and that ends with the call.
+//! One gRPC call, by tonic, on a connection that the caller has opened and that ends with the call.
+
+mod authority;
+pub(crate) mod server;
+pub(crate) mod unix;
 
 use std::time::Duration;
 
@@ -10,7 +14,7 @@ use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 use tonic::client::Grpc;
-use tonic::{Request, Status};
+use tonic::{Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
 /// Everything about a call but its connection and its message.
@@ -32,6 +36,18 @@ impl Call<'_> {
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         message: M,
     ) -> Result<R, Status> {
+        let mut responses: Streaming<R> = self.watch(stream, message).await?;
+        let response = responses.message().await?.ok_or_else(|| Status::internal("the response has no message"))?;
+        responses.trailers().await?;
+        Ok(response)
+    }
+
+    /// For a method with a stream of responses. The connection lasts as long as that.
+    async fn watch<M: Message + 'static, R: Message + Default + 'static>(
+        self,
+        stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        message: M,
+    ) -> Result<Streaming<R>, Status> {
         let invalid = |error: http::uri::InvalidUri| Status::internal(error.to_string());
         let (origin, path) = (Uri::try_from(self.origin).map_err(invalid)?, PathAndQuery::try_from(self.method));
         let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
@@ -49,7 +65,7 @@ impl Call<'_> {
             request.set_timeout(timeout);
         }
         let mut client = Grpc::with_origin(service, origin).max_decoding_message_size(self.response_max);
-        Ok(client.unary(request, path.map_err(invalid)?, ProstCodec::default()).await?.into_inner())
+        Ok(client.server_streaming(request, path.map_err(invalid)?, ProstCodec::default()).await?.into_inner())
     }
 }
 

@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
-use node_agent_host::capacity::amounts;
+use node_agent_host::capacity::{amounts, huge_pages};
 use node_agent_network::network::PodNetwork;
 use node_agent_network::network::monitor::{self, Health};
 use node_agent_runtime::image::Images;
@@ -27,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 use crate::api_errors::{ErrorLog, is_unauthorized};
 use crate::config::Config;
 use crate::contact::Contact;
+use crate::devices::Devices;
 use crate::eviction::{EvictionManager, Pressure, Pressures};
 use crate::pod::status::seconds;
 use crate::runtime_handlers::{self, Handler};
@@ -50,6 +51,7 @@ pub(crate) struct Inputs {
     /// The taints that the object is created with.
     pub(crate) taints: Vec<Taint>,
     pub(crate) external_address: Option<IpAddr>,
+    pub(crate) devices: Arc<Devices>,
     pub(crate) eviction: Arc<EvictionManager>,
     pub(crate) images: Images,
     pub(crate) network: Arc<PodNetwork>,
@@ -167,6 +169,7 @@ pub(crate) async fn run(
         () = shutdown.cancelled() => return,
     }
     let mut pressures = inputs.eviction.subscribe();
+    let mut devices = inputs.devices.subscribe();
     let mut network = inputs.network.health();
     let mut addresses = inputs.network.watch_node_addresses();
     let mut errors = ErrorLog::new("report the node's status");
@@ -189,6 +192,7 @@ pub(crate) async fn run(
             Ok(()) = readiness.changed() => {}
             Ok(()) = own.changed() => {}
             Ok(()) = pressures.changed() => {}
+            Ok(()) = devices.changed() => {}
             Ok(()) = network.changed() => {}
             Ok(()) = addresses.changed() => {}
             () = shutdown.cancelled() => return,
@@ -255,9 +259,10 @@ fn patch(old: &NodeStatus, new: &NodeStatus) -> Option<Value> {
             new.entry(name).or_insert(Value::Null);
         }
     }
-    // Extended resources in the capacity belong to whoever put them there.
+    // Extended resources in the capacity belong to whoever put them there, so only those that the node changes are sent.
     if let Some(Value::Object(capacity)) = changed.get_mut("capacity") {
-        capacity.retain(|name, _| !is_extended(name));
+        let before = |name: &str| old.get("capacity")?.get(name);
+        capacity.retain(|name, amount| !is_extended(name) || before(name) != Some(&*amount));
     }
     (!changed.is_empty()).then(|| json!({ "status": changed }))
 }
@@ -279,19 +284,26 @@ fn status(inputs: &Inputs, old: &NodeStatus, readiness: &Readiness, now: Timesta
     let allocatable = inputs.eviction.allocatable(&amounts);
     // In canonical form, as the API returns them: otherwise they would always seem to have changed.
     let kibibytes = |bytes: i64| apimachinery::quantity::Quantity::from_bytes(bytes / 1024 * 1024).to_string();
+    let pools = huge_pages();
+    let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+    let memory_left = (allocatable.memory - signed(pools.values().sum())).max(0);
     let resources = |milli_cpu: i64, memory: i64, storage: i64| {
-        json!({
+        let mut all = json!({
             "cpu": apimachinery::quantity::Quantity::from_milli(milli_cpu).to_string(), "memory": kibibytes(memory),
             "pods": config.max_pods.to_string(), "ephemeral-storage": kibibytes(storage),
             "hugepages-1Gi": "0", "hugepages-2Mi": "0",
-        })
+        });
+        for (size, bytes) in &pools {
+            all[format!("hugepages-{}", kibibytes(signed(*size)))] = kibibytes(signed(*bytes)).into();
+        }
+        all
     };
     let internal = inputs.network.node_addresses().into_iter().map(|ip| json!({ "type": "InternalIP", "address": ip }));
     let addresses: Vec<Value> = internal.chain([json!({ "type": "Hostname", "address": config.node_name })]).collect();
     let said = json!({
         "addresses": addresses,
         "capacity": resources(amounts.cpus * 1000, amounts.memory, amounts.storage),
-        "allocatable": resources(allocatable.milli_cpu, allocatable.memory, allocatable.storage),
+        "allocatable": resources(allocatable.milli_cpu, memory_left, allocatable.storage),
         "daemonEndpoints": { "kubeletEndpoint": { "Port": config.listen.port() } },
         "features": { "supplementalGroupsPolicy": true },
         "nodeInfo": system::info(),
@@ -299,6 +311,7 @@ fn status(inputs: &Inputs, old: &NodeStatus, readiness: &Readiness, now: Timesta
     });
     let mut status: NodeStatus = serde_json::from_value(said).unwrap_or_default();
     keep_extended_resources(old, &mut status);
+    inputs.devices.report(old, &mut status);
     // Addresses of other types belong to whoever added them.
     let foreign = old.addresses.iter().flatten().filter(|it| !matches!(it.type_.as_str(), "InternalIP" | "Hostname"));
     status.addresses.get_or_insert_default().extend(foreign.cloned());

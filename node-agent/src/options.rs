@@ -57,6 +57,9 @@ pub struct Options {
     /// Where a new node keeps what pods see as [`crate::KUBELET_DIR`]; by default in [`crate::Config::dir`].
     #[arg(skip)]
     pub kubelet_dir: Option<std::path::PathBuf>,
+    /// The directories with CDI specifications, in place of the usual ones.
+    #[arg(skip)]
+    pub cdi_dirs: Option<Vec<std::path::PathBuf>>,
     /// The machine's [`crate::VAR_LOG`], which then gets the container logs. Without it, they are in [`crate::Config::log_dir`],
     /// and so are `hostPath` volumes below that path.
     #[arg(skip)]

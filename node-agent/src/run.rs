@@ -29,6 +29,7 @@ use crate::checkpoint::{Checkpoint, remove_checkpoint};
 use crate::config::Config;
 use crate::contact::Contact;
 use crate::container_logs::{layout, retention};
+use crate::devices::{self, Devices};
 use crate::eviction::{self, EvictionManager};
 use crate::fence::Fences;
 use crate::node_status::{self, Readiness};
@@ -128,7 +129,9 @@ async fn open(
     let kubelet_dir = Arc::new(kubelet_dir.map_err(failed(&config.dir.join("kubelet")))?);
     let volume_manager =
         VolumeManager::open(config.clone(), checkpoint.clone(), kubelet_dir.clone(), node.clone(), recorder.clone());
+    let devices = Devices::open(config.clone(), options.cdi_dirs.clone(), checkpoint.clone(), recorder.clone());
     Ok(Context {
+        devices: devices.map_err(failed(&config.dir))?,
         volume_manager: volume_manager.map_err(failed(&config.dir))?,
         eviction: Arc::new(eviction),
         admission,
@@ -176,6 +179,7 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
         contact: context.contact.clone(),
         taints: context.options.register_with_taints.clone(),
         external_address: context.options.service.external_address,
+        devices: context.devices.clone(),
         eviction: context.eviction.clone(),
         images: context.images.clone(),
         network: context.network.clone(),
@@ -197,7 +201,9 @@ async fn run_until(config: Config, options: Options, shutdown: CancellationToken
     let status = node_status::run(node, own, readiness.subscribe(), stop.clone());
     tasks.spawn_until_stop("status", registered.cancelled_owned().then(|()| status));
     tasks.spawn_until_stop("probe", test_runtime(context.clone(), readiness.clone()));
-    tasks.spawn("volumes", context.volume_manager.clone().run(context.fences.deadlines(), stop.clone()));
+    let (deadlines, other_plugins) = (context.fences.deadlines(), context.devices.clone().handler());
+    tasks.spawn("volumes", context.volume_manager.clone().run(deadlines, other_plugins, stop.clone()));
+    tasks.spawn_until_stop("devices", context.devices.clone().run(context.table.clone()));
     let sampler = start_housekeeping(&mut tasks, &context, log_limits);
     let monitor = networking::start(&mut tasks, &context, names, own_sender, &readiness);
     let api =
@@ -306,6 +312,7 @@ pub async fn clean_up(config: &Config) -> Result<(), RunError> {
     for sandbox in runtime.pods() {
         runtime.remove_pod_sandbox(&sandbox.spec.uid).await?;
     }
+    devices::clean_up(config).await.map_err(failed(&config.dir))?;
     managed.map_or(Ok(()), |managed| managed.finish()).map_err(failed(&config.dir.join("kubelet")))?;
     runtime.shutdown(true).await?;
     dns::clean_up(&config.run_dir).await.map_err(failed(&config.run_dir))?;

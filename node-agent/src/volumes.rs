@@ -9,6 +9,7 @@ mod csi;
 mod devices;
 mod empty_dir;
 mod host_path;
+mod huge_pages;
 mod kubelet_dir;
 pub(crate) mod local_report;
 mod manager;
@@ -152,9 +153,16 @@ impl Volumes {
             let target = empty_dir_path(pod_dir, &volume.name);
             let pod_memory = crate::pod::resources::of_pod(pod).memory_limit;
             let memory = [pod_memory, u64::try_from(facts.node_memory).ok()];
+            let page_size = huge_pages::page_size(&source, &crate::pod::resources::huge_pages_of_pod(pod))?;
             return blocking(move || {
                 create_parent(&target)?;
-                empty_dir::set_up(&source, &target, fs_group, memory).map(|()| target)
+                match page_size {
+                    Some(size) => {
+                        huge_pages::mount(&source, &target, fs_group, size).map_err(VolumeError::io(&target))?
+                    }
+                    None => empty_dir::set_up(&source, &target, fs_group, memory)?,
+                }
+                Ok(target)
             })
             .await;
         }

@@ -5,7 +5,7 @@ use std::ops::Add;
 
 use apimachinery::pod_resources::{Qos, at_most};
 use apimachinery::quantity::Quantity;
-use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
+use k8s_openapi::api::core::v1::{Container, ContainerExtendedResourceRequest, Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 use node_agent_runtime::runtime::{QosClass, Resources};
 
@@ -90,14 +90,35 @@ pub(crate) fn qos_class(pod: &Pod) -> QosClass {
     }
 }
 
-/// A size of huge pages that the container or its pod asks for. The node offers none.
-pub(crate) fn huge_pages<'a>(pod: &'a Pod, container: &'a Container) -> Option<&'a str> {
-    let lists = container.resources.iter().chain(pod.spec.as_ref().and_then(|spec| spec.resources.as_ref()));
-    let mut amounts = lists.flat_map(|own| own.limits.iter().chain(&own.requests));
-    amounts.find_map(|list| {
-        let is_asked = |name: &&str| name.starts_with("hugepages-") && number(Some(list), name) > Some(0);
-        list.keys().map(String::as_str).find(is_asked)
-    })
+/// The page size of a resource like `hugepages-2Mi`, in bytes.
+fn page_size(name: &str) -> Option<u64> {
+    name.strip_prefix("hugepages-")?.parse().ok().map(units)
+}
+
+/// Bytes by page size, for the sizes that the pod or one of its containers names and that `amount_of` has some of.
+fn huge_pages(pod: &Pod, amount_of: impl Fn(&str) -> Option<u64>) -> BTreeMap<u64, u64> {
+    let own = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref());
+    let lists = all_containers(pod).filter_map(|container| container.resources.as_ref()).chain(own);
+    let names = lists.flat_map(|list| list.limits.iter().flat_map(BTreeMap::keys));
+    names.filter_map(|name| Some((page_size(name)?, amount_of(name).filter(|bytes| *bytes > 0)?))).collect()
+}
+
+/// The huge pages that a container may use; without a limit of its own it has the pod's.
+pub(crate) fn huge_pages_of_container(pod: &Pod, container: &Container) -> BTreeMap<u64, u64> {
+    let of_pod = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref());
+    huge_pages(pod, |name| limit(container.resources.as_ref(), name).or_else(|| limit(of_pod, name)))
+}
+
+/// The huge pages that the pod as a whole may use.
+pub(crate) fn huge_pages_of_pod(pod: &Pod) -> BTreeMap<u64, u64> {
+    let own = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref());
+    huge_pages(pod, |name| limit(own, name).or_else(|| Some(containers_request(pod, name))))
+}
+
+/// The extended resources of the pod's containers that a ResourceClaim provides, and not the node.
+pub(crate) fn claimed_extended(pod: &Pod) -> &[ContainerExtendedResourceRequest] {
+    let claim = pod.status.as_ref().and_then(|status| status.extended_resource_claim_status.as_ref());
+    claim.map(|claim| claim.request_mappings.as_slice()).unwrap_or_default()
 }
 
 /// What one container may use; without a limit of its own it has the pod's. `memory_capacity` is the node's.
@@ -308,5 +329,19 @@ mod tests {
             let whole = of_pod(&pod);
             assert_eq!((whole.cpu_request, whole.cpu_limit), (Some(expected), Some(expected)), "{init}");
         }
+    }
+
+    #[test]
+    fn huge_pages_add_up_and_a_container_may_use_those_of_its_pod() {
+        let limits = |name: &str, amount: &str| serde_json::json!({ "limits": { name: amount } });
+        let container = |amount| serde_json::json!({ "name": "a", "resources": limits("hugepages-2Mi", amount) });
+        let spec = serde_json::json!({
+            "resources": limits("hugepages-1Gi", "1Gi"),
+            "containers": [container("2Mi"), container("4Mi"), container("0")],
+        });
+        let pod: Pod = serde_json::from_value(serde_json::json!({ "spec": spec })).unwrap();
+        assert_eq!(huge_pages_of_pod(&pod), BTreeMap::from([(2 << 20, 6 << 20), (1 << 30, 1 << 30)]));
+        let last = &crate::pod::containers(&pod)[2];
+        assert_eq!(huge_pages_of_container(&pod, last), BTreeMap::from([(1 << 30, 1 << 30)]));
     }
 }

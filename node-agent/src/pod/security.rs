@@ -5,7 +5,7 @@ use std::path::{Component, Path, PathBuf};
 use k8s_openapi::api::core::v1::{Container, Pod, SELinuxOptions, SeccompProfile, SecurityContext};
 use node_agent_runtime::runtime::{AppArmor, ContainerStatus, Runtime, Seccomp, Security, apparmor};
 
-use super::{ConfigError, Rejection, resources};
+use super::{ConfigError, Rejection};
 
 /// The label of a container's record that holds the name of its stop signal.
 pub(crate) const STOP_SIGNAL_LABEL: &str = "kontiki.io/stop-signal";
@@ -47,9 +47,7 @@ pub(crate) fn container_rejection(pod: &Pod, container: &Container) -> Option<Re
     if is_unmasked(container.security_context.as_ref()) && !has_user_namespace(pod) {
         return Some(Rejection::new("ProcMount", "procMount: Unmasked needs hostUsers: false"));
     }
-    resources::huge_pages(pod, container).map(|name| {
-        Rejection::new(format!("OutOf{name}"), format!("Node didn't have enough resource: {name}: it offers none"))
-    })
+    None
 }
 
 pub(crate) fn has_user_namespace(pod: &Pod) -> bool {
@@ -227,8 +225,6 @@ mod tests {
             (json!({ "name": "a" }), None),
             (json!({ "name": "a", "securityContext": absent }), Some("AppArmor")),
             (json!({ "name": "a", "securityContext": { "procMount": "Unmasked" } }), Some("ProcMount")),
-            (json!({ "name": "a", "resources": { "limits": { "hugepages-2Mi": "2Mi" } } }), Some("OutOfhugepages-2Mi")),
-            (json!({ "name": "a", "resources": { "limits": { "hugepages-2Mi": "0" } } }), None),
         ] {
             let pod = pod(None, json!({}), container);
             let found = container_rejection(&pod, &crate::pod::containers(&pod)[0]);

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use crate::checkpoint::Checkpoint;
 use crate::config::Config;
 use crate::contact::Contact;
+use crate::devices::Devices;
 use crate::eviction::EvictionManager;
 use crate::fence::Fences;
 use crate::options::Options;
@@ -44,6 +45,7 @@ pub(crate) struct Context {
     pub(crate) policies: NetworkPolicies,
     pub(crate) volumes: Volumes,
     pub(crate) volume_manager: Arc<VolumeManager>,
+    pub(crate) devices: Arc<Devices>,
     pub(crate) recorder: EventRecorder,
     pub(crate) services: Services,
     pub(crate) static_pods: Arc<StaticPods>,

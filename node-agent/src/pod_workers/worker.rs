@@ -3,6 +3,7 @@
 mod admission;
 mod checkpoint;
 mod credentials;
+mod devices;
 mod fence;
 mod image;
 mod isolation;
@@ -156,6 +157,7 @@ struct Worker {
     /// Those among them that wait for their turn, by id.
     turns: BTreeMap<String, oneshot::Sender<()>>,
     volumes: volumes::VolumeState,
+    devices: devices::DeviceState,
     refresh_at: Instant,
     /// The pod as it was in the last round.
     seen: Arc<Pod>,
@@ -199,6 +201,7 @@ impl Worker {
             stopping: JoinSet::new(),
             turns: BTreeMap::new(),
             volumes: volumes::VolumeState::default(),
+            devices: devices::DeviceState::default(),
             refresh_at: Instant::now() + if record.references_at.is_some() { Duration::ZERO } else { REFRESH },
             record,
             seen: pod,
@@ -252,6 +255,7 @@ impl Worker {
         };
         let said = status::status(&view, &plan, &around);
         let was_finished = plan::is_finished(&view);
+        let said = self.end_after_devices(said).await;
         self.announce(&plan, &said);
         self.status = said;
         if status::is_final(&self.status) {
@@ -283,7 +287,7 @@ impl Worker {
         let mut pause = plan.wake.map_or(REFRESH, |wake| until(wake, self.clock.now()));
         let resize_waits = self.memory.resize.pending.is_some() || self.memory.resize.error.is_some();
         let resize_waits = resize_waits && self.memory.stopping_since.is_none();
-        let waits = resize_waits || permit != Permit::All;
+        let waits = resize_waits || self.devices.holds_end || permit != Permit::All;
         if reported == Some(Reported::Refused) || acted == Acted::Failed || !last.is_empty() || waits {
             pause = pause.min(RETRY);
         }

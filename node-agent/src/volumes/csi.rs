@@ -1,6 +1,5 @@
 //! The CSI plugin: the node service of the drivers that have registered with this agent.
 
-mod grpc;
 mod messages;
 mod node_info;
 mod registration;
@@ -20,6 +19,7 @@ use tonic::{Code, Status};
 
 use super::plugin::{Amounts, Call, Cutoff, Needs, Plugin, Published, Staged, Statistics, VolumeSpec, sha256};
 use super::{KubeletDir, VolumeError, fs_group};
+use crate::grpc::{self, unix};
 use messages::{Empty, capability};
 
 const NAME: &str = "kubernetes.io/csi";
@@ -54,7 +54,7 @@ impl Driver {
         request: &(impl Message + Clone + 'static),
     ) -> Result<R, VolumeError> {
         let path = format!("/csi.v1.Node/{method}");
-        grpc::call(&self.endpoint, &path, request, CALL_TIMEOUT).await.map_err(|status| self.error(method, &status))
+        unix::call(&self.endpoint, &path, request, CALL_TIMEOUT).await.map_err(|status| self.error(method, &status))
     }
 
     async fn undo(&self, method: &str, request: &messages::Undo) -> Result<(), VolumeError> {

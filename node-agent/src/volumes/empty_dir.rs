@@ -30,7 +30,8 @@ pub(super) fn set_up(
             in_memory(target, size, mode.unwrap_or(MEMORY_MODE), fs_group)
         }
         other => {
-            let message = format!("emptyDir medium {other:?} is not supported on this node: use \"\" or \"Memory\"");
+            let message =
+                format!("emptyDir medium {other:?} is not supported on this node: use Memory, HugePages or none");
             return Err(VolumeError::Unmet(message));
         }
     };
@@ -56,7 +57,7 @@ pub(super) fn in_memory(target: &Path, size: Option<u64>, mode: u32, fs_group: O
 }
 
 /// The `fsGroup` may write, and new files inherit it.
-fn with_group(mode: u32, fs_group: Option<u32>) -> u32 {
+pub(super) fn with_group(mode: u32, fs_group: Option<u32>) -> u32 {
     if fs_group.is_some() { mode | 0o2770 } else { mode }
 }
 
@@ -93,7 +94,7 @@ mod tests {
             node_agent_host::mount_point::unmount_below(dir.path()).unwrap();
             assert_eq!((first, second), (expected, (expected.0, 0o701)), "{source:?}");
         }
-        assert!(set_up(&source(json!({ "medium": "HugePages" })), Path::new("unused"), None, [None; 2]).is_err());
+        assert!(set_up(&source(json!({ "medium": "Tape" })), Path::new("unused"), None, [None; 2]).is_err());
     }
 
     #[test]

@@ -39,6 +39,7 @@ use super::{KubeletDir, VolumeError, VolumeUsage, plugins, pod_view};
 use crate::checkpoint::Checkpoint;
 use crate::config::Config;
 use crate::metrics::VOLUMES;
+use crate::plugin_registration::Handler;
 use crate::pod::events::PodEvents;
 use operations::Operations;
 use retry::Retry;
@@ -136,10 +137,15 @@ impl VolumeManager {
     }
 
     /// Registers drivers, reports volumes in use and unstages unused ones until `stop`. Mounts stay.
-    pub(crate) async fn run(self: Arc<Self>, deadlines: watch::Receiver<Deadline>, stop: CancellationToken) {
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        deadlines: watch::Receiver<Deadline>,
+        other_plugins: Handler,
+        stop: CancellationToken,
+    ) {
         tokio::select! {
             () = self.clone().keep_guarding(deadlines) => {}
-            () = self.csi.clone().run(self.node.clone()) => {}
+            () = self.csi.clone().run(self.node.clone(), other_plugins) => {}
             () = self.keep_reporting() => {}
             () = self.clone().keep_unstaging() => {}
             () = stop.cancelled() => {}

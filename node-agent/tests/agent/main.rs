@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod devices;
 mod eviction;
 mod fake_api;
 mod kubelet_paths;
@@ -117,6 +118,7 @@ impl Host {
         options.service.machine_shutdown = self.machine_shutdown.clone();
         options.disabled = self.disabled;
         options.var_log = self.var_log.clone();
+        options.cdi_dirs = Some(vec![self.dir.path().join("cdi")]);
         let run = node_agent::run_with(self.config(), options, stop.clone());
         let task = tokio::spawn(async move { run.await.unwrap() });
         self.agent = Some((stop, task));

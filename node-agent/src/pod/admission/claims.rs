@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{Container, Node, Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
 
 use super::predicate;
+use crate::pod::resources::claimed_extended;
 use crate::pod::{Rejection, containers, init_containers, is_sidecar};
 
 /// By resource name: CPU in thousandths of a core, everything else in units.
@@ -41,6 +42,7 @@ impl Claim {
         let spec = pod.spec.as_ref();
         requests.extend(of(spec.and_then(|spec| spec.resources.as_ref())));
         add(&mut requests, &amounts(spec.and_then(|spec| spec.overhead.as_ref())));
+        requests.retain(|name, _| claimed_extended(pod).iter().all(|mapping| mapping.resource_name != *name));
         requests.insert("pods".to_owned(), 1);
 
         let serving = init_containers(pod).iter().filter(|container| is_sidecar(container)).chain(containers(pod));

@@ -62,9 +62,6 @@ pub(crate) fn check(pod: &Pod) -> Findings {
     for volume in spec.get_mut("volumes").and_then(Value::as_array_mut).into_iter().flatten() {
         if !volume["name"].as_str().is_some_and(|name| used.contains(name)) {
             *volume = Value::Null;
-        } else if volume["emptyDir"]["medium"].as_str().is_some_and(|medium| medium.starts_with("HugePages")) {
-            let name = &volume["name"];
-            findings.refused.push(format!("volume {name}: the medium HugePages is not supported: use Memory"));
         }
     }
     walk(&CORE_V1_POD_SPEC, &spec, "spec", &mut findings);

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::Worker;
 use super::network::host_name;
 use super::sandbox::chain;
+use crate::devices::Additions;
 use crate::metrics::runtime_operation;
 use crate::pod::{ConfigError, containers, init_containers, is_host_network, name, namespace, resources, security};
 use crate::runtime_handlers::Handler;
@@ -23,6 +24,7 @@ pub(super) struct ContainerIsolation {
     options: ContainerOptions,
     /// The pod names no seccomp profile, and the node applies none by default.
     unconfined: bool,
+    devices: Additions,
 }
 
 impl Worker {
@@ -113,9 +115,12 @@ impl Worker {
         options.partial_last_line = true;
         options.mount_options = mount_options(container);
         options.block_devices = self.volumes.devices.clone();
+        options.huge_pages = resources::huge_pages_of_container(pod, container);
+        options.pod_huge_pages = resources::huge_pages_of_pod(pod);
+        let devices = self.container_devices(pod, container).await?;
         let unconfined =
             !self.context.options.security.seccomp_default && security::seccomp_profile(pod, container).is_none();
-        Ok(ContainerIsolation { options, unconfined })
+        Ok(ContainerIsolation { options, unconfined, devices })
     }
 
     /// The id of the running container that an ephemeral one names as its target.
@@ -151,7 +156,9 @@ impl Worker {
         mut spec: ContainerSpec,
         isolation: ContainerIsolation,
     ) -> Result<ContainerStatus, Error> {
-        let (ContainerIsolation { options, unconfined }, image) = (isolation, &spec.image.config);
+        let ContainerIsolation { mut options, unconfined, devices } = isolation;
+        devices.apply(&mut spec, &mut options);
+        let image = &spec.image.config;
         security::check_non_root(&spec.security, &image.user).map_err(|error| Error::Invalid(error.0))?;
         let signal = signals::stop_signal(options.stop_signal.as_deref(), image.stop_signal.as_deref())?;
         let signal = options.stop_signal.clone().or_else(|| signals::name(signal));

@@ -33,6 +33,9 @@ impl Worker {
         if let Some(message) = findings.warning().filter(|_| self.memory.sandbox_failure.is_none()) {
             self.events.warn("NotEnforced", message);
         }
+        if self.memory.refusal.is_none() && !self.obtain_devices(pod).await {
+            return;
+        }
         let result = match handler {
             Err(refusal) => Err((refusal.message, RETRY_REFUSED)),
             Ok(handler) => self.try_create_sandbox(pod, handler).await.map_err(|message| (message, RETRY)),
@@ -92,6 +95,7 @@ impl Worker {
         self.detach_network(pod).await?;
         self.release_isolation().await?;
         let is_released = context.volume_manager.release(&self.uid, &self.events).await;
+        self.release_devices().await?;
         volumes.map_err(|error| chain(&error))?;
         is_released.then_some(()).ok_or_else(|| "its volumes are not unmounted yet: see its Events".to_owned())
     }

@@ -1,4 +1,4 @@
-//! The messages of CSI's node service and of the kubelet's plugin registration, with the fields that the agent uses.
+//! The messages of CSI's node service, with the fields that the agent uses.
 
 use std::collections::BTreeMap;
 
@@ -28,26 +28,6 @@ pub(super) const INODES: i32 = 2;
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Empty {}
-
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct PluginInfo {
-    #[prost(string, tag = "1")]
-    pub(super) kind: String,
-    #[prost(string, tag = "2")]
-    pub(super) name: String,
-    #[prost(string, tag = "3")]
-    pub(super) endpoint: String,
-    #[prost(string, repeated, tag = "4")]
-    pub(super) versions: Vec<String>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub(super) struct RegistrationStatus {
-    #[prost(bool, tag = "1")]
-    pub(super) is_registered: bool,
-    #[prost(string, tag = "2")]
-    pub(super) error: String,
-}
 
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct NodeInfo {

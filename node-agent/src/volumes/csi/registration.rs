@@ -1,4 +1,5 @@
-//! Registers the drivers whose registrars listen in `plugins_registry`, for as long as their sockets exist.
+//! Registers the drivers whose registrars listen in `plugins_registry`, for as long as their sockets exist. Plugins of other types
+//! go to a [`Handler`].
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -11,13 +12,15 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
-use super::messages::{Capabilities, Empty, NodeInfo, PluginInfo, RegistrationStatus};
-use super::{Csi, Driver, grpc};
+use super::messages::{Capabilities, Empty, NodeInfo};
+use super::{Csi, Driver};
+use crate::plugin_registration::{Handler, PluginInfo, get_info, notify};
 use crate::volumes::VolumeError;
 use crate::volumes::kubelet_dir::REGISTRY;
 
 /// Polling takes none of the machine's few inotify instances.
 const SCAN_PERIOD: Duration = Duration::from_millis(500);
+const KIND: &str = "CSIPlugin";
 const SOCKETS_MAX: usize = 64;
 const TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_BACKOFF: Duration = Duration::from_millis(250);
@@ -30,15 +33,16 @@ type Identity = (u64, i64, i64);
 
 impl Csi {
     /// Never returns.
-    pub(in crate::volumes) async fn run(self: Arc<Self>, node: watch::Receiver<Option<Node>>) {
+    pub(in crate::volumes) async fn run(self: Arc<Self>, node: watch::Receiver<Option<Node>>, others: Handler) {
         let (removals, removed) = watch::channel(());
-        tokio::join!(self.clone().keep_scanning(removals), self.keep_publishing(node, removed));
+        tokio::join!(self.clone().keep_scanning(removals, others), self.keep_publishing(node, removed));
     }
 
     /// Finds the running drivers without telling them or the API.
     pub(in crate::volumes) async fn discover(&self) {
         for socket in self.sockets().into_keys() {
             if let Ok(info) = get_info(&socket).await
+                && info.kind == KIND
                 && let Ok(Ok(driver)) = timeout(TIMEOUT, self.inspect(&socket, info)).await
             {
                 self.drivers.lock().push(driver);
@@ -56,7 +60,7 @@ impl Csi {
         sockets.take(SOCKETS_MAX).collect()
     }
 
-    async fn keep_scanning(self: Arc<Self>, removals: watch::Sender<()>) {
+    async fn keep_scanning(self: Arc<Self>, removals: watch::Sender<()>, others: Handler) {
         let mut known: BTreeMap<PathBuf, (Identity, AbortHandle)> = BTreeMap::new();
         let mut tasks = JoinSet::new();
         loop {
@@ -71,7 +75,8 @@ impl Csi {
                 stays
             });
             for (socket, identity) in present {
-                known.entry(socket.clone()).or_insert_with(|| (identity, tasks.spawn(self.clone().serve(socket))));
+                let entry = known.entry(socket.clone());
+                entry.or_insert_with(|| (identity, tasks.spawn(self.clone().serve(socket, others.clone()))));
             }
             while tasks.try_join_next().is_some() {}
             sleep(SCAN_PERIOD).await;
@@ -83,14 +88,14 @@ impl Csi {
     }
 
     /// Registers one socket, and then keeps the driver's volume limit current.
-    async fn serve(self: Arc<Self>, socket: PathBuf) {
+    async fn serve(self: Arc<Self>, socket: PathBuf, others: Handler) {
         let (mut backoff, mut logged) = (FIRST_BACKOFF, String::new());
         let driver = loop {
-            match self.register(&socket).await {
+            match self.register(&socket, &others).await {
                 Ok(driver) => break driver,
                 Err(problem) if problem == logged => {}
                 Err(problem) => {
-                    tracing::warn!(socket = %socket.display(), problem, "cannot register a CSI driver; retrying");
+                    tracing::warn!(socket = %socket.display(), problem, "a plugin is not registered; retrying");
                     logged = problem;
                 }
             }
@@ -119,8 +124,11 @@ impl Csi {
     }
 
     /// A registrar that is told of a failure exits, so the reason shows in its pod's log.
-    async fn register(&self, socket: &Path) -> Result<Driver, String> {
+    async fn register(&self, socket: &Path, others: &Handler) -> Result<Driver, String> {
         let info = get_info(socket).await?;
+        if info.kind != KIND {
+            return Err(others(socket.to_owned(), info).await);
+        }
         let result = match self.install(socket, info).await {
             // The driver is not at fault, and can serve the volumes that it has meanwhile.
             Err(error @ VolumeError::Api { .. }) => return Err(error.to_string()),
@@ -129,11 +137,7 @@ impl Csi {
         if result.is_err() {
             self.forget(socket);
         }
-        let error = result.as_ref().err().cloned().unwrap_or_default();
-        let status = RegistrationStatus { is_registered: result.is_ok(), error };
-        let method = "/pluginregistration.Registration/NotifyRegistrationStatus";
-        let notified = grpc::call::<Empty>(socket, method, &status, TIMEOUT).await;
-        result.and_then(|driver| notified.map(|_| driver).map_err(|status| grpc::describe(&status)))
+        notify(socket, result).await
     }
 
     async fn install(&self, socket: &Path, info: PluginInfo) -> Result<Driver, VolumeError> {
@@ -147,9 +151,6 @@ impl Csi {
     }
 
     async fn inspect(&self, socket: &Path, info: PluginInfo) -> Result<Driver, VolumeError> {
-        if info.kind != "CSIPlugin" {
-            return Err(VolumeError::Unmet(format!("this node registers only CSIPlugin, not {:?}", info.kind)));
-        }
         if !info.versions.iter().any(|version| version.trim_start_matches('v').starts_with("1.")) {
             return Err(VolumeError::Unmet(format!("this node needs CSI 1.x, not {:?}", info.versions)));
         }
@@ -163,9 +164,4 @@ impl Csi {
         driver.capabilities = capabilities.all.into_iter().filter_map(|it| Some(it.rpc?.value)).collect();
         Ok(driver)
     }
-}
-
-async fn get_info(socket: &Path) -> Result<PluginInfo, String> {
-    let info = grpc::call(socket, "/pluginregistration.Registration/GetInfo", &Empty {}, TIMEOUT).await;
-    info.map_err(|status| grpc::describe(&status))
 }

@@ -7,7 +7,6 @@ pub(super) type Entry = (&'static str, &'static str, Support);
 
 const SCHEDULER: Support = Elsewhere("read by the scheduler");
 const WINDOWS: Support = Elsewhere("read by Windows nodes only, as in Kubernetes");
-const NO_CLAIMS: Support = Refused("there is no dynamic resource allocation; remove the claim");
 
 #[rustfmt::skip]
 pub(super) const TABLE: &[Entry] = &[
@@ -18,7 +17,6 @@ pub(super) const TABLE: &[Entry] = &[
         Honoured),
     ("PodSpec", "automountServiceAccountToken priorityClassName serviceAccount", Elsewhere("applied by the API server")),
     ("PodSpec", "preemptionPolicy schedulerName schedulingGates topologySpreadConstraints", SCHEDULER),
-    ("PodSpec", "resourceClaims", NO_CLAIMS),
     ("PodSpec", "schedulingGroup", Refused("the scheduler places pods one by one; remove the field")),
     ("PodSpec", "evictionResponders", Refused("use a PodDisruptionBudget and a preStop hook")),
     ("Affinity", "nodeAffinity", Honoured),
@@ -47,8 +45,10 @@ pub(super) const TABLE: &[Entry] = &[
     ("ContainerResizePolicy", "resourceName restartPolicy", Honoured),
     ("ContainerRestartRule", "action exitCodes", Honoured),
     ("ContainerRestartRuleOnExitCodes", "operator values", Honoured),
-    ("ResourceRequirements", "limits requests", Honoured),
-    ("ResourceRequirements", "claims", NO_CLAIMS),
+    ("ResourceRequirements", "claims limits requests", Honoured),
+    ("PodSpec", "resourceClaims", Honoured),
+    ("PodResourceClaim", "name resourceClaimName resourceClaimTemplateName", Honoured),
+    ("ResourceClaim", "name request", Honoured),
 
     ("EnvFromSource", "configMapRef prefix secretRef", Honoured),
     ("ConfigMapEnvSource", "name optional", Honoured),

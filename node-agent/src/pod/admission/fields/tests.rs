@@ -46,7 +46,7 @@ fn a_forgotten_field_and_a_doubled_one_are_noticed() {
 fn what_is_not_honoured_is_named_by_its_path() {
     let findings = check(&pod(json!({
         "affinity": { "podAffinity": {}, "podAntiAffinity": { "requiredDuringSchedulingIgnoredDuringExecution": [] } },
-        "resourceClaims": [],
+        "evictionResponders": [],
         "volumes": [
             { "name": "unused", "flocker": { "datasetName": "u" } },
             { "name": "data", "flocker": { "datasetName": "c" } },
@@ -88,7 +88,7 @@ fn section(page: &mut String, title: &str, text: &str, heading: &str, note: fn(S
 fn the_reference_page_is_the_table() {
     let mut page = INTRODUCTION.to_owned();
     let text = "The pod stays Pending with the reason `Unsupported` and a Warning Event, both of which name the field.\n\
-                So does an emptyDir with the medium `HugePages`. A volume that no container mounts does not count.";
+                A volume that no container mounts does not count.";
     section(&mut page, "Refused", text, "what to do", |support| match support {
         Support::Refused(advice) => Some(advice),
         _ => None,
