@@ -18,6 +18,7 @@ use crate::{
 
 mod acme;
 mod cluster;
+mod devices;
 mod fields;
 mod finding;
 mod gateway;

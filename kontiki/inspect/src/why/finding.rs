@@ -36,6 +36,7 @@ causes! {
     ImagePull "image-pull" MissingConfig "missing-config" ContainerConfig "container-config" StartError "start-error"
     Crash "crash" Exits "exits" OutOfMemory "out-of-memory" Hook "post-start-hook" Liveness "liveness-probe"
     Startup "startup-probe" Readiness "readiness-probe" ReadinessGate "readiness-gate"
+    DevicePlugin "device-plugin"
     Paused "paused" Quota "quota" CreateRefused "create-refused" JobFailed "job-failed"
     ChartFailed "chart-failed" ChartIgnored "chart-ignored"
     Selector "selector" ScaledToZero "scaled-to-zero" TargetPort "target-port" NoEndpoints "no-endpoints"

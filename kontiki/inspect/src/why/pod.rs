@@ -6,7 +6,7 @@ use k8s_openapi::{
 };
 
 use super::{
-    Cause, Finding, Found, World, cluster,
+    Cause, Finding, Found, World, cluster, devices,
     fields::{Conditions as _, OrEmpty as _, is_deleted, namespace},
     finding::count,
     follow,
@@ -109,6 +109,9 @@ pub(super) fn diagnose(world: &World, pod: &Pod) -> Finding {
             if is_deleted { "cannot be stopped, because its node is lost" } else { "is on a node that is lost" };
         return Finding::because(&it, message, vec![cause]);
     }
+    if let Some(held) = (!is_finished(pod)).then(|| devices::held_end(world, pod)).flatten() {
+        return held;
+    }
     if is_deleted {
         return deletion(world, &it, pod);
     }
@@ -182,6 +185,9 @@ fn not_started(world: &World, pod: &Pod) -> Finding {
                 }
                 (Cause::Mount, "cannot mount a volume", "correct the volume, or provide what it refers to")
             }
+            "FailedAllocateDevices" | "FailedPrepareDynamicResources" => {
+                (Cause::DevicePlugin, "cannot get its devices", devices::FIX)
+            }
             "FailedCreatePodSandBox" | "FailedHostPort" => {
                 (Cause::Sandbox, "cannot get its network or namespaces", "run `sudo kontiki doctor` on its node")
             }
@@ -230,6 +236,9 @@ fn container(world: &World, pod: &Pod, spec: &Container, status: &ContainerStatu
                 .fix("add the key, or correct its name in the pod"),
             None => found(Cause::ContainerConfig, "cannot be configured").fix("correct the container's specification"),
         },
+        "CreateContainerError" if devices::is_at_fault(message) => {
+            found(Cause::DevicePlugin, "cannot get its devices").fix(devices::FIX)
+        }
         "CreateContainerError" | "RunContainerError" => found(Cause::StartError, "cannot be started").fix(START_FIX),
         "PostStartHookError" => found(Cause::Hook, "is stopped because its postStart hook fails").fix(HOOK_FIX),
         "CrashLoopBackOff" => ended(world, pod, spec, status),

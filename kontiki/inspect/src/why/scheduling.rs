@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use scheduler::rejection::{self, Clause, Rejection};
 
 use super::{
-    Cause, Finding, World, cluster,
+    Cause, Finding, World, cluster, devices,
     fields::{Conditions as _, OrEmpty as _, pairs},
     object::subject,
     pod, storage,
@@ -90,7 +90,11 @@ fn explain(world: &World, pod: &Pod, clause: Clause<'_>) -> Vec<Finding> {
             nodes if nodes.is_empty() => found(OTHER),
             nodes => return nodes,
         },
-        Rejection::Insufficient { .. } | Rejection::TooManyPods => with_requests(found(INSUFFICIENT), pod),
+        Rejection::Insufficient { resource } => {
+            let shortage = with_requests(found(INSUFFICIENT), pod);
+            return [shortage].into_iter().chain(devices::unhealthy_nodes(world, resource)).collect();
+        }
+        Rejection::TooManyPods => with_requests(found(INSUFFICIENT), pod),
         Rejection::NodeName
         | Rejection::NodeAffinity
         | Rejection::AddedNodeAffinity
