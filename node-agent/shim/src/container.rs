@@ -24,7 +24,7 @@ use crate::{
     error::Refusal,
     init::{self, Ends, Fault, Step},
     logs::{LogFile, Stream},
-    oci::{Process, Runtime, Task},
+    oci::{self, Runtime, Task},
     plan::{Bounds, Plan},
     protocol::{ContainerRecord, ContainerSetup, EXIT_FILE, ExitRecord, Failure},
     sys::{self, Cloned},
@@ -111,8 +111,8 @@ impl Container {
         };
         let (pid, pidfd, task) = if let Some(runtime) = runtime {
             let beside = pid_namespace.map(|(pid, _)| pid);
-            let (task, process) = runtime.start(id, setup, &plan, &folder, &ends.stdio, beside)?;
-            let Process { pid, pidfd, console } = process;
+            let started = runtime.start(id, setup, &plan, &folder, &ends.stdio, beside);
+            let (task, oci::Process { pid, pidfd, console }) = started.inspect_err(|_| hooks.after_stop())?;
             streams.console = console;
             (pid, pidfd, Some(Rc::new(task)))
         } else {
@@ -122,9 +122,11 @@ impl Container {
         drop(ends);
         let process = Process { pid, pidfd: &pidfd, bounds: &plan.bounds, placement: &placement };
         let paused = |pause| hooks.during(pause, &process);
-        let released =
-            if task.is_some() { Ok(()) } else { release_in_steps(pid, &placement, &reins, |fault| words(fault, setup), paused);
-        let started = released.and_then(|()| streams.take_terminal()) };
+        let released = match task {
+            Some(_) => Ok(()),
+            None => release_in_steps(pid, &placement, &reins, |fault| words(fault, setup), paused),
+        };
+        let started = released.and_then(|()| streams.take_terminal());
         if let Err(refusal) = started.and_then(|()| hooks.after_start(&process)) {
             kill(pid, &pidfd);
             if let Some(task) = &task {

@@ -57,6 +57,9 @@ const MOUNT_FLAGS: [(StatVfsMountFlags, &str); 4] = [
     (StatVfsMountFlags::NOEXEC, "noexec"),
 ];
 
+/// The namespaces in which the shim may have left the node: their types in a configuration, and their files.
+pub(crate) const POD_NAMESPACES: [(&str, &str); 3] = [("network", "net"), ("ipc", "ipc"), ("uts", "uts")];
+
 /// The pod's OCI runtime.
 pub(crate) struct Runtime {
     program: String,
@@ -95,6 +98,8 @@ struct Surroundings<'a> {
     stdio: Option<&'a [OwnedFd; 3]>,
     cgroup_procs: Vec<PathBuf>,
     oom_score_adj: Option<i32>,
+    /// The files of namespaces to enter.
+    namespaces: Vec<PathBuf>,
 }
 
 impl Runtime {
@@ -133,7 +138,8 @@ impl Runtime {
             fs::copy("/proc/self/exe", root.join(PAUSE))?;
             fs::write(self.dir.join(CONFIG), gvisor.config.to_string())
         };
-        let around = Surroundings { stdio: None, cgroup_procs: gvisor.cgroup_procs.clone(), oom_score_adj: Some(0) };
+        let around =
+            Surroundings { cgroup_procs: gvisor.cgroup_procs.clone(), oom_score_adj: Some(0), ..Default::default() };
         with_own_mounts(|| {
             prepare().map_err(during("preparing gVisor's sandbox"))?;
             self.launch(&self.dir, &gvisor.id, false, &around)
@@ -167,6 +173,13 @@ impl Runtime {
         let mut config = setup.oci.clone().ok_or_else(|| Refusal::create(unknown))?;
         self.complete(&mut config, plan, beside);
         let mut around = Surroundings { stdio: Some(stdio), oom_score_adj: setup.oom_score_adj, ..Default::default() };
+        if !setup.hooks.is_empty() {
+            // Hooks expect the node's namespaces and get the runtime's, so the container cannot inherit the pod's.
+            around.namespaces.extend(POD_NAMESPACES.map(|(_, name)| setup.node_namespaces.join(name)));
+            for (kind, name) in POD_NAMESPACES {
+                join_namespace(&mut config, kind, name, std::process::id());
+            }
+        }
         if let Some(sandbox) = self.sandbox_pid {
             // For the process that serves the container's files.
             around.cgroup_procs.clone_from(&setup.cgroup_procs);
@@ -201,8 +214,15 @@ impl Runtime {
                 process["capabilities"]["effective"] = json!([]);
                 process["capabilities"]["permitted"] = json!([]);
             }
-        } else if let (Some(pid), Some(namespaces)) = (beside, config["linux"]["namespaces"].as_array_mut()) {
-            namespaces.push(json!({ "type": "pid", "path": format!("/proc/{pid}/ns/pid") }));
+        } else if let Some(pid) = beside {
+            join_namespace(config, "pid", "pid", pid);
+        }
+        for device in config["linux"]["devices"].as_array_mut().into_iter().flatten() {
+            for (key, own) in [("uid", user.uid), ("gid", user.gid)] {
+                if device[key].is_null() {
+                    device[key] = json!(own);
+                }
+            }
         }
     }
 
@@ -247,10 +267,14 @@ impl Runtime {
         command.arg("--log").arg(log).args(["--log-format", "json"]).args(args);
         command.current_dir(bundle).env("PATH", OCI_PATH).stdin(stream(0)?).stdout(stream(1)?).stderr(stream(2)?);
         let (cgroup_procs, oom_score_adj) = (around.cgroup_procs.clone(), around.oom_score_adj);
+        let namespaces = around.namespaces.iter().map(File::open).collect::<io::Result<Vec<_>>>()?;
         sys::before_exec(&mut command, move || {
             sys::reset_signals();
             rustix::process::umask(Mode::from_raw_mode(0o022));
             set_oom_score("self", oom_score_adj);
+            for namespace in &namespaces {
+                rustix::thread::move_into_link_name_space(namespace.as_fd(), None)?;
+            }
             cgroup_procs.iter().try_for_each(|procs| fs::write(procs, "0"))
         });
         Ok(command)
@@ -329,7 +353,7 @@ impl Task {
             exec.extend(["--internal-pid-file", inner_file.as_str()]);
         }
         exec.push(&self.id);
-        let around = Surroundings { stdio: Some(stdio), cgroup_procs: Vec::new(), oom_score_adj: self.oom_score_adj };
+        let around = Surroundings { stdio: Some(stdio), oom_score_adj: self.oom_score_adj, ..Default::default() };
         self.runtime.run(&self.bundle, &exec, &around)?;
         let inner = self.is_in_gvisor().then(|| fs::read_to_string(&inner_file)).transpose();
         Ok((adopt(&self.bundle, console.as_ref())?, inner.map_err(during(INNER_PID))?))
@@ -347,6 +371,13 @@ impl Task {
 
     pub(crate) fn delete(&self) {
         self.runtime.delete(&self.bundle, &self.id);
+    }
+}
+
+/// Puts the container into a namespace of the process `pid`.
+fn join_namespace(config: &mut Value, kind: &str, name: &str, pid: u32) {
+    if let Some(namespaces) = config["linux"]["namespaces"].as_array_mut() {
+        namespaces.push(json!({ "type": kind, "path": format!("/proc/{pid}/ns/{name}") }));
     }
 }
 

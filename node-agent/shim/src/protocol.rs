@@ -363,8 +363,9 @@ pub(crate) struct ContainerSetup {
     /// A last line without a line break is logged as partial. Since version 3.
     #[serde(default)]
     pub(crate) partial_last_line: bool,
-    /// The `config.json` for the pod's OCI runtime. The shim adds the user, the environment and a PID namespace to join.
-    /// Its first bind mounts are `binds`, in order; the shim sets their sources and adds their flags.
+    /// The `config.json` for the pod's OCI runtime. The shim adds the user, the environment, namespaces to join, and
+    /// the owners of devices that have none. Its first bind mounts are `binds`, in order; the shim sets their sources and
+    /// adds their flags.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) oci: Option<serde_json::Value>,
     /// OCI hooks; those of one stage run in this order. The pod's record says whether its shim knows them.

@@ -14,6 +14,8 @@ use super::{ContainerOptions, ContainerSpec, Device, Hook, Mount, Propagation};
 
 /// Where specifications are. A device in a later directory replaces that in an earlier one.
 pub const DIRECTORIES: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
+/// The annotations that list CDI devices begin with this.
+pub const ANNOTATION: &str = "cdi.k8s.io/";
 const FILES_MAX: usize = 4096;
 const STAGES: [&str; 6] = ["prestart", "createRuntime", "createContainer", "startContainer", "poststart", "poststop"];
 

@@ -78,6 +78,8 @@ fn check_gvisor(program: &str, pod: &Resources, spec: &ContainerSpec, options: &
         (options.seccomp_profile.is_some(), "a Localhost seccomp profile"),
         (matches!(options.apparmor, AppArmor::Localhost(_)), "a Localhost AppArmor profile"),
         (!options.block_devices.is_empty(), "volumeDevices"),
+        (!options.devices.is_empty() || !options.hooks.is_empty(), "device files or CDI hooks"),
+        (!options.pod_huge_pages.is_empty() || !options.huge_pages.is_empty(), "huge pages"),
         (spec.mounts.iter().any(|mount| mount.propagation != Propagation::Private), "mountPropagation"),
         // All containers are in one cgroup, so only the pod's limits hold.
         (own.memory_limit.is_some() && pod.memory_limit.is_none(), "a memory limit on only some of its containers"),

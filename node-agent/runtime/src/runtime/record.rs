@@ -65,7 +65,15 @@ pub(super) struct ContainerRecord {
 
 impl SandboxRecord {
     pub(super) fn new(spec: SandboxSpec) -> Self {
-        Self { spec, created_at: Timestamp::now(), version: VERSION, share_pid: false, first_id: None, oci: None, has_hooks: true }
+        Self {
+            spec,
+            created_at: Timestamp::now(),
+            version: VERSION,
+            share_pid: false,
+            first_id: None,
+            oci: None,
+            has_hooks: true,
+        }
     }
 
     pub(super) fn is_gvisor(&self) -> bool {

@@ -7,6 +7,9 @@ use serde_json::{Value, json};
 
 use crate::harness::{Node, node, pid};
 
+/// The shim's own, and one of the node.
+const RUNTIMES: [Option<&str>; 2] = [None, Some("runc")];
+
 /// Gives the container a CDI device with these edits.
 fn with_device(node: &Node, spec: &mut ContainerSpec, edits: &Value) -> ContainerOptions {
     let specification = json!({ "kind": "example.com/gpu", "devices": [{ "name": "0", "containerEdits": edits }] });
@@ -23,8 +26,14 @@ fn shell(stage: &str, script: &str) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_granted_device_belongs_to_the_containers_user_and_opens_as_permitted() {
+    for program in RUNTIMES {
+        open_devices(program).await;
+    }
+}
+
+async fn open_devices(program: Option<&str>) {
     let node = node().await;
-    node.pod("p").await;
+    node.pod_run_by("p", program).await;
     // No driver has this major number, so an open that is allowed finds no device.
     let device = |path: &str, minor: u32| {
         json!({
@@ -48,8 +57,14 @@ async fn a_granted_device_belongs_to_the_containers_user_and_opens_as_permitted(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn hooks_run_in_order_and_find_the_root_file_system() {
+    for program in RUNTIMES {
+        run_hooks(program).await;
+    }
+}
+
+async fn run_hooks(program: Option<&str>) {
     let node = node().await;
-    node.pod("p").await;
+    node.pod_run_by("p", program).await;
     let trace = node.dir.path().join("trace");
     let tell = |stage: &str| {
         let status = r#"sed 's/.*"status":"\([a-z]*\)".*/\1/'"#;
@@ -101,8 +116,14 @@ async fn a_hook_that_fails_or_hangs_fails_the_start() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn huge_pages_are_limited_for_the_container_and_its_pod() {
+    for program in RUNTIMES {
+        limit_huge_pages(program).await;
+    }
+}
+
+async fn limit_huge_pages(program: Option<&str>) {
     let node = node().await;
-    node.pod("p").await;
+    node.pod_run_by("p", program).await;
     let mut options = ContainerOptions::default();
     options.huge_pages.insert(2 << 20, 4 << 20);
     options.pod_huge_pages.insert(2 << 20, 6 << 20);

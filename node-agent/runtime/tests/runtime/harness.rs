@@ -55,6 +55,11 @@ fn image_config(dir: &tempfile::TempDir) -> image::Config {
 impl Node {
     /// Makes a pod with its own everything but the network.
     pub(crate) async fn pod(&self, uid: &str) {
+        self.pod_run_by(uid, None).await;
+    }
+
+    /// The same, with an OCI runtime.
+    pub(crate) async fn pod_run_by(&self, uid: &str, program: Option<&str>) {
         let spec = SandboxSpec {
             uid: uid.to_owned(),
             namespace: "default".to_owned(),
@@ -63,7 +68,9 @@ impl Node {
             qos: QosClass::Burstable,
             ..SandboxSpec::default()
         };
-        self.runtime.run_pod_sandbox(spec).await.unwrap();
+        let mut options = runtime::SandboxOptions::default();
+        options.oci_runtime.extend(program.map(str::to_owned));
+        self.runtime.run_pod_sandbox_with(spec, options).await.unwrap();
     }
 
     /// A container of the demo image that runs `words`, as root unless the test says otherwise.

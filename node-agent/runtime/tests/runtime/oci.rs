@@ -5,6 +5,7 @@ use std::{fs, os::unix::fs::PermissionsExt, path::Path, time::Duration};
 use nix::{mount::MsFlags, sched::CloneFlags};
 use node_agent_runtime::runtime::{
     ContainerOptions, Error, ExecSpec, Mount, Resources, SandboxOptions, SandboxSpec, SeccompProfile, Security,
+    cdi::Edits,
 };
 
 use crate::{
@@ -171,6 +172,12 @@ async fn gvisor_runs_a_pod_and_refuses_what_it_would_ignore() {
         let error = node.runtime.start_container("pod", spec).await.unwrap_err().to_string();
         assert!(error.contains(word), "{error}");
     }
+    let (mut spec, mut options) = (node.spec("device", &["exit", "0"]).await, ContainerOptions::default());
+    let mut edits = Edits::default();
+    edits.add_device("/dev/null", "/dev/gpu", "rw").unwrap();
+    edits.apply(&mut spec, &mut options);
+    let error = node.runtime.start_container_with("pod", spec, options).await.unwrap_err().to_string();
+    assert!(error.contains("device files"), "{error}");
     node.finish().await;
 }
 

@@ -1,7 +1,7 @@
 //! OCI hooks: programs that run around a container's start and end, with its state on their standard input.
 //!
 //! They find its root file system as under any OCI runtime, by `config.json` in the bundle that the state names. The shim does
-//! nothing else while one runs.
+//! nothing else while one runs. In a pod with an OCI runtime it runs only `poststart` and `poststop`, and the runtime the others.
 
 use std::{
     fs::{self, File},
@@ -26,6 +26,7 @@ use crate::{
     child,
     error::Refusal,
     init::{self, Fault, Join, Place, Step},
+    oci::POD_NAMESPACES,
     plan::{Bounds, Program},
     protocol::{ContainerSetup, HookSetup},
     sys::{self, Cloned},
@@ -78,8 +79,8 @@ impl Hooks {
             "annotations": setup.annotations,
         });
         fs::write(folder.join("config.json"), configuration.to_string()).map_err(failed)?;
-        let open = |name: &str| File::open(setup.node_namespaces.join(name)).map(OwnedFd::from);
-        let node = ["net", "ipc", "uts"].into_iter().map(open).collect::<io::Result<_>>().map_err(failed)?;
+        let open = |(_, name): (&str, &str)| File::open(setup.node_namespaces.join(name)).map(OwnedFd::from);
+        let node = POD_NAMESPACES.into_iter().map(open).collect::<io::Result<_>>().map_err(failed)?;
         let bundle = folder.to_string_lossy();
         let state = json!({ "ociVersion": OCI_VERSION, "id": id, "bundle": bundle, "annotations": setup.annotations });
         Ok(Self { all: setup.hooks.clone(), state, node })

@@ -1,16 +1,18 @@
 //! Translates the shim's instructions into the `config.json` of the OCI runtime specification.
 //!
-//! The runtime inherits the pod's network, IPC and UTS namespaces from the shim, and gets a cgroup that has its limits already.
+//! The runtime gets the pod's network, IPC and UTS namespaces from the shim, and a cgroup that has its limits already, also those
+//! on huge pages.
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
 use serde_json::{Value, json};
 
 use crate::{
-    resources::BlockDevice,
+    cgroup::AllowedDevice,
     runtime::{
-        ContainerOptions, ContainerSpec, SandboxSpec, capabilities,
-        protocol::{BindSetup, ContainerSetup, DeviceSetup, FilesystemSetup, PAUSE},
+        ContainerOptions, ContainerSpec, SandboxSpec, capabilities, cdi,
+        devices::allowed,
+        protocol::{BindSetup, ContainerSetup, DeviceSetup, FilesystemSetup, HookSetup, PAUSE},
         record::SandboxRecord,
         seccomp,
         setup::{NO_DEV, NO_EXEC, NO_SUID, READ_ONLY, STRICT_ACCESS_TIME, has_all_devices},
@@ -21,6 +23,8 @@ const OCI_VERSION: &str = "1.0.2";
 const CGROUPS: &str = "/sys/fs/cgroup";
 /// The user and group of Kubernetes' pause container.
 const PAUSE_ID: u32 = 65535;
+/// The shim runs the later hooks: a runtime would put `poststop` off until the container is removed, after its successor's start.
+const RUNTIME_STAGES: [&str; 4] = ["prestart", "createRuntime", "createContainer", "startContainer"];
 const MOUNT_FLAGS: [(u32, &str); 5] = [
     (READ_ONLY, "ro"),
     (NO_SUID, "nosuid"),
@@ -52,7 +56,7 @@ pub(super) fn sandbox(pod: &SandboxSpec, id: &str, group: &Path) -> Value {
             "noNewPrivileges": true,
             "capabilities": {},
         },
-        "annotations": annotations("sandbox", id),
+        "annotations": gvisor_annotations("sandbox", id),
         "linux": {
             "cgroupsPath": absolute(group),
             "namespaces": [
@@ -74,14 +78,16 @@ pub(super) fn container(
     #[rustfmt::skip]
     let ContainerSetup {
         attach_at, read_only_root, args, cwd, filesystems, devices, masked_paths, read_only_paths, binds, no_new_privs,
-        private_pid, terminal, pid_namespace_of, apparmor, capabilities: held, seccomp: filter,
+        private_pid, terminal, pid_namespace_of, apparmor, capabilities: held, seccomp: filter, hooks, annotations,
         lower: _, upper: _, work: _, env: _, user: _, oom_score_adj: _, cgroup2: _, cgroup_procs: _, oom_events: _,
-        log_path: _, stdin: _, partial_last_line: _, oci: _,
+        log_path: _, stdin: _, partial_last_line: _, oci: _, node_namespaces: _,
     } = setup;
     let names = capabilities::names(*held);
     // A terminal's is made by the runtime.
     let devices: Vec<&DeviceSetup> = devices.iter().filter(|device| device.path != "console").collect();
-    let rules = device_rules(has_all_devices(place.pod, spec), &devices, &options.block_devices);
+    let rules = device_rules(has_all_devices(place.pod, spec), &devices, &allowed(options));
+    // These devices have been added already, and NVIDIA's runtime would add them and their hooks again.
+    let annotations: BTreeMap<_, _> = annotations.iter().filter(|(key, _)| !key.starts_with(cdi::ANNOTATION)).collect();
     let mut config = json!({
         "ociVersion": OCI_VERSION,
         "root": { "path": attach_at.to_string_lossy(), "readonly": read_only_root },
@@ -93,6 +99,8 @@ pub(super) fn container(
             "capabilities": { "bounding": names, "effective": names, "permitted": names },
         },
         "mounts": mounts(filesystems, binds, spec.security.privileged),
+        "hooks": runtime_hooks(hooks),
+        "annotations": annotations,
         "linux": {
             "cgroupsPath": absolute(place.group),
             "namespaces": namespaces(place, *private_pid, pid_namespace_of.as_deref()),
@@ -104,9 +112,10 @@ pub(super) fn container(
         },
     });
     if let Some(sandbox) = place.sandbox {
-        // gVisor's own filter around the sandbox is its default profile, for both seccomp and AppArmor.
-        config["annotations"] = annotations("container", sandbox);
+        // No hook reads a plugin's annotations here, and gVisor would take some for its flags.
+        config["annotations"] = gvisor_annotations("container", sandbox);
         config["hostname"] = json!(place.pod.spec.hostname);
+        // gVisor's own filter around the sandbox is its default profile, for both seccomp and AppArmor.
         return config;
     }
     if !filter.is_empty() {
@@ -120,8 +129,19 @@ pub(super) fn container(
 }
 
 /// containerd's, by which gVisor tells a pod's containers from its sandbox.
-fn annotations(kind: &str, sandbox: &str) -> Value {
+fn gvisor_annotations(kind: &str, sandbox: &str) -> Value {
     json!({ "io.kubernetes.cri.container-type": kind, "io.kubernetes.cri.sandbox-id": sandbox })
+}
+
+fn runtime_hooks(hooks: &[HookSetup]) -> BTreeMap<&str, Vec<Value>> {
+    let mut stages: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
+    for HookSetup { stage, path, args, env, timeout } in hooks {
+        if RUNTIME_STAGES.contains(&stage.as_str()) {
+            let hook = json!({ "path": path, "args": args, "env": env, "timeout": timeout });
+            stages.entry(stage.as_str()).or_default().push(hook);
+        }
+    }
+    stages
 }
 
 fn absolute(group: &Path) -> String {
@@ -169,30 +189,38 @@ fn flags(attributes: u32) -> impl Iterator<Item = String> {
     MOUNT_FLAGS.into_iter().filter(move |(bit, _)| attributes & bit != 0).map(|(_, name)| name.to_owned())
 }
 
-fn kind(device: &DeviceSetup) -> &'static str {
-    if device.block { "b" } else { "c" }
+fn kind(block: bool) -> &'static str {
+    if block { "b" } else { "c" }
 }
 
+/// The shim gives a granted device without an owner to the container's user.
 fn device(device: &DeviceSetup) -> Value {
+    let (path, root) = (Path::new("/dev").join(&device.path), (!device.granted).then_some(0_u32));
     json!({
-        "path": format!("/dev/{}", device.path),
-        "type": kind(device),
+        "path": path.to_string_lossy(),
+        "type": kind(device.block),
         "major": device.major,
         "minor": device.minor,
         "fileMode": device.mode,
-        "uid": 0,
-        "gid": device.group.unwrap_or(0),
+        "uid": device.user.or(root),
+        "gid": device.group.or(root),
     })
 }
 
 /// The runtime installs these, with those for terminals and those that it adds itself, as for a GPU.
-fn device_rules(allows_all: bool, devices: &[&DeviceSetup], volumes: &[BlockDevice]) -> Vec<Value> {
+fn device_rules(allows_all: bool, devices: &[&DeviceSetup], allowed: &[AllowedDevice]) -> Vec<Value> {
     let mut rules = vec![json!({ "allow": allows_all, "access": "rwm" })];
     if !allows_all {
-        let allow = |kind: &str, major: u32, minor: u32, access: &str| json!({ "allow": true, "type": kind, "major": major, "minor": minor, "access": access });
-        rules.extend(devices.iter().map(|device| allow(kind(device), device.major, device.minor, "rwm")));
-        for volume in volumes {
-            rules.push(allow("b", volume.major, volume.minor, if volume.read_only { "rm" } else { "rwm" }));
+        let usual = devices.iter().filter(|device| !device.granted).map(|it| AllowedDevice {
+            block: it.block,
+            major: it.major,
+            minor: it.minor,
+            read: true,
+            write: true,
+        });
+        for AllowedDevice { block, major, minor, read, write } in usual.chain(allowed.iter().copied()) {
+            let access = format!("{}{}m", if read { "r" } else { "" }, if write { "w" } else { "" });
+            rules.push(json!({ "allow": true, "type": kind(block), "major": major, "minor": minor, "access": access }));
         }
     }
     rules
@@ -201,10 +229,11 @@ fn device_rules(allows_all: bool, devices: &[&DeviceSetup], volumes: &[BlockDevi
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::resources::BlockDevice;
 
     #[test]
     fn a_read_only_block_volume_cannot_be_written() {
-        let rules = device_rules(false, &[], &[BlockDevice::new(7, 2, true)]);
+        let rules = device_rules(false, &[], &[BlockDevice::new(7, 2, true).into()]);
         let volume = json!({ "allow": true, "type": "b", "major": 7, "minor": 2, "access": "rm" });
         assert_eq!(rules, [json!({ "allow": false, "access": "rwm" }), volume]);
         assert_eq!(device_rules(true, &[], &[]), [json!({ "allow": true, "access": "rwm" })]);
