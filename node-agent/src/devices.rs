@@ -47,8 +47,6 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(60);
 const TIDY_PERIOD: Duration = Duration::from_secs(5);
 /// Beyond this many, the problems that have had an Event are forgotten.
 const PROBLEMS_MAX: usize = 256;
-/// The annotations of a plugin's response that list CDI devices begin with this.
-const CDI_ANNOTATION: &str = "cdi.k8s.io/";
 
 /// See the module's documentation.
 pub(crate) struct Devices {
@@ -133,7 +131,7 @@ impl Additions {
                 all.edits.add_device(&file.host_path, &file.container_path, &file.permissions)?;
             }
             names.extend(allocation.cdi_devices.into_iter().map(|device| device.name));
-            let lists = allocation.annotations.iter().filter(|(key, _)| key.starts_with(CDI_ANNOTATION));
+            let lists = allocation.annotations.iter().filter(|(key, _)| key.starts_with(cdi::ANNOTATION));
             names.extend(lists.flat_map(|(_, list)| list.split(',')).map(str::to_owned));
             all.annotations.extend(allocation.annotations);
         }
@@ -251,10 +249,10 @@ impl Devices {
     }
 
     /// Has the devices of all other pods released.
-    pub(crate) fn retain(&self, alive: &BTreeSet<String>) {
+    pub(crate) fn retain(&self, is_alive: impl Fn(&str) -> bool) {
         let mut state = self.state.lock();
         let holders = state.records.claims.values().flat_map(|claim| &claim.pods).chain(state.records.grants.keys());
-        let orphans = holders.filter(|uid| !alive.contains(*uid)).cloned().collect();
+        let orphans = holders.filter(|uid| !is_alive(uid.as_str())).cloned().collect();
         state.orphans = orphans;
         self.untidy.notify_one();
     }

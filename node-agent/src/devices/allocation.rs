@@ -9,7 +9,7 @@ use super::messages::{AllocateResponse, Allocation, Candidates, DeviceIds, IdsBy
 use super::plugins::Plugin;
 use super::records::{Grant, Records};
 use crate::pod::resources::{amount, claimed_extended};
-use crate::pod::{containers, init_containers, is_sidecar, uid};
+use crate::pod::{containers, init_containers, is_sidecar, is_static, uid};
 
 /// What one container asks for of one extended resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,7 +87,6 @@ impl Devices {
     pub(crate) async fn allocate(&self, pod: &Pod, renew: bool) -> Result<(), String> {
         let mut earlier = Vec::new();
         for need in needs(pod) {
-            // Any other resource was added to the node by hand, and is only counted.
             let (has_plugin, granted) = {
                 let state = self.state.lock();
                 let mut grants = state.records.grants_of(uid(pod), &need.container);
@@ -95,7 +94,9 @@ impl Devices {
                 (state.records.resources.contains(&need.resource), grant.map(|grant| grant.ids.clone()))
             };
             let ids = match granted {
-                _ if !has_plugin => continue,
+                // The resource was added to the node by hand, and is only counted. But no admission has looked for a static
+                // pod's, whose plugin may be yet to come.
+                _ if !has_plugin && !is_static(uid(pod)) => continue,
                 Some(ids) if !renew => ids,
                 _ => match self.allocate_one(uid(pod), &need, &earlier).await {
                     Ok(ids) => ids,

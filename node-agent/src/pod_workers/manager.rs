@@ -79,6 +79,7 @@ impl Manager {
         let mut files = self.context.static_pods.subscribe();
         let late = tokio::time::Instant::now() + STATIC_PODS_WAIT;
         self.sync_static_pods().await;
+        self.release_former_static_pods();
         loop {
             tokio::select! {
                 change = changes.recv() => match change {
@@ -288,7 +289,7 @@ impl Manager {
             }
         }
         self.context.volume_manager.retain(&alive);
-        self.context.devices.retain(&alive);
+        self.context.devices.retain(|uid| alive.contains(uid));
         if let Err(error) = self.context.network.retain(&alive).await {
             tracing::warn!(%error, "cannot remove stale pod networks");
         }

@@ -199,6 +199,25 @@ fn a_plugins_devices_outlive_the_agent_and_its_failure_holds_up_no_other_pod() {
 }
 
 #[test]
+fn a_static_pod_waits_for_a_plugin_that_has_never_registered() {
+    on_a_host(|| async {
+        let (host, seen) = (Host::new(), Arc::<Seen>::default());
+        let pod = json!({
+            "apiVersion": "v1", "kind": "Pod", "metadata": { "name": "early", "namespace": "shop" },
+            "spec": { "containers": [with_gpu("a", &["serve"])] },
+        });
+        let directory = host.dir.path().join("pod-manifests");
+        fs::create_dir_all(&directory).unwrap();
+        fs::write(directory.join("early.json"), pod.to_string()).unwrap();
+        host.until_event("early-n1", "FailedAllocateDevices").await;
+        let _plugin = host.run_device_plugin(&seen).await;
+        host.until_event("early-n1", "Started").await;
+        assert!(contains(&host.listed_devices().await, &fields(&[(1, RESOURCE), (2, "b")])));
+        host.end().await;
+    });
+}
+
+#[test]
 fn a_claim_is_prepared_for_the_containers_that_name_it_and_unprepared_before_the_pod_ends() {
     on_a_host(|| async {
         let (mut host, seen) = (Host::new(), Arc::<Seen>::default());

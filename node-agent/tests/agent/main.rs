@@ -118,6 +118,7 @@ impl Host {
         options.service.machine_shutdown = self.machine_shutdown.clone();
         options.disabled = self.disabled;
         options.var_log = self.var_log.clone();
+        options.pod_manifest_path = Some(self.dir.path().join("pod-manifests"));
         options.cdi_dirs = Some(vec![self.dir.path().join("cdi")]);
         let run = node_agent::run_with(self.config(), options, stop.clone());
         let task = tokio::spawn(async move { run.await.unwrap() });

@@ -17,6 +17,12 @@ impl Manager {
         running.chain(self.context.static_pods.wanted().into_keys()).collect()
     }
 
+    /// Frees the devices of files that changed while the machine was off. Their successors need them, also without a master.
+    pub(super) fn release_former_static_pods(&self) {
+        let alive = self.static_uids();
+        self.context.devices.retain(|uid| !is_static(uid) || alive.iter().any(|known| known == uid));
+    }
+
     fn static_workers(&self) -> Vec<Arc<Pod>> {
         let workers = self.workers.iter().filter(|(uid, _)| is_static(uid));
         workers.map(|(_, handle)| handle.desired.borrow().pod.clone()).collect()
