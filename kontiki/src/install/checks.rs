@@ -10,7 +10,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use kontiki_agent::AgentArgs;
 use kontiki_config::Service;
 use kontiki_host::{files, machine};
-use kontiki_master::{ServerArgs, leaving};
+use kontiki_master::{MANIFESTS_DIR, ServerArgs, leaving};
 use kontiki_pki::{
     identity::{Master, Node},
     join::{
@@ -21,10 +21,10 @@ use kontiki_pki::{
 
 use super::{Manager, Plan, plan::lasting_only};
 
-/// What a new master's directory may hold, from a refused start or a new file system.
-const OF_NEW_MASTER: &[&str] = &["lock", "lost+found"];
-/// What a new node's may hold: what a user prepares for images, and the keys of an interrupted join.
-const OF_NEW_NODE: &[&str] = &["images", "registries.yaml", "pki", "lost+found"];
+/// What a new master's directory may hold: a user's manifests, and what a refused start or a new file system leaves.
+const OF_NEW_MASTER: &[&str] = &[MANIFESTS_DIR, "lock", "lost+found"];
+/// What a new node's may hold: what a user prepares for images and static pods, and the keys of an interrupted join.
+const OF_NEW_NODE: &[&str] = &["images", "registries.yaml", "pod-manifests", "pki", "lost+found"];
 pub(super) const DATA_DIR: &str = "/var/lib/kontiki";
 const OTHER_CLUSTER: &str = "`kontiki uninstall --purge` deletes its data, so that it can join another";
 
@@ -201,5 +201,14 @@ mod tests {
         check_empty(dir.path(), OF_NEW_NODE, "--dir").unwrap();
         fs::write(dir.path().join("thesis.tex"), "").unwrap();
         assert!(check_empty(dir.path(), OF_NEW_NODE, "--dir").unwrap_err().to_string().contains("thesis.tex"));
+    }
+
+    #[test]
+    fn manifests_may_be_in_place_before_the_installation() {
+        for (name, allowed) in [("manifests", OF_NEW_MASTER), ("pod-manifests", OF_NEW_NODE)] {
+            let dir = tempfile::tempdir().unwrap();
+            fs::create_dir(dir.path().join(name)).unwrap();
+            check_empty(dir.path(), allowed, "--dir").unwrap();
+        }
     }
 }

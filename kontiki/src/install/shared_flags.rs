@@ -7,10 +7,9 @@ use clap::{Args as _, Command, parser::ValueSource};
 use kontiki_config::{Config, Service};
 use kontiki_master::{SavedFlags, ServerArgs};
 
-/// The keys of a master's settings that further masters need too, besides those with a shared prefix.
-const OF_MASTERS: [&str; 19] = [
+/// The keys of a master's settings that further masters need too, besides those with one of [`PREFIXES`].
+const OF_MASTERS: [&str; 18] = [
     "api-vip",
-    "authentication-config",
     "auto-compaction-retention",
     "backup-ca-file",
     "backup-credentials",
@@ -29,6 +28,7 @@ const OF_MASTERS: [&str; 19] = [
     "terminated-pod-gc-threshold",
     "tls-san",
 ];
+const PREFIXES: [&str; 6] = ["acme-", "audit-", "authentication-", "authorization-", "helm-", "oidc-"];
 const OF_NODES: [&str; 2] = ["disable", "pod-routing"];
 /// Those of them that name a file to read.
 const FILES: [&str; 11] = [
@@ -49,8 +49,7 @@ const FILES: [&str; 11] = [
 const OF_SUCCESSOR: [&str; 4] = ["api-port", "client-port", "peer-port", kontiki_config::DISABLE_AGENT];
 
 fn is_masters(key: &str) -> bool {
-    OF_MASTERS.contains(&key)
-        || ["acme-", "oidc-", "audit-", "authentication-", "authorization-", "helm-"].iter().any(|prefix| key.starts_with(prefix))
+    OF_MASTERS.contains(&key) || PREFIXES.iter().any(|prefix| key.starts_with(prefix))
 }
 
 /// Whether backups keep this setting.
@@ -128,7 +127,7 @@ mod tests {
     fn every_flag_whose_help_asks_for_the_same_value_is_shared() {
         for (key, flag) in Service::ALL.into_iter().flat_map(Service::flags) {
             let asks = flag.get_help().is_some_and(|help| help.to_string().contains(" the same"));
-            assert!(!asks || OF_MASTERS.contains(&key.as_str()) || OF_NODES.contains(&key.as_str()), "{key}");
+            assert!(!asks || is_masters(&key) || OF_NODES.contains(&key.as_str()), "{key}");
         }
     }
 }
