@@ -20,12 +20,15 @@ use super::{
 const OBJECTS_MAX: usize = 3000;
 /// How long a round spends on deletions, and on objects that have failed before. A webhook may hold up each of them.
 const BUDGET: Duration = Duration::from_secs(10);
-/// Deleting one of these destroys data, or objects that others have applied.
-const KEPT: [(&str, &str); 4] = [
+/// Deleting one of these destroys data, or objects that others have applied. Helm would do so for a chart that is gone, or
+/// whose values are.
+const KEPT: [(&str, &str); 6] = [
     ("", "Namespace"),
     ("", "PersistentVolume"),
     ("", "PersistentVolumeClaim"),
     ("apiextensions.k8s.io", "CustomResourceDefinition"),
+    ("helm.cattle.io", "HelmChart"),
+    ("helm.cattle.io", "HelmChartConfig"),
 ];
 
 /// What a round has to say.
@@ -249,11 +252,12 @@ impl Applier {
     }
 }
 
-/// What others need comes first. A webhook comes after its server, which it might otherwise keep from being created.
+/// What others need comes first. A webhook comes after its server, which it might otherwise keep from being created. A chart
+/// comes after its HelmChartConfig, since Helm starts at once with the values that there are.
 fn stage(key: &Key) -> u8 {
     match key.kind.as_str() {
         "Namespace" | "CustomResourceDefinition" => 0,
-        "MutatingWebhookConfiguration" | "ValidatingWebhookConfiguration" => 2,
+        "HelmChart" | "MutatingWebhookConfiguration" | "ValidatingWebhookConfiguration" => 2,
         _ => 1,
     }
 }

@@ -7,7 +7,7 @@ use apiserver::{Connection, MASTERS, NodeDialer, UserInfo};
 use client::manifests::Directory;
 use http::{Method, Request, header};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType};
-use serde_json::Value;
+use serde_json::{Value, json};
 use store::Store;
 use tempfile::TempDir;
 use testing::{eventually, free_address};
@@ -237,6 +237,44 @@ async fn definitions_and_namespaces_come_first_and_are_not_pruned() {
     {
         assert!(cluster.send(Method::GET, kept, "").await.unwrap()["metadata"]["deletionTimestamp"].is_null());
     }
+    cluster.store.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_chart_waits_for_its_definition_comes_after_its_config_and_is_not_pruned() {
+    const HELM: &str = "/apis/helm.cattle.io/v1/namespaces/default";
+    const KINDS: [(&str, &str); 2] = [("HelmChart", "helmcharts"), ("HelmChartConfig", "helmchartconfigs")];
+    let cluster = Cluster::start().await;
+    let mut m1 = cluster.master(1);
+    let objects =
+        KINDS.map(|(kind, _)| format!("---\napiVersion: helm.cattle.io/v1\nkind: {kind}\nmetadata: {{name: web}}\n"));
+    m1.write("web.yaml", &objects.concat());
+    assert!(cluster.settle(&mut m1).await.contains("add its CRD"));
+
+    for (kind, plural) in KINDS {
+        let version =
+            json!({"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": {"type": "object"}}});
+        let names = json!({"kind": kind, "plural": plural});
+        let definition = json!({
+            "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
+            "metadata": {"name": format!("{plural}.helm.cattle.io")},
+            "spec": {"group": "helm.cattle.io", "scope": "Namespaced", "names": names, "versions": [version]},
+        });
+        let definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+        cluster.send(Method::POST, definitions, &definition.to_string()).await.unwrap();
+        let path = format!("{HELM}/{plural}");
+        eventually(TIMEOUT, async || cluster.send(Method::GET, &path, "").await.ok_or("it is not served")).await;
+    }
+    assert_eq!(cluster.settle(&mut m1).await, "");
+
+    m1.remove("web.yaml");
+    assert_eq!(cluster.settle(&mut m1).await, "");
+    let mut revisions = Vec::<i64>::new();
+    for (_, plural) in KINDS {
+        let kept = cluster.send(Method::GET, &format!("{HELM}/{plural}/web"), "").await.unwrap();
+        revisions.push(kept["metadata"]["resourceVersion"].as_str().unwrap().parse().unwrap());
+    }
+    assert!(revisions[0] > revisions[1], "{revisions:?}");
     cluster.store.shutdown().await;
 }
 
