@@ -61,7 +61,12 @@ pub(crate) fn finds_planted_faults(cluster: &Cluster) {
     plant(cluster, "w1", "input", "accept");
     fails_with(cluster, &["traffic: w1 -> w2: no response", "traffic: w2 -> w1: no response"]);
 
+    // A closed port is no fault: the master reaches the agent through its tunnel.
     plant(cluster, "w2", "input", "tcp dport 10250 reject with tcp reset");
+    let tunnelled = fails_with(cluster, &[]);
+    assert_eq!(tunnelled["matrix"][1]["node"], "w2", "{tunnelled:#}");
+
+    cluster.signal("w2", "agent", Signal::SIGKILL);
     fails_with(cluster, &["agents: the masters cannot reach node w2"]);
 
     cluster.signal("m1", "server", Signal::SIGKILL);
