@@ -96,6 +96,9 @@ pub struct Record {
     /// The address that the masters see the node at, if it is none of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nat: Option<IpAddr>,
+    /// The node is not behind NAT, but the masters are: it reaches them only at their external addresses.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outside: bool,
     /// The address that leads to the node from outside, by `--node-external-address`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external: Option<IpAddr>,

@@ -1,4 +1,4 @@
-//! Follows the address at which the masters see this node, and so whether it is behind NAT.
+//! Follows the address at which the masters see this node, and so whether it is behind NAT, or outside the NAT that they are behind.
 
 pub(crate) mod tunnels;
 
@@ -26,12 +26,12 @@ pub(crate) async fn follow(masters: Masters, node_ip: IpAddr, network: Arc<PodNe
     let (mut changes, mut seen, mut told) = (masters.changes(), Seen::default(), None);
     loop {
         if seen.update(&masters.list(), masters.sightings(), |address| is_own(address, node_ip))
-            && told.replace(seen.nat) != Some(seen.nat)
+            && told.replace((seen.nat, seen.is_outside)) != Some((seen.nat, seen.is_outside))
         {
             if let Some(address) = seen.nat {
                 tracing::info!(%address, "this node is behind NAT");
             }
-            network.set_nat_address(seen.nat);
+            network.set_nat(seen.nat, seen.is_outside);
         }
         // `masters` holds the sender.
         changes.changed().await.ok();
@@ -42,8 +42,10 @@ pub(crate) async fn follow(masters: Masters, node_ip: IpAddr, network: Arc<PodNe
 struct Seen {
     /// By each master's own address: where it was reached, and where it saw this node. A dead master's entry stays, so that its
     /// outage does not change the pod network.
-    last: BTreeMap<SocketAddr, (SocketAddr, IpAddr)>,
+    last: BTreeMap<SocketAddr, (SocketAddr, Sighting)>,
     nat: Option<IpAddr>,
+    /// The node is not behind NAT, and reaches a master only at that one's external address.
+    is_outside: bool,
 }
 
 impl Seen {
@@ -61,15 +63,16 @@ impl Seen {
             return false;
         }
         // The node has moved, so what dead masters said is outdated.
-        if live.values().any(|it| self.last.get(&it.master).is_some_and(|last| last.1 != it.seen)) {
+        if live.values().any(|it| self.last.get(&it.master).is_some_and(|last| last.1.seen != it.seen)) {
             self.last.clear();
         }
-        self.last.extend(live.iter().map(|(via, it)| (it.master, (*via, it.seen))));
+        self.last.extend(live.iter().map(|(via, it)| (it.master, (*via, *it))));
         let mut foreign: Vec<IpAddr> = live.values().map(|it| it.seen).filter(|seen| !is_own(*seen)).collect();
         if foreign.is_empty() {
-            foreign.extend(self.last.values().map(|last| last.1).filter(|seen| !is_own(*seen)));
+            foreign.extend(self.last.values().map(|last| last.1.seen).filter(|seen| !is_own(*seen)));
         }
         self.nat = self.nat.filter(|present| foreign.contains(present)).or(foreign.first().copied());
+        self.is_outside = self.nat.is_none() && self.last.values().any(|(via, it)| it.external == Some(via.ip()));
         true
     }
 }
@@ -93,7 +96,7 @@ mod tests {
                 };
                 masters.push((master, health));
                 if health == Health::Ready {
-                    live.insert(master, Sighting { seen, master, wants_tunnel: false });
+                    live.insert(master, Sighting { seen, master, external: None, wants_tunnel: false });
                 }
             }
             match (seen.update(&masters, live, |address| address == own), seen.nat) {
@@ -116,6 +119,20 @@ mod tests {
             ("x2x 12x 1xx", "221", "masters see different addresses"),
         ] {
             assert_eq!(follow(steps), expected, "{what}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_needs_the_external_address_of_a_master_is_outside() {
+        let [master, external, balancer] = [1, 2, 3].map(|host: u8| SocketAddr::from(([10, 0, 0, host], 6443)));
+        let sighting =
+            Sighting { seen: [198, 51, 100, 1].into(), master, external: Some(external.ip()), wants_tunnel: false };
+        for (via, is_own, expected) in
+            [(external, true, true), (external, false, false), (master, true, false), (balancer, true, false)]
+        {
+            let mut seen = Seen::default();
+            assert!(seen.update(&[(via, Health::Ready)], BTreeMap::from([(via, sighting)]), |_| is_own));
+            assert_eq!(seen.is_outside, expected, "through {via}, seen at its own address: {is_own}");
         }
     }
 

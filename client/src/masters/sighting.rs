@@ -16,6 +16,8 @@ pub struct Sighting {
     pub seen: IpAddr,
     /// The master's own address. The node may have reached it at another.
     pub master: SocketAddr,
+    /// The master's `--external-address`.
+    pub external: Option<IpAddr>,
     /// A call to the node is waiting, because the master cannot connect to it.
     pub wants_tunnel: bool,
 }
@@ -30,13 +32,15 @@ impl Sighting {
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut words = text.split(' ');
         let (seen, master) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
-        Some(Self { seen, master, wants_tunnel: words.any(|word| word == "tunnel") })
+        let external = words.clone().find_map(|word| word.strip_prefix("external=")?.parse().ok());
+        Some(Self { seen, master, external, wants_tunnel: words.any(|word| word == "tunnel") })
     }
 }
 
 impl fmt::Display for Sighting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}{}", self.seen, self.master, if self.wants_tunnel { " tunnel" } else { "" })
+        write!(f, "{} {}{}", self.seen, self.master, if self.wants_tunnel { " tunnel" } else { "" })?;
+        self.external.map_or(Ok(()), |external| write!(f, " external={external}"))
     }
 }
 
@@ -102,7 +106,11 @@ mod tests {
 
     #[test]
     fn a_sighting_is_read_back() {
-        for text in ["203.0.113.7 10.0.0.1:6443", "2001:db8::7 [fd00::1]:6443 tunnel"] {
+        for text in [
+            "203.0.113.7 10.0.0.1:6443",
+            "2001:db8::7 [fd00::1]:6443 tunnel",
+            "203.0.113.7 10.0.0.1:6443 tunnel external=203.0.113.1",
+        ] {
             assert_eq!(Sighting::parse(text).unwrap().to_string(), text);
         }
         assert!(Sighting::parse("203.0.113.7 10.0.0.1:6443 later tunnel").unwrap().wants_tunnel);

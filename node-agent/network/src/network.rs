@@ -125,8 +125,8 @@ pub struct PodAddress {
 /// How the node appears from outside its own network.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Outside {
-    /// `None` until a master has told, and `Some(None)` without NAT.
-    nat: Option<Option<IpAddr>>,
+    /// `None` until a master has told, and then the arguments of [`PodNetwork::set_nat`].
+    nat: Option<(Option<IpAddr>, bool)>,
     external: Option<IpAddr>,
 }
 
@@ -263,9 +263,10 @@ impl PodNetwork {
         });
     }
 
-    /// Sets the address that the masters see this node at, if it is none of the machine's own.
-    pub fn set_nat_address(&self, address: Option<IpAddr>) {
-        self.outside.send_if_modified(|outside| outside.nat.replace(address) != Some(address));
+    /// Sets the address that the masters see this node at, if it is none of the machine's own, and whether only they are behind NAT.
+    pub fn set_nat(&self, address: Option<IpAddr>, is_outside: bool) {
+        let nat = (address, is_outside);
+        self.outside.send_if_modified(|outside| outside.nat.replace(nat) != Some(nat));
     }
 
     /// Sets the address that leads to this node from outside.

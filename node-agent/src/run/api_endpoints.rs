@@ -89,8 +89,12 @@ mod tests {
                 .unwrap()
         };
         let sighting = |(via, own): (&str, &str)| -> (SocketAddr, Sighting) {
-            let sighting =
-                Sighting { seen: [198, 51, 100, 1].into(), master: own.parse().unwrap(), wants_tunnel: false };
+            let sighting = Sighting {
+                seen: [198, 51, 100, 1].into(),
+                master: own.parse().unwrap(),
+                external: None,
+                wants_tunnel: false,
+            };
             (via.parse().unwrap(), sighting)
         };
         let reached = [

@@ -54,7 +54,12 @@ impl Routes {
             self.tunnels.note_no_offer(name);
         }
         let wants_tunnel = is_offer && self.tunnels.note_offer(name, seen);
-        Some(Sighting { seen, master: self.service.api_address, wants_tunnel })
+        Some(Sighting {
+            seen,
+            master: self.service.api_address,
+            external: self.service.api.external_address(),
+            wants_tunnel,
+        })
     }
 }
 

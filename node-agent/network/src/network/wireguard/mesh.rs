@@ -168,11 +168,12 @@ impl Mesh {
     /// This node's record, and whether it knows enough to publish it.
     fn record(&self, places: &Places) -> (Record, bool) {
         let outside = *self.network.outside.borrow();
-        let published = places.get(&self.name).and_then(|own| own.record.as_ref()).map(|record| record.nat);
-        let nat = outside.nat.or(published);
+        let published = places.get(&self.name).and_then(|own| own.record.as_ref());
+        let known = outside.nat.or(published.map(|record| (record.nat, record.outside)));
+        let (nat, is_outside) = known.unwrap_or_default();
         let (port, keys) = (self.options.port, self.stored.public());
-        let record = Record { port, nat: nat.flatten(), external: outside.external, keys };
-        (record, nat.is_some() || self.started.elapsed() > NAT_WAIT)
+        let record = Record { port, nat, outside: is_outside, external: outside.external, keys };
+        (record, known.is_some() || self.started.elapsed() > NAT_WAIT)
     }
 
     /// A key that cannot be stored is used all the same.

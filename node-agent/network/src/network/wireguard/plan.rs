@@ -55,7 +55,8 @@ impl Member {
 
     /// Whether there is NAT between the two.
     pub(super) fn is_remote_from(&self, other: &Self) -> bool {
-        self.record.as_ref().zip(other.record.as_ref()).is_some_and(|(one, other)| one.nat != other.nat)
+        let records = self.record.as_ref().zip(other.record.as_ref());
+        records.is_some_and(|(one, other)| one.nat != other.nat || one.outside != other.outside)
     }
 
     /// Its keys without the bit that X25519 ignores.
@@ -181,7 +182,8 @@ mod tests {
 
     fn place(number: u8, address: &str, nat: Option<&str>, key: [u8; 32]) -> (String, Place) {
         let keys = vec![Key { generation: 0, public: PublicKey(key) }];
-        let record = Record { port: 51830, nat: nat.map(|nat| nat.parse().unwrap()), external: None, keys };
+        let record =
+            Record { port: 51830, nat: nat.map(|nat| nat.parse().unwrap()), outside: false, external: None, keys };
         let (cidrs, addresses) =
             (vec![format!("10.244.{number}.0/24").parse().unwrap()], vec![address.parse().unwrap()]);
         (format!("n{number}"), Place { cidrs, addresses, created: number.into(), record: Some(record) })
@@ -205,6 +207,21 @@ mod tests {
         assert_eq!(plan.peers.iter().map(|peer| peer.key(0).is_some()).collect::<Vec<_>>(), [true, false]);
         assert!(plan.complaints[0].starts_with("node n2 claims the WireGuard key of node n1"), "{:?}", plan.complaints);
         assert_eq!(plan.relays.iter().map(|relay| relay.name.as_str()).collect::<Vec<_>>(), ["n1", "n3"]);
+    }
+
+    #[test]
+    fn a_public_node_finds_masters_behind_nat_at_their_external_addresses() {
+        let mut nodes = [
+            place(1, "10.0.0.1", None, [1; 32]),
+            place(2, "10.0.0.2", None, [2; 32]),
+            place(3, "198.51.100.3", None, [3; 32]),
+        ];
+        nodes[0].1.record.as_mut().unwrap().external = Some([203, 0, 113, 1].into());
+        nodes[2].1.record.as_mut().unwrap().outside = true;
+        let (inside, outside) = (plan(nodes.clone(), "n2"), plan(nodes, "n3"));
+        assert_eq!(inside.peers.iter().map(|peer| peer.is_remote_from(&inside.own)).collect::<Vec<_>>(), [false, true]);
+        assert_eq!(outside.endpoints(Id::direct(0), &outside.peers[0])[0].to_string(), "203.0.113.1:51830");
+        assert!(outside.has_nat() && outside.own.is_open());
     }
 
     #[test]
