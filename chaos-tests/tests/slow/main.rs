@@ -8,6 +8,7 @@ mod chaos_cuts;
 mod chaos_limits;
 mod chaos_together;
 mod chaos_traffic;
+mod external_addresses;
 mod fairness;
 mod helm;
 #[path = "../processes/real_machines/hosts.rs"]
