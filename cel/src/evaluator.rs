@@ -177,7 +177,7 @@ fn qualify<'a>(cx: &Context<'a, '_>, container: Value<'a>, key: Value<'a>, selec
     };
     cx.charge(u64::from(selection != Selection::Presence))?;
     let found = match container {
-        Value::Map(map) => map.get(cx, key)?,
+        Value::Map(map) => map.get(cx, key)?.or_else(|| map.default_value()),
         Value::List(list) => match usize::try_from(list_index(cx, key)?) {
             Ok(index) if index < list.len() => Some(list.get(cx, index)?),
             _ if selection == Selection::Required => {

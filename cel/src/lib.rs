@@ -9,6 +9,7 @@ mod ast;
 pub mod authorizer;
 mod checker;
 mod constants;
+pub mod device;
 mod environment;
 mod error;
 mod estimate;

@@ -20,6 +20,8 @@ mod url;
 pub use authorization::{AUTHORIZER, RESOURCE_CHECK, authorizer_value, resource_check_value};
 pub(crate) use interpolation::check_format;
 pub use quantity::QUANTITY;
+pub(crate) use quantity::quantity_value;
+pub(crate) use semver::semver_value;
 
 use std::cmp::Ordering;
 use std::sync::LazyLock;

@@ -120,10 +120,12 @@ impl Opaque for Amount {
     }
 }
 
+pub(crate) fn quantity_value<'a>(cx: &Context<'a, '_>, text: &str) -> Result<Value<'a>, Error> {
+    cx.opaque(Amount::parse(text).map_err(|error| Error::new(error.to_string()))?)
+}
+
 pub(super) fn declare(library: &mut Library) {
-    cost::parses(library.global("quantity", &[Type::String], QUANTITY, |cx, a| {
-        cx.opaque(Amount::parse(a[0].as_str()?).map_err(|error| Error::new(error.to_string()))?)
-    }));
+    cost::parses(library.global("quantity", &[Type::String], QUANTITY, |cx, a| quantity_value(cx, a[0].as_str()?)));
     cost::parses(library.global("isQuantity", &[Type::String], Type::Bool, |_, a| {
         Ok(Value::Bool(Amount::parse(a[0].as_str()?).is_ok()))
     }));

@@ -27,6 +27,10 @@ impl Opaque for Version {
     }
 }
 
+pub(crate) fn semver_value<'a>(cx: &Context<'a, '_>, text: &str) -> Result<Value<'a>, Error> {
+    cx.opaque(Version::parse(text).map_err(Error::new)?)
+}
+
 pub(super) fn declare(library: &mut Library) {
     for params in [&[Type::String][..], &[Type::String, Type::Bool]] {
         cost::parses(library.global("semver", params, SEMVER, |cx, a| cx.opaque(parse(cx, a)?.map_err(Error::new)?)));

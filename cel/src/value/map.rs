@@ -20,6 +20,8 @@ pub struct Map<'a>(Entries<'a>);
 enum Entries<'a> {
     /// Sorted by key.
     Values(&'a [Entry<'a>]),
+    /// The same, and selecting any other key gives an empty map.
+    Defaulting(&'a [Entry<'a>]),
     /// An object literal, sorted by field name.
     Literal(&'a &'a [Entry<'a>], &'a ObjectType),
     Json(JsonObject<'a>, &'a Schema),
@@ -93,6 +95,16 @@ impl<'a> Map<'a> {
         Ok(Self(Entries::Literal(cx.arena.one(fields)?, ty)))
     }
 
+    /// Turns a map that was just built into one that has an empty map for every other key.
+    pub(crate) fn with_empty_default(self) -> Self {
+        if let Entries::Values(entries) = self.0 { Self(Entries::Defaulting(entries)) } else { self }
+    }
+
+    /// What selecting a key gives if the map does not have it.
+    pub(crate) fn default_value(self) -> Option<Value<'a>> {
+        matches!(self.0, Entries::Defaulting(_)).then_some(Value::Map(Self(Entries::Values(&[]))))
+    }
+
     pub(super) fn from_json(object: JsonObject<'a>, schema: &'a Schema) -> Self {
         Self(Entries::Json(object, schema))
     }
@@ -105,14 +117,14 @@ impl<'a> Map<'a> {
     pub fn type_name(self) -> &'a str {
         match self.0 {
             Entries::Literal(_, ty) | Entries::Lazy(ty) => ty.name(),
-            Entries::Values(_) | Entries::Json(..) => "map",
+            Entries::Values(_) | Entries::Defaulting(_) | Entries::Json(..) => "map",
         }
     }
 
     /// The number of entries.
     pub fn len(self) -> usize {
         match self.0 {
-            Entries::Values(entries) | Entries::Literal(&entries, _) => entries.len(),
+            Entries::Values(entries) | Entries::Defaulting(entries) | Entries::Literal(&entries, _) => entries.len(),
             Entries::Json(object, _) => object.len(),
             Entries::Lazy(ty) => ty.fields().len(),
         }
@@ -127,7 +139,7 @@ impl<'a> Map<'a> {
     pub fn get(self, cx: &Context<'a, '_>, key: Value<'a>) -> Result<Option<Value<'a>>, Error> {
         cx.work(search_steps(key))?;
         match (self.0, key) {
-            (Entries::Values(entries) | Entries::Literal(&entries, _), _) => {
+            (Entries::Values(entries) | Entries::Defaulting(entries) | Entries::Literal(&entries, _), _) => {
                 Ok(entries.binary_search_by(|entry| key_order(entry.0, key)).ok().map(|index| entries[index].1))
             }
             (Entries::Json(object, Schema { shape: Shape::Object(ty), .. }), Value::String(name)) => {
@@ -156,7 +168,9 @@ impl<'a> Map<'a> {
     pub(crate) fn each_key(self, cx: &Context<'a, '_>, visit: &mut dyn FnMut(Value<'a>) -> Flow) -> Flow {
         let mut counted = |key: Value<'a>| cx.work(1).and_then(|()| visit(key));
         let keys: &mut dyn Iterator<Item = Value<'a>> = match self.0 {
-            Entries::Values(entries) | Entries::Literal(&entries, _) => &mut entries.iter().map(|(key, _)| *key),
+            Entries::Values(entries) | Entries::Defaulting(entries) | Entries::Literal(&entries, _) => {
+                &mut entries.iter().map(|(key, _)| *key)
+            }
             Entries::Lazy(ty) => &mut ty.fields().iter().map(|field| Value::String(&field.name)),
             Entries::Json(object, schema) => {
                 return object.each(&mut |name, member| match &schema.shape {

@@ -1,6 +1,6 @@
 //! Validation shared by claims and classes: device selectors and opaque driver configuration.
 
-use cel::{Environment, Schema, Shape, Type};
+use cel::device::Selector;
 
 use crate::names;
 use crate::validation::{Errors, Path};
@@ -30,22 +30,10 @@ pub(super) fn check_selectors(selectors: &[Node], path: &Path<'_>, errors: &mut 
     }
 }
 
-/// Checks the types. The cost has no limit, because nothing evaluates selectors.
+/// Checks the types. The scheduler limits the cost, when it evaluates the expression.
 fn check_expression(source: &str, path: &Path<'_>, errors: &mut Errors) {
-    let fields = [
-        ("driver", Shape::String.into()),
-        ("attributes", Schema::map(Schema::map(Shape::Dyn))),
-        ("capacity", Schema::map(Schema::map(cel::library::QUANTITY))),
-        ("allowMultipleAllocations", Shape::Bool.into()),
-    ];
-    let device = Schema::object("kubernetes.DRADevice", fields);
-    match Environment::new().with_bindings().variable("device", device).compile(source) {
-        Err(error) => errors.invalid(path, source, format!("compilation failed: {error}")),
-        Ok(program) if !matches!(program.result_type(), Type::Bool | Type::Dyn) => {
-            let detail = format!("must evaluate to bool or the unknown type, not {}", program.result_type());
-            errors.invalid(path, source, detail);
-        }
-        Ok(_) => {}
+    if let Err(detail) = Selector::compile(source) {
+        errors.invalid(path, source, detail);
     }
 }
 
