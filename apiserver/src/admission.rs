@@ -36,6 +36,7 @@ pub(crate) mod pod_security;
 pub(crate) mod pod_topology_labels;
 mod policy_params;
 pub(crate) mod priority;
+mod resource_claim_status;
 pub(crate) mod resource_quota;
 pub(crate) mod role_escalation;
 pub(crate) mod runtime_class;
@@ -178,6 +179,7 @@ pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()>
     priority::validate(change, object)?;
     persistent_volume_claim_resize::admit(change, object).await?;
     device_admin_access::admit(change, object).await?;
+    resource_claim_status::admit(change, object)?;
     certificates::validate(change, object)?;
     deny_service_external_ips::admit(change, object)?;
     external_ips::admit(change, object).await?;
@@ -187,7 +189,7 @@ pub(crate) async fn validate(change: &Change<'_>, object: &Object) -> Result<()>
     policy_params::admit(change, object).await?;
     fence::admit(change, object)?;
     node_network::admit(change, object).await?;
-    no_effect::warn(change);
+    no_effect::warn(change, object);
     ingress_hosts::warn(change, object);
     // Comes last, for it books what is written.
     resource_quota::constraints(change, object)

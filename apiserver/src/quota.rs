@@ -22,6 +22,7 @@ use crate::{
     response::encode,
 };
 
+mod devices;
 pub(crate) mod resource_list;
 pub(crate) mod scope;
 pub(crate) mod usage;
@@ -128,11 +129,20 @@ fn count_one(
     for row in view.prefix(prefix.as_bytes(), b"", usize::MAX, 0)?.kvs {
         let object = encode::decode(resource, &storage.decode(resource, &row)?)?;
         if scope::matches(&quota.spec, resource.kind, &object) {
-            let own = usage::of(resource.kind, &object).into_iter().filter(|(name, _)| used.contains_key(name));
-            resource_list::add(used, &own.collect());
+            let own = only(&used_by(storage, namespace, resource.kind, &object), used);
+            resource_list::add(used, &own);
         }
     }
     Ok(())
+}
+
+/// What an object uses. For a ResourceClaim that depends on other objects.
+pub(crate) fn used_by(storage: &Storage, namespace: &str, kind: &Kind, object: &Object) -> Amounts {
+    let mut used = usage::of(kind, object);
+    if devices::is_claim(kind) {
+        used.extend(devices::of(storage, namespace, object));
+    }
+    used
 }
 
 /// What of `more` stands in `limited`.

@@ -1,17 +1,23 @@
 //! Warns whoever writes an object that Kubernetes would act on and Kontiki only stores.
 
+use api::{Node, Object};
+
 use super::Change;
 
-pub(super) fn warn(change: &Change<'_>) {
+pub(super) fn warn(change: &Change<'_>, object: &Object) {
     let kind = change.kind.storage();
     if let Some(reason) = reason(kind.group, kind.plural).filter(|_| change.subresource.is_empty()) {
         change.warnings.add(format!("Kontiki stores this {} but does not act on it: {reason}", kind.kind));
+    }
+    let maps_to_node = |device: &Node| device.get("basic").unwrap_or(device).get("nodeAllocatableResources").is_some();
+    if change.is("resource.k8s.io", "resourceslices") && object.body.items_at("spec.devices").iter().any(maps_to_node) {
+        let reason = "an allocated device takes nothing from its node's CPU or memory";
+        change.warnings.add(format!("Kontiki stores nodeAllocatableResources but does not act on it: {reason}"));
     }
 }
 
 fn reason(group: &str, plural: &str) -> Option<&'static str> {
     Some(match (group, plural) {
-        ("resource.k8s.io", _) => "dynamic resource allocation is not implemented",
         ("networking.k8s.io", "ipaddresses") => "it reserves nothing; to hold an address, create a Service with it",
         ("coordination.k8s.io", "leasecandidates") => "coordinated leader election is not implemented",
         ("scheduling.k8s.io", "podgroups" | "workloads") => "the scheduler places pods one by one",
@@ -37,7 +43,8 @@ mod tests {
         CertificateSigningRequest ClusterTrustBundle PodCertificateRequest Lease EndpointSlice FlowSchema \
         PriorityLevelConfiguration Ingress IngressClass NetworkPolicy RuntimeClass PodDisruptionBudget ClusterRole \
         ClusterRoleBinding Role RoleBinding PriorityClass CSIDriver CSINode CSIStorageCapacity StorageClass \
-        VolumeAttachment VolumeAttributesClass StorageVersionMigration ServiceCIDR";
+        VolumeAttachment VolumeAttributesClass StorageVersionMigration ServiceCIDR DeviceClass DeviceTaintRule \
+        ResourceClaim ResourceClaimTemplate ResourceSlice";
 
     #[test]
     fn every_stored_kind_has_an_effect_or_a_warning_that_the_docs_name() {

@@ -78,7 +78,8 @@ fn has_quotas(change: &Change<'_>) -> bool {
 fn increase(change: &Change<'_>, object: &Object, quota: &Quota, hard: &Amounts) -> Amounts {
     let used = |object: Option<&Object>| {
         let counted = object.filter(|object| scope::matches(&quota.spec, change.kind, object));
-        counted.map(|object| quota::only(&usage::of(change.kind.storage(), object), hard)).unwrap_or_default()
+        let all = counted.map(|object| quota::used_by(change.storage, change.namespace, change.kind.storage(), object));
+        quota::only(&all.unwrap_or_default(), hard)
     };
     let before = used(change.old);
     let mut more = used(Some(object));

@@ -3,6 +3,7 @@
 use api::{Node, Object, kind::Kind};
 use jiff::{SignedDuration, Timestamp};
 
+use crate::quota::devices;
 use crate::quota::resource_list::{self, Amounts, amounts, count};
 
 /// Kinds that are also counted under their bare name.
@@ -33,7 +34,7 @@ pub(crate) fn concerns(kind: &Kind, name: &str) -> bool {
         return counted == resource;
     }
     if !kind.group.is_empty() {
-        return false;
+        return devices::is_claim(kind) && devices::concerns(name);
     }
     let of_claims = name == "requests.storage" || name.contains(".storageclass.storage.k8s.io/");
     match kind.plural {

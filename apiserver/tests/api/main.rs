@@ -42,6 +42,7 @@ mod pod_security;
 mod policies;
 mod protobuf;
 mod refusals;
+mod resource_claims;
 mod resource_metrics;
 mod resource_quota;
 mod resource_versions;

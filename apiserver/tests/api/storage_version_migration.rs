@@ -72,7 +72,8 @@ async fn a_migration_lets_a_crd_drop_its_old_version() {
         ["Failed", "the server stores no resource tokenreviews.authentication.k8s.io"]
     );
 
-    let class =
-        api.post("/apis/resource.k8s.io/v1/deviceclasses", &json!({ "metadata": { "name": "a" }, "spec": {} })).await;
-    assert!(class.warnings.concat().contains("stores this DeviceClass but does not act on it"), "{class:?}");
+    let parent = json!({ "resource": "services", "namespace": "default", "name": "a" });
+    let address = json!({ "metadata": { "name": "192.0.2.1" }, "spec": { "parentRef": parent } });
+    let address = api.post("/apis/networking.k8s.io/v1/ipaddresses", &address).await;
+    assert!(address.warnings.concat().contains("stores this IPAddress but does not act on it"), "{address:?}");
 }

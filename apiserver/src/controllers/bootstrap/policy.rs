@@ -100,7 +100,9 @@ const SCHEDULER: &[Rule] = &[
     ("policy", "poddisruptionbudgets", READ),
     ("storage.k8s.io", "csidrivers csinodes csistoragecapacities storageclasses volumeattachments", READ),
     ("resource.k8s.io", "deviceclasses devicetaintrules resourceclaims resourceclaims/status resourceslices", READ),
-    ("resource.k8s.io", "resourceclaims resourceclaims/status", "patch update"),
+    ("resource.k8s.io", "resourceclaims resourceclaims/binding resourceclaims/status", "patch update"),
+    // The claims for extended resources.
+    ("resource.k8s.io", "resourceclaims", "create delete"),
     // One that serves its own metrics asks who wants to read them.
     ("authentication.k8s.io", "tokenreviews", "create"),
     ("authorization.k8s.io", "subjectaccessreviews", "create"),
@@ -120,6 +122,7 @@ const CONTROLLER_MANAGER: &[Rule] = &[
     ("apps", "controllerrevisions replicasets", "create patch update"),
     ("batch", "jobs", "create patch update"),
     ("storage.k8s.io", "volumeattachments", "create"),
+    ("resource.k8s.io", "resourceclaims", "create"),
     // The provisioner of local volumes.
     ("core", "persistentvolumes", "create"),
     ("storage.k8s.io", "csidrivers csistoragecapacities storageclasses", "create"),

@@ -1,0 +1,74 @@
+//! Divides the right to write a ResourceClaim's status: the allocation belongs to schedulers, and a device's status to its driver.
+
+use api::{
+    Object,
+    status::Status,
+    validation::{Errors, Path},
+};
+
+use super::Change;
+use crate::{authorization::Attributes, error::Result, request::user::SERVICE_ACCOUNT_PREFIX};
+
+const GROUP: &str = "resource.k8s.io";
+const CLAIMS: &str = "resourceclaims";
+const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
+
+pub(super) fn admit(change: &Change<'_>, claim: &Object) -> Result<()> {
+    let is_status = change.subresource == "status" && change.kind.group == GROUP && change.kind.plural == CLAIMS;
+    let Some(old) = change.old.filter(|_| is_status) else { return Ok(()) };
+    let (mut errors, path) = (Errors::new(), Path::Root.field("status"));
+    let is_rebound = claim.at("status.allocation") != old.at("status.allocation")
+        || claim.body.items_at("status.reservedFor") != old.body.items_at("status.reservedFor");
+    if is_rebound
+        && let Some(why) = refusal(change, &[""], Attributes { subresource: "binding", ..Attributes::default() })
+    {
+        errors.forbidden(&path.field("allocation"), format!("changing status.allocation or status.reservedFor: {why}"));
+    }
+    let prefixes: &[&str] =
+        if is_on_its_node(change, claim) { &["associated-node:", "arbitrary-node:"] } else { &["arbitrary-node:"] };
+    for name in changed_drivers(claim, old) {
+        let asked = Attributes { subresource: "driver", namespace: change.namespace, name, ..Attributes::default() };
+        if let Some(why) = refusal(change, prefixes, asked) {
+            errors.forbidden(&path.field("devices"), format!("changing the status of devices of {name}: {why}"));
+        }
+    }
+    if errors.is_empty() {
+        Ok(())
+    } else {
+        Err(Status::invalid(change.kind.grouped_kind(), claim.name(), &errors).into())
+    }
+}
+
+/// Why the caller may not, unless it has `update` or `patch` behind one of the prefixes.
+fn refusal(change: &Change<'_>, prefixes: &[&str], asked: Attributes<'_>) -> Option<String> {
+    let asked = Attributes { is_resource: true, group: GROUP, resource: CLAIMS, ..asked };
+    let verbs: Vec<String> =
+        prefixes.iter().flat_map(|prefix| [format!("{prefix}update"), format!("{prefix}patch")]).collect();
+    if verbs.iter().any(|verb| change.authorizer.allows(change.user, &Attributes { verb, ..asked })) {
+        return None;
+    }
+    Some(Attributes { verb: verbs.first()?.as_str(), ..asked }.refusal(change.user))
+}
+
+/// Whoever deallocates a claim may remove the status of its devices.
+fn changed_drivers<'a>(claim: &'a Object, old: &'a Object) -> Vec<&'a str> {
+    let (now, before) = (claim.body.items_at("status.devices"), old.body.items_at("status.devices"));
+    let stays_allocated = claim.at("status.allocation").is_some() && old.at("status.allocation").is_some();
+    let removed = before.iter().filter(|device| stays_allocated && !now.contains(device));
+    let changed = now.iter().filter(|device| !before.contains(device)).chain(removed);
+    let mut drivers: Vec<&str> = changed.map(|device| device.str_at("driver")).collect();
+    drivers.sort_unstable();
+    drivers.dedup();
+    drivers
+}
+
+/// Whether the caller is a service account whose token is bound to the only node of the allocation.
+fn is_on_its_node(change: &Change<'_>, claim: &Object) -> bool {
+    let Some([node]) = change.user.extra.get(NODE_NAME).map(Vec::as_slice) else { return false };
+    let [term] = claim.body.items_at("status.allocation.nodeSelector.nodeSelectorTerms") else { return false };
+    let [field] = term.items_at("matchFields") else { return false };
+    let [named] = field.items_at("values") else { return false };
+    change.user.name.starts_with(SERVICE_ACCOUNT_PREFIX)
+        && (field.str_at("key"), field.str_at("operator")) == ("metadata.name", "In")
+        && named.as_str() == Some(node.as_str())
+}

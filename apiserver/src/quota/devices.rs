@@ -1,0 +1,87 @@
+//! The quota evaluator of ResourceClaims: devices by class, and as the extended resources that their classes stand for.
+
+use api::{Node, Object, kind::Kind, quantity::Quantity};
+
+use super::resource_list::{self, Amounts};
+use crate::{registry::storage::Storage, response::encode};
+
+const GROUP: &str = "resource.k8s.io";
+const BY_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
+const IMPLICIT: &str = "requests.deviceclass.resource.kubernetes.io/";
+/// On the claim that the scheduler makes for a pod's extended resources.
+const EXTENDED: &str = "resource.kubernetes.io/extended-resource-claim";
+/// A request for all devices counts as the most that a claim can get.
+const DEVICES_MAX: i64 = 32;
+
+pub(super) fn is_claim(kind: &Kind) -> bool {
+    kind.group == GROUP && kind.plural == "resourceclaims"
+}
+
+/// True when a claim may use something under this name, besides its place among the objects.
+pub(super) fn concerns(name: &str) -> bool {
+    name.ends_with(BY_CLASS) || (name.starts_with("requests.") && name.contains('/'))
+}
+
+/// What a claim uses.
+pub(super) fn of(storage: &Storage, namespace: &str, claim: &Object) -> Amounts {
+    let (mut used, mut extended) = (Amounts::new(), Amounts::new());
+    for (class, devices) in by_class(claim) {
+        used.insert(format!("{class}{BY_CLASS}"), devices);
+        extended.insert(format!("{IMPLICIT}{class}"), devices);
+        let class = storage.local_json(GROUP, "deviceclasses", "", &class).unwrap_or_default();
+        if let Some(name) = class["spec"]["extendedResourceName"].as_str() {
+            resource_list::add(&mut extended, &Amounts::from([(format!("requests.{name}"), devices)]));
+        }
+    }
+    let charged = charged_to_pod(storage, namespace, claim).unwrap_or_default();
+    let rest = extended.into_iter().map(|(name, devices)| {
+        let rest = devices - charged.get(&name).copied().unwrap_or_default();
+        (name, rest)
+    });
+    used.extend(rest.filter(|(_, rest)| rest.sign() > 0));
+    used
+}
+
+/// Of a request's alternatives, the largest of each class counts.
+fn by_class(claim: &Object) -> Amounts {
+    let mut all = Amounts::new();
+    for request in claim.body.items_at("spec.devices.requests") {
+        let alternatives: &[Node] = match request.items_at("firstAvailable") {
+            // The first beta has the fields in the request itself.
+            [] => std::slice::from_ref(request.get("exactly").unwrap_or(request)),
+            alternatives => alternatives,
+        };
+        let mut most = Amounts::new();
+        for alternative in alternatives {
+            let is_all = alternative.str_at("allocationMode") == "All";
+            let devices = if is_all { DEVICES_MAX } else { alternative.i64_at("count").unwrap_or(1) };
+            let known = most.entry(alternative.str_at("deviceClassName").to_owned()).or_default();
+            *known = Quantity::from_units(devices).max(*known);
+        }
+        resource_list::add(&mut all, &most);
+    }
+    all
+}
+
+/// What a pod uses, if this is the one claim for its extended resources. Anybody can write the annotation, so the pod must name the
+/// claim, or still wait for a node and own no other like it.
+fn charged_to_pod(storage: &Storage, namespace: &str, claim: &Object) -> Option<Amounts> {
+    claim.annotation(EXTENDED).filter(|value| *value == "true")?;
+    let mut owners = claim.body.items_at("metadata.ownerReferences").iter();
+    let owner = owners.find(|owner| owner.bool_at("controller") == Some(true))?;
+    let (pods, uid) = (storage.resources().get("", "pods")?, owner.str_at("uid"));
+    let stored = storage.local("", "pods", namespace, owner.str_at("name")).filter(|pod| *pod.header().uid == *uid)?;
+    let pod = encode::decode(&pods, &stored).ok()?;
+    let named = pod.str_at("status.extendedResourceClaimStatus.resourceClaimName");
+    let is_open = named.is_empty() && pod.str_at("spec.nodeName").is_empty();
+    let mut is_the_one = is_open || (!named.is_empty() && named == claim.name());
+    if is_open {
+        storage.visit_local_containing(GROUP, "resourceclaims", namespace, EXTENDED, |_, other| {
+            let header = other.header();
+            is_the_one =
+                *header.name == *claim.name() || header.owner_references.iter().all(|owner| *owner.uid != *uid);
+            is_the_one
+        });
+    }
+    is_the_one.then(|| super::usage::of(pods.kind, &pod))
+}
