@@ -7,6 +7,7 @@
 use apimachinery::stored::StoredObject;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::api::resource::v1::{DeviceClass, DeviceTaintRule, ResourceClaim, ResourceSlice};
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
 
 macro_rules! decoders {
@@ -31,6 +32,10 @@ decoders! {
     csi_node: CSINode,
     csi_storage_capacity: CSIStorageCapacity,
     volume_attachment: VolumeAttachment,
+    device_class: DeviceClass,
+    device_taint_rule: DeviceTaintRule,
+    resource_claim: ResourceClaim,
+    resource_slice: ResourceSlice,
 }
 
 /// A YAML document of any form, or what is wrong with it.

@@ -26,6 +26,7 @@ pub mod matching;
 pub mod pod;
 pub mod proxy;
 pub mod readable;
+pub mod resource_claims;
 pub mod shared_storage;
 pub mod simulated;
 pub mod source;

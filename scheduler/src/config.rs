@@ -81,6 +81,8 @@ pub(crate) struct Profile {
     pub(crate) candidate_nodes_min: usize,
     /// How long a pod keeps its node while its claims are being bound.
     pub(crate) bind_timeout: Duration,
+    /// The same for its ResourceClaims and their binding conditions.
+    pub(crate) device_timeout: Duration,
 }
 
 impl Default for Profile {
@@ -107,6 +109,7 @@ impl Default for Profile {
             candidate_nodes_percentage: 10,
             candidate_nodes_min: 100,
             bind_timeout: Duration::from_secs(600),
+            device_timeout: Duration::from_secs(600),
         }
     }
 }
@@ -201,14 +204,8 @@ fn percentage(path: &str, value: i64) -> Result<usize, ConfigError> {
     Ok(usize::try_from(within(path, value, 0, 100)?).unwrap_or_default())
 }
 
-/// Kubernetes' default plugins that this scheduler does not have.
-const ABSENT: [&str; 1] = ["DynamicResources"];
-
 fn plugin(path: &str, name: &str) -> Result<Plugin, ConfigError> {
     REGISTRY.iter().find(|entry| entry.1 == name).map(|entry| entry.0).ok_or_else(|| {
-        if ABSENT.contains(&name) {
-            return ConfigError::at(path, format_args!("the plugin {name} is not supported; remove it"));
-        }
         let known: Vec<&str> = REGISTRY.iter().map(|entry| entry.1).collect();
         ConfigError::at(path, format_args!("unknown plugin {name:?}; the plugins are {}", known.join(", ")))
     })

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::config::Profile;
 use crate::facts::{AffinityTerm, PodInfo, affinity_terms};
 use crate::plugin::{Candidate, Cycle, Reason};
+use crate::plugins::dynamic_resources::DeviceClaims;
 use crate::plugins::volume_binding::Claims;
 use crate::plugins::volume_restrictions::Restrictions;
 use crate::plugins::{Plugin, inter_pod_affinity, node_affinity};
@@ -79,6 +80,8 @@ pub(crate) struct Attempt<'a> {
     affinity: inter_pod_affinity::Required<'a>,
     pub(crate) claims: Claims<'a>,
     restrictions: Restrictions<'a>,
+    /// `None` if the pod needs no ResourceClaim, or the profile allocates none.
+    pub(crate) devices: Option<Box<DeviceClaims<'a>>>,
 }
 
 /// A cycle that found no node.
@@ -113,7 +116,9 @@ impl<'a> Attempt<'a> {
         let affinity = inter_pod_affinity::Required::new(pod, snapshot, &placed_terms);
         let (claims, restrictions) =
             (Claims::new(candidate.uid, pod, &snapshot.storage), Restrictions::new(pod, snapshot));
-        Self { cycle, pod, profile, placed_terms, affinity, claims, restrictions }
+        let devices = DeviceClaims::new(candidate, pod, &snapshot.devices)
+            .filter(|_| profile.filters.contains(&Plugin::DynamicResources));
+        Self { cycle, pod, profile, placed_terms, affinity, claims, restrictions, devices }
     }
 
     pub(crate) fn decide(&self, seed: u64) -> Result<Decision, Failure<'a>> {
@@ -137,6 +142,7 @@ impl<'a> Attempt<'a> {
             failure.why.plugins.insert(Plugin::VolumeBinding.name());
             return Err(failure);
         }
+        self.check_devices(all)?;
         let usable = |name: &str| snapshot.nodes.named(name).filter(|node| !node.facts.deleting);
         let nominated = snapshot.nomination(self.cycle.pod.uid).and_then(usable);
         if let Some(node) = nominated.filter(|node| self.refusal(*node).is_none()) {
@@ -155,7 +161,16 @@ impl<'a> Attempt<'a> {
                 self.search(named.into_iter(), &mut failure)
             }
         };
+        self.check_devices(all)?;
         if feasible.is_empty() { Err(failure) } else { Ok(feasible) }
+    }
+
+    /// Fails if something is wrong with the pod's ResourceClaims.
+    fn check_devices(&self, nodes: usize) -> Result<(), Failure<'a>> {
+        let Some(reason) = self.devices.as_ref().and_then(|devices| devices.blocked()) else { return Ok(()) };
+        let mut why = Unschedulable::among(nodes);
+        why.plugins.insert(Plugin::DynamicResources.name());
+        Err(Failure { why, blocked: Some(reason), resolvable: Vec::new() })
     }
 
     fn search(&self, nodes: impl Iterator<Item = NodeRef<'a>>, failure: &mut Failure<'a>) -> Vec<NodeRef<'a>> {

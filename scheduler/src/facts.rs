@@ -6,6 +6,7 @@ use std::sync::Arc;
 use apimachinery::quantity::Quantity;
 use apimachinery::stored::StoredObject;
 use client::decoders;
+use client::resource_claims::PodClaim;
 use jiff::Timestamp;
 use k8s_openapi::Resource;
 use k8s_openapi::api::core::v1::{Node, Pod, PodAffinityTerm, PodSpec, PodStatus, Taint, WeightedPodAffinityTerm};
@@ -15,6 +16,7 @@ use crate::placed::{HostPort, Placed, PodFacts};
 use crate::resources::{Resources, assumed_use, requests};
 use crate::selectors::{PodSelector, Selector, equals};
 
+pub(crate) mod devices;
 pub(crate) mod storage;
 
 use storage::PodVolumes;
@@ -41,6 +43,7 @@ pub(crate) struct PodInfo {
     /// Its controller is a ReplicaSet, StatefulSet or ReplicationController, whose pods are spread by default.
     pub(crate) replica: bool,
     pub(crate) volumes: PodVolumes,
+    pub(crate) resource_claims: Box<[PodClaim]>,
 }
 
 impl PodInfo {
@@ -57,6 +60,7 @@ impl PodInfo {
             nominated: None,
             preempted: false,
             volumes: PodVolumes::default(),
+            resource_claims: Box::default(),
         }
     }
 
@@ -74,6 +78,7 @@ impl PartialEq for PodInfo {
     fn eq(&self, other: &Self) -> bool {
         (self.generation, self.started, self.preempted) == (other.generation, other.started, other.preempted)
             && self.nominated == other.nominated
+            && self.resource_claims == other.resource_claims
             && self.placed.facts == other.placed.facts
             && self.placed.labels == other.placed.labels
     }
@@ -181,6 +186,12 @@ pub(crate) fn pod(object: &StoredObject) -> Option<Arc<PodInfo>> {
         replica: controller
             .is_some_and(|owner| matches!(&*owner.kind, "ReplicaSet" | "StatefulSet" | "ReplicationController")),
         volumes: PodVolumes::new(&header.namespace, &header.name, spec),
+        resource_claims: spec
+            .resource_claims
+            .iter()
+            .flatten()
+            .filter_map(|claim| PodClaim::of(claim, status))
+            .collect(),
     }))
 }
 

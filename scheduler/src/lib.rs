@@ -1,13 +1,14 @@
 //! The scheduler: finds a node for each pod.
 //!
 //! **A cycle is a pure function from a snapshot to a decision.** The only writes are bindings, the status of waiting
-//! pods, the choice of a node or a volume for their claims, and the deletion of preemption's victims.
+//! pods, the choice of a node, a volume or devices for their claims, and the deletion of preemption's victims.
 //!
 //! Reading order: [`snapshot`] (what the cluster looks like), [`plugin`] and [`plugins`] (one rule per file), [`cycle`]
 //! (filter, score, choose), [`queue`] (what to look at next), `state` (all of these together, without I/O), [`mod@run`]
 //! (the loop around it), [`config`] (profiles), [`rejection`] (what a waiting pod is told).
 //! It places pods one after another on a snapshot that already counts what it placed before, and binds many at a time.
 
+mod allocator;
 pub mod config;
 pub mod cycle;
 mod facts;

@@ -3,6 +3,7 @@
 use crate::plugin::{Filter, Score};
 
 pub mod balanced_allocation;
+pub(crate) mod dynamic_resources;
 pub(crate) mod image_locality;
 pub(crate) mod inter_pod_affinity;
 pub mod node_affinity;
@@ -34,6 +35,7 @@ pub(crate) enum Plugin {
     VolumeZone,
     PodTopologySpread,
     InterPodAffinity,
+    DynamicResources,
     DefaultPreemption,
     NodeResourcesBalancedAllocation,
     ImageLocality,
@@ -42,7 +44,7 @@ pub(crate) enum Plugin {
 
 /// Each plugin with its name, the extension points it has, and its default weight. The order decides which reason is
 /// given for a node: that of the first plugin to refuse it.
-pub(crate) const REGISTRY: [(Plugin, &str, &str, i64); 18] = [
+pub(crate) const REGISTRY: [(Plugin, &str, &str, i64); 19] = [
     (Plugin::SchedulingGates, "SchedulingGates", "preEnqueue", 1),
     (Plugin::PrioritySort, "PrioritySort", "queueSort", 1),
     (Plugin::NodeUnschedulable, "NodeUnschedulable", "filter", 1),
@@ -57,6 +59,7 @@ pub(crate) const REGISTRY: [(Plugin, &str, &str, i64); 18] = [
     (Plugin::VolumeZone, "VolumeZone", "preFilter filter", 1),
     (Plugin::PodTopologySpread, "PodTopologySpread", "preFilter filter preScore score", 2),
     (Plugin::InterPodAffinity, "InterPodAffinity", "preFilter filter preScore score", 2),
+    (Plugin::DynamicResources, "DynamicResources", "preEnqueue preFilter filter postFilter score reserve preBind", 2),
     (Plugin::DefaultPreemption, "DefaultPreemption", "preEnqueue postFilter", 1),
     (Plugin::NodeResourcesBalancedAllocation, "NodeResourcesBalancedAllocation", "preScore score", 1),
     (Plugin::ImageLocality, "ImageLocality", "score", 1),

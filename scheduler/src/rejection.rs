@@ -11,6 +11,8 @@ const SEPARATOR: &str = ", ";
 pub(crate) const PREEMPTION: &str = " preemption: ";
 /// After those, the start of each sentence of advice about a claim.
 pub(crate) const ADVICE: &str = "Claim ";
+/// Of a text from elsewhere in a sentence, in characters.
+const QUOTED_MAX: usize = 400;
 
 /// Each variant with its sentence: a fixed one, or the pieces that precede and follow each of its fields.
 macro_rules! rejections {
@@ -104,6 +106,20 @@ rejections! {
         PodAntiAffinity = "node(s) didn't match pod anti-affinity rules",
         /// A pod that must avoid this one is there.
         ExistingAntiAffinity = "node(s) didn't satisfy existing pods anti-affinity rules",
+        /// The node has no free devices that satisfy all requests.
+        NoDevices = "cannot allocate all claims",
+        /// The same, and a driver has not published all of a pool there, or contradicts itself.
+        DevicePoolUnusable = "node(s) had an incomplete or invalid pool of devices",
+        /// The search for devices was given up.
+        DeviceSearchLimit = "node(s) had too many devices or combinations of them to try",
+        /// The requests exceed what can be allocated.
+        TooManyDevices = "a claim needs more than 32 devices or the pod more than 256",
+        /// The node cannot reach the devices of an allocated claim, or they have failed.
+        ResourceClaimUnavailable = "resourceclaim not available on the node",
+        /// A claim is reserved for as many pods as can share it.
+        ResourceClaimFull = "resourceclaim in use",
+        /// A new leader does not know yet which devices are allocated.
+        ResourceClaimsUnread = "the scheduler has not read the ResourceClaims yet",
         /// The node has no pod of lower priority.
         NoVictims = "No preemption victims found for incoming pod",
         /// Removing pods would not change why the node is rejected.
@@ -128,6 +144,24 @@ rejections! {
             "running PreBind plugin \"VolumeBinding\": binding volumes: persistentvolumeclaim \"" claim "\" was deleted",
         /// The claims were not bound on the chosen node.
         BindingFailed = "running PreBind plugin \"VolumeBinding\": binding volumes: " problem "",
+        /// No ResourceClaim has been made from a template yet.
+        ResourceClaimAwaited = "waiting for the ResourceClaim from the template \"" template "\"",
+        /// A ResourceClaim does not exist.
+        ResourceClaimMissing = "resourceclaim.resource.k8s.io \"" claim "\" not found",
+        /// A ResourceClaim is being deleted.
+        ResourceClaimDeleting = "resourceclaim \"" claim "\" is being deleted",
+        /// The ResourceClaim from a template belongs to something else. Both are named as `namespace/name`.
+        ResourceClaimNotOwned = "ResourceClaim " claim " was not created for Pod " pod " (Pod is not owner)",
+        /// The allocation of a ResourceClaim is being written.
+        ResourceClaimPending = "resource claim " claim " is in the process of being allocated",
+        /// A DeviceClass does not exist.
+        DeviceClassMissing = "request " request ": device class " class " does not exist",
+        /// A selector of a request or of its class fails on a device.
+        DeviceSelectorFailed = "request " request ": CEL " problem "",
+        /// The pod has its node, and a driver has yet to report the devices as ready.
+        DeviceBindingPending = "waiting for the binding conditions of resourceclaim \"" claim "\"",
+        /// The ResourceClaims were not allocated or did not become ready on the chosen node.
+        DeviceBindingFailed = "running PreBind plugin \"DynamicResources\": " problem "",
     }
 }
 
@@ -144,6 +178,12 @@ fn fields<'a, const N: usize>(sentence: &'a str, start: &str, after: [&str; N]) 
 pub(crate) fn escaped(name: &str) -> String {
     let quoted = format!("{name:?}");
     quoted[1..quoted.len() - 1].to_owned()
+}
+
+/// A text from elsewhere as part of a sentence: one short line that is not taken for several reasons.
+pub(crate) fn one_clause(text: &str) -> String {
+    let line: String = text.lines().next().unwrap_or_default().chars().take(QUOTED_MAX).collect();
+    line.replace(SEPARATOR, "; ")
 }
 
 /// The message for a pod that fits on none of so many nodes.

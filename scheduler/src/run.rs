@@ -22,8 +22,8 @@ use crate::config::SchedulerConfiguration;
 use crate::cycle::Decision;
 use crate::facts::PodInfo;
 use crate::metrics::{self, Attempt};
-use crate::queue::Queued;
-use crate::state::{State, Verdict, Waiting, Write, Written};
+use crate::queue::{Event, Queued};
+use crate::state::{ClaimOutcome, ClaimWrite, State, Verdict, Waiting, Write, Written};
 
 pub(crate) mod changes;
 mod writes;
@@ -146,9 +146,8 @@ impl Job {
 /// Acts under `term`; returns only when a task broke.
 async fn act(config: &Config, shared: &Arc<Shared>, term: u64) {
     // What the last leader bound must count before anything is placed beside it.
-    if !shared.surroundings.has_defect(Defect::ScheduleByOldCaches) {
-        shared.caches.catch_up(&*config.source).await;
-    }
+    let has_devices =
+        shared.surroundings.has_defect(Defect::ScheduleByOldCaches) || shared.caches.catch_up(&*config.source).await;
     tracing::info!(term, "scheduler started on this leader");
     let client = (config.client_for)(term);
     let (mut background, mut recorders) = (JoinSet::new(), BTreeMap::new());
@@ -157,6 +156,10 @@ async fn act(config: &Config, shared: &Arc<Shared>, term: u64) {
         background
             .spawn(events.surrounded_by(config.surroundings.clone()).run(client.clone(), CancellationToken::new()));
         recorders.insert(profile.name.as_str().into(), recorder);
+    }
+    shared.state.lock().snapshot.devices.stale = !has_devices;
+    if !has_devices {
+        background.spawn(list_devices(shared.clone()));
     }
     let writer = Arc::new(Writer { shared: shared.clone(), client, recorders });
     let mut writes = JoinSet::new();
@@ -177,7 +180,11 @@ async fn act(config: &Config, shared: &Arc<Shared>, term: u64) {
                 match verdict {
                     Verdict::Bind(decision) => writer.bind(&job, &decision).await,
                     Verdict::Reserve(writes) => writer.reserve(&job, &writes).await,
-                    Verdict::Wait(waiting) => writer.wait(&job, &waiting).await,
+                    Verdict::Claim(write) => writer.claim(&job, &write).await,
+                    Verdict::Wait(waiting) => {
+                        writer.wait(&job, &waiting).await;
+                        writer.release(&job, &waiting.releases).await;
+                    }
                 }
             });
         }
@@ -193,6 +200,12 @@ async fn act(config: &Config, shared: &Arc<Shared>, term: u64) {
             () = until(next_wake) => {}
         }
     }
+}
+
+/// Only pods that need devices wait for this.
+async fn list_devices(shared: Arc<Shared>) {
+    shared.caches.devices.relist().await;
+    shared.update(|state, now| state.devices_changed(Some(Event::Devices), now, |devices| devices.stale = false));
 }
 
 /// Fills the queue from the cache. Returns the victims that an earlier leader marked but did not get to delete.
@@ -270,6 +283,31 @@ impl Writer {
             }
         };
         self.shared.update(|state, now| state.volumes_written(uid, written, now));
+    }
+
+    async fn claim(&self, job: &Job, write: &ClaimWrite) {
+        let outcome = self.write_claim(job, write).await;
+        self.shared.update(|state, now| state.claim_written(&job.queued.uid, write, &outcome, now));
+    }
+
+    async fn release(&self, job: &Job, writes: &[ClaimWrite]) {
+        let mut has_failed = false;
+        for write in writes {
+            let outcome = if has_failed { ClaimOutcome::Conflict } else { self.write_claim(job, write).await };
+            has_failed = !matches!(outcome, ClaimOutcome::Applied(_));
+            self.shared.update(|state, now| state.release_written(&job.queued.uid, write, &outcome, now));
+        }
+    }
+
+    async fn write_claim(&self, job: &Job, write: &ClaimWrite) -> ClaimOutcome {
+        let Queued { key, uid, .. } = &job.queued;
+        let outcome = writes::claim(&self.client, write, self.shared.surroundings.now()).await;
+        if let ClaimOutcome::Refused(why) | ClaimOutcome::Uncertain(why) = &outcome {
+            job.ended(Attempt::Error);
+            let message = format!("DynamicResources could not write {}: {why}", write.key);
+            self.record(job, (key, uid), Severity::Warning, "FailedScheduling", message);
+        }
+        outcome
     }
 
     /// Whoever looks at a claim that no node can serve finds the reason there, too.

@@ -14,12 +14,14 @@ use crate::resources::Resources;
 use crate::selectors::{Labels, Namespaces, PodSelector, Selector, anchors};
 
 mod budgets;
+mod devices;
 mod nodes;
 mod storage;
 mod table;
 mod topology;
 
 use budgets::Budgets;
+pub(crate) use devices::{Devices, Pool, Use};
 pub(crate) use nodes::{NodeRef, Nodes, Slot, Symbol};
 pub(crate) use storage::{Choice, Storage};
 use table::Table;
@@ -58,6 +60,7 @@ pub struct Snapshot {
     services: Table<Key, PodSelector>,
     pub(crate) budgets: Budgets,
     pub(crate) storage: Storage,
+    pub(crate) devices: Devices,
 }
 
 #[derive(Clone, Debug)]

@@ -13,6 +13,7 @@ use crate::cycle::{Attempt, Decision, Failure};
 use crate::facts::{NodeDetails, PodInfo, TermKind};
 use crate::plugin::{Candidate, Change};
 use crate::plugins::Plugin;
+use crate::plugins::dynamic_resources::{DevicePlan, Release};
 use crate::plugins::volume_binding::Advice;
 use crate::preemption::{Preemption, Victim, preempt};
 use crate::queue::{Event, Interest, Queue};
@@ -20,8 +21,11 @@ use crate::rejection::PREEMPTION;
 use crate::selectors::Labels;
 use crate::snapshot::{Choice, NodeFacts, Snapshot};
 
+mod devices;
 mod volumes;
 
+use devices::Holders;
+pub(crate) use devices::{ClaimAction, ClaimOutcome, ClaimWrite};
 use volumes::Claimants;
 pub(crate) use volumes::{Write, Written};
 
@@ -37,6 +41,7 @@ pub(crate) struct State {
     /// The pods with a binding that may or may not have been written, and when that attempt ended.
     uncertain: BTreeMap<Box<str>, Instant>,
     claimants: Claimants,
+    holders: Holders,
 }
 
 /// What a cycle decided.
@@ -45,10 +50,12 @@ pub(crate) enum Verdict {
     Bind(Decision),
     /// The pod has its node, and is bound when these writes have got it its volumes.
     Reserve(Vec<Write>),
+    /// The pod has its node, and this is the next write that its ResourceClaims need.
+    Claim(ClaimWrite),
     Wait(Waiting),
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Waiting {
     pub(crate) message: String,
     /// The node on which room is reserved.
@@ -57,6 +64,8 @@ pub(crate) struct Waiting {
     pub(crate) victims: Vec<Victim>,
     /// What to tell the pod's claims.
     pub(crate) advice: Vec<Advice>,
+    /// How the pod lets go of ResourceClaims, in this order.
+    pub(crate) releases: Vec<ClaimWrite>,
 }
 
 /// What an error says about a binding.
@@ -80,6 +89,7 @@ impl State {
             victims: BTreeSet::new(),
             uncertain: BTreeMap::new(),
             claimants: Claimants::default(),
+            holders: Holders::default(),
         }
     }
 
@@ -92,6 +102,8 @@ impl State {
         self.uncertain.clear();
         self.snapshot.storage.forget_all();
         self.claimants = Claimants::default();
+        self.snapshot.devices.forget_all();
+        self.holders = Holders::default();
     }
 
     /// Whether the pod waits for this scheduler.
@@ -133,6 +145,9 @@ impl State {
             if before.generation != pod.generation || before.placed.labels != pod.placed.labels {
                 self.queue.wake(uid, now);
             }
+            if before.resource_claims != pod.resource_claims && self.snapshot.assumed_on(uid).is_none() {
+                self.queue.activate_now(uid);
+            }
         } else {
             self.enqueue(key, uid, pod);
         }
@@ -148,6 +163,8 @@ impl State {
         self.queue.remove(uid);
         self.uncertain.remove(uid);
         self.forget_claims(uid, now);
+        self.release_devices(uid, now);
+        self.holders.watch(uid, Vec::new());
         self.nominate(uid, None, now);
     }
 
@@ -158,6 +175,7 @@ impl State {
             self.victims.remove(uid);
             self.wake_nominees(&node, now);
         }
+        self.release_if_unassumed(uid, now);
         match (before, self.snapshot.pod(uid)) {
             (None, None) => {}
             (None, Some(pod)) => self.queue.notify(Event::PodArrived(pod), now),
@@ -197,6 +215,7 @@ impl State {
         }
         self.wake_nominees(name, now);
         self.check_reservations_on(name);
+        self.check_devices_on(name);
         for event in differences(old, new) {
             self.queue.notify(event, now);
         }
@@ -220,7 +239,7 @@ impl State {
     ) -> Option<Verdict> {
         let config = self.config.clone();
         let profile = config.profile(&pod.scheduler).filter(|_| self.waits(pod))?;
-        if let Some(verdict) = self.resume(uid, now) {
+        if let Some(verdict) = self.resume(uid, now).or_else(|| self.resume_devices(uid, now)) {
             return Some(verdict);
         }
         if let Some(node) = self.snapshot.assumed_on(uid) {
@@ -230,21 +249,31 @@ impl State {
             }
             self.snapshot.forget(uid);
         }
+        self.expire_holds(now);
         let candidate = Candidate { uid, placed: pod.placed.clone(), spec };
-        let (message, interest, preemption, advice) = match self.cycle(&candidate, pod, profile, seed) {
-            Ok((decision, choices)) => {
-                if self.snapshot.nomination(uid) != Some(&decision.node) {
-                    self.nominate(uid, None, now);
-                }
-                self.snapshot.assume_pod(uid, &decision.node, pod.clone());
-                self.queue.notify(Event::PodArrived(pod), now);
-                return Some(match choices.is_empty() {
-                    true => Verdict::Bind(decision),
-                    false => self.reserve_volumes(uid, decision.node, choices, (now, profile.bind_timeout)),
-                });
-            }
-            Err(refused) => *refused,
+        let (outcome, claims) = self.cycle(&candidate, pod, profile, seed);
+        self.holders.watch(uid, claims);
+        let Chosen { decision, volumes, devices } = match outcome {
+            Ok(chosen) => chosen,
+            Err(refused) => return Some(Verdict::Wait(self.refuse(uid, pod, *refused, now))),
         };
+        if self.snapshot.nomination(uid) != Some(&decision.node) {
+            self.nominate(uid, None, now);
+        }
+        self.snapshot.assume_pod(uid, &decision.node, pod.clone());
+        self.queue.notify(Event::PodArrived(pod), now);
+        if let Some(plan) = devices {
+            self.hold_devices(uid, pod, &decision.node, plan, profile.device_timeout);
+        }
+        Some(match volumes.is_empty() {
+            true => self.resume_devices(uid, now).unwrap_or(Verdict::Bind(decision)),
+            false => self.reserve_volumes(uid, decision.node, volumes, (now, profile.bind_timeout)),
+        })
+    }
+
+    /// Parks a pod that fits nowhere.
+    fn refuse(&mut self, uid: &str, pod: &Arc<PodInfo>, refused: Refused, now: Instant) -> Waiting {
+        let Refused { message, interest, preemption, advice, releases } = refused;
         let (message, victims) = match preemption {
             Some(Preemption::Possible { node, victims }) => (message, self.reserve(uid, pod, &node, victims, now)),
             Some(Preemption::NotEligible(why)) => (format!("{message}{PREEMPTION}{why}"), Vec::new()),
@@ -259,27 +288,26 @@ impl State {
         };
         let message = advice.iter().fold(message, |message, (_, advice)| format!("{message} {advice}"));
         self.queue.park(uid, interest, now);
-        Some(Verdict::Wait(Waiting {
-            message,
-            nominated: self.snapshot.nomination(uid).map(Box::from),
-            victims,
-            advice,
-        }))
+        let releases = self.begin_releases(uid, pod, &releases, now);
+        Waiting { message, nominated: self.snapshot.nomination(uid).map(Box::from), victims, advice, releases }
     }
 
+    /// Also returns the ResourceClaims that bear on the pod.
     fn cycle(
         &self,
         candidate: &Candidate<'_>,
         pod: &PodInfo,
         profile: &Profile,
         seed: u64,
-    ) -> Result<(Decision, Vec<Choice>), Box<Refused>> {
+    ) -> (Result<Chosen, Box<Refused>>, Vec<Key>) {
         let attempt = Attempt::new(candidate, pod, &self.snapshot, profile);
         let decision = attempt.decide(seed).map_err(|failure: Failure<'_>| {
             let is_leaving =
                 |uid: &str, pod: &PodInfo| self.victims.contains(uid) || (pod.preempted && pod.placed.facts.deleting);
-            let preemption =
-                (profile.preempts && failure.why.nodes > 0).then(|| preempt(&attempt, &failure, is_leaving));
+            let releases = attempt.devices.as_ref().map(|devices| devices.releases()).unwrap_or_default();
+            // With other devices the pod may fit without victims.
+            let preempts = profile.preempts && failure.why.nodes > 0 && releases.is_empty();
+            let preemption = preempts.then(|| preempt(&attempt, &failure, is_leaving));
             let required = pod.terms.iter().filter(|term| !matches!(term.kind, TermKind::Preferred(_)));
             let selectors = required.map(|term| &term.selector).chain(attempt.cycle.spread.selectors());
             let mut plugins = failure.why.plugins.clone();
@@ -289,17 +317,17 @@ impl State {
             }
             let advice =
                 if plugins.contains(Plugin::VolumeBinding.name()) { attempt.claims.advice() } else { Vec::new() };
-            Box::new((
-                failure.message(),
-                Interest { plugins, selectors: selectors.cloned().collect() },
-                preemption,
-                advice,
-            ))
-        })?;
-        let node =
-            self.snapshot.nodes.named(&decision.node).filter(|_| profile.filters.contains(&Plugin::VolumeBinding));
-        let choices = node.and_then(|node| attempt.claims.choose(node.facts).ok());
-        Ok((decision, choices.unwrap_or_default()))
+            let interest = Interest { plugins, selectors: selectors.cloned().collect() };
+            Box::new(Refused { message: failure.message(), interest, preemption, advice, releases })
+        });
+        let outcome = decision.map(|decision| {
+            let node = self.snapshot.nodes.named(&decision.node);
+            let binds = profile.filters.contains(&Plugin::VolumeBinding);
+            let volumes = node.filter(|_| binds).and_then(|node| attempt.claims.choose(node.facts).ok());
+            let devices = node.and_then(|node| attempt.devices.as_ref()?.plan(node));
+            Chosen { decision, volumes: volumes.unwrap_or_default(), devices }
+        });
+        (outcome, attempt.devices.as_ref().map(|devices| devices.keys.clone()).unwrap_or_default())
     }
 
     /// Nominates the node for the pod. Returns the victims that nobody is deleting yet.
@@ -363,8 +391,21 @@ impl State {
     }
 }
 
-/// Why a pod fits nowhere, what may change that, what preemption can do, and what the user can.
-type Refused = (String, Interest, Option<Preemption>, Vec<Advice>);
+/// The node of a pod, and what its claims need there.
+struct Chosen {
+    decision: Decision,
+    volumes: Vec<Choice>,
+    devices: Option<DevicePlan>,
+}
+
+/// Why a pod fits nowhere, what may change that, what preemption can do, what the user can, and what the pod lets go of.
+struct Refused {
+    message: String,
+    interest: Interest,
+    preemption: Option<Preemption>,
+    advice: Vec<Advice>,
+    releases: Vec<Release>,
+}
 
 fn differences(before: Option<&NodeFacts>, after: Option<&NodeFacts>) -> Vec<Event<'static>> {
     let Some(after) = after else { return vec![Event::NodeRemoved] };

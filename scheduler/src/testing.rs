@@ -19,8 +19,9 @@ use crate::cycle::{Attempt, schedule};
 use crate::plugin::Candidate;
 use crate::run::changes::{Caches, Sink};
 use crate::run::{next, take_over};
-use crate::state::{State, Verdict, Written};
+use crate::state::{ClaimAction, ClaimOutcome, ClaimWrite, State, Verdict, Written};
 
+pub(crate) mod devices;
 pub(crate) mod generate;
 pub(crate) mod naive;
 
@@ -149,6 +150,10 @@ impl Cluster {
             "CSIStorageCapacity" => self.caches.storage.capacities.apply(event),
             "CSINode" => self.caches.storage.limits.apply(event),
             "VolumeAttachment" => self.caches.storage.attachments.apply(event),
+            "ResourceClaim" => self.caches.devices.claims.apply(event),
+            "ResourceSlice" => self.caches.devices.slices.apply(event),
+            "DeviceClass" => self.caches.devices.classes.apply(event),
+            "DeviceTaintRule" => self.caches.devices.rules.apply(event),
             other => panic!("the scheduler does not read a {other}"),
         }
     }
@@ -180,7 +185,15 @@ impl Cluster {
                 }
                 self.state().volumes_written(name, Written::All, self.now());
             }
+            Verdict::Claim(write) => {
+                let outcome = self.write_claim(write);
+                self.state().claim_written(name, write, &outcome, self.now());
+            }
             Verdict::Wait(waiting) => {
+                for write in &waiting.releases {
+                    let outcome = self.write_claim(write);
+                    self.state().release_written(name, write, &outcome, self.now());
+                }
                 self.edit("Pod", name, |pod| pod["status"]["nominatedNodeName"] = json!(waiting.nominated));
                 for (victim, _) in &waiting.victims {
                     self.edit("Pod", victim, |pod| {
@@ -191,6 +204,30 @@ impl Cluster {
                 }
             }
         }
+    }
+
+    /// Does what the API server would, and the controller for a claim that is deleted.
+    pub(crate) fn write_claim(&mut self, write: &ClaimWrite) -> ClaimOutcome {
+        let kind = if write.action == ClaimAction::PodStatus { "Pod" } else { "ResourceClaim" };
+        match write.action {
+            ClaimAction::Create => drop(self.apply(write.body.clone())),
+            ClaimAction::Delete => self.delete(kind, &write.key.name),
+            ClaimAction::Reserve => self.edit(kind, &write.key.name, |claim| {
+                let mut all = claim["status"]["reservedFor"].as_array().cloned().unwrap_or_default();
+                all.push(write.body["status"]["reservedFor"][0].clone());
+                claim["status"]["reservedFor"] = json!(all);
+            }),
+            _ => self.edit(kind, &write.key.name, |object| {
+                let version = &write.body["metadata"]["resourceVersion"];
+                assert!(version.is_null() || object["metadata"]["resourceVersion"] == *version);
+                for part in ["metadata", "status"] {
+                    for (field, value) in write.body[part].as_object().into_iter().flatten() {
+                        object[part][field.as_str()] = value.clone();
+                    }
+                }
+            }),
+        }
+        ClaimOutcome::Applied(self.revision)
     }
 
     /// Runs and writes cycles until the queue rests; a line for each.
@@ -239,6 +276,7 @@ pub(crate) fn describe(verdict: &Verdict) -> String {
                 writes.iter().map(|write| format!("{}={}", write.key.name, target(&write.patch))).collect();
             format!(" reserves [{}]", pairs.join(" "))
         }
+        Verdict::Claim(write) => format!(" writes {:?}", write.action),
         Verdict::Wait(waiting) if waiting.victims.is_empty() => format!(": {}", waiting.message),
         Verdict::Wait(waiting) => {
             let mut victims: Vec<&str> = waiting.victims.iter().map(|(uid, _)| &**uid).collect();

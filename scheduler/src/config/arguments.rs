@@ -5,6 +5,7 @@ use std::time::Duration;
 use apimachinery::names::qualified_name;
 use apimachinery::selector::Requirement;
 use client::matching::operator;
+use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{NodeAffinity, TopologySpreadConstraint};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -44,6 +45,7 @@ pub(super) fn apply(path: &str, entries: Vec<Value>, profile: &mut Profile) -> R
         let (empty, args) = (args.is_empty(), Value::Object(args));
         match plugin {
             Plugin::DefaultPreemption => preemption(&path, &typed(&path, args)?, profile)?,
+            Plugin::DynamicResources => dynamic_resources(&path, &typed(&path, args)?, profile)?,
             Plugin::InterPodAffinity => pod_affinity(&path, &typed(&path, args)?, profile)?,
             Plugin::NodeAffinity => node_affinity(&path, typed(&path, args)?, profile)?,
             Plugin::NodeResourcesBalancedAllocation => balanced(&path, typed(&path, args)?, profile)?,
@@ -85,6 +87,27 @@ fn volume_binding(path: &str, args: &VolumeBindingArgs, profile: &mut Profile) -
     if let Some(seconds) = args.bind_timeout_seconds {
         let seconds = within(&format!("{path}.bindTimeoutSeconds"), seconds, 1, 86_400)?;
         profile.bind_timeout = Duration::from_secs(seconds.unsigned_abs());
+    }
+    Ok(())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+struct DynamicResourcesArgs {
+    binding_timeout: Option<String>,
+    filter_timeout: Option<Value>,
+}
+
+fn dynamic_resources(path: &str, args: &DynamicResourcesArgs, profile: &mut Profile) -> Result<(), ConfigError> {
+    if args.filter_timeout.is_some() {
+        let problem = "not supported: the search for devices is limited in steps; remove the field";
+        return Err(ConfigError::at(&format!("{path}.filterTimeout"), problem));
+    }
+    if let Some(text) = &args.binding_timeout {
+        let seconds = text.parse::<SignedDuration>().ok().map(|duration| duration.as_secs());
+        let problem = || ConfigError::at(&format!("{path}.bindingTimeout"), "must be a duration from 1s to 24h");
+        let seconds = seconds.filter(|seconds| (1..=86_400).contains(seconds)).ok_or_else(problem)?;
+        profile.device_timeout = Duration::from_secs(seconds.unsigned_abs());
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::{ABSENT, ConfigError, Profile, plugin, typed, within};
+use super::{ConfigError, Profile, plugin, typed, within};
 use crate::plugins::{Plugin, REGISTRY};
 
 const MULTI_POINT: &str = "multiPoint";
@@ -69,12 +69,12 @@ pub(super) fn apply(path: &str, points: Map<String, Value>, profile: &mut Profil
             return Err(ConfigError::at(&format!("{path}.{preparation}"), problem));
         }
     }
-    let skipped = ["reserve", "preBind"].into_iter().find(|point| !runs(point, Plugin::VolumeBinding));
-    if let Some(point) = skipped.filter(|_| runs("filter", Plugin::VolumeBinding)) {
-        return Err(ConfigError::at(
-            &format!("{path}.{point}"),
-            format_args!("VolumeBinding needs {point}; disable it for filter too"),
-        ));
+    for plugin in [Plugin::VolumeBinding, Plugin::DynamicResources] {
+        let skipped = ["reserve", "preBind"].into_iter().find(|point| !runs(point, plugin));
+        if let Some(point) = skipped.filter(|_| runs("filter", plugin)) {
+            let problem = format!("{} needs {point}; disable it for filter too", plugin.name());
+            return Err(ConfigError::at(&format!("{path}.{point}"), problem));
+        }
     }
     profile.filters = at("filter").into_iter().map(|(plugin, _)| plugin).collect();
     profile.scores = at("score");
@@ -112,7 +112,7 @@ fn read(path: &str, point: &str, entry: SetEntry) -> Result<Set, ConfigError> {
     for (index, PluginEntry { name, .. }) in entry.disabled.into_iter().flatten().enumerate() {
         if name == "*" {
             set.disabled.extend(REGISTRY.map(|(plugin, ..)| plugin));
-        } else if !ABSENT.contains(&name.as_str()) {
+        } else {
             set.disabled.push(plugin(&format!("{path}.disabled[{index}]"), &name)?);
         }
     }

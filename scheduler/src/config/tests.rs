@@ -11,7 +11,7 @@ fn parse(fields: &str) -> Result<SchedulerConfiguration, ConfigError> {
 
 #[test]
 fn an_empty_configuration_is_the_default() {
-    for fields in ["", "profiles: []", "profiles: [{plugins: {multiPoint: {disabled: [{name: DynamicResources}]}}}]"] {
+    for fields in ["", "profiles: []"] {
         assert_eq!(parse(fields), Ok(SchedulerConfiguration::default()), "{fields}");
     }
 }
@@ -26,7 +26,8 @@ fn a_single_extension_point_overrides_multi_point() {
     let scores: Vec<String> = profile.scores.iter().map(|(plugin, weight)| format!("{plugin:?}={weight}")).collect();
     assert_eq!(
         scores.join(" "),
-        "ImageLocality=5 NodeAffinity=7 NodeResourcesFit=1 InterPodAffinity=2 NodeResourcesBalancedAllocation=1"
+        "ImageLocality=5 NodeAffinity=7 NodeResourcesFit=1 InterPodAffinity=2 DynamicResources=2 \
+         NodeResourcesBalancedAllocation=1"
     );
     assert!(
         profile.filters.contains(&Plugin::TaintToleration) && !profile.filters.contains(&Plugin::PodTopologySpread)
@@ -49,7 +50,7 @@ fn what_is_wrong_or_unsupported_is_named() {
         plugins("scoring: {}"),
         plugins("score: {enabled: [{name: NodePorts}]}"),
         plugins("score: {enabled: [{name: ImageLocality, weight: -1}]}"),
-        plugins("filter: {enabled: [{name: DynamicResources}]}"),
+        args("DynamicResources", "filterTimeout: 10s"),
         plugins("filter: {disabled: [{name: Coscheduling}]}"),
         plugins("preFilter: {disabled: [{name: NodePorts}]}"),
         plugins("bind: {disabled: [{name: '*'}]}"),
@@ -85,8 +86,8 @@ fn what_is_wrong_or_unsupported_is_named() {
         profiles[0].plugins.scoring: unknown extension point; the points are: multiPoint preEnqueue queueSort preFilter filter postFilter preScore score reserve permit preBind bind postBind
         profiles[0].plugins.score.enabled[0]: NodePorts is not a score plugin
         profiles[0].plugins.score.enabled[0].weight: -1 is not between 0 and 2147483647
-        profiles[0].plugins.filter.enabled[0]: the plugin DynamicResources is not supported; remove it
-        profiles[0].plugins.filter.disabled[0]: unknown plugin "Coscheduling"; the plugins are SchedulingGates, PrioritySort, NodeUnschedulable, NodeName, TaintToleration, NodeAffinity, NodePorts, NodeResourcesFit, VolumeRestrictions, NodeVolumeLimits, VolumeBinding, VolumeZone, PodTopologySpread, InterPodAffinity, DefaultPreemption, NodeResourcesBalancedAllocation, ImageLocality, DefaultBinder
+        profiles[0].pluginConfig[0].args.filterTimeout: not supported: the search for devices is limited in steps; remove the field
+        profiles[0].plugins.filter.disabled[0]: unknown plugin "Coscheduling"; the plugins are SchedulingGates, PrioritySort, NodeUnschedulable, NodeName, TaintToleration, NodeAffinity, NodePorts, NodeResourcesFit, VolumeRestrictions, NodeVolumeLimits, VolumeBinding, VolumeZone, PodTopologySpread, InterPodAffinity, DynamicResources, DefaultPreemption, NodeResourcesBalancedAllocation, ImageLocality, DefaultBinder
         profiles[0].plugins.preFilter: NodePorts needs preFilter; disable it for filter too
         profiles[0].plugins: DefaultBinder must be enabled for bind
         profiles[0].pluginConfig[0].args: NodePorts takes no arguments

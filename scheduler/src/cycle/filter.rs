@@ -89,7 +89,9 @@ impl Attempt<'_> {
                 Plugin::NodeAffinity => filter_added(self.profile.added_affinity.as_ref(), node.facts)
                     .or_else(|| refusal(NodeAffinity.filter(cycle, target), false)),
                 Plugin::NodePorts => refusal(NodePorts.filter(cycle, target), true),
-                Plugin::NodeResourcesFit => self.profile.fit.filter(&self.pod.placed.facts, target),
+                Plugin::NodeResourcesFit => self.profile.fit.filter(&self.pod.placed.facts, target, |resource| {
+                    self.devices.as_ref().is_some_and(|devices| devices.provides(resource, node.facts))
+                }),
                 Plugin::VolumeRestrictions => self.restrictions.filter(info, delta.sole_claims),
                 Plugin::NodeVolumeLimits => {
                     node_volume_limits::filter(self.pod, cycle.snapshot, &node.facts.name, info)
@@ -98,6 +100,7 @@ impl Attempt<'_> {
                 Plugin::VolumeZone => volume_zone::filter(&self.claims, node.facts),
                 Plugin::PodTopologySpread => cycle.spread.filter(node, &delta.spread),
                 Plugin::InterPodAffinity => self.affinity.filter(node, &delta.affinity),
+                Plugin::DynamicResources => self.devices.as_ref().and_then(|devices| devices.filter(node)),
                 _ => None,
             };
             if let Some(refusal) = refusal {

@@ -48,6 +48,7 @@ impl Attempt<'_> {
                 inter_pod_affinity::score(pod, cycle.snapshot, placed_terms, profile.pod_affinity, nodes)
             }
             Plugin::ImageLocality => image_locality::score(spec, cycle.snapshot, nodes),
+            Plugin::DynamicResources => self.devices.as_ref().map(|devices| devices.score(nodes)),
             _ => None,
         }
     }

@@ -36,7 +36,13 @@ impl Default for Fit {
 }
 
 impl Fit {
-    pub(crate) fn filter(&self, pod: &PodFacts, target: Target<'_>) -> Option<Refusal> {
+    /// `by_claim` says which extended resources the pod gets by a ResourceClaim on this node.
+    pub(crate) fn filter(
+        &self,
+        pod: &PodFacts,
+        target: Target<'_>,
+        by_claim: impl Fn(&str) -> bool,
+    ) -> Option<Refusal> {
         let (wanted, all, taken) = (&pod.requests, &target.facts.allocatable, &target.info.requested);
         let mut refusal = Refusal { reasons: Vec::new(), resolvable: true };
         if i64::try_from(target.info.pods.len()).unwrap_or(i64::MAX) >= target.facts.pods_max {
@@ -51,7 +57,7 @@ impl Fit {
         compare("cpu", wanted.milli_cpu, all.milli_cpu, taken.milli_cpu);
         compare("memory", wanted.memory, all.memory, taken.memory);
         compare("ephemeral-storage", wanted.ephemeral_storage, all.ephemeral_storage, taken.ephemeral_storage);
-        for (name, amount) in wanted.others.iter().filter(|(name, _)| !self.ignores(name)) {
+        for (name, amount) in wanted.others.iter().filter(|(name, _)| !self.ignores(name) && !by_claim(name)) {
             compare(name, *amount, all.other(name), taken.other(name));
         }
         (!refusal.reasons.is_empty()).then_some(refusal)
@@ -102,7 +108,8 @@ impl Filter for NodeResourcesFit {
     }
 
     fn filter(&self, cycle: &Cycle<'_>, target: Target<'_>) -> Vec<Reason> {
-        Fit::default().filter(&cycle.pod.placed.facts, target).map(|refusal| refusal.reasons).unwrap_or_default()
+        let refusal = Fit::default().filter(&cycle.pod.placed.facts, target, |_| false);
+        refusal.map(|refusal| refusal.reasons).unwrap_or_default()
     }
 
     fn wakes_on(&self, change: Change) -> bool {

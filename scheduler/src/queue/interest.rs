@@ -16,6 +16,10 @@ pub(crate) enum Event<'a> {
     NamespaceLabels,
     /// There may be more storage, or more room for volumes on a node.
     Storage,
+    /// There may be more free devices.
+    Devices,
+    /// A DeviceClass has changed, which may provide an extended resource.
+    DeviceClass,
     /// A pod like this one came to a node.
     PodArrived(&'a PodInfo),
     /// A pod like this one left a node; `freed` is false if it stays there with other labels, or as terminating.
@@ -45,11 +49,15 @@ impl Interest {
             Event::Any(change) => {
                 (by_affinity && matches!(change, Change::NodeLabels | Change::PodGone | Change::PodPlaced))
                     || (change == Change::NodeLabels && by_any(&[Plugin::VolumeBinding, Plugin::VolumeZone]))
+                    || (matches!(change, Change::NodeLabels | Change::NodeAllocatable)
+                        && by_any(&[Plugin::DynamicResources]))
                     || FILTERS.iter().any(|filter| self.plugins.contains(filter.name()) && filter.wakes_on(change))
             }
             Event::NodeRemoved => by_other_pods,
             Event::NamespaceLabels => by_affinity,
             Event::Storage => by_any(&[Plugin::VolumeBinding, Plugin::NodeVolumeLimits]),
+            Event::Devices => by_any(&[Plugin::DynamicResources]),
+            Event::DeviceClass => by_any(&[Plugin::DynamicResources, Plugin::NodeResourcesFit]),
             Event::PodArrived(pod) => by_other_pods && concerns(pod),
             Event::PodLeft { pod, freed } => {
                 let by_room =

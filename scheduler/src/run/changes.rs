@@ -13,8 +13,10 @@ use crate::facts::{self, Budget, NodeDetails, PodInfo};
 use crate::selectors::PodSelector;
 use crate::state::State;
 
+mod devices;
 mod storage;
 
+use devices::DeviceCaches;
 use storage::StorageCaches;
 
 pub(super) const PODS: Resource = Resource::new("", "v1", "pods");
@@ -36,6 +38,7 @@ pub(crate) struct Caches {
     pub(crate) services: Cache<Option<PodSelector>>,
     pub(crate) budgets: Cache<Option<Budget>>,
     pub(crate) storage: StorageCaches,
+    pub(crate) devices: DeviceCaches,
 }
 
 /// Gives access to the state.
@@ -52,6 +55,7 @@ impl Caches {
             services: Cache::new(Selection::all(SERVICES), facts::service),
             budgets: Cache::new(Selection::all(BUDGETS), facts::budget),
             storage: StorageCaches::new(),
+            devices: DeviceCaches::new(),
         }
     }
 
@@ -67,7 +71,7 @@ impl Caches {
             forward(&self.services, sink, |state, change, _| state.snapshot.set_service(&change.key, after(change))),
             forward(&self.budgets, sink, |state, change, _| state.snapshot.budgets.set(&change.key, after(change))),
         ];
-        subscriptions.into_iter().chain(self.storage.subscribe(sink)).collect()
+        subscriptions.into_iter().chain(self.storage.subscribe(sink)).chain(self.devices.subscribe(sink)).collect()
     }
 
     pub(super) fn spawn(&self, source: &Arc<dyn Source>, shutdown: &CancellationToken) -> JoinSet<()> {
@@ -78,6 +82,7 @@ impl Caches {
         feeds.spawn(caches.services.run(source.clone(), shutdown.clone()));
         feeds.spawn(caches.budgets.run(source.clone(), shutdown.clone()));
         caches.storage.spawn(&mut feeds, source, shutdown);
+        caches.devices.spawn(&mut feeds, source, shutdown);
         feeds
     }
 
@@ -86,23 +91,25 @@ impl Caches {
         self.pods.by_term(UNSETTLED)
     }
 
-    /// Afterwards the state shows everything that earlier leaders wrote.
-    pub(super) async fn catch_up(&self, source: &dyn Source) {
+    /// Afterwards the state shows everything that earlier leaders wrote. If it returns false, the devices still have to be listed.
+    pub(super) async fn catch_up(&self, source: &dyn Source) -> bool {
         if let Some(revision) = source.request_bookmarks()
-            && timeout(BOOKMARK_TIMEOUT, self.reach(revision)).await.is_ok()
+            && let Ok(has_devices) = timeout(BOOKMARK_TIMEOUT, self.reach(revision)).await
         {
-            return;
+            return has_devices;
         }
         self.relist().await;
+        false
     }
 
-    async fn reach(&self, revision: i64) {
+    async fn reach(&self, revision: i64) -> bool {
         self.pods.reach(revision).await;
         self.nodes.reach(revision).await;
         self.namespaces.reach(revision).await;
         self.services.reach(revision).await;
         self.budgets.reach(revision).await;
         self.storage.reach(revision).await;
+        self.devices.reach(revision).await
     }
 
     async fn relist(&self) {

@@ -1,6 +1,7 @@
-//! The scheduler's writes: a binding, why a pod waits, and the removal of a victim.
+//! The scheduler's writes: a binding, what its claims need, why a pod waits, and the removal of a victim.
 
 use client::Key;
+use client::resource_claims::RESOURCE_CLAIMS;
 use http::{Method, Request, header};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodCondition};
@@ -10,7 +11,7 @@ use tokio::time::timeout;
 
 use super::changes::PODS;
 use crate::facts::PREEMPTION_REASON;
-use crate::state::{BindingError, WRITE_TIMEOUT, Waiting, Write};
+use crate::state::{BindingError, ClaimAction, ClaimOutcome, ClaimWrite, WRITE_TIMEOUT, Waiting, Write};
 
 const JSON: &str = "application/json";
 const MERGE_PATCH: &str = "application/merge-patch+json";
@@ -43,6 +44,34 @@ pub(super) async fn reserve(client: &kube::Client, writes: &[Write]) -> Result<(
         send(client, Method::PATCH, &path, MERGE_PATCH, patch).await?;
     }
     Ok(())
+}
+
+pub(super) async fn claim(client: &kube::Client, write: &ClaimWrite, now: Timestamp) -> ClaimOutcome {
+    let (key, mut body) = (&write.key, write.body.clone());
+    let claims = RESOURCE_CLAIMS.path(&key.namespace);
+    let (whole, status) = (format!("{claims}/{}", key.name), format!("{claims}/{}/status", key.name));
+    let (method, target, kind) = match write.action {
+        ClaimAction::Create => (Method::POST, claims, JSON),
+        ClaimAction::Protect => (Method::PATCH, whole, MERGE_PATCH),
+        ClaimAction::Allocate | ClaimAction::Release => (Method::PATCH, status, MERGE_PATCH),
+        ClaimAction::Reserve => (Method::PATCH, status, STRATEGIC_PATCH),
+        ClaimAction::Delete => (Method::DELETE, whole, JSON),
+        ClaimAction::PodStatus => (Method::PATCH, path(key, "/status"), MERGE_PATCH),
+    };
+    if write.action == ClaimAction::Allocate {
+        body["status"]["allocation"]["allocationTimestamp"] = json!(Time(now));
+    }
+    match exchange(client, method, &target, kind, &body).await {
+        Ok(text) => {
+            let version = client::readable::identity(text.as_bytes()).resource_version;
+            ClaimOutcome::Applied(version.and_then(|version| version.parse().ok()).unwrap_or_default())
+        }
+        Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409 | 429) => ClaimOutcome::Conflict,
+        Err(kube::Error::Api(status)) if (400..500).contains(&status.code) && status.code != 408 => {
+            ClaimOutcome::Refused(status.message.clone())
+        }
+        Err(error) => ClaimOutcome::Uncertain(error.to_string()),
+    }
 }
 
 /// Sets the condition PodScheduled to false, and the nominated node; nothing is written when the pod says so already.
@@ -132,6 +161,16 @@ fn status_patch(pod: &Pod, message: &str, nominated: Option<&str>, now: Timestam
 }
 
 async fn send(client: &kube::Client, method: Method, path: &str, kind: &str, body: &Value) -> Result<(), kube::Error> {
+    exchange(client, method, path, kind, body).await.map(drop)
+}
+
+async fn exchange(
+    client: &kube::Client,
+    method: Method,
+    path: &str,
+    kind: &str,
+    body: &Value,
+) -> Result<String, kube::Error> {
     let request = Request::builder()
         .method(method)
         .uri(path)
@@ -140,7 +179,7 @@ async fn send(client: &kube::Client, method: Method, path: &str, kind: &str, bod
         .body(body.to_string().into_bytes())
         .map_err(kube::Error::HttpError)?;
     match timeout(WRITE_TIMEOUT, client.request_text(request)).await {
-        Ok(outcome) => outcome.map(drop),
+        Ok(outcome) => outcome,
         Err(_elapsed) => Err(kube::Error::Service("no response in time".into())),
     }
 }

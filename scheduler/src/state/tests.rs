@@ -6,6 +6,7 @@ use serde_json::json;
 use super::*;
 use crate::testing::{Cluster, describe};
 
+mod devices;
 mod generated;
 mod recorded;
 mod volumes;

@@ -167,7 +167,7 @@ impl State {
         self.release_volumes(uid, now, true);
         self.observe(uid, None, now);
         self.queue.retry(uid, now);
-        Some(Verdict::Wait(Waiting { message, nominated: None, victims: Vec::new(), advice: Vec::new() }))
+        Some(Verdict::Wait(Waiting { message, ..Waiting::default() }))
     }
 
     pub(crate) fn volumes_written(&mut self, uid: &str, written: Written, now: Instant) {

@@ -47,7 +47,7 @@ const EDGES: &str = "
     proto:;
     released-api: api apimachinery apiserver bench cel client controllers ingress kontiki node-agent proto
         scheduler store test-cluster testing;
-    scheduler: apimachinery client;
+    scheduler: apimachinery cel client;
     simulation:;
     store: proto;
     test-cluster: testing;

@@ -8,6 +8,7 @@ use super::{
     fields::{Conditions as _, OrEmpty as _, pairs},
     object::subject,
     pod, storage,
+    world::WARNINGS,
 };
 
 /// A scheduler responds to a new pod well within this time.
@@ -38,6 +39,16 @@ const POD_AFFINITY: Meaning = (
     Cause::PodAffinity,
     "cannot satisfy the rules for placing it among other pods",
     "add a node, run fewer replicas, or make the affinity or spread constraint a preference",
+);
+const NO_DEVICES: Meaning = (
+    Cause::NoDevices,
+    "cannot get the devices that it claims",
+    "compare its claims with `kubectl get resourceslices -o yaml`, check that the driver runs, or stop pods that hold such devices",
+);
+const RESOURCE_CLAIM: Meaning = (
+    Cause::ResourceClaim,
+    "has a ResourceClaim that cannot be used",
+    "create or correct the claim, its template or its DeviceClass",
 );
 const OTHER: Meaning =
     (Cause::Unschedulable, "cannot be scheduled", "change the pod or the nodes so that this no longer holds");
@@ -124,11 +135,36 @@ fn explain(world: &World, pod: &Pod, clause: Clause<'_>) -> Vec<Finding> {
         | Rejection::ClaimLost { .. }
         | Rejection::ClaimDeleting { .. }
         | Rejection::ClaimDeleted { .. } => Finding::new(&it, Cause::InProgress, "waits for its claims").detail(&said),
+        Rejection::NoDevices
+        | Rejection::DevicePoolUnusable
+        | Rejection::DeviceSearchLimit
+        | Rejection::ResourceClaimUnavailable
+        | Rejection::DeviceBindingFailed { .. } => found(NO_DEVICES),
+        Rejection::TooManyDevices
+        | Rejection::ResourceClaimFull
+        | Rejection::ResourceClaimMissing { .. }
+        | Rejection::ResourceClaimDeleting { .. }
+        | Rejection::ResourceClaimNotOwned { .. }
+        | Rejection::DeviceClassMissing { .. }
+        | Rejection::DeviceSelectorFailed { .. } => found(RESOURCE_CLAIM),
+        Rejection::ResourceClaimAwaited { .. }
+        | Rejection::ResourceClaimsUnread
+        | Rejection::ResourceClaimPending { .. }
+        | Rejection::DeviceBindingPending { .. } => match (rejection, failed_creation(world, pod)) {
+            (Rejection::ResourceClaimAwaited { .. }, Some(why)) => found(RESOURCE_CLAIM).detail(why),
+            _ => Finding::new(&it, Cause::InProgress, "waits for its devices").detail(&said),
+        },
         Rejection::NodeAffinityConflict
         | Rejection::ClaimNotOwned { .. }
         | Rejection::NoVictims
         | Rejection::PreemptionUseless => found(OTHER),
     }]
+}
+
+/// Why a ResourceClaim was not made from its template.
+fn failed_creation(world: &World, pod: &Pod) -> Option<String> {
+    let mut events = world.events(&pod.metadata, WARNINGS).into_iter();
+    events.find(|event| event.reason.as_deref() == Some("FailedResourceClaimCreation"))?.message.clone()
 }
 
 fn with_requests(finding: Finding, pod: &Pod) -> Finding {

@@ -39,7 +39,7 @@ fn check_verdict(cluster: &Cluster, pod: &str, verdict: &Verdict) -> Result<(), 
     let object = &cluster.objects[&("Pod".to_owned(), pod.to_owned())];
     let node = match verdict {
         Verdict::Bind(decision) => &decision.node,
-        Verdict::Reserve(_) => unreachable!("generated pods have no claims"),
+        Verdict::Reserve(_) | Verdict::Claim(_) => unreachable!("generated pods have no claims"),
         Verdict::Wait(waiting) if waiting.victims.is_empty() => return Ok(()),
         Verdict::Wait(waiting) => {
             let priority = object["spec"]["priority"].as_i64().unwrap();
