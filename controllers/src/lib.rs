@@ -11,6 +11,7 @@
 //! | [`csr_cleaner`] | certificate signing requests | deletes old ones |
 //! | [`daemon_set`] | daemon sets, their pods and revisions, nodes | pods, revisions, daemon set status |
 //! | [`deployment`] | deployments, their replica sets, pods | replica sets, deployment status |
+//! | [`device_taint_eviction`] | allocated claims, slices, taint rules | evicts the pods of tainted devices; the rules' condition |
 //! | [`disruption`] | disruption budgets, their pods, and how many of these were asked for | disruption budget status |
 //! | [`endpoint_slice`] | services, their pods, slices, the zones of nodes | endpoint slices |
 //! | [`endpoint_slice::mirroring`] | endpoints of services without a selector | endpoint slices |
@@ -34,6 +35,7 @@
 //! | [`pvc_protection`] | claims, Terminating pods | the finalizer of those that pods use |
 //! | [`replica_set`] | replica sets, pods | pods, replica set status |
 //! | [`replication_controller`] | replication controllers, pods | pods, replication controller status |
+//! | [`resource_claim`] | pods with resource claims, those claims, their templates | claims, their reservations and finalizer, their names in pod status |
 //! | [`root_ca_publisher`] | namespaces, config maps | `kube-root-ca.crt` |
 //! | [`service_account`] | namespaces, service accounts | `default` |
 //! | [`service_account_token`] | secrets for tokens, service accounts | these secrets, and what accounts say of them |
@@ -59,6 +61,7 @@ pub mod cron_job;
 pub mod csr_cleaner;
 pub mod daemon_set;
 pub mod deployment;
+pub mod device_taint_eviction;
 pub mod disruption;
 pub mod endpoint_slice;
 pub mod endpoints;
@@ -85,6 +88,7 @@ pub mod pvc_protection;
 mod registry;
 pub mod replica_set;
 pub mod replication_controller;
+pub mod resource_claim;
 pub mod root_ca_publisher;
 pub mod runtime;
 pub mod service_account;

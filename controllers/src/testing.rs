@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use apimachinery::env::Surroundings;
 use client::source::wire::stored_object;
-use client::{Key, Resource, SourceEvent};
+use client::{Key, Resource, SourceEvent, resource_claims};
 use expect_test::Expect;
 use jiff::Timestamp;
 use serde_json::Value;
@@ -144,6 +144,10 @@ fn table() -> Vec<(Resource, &'static str)> {
         (known::SERVICES, "Service"),
         (known::SERVICE_CIDRS, "ServiceCIDR"),
         (known::STATEFUL_SETS, "StatefulSet"),
+        (resource_claims::DEVICE_TAINT_RULES, "DeviceTaintRule"),
+        (resource_claims::RESOURCE_CLAIMS, "ResourceClaim"),
+        (resource_claims::RESOURCE_CLAIM_TEMPLATES, "ResourceClaimTemplate"),
+        (resource_claims::RESOURCE_SLICES, "ResourceSlice"),
         (known::CSI_DRIVERS, "CSIDriver"),
         (known::CSI_STORAGE_CAPACITIES, "CSIStorageCapacity"),
         (known::STORAGE_CLASSES, "StorageClass"),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use apimachinery::selector::LabelSelector;
 use client::built_in::{Component, Disabled};
 use client::cache::Entry;
+use client::resource_claims::{DEVICE_TAINT_RULES, RESOURCE_CLAIM_TEMPLATES, RESOURCE_CLAIMS, RESOURCE_SLICES};
 use client::{Cache, HttpSource, Key, Resource, Selection, Source, SourceEvent};
 use parking_lot::RwLock;
 use serde::Deserialize;
@@ -19,6 +20,7 @@ use crate::address_pool;
 use crate::meta::Strings;
 use crate::pod_digest::PodDigest;
 
+pub(crate) mod devices;
 mod digests;
 mod discovery;
 pub(crate) mod helm;
@@ -277,6 +279,10 @@ impl Caches {
             resources::STORAGE_CLASSES,
             resources::VOLUME_ATTACHMENTS,
             VOLUME_ATTRIBUTES_CLASSES,
+            DEVICE_TAINT_RULES,
+            RESOURCE_CLAIMS,
+            RESOURCE_CLAIM_TEMPLATES,
+            RESOURCE_SLICES,
         ] {
             caches.ensure(resource);
         }

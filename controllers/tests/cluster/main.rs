@@ -9,6 +9,8 @@ mod availability;
 #[cfg(test)]
 mod bookmarks;
 #[cfg(test)]
+mod devices;
+#[cfg(test)]
 mod disruption;
 #[cfg(test)]
 mod fixture;

@@ -5,7 +5,9 @@ use client::cache::{Entry, Terms};
 use k8s_openapi::api::core::v1::Node;
 
 use super::resources::{NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, VOLUME_ATTACHMENTS};
-use super::{Cached, Caches, Digest, decode, load_balancers, local_volumes, references, storage, storage_tasks};
+use super::{
+    Cached, Caches, Digest, decode, devices, load_balancers, local_volumes, references, storage, storage_tasks,
+};
 use crate::cidr::Cidr;
 use crate::meta::{self, Strings};
 use crate::node_health;
@@ -29,6 +31,8 @@ pub(super) fn terms_of(resource: &Resource) -> Terms<Digest> {
         () if *resource == VOLUME_ATTACHMENTS => storage::attachment_terms,
         () if *resource == super::resources::SECRETS => storage_tasks::owners,
         () if *resource == super::resources::VOLUME_SNAPSHOT_CONTENTS => local_volumes::content_terms,
+        () if *resource == client::resource_claims::RESOURCE_CLAIMS => devices::claim_terms,
+        () if *resource == client::resource_claims::RESOURCE_SLICES => devices::slice_terms,
         () => references::terms_of(resource).unwrap_or(|_| Vec::new()),
     }
 }
@@ -61,6 +65,7 @@ fn of_pod(entry: &Entry<Digest>) -> Vec<String> {
         terms.extend(digest.is_finished().then(|| FINISHED.to_owned()));
     }
     terms.extend(storage::pod_terms(entry));
+    terms.extend(devices::pod_terms(entry));
     terms
 }
 

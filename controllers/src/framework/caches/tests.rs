@@ -5,7 +5,7 @@
 use apimachinery::codec::json::{self, Options};
 use apimachinery::schema::{FieldKind, Type, object_type};
 use apimachinery::stored::StoredObject;
-use k8s_openapi::api::{apps, batch, coordination, core, discovery, policy, rbac, storage};
+use k8s_openapi::api::{apps, batch, coordination, core, discovery, policy, rbac, resource, storage};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration;
 use proptest::prelude::*;
@@ -173,6 +173,10 @@ fn every_object_that_the_api_accepts_can_be_read() {
         is_readable_as::<k8s_openapi::api::networking::v1::Ingress, ::ingress::translate::ingress::Ingress>(),
         is_readable_as::<k8s_openapi::api::networking::v1::IngressClass, crate::ingress::class::Class>(),
         is_readable::<k8s_openapi::api::networking::v1::ServiceCIDR>(),
+        is_readable::<resource::v1::DeviceTaintRule>(),
+        is_readable::<resource::v1::ResourceClaim>(),
+        is_readable::<resource::v1::ResourceClaimTemplate>(),
+        is_readable::<resource::v1::ResourceSlice>(),
         is_readable::<storage::v1::CSIDriver>(),
         is_readable::<storage::v1::CSIStorageCapacity>(),
         is_readable::<storage::v1::StorageClass>(),
@@ -183,6 +187,7 @@ fn every_object_that_the_api_accepts_can_be_read() {
     let watched: Vec<Resource> = Caches::new().all().into_iter().map(|(resource, _)| resource).collect();
     assert_eq!(watched, checked, "every watched kind is checked");
     is_readable::<core::v1::Event>();
+    is_readable::<resource::v1::DeviceClass>();
 }
 
 #[test]

@@ -1,0 +1,298 @@
+//! Evicts the pods whose devices have a NoExecute taint, from a ResourceSlice or a DeviceTaintRule, and tells each rule how far that is.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use client::Key;
+use client::resource_claims::{DEVICE_TAINT_RULES, RESOURCE_CLAIMS, RESOURCE_SLICES, rule_selects, tolerates};
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::resource::v1::{
+    DeviceRequestAllocationResult, DeviceTaint, DeviceTaintRule, DeviceTaintRuleSpec, ResourceClaim, ResourceSlice,
+    ResourceSliceSpec,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use serde_json::json;
+
+use crate::framework::caches::devices::{consumers, results};
+use crate::framework::caches::resources::PODS;
+use crate::framework::caches::{Cached, Caches, Digest, decode, mentions};
+use crate::framework::plan::{Act, Action, Pace, Plan, normal};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::meta::{at_revision, reference};
+use crate::shared::forced_deletion::{delete_gracefully, disrupted, key, patch_status};
+
+const NO_EXECUTE: &str = "NoExecute";
+const REASON: &str = "DeletionByDeviceTaintManager";
+const CONDITION: &str = "EvictionInProgress";
+/// How often the condition of a rule that evicts is brought up to date.
+const STATUS_PERIOD: Duration = Duration::from_secs(10);
+
+/// See the module's documentation.
+pub static CONTROLLER: Controller = Controller {
+    name: "device_taint_eviction",
+    component: "device-taint-eviction-controller",
+    workers: 1,
+    watches: &[
+        Watch { resource: Some(RESOURCE_CLAIMS), keys: itself },
+        Watch { resource: Some(RESOURCE_SLICES), keys: of_slice },
+        Watch { resource: Some(DEVICE_TAINT_RULES), keys: of_rule },
+        Watch { resource: Some(PODS), keys: of_bound_pod },
+    ],
+    reconcile: |context, item| {
+        let plan =
+            if item.resource == RESOURCE_CLAIMS { evict(context, &item.key) } else { report(context, &item.key) };
+        plan.unwrap_or_default()
+    },
+};
+
+/// The node of a pod that is on one and not on its way out.
+fn node_of(pod: &Cached) -> Option<&str> {
+    match &pod.projection {
+        Digest::Pod(digest) if digest.is_active() && !digest.node.is_empty() => Some(&*digest.node),
+        _ => None,
+    }
+}
+
+/// The pods that run with a claim.
+fn users(caches: &Caches, claim: &ResourceClaim) -> Vec<Cached> {
+    let namespace = claim.metadata.namespace.as_deref().unwrap_or_default();
+    let pods = consumers(claim).iter().filter_map(|consumer| {
+        let pod = caches.get(&PODS, &Key::new(namespace, consumer.name.as_str()))?;
+        (*pod.object.header().uid == *consumer.uid && node_of(&pod).is_some()).then_some(pod)
+    });
+    pods.collect()
+}
+
+/// When a taint drives away the users of a device; `None` if they tolerate it for ever.
+fn deadline(taint: &DeviceTaint, result: &DeviceRequestAllocationResult) -> Option<Timestamp> {
+    let matching = result.tolerations.iter().flatten().filter(|toleration| tolerates(toleration, taint));
+    let limits: Vec<i64> = matching.map(|toleration| toleration.toleration_seconds).collect::<Option<_>>()?;
+    let stay = SignedDuration::from_secs(limits.into_iter().min().unwrap_or_default().max(0));
+    taint.time_added.as_ref().map_or(Timestamp::UNIX_EPOCH, |time| time.0).saturating_add(stay).ok()
+}
+
+fn deadline_by_rule(rule: &DeviceTaintRuleSpec, claim: &ResourceClaim) -> Option<Timestamp> {
+    let selected =
+        results(claim).iter().filter(|result| rule_selects(rule, &result.driver, &result.pool, &result.device));
+    selected.filter_map(|result| deadline(&rule.taint, result)).min()
+}
+
+/// The slices of a claim's pools. A pool without any NoExecute taint is not decoded.
+fn slices(caches: &Caches, claim: &ResourceClaim) -> Vec<ResourceSliceSpec> {
+    let pools: BTreeSet<_> = results(claim).iter().map(|result| (&result.driver, &result.pool)).collect();
+    let pools = pools.into_iter().map(|(driver, pool)| caches.in_pool(&RESOURCE_SLICES, driver, pool));
+    let tainted = pools.filter(|slices| slices.iter().any(|slice| mentions(slice, NO_EXECUTE))).flatten();
+    tainted.filter_map(|slice| Some(decode::<ResourceSlice>(&RESOURCE_SLICES, &slice)?.spec)).collect()
+}
+
+/// A node can publish a slice of any pool, so those of other nodes do not count.
+fn deadline_by_slices(slices: &[ResourceSliceSpec], claim: &ResourceClaim, node: &str) -> Option<Timestamp> {
+    let mut deadlines = Vec::new();
+    for result in results(claim) {
+        let pool = slices.iter().filter(|slice| slice.driver == result.driver && slice.pool.name == result.pool);
+        let pool: Vec<_> = pool.filter(|slice| slice.node_name.as_deref().is_none_or(|name| name == node)).collect();
+        let newest = pool.iter().map(|slice| slice.pool.generation).max();
+        let current = pool.into_iter().filter(|slice| Some(slice.pool.generation) == newest);
+        let devices =
+            current.flat_map(|slice| slice.devices.iter().flatten()).filter(|device| device.name == result.device);
+        let taints =
+            devices.flat_map(|device| device.taints.iter().flatten()).filter(|taint| taint.effect == NO_EXECUTE);
+        deadlines.extend(taints.filter_map(|taint| deadline(taint, result)));
+    }
+    deadlines.into_iter().min()
+}
+
+/// A pod gets its condition before it is deleted, so that a Job can tell an eviction from a failure. One that has the condition is
+/// deleted in the first step: a pod whose status cannot be written does not hold up the others.
+fn evict(context: &Context<'_>, claim: &Key) -> Option<Plan> {
+    let caches = context.caches;
+    let claim: ResourceClaim = caches.typed(&RESOURCE_CLAIMS, claim)?;
+    let rules = caches
+        .of(&DEVICE_TAINT_RULES)
+        .list()
+        .into_iter()
+        .filter_map(|rule| decode::<DeviceTaintRule>(&DEVICE_TAINT_RULES, &rule));
+    let evicting = rules.filter(|rule| rule.spec.taint.effect == NO_EXECUTE);
+    let by_rules = evicting.filter_map(|rule| deadline_by_rule(&rule.spec, &claim)).min();
+    let slices = slices(caches, &claim);
+    if by_rules.is_none() && slices.is_empty() {
+        return None;
+    }
+    let (mut plan, mut first, mut second) = (Plan::default(), Vec::new(), Vec::new());
+    for entry in users(caches, &claim) {
+        let by_slices = node_of(&entry).and_then(|node| deadline_by_slices(&slices, &claim, node));
+        let Some(at) = by_rules.into_iter().chain(by_slices).min() else { continue };
+        if at > context.now {
+            plan.wake(at.duration_since(context.now).unsigned_abs());
+            continue;
+        }
+        let Some(pod) = decode::<Pod>(&PODS, &entry) else { continue };
+        let message = format!("Marking for deletion Pod {}", key(&pod));
+        let note = normal(&reference("v1", "Pod", &pod.metadata), "DeviceTaintManagerEviction", message);
+        let deletion = Act::from(delete_gracefully(&pod)).say(note);
+        let mut conditions = pod.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        if conditions.any(|condition| condition.reason.as_deref() == Some(REASON)) {
+            first.push(deletion);
+        } else {
+            let status = disrupted(&pod, REASON, "Device Taint manager: deleting due to NoExecute taint", context.now);
+            first.push(Act::from(patch_status(&pod, &status)));
+            second.push(deletion);
+        }
+    }
+    plan.step(Pace::Together, first);
+    plan.step(Pace::Together, second);
+    Some(plan)
+}
+
+/// With the effect `None`, a rule is told once what it would do.
+fn report(context: &Context<'_>, rule: &Key) -> Option<Plan> {
+    let found: DeviceTaintRule = context.caches.typed(&DEVICE_TAINT_RULES, rule)?;
+    let mut conditions = found.status.and_then(|status| status.conditions).unwrap_or_default();
+    let before = conditions.iter().position(|it| it.type_ == CONDITION).map(|index| conditions.remove(index));
+    let current = before.as_ref().filter(|before| before.observed_generation == found.metadata.generation);
+    let mut plan = Plan::default();
+    let (reason, message) = match found.spec.taint.effect.as_str() {
+        NO_EXECUTE => {
+            plan.wake(STATUS_PERIOD);
+            match count_victims(context.caches, &found.spec) {
+                0 if current.is_some_and(|before| before.reason != "NotStarted") => ("Completed", String::new()),
+                0 => ("NotStarted", String::new()),
+                pods => ("PodsPendingEviction", format!("Pods to be evicted: {pods}.")),
+            }
+        }
+        _ if current.is_some() => return None,
+        "None" => {
+            let mut evicting = found.spec.clone();
+            NO_EXECUTE.clone_into(&mut evicting.taint.effect);
+            let pods = count_victims(context.caches, &evicting);
+            ("NoEffect", format!("Pods that the effect NoExecute would evict: {pods}. This is not counted again."))
+        }
+        _ => ("OtherEffect", "Only the effect NoExecute evicts pods.".to_owned()),
+    };
+    if current.is_some_and(|before| before.reason == reason && before.message == message) {
+        return Some(plan);
+    }
+    let status = if reason == "PodsPendingEviction" { "True" } else { "False" };
+    let since = before.filter(|before| before.status == status).map(|before| before.last_transition_time);
+    conditions.push(Condition {
+        type_: CONDITION.to_owned(),
+        status: status.to_owned(),
+        reason: reason.to_owned(),
+        message,
+        observed_generation: found.metadata.generation,
+        last_transition_time: since.unwrap_or(Time(context.now)),
+    });
+    let patch = at_revision(json!({"status": {"conditions": conditions}}), found.metadata.resource_version.as_deref());
+    plan.act(Action::Patch { resource: DEVICE_TAINT_RULES, key: rule.clone(), subresource: "status", patch });
+    Some(plan)
+}
+
+/// The pods that a rule evicts, now or when their tolerations end.
+fn count_victims(caches: &Caches, rule: &DeviceTaintRuleSpec) -> usize {
+    let claims = caches
+        .allocated_resource_claims()
+        .into_iter()
+        .filter_map(|claim| decode::<ResourceClaim>(&RESOURCE_CLAIMS, &claim));
+    let tainted = claims.filter(|claim| deadline_by_rule(rule, claim).is_some());
+    tainted.flat_map(|claim| users(caches, &claim)).map(|pod| Key::of(&pod.object)).collect::<BTreeSet<_>>().len()
+}
+
+fn wake_claims(claims: &[Cached], wake: &mut dyn FnMut(Item)) {
+    for claim in claims {
+        wake(Item::new(RESOURCE_CLAIMS, Key::of(&claim.object)));
+    }
+}
+
+fn of_slice(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    let tainted = occurrence.after.filter(|slice| mentions(slice, NO_EXECUTE));
+    if let Some(ResourceSlice { spec, .. }) = tainted.and_then(|slice| decode::<ResourceSlice>(&RESOURCE_SLICES, slice))
+    {
+        wake_claims(&occurrence.caches.in_pool(&RESOURCE_CLAIMS, &spec.driver, &spec.pool.name), wake);
+    }
+}
+
+/// The rule comes first, so that its pods are counted before they are gone.
+fn of_rule(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    itself(occurrence, wake);
+    let [before, after] = [occurrence.before, occurrence.after]
+        .map(|rule| Some(decode::<DeviceTaintRule>(&DEVICE_TAINT_RULES, rule?)?.spec));
+    if before != after && after.is_some_and(|rule| rule.taint.effect == NO_EXECUTE) {
+        wake_claims(&occurrence.caches.allocated_resource_claims(), wake);
+    }
+}
+
+/// A claim is reserved for a pod before the pod has its node.
+fn of_bound_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    if let (Some(before), Some(after)) = (occurrence.before, occurrence.after)
+        && node_of(before).is_none()
+        && node_of(after).is_some()
+    {
+        wake_claims(&occurrence.caches.resource_claims_reserved_for(&after.object.header().uid), wake);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::CONTROLLER;
+    use crate::testing::check_lines;
+
+    /// A minute before the test.
+    const TAINT: &str = "{key: hot, effect: NoExecute, timeAdded: '2026-01-01T00:09:00Z'}";
+    const POD: &str =
+        "{apiVersion: v1, kind: Pod, metadata: {name: p, namespace: a, uid: u1}, spec: {nodeName: n1, containers: []}}";
+
+    fn object(kind: &str, metadata: &str, rest: &str) -> String {
+        format!("{{apiVersion: resource.k8s.io/v1, kind: {kind}, metadata: {{{metadata}}}, {rest}}}")
+    }
+
+    fn claim(tolerations: &str) -> String {
+        let result = format!("{{request: r, driver: a.b, pool: p, device: d0, tolerations: [{tolerations}]}}");
+        let status = format!(
+            "allocation: {{devices: {{results: [{result}]}}}}, reservedFor: [{{resource: pods, name: p, uid: u1}}]"
+        );
+        object("ResourceClaim", "name: c, namespace: a", &format!("status: {{{status}}}"))
+    }
+
+    fn slice(node: &str) -> String {
+        let spec =
+            format!("driver: a.b, pool: {{name: p}}, nodeName: {node}, devices: [{{name: d0, taints: [{TAINT}]}}]");
+        object("ResourceSlice", "name: s", &format!("spec: {{{spec}}}"))
+    }
+
+    fn rule(device: &str, effect: &str) -> String {
+        let taint = TAINT.replace("NoExecute", effect);
+        object("DeviceTaintRule", "name: r", &format!("spec: {{deviceSelector: {{device: {device}}}, taint: {taint}}}"))
+    }
+
+    #[test]
+    fn a_pod_is_evicted_unless_its_claim_tolerates_the_taint() {
+        let evicted: &[&str] =
+            &["patch pods/status a/p…DeletionByDeviceTaintManager", "delete pods a/p", "DeviceTaintManagerEviction"];
+        let (stays, waits): (&[&str], &[&str]) = (&["nothing to do"], &[]);
+        for (tainter, tolerations, lines) in [
+            (slice("n1"), "", evicted),
+            (slice("n2"), "", stays),
+            (rule("d0", "NoExecute"), "", evicted),
+            (rule("d0", "NoSchedule"), "", stays),
+            (rule("d1", "NoExecute"), "", stays),
+            (slice("n1"), "{operator: Exists, effect: NoExecute}", stays),
+            (slice("n1"), "{operator: Exists, effect: NoSchedule}", evicted),
+            (slice("n1"), "{operator: Exists, tolerationSeconds: 60}", evicted),
+            (slice("n1"), "{operator: Exists, tolerationSeconds: 61}", waits),
+        ] {
+            check_lines(&CONTROLLER, "resourceclaims a/c", &[POD.to_owned(), claim(tolerations), tainter], lines);
+        }
+    }
+
+    #[test]
+    fn a_rule_says_how_many_pods_it_evicts_or_would() {
+        for (rule, line) in [
+            (rule("d0", "NoExecute"), "PodsPendingEviction…Pods to be evicted: 1."),
+            (rule("d1", "NoExecute"), "NotStarted"),
+            (rule("d0", "'None'"), "NoEffect…would evict: 1."),
+        ] {
+            check_lines(&CONTROLLER, "devicetaintrules r", &[POD.to_owned(), claim(""), rule], &[line]);
+        }
+    }
+}

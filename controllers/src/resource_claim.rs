@@ -1,0 +1,153 @@
+//! ResourceClaims: makes them from templates, reserves them for pods that came to their node without the scheduler, and takes back
+//! what pods that have ended held.
+
+use std::time::Duration;
+
+use client::Key;
+use client::resource_claims::{FINALIZER, RESOURCE_CLAIM_TEMPLATES, RESOURCE_CLAIMS};
+use k8s_openapi::api::resource::v1::ResourceClaim;
+use serde_json::{Value, json};
+
+use crate::framework::caches::devices::{consumers, is_allocated, may_have_claims};
+use crate::framework::caches::resources::PODS;
+use crate::framework::caches::{Cached, Caches, Digest, decode};
+use crate::framework::plan::{Act, Action, Confirm, Pace, Plan};
+use crate::framework::{Context, Controller, Item, Occurrence, Watch, itself};
+use crate::meta::at_revision;
+
+mod pods;
+
+/// The scheduler adds the finalizer a moment before the allocation.
+const FINALIZER_GRACE: Duration = Duration::from_secs(2);
+
+/// See the module's documentation.
+pub static CONTROLLER: Controller = Controller {
+    name: "resource_claim",
+    component: "resource_claim",
+    workers: 2,
+    watches: &[
+        Watch { resource: Some(PODS), keys: of_pod },
+        Watch { resource: Some(RESOURCE_CLAIMS), keys: of_claim },
+        Watch { resource: Some(RESOURCE_CLAIM_TEMPLATES), keys: of_template },
+    ],
+    reconcile: |context, item| {
+        let plan =
+            if item.resource == PODS { pods::reconcile(context, &item.key) } else { reconcile(context, &item.key) };
+        plan.unwrap_or_default()
+    },
+};
+
+/// Whether the pod will never use a device again.
+fn is_done(pod: &Cached) -> bool {
+    let Digest::Pod(digest) = &pod.projection else { return false };
+    digest.is_finished() || (digest.deletion.is_some() && digest.node.is_empty())
+}
+
+fn pod_with_uid(caches: &Caches, key: &Key, uid: &str) -> Option<Cached> {
+    caches.get(&PODS, key).filter(|pod| *pod.object.header().uid == *uid)
+}
+
+/// A patch of a claim that holds for this revision of it only.
+fn patch(claim: &Cached, subresource: &'static str, patch: Value) -> Action {
+    let patch = at_revision(patch, Some(&claim.object.revision().to_string()));
+    Action::Patch { resource: RESOURCE_CLAIMS, key: Key::of(&claim.object), subresource, patch }
+}
+
+/// One write at a time: each wakes the claim again.
+fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
+    let entry = context.caches.get(&RESOURCE_CLAIMS, key)?;
+    let claim: ResourceClaim = decode(&RESOURCE_CLAIMS, &entry)?;
+    let (header, mut plan) = (entry.object.header(), Plan::default());
+    let (mut remaining, mut unknown) = (Vec::new(), Vec::new());
+    for consumer in consumers(&claim) {
+        let is_pod = consumer.resource == "pods" && consumer.api_group.as_deref().is_none_or(str::is_empty);
+        let pod = Key::new(key.namespace.clone(), consumer.name.as_str());
+        match pod_with_uid(context.caches, &pod, &consumer.uid) {
+            _ if !is_pod => remaining.push(consumer),
+            Some(known) if is_done(&known) => {}
+            Some(_) => remaining.push(consumer),
+            // The cache may not show a new pod yet.
+            None => {
+                let gone = Confirm::Absent { resource: PODS, key: pod, uid: Some(consumer.uid.clone()) };
+                unknown.push(Act::from(Action::Confirm(gone)));
+            }
+        }
+    }
+    plan.step(Pace::Together, unknown);
+    let mut finalizers = claim.metadata.finalizers.clone().unwrap_or_default();
+    let is_protected = finalizers.iter().any(|finalizer| finalizer == FINALIZER);
+    let has_lost_some = remaining.len() < consumers(&claim).len();
+    if remaining.is_empty() && is_protected && is_allocated(&claim) && (has_lost_some || header.deleting) {
+        plan.act(patch(
+            &entry,
+            "status",
+            json!({"status": {"allocation": null, "devices": null, "reservedFor": null}}),
+        ));
+    } else if has_lost_some {
+        plan.act(patch(&entry, "status", json!({"status": {"reservedFor": remaining}})));
+    } else if remaining.is_empty() && !header.deleting && has_done_owner(context.caches, &entry) {
+        let uid = header.uid.to_string();
+        plan.act(Action::Delete {
+            resource: RESOURCE_CLAIMS,
+            key: key.clone(),
+            uid,
+            grace_seconds: None,
+            foreground: false,
+        });
+    } else if is_protected && !is_allocated(&claim) {
+        let left = FINALIZER_GRACE.saturating_sub(context.instant.saturating_duration_since(entry.received));
+        if header.deleting || left.is_zero() {
+            finalizers.retain(|finalizer| finalizer != FINALIZER);
+            plan.act(patch(&entry, "", json!({"metadata": {"finalizers": finalizers}})));
+        } else {
+            plan.wake(left);
+        }
+    }
+    Some(plan)
+}
+
+/// The claims of a pod that is gone are left to the garbage collector.
+fn has_done_owner(caches: &Caches, claim: &Cached) -> bool {
+    let header = claim.object.header();
+    header.owner_references.iter().filter(|owner| owner.controller).any(|owner| {
+        pod_with_uid(caches, &Key::new(&*header.namespace, &*owner.name), &owner.uid).is_some_and(|pod| is_done(&pod))
+    })
+}
+
+fn of_pod(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    if occurrence.after.is_some_and(|pod| may_have_claims(pod)) {
+        itself(occurrence, wake);
+    }
+    // A pod's extended resources can have a claim too, which its spec does not show.
+    let Some(before) = occurrence.before else { return };
+    let uid = &before.object.header().uid;
+    if occurrence.after.is_none_or(|after| is_done(after) || after.object.header().uid != *uid) {
+        let owned = occurrence.caches.of(&RESOURCE_CLAIMS).owned_by(uid);
+        for claim in occurrence.caches.resource_claims_reserved_for(uid).iter().chain(&owned) {
+            wake(Item::new(RESOURCE_CLAIMS, Key::of(&claim.object)));
+        }
+    }
+}
+
+/// The pods that share a claim are not woken for each other's reservations.
+fn of_claim(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    itself(occurrence, wake);
+    let [before, after] = [occurrence.before, occurrence.after].map(|entry| {
+        let claim: ResourceClaim = decode(&RESOURCE_CLAIMS, entry?)?;
+        Some((is_allocated(&claim), claim.metadata.uid))
+    });
+    if before != after {
+        for pod in occurrence.caches.pods_naming_resource_claim(occurrence.key) {
+            wake(Item::new(PODS, Key::of(&pod.object)));
+        }
+    }
+}
+
+fn of_template(occurrence: &Occurrence<'_>, wake: &mut dyn FnMut(Item)) {
+    for pod in occurrence.caches.pods_naming_claim_template(occurrence.key) {
+        wake(Item::new(PODS, Key::of(&pod.object)));
+    }
+}
+
+#[cfg(test)]
+mod tests;

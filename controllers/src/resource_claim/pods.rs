@@ -1,0 +1,133 @@
+//! What a pod needs of its claims: one from each template, their names in its status, and a reservation once it has a node.
+
+use std::time::Duration;
+
+use client::Key;
+use client::resource_claims::{
+    CONSUMERS_MAX, PodClaim, RESOURCE_CLAIM_TEMPLATES, RESOURCE_CLAIMS, consumer, generated_names,
+};
+use k8s_openapi::api::core::v1::{Pod, PodResourceClaimStatus};
+use k8s_openapi::api::resource::v1::ResourceClaim;
+use serde_json::{Value, json};
+
+use super::{is_done, patch};
+use crate::framework::Context;
+use crate::framework::caches::devices::{consumers, is_allocated};
+use crate::framework::caches::resources::PODS;
+use crate::framework::caches::{Cached, Caches, decode};
+use crate::framework::plan::{Act, Action, Pace, Plan, warning};
+use crate::meta::{controller_uid, reference};
+use crate::shared::forced_deletion::patch_status;
+
+/// On a claim from a template: the entry of the pod's `resourceClaims` that it is for.
+const POD_CLAIM_NAME: &str = "resource.kubernetes.io/pod-claim-name";
+/// While a claim has as many consumers as it can.
+const LOOK_AGAIN: Duration = Duration::from_secs(10);
+
+pub(super) fn reconcile(context: &Context<'_>, key: &Key) -> Option<Plan> {
+    let caches = context.caches;
+    let entry = caches.get(&PODS, key).filter(|pod| !pod.object.header().deleting && !is_done(pod))?;
+    let (pod, uid) = (decode::<Pod>(&PODS, &entry)?, &*entry.object.header().uid);
+    let spec = pod.spec.as_ref()?;
+    let is_placed = spec.node_name.as_deref().is_some_and(|node| !node.is_empty());
+    let known = pod.status.as_ref().and_then(|status| status.resource_claim_statuses.clone()).unwrap_or_default();
+    let (mut plan, mut creations, mut statuses) = (Plan::default(), Vec::new(), known.clone());
+    let mut usable: Vec<Cached> = Vec::new();
+    for wanted in spec.resource_claims.iter().flatten() {
+        let named = |name: &str| caches.get(&RESOURCE_CLAIMS, &Key::new(key.namespace.clone(), name));
+        let claim = match PodClaim::of(wanted, pod.status.as_ref()) {
+            None => continue,
+            Some(PodClaim::Named(name)) => named(&name),
+            Some(PodClaim::Generated(name)) => named(&name).filter(|claim| controller_uid(&claim.object) == Some(uid)),
+            Some(PodClaim::Awaited(_)) => None,
+        };
+        let Some(template) = wanted.resource_claim_template_name.as_deref().filter(|_| claim.is_none()) else {
+            usable.extend(claim);
+            continue;
+        };
+        let complaint = |what: &str| {
+            let message = format!("PodResourceClaim {}: {what}", wanted.name);
+            warning(&reference("v1", "Pod", &pod.metadata), "FailedResourceClaimCreation", message)
+        };
+        match generate(caches, (key, uid), &wanted.name, template) {
+            Ok((name, creation)) => {
+                creations.extend(creation.map(|action| Act::from(action).complain(complaint(""))));
+                let status = PodResourceClaimStatus { name: wanted.name.clone(), resource_claim_name: Some(name) };
+                match statuses.iter_mut().find(|known| known.name == wanted.name) {
+                    Some(known) => *known = status,
+                    None => statuses.push(status),
+                }
+            }
+            Err(problem) => plan.notes.push(complaint(&problem)),
+        }
+    }
+    plan.step(Pace::Together, creations);
+    if statuses != known {
+        plan.act(patch_status(&pod, &json!({"resourceClaimStatuses": statuses})));
+    }
+    if is_placed {
+        reserve(&mut plan, &key.name, uid, usable);
+    }
+    Some(plan)
+}
+
+/// The name of the pod's claim for one entry, and the request that makes it if it does not exist.
+fn generate(
+    caches: &Caches,
+    (pod, uid): (&Key, &str),
+    entry: &str,
+    template: &str,
+) -> Result<(String, Option<Action>), String> {
+    let is_for_entry = |claim: &Cached| {
+        let annotations = decode::<ResourceClaim>(&RESOURCE_CLAIMS, claim).and_then(|claim| claim.metadata.annotations);
+        *claim.object.header().namespace == *pod.namespace
+            && controller_uid(&claim.object) == Some(uid)
+            && annotations.is_some_and(|all| all.get(POD_CLAIM_NAME).is_some_and(|name| name == entry))
+    };
+    if let Some(claim) = caches.of(&RESOURCE_CLAIMS).owned_by(uid).into_iter().find(is_for_entry) {
+        return Ok((claim.object.header().name.to_string(), None));
+    }
+    let in_namespace = |name: &str| Key::new(pod.namespace.clone(), name);
+    let found: Option<Value> = caches.typed(&RESOURCE_CLAIM_TEMPLATES, &in_namespace(template));
+    let found =
+        found.ok_or_else(|| format!("the ResourceClaimTemplate {template:?} does not exist in the pod's namespace"))?;
+    let names = generated_names(&pod.name, uid, entry);
+    let free = names.iter().find(|name| caches.get(&RESOURCE_CLAIMS, &in_namespace(name)).is_none());
+    let name =
+        free.ok_or_else(|| format!("other claims have its names: delete {}, or create the pod again", names[0]))?;
+    let (metadata, spec) = (&found["spec"]["metadata"], &found["spec"]["spec"]);
+    let mut annotations = metadata["annotations"].as_object().cloned().unwrap_or_default();
+    annotations.insert(POD_CLAIM_NAME.to_owned(), entry.into());
+    // It does not block the pod's deletion in the foreground, since it is kept until the pod has ended.
+    let owner = json!({"apiVersion": "v1", "kind": "Pod", "name": &*pod.name, "uid": uid, "controller": true});
+    let body = json!({
+        "apiVersion": "resource.k8s.io/v1", "kind": "ResourceClaim",
+        "metadata": {
+            "namespace": &*pod.namespace, "name": name, "ownerReferences": [owner],
+            "labels": metadata["labels"], "annotations": annotations,
+        },
+        "spec": spec,
+    });
+    Ok((name.clone(), Some(Action::Create { resource: RESOURCE_CLAIMS, body })))
+}
+
+/// Only the scheduler allocates, but a pod with `nodeName` can share what is allocated.
+fn reserve(plan: &mut Plan, pod: &str, uid: &str, mut claims: Vec<Cached>) {
+    claims.sort_by_cached_key(|claim| Key::of(&claim.object));
+    claims.dedup_by_key(|claim| Key::of(&claim.object));
+    let mut acts = Vec::new();
+    for entry in claims.iter().filter(|entry| !entry.object.header().deleting) {
+        let Some(claim) = decode::<ResourceClaim>(&RESOURCE_CLAIMS, entry).filter(is_allocated) else { continue };
+        let mut all = consumers(&claim).to_vec();
+        if all.iter().any(|known| known.uid == uid) {
+            continue;
+        }
+        if all.len() >= CONSUMERS_MAX {
+            plan.wake(LOOK_AGAIN);
+            continue;
+        }
+        all.push(consumer(pod, uid));
+        acts.push(Act::from(patch(entry, "status", json!({"status": {"reservedFor": all}}))));
+    }
+    plan.step(Pace::Together, acts);
+}
