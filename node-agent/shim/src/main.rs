@@ -14,6 +14,7 @@ mod init;
 mod logs;
 mod oci;
 mod overlay;
+mod patience;
 mod pause;
 mod plan;
 mod protocol;

@@ -29,7 +29,7 @@ use serde_json::{Value, json};
 use crate::{
     child,
     error::{Refusal, during},
-    overlay,
+    overlay, patience,
     plan::Plan,
     protocol::{ContainerSetup, Failure, GvisorSetup, OCI_PATH, OCI_TIMEOUT, OciSetup, PAUSE},
     sys,
@@ -280,14 +280,15 @@ impl Runtime {
         Ok(command)
     }
 
-    /// Waits for a command and returns its exit code. With `reaps_all`, other children are reaped meanwhile.
-    fn finish(&self, command: &Child, reaps_all: bool) -> io::Result<i32> {
+    /// Waits for a command and returns its exit code. During a deletion, other children are reaped too.
+    fn finish(&self, command: &Child, deletes: bool) -> io::Result<i32> {
         let pid = Pid::from_child(command);
         let pidfd = rustix::process::pidfd_open(pid, PidfdFlags::empty())?;
-        let reap = || match reaps_all {
+        let reap = || match deletes {
             true => rustix::process::wait(WaitOptions::NOHANG),
             false => rustix::process::waitpid(Some(pid), WaitOptions::NOHANG),
         };
+        let grace = if deletes { patience::CLEANUP } else { patience::WORK };
         let began = Instant::now();
         while began.elapsed() < OCI_TIMEOUT {
             rustix::event::poll(&mut [PollFd::new(&pidfd, PollFlags::IN)], Some(&TICK)).ok();
@@ -296,6 +297,10 @@ impl Runtime {
                     return Ok(status.exit_status().unwrap_or_else(|| 128 + status.terminating_signal().unwrap_or(0)));
                 }
                 self.reaped.borrow_mut().push((ended, status));
+            }
+            if patience::is_over(grace) {
+                child::kill(command.id(), &pidfd);
+                return Err(io::Error::other(patience::REASON));
             }
         }
         child::kill(command.id(), &pidfd);

@@ -26,6 +26,7 @@ use crate::{
     fence::Fence,
     logs::Drained,
     oci::Runtime,
+    patience,
     pause::Pause,
     protocol::{
         CONTAINERS, ContainerSetup, ExecSetup, FILES_MAX, Failure, PACKET_MAX, Reply, Request, SPEC_MAX, ToAgent,
@@ -58,7 +59,7 @@ pub(crate) struct Namespaces {
 pub(crate) struct Server {
     namespaces: Namespaces,
     fence: Fence,
-    listener: OwnedFd,
+    listener: Rc<OwnedFd>,
     child_signals: OwnedFd,
     containers_dir: PathBuf,
     clients: Vec<OwnedFd>,
@@ -101,7 +102,7 @@ impl Server {
         Self {
             namespaces,
             fence,
-            listener,
+            listener: Rc::new(listener),
             child_signals,
             containers_dir,
             clients,
@@ -119,7 +120,11 @@ impl Server {
 
     /// Serves until an agent asks for the end.
     pub(crate) fn run(&mut self) -> Result<(), Errno> {
+        patience::watch(Rc::clone(&self.listener));
         loop {
+            if self.clients.is_empty() {
+                patience::reset();
+            }
             for source in self.wait()? {
                 match source {
                     Source::Listener => self.accept(),
@@ -162,7 +167,7 @@ impl Server {
             sources.push(Source::Client(index));
             set.push(PollFd::new(client, PollFlags::IN));
         }
-        for (source, descriptor) in [(Source::Children, &self.child_signals), (Source::Listener, &self.listener)] {
+        for (source, descriptor) in [(Source::Children, &self.child_signals), (Source::Listener, &*self.listener)] {
             sources.push(source);
             set.push(PollFd::new(descriptor, PollFlags::IN));
         }
@@ -176,12 +181,13 @@ impl Server {
 
     fn accept(&mut self) {
         let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
-        if let Ok(client) = rustix::net::accept_with(&self.listener, flags) {
+        if let Ok(client) = rustix::net::accept_with(&*self.listener, flags) {
             if self.clients.len() == CLIENTS_MAX {
                 // The oldest belongs to an agent that is gone or hangs.
                 self.clients.remove(0);
             }
             self.clients.push(client);
+            patience::agent_waits();
         }
     }
 
@@ -239,6 +245,9 @@ impl Server {
     }
 
     fn serve(&mut self, client: usize) -> Flow {
+        if client + 1 == self.clients.len() {
+            patience::reset();
+        }
         let (bytes, files) = match receive(&self.clients[client], &mut self.buffer) {
             Ok(Some(packet)) => packet,
             Err(Errno::AGAIN | Errno::INTR) => return Flow::Continue,

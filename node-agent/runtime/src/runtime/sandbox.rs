@@ -170,17 +170,11 @@ impl Runtime {
     /// Finds the pods of an earlier agent, and removes what belongs to none.
     pub(super) async fn recover(&self) -> Result<(), Error> {
         let pods_dir = self.inner.config.run_dir.join("pods");
-        let mut known = HashSet::new();
+        let mut pods = Vec::new();
         for dir in folders(&pods_dir)? {
             let uid = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
             match SandboxRecord::read(&dir) {
-                Ok(Some(record)) if record.spec.uid == uid => {
-                    let pod = self.pod_of(record);
-                    self.recover_pod(&pod).await?;
-                    pod.complete();
-                    known.extend(pod.ids());
-                    self.inner.pods.write().insert(uid, pod);
-                }
+                Ok(Some(record)) if record.spec.uid == uid => pods.push(self.pod_of(record)),
                 // Without a record no process was started yet.
                 Ok(None) => self.discard(&uid, &dir).await?,
                 Ok(Some(_)) => {
@@ -188,6 +182,15 @@ impl Runtime {
                 }
                 Err(error) => tracing::warn!(dir = %dir.display(), %error, "unreadable pod record: left alone"),
             }
+        }
+        // All at once: a shim that waits for a hook or an OCI runtime takes a moment to give that up.
+        let recoveries: Vec<_> = pods.iter().map(|pod| self.recover_pod(pod)).collect();
+        futures_util::future::try_join_all(recoveries).await?;
+        let mut known = HashSet::new();
+        for pod in pods {
+            pod.complete();
+            known.extend(pod.ids());
+            self.inner.pods.write().insert(pod.uid().to_owned(), pod);
         }
         for layer in folders(&self.inner.config.state_dir.join("containers"))? {
             let id = layer.file_name().unwrap_or_default().to_string_lossy().into_owned();

@@ -11,7 +11,7 @@ use crate::harness::{Node, node, pid};
 const RUNTIMES: [Option<&str>; 2] = [None, Some("runc")];
 
 /// Gives the container a CDI device with these edits.
-fn with_device(node: &Node, spec: &mut ContainerSpec, edits: &Value) -> ContainerOptions {
+pub(crate) fn with_device(node: &Node, spec: &mut ContainerSpec, edits: &Value) -> ContainerOptions {
     let specification = json!({ "kind": "example.com/gpu", "devices": [{ "name": "0", "containerEdits": edits }] });
     fs::write(node.dir.path().join("gpu.json"), specification.to_string()).unwrap();
     let (mut all, mut options) = (Edits::default(), ContainerOptions::default());
@@ -20,7 +20,7 @@ fn with_device(node: &Node, spec: &mut ContainerSpec, edits: &Value) -> Containe
     options
 }
 
-fn shell(stage: &str, script: &str) -> Value {
+pub(crate) fn shell(stage: &str, script: &str) -> Value {
     json!({ "hookName": stage, "path": "/bin/sh", "args": ["sh", "-c", script] })
 }
 

@@ -6,6 +6,7 @@
 mod devices;
 mod exec;
 mod fence;
+mod hangs;
 mod harness;
 mod images;
 mod isolation;

@@ -11,6 +11,7 @@ use std::{
         unix::fs::FileExt,
     },
     path::Path,
+    time::Instant,
 };
 
 use rustix::{
@@ -27,6 +28,7 @@ use crate::{
     error::Refusal,
     init::{self, Fault, Join, Place, Step},
     oci::POD_NAMESPACES,
+    patience,
     plan::{Bounds, Program},
     protocol::{ContainerSetup, HookSetup},
     sys::{self, Cloned},
@@ -35,6 +37,8 @@ use crate::{
 const OCI_VERSION: &str = "1.2.0";
 /// How much of the end of a failed hook's output is reported.
 const OUTPUT_MAX: usize = 1024;
+/// How often a new agent is looked for while a hook runs.
+const TICK: Timespec = Timespec { tv_sec: 0, tv_nsec: 100_000_000 };
 
 /// The hooks of one container.
 #[derive(Default)]
@@ -124,7 +128,7 @@ impl Hooks {
         }
         let (stdio, output) = streams(&state).map_err(|error| failed(error.to_string()))?;
         let (pid, pidfd) = self.spawn(hook, scene, stdio).map_err(|refusal| failed(refusal.message))?;
-        wait(pid, &pidfd, hook.timeout).map_err(|problem| match last_words(&output) {
+        wait(pid, &pidfd, hook).map_err(|problem| match last_words(&output) {
             words if words.is_empty() => failed(problem),
             words => failed(format!("{problem}: {words}")),
         })
@@ -190,15 +194,23 @@ fn last_words(output: &File) -> String {
     String::from_utf8_lossy(&end[..read]).trim().to_owned()
 }
 
-/// Reaps a hook. One that takes too long is killed, with its process group.
-fn wait(pid: u32, pidfd: &OwnedFd, seconds: u32) -> Result<(), String> {
+/// Reaps a hook. One that takes too long, or keeps a new agent waiting, is killed, with its process group.
+fn wait(pid: u32, pidfd: &OwnedFd, hook: &HookSetup) -> Result<(), String> {
     let process = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or("it has no process ID")?;
-    let limit = Timespec { tv_sec: seconds.into(), tv_nsec: 0 };
+    let grace = if hook.stage == "poststop" { patience::CLEANUP } else { patience::WORK };
+    let began = Instant::now();
     let mut end = [PollFd::new(pidfd, PollFlags::IN)];
-    if retry_on_intr(|| rustix::event::poll(&mut end, Some(&limit))) != Ok(1) {
+    while rustix::event::poll(&mut end, Some(&TICK)) != Ok(1) {
+        let problem = if began.elapsed().as_secs() >= u64::from(hook.timeout) {
+            format!("killed after {} s", hook.timeout)
+        } else if patience::is_over(grace) {
+            patience::REASON.to_owned()
+        } else {
+            continue;
+        };
         rustix::process::kill_process_group(process, Signal::KILL).ok();
         child::kill(pid, pidfd);
-        return Err(format!("killed after {seconds} s"));
+        return Err(problem);
     }
     let reaped = retry_on_intr(|| rustix::process::waitpid(Some(process), WaitOptions::empty())).map_err(text)?;
     match reaped.and_then(|(_, status)| status.exit_status()) {
