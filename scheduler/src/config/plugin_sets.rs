@@ -46,6 +46,7 @@ pub(super) fn apply(path: &str, points: Map<String, Value>, profile: &mut Profil
         let set = read(&path, &point, typed::<Option<SetEntry>>(&path, value)?.unwrap_or_default())?;
         sets.insert(point, set);
     }
+    spare_dynamic_resources(&mut sets);
     let none = Set::default();
     let set = |point: &str| sets.get(point).unwrap_or(&none);
     let everywhere = multi_point(set(MULTI_POINT));
@@ -80,6 +81,17 @@ pub(super) fn apply(path: &str, points: Map<String, Value>, profile: &mut Profil
     profile.scores = at("score");
     profile.preempts = runs("postFilter", Plugin::DefaultPreemption);
     Ok(())
+}
+
+/// A file that never enables DynamicResources may be older than that plugin. If it disables a point that the plugin needs, the plugin
+/// is off, and the file stays valid.
+fn spare_dynamic_resources(sets: &mut BTreeMap<String, Set>) {
+    let plugin = Plugin::DynamicResources;
+    let is_enabled = sets.values().flat_map(|set| &set.enabled).any(|(known, _)| *known == plugin);
+    let lacks = |point: &str| sets.get(point).is_some_and(|set| set.disabled.contains(&plugin));
+    if !is_enabled && ["preFilter", "reserve", "preBind"].into_iter().any(lacks) {
+        sets.entry(MULTI_POINT.to_owned()).or_default().disabled.push(plugin);
+    }
 }
 
 /// The default plugins as `multiPoint` changes them. One that is enabled again keeps its position.

@@ -17,6 +17,23 @@ fn an_empty_configuration_is_the_default() {
 }
 
 #[test]
+fn a_configuration_from_before_dynamic_resources_stays_valid() {
+    let profiles = |plugins: &str| parse(&format!("profiles: [{{plugins: {{{plugins}}}}}]"));
+    for plugins in [
+        "multiPoint: {disabled: [{name: DynamicResources}]}",
+        "preFilter: {disabled: [{name: DynamicResources}]}",
+        "reserve: {disabled: [{name: DynamicResources}]}",
+        "preBind: {disabled: [{name: '*'}], enabled: [{name: VolumeBinding}]}",
+    ] {
+        let config = profiles(plugins).unwrap();
+        let filters = &config.profile(DEFAULT_SCHEDULER).unwrap().filters;
+        assert!(filters.contains(&Plugin::VolumeBinding) && !filters.contains(&Plugin::DynamicResources), "{plugins}");
+    }
+    let torn = "filter: {enabled: [{name: DynamicResources}]}, reserve: {disabled: [{name: DynamicResources}]}";
+    assert!(profiles(torn).unwrap_err().to_string().contains("DynamicResources needs reserve"));
+}
+
+#[test]
 fn a_single_extension_point_overrides_multi_point() {
     let plugins = "{multiPoint: {enabled: [{name: NodeAffinity, weight: 7}, {name: ImageLocality, weight: 2}], \
         disabled: [{name: PodTopologySpread}]}, \
