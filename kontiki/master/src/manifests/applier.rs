@@ -57,6 +57,8 @@ pub(super) struct Applier {
     attempts: BTreeMap<Key, Attempt>,
     /// Since when an object has been missing from the files.
     missing: BTreeMap<Key, Instant>,
+    /// The UIDs of objects that have just left the files. The last round may have created them after it wrote their claims.
+    departed: BTreeMap<Key, String>,
 }
 
 /// What the steps of a round share.
@@ -77,7 +79,8 @@ impl Applier {
     pub(super) fn new(id: u64, store: Store, client: kube::Client, master_key: &[u8], grace: Duration) -> Self {
         let derived = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, master_key), b"kontiki manifests");
         let digest_key = hmac::Key::new(hmac::HMAC_SHA256, derived.as_ref());
-        Self { id, store, client, digest_key, grace, attempts: BTreeMap::new(), missing: BTreeMap::new() }
+        let (attempts, missing, departed) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        Self { id, store, client, digest_key, grace, attempts, missing, departed }
     }
 
     /// It fails only if the claims cannot be read or written.
@@ -89,6 +92,7 @@ impl Applier {
         let kept = self.prune(&mut round, &ledger, &claims, &troubled).await;
         claims.extend(kept);
         ledger.write(&self.store, &claims).await?;
+        self.departed.clear();
         let listed: Vec<(&Claim, &Object)> = claims.iter().zip(objects).collect();
         self.apply(&mut round, &ledger.index(&claims), listed).await;
         Ok(())
@@ -129,7 +133,8 @@ impl Applier {
                 troubled.insert(file.as_str());
             }
         }
-        self.attempts.retain(|key, _| places.contains_key(key));
+        let gone = self.attempts.extract_if(.., |key, _| !places.contains_key(key));
+        self.departed.extend(gone.filter_map(|(key, attempt)| Some((key, attempt.result.ok()?.uid))));
         (claims, objects, troubled)
     }
 
@@ -163,6 +168,7 @@ impl Applier {
             if keys.contains(key) || directory.is_skipped(file) {
                 continue;
             }
+            let claim = &Claim { uid: self.departed.get(key).unwrap_or(&claim.uid).clone(), ..claim.clone() };
             if directory.is_lost() {
                 let message =
                     "the directory is missing or empty, so its objects stay: to delete them, put any manifest there";

@@ -210,6 +210,24 @@ async fn objects_are_applied_kept_and_pruned_and_mistakes_delete_nothing() {
 }
 
 #[tokio::test]
+async fn what_the_last_round_created_is_pruned_too() {
+    let cluster = Cluster::start().await;
+    let mut m1 = cluster.master(1);
+    m1.write("a.yaml", &(map("kept", 1) + &map("restored", 1)));
+    cluster.settle(&mut m1).await;
+    cluster.send(Method::DELETE, &format!("{MAPS}/restored"), "").await.unwrap();
+    m1.write("b.yaml", &map("new", 1));
+    m1.directory.refresh().await;
+    m1.directory.refresh().await;
+    m1.applier.round(&m1.directory, &cluster.members, &mut Report::default()).await.unwrap();
+    assert_eq!(cluster.maps().await, "kept=1 new=1 restored=1");
+    m1.write("a.yaml", &map("kept", 1));
+    m1.remove("b.yaml");
+    cluster.settle(&mut m1).await;
+    assert_eq!(cluster.maps().await, "kept=1");
+}
+
+#[tokio::test]
 async fn definitions_and_namespaces_come_first_and_are_not_pruned() {
     const SHELF: &str = "/apis/example.com/v1/shelves/top";
     let cluster = Cluster::start().await;
