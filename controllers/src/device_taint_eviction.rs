@@ -46,7 +46,7 @@ pub static CONTROLLER: Controller = Controller {
     },
 };
 
-/// The node of a pod that is on one and not on its way out.
+/// The node of a pod that is on one and is not Terminating.
 fn node_of(pod: &Cached) -> Option<&str> {
     match &pod.projection {
         Digest::Pod(digest) if digest.is_active() && !digest.node.is_empty() => Some(&*digest.node),

@@ -37,7 +37,7 @@ const ERROR_CHARACTERS_MAX: usize = 400;
 #[serde(default)]
 pub(crate) struct Ledger {
     format: u32,
-    /// With another CA, it begins anew.
+    /// With another CA, it begins again.
     directory: String,
     /// When each recent order began.
     orders: Vec<i64>,

@@ -152,7 +152,7 @@ impl Applier {
         }
     }
 
-    /// Settles the claims to objects that have left the files. Returns those that stay for now.
+    /// Settles the claims to objects that have left the files. Returns the claims that are kept for a later round.
     async fn prune(
         &mut self,
         round: &mut Round<'_>,
