@@ -246,6 +246,8 @@ impl Run {
         self.variables.extend([("ACCESS", access.join(" ")), ("FAILURE_POLICY", policy.to_owned())]);
         let server_side = or(&config.server_side, &spec.server_side);
         let forces = config.force_conflicts.or(spec.force_conflicts) == Some(true);
+        let release_decides = forces && !["true", "false"].contains(&server_side);
+        self.variables.push(("FORCE_IF_SERVER_SIDE", release_decides.to_string()));
         let flags = chosen(&[
             // The chart's own namespace exists, and trying to create it would need a right for the whole cluster.
             (spec.create_namespace && *self.namespace != *key.namespace, "--create-namespace"),
@@ -253,7 +255,7 @@ impl Run {
             (spec.plain_http, "--plain-http"),
             (server_side == "true", "--server-side=true"),
             (server_side == "false", "--server-side=false"),
-            (forces && server_side != "false", "--force-conflicts"),
+            (forces && server_side == "true", "--force-conflicts"),
         ]);
         self.arguments.extend(flags);
         self.arguments.extend(spec.set.iter().map(|(name, value)| set_flag(name, value)));
@@ -336,6 +338,44 @@ mod tests {
         let chart = format!("{{metadata: {{name: web, namespace: shop}}, spec: {{{spec}}}}}");
         let chart: Value = serde_saphyr::from_str(&chart).unwrap();
         Run::of(&caches(given), &serde_json::from_value(chart).unwrap())
+    }
+
+    /// Runs the script with a shell function for Helm, whose `answers` are arms of a `case`. Returns its success and Helm's commands.
+    fn script(spec: &str, action: &str, answers: &str) -> (bool, String) {
+        let (run, home) = (run("", spec).unwrap(), tempfile::tempdir().unwrap());
+        let helm = format!(r#"helm() {{ case $1 in {answers} *) echo "$*" ;; esac; }}"#);
+        let mut shell = std::process::Command::new("sh");
+        shell.arg("-c").arg(format!("{helm}\n{}", include_str!("run.sh"))).arg("helm").args(run.arguments);
+        shell.envs(run.variables).env("ACTION", action).env("HOME", home.path()).env("INPUTS", home.path());
+        let output = shell.output().unwrap();
+        (output.status.success(), String::from_utf8(output.stdout).unwrap())
+    }
+
+    #[test]
+    fn a_release_that_cannot_be_read_does_not_count_as_uninstalled() {
+        let delete = |answers: &str| script("chart: 'oci://a.test/web'", "delete", answers);
+        assert_eq!(delete(""), (true, "uninstall --wait --timeout=5m -- web\n".to_owned()));
+        for (error, is_done) in [("release: not found", true), ("secrets is forbidden: no", true), ("timeout", false)] {
+            let answers = format!("history) echo 'Error: {error}' >&2; return 1 ;;");
+            assert_eq!(delete(&answers), (is_done, String::new()), "{error}");
+        }
+    }
+
+    #[test]
+    fn conflicts_are_forced_only_in_a_release_that_is_applied_server_side() {
+        let (client, server) = ("echo APPLY_METHOD: client-side apply", "echo APPLY_METHOD: server-side apply");
+        for (fields, metadata, is_forced) in [
+            ("forceConflicts: true", client, false),
+            ("forceConflicts: true, serverSide: auto", server, true),
+            ("forceConflicts: true", "return 1", true),
+            ("forceConflicts: true, serverSide: 'true'", client, true),
+            ("forceConflicts: true, serverSide: 'false'", server, false),
+            ("serverSide: auto", server, false),
+        ] {
+            let spec = format!("chart: 'oci://a.test/web', {fields}");
+            let (succeeds, commands) = script(&spec, "install", &format!("get) {metadata} ;;"));
+            assert!(succeeds && commands.contains("--force-conflicts") == is_forced, "{fields}: {commands}");
+        }
     }
 
     #[test]

@@ -5,12 +5,20 @@ inputs=${INPUTS:?}
 trap : TERM
 
 uninstall() {
-	helm uninstall --ignore-not-found --wait --timeout="$TIMEOUT" -- "$NAME"
+	helm uninstall --wait --timeout="$TIMEOUT" -- "$NAME"
 }
 
 if [ "$ACTION" = delete ]; then
-	uninstall
-	exit
+	# --ignore-not-found would ignore every failure to read the release. A chart without the right to read it must be able to go.
+	if error=$(helm history --max=1 -- "$NAME" 2>&1 >/dev/null); then
+		uninstall
+		exit
+	fi
+	printf '%s\n' "$error" >&2
+	case $error in
+	*"release: not found"* | *" is forbidden: "*) exit 0 ;;
+	*) exit 1 ;;
+	esac
 fi
 
 # The flags for the chart's server. They hold no text of the user's, so they may be split.
@@ -55,6 +63,14 @@ case $state:$FAILURE_POLICY in
 pending-upgrade:* | pending-rollback:*) helm rollback --timeout="$TIMEOUT" -- "$NAME" ;;
 *) uninstall ;;
 esac
+
+# Helm fails a release that it applies client-side, as all of Helm 3's, if it is told to force conflicts.
+if [ "${FORCE_IF_SERVER_SIDE:-}" = true ]; then
+	case $(helm get metadata -- "$NAME" 2>/dev/null) in
+	*"APPLY_METHOD: client-side"*) ;;
+	*) set -- "$@" --force-conflicts ;;
+	esac
+fi
 
 # Without --reset-values, a release keeps its values when the last one is removed.
 # shellcheck disable=SC2086
