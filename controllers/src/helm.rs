@@ -183,6 +183,11 @@ fn reconcile(context: &Context<'_>, item: &Item) -> Plan {
     let parts = Parts::new(caches, options, &item.key);
     let Some(entry) = caches.get(&CHARTS, &item.key) else {
         parts.remove(&mut plan);
+        if !caches.is_disabled(Component::Helm)
+            && let Some(config) = caches.typed::<Chart>(&CONFIGS, &item.key)
+        {
+            status::report_unused(&mut plan, &config, context.now);
+        }
         return plan;
     };
     let Some(chart) = decode::<Chart>(&CHARTS, &entry) else { return plan };

@@ -1,10 +1,13 @@
 //! A chart's conditions and Events. `JobCreated` and `Failed` are those of k3s; `Ready` is for `kubectl wait`.
 
+use std::time::Duration;
+
+use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::parts::Parts;
 use super::run::{Operation, Run};
-use super::{CHARTS, Chart};
+use super::{CHARTS, CONFIGS, Chart};
 use crate::framework::Failure;
 use crate::framework::caches::resources::PODS;
 use crate::framework::caches::{Cached, Caches};
@@ -17,6 +20,8 @@ pub(super) const JOB_FAILED: &str = "JobFailed";
 /// The Job will try again.
 const HELM_FAILED: &str = "HelmFailed";
 const MESSAGE_CHARACTERS_MAX: usize = 800;
+/// A HelmChartConfig is usually applied just before its chart.
+const CHART_WAIT: Duration = Duration::from_secs(30);
 const RIGHTS_HINT: &str = "Here Helm has only the role edit. For more, move the HelmChart to kube-system, or add its \
                            namespace to the masters' --helm-admin-namespaces";
 
@@ -127,9 +132,36 @@ pub(super) fn report(plan: &mut Plan, chart: &Chart, parts: &Parts<'_>, state: &
     }
 }
 
+/// Plans the Event for a HelmChartConfig without a chart, such as one for the Traefik of k3s.
+pub(super) fn report_unused(plan: &mut Plan, config: &Chart, now: Timestamp) {
+    let created = config.metadata.creation_timestamp.as_ref().map_or(now, |time| time.0);
+    let age = Duration::try_from(now.duration_since(created)).unwrap_or_default();
+    if age < CHART_WAIT {
+        plan.wake(CHART_WAIT.saturating_sub(age));
+        return;
+    }
+    let about = reference(&CONFIGS.api_version(), "HelmChartConfig", &config.metadata);
+    let message = format!("it has no effect without the HelmChart {}: create that, or delete this", config.key());
+    plan.notes.push(warning(&about, "NoHelmChart", message));
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_config_without_a_chart_is_reported_after_a_while() {
+        let metadata =
+            json!({"namespace": "kube-system", "name": "traefik", "creationTimestamp": "2026-01-01T00:00:00Z"});
+        let config: Chart = serde_json::from_value(json!({"metadata": metadata})).unwrap();
+        let planned = |now: &str| {
+            let mut plan = Plan::default();
+            report_unused(&mut plan, &config, now.parse().unwrap());
+            plan.to_string()
+        };
+        assert_eq!(planned("2026-01-01T00:00:10Z"), "wake after 20s\n");
+        assert!(planned("2026-01-01T00:00:30Z").starts_with("say Warning NoHelmChart on traefik: "));
+    }
 
     #[test]
     fn helms_error_is_taken_from_the_end_of_its_output() {
