@@ -105,7 +105,7 @@ impl Applier {
         problems: &mut Vec<Problem>,
     ) -> (Vec<Claim>, Vec<&'a Object>, BTreeSet<&'a str>) {
         let (mut claims, mut objects, mut troubled) = (Vec::new(), Vec::new(), BTreeSet::new());
-        let mut places: BTreeMap<Key, (&str, usize)> = BTreeMap::new();
+        let mut places: BTreeMap<Key, (&str, &Object)> = BTreeMap::new();
         for (file, content) in directory.files() {
             let (before, mut has_failed) = (problems.len(), false);
             problems.extend(content.problem.clone());
@@ -116,11 +116,16 @@ impl Applier {
                     break;
                 }
                 let mut claim = self.claim(file, object);
-                if let Some((first, line)) = places.get(&claim.key) {
-                    problems.push(problem(format!("{} is in {first}:{line} already: remove one", claim.key)));
+                if let Some((first, Object { line, json, .. })) = places.get(&claim.key) {
+                    // Several files often begin with the same Namespace.
+                    if *json != object.json {
+                        let key = &claim.key;
+                        problems
+                            .push(problem(format!("{key} differs in {first}:{line}: make them equal, or remove one")));
+                    }
                     continue;
                 }
-                places.insert(claim.key.clone(), (file.as_str(), object.line));
+                places.insert(claim.key.clone(), (file.as_str(), object));
                 match self.attempts.get(&claim.key).map(|attempt| &attempt.result) {
                     Some(Ok(version)) => claim.uid.clone_from(&version.uid),
                     Some(Err(_)) => has_failed = true,

@@ -210,6 +210,21 @@ async fn objects_are_applied_kept_and_pruned_and_mistakes_delete_nothing() {
 }
 
 #[tokio::test]
+async fn several_files_may_have_the_same_object() {
+    let cluster = Cluster::start().await;
+    let mut m1 = cluster.master(1);
+    m1.write("a.yaml", &map("shared", 1));
+    m1.write("b.yaml", &(map("shared", 2) + &map("own", 1)));
+    assert!(cluster.settle(&mut m1).await.starts_with("b.yaml:2: ConfigMap shared differs in a.yaml:2"));
+    m1.write("b.yaml", &map("shared", 1));
+    assert_eq!(cluster.settle(&mut m1).await, "");
+    m1.remove("a.yaml");
+    cluster.settle(&mut m1).await;
+    assert_eq!(cluster.maps().await, "shared=1");
+    cluster.store.shutdown().await;
+}
+
+#[tokio::test]
 async fn what_the_last_round_created_is_pruned_too() {
     let cluster = Cluster::start().await;
     let mut m1 = cluster.master(1);
