@@ -14,6 +14,8 @@ use crate::pod::{name, uid};
 /// On a mirror pod: the UID of its static pod.
 pub(super) const MIRROR: &str = "kubernetes.io/config.mirror";
 const FILE: &str = "kontiki.io/static-pod-file";
+/// The fields of the metadata that are taken from the file.
+const METADATA: [&str; 4] = ["name", "namespace", "labels", "annotations"];
 /// Fields of the spec that need the API.
 const SPEC_REFERENCES: [&str; 6] = [
     "serviceAccountName",
@@ -96,6 +98,11 @@ impl Reader<'_> {
         let hash = Sha256::new().chain_update(format!("{}\n{file}\n", self.node)).chain_update(&object.json).finalize();
         let uid = format!("{:032x}", u128::from_be_bytes(hash.first_chunk().copied().unwrap_or_default()));
         let given = pod["metadata"].take();
+        let mut fields = given.as_object().into_iter().flatten();
+        if let Some((field, _)) = fields.find(|(field, value)| !value.is_null() && !METADATA.contains(&field.as_str()))
+        {
+            return Err(format!("a static pod cannot have metadata.{field}: use only {}", METADATA.join(", ")));
+        }
         pod["metadata"] = json!({
             "name": format!("{}-{}", object.name, self.node), "namespace": object.namespace, "uid": uid,
             "labels": given["labels"], "annotations": given["annotations"],
@@ -191,7 +198,8 @@ mod tests {
         assert!(is_static(id) && !is_static("1429bdb5-cb0a-43e9-aacb-5f884467ac3e"));
         assert_eq!(read(&[("web.yaml", &format!("# comment\r\n{WEB}"))], &Pods::new()).await.0, first);
         assert!(!read(&[("web.yaml", &WEB.replace("image: web", "image: new"))], &first).await.0.contains_key(id));
-        for broken in ["", "kind: [", &WEB.replace("Pod", "Deployment")] {
+        let misspelt = WEB.replace("{name: web}", "{name: web, lables: {app: web}}");
+        for broken in ["", "kind: [", &WEB.replace("Pod", "Deployment"), &misspelt] {
             let (pods, problems) = read(&[("web.yaml", broken)], &first).await;
             assert!(pods == first && problems.starts_with("web.yaml: "), "{broken}: {problems}");
         }
