@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::{
-    controllers::{api_services, compaction, quota},
+    controllers::{api_services, compaction, leading::while_leading, quota},
     registry::allocator,
     request::user::Fence,
     server::Server,
@@ -33,40 +33,30 @@ const RETRY: Duration = Duration::from_millis(200);
 
 /// The server's own tasks, until shutdown.
 pub(crate) async fn run(server: Arc<Server>) {
-    tokio::join!(act(server.clone()), note_ready(&server), masters::publish(&server), compaction::run(&server));
+    tokio::join!(
+        while_leading(server.clone(), act),
+        note_ready(&server),
+        masters::publish(&server),
+        compaction::run(&server)
+    );
 }
 
-/// Does the leader's part whenever this master is the one that acts.
-async fn act(server: Arc<Server>) {
-    let mut leadership = server.storage.store().leadership();
-    loop {
-        let now = *leadership.borrow_and_update();
-        let lead = async {
-            if !now.acting {
-                return std::future::pending().await;
-            }
-            let fence = Fence { term: now.term };
-            let writer = Writer::new(server.clone(), fence);
-            while !ensure(&writer, &server).await {
-                tokio::time::sleep(RETRY).await;
-            }
-            tokio::join!(
-                masters::keep_endpoints(&writer, &server),
-                follow_client_authority(&writer, &server),
-                async {
-                    make_defaults(&writer, &server).await;
-                    flow_control::run(&writer, &server).await;
-                },
-                quota::run(&server, fence),
-                api_services::status::keep(&writer, &server),
-            );
-        };
-        tokio::select! {
-            () = server.shutdown.cancelled() => return,
-            changed = leadership.changed() => if changed.is_err() { return },
-            () = lead => return,
-        }
+/// The leader's part, for one term.
+async fn act(server: Arc<Server>, fence: Fence) {
+    let writer = Writer::new(server.clone(), fence);
+    while !ensure(&writer, &server).await {
+        tokio::time::sleep(RETRY).await;
     }
+    tokio::join!(
+        masters::keep_endpoints(&writer, &server),
+        follow_client_authority(&writer, &server),
+        async {
+            make_defaults(&writer, &server).await;
+            flow_control::run(&writer, &server).await;
+        },
+        quota::run(&server, fence),
+        api_services::status::keep(&writer, &server),
+    );
 }
 
 /// Writes every system object that is missing or differs; false when one could not be written.

@@ -16,8 +16,10 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::{
-    controllers::bootstrap::writer::Writer, discovery::version_path, registry::resource::Resource,
-    request::user::Fence, server::Server,
+    controllers::{bootstrap::writer::Writer, leading::while_leading},
+    discovery::version_path,
+    registry::resource::Resource,
+    server::Server,
 };
 
 const MERGE: &str = "application/merge-patch+json";
@@ -26,21 +28,10 @@ const RETRY: Duration = Duration::from_millis(250);
 
 /// Does the leader's part whenever this master is the one that acts, until shutdown.
 pub(crate) async fn run(server: Arc<Server>) {
-    let mut leadership = server.storage.store().leadership();
-    loop {
-        let now = *leadership.borrow_and_update();
-        let lead = async {
-            if !now.acting {
-                return std::future::pending().await;
-            }
-            keep(&server, &Writer::new(server.clone(), Fence { term: now.term })).await;
-        };
-        tokio::select! {
-            () = server.shutdown.cancelled() => return,
-            changed = leadership.changed() => if changed.is_err() { return },
-            () = lead => return,
-        }
-    }
+    while_leading(server, |server, fence| async move {
+        keep(&server, &Writer::new(server.clone(), fence)).await;
+    })
+    .await;
 }
 
 /// Definitions as they were last written here, for as long as the replica's feed has not come that far.

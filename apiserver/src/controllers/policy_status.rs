@@ -12,8 +12,10 @@ use http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use crate::{
-    admission::dynamic::evaluation::off_request_thread, controllers::bootstrap::writer::Writer,
-    discovery::version_path, request::user::Fence, server::Server,
+    admission::dynamic::evaluation::off_request_thread,
+    controllers::{bootstrap::writer::Writer, leading::while_leading},
+    discovery::version_path,
+    server::Server,
 };
 
 /// A changed policy is checked after this time, so that a CRD from the same manifest is served by then.
@@ -21,21 +23,10 @@ const DELAY: Duration = Duration::from_secs(1);
 
 /// Does the leader's part whenever this master is the one that acts, until shutdown.
 pub(crate) async fn run(server: Arc<Server>) {
-    let mut leadership = server.storage.store().leadership();
-    loop {
-        let now = *leadership.borrow_and_update();
-        let lead = async {
-            if !now.acting {
-                return std::future::pending().await;
-            }
-            keep(&server, &Writer::new(server.clone(), Fence { term: now.term })).await;
-        };
-        tokio::select! {
-            () = server.shutdown.cancelled() => return,
-            changed = leadership.changed() => if changed.is_err() { return },
-            () = lead => return,
-        }
-    }
+    while_leading(server, |server, fence| async move {
+        keep(&server, &Writer::new(server.clone(), fence)).await;
+    })
+    .await;
 }
 
 async fn keep(server: &Server, writer: &Writer) {

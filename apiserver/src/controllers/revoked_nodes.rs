@@ -12,9 +12,8 @@ use store::{View, WatchItem, WatchRange, mvccpb::KeyValue};
 use tokio::time::{Instant, sleep_until};
 
 use crate::{
-    controllers::bootstrap::writer::Writer,
+    controllers::{bootstrap::writer::Writer, leading::while_leading},
     registry::storage::{NODES, Storage, revocation},
-    request::user::Fence,
     server::Server,
 };
 
@@ -27,24 +26,12 @@ const LOOKS_AT_START: u32 = 5;
 
 /// Does the leader's part whenever this master is the one that acts, until shutdown.
 pub(crate) async fn run(server: Arc<Server>) {
-    let mut leadership = server.storage.store().leadership();
-    loop {
-        let now = *leadership.borrow_and_update();
-        let lead = async {
-            if !now.acting {
-                return std::future::pending().await;
-            }
-            let writer = Writer::new(server.clone(), Fence { term: now.term });
-            // After a compaction of what the watch has not read, it starts again from the rows.
-            while let store::Error::Compacted { .. } = follow(&server.storage, &writer).await {}
-        };
-        tokio::select! {
-            biased;
-            () = server.shutdown.cancelled() => return,
-            changed = leadership.changed() => if changed.is_err() { return },
-            () = lead => return,
-        }
-    }
+    while_leading(server, |server, fence| async move {
+        let writer = Writer::new(server.clone(), fence);
+        // After a compaction of what the watch has not read, it starts again from the rows.
+        while let store::Error::Compacted { .. } = follow(&server.storage, &writer).await {}
+    })
+    .await;
 }
 
 /// Returns what has ended the watch.

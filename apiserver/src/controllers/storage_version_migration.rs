@@ -15,8 +15,11 @@ use store::mvccpb::KeyValue;
 use tokio::time::sleep;
 
 use crate::{
-    controllers::bootstrap::writer::Writer, discovery::version_path, error::Error, registry::resource::Resource,
-    request::user::Fence, server::Server,
+    controllers::{bootstrap::writer::Writer, leading::while_leading},
+    discovery::version_path,
+    error::Error,
+    registry::resource::Resource,
+    server::Server,
 };
 
 const JSON: &str = "application/json";
@@ -44,22 +47,10 @@ type Cursors = BTreeMap<String, Vec<u8>>;
 
 /// Does the leader's part whenever this master is the one that acts, until shutdown.
 pub(crate) async fn run(server: Arc<Server>) {
-    let mut leadership = server.storage.store().leadership();
-    loop {
-        let now = *leadership.borrow_and_update();
-        let lead = async {
-            if !now.acting {
-                return std::future::pending().await;
-            }
-            Migrator { server: &server, writer: Writer::new(server.clone(), Fence { term: now.term }) }.keep().await;
-        };
-        tokio::select! {
-            biased;
-            () = server.shutdown.cancelled() => return,
-            changed = leadership.changed() => if changed.is_err() { return },
-            () = lead => return,
-        }
-    }
+    while_leading(server, |server, fence| async move {
+        Migrator { server: &server, writer: Writer::new(server.clone(), fence) }.keep().await;
+    })
+    .await;
 }
 
 struct Migrator<'a> {
