@@ -203,7 +203,9 @@ fn judge(
     let covers = |hosts: &BTreeSet<String>| wanted.hosts.keys().all(|host| hosts.contains(host));
     let issued = ledger.issued(&key.name);
     let stored = caches.typed::<Secret>(&SECRETS, key).and_then(|secret| Leaf::of(&secret, &options.directory));
-    if let Some(leaf) = stored.filter(|leaf| covers(&leaf.hosts)) {
+    // Its successor was issued but not stored. The CA may have asked for that renewal, and is not asked about this one again.
+    let is_superseded = |leaf: &Leaf| issued.is_some_and(|issued| issued.expires > leaf.expires);
+    if let Some(leaf) = stored.filter(|leaf| covers(&leaf.hosts) && !is_superseded(leaf)) {
         let known = issued.filter(|issued| issued.id == leaf.id);
         let due = known.map_or(leaf.renew_at, |known| known.renew_at.min(leaf.renew_at));
         if now < due {

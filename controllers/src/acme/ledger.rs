@@ -61,7 +61,7 @@ pub(crate) struct Issued {
     pub(crate) renew_at: i64,
     /// When to ask the CA whether it wants an earlier renewal.
     pub(crate) ask_at: i64,
-    expires: i64,
+    pub(super) expires: i64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -154,6 +154,25 @@ fn a_certificate_is_ordered_once_and_renewed_when_it_or_the_ca_says() {
 }
 
 #[test]
+fn an_early_renewal_is_repeated_if_its_certificate_was_not_stored() {
+    let (cluster, now) = (Cluster::new("a.test a"), NOW + DAY);
+    cluster.ingress("a/web", &["a.test"], json!({}));
+    cluster.succeed(NOW);
+    let mut task = cluster.survey(now).tasks.remove(0);
+    task.ledger.advise("web-acme", Some(now), now + DAY);
+    cluster.save(&task);
+
+    let mut task = cluster.begin(now);
+    let hosts = task.hosts.keys().cloned().collect();
+    let lost = Leaf { hosts, renew_at: now + 60 * DAY, expires: now + 90 * DAY, id: "a.b".to_owned() };
+    task.ledger.issue("web-acme", lost, now);
+    task.ledger.fail("web-acme", "it cannot be written", 0, now);
+    cluster.save(&task);
+    cluster.says("a", now, "CertificateFailed: Secret web-acme: it cannot be written");
+    assert_eq!(cluster.tasks(now + 300), ["New a/web-acme a.test"]);
+}
+
+#[test]
 fn failures_back_off_and_the_ledger_remembers_an_open_order() {
     let cluster = Cluster::new("a.test a");
     cluster.ingress("a/web", &["a.test"], json!({}));
