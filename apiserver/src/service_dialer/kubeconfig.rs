@@ -45,6 +45,10 @@ pub(super) fn read(path: &Path) -> Result<String, String> {
             if name.is_empty() {
                 continue;
             }
+            // As in Kubernetes, only a token may be given both ways, and then the file counts.
+            if embedded != "token" && fields.contains_key(embedded) {
+                return Err(format!("{field} and {embedded} are both given: remove one of them"));
+            }
             let named = path.parent().unwrap_or(path).join(name);
             let content = file::read(&named).map_err(|reason| format!("{field}: {}: {reason}", named.display()))?;
             let content = if embedded == "token" { content.trim().to_owned() } else { BASE64_STANDARD.encode(content) };
@@ -124,7 +128,7 @@ impl Kubeconfig {
             return Err(format!("the cluster's field {field:?} is not supported for a webhook: remove it"));
         }
         if let Some(field) = user.keys().find(|field| !OF_USER.contains(&field.as_str())) {
-            let fix = "use client-certificate and client-key, token, tokenFile, or username and password";
+            let fix = "remove it; a user can have client-certificate and client-key, token, tokenFile, or username and password";
             return Err(format!("the user's field {field:?} is not supported for a webhook: {fix}"));
         }
         let malformed = "server must be a URL such as https://webhook.example.com:8443/path";
@@ -242,6 +246,7 @@ mod tests {
             (config(&format!("{server}, {CA}: YQ=="), ""), "must hold a PEM certificate"),
             (config(&format!("{server}, {CA}: YQ==, insecure-skip-tls-verify: true"), ""), "remove one"),
             (config(server, "exec: {command: a}"), "\"exec\" is not supported"),
+            (config(server, "insecure-skip-tls-verify: true"), "not supported for a webhook: remove it"),
             (config(server, "token: [secret]"), "token must be a string"),
             (config(server, "token: secret, username: a"), "remove one"),
             (config(server, "client-key-data: secret!"), "PEM in base64"),
@@ -265,5 +270,9 @@ mod tests {
         std::fs::write(dir.path().join("token"), "secret\n").unwrap();
         let embedded = Kubeconfig::parse(&read_webhook_config(&path).unwrap()).unwrap();
         assert_eq!(embedded.authorization.unwrap(), "Bearer secret");
+
+        std::fs::write(&path, config(&format!("{server}, certificate-authority: token, {CA}: YQ=="), "")).unwrap();
+        let error = read_webhook_config(&path).unwrap_err().to_string();
+        assert!(error.contains("certificate-authority and certificate-authority-data are both given"), "{error}");
     }
 }
