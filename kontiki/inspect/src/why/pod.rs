@@ -268,7 +268,9 @@ const HOOK_FIX: &str = "correct or remove the hook";
 fn pull_fix(message: &str) -> &'static str {
     let message = message.to_lowercase();
     let says = |words: &[&str]| words.iter().any(|word| message.contains(word));
-    if says(&["unauthorized", "not authorized", "denied", "forbidden", "credentials"]) {
+    if says(&["; the credential provider "]) {
+        "repair that credential provider on the pod's node; see the agent's log"
+    } else if says(&["unauthorized", "not authorized", "denied", "forbidden", "credentials"]) {
         "correct the image's name, or give the pod imagePullSecrets for this registry"
     } else if says(&["not found", "manifest unknown"]) {
         "correct the image's name or tag"
