@@ -97,6 +97,10 @@ impl Queue {
         self.pods.contains_key(uid)
     }
 
+    pub(crate) fn first_tried(&self, uid: &str) -> Option<Instant> {
+        self.pods.get(uid)?.0.first_tried
+    }
+
     /// A pod waits for a node. Known ones stay where they are.
     pub fn add(&mut self, key: Key, uid: &str, priority: i32) {
         if let Some((queued, _)) = self.pods.get(uid)
@@ -168,7 +172,7 @@ impl Queue {
         }
     }
 
-    /// A pod that has its node waits for its claims, at most until `deadline`.
+    /// A pod waits for its claims, at most until `deadline`.
     pub(crate) fn hold(&mut self, uid: &str, deadline: Instant) {
         if let Some((_, Place::InFlight(_))) = self.pods.get(uid) {
             self.wait(uid, deadline);

@@ -48,7 +48,7 @@ pub(crate) struct State {
 #[derive(Debug)]
 pub(crate) enum Verdict {
     Bind(Decision),
-    /// The pod has its node, and is bound when these writes have got it its volumes.
+    /// The pod has its node, and is bound when these writes have got it its volumes. Without writes, a pod only waits.
     Reserve(Vec<Write>),
     /// The pod has its node, and this is the next write that its ResourceClaims need.
     Claim(ClaimWrite),
@@ -248,6 +248,9 @@ impl State {
                 return Some(Verdict::Bind(Decision { node: node.into(), score: 0, feasible: 1 }));
             }
             self.snapshot.forget(uid);
+        }
+        if self.hold_for_templates(uid, pod, profile, now) {
+            return Some(Verdict::Reserve(Vec::new()));
         }
         self.expire_holds(now);
         let candidate = Candidate { uid, placed: pod.placed.clone(), spec };

@@ -9,13 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::Key;
-use client::resource_claims::CONSUMERS_MAX;
+use client::resource_claims::{CONSUMERS_MAX, PodClaim};
 use tokio::time::Instant;
 
 use super::{State, Verdict, WRITE_TIMEOUT, Waiting};
+use crate::config::Profile;
 use crate::facts::PodInfo;
 use crate::facts::devices::{Readiness, ResourceClaim};
 use crate::plugin::Reason;
+use crate::plugins::Plugin;
 use crate::plugins::dynamic_resources::{DevicePlan, ExtendedClaim, Release};
 use crate::queue::Event;
 use crate::rejection::{Rejection, one_clause};
@@ -27,6 +29,8 @@ pub(crate) use writes::{ClaimAction, ClaimOutcome, ClaimWrite};
 
 /// A claim needs two. Many more mean that something undoes them.
 const WRITES_PER_CLAIM: usize = 8;
+/// For so long, a new pod is not told that its claims have yet to be made from their templates.
+const TEMPLATE_GRACE: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(super) struct Holders {
@@ -154,6 +158,19 @@ fn outline(claim: &ResourceClaim) -> (&str, bool, Option<&Readiness>, usize, boo
 }
 
 impl State {
+    /// Holds a new pod until its status names its claims, which usually takes a moment. Returns whether it is held.
+    pub(super) fn hold_for_templates(&mut self, uid: &str, pod: &PodInfo, profile: &Profile, now: Instant) -> bool {
+        let is_awaited = pod.resource_claims.iter().any(|claim| matches!(claim, PodClaim::Awaited(_)));
+        if !is_awaited || !profile.filters.contains(&Plugin::DynamicResources) {
+            return false;
+        }
+        let deadline = self.queue.first_tried(uid).map_or(now, |first| first + TEMPLATE_GRACE);
+        if now < deadline {
+            self.queue.hold(uid, deadline);
+        }
+        now < deadline
+    }
+
     /// Takes the devices for a pod that has just been assumed on the node.
     pub(super) fn hold_devices(&mut self, uid: &str, pod: &PodInfo, node: &str, plan: DevicePlan, timeout: Duration) {
         let mut claims = BTreeMap::new();

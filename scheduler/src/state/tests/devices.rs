@@ -60,6 +60,21 @@ fn a_pod_follows_its_devices_and_others_share_its_claim_or_wait() {
 }
 
 #[test]
+fn a_pod_is_told_of_its_template_only_if_the_claim_is_late() {
+    let wants = |name: &str| pod(name, "1", "resourceClaims: [{name: r, resourceClaimTemplateName: t}]");
+    let mut cluster = cluster("", &[nodes("n1"), wants("p1")]);
+    assert_eq!(describe(&cluster.cycle().unwrap().1), " reserves []");
+    let before = cluster.now();
+    cluster.edit("Pod", "p1", |pod| pod["status"]["resourceClaimStatuses"] = json!([{"name": "r"}]));
+    assert_eq!(cluster.settle(), "p1 -> n1\n");
+    assert_eq!(cluster.now(), before);
+
+    cluster.add(&wants("p2"));
+    let lines = cluster.settle();
+    assert!(lines.starts_with("p2 reserves []\np2: ") && lines.contains("from the template \"t\""), "{lines}");
+}
+
+#[test]
 fn a_device_stays_taken_while_a_write_of_it_may_take_effect() {
     for outcome in [ClaimOutcome::Uncertain(String::new()), ClaimOutcome::Applied(i64::MAX)] {
         let (mut cluster, allocate) = allocating();
