@@ -47,7 +47,8 @@ fn refusal(change: &Change<'_>, prefixes: &[&str], asked: Attributes<'_>) -> Opt
     if verbs.iter().any(|verb| change.authorizer.allows(change.user, &Attributes { verb, ..asked })) {
         return None;
     }
-    Some(Attributes { verb: verbs.first()?.as_str(), ..asked }.refusal(change.user))
+    let why = Attributes { verb: verbs.first()?.as_str(), ..asked }.refusal(change.user);
+    Some(format!("{CLAIMS}.{GROUP} is forbidden: {why}"))
 }
 
 /// Whoever deallocates a claim may remove the status of its devices.

@@ -86,6 +86,6 @@ async fn a_driver_writes_the_status_of_its_devices_on_its_node_and_no_allocation
         ("n1", json!({ "allocation": null }), "cannot update resource \"resourceclaims/binding\""),
     ] {
         let refused = write(node, patch).await.refusal(422);
-        assert!(refused.contains(why), "{refused}");
+        assert!(refused.contains(why) && refused.contains("is forbidden"), "{refused}");
     }
 }

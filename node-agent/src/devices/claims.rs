@@ -9,7 +9,7 @@ use kube::Api;
 use super::Devices;
 use super::drivers::Driver;
 use super::messages::{ClaimId, ClaimedDevice};
-use super::records::Claim;
+use super::records::{Claim, Records};
 use crate::pod::resources::claimed_extended;
 use crate::pod::{namespace, uid};
 
@@ -85,6 +85,23 @@ fn check(pod: &Pod, claim: &ResourceClaim, reference: &Reference) -> Result<BTre
     Ok(results.map(|result| result.driver.clone()).collect())
 }
 
+/// The error begins as the kubelet's does, which Kubernetes' tests look for.
+fn record_use(records: &mut Records, pod_uid: &str, id: &ClaimId, drivers: BTreeSet<String>) -> Result<(), String> {
+    let (claims, ClaimId { namespace, uid, name }) = (&mut records.claims, id.clone());
+    let earlier = claims.iter().find(|(key, other)| **key != uid && other.name == name && other.namespace == namespace);
+    if let Some((old, _)) = earlier {
+        return Err(format!(
+            "old ResourceClaim with same name {name} and different UID {old} still exists: its driver has yet to unprepare it"
+        ));
+    }
+    let claim = claims.entry(uid).or_insert(Claim { namespace, name, ..Claim::default() });
+    claim.pods.insert(pod_uid.to_owned());
+    for driver in drivers {
+        claim.drivers.entry(driver).or_default();
+    }
+    Ok(())
+}
+
 pub(super) fn cdi_devices(claims: &[Claim]) -> Vec<String> {
     let devices = claims.iter().flat_map(|claim| claim.drivers.values().flatten().flatten());
     devices.flat_map(|device| device.cdi_devices.clone()).collect()
@@ -131,7 +148,7 @@ impl Devices {
             self.turn(&id.uid).await.ok_or_else(|| format!("the driver of ResourceClaim {} is too slow", id.name))?;
         // Before the claim is recorded: a pod whose driver never came can go without it.
         let drivers: Vec<Driver> = names.iter().map(|name| self.driver(name)).collect::<Result<_, _>>()?;
-        self.record_use(uid(pod), &id, names)?;
+        record_use(&mut self.state.lock().records, uid(pod), &id, names)?;
         self.save().await?;
         for driver in drivers {
             let devices = driver.prepare(&id).await?;
@@ -140,20 +157,6 @@ impl Devices {
             }
         }
         self.save().await
-    }
-
-    fn record_use(&self, pod_uid: &str, id: &ClaimId, drivers: BTreeSet<String>) -> Result<(), String> {
-        let mut state = self.state.lock();
-        let (claims, ClaimId { namespace, uid, name }) = (&mut state.records.claims, id.clone());
-        if claims.iter().any(|(key, other)| *key != uid && other.name == name && other.namespace == namespace) {
-            return Err(format!("an earlier ResourceClaim {name} is still prepared, for a pod that is being stopped"));
-        }
-        let claim = claims.entry(uid).or_insert(Claim { namespace, name, ..Claim::default() });
-        claim.pods.insert(pod_uid.to_owned());
-        for driver in drivers {
-            claim.drivers.entry(driver).or_default();
-        }
-        Ok(())
     }
 
     /// One driver's failure does not keep the pod's other claims prepared.
@@ -227,6 +230,18 @@ mod tests {
         );
         let device = ClaimedDevice { requests: vec!["one/large".to_owned()], ..ClaimedDevice::default() };
         assert_eq!(["", "one", "one/large", "two"].map(|request| serves(&device, request)), [true, true, true, false]);
+    }
+
+    #[test]
+    fn a_claim_waits_until_the_last_one_of_its_name_is_unprepared() {
+        let mut records = Records::default();
+        let mut record = |namespace: &str, uid: &str| {
+            let id = ClaimId { namespace: namespace.to_owned(), uid: uid.to_owned(), name: "gpu".to_owned() };
+            record_use(&mut records, "p", &id, BTreeSet::new())
+        };
+        assert_eq!([record("a", "1"), record("a", "1"), record("b", "2")], [Ok(()), Ok(()), Ok(())]);
+        let problem = record("a", "3").unwrap_err();
+        assert!(problem.contains("same name gpu and different UID 1 still exists"), "{problem}");
     }
 
     #[test]
