@@ -263,6 +263,10 @@ fn patch(old: &NodeStatus, new: &NodeStatus) -> Option<Value> {
     if let Some(Value::Object(capacity)) = changed.get_mut("capacity") {
         let before = |name: &str| old.get("capacity")?.get(name);
         capacity.retain(|name, amount| !is_extended(name) || before(name) != Some(&*amount));
+        let former = old.get("capacity").and_then(Value::as_object).into_iter().flat_map(Map::keys);
+        for name in former.filter(|name| name.starts_with("hugepages-") && !is_extended(name)) {
+            capacity.entry(name).or_insert(Value::Null);
+        }
     }
     (!changed.is_empty()).then(|| json!({ "status": changed }))
 }
@@ -472,6 +476,15 @@ mod tests {
         keep_extended_resources(&old, &mut new);
         let allocatable = json!({ "cpu": "2", "example.com/new": "4", "example.com/gone": null });
         assert_eq!(patch(&old, &new), Some(json!({ "status": { "allocatable": allocatable } })));
+    }
+
+    #[test]
+    fn a_size_of_huge_pages_that_the_kernel_lacks_leaves_the_capacity() {
+        let of = |capacity: Value| serde_json::from_value::<NodeStatus>(json!({ "capacity": capacity })).unwrap();
+        let old = of(json!({ "hugepages-2Mi": "0", "hugepages-3Mi": "9Mi" }));
+        let capacity = json!({ "hugepages-2Mi": "0", "hugepages-3Mi": null });
+        let new = of(json!({ "hugepages-2Mi": "0" }));
+        assert_eq!(patch(&old, &new), Some(json!({ "status": { "capacity": capacity } })));
     }
 
     #[test]
