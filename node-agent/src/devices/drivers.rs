@@ -7,6 +7,7 @@ use k8s_openapi::api::resource::v1::ResourceSlice;
 use kube::Api;
 use kube::api::{DeleteParams, ListParams};
 use prost::Message;
+use tokio::time::Instant;
 
 use super::messages::{ClaimId, ClaimedDevice, ClaimsRequest, PrepareResponse, UnprepareResponse};
 use super::{Devices, State};
@@ -74,6 +75,15 @@ impl State {
     fn driver(&self, name: &str) -> Option<&Driver> {
         self.drivers.iter().rfind(|driver| driver.name == name)
     }
+
+    /// A driver that registers and cannot be reached may have slices too. Returns whether it was unknown.
+    fn note_unreachable(&mut self, name: &str, now: Instant) -> bool {
+        let is_new = self.records.drivers.insert(name.to_owned());
+        if is_new {
+            self.lost_at.insert(name.to_owned(), now);
+        }
+        is_new
+    }
 }
 
 impl Devices {
@@ -97,7 +107,14 @@ impl Devices {
                 unix::closed(connection).await;
                 "it has closed its connection".to_owned()
             }
-            Err(status) => describe(&status),
+            Err(status) => {
+                let is_new = self.state.lock().note_unreachable(name, Instant::now());
+                if is_new {
+                    self.untidy.notify_one();
+                    self.save_or_log().await;
+                }
+                describe(&status)
+            }
         };
         self.warn("DRADriverLost", format!("the DRA driver {name} is lost: {problem}; see its log"))
     }
@@ -135,5 +152,19 @@ impl Devices {
             self.warn("FailedDeleteResourceSlices", message);
         }
         deleted.is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_driver_that_was_never_reached_is_gone_from_its_first_registration_on() {
+        let (mut state, first) = (State::default(), Instant::now());
+        assert!(state.note_unreachable("a.b", first));
+        assert!(!state.note_unreachable("a.b", first + WIPE_DELAY));
+        assert!(state.records.drivers.contains("a.b"));
+        assert_eq!(state.lost_at.get("a.b"), Some(&first));
     }
 }

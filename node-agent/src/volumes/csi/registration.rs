@@ -10,7 +10,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Node;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::messages::{Capabilities, Empty, NodeInfo};
 use super::{Csi, Driver};
@@ -30,6 +30,11 @@ const SETTINGS_PERIOD: Duration = Duration::from_secs(300);
 
 /// Tells a socket from an earlier one of the same name: its inode, and when it was made.
 type Identity = (u64, i64, i64);
+
+/// It is short again after a plugin has served for a while: a DRA driver would lose its ResourceSlices during the longest.
+fn next_backoff(last: Duration, served: Duration) -> Duration {
+    if served > LONGEST_BACKOFF { FIRST_BACKOFF } else { (last * 2).clamp(FIRST_BACKOFF, LONGEST_BACKOFF) }
+}
 
 impl Csi {
     /// Never returns.
@@ -89,8 +94,9 @@ impl Csi {
 
     /// Registers one socket, and then keeps the driver's volume limit current.
     async fn serve(self: Arc<Self>, socket: PathBuf, others: Handler) {
-        let (mut backoff, mut logged) = (FIRST_BACKOFF, String::new());
+        let (mut backoff, mut logged) = (Duration::ZERO, String::new());
         let driver = loop {
+            let began = Instant::now();
             match self.register(&socket, &others).await {
                 Ok(driver) => break driver,
                 Err(problem) if problem == logged => {}
@@ -99,8 +105,8 @@ impl Csi {
                     logged = problem;
                 }
             }
+            backoff = next_backoff(backoff, began.elapsed());
             sleep(backoff).await;
-            backoff = (backoff * 2).min(LONGEST_BACKOFF);
         };
         tracing::info!(driver = driver.name, "registered a CSI driver");
         loop {
@@ -163,5 +169,17 @@ impl Csi {
         let capabilities: Capabilities = driver.call("NodeGetCapabilities", &Empty {}).await?;
         driver.capabilities = capabilities.all.into_iter().filter_map(|it| Some(it.rpc?.value)).collect();
         Ok(driver)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_backoff_grows_only_while_a_plugin_keeps_failing() {
+        let after_failure = [Duration::ZERO, FIRST_BACKOFF, LONGEST_BACKOFF].map(|last| next_backoff(last, TIMEOUT));
+        assert_eq!(after_failure, [FIRST_BACKOFF, FIRST_BACKOFF * 2, LONGEST_BACKOFF]);
+        assert_eq!(next_backoff(LONGEST_BACKOFF, Duration::from_secs(60)), FIRST_BACKOFF);
     }
 }
