@@ -47,6 +47,8 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(60);
 const TIDY_PERIOD: Duration = Duration::from_secs(5);
 /// Beyond this many, the problems that have had an Event are forgotten.
 const PROBLEMS_MAX: usize = 256;
+/// A problem that lasts or comes back gets another Event after this time, since Events expire.
+const REMINDER: Duration = Duration::from_secs(1800);
 
 /// See the module's documentation.
 pub(crate) struct Devices {
@@ -78,7 +80,22 @@ struct State {
     orphans: BTreeSet<String>,
     /// By resource name or claim UID.
     turns: BTreeMap<String, Weak<tokio::sync::Mutex<()>>>,
-    problems: BTreeSet<String>,
+    /// With the time of their last Event.
+    problems: BTreeMap<String, Instant>,
+}
+
+impl State {
+    /// Returns whether the problem is due for an Event.
+    fn note_problem(&mut self, message: &str, now: Instant) -> bool {
+        if self.problems.get(message).is_some_and(|told| now < *told + REMINDER) {
+            return false;
+        }
+        if self.problems.len() >= PROBLEMS_MAX {
+            self.problems.clear();
+        }
+        self.problems.insert(message.to_owned(), now);
+        true
+    }
 }
 
 /// A plugin or a driver is in the state until this is dropped.
@@ -277,7 +294,7 @@ impl Devices {
     fn enter<'a>(&'a self, name: &'a str) -> Presence<'a> {
         let mut state = self.state.lock();
         state.last_serial += 1;
-        state.problems.retain(|problem| !problem.contains(name));
+        state.problems.retain(|problem, _| !problem.contains(name));
         Presence { devices: self, name, serial: state.last_serial }
     }
 
@@ -293,13 +310,10 @@ impl Devices {
         tokio::time::timeout(TURN_TIMEOUT, lock.lock_owned()).await.ok()
     }
 
-    /// Gives the node an Event, unless it has had this one. Returns the message.
+    /// Gives the node an Event, unless it has had this one lately. Returns the message.
     fn warn(&self, reason: &str, message: String) -> String {
-        let mut state = self.state.lock();
-        if state.problems.len() >= PROBLEMS_MAX {
-            state.problems.clear();
-        }
-        if state.problems.insert(message.clone()) {
+        let is_due = self.state.lock().note_problem(&message, Instant::now());
+        if is_due {
             tracing::warn!("{message}");
             let (about, reason) = (node_reference(&self.config.node_name), reason.to_owned());
             self.recorder.record(Note { about, severity: Severity::Warning, reason, message: message.clone() });
@@ -324,5 +338,17 @@ impl Devices {
         if let Err(problem) = self.save().await {
             tracing::warn!("{problem}");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_problem_that_comes_back_later_gets_another_event() {
+        let (mut state, first) = (State::default(), Instant::now());
+        let due = [Duration::ZERO, REMINDER / 2, REMINDER].map(|after| state.note_problem("unhealthy", first + after));
+        assert_eq!(due, [true, false, true]);
     }
 }
