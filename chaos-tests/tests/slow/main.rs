@@ -10,6 +10,7 @@ mod chaos_together;
 mod chaos_traffic;
 mod external_addresses;
 mod fairness;
+mod gvisor;
 mod helm;
 #[path = "../processes/real_machines/hosts.rs"]
 mod hosts;

@@ -2,7 +2,7 @@
 
 mod config;
 
-use std::{path::PathBuf, process::Stdio, time::Duration};
+use std::{io, path::PathBuf, process::Stdio, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -59,6 +59,17 @@ async fn version(program: &str, flags: &[String]) -> Result<String, Error> {
         return Err(failed(format!("{}: {beginning}", output.status)));
     }
     Ok(text)
+}
+
+/// Adds the fix to an error of gVisor that blames the pod's network namespace.
+pub(super) fn with_advice(error: io::Error) -> io::Error {
+    if !error.to_string().contains("network enabled in root network namespace") {
+        return error;
+    }
+    io::Error::other(format!(
+        "{error}: this runsc mistakes the pod's network namespace for the node's on recent kernels; \
+         install a current release of gVisor"
+    ))
 }
 
 fn refuse(program: &str, unsupported: &[(bool, &str)]) -> Result<(), Error> {

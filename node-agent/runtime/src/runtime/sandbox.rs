@@ -13,7 +13,7 @@ use node_agent_host::files;
 
 use super::{
     ContainerState, Error, QosClass, Resources, Runtime, SandboxOptions, SandboxSpec, blocking,
-    oci::{GVISOR_GROUP, OciRuntime},
+    oci::{GVISOR_GROUP, OciRuntime, with_advice},
     pod::{Pod, PodListener},
     protocol::{self, Reply, Request, Setup, VERSION},
     record::{ContainerRecord, SandboxRecord, timestamp},
@@ -116,7 +116,8 @@ impl Runtime {
             first_id: pod.record.first_id,
             oci: self.oci_setup(pod),
         };
-        shim::spawn(&self.inner.shim, &setup, &self.inner.tasks).await.map_err(Error::io("starting the pod's shim"))?;
+        let started = shim::spawn(&self.inner.shim, &setup, &self.inner.tasks).await;
+        started.map_err(with_advice).map_err(Error::io("starting the pod's shim"))?;
         self.connect(pod).map_err(Error::io("connecting to the pod's shim"))
     }
 
