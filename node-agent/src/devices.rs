@@ -6,6 +6,7 @@
 mod allocation;
 mod claims;
 mod drivers;
+mod health;
 mod messages;
 mod plugins;
 mod pod_resources;
@@ -62,6 +63,7 @@ pub(crate) struct Devices {
     saving: Arc<tokio::sync::Mutex<()>>,
     /// What the node offers has changed.
     changes: watch::Sender<()>,
+    health_changes: watch::Sender<()>,
     /// There may be something to clean up.
     untidy: Notify,
 }
@@ -112,6 +114,7 @@ impl Drop for Presence<'_> {
         state.drivers.retain(|driver| driver.serial != self.serial);
         state.lost_at.insert(self.name.to_owned(), Instant::now());
         self.devices.changes.send_replace(());
+        self.devices.health_changes.send_replace(());
         self.devices.untidy.notify_one();
     }
 }
@@ -209,6 +212,7 @@ impl Devices {
             opened_at: Instant::now(),
             saving: Arc::default(),
             changes: watch::Sender::new(()),
+            health_changes: watch::Sender::new(()),
             untidy: Notify::new(),
         }))
     }

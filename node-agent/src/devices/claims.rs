@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::{Pod, PodResourceClaim};
+use k8s_openapi::api::core::v1::{Pod, PodResourceClaim, ResourceClaim as ContainerClaim};
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::Api;
 
@@ -50,20 +50,30 @@ fn references(pod: &Pod) -> Result<Vec<Reference>, String> {
     declared(pod).iter().filter_map(|own| reference(pod, own).transpose()).chain(extended).collect()
 }
 
+/// The entries of a container's `resources.claims`.
+pub(super) fn named_by<'a>(pod: &'a Pod, container: &str) -> &'a [ContainerClaim] {
+    let resources = crate::pod::container(pod, container).and_then(|container| container.resources.as_ref());
+    resources.and_then(|own| own.claims.as_deref()).unwrap_or_default()
+}
+
+/// The name of the ResourceClaim that the pod calls `name`.
+pub(super) fn object_name(pod: &Pod, name: &str) -> Option<String> {
+    let own = declared(pod).iter().find(|own| own.name == name)?;
+    Some(reference(pod, own).ok()??.name)
+}
+
 /// The claims that a container uses, each with one of its requests; the empty one stands for all.
 fn requests(pod: &Pod, container: &str) -> Vec<(String, String)> {
-    let resources = crate::pod::container(pod, container).and_then(|container| container.resources.as_ref());
-    let named = resources.and_then(|own| own.claims.as_deref()).unwrap_or_default().iter().filter_map(|used| {
-        let own = declared(pod).iter().find(|own| own.name == used.name)?;
-        Some((reference(pod, own).ok()??.name, used.request.clone().unwrap_or_default()))
-    });
+    let named = named_by(pod, container).iter();
+    let named =
+        named.filter_map(|used| Some((object_name(pod, &used.name)?, used.request.clone().unwrap_or_default())));
     let mapped = claimed_extended(pod).iter().filter(|mapping| mapping.container_name == container);
     let mapped = mapped.filter_map(|mapping| Some((extended_claim(pod)?.clone(), mapping.request_name.clone())));
     named.chain(mapped).collect()
 }
 
 /// A driver may name a request with its alternative, as in `gpu/large`.
-fn serves(device: &ClaimedDevice, request: &str) -> bool {
+pub(super) fn serves(device: &ClaimedDevice, request: &str) -> bool {
     let is_it = |named: &String| named == request || named.split('/').next() == Some(request);
     request.is_empty() || device.requests.is_empty() || device.requests.iter().any(is_it)
 }

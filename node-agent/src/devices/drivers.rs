@@ -1,14 +1,17 @@
 //! DRA drivers: their registration, the calls to them, and the removal of a gone driver's ResourceSlices.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::resource::v1::ResourceSlice;
 use kube::Api;
 use kube::api::{DeleteParams, ListParams};
+use parking_lot::Mutex;
 use prost::Message;
 use tokio::time::Instant;
 
+use super::health::{self, Reports};
 use super::messages::{ClaimId, ClaimedDevice, ClaimsRequest, PrepareResponse, UnprepareResponse};
 use super::{Devices, State};
 use crate::grpc::{describe, unix};
@@ -29,6 +32,7 @@ pub(super) struct Driver {
     pub(super) name: String,
     endpoint: PathBuf,
     service: &'static str,
+    pub(super) reports: Arc<Mutex<Reports>>,
 }
 
 /// The gRPC service to call on a driver that registers with this name and these versions.
@@ -72,7 +76,7 @@ impl Driver {
 }
 
 impl State {
-    fn driver(&self, name: &str) -> Option<&Driver> {
+    pub(super) fn driver(&self, name: &str) -> Option<&Driver> {
         self.drivers.iter().rfind(|driver| driver.name == name)
     }
 
@@ -98,13 +102,21 @@ impl Devices {
             Ok(connection) => {
                 let presence = self.enter(name);
                 let (serial, endpoint) = (presence.serial, endpoint.to_owned());
-                self.state.lock().drivers.push(Driver { serial, name: name.to_owned(), endpoint, service });
+                let driver = Driver { serial, name: name.to_owned(), endpoint, service, reports: Arc::default() };
+                self.state.lock().drivers.push(driver.clone());
                 let is_new = self.state.lock().records.drivers.insert(name.to_owned());
                 if is_new {
                     self.save_or_log().await;
                 }
                 tracing::info!(driver = name, "registered a DRA driver");
-                unix::closed(connection).await;
+                let follow_health = async {
+                    health::follow(&driver.endpoint, &driver.reports, &self.health_changes).await;
+                    std::future::pending::<()>().await;
+                };
+                tokio::select! {
+                    () = unix::closed(connection) => {}
+                    () = follow_health => {}
+                }
                 "it has closed its connection".to_owned()
             }
             Err(status) => {

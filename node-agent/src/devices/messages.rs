@@ -189,3 +189,30 @@ pub(super) struct Unprepared {
     #[prost(string, tag = "1")]
     pub(super) error: String,
 }
+
+/// A response of `NodeWatchResources`, in the health API (v1alpha1).
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct HealthList {
+    #[prost(message, repeated, tag = "1")]
+    pub(super) devices: Vec<DeviceHealth>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct DeviceHealth {
+    #[prost(message, optional, tag = "1")]
+    pub(super) device: Option<DeviceName>,
+    #[prost(int32, tag = "2")]
+    pub(super) health: i32,
+    #[prost(int64, tag = "4")]
+    pub(super) timeout_seconds: i64,
+    #[prost(string, tag = "5")]
+    pub(super) message: String,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct DeviceName {
+    #[prost(string, tag = "1")]
+    pub(super) pool: String,
+    #[prost(string, tag = "2")]
+    pub(super) name: String,
+}

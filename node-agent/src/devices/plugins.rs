@@ -191,6 +191,7 @@ impl Devices {
             self.warn("DeviceUnhealthy", message);
         }
         self.changes.send_replace(());
+        self.health_changes.send_replace(());
     }
 }
 

@@ -103,6 +103,7 @@ pub(crate) async fn run(
             () = wake.notified() => {}
             Some(change) = worker.probes.changes.recv() => worker.take(change),
             Some(_) = worker.stopping.join_next() => {}
+            Some(()) = worker.devices.health_changed() => {}
             () = tokio::time::sleep(pause) => {}
             () = tokio::time::sleep_until(refresh) => worker.refresh().await,
             () = contact.found(), if worker.record.is_outdated => worker.refresh_soon(),
@@ -255,6 +256,7 @@ impl Worker {
         };
         let said = status::status(&view, &plan, &around);
         let was_finished = plan::is_finished(&view);
+        let said = self.with_device_health(&pod, said);
         let said = self.end_after_devices(said).await;
         self.announce(&plan, &said);
         self.status = said;

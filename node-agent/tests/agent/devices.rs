@@ -8,13 +8,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::response::Response;
-use futures_util::{StreamExt as _, stream};
+use futures_util::stream;
 use http::{HeaderMap, HeaderValue, Request, Uri};
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::Frame;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::service::TowerToHyperService;
 use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::*;
@@ -44,6 +45,30 @@ struct Seen {
     methods: Mutex<Vec<String>>,
     /// `Allocate` gets no response, and `NodeUnprepareResources` an error.
     is_broken: AtomicBool,
+    /// The plugin's device `b` and the driver's device are unhealthy.
+    is_hot: watch::Sender<bool>,
+}
+
+/// Sends a message at once, and another whenever `is_hot` is set.
+fn streamed(seen: &Seen, message: fn(bool) -> Vec<u8>) -> Response {
+    let mut is_hot = seen.is_hot.subscribe();
+    is_hot.mark_changed();
+    let frames = stream::unfold(is_hot, move |mut is_hot| async move {
+        is_hot.changed().await.ok()?;
+        let frame = Frame::data(framed(&message(*is_hot.borrow())));
+        Some((Ok::<_, Infallible>(frame), is_hot))
+    });
+    Response::new(Body::new(StreamBody::new(frames)))
+}
+
+fn device_list(is_hot: bool) -> Vec<u8> {
+    let all = [("a", "Healthy"), ("b", if is_hot { "Unhealthy" } else { "Healthy" }), ("c", "Unhealthy")];
+    all.map(|(id, health)| field(1, fields(&[(1, id), (2, health)]))).concat()
+}
+
+fn health_list(is_hot: bool) -> Vec<u8> {
+    let (health, message) = if is_hot { (2, "95 °C") } else { (1, "") };
+    field(1, [field(1, fields(&[(1, NODE), (2, "gpu-0")])), vec![2 << 3, health], field(5, message)].concat())
 }
 
 async fn respond(State(seen): State<Arc<Seen>>, uri: Uri, request: Bytes) -> Response {
@@ -53,12 +78,8 @@ async fn respond(State(seen): State<Arc<Seen>>, uri: Uri, request: Bytes) -> Res
     let message = match method {
         // Both options are true.
         "GetDevicePluginOptions" => vec![1 << 3, 1, 2 << 3, 1],
-        "ListAndWatch" => {
-            let all = [("a", "Healthy"), ("b", "Healthy"), ("c", "Unhealthy")];
-            let list = all.map(|(id, health)| field(1, fields(&[(1, id), (2, health)]))).concat();
-            let frames = stream::iter([Ok::<_, Infallible>(Frame::data(framed(&list)))]).chain(stream::pending());
-            return Response::new(Body::new(StreamBody::new(frames)));
-        }
+        "ListAndWatch" => return streamed(&seen, device_list),
+        "NodeWatchResources" => return streamed(&seen, health_list),
         "GetPreferredAllocation" => field(1, field(1, "b")),
         "Allocate" if is_broken => std::future::pending().await,
         "Allocate" => {
@@ -138,6 +159,13 @@ impl Host {
         testing::eventually(TIMEOUT, async || has_it().then_some(()).ok_or(reason)).await;
     }
 
+    /// Waits until the pod's first container has this one device in its status.
+    async fn until_health(&self, pod: &str, resource: &str, device: Value) {
+        let expected = json!([{ "name": resource, "resources": [device] }]);
+        let holds = |pod: &Value| pod["status"]["containerStatuses"][0]["allocatedResourcesStatus"] == expected;
+        self.until(pod, &expected.to_string(), holds).await;
+    }
+
     async fn listed_devices(&self) -> Bytes {
         self.call("pod-resources", "/v1.PodResourcesLister/List", &[]).await
     }
@@ -164,6 +192,10 @@ fn a_plugins_devices_outlive_the_agent_and_its_failure_holds_up_no_other_pod() {
         host.until("first", "running", has_phase("Running")).await;
         let calls = ["GetPreferredAllocation", "Allocate", "PreStartContainer"].map(str::to_owned);
         assert!(seen.methods.lock().unwrap().ends_with(&calls));
+        host.until_health("first", RESOURCE, json!({ "resourceID": "b", "health": "Healthy" })).await;
+        seen.is_hot.send_replace(true);
+        host.until_health("first", RESOURCE, json!({ "resourceID": "b", "health": "Unhealthy" })).await;
+        seen.is_hot.send_replace(false);
 
         host.stop().await;
         drop(plugin);
@@ -241,6 +273,9 @@ fn a_claim_is_prepared_for_the_containers_that_name_it_and_unprepared_before_the
         host.until_event("job", "FailedUnprepareDynamicResources").await;
         assert!(host.log("job", "a").contains("FROM_CDI=yes") && !host.log("job", "b").contains("FROM_CDI"));
         assert!(contains(&host.listed_devices().await, &fields(&[(2, DRIVER), (3, NODE), (4, "gpu-0")])));
+        seen.is_hot.send_replace(true);
+        let device = json!({ "resourceID": CDI_DEVICE, "health": "Unhealthy", "message": "95 °C" });
+        host.until_health("job", "claim:own", device).await;
         host.stop().await;
         assert_ne!(host.pod("job")["status"]["phase"], "Succeeded");
 
@@ -249,7 +284,7 @@ fn a_claim_is_prepared_for_the_containers_that_name_it_and_unprepared_before_the
         seen.methods.lock().unwrap().clear();
         host.start();
         host.until("job", "Succeeded", has_phase("Succeeded")).await;
-        assert_eq!(seen.methods.lock().unwrap().last().unwrap(), "NodeUnprepareResources");
+        assert!(seen.methods.lock().unwrap().iter().any(|method| method == "NodeUnprepareResources"));
         host.end().await;
     });
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{Desired, Worker};
@@ -13,6 +14,8 @@ use crate::pod::{ConfigError, status};
 const RETRY: SignedDuration = SignedDuration::from_secs(2);
 /// A lasting problem gets an Event this often, which leaves room for a new one within the limit on Events.
 const REMINDER: Duration = Duration::from_secs(300);
+/// Between two looks at the devices' health, so that a driver cannot flood the API with statuses.
+const HEALTH_PAUSE: Duration = Duration::from_millis(500);
 
 /// What a worker knows of its pod's devices.
 #[derive(Debug, Default)]
@@ -22,6 +25,17 @@ pub(super) struct DeviceState {
     /// The pod has ended, and a driver has yet to unprepare a claim.
     pub(super) holds_end: bool,
     last_warning: Option<(String, Instant)>,
+    /// Only while the pod may have devices.
+    health_changes: Option<watch::Receiver<()>>,
+}
+
+impl DeviceState {
+    /// Waits until the health of a device may have changed; `None` at once for a pod without devices.
+    pub(super) async fn health_changed(&mut self) -> Option<()> {
+        let changes = self.health_changes.as_mut()?;
+        tokio::time::sleep(HEALTH_PAUSE).await;
+        changes.changed().await.ok()
+    }
 }
 
 impl Worker {
@@ -59,6 +73,16 @@ impl Worker {
         let additions = self.unless_stopping(Box::pin(devices.for_container(pod, &container.name))).await;
         let additions = additions.ok_or_else(|| ConfigError("the pod is stopping".to_owned()))?;
         additions.map_err(|problem| ConfigError(format!("cannot get the devices: {problem}")))
+    }
+
+    /// A pod that has ended keeps the health that its devices had then.
+    pub(super) fn with_device_health(&mut self, pod: &Pod, mut new: PodStatus) -> PodStatus {
+        self.devices.health_changes = None;
+        if may_have_devices(pod) && !status::is_final(&self.status) {
+            self.devices.health_changes = Some(self.context.devices.subscribe_to_health());
+            self.context.devices.report_health(pod, &mut new);
+        }
+        new
     }
 
     /// Keeps the pod's phase from becoming final until its devices are free, since they are given to the next pod then.
