@@ -7,6 +7,8 @@ use super::{Cause, Finding, World, fields::OrEmpty as _, object::subject, world:
 pub(super) const FIX: &str = "check the device's plugin or driver on the pod's node, and its CDI specification";
 /// Of the nodes that are named as causes.
 const NODES_MAX: usize = 3;
+/// Of the unhealthy devices that are named for a pod.
+const DEVICES_MAX: usize = 3;
 
 /// Whether a container's start has failed with this message because of a device.
 pub(super) fn is_at_fault(message: &str) -> bool {
@@ -21,6 +23,19 @@ pub(super) fn held_end(world: &World, pod: &Pod) -> Option<Finding> {
     let event = events.into_iter().find(|event| event.reason.or_empty() == "FailedUnprepareDynamicResources")?;
     let finding = Finding::new(&subject(pod), Cause::DevicePlugin, "cannot give back its devices");
     Some(finding.detail(event.message.or_empty()).fix("start or repair that driver on the pod's node"))
+}
+
+/// Adds the devices that the pod's status calls unhealthy to a finding about it.
+pub(super) fn with_unhealthy(finding: Finding, pod: &Pod) -> Finding {
+    let mut lines = Vec::new();
+    for container in pod.status.or_empty().container_statuses.or_empty() {
+        let all = container.allocated_resources_status.or_empty().iter().flat_map(|it| it.resources.or_empty());
+        for device in all.filter(|device| device.health.or_empty() == "Unhealthy") {
+            let message = device.message.as_ref().map(|message| format!(": {message}")).unwrap_or_default();
+            lines.push(format!("device {} of container {} is unhealthy{message}", device.resource_id, container.name));
+        }
+    }
+    lines.into_iter().take(DEVICES_MAX).fold(finding, Finding::detail)
 }
 
 /// The nodes that have devices of an extended resource, and offer fewer.

@@ -94,6 +94,10 @@ pub(super) fn problems<'a>(world: &World, pods: impl IntoIterator<Item = &'a Pod
 }
 
 pub(super) fn diagnose(world: &World, pod: &Pod) -> Finding {
+    devices::with_unhealthy(main_finding(world, pod), pod)
+}
+
+fn main_finding(world: &World, pod: &Pod) -> Finding {
     let (it, status) = (subject(pod), pod.status.or_empty());
     let node = node_name(pod);
     if is_fine(world, pod) {
