@@ -185,7 +185,30 @@ impl Run {
         };
         exists("authSecret", &SECRETS, &self.spec.auth_secret)?;
         exists("dockerRegistrySecret", &SECRETS, &self.spec.docker_registry_secret)?;
-        exists("repoCAConfigMap", &CONFIG_MAPS, &self.spec.repo_ca_config_map)
+        exists("repoCAConfigMap", &CONFIG_MAPS, &self.spec.repo_ca_config_map)?;
+        self.check_logins(caches, key)
+    }
+
+    /// With other keys, Helm would run without the login, or its pod would never start.
+    fn check_logins(&self, caches: &Caches, key: &Key) -> Result<(), String> {
+        let data = |name: &str| {
+            let secret = caches.typed::<Secret>(&SECRETS, &Key::new(key.namespace.clone(), name));
+            secret.map(|secret| secret.data.unwrap_or_default())
+        };
+        let (auth, registry) = (self.spec.auth_secret.name.as_str(), self.spec.docker_registry_secret.name.as_str());
+        if let Some(data) = data(auth) {
+            let pairs = [["username", "password"], ["tls.crt", "tls.key"]];
+            let found = pairs.map(|pair| pair.into_iter().filter(|name| data.contains_key(*name)).count());
+            if found.contains(&1) || !found.contains(&2) {
+                let fix = "give it the keys username and password, or tls.crt and tls.key";
+                return Err(format!("spec.authSecret names {auth:?}, which has no complete login: {fix}"));
+            }
+        }
+        if data(registry).is_some_and(|data| !data.contains_key(".dockerconfigjson")) {
+            let fix = "create it with \"kubectl create secret docker-registry\"";
+            return Err(format!("spec.dockerRegistrySecret names {registry:?}, which lacks .dockerconfigjson: {fix}"));
+        }
+        Ok(())
     }
 
     fn add_file(&mut self, name: String, content: Vec<u8>) -> Result<(), String> {
@@ -405,6 +428,7 @@ mod tests {
             ("chart: stable/web, targetNamespace: a/b", "spec.targetNamespace"),
             ("chart: stable/web, newer: 1", "unknown field `newer`"),
             ("chart: stable/web, authSecret: {name: t}", "spec.authSecret"),
+            ("chart: stable/web, dockerRegistrySecret: {name: s}", "lacks .dockerconfigjson"),
             ("chart: stable/web, repoCAConfigMap: {name: s}", "spec.repoCAConfigMap"),
             ("chart: stable/web, valuesSecrets: [{name: t, keys: [a]}]", "does not exist"),
             ("chart: stable/web, valuesSecrets: [{name: s, keys: [b]}]", "lacks"),
@@ -415,6 +439,20 @@ mod tests {
         }
         let many = format!("chart: stable/web, valuesSecrets: [{{name: s, keys: [{}a]}}]", "a, ".repeat(FILES_MAX));
         assert!(run(SECRET, &many).err().unwrap().contains("100 files"));
+    }
+
+    #[test]
+    fn an_auth_secret_has_whole_pairs_of_keys() {
+        for (data, is_accepted) in [
+            ("username: YQ==, password: YQ==", true),
+            ("tls.crt: YQ==, tls.key: YQ==, ca.crt: YQ==", true),
+            ("token: YQ==", false),
+            ("password: YQ==", false),
+            ("username: YQ==, tls.crt: YQ==, tls.key: YQ==", false),
+        ] {
+            let refusal = run(&SECRET.replace("a: YTogMQ==", data), "chart: stable/web, authSecret: {name: s}").err();
+            assert_eq!(refusal.is_none(), is_accepted, "{data}: {refusal:?}");
+        }
     }
 
     #[test]

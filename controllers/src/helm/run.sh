@@ -30,7 +30,8 @@ for file in "$inputs"/chart/ca.pem "$inputs"/ca/*; do
 done >"$HOME/ca.pem"
 [ ! -s "$HOME/ca.pem" ] || access="$access --ca-file=$HOME/ca.pem"
 [ ! -f "$inputs/auth/tls.crt" ] || access="$access --cert-file=$inputs/auth/tls.crt --key-file=$inputs/auth/tls.key"
-[ ! -f "$inputs/registry/config.json" ] || export HELM_REGISTRY_CONFIG="$inputs/registry/config.json"
+# Helm ignores HELM_REGISTRY_CONFIG when a repository's index leads it to a registry.
+[ ! -f "$inputs/registry/config.json" ] || export DOCKER_CONFIG="$inputs/registry"
 
 if [ -n "$REPO" ]; then
 	add() {
