@@ -1,5 +1,7 @@
 //! The real Helm installs, upgrades and uninstalls HelmCharts, with the rights of their namespace, and its errors reach the user.
 
+mod tls;
+
 use std::{path::Path, process::Command, time::Duration};
 
 use chaos_tests::{
@@ -15,11 +17,11 @@ use crate::program;
 
 const TIMEOUT: Duration = Duration::from_secs(180);
 const WORDS: &str = "-n shop get configmap web -o jsonpath={.data.words}";
+const IMAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/tools/helm-image/helm.tar");
 
-#[test]
-fn helm_installs_upgrades_and_uninstalls_charts() {
-    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let image = here.join("../target/tools/helm-image/helm.tar");
+/// A cluster in a closed network that is ready for HelmCharts.
+fn start() -> (Cluster, Kubectl) {
+    let image = Path::new(IMAGE);
     assert!(image.exists(), "the image is missing: install micromamba, for conda-forge, and run tools/helm-image");
     let program = program();
     close_network();
@@ -27,6 +29,13 @@ fn helm_installs_upgrades_and_uninstalls_charts() {
     succeed(Command::new(program).args(["image", "import", "--dir"]).arg(cluster.dir()).arg(image));
     let kubectl = cluster.kubectl("kubectl");
     shows(&kubectl, "api-resources --api-group=helm.cattle.io -o name", "helmcharts.helm.cattle.io");
+    (cluster, kubectl)
+}
+
+#[test]
+fn helm_installs_upgrades_and_uninstalls_charts() {
+    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let (cluster, kubectl) = start();
     let mut create = kubectl.command("create configmap chart --from-file=web --from-file=web/templates");
     succeed(create.current_dir(here.join("tests/slow/helm")));
     kubectl.with_input("apply -f -", include_str!("helm/repository.yaml"));
