@@ -126,8 +126,11 @@ impl State {
     fn grant_health(&self, grant: &Grant) -> Option<ResourceStatus> {
         let plugin = self.plugin(&grant.resource).filter(|it| grant.allocation.is_some() && !it.devices.is_empty())?;
         let of_device = |id: &String| {
-            // As with the kubelet, a device that has left the list counts as healthy.
-            let health = if plugin.is_healthy(id) || !plugin.devices.contains_key(id) { HEALTHY } else { UNHEALTHY };
+            let health = match (plugin.is_healthy(id), plugin.devices.contains_key(id)) {
+                (true, _) => HEALTHY,
+                (false, true) => UNHEALTHY,
+                (false, false) => UNKNOWN,
+            };
             ResourceHealth { resource_id: id.clone(), health: Some(health.to_owned()), message: None }
         };
         resource_status(grant.resource.clone(), grant.ids.iter().map(of_device).collect())
@@ -235,14 +238,16 @@ mod tests {
         let drivers = json!({ "d": [device("one"), device("one"), device("two")] });
         let claim = json!({ "namespace": "", "name": "gpu", "pods": ["u"], "drivers": drivers });
         state.records.claims.insert("c".to_owned(), serde_json::from_value::<Claim>(claim).unwrap());
-        let (container, resource, ids) = ("a".to_owned(), "a.b/c".to_owned(), vec!["x".to_owned()]);
+        let (container, resource, ids) = ("a".to_owned(), "a.b/c".to_owned(), vec!["x".to_owned(), "y".to_owned()]);
         let devices = Arc::new(BTreeMap::from([("x".to_owned(), Device::default())]));
         state.plugins.push(Plugin { resource: resource.clone(), devices, ..Plugin::default() });
         let allocation = Some(Allocation::default());
         state.records.put_grant("u", Grant { container, resource, ids, pre_start: false, allocation });
 
         let expected = json!([[
-            { "name": "a.b/c", "resources": [{ "resourceID": "x", "health": "Unhealthy" }] },
+            { "name": "a.b/c", "resources": [
+                { "resourceID": "x", "health": "Unhealthy" }, { "resourceID": "y", "health": "Unknown" },
+            ] },
             { "name": "claim:own/one", "resources": [{ "resourceID": "d/p/one", "health": "Unknown" }] },
         ], null]);
         for state in [state, State::default()] {
