@@ -28,14 +28,14 @@ const SHOWN_ON_THE_NODE: &str = "/proc/sys/net/core/./dev_weight";
 
 /// A copy of Debian's runsc that recognises the node's network namespace on every kernel.
 fn corrected_runsc(dir: &Path) -> PathBuf {
-    let (mut bytes, path) = (fs::read(RUNSC).unwrap(), dir.join("runsc"));
+    let (mut bytes, path) = (fs::read(RUNSC).expect("runsc is installed"), dir.join("runsc"));
     for start in 0..bytes.len() {
         if bytes[start..].starts_with(SHOWN_EVERYWHERE.as_bytes()) {
             bytes[start..][..SHOWN_ON_THE_NODE.len()].copy_from_slice(SHOWN_ON_THE_NODE.as_bytes());
         }
     }
-    fs::write(&path, bytes).unwrap();
-    fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+    fs::write(&path, bytes).expect("a copy");
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("a program");
     path
 }
 
@@ -51,7 +51,7 @@ fn services_work(kubectl: &Kubectl) {
     let path = "x".repeat(12_000);
     for (from, to) in [("plain", "sandboxed"), ("sandboxed", "plain"), ("sandboxed", "sandboxed")] {
         let addresses = kubectl.ok(&format!("get service {to} -o jsonpath={{.spec.clusterIPs[*]}}"));
-        let (four, six) = addresses.split_once(' ').unwrap();
+        let (four, six) = addresses.split_once(' ').expect("two addresses");
         for host in [&format!("{to}.default"), four, &format!("[{six}]")] {
             let get = format!("exec {from} -- /demo get http://{host}:80/{path}");
             responds(|| kubectl.command(&get), &format!("hostname: {to}\npath: /{path}\n"));
@@ -61,13 +61,13 @@ fn services_work(kubectl: &Kubectl) {
 
 fn port_forward_works(kubectl: &Kubectl) {
     let mut forward = kubectl.command("port-forward pod/sandboxed :8080 --address 127.0.0.1");
-    let mut forward = forward.stdout(Stdio::piped()).spawn().unwrap();
-    let (mut output, mut line) = (BufReader::new(forward.stdout.take().unwrap()), String::new());
-    output.read_line(&mut line).unwrap();
+    let mut forward = forward.stdout(Stdio::piped()).spawn().expect("kubectl runs");
+    let (mut output, mut line) = (BufReader::new(forward.stdout.take().expect("a pipe")), String::new());
+    output.read_line(&mut line).expect("a line");
     let address = line.split(' ').nth(2).unwrap_or_default();
     let said = run(Command::new("curl").args(["-sS", "--noproxy", "*", "--max-time", "10", address]));
-    forward.kill().unwrap();
-    forward.wait().unwrap();
+    forward.kill().expect("kubectl is killed");
+    forward.wait().expect("kubectl ends");
     assert!(said.out.contains("pod: sandboxed"), "{line}{}", said.all());
 }
 
