@@ -26,6 +26,10 @@ fn build(package: &str, program: &str) -> Result<(), Box<dyn Error>> {
     let variable = |name: &str| env::var_os(name).ok_or(format!("{name} is not set: run this through cargo"));
     let (cargo, target) = (variable("CARGO")?, variable("TARGET")?);
     let out = PathBuf::from(variable("OUT_DIR")?);
+    // Clippy links nothing, and Cargo gives it an output directory of its own.
+    if env::var_os("RUSTC_WORKSPACE_WRAPPER").is_some_and(|wrapper| Path::new(&wrapper).ends_with("clippy-driver")) {
+        return Ok(fs::write(out.join(program), "not built for Clippy")?);
+    }
     let target_dir = out.join("static");
     let mut command = Command::new(cargo);
     command
