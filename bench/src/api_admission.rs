@@ -3,7 +3,6 @@
 use std::{
     convert::Infallible,
     path::Path,
-    process::Command,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -149,7 +148,7 @@ impl Webhook {
         let leaf = Leaf { common_name: "webhook".into(), addresses, server: true, ..Leaf::default() };
         authority.issue(&leaf)?.save(folder, "webhook")?;
         let port = free_port()?;
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = crate::this_benchmark()?;
         command.args(["--webhook", &port.to_string(), "--pki"]).arg(folder);
         let process = Process::spawn(&mut command, &folder.join("webhook.log"))?;
         let url = format!("https://127.0.0.1:{port}/");

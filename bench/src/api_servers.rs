@@ -2,7 +2,7 @@
 
 use std::{
     path::Path,
-    process::{Child, Command},
+    process::Child,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -58,8 +58,7 @@ impl Ceiling {
         let identity = Some((client.cert.as_bytes(), client.key.as_bytes()));
         let tls = Arc::clone(&kontiki::client_tls(authority.cert().as_bytes(), identity)?).into();
         let port = free_port()?;
-        let program = std::env::current_exe()?;
-        let process = Command::new(program).args(["--ceiling", &port.to_string(), "--pki"]).arg(folder).spawn()?;
+        let process = crate::this_benchmark()?.args(["--ceiling", &port.to_string(), "--pki"]).arg(folder).spawn()?;
         let ceiling = Self { process, endpoint: Endpoint { address: ([127, 0, 0, 1], port).into(), tls } };
         ready(&ceiling.endpoint).await?;
         Ok(ceiling)

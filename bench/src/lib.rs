@@ -26,6 +26,8 @@ pub mod table;
 pub mod turns;
 pub mod watchers;
 
+use std::{os::unix::process::CommandExt as _, process::Command};
+
 /// How many keys a store is filled with, for its memory, its lists and its restart.
 pub const FILL_KEYS: u64 = 100_000;
 /// The size of each of their values.
@@ -43,4 +45,11 @@ pub fn runtime(of_ceiling: bool) -> std::io::Result<tokio::runtime::Runtime> {
         true => tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build(),
         false => tokio::runtime::Builder::new_current_thread().enable_all().build(),
     }
+}
+
+/// Starts this program again under the same name, because the name selects the benchmark.
+fn this_benchmark() -> std::io::Result<Command> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command.arg0(std::env::args_os().next().unwrap_or_default());
+    Ok(command)
 }

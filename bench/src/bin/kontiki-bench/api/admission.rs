@@ -10,7 +10,7 @@ use bench::{
     table::{self, Run},
 };
 
-use crate::{
+use super::{
     arguments::Arguments,
     measuring::{costed, say},
     servers::temporary_directory,

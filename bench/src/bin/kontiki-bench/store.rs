@@ -87,7 +87,7 @@ enum Kind {
 
 const KINDS: [Kind; 3] = [Kind::Kontiki, Kind::Etcd, Kind::Ceiling];
 
-fn main() -> Result<()> {
+pub(crate) fn main() -> Result<()> {
     let arguments = Arguments::parse();
     arguments.etcd.apply()?;
     if rustls::crypto::ring::default_provider().install_default().is_err() {

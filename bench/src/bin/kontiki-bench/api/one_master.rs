@@ -10,7 +10,7 @@ use bench::{
     processes, table,
 };
 
-use crate::{
+use super::{
     arguments::Arguments,
     measuring::{REST, costed, say},
 };

@@ -12,9 +12,9 @@ use anyhow::Result;
 use bench::{api_admission, api_ceiling, kube_apiserver};
 use clap::Parser as _;
 
-use crate::{arguments::Arguments, measuring::say, servers::Server};
+use self::{arguments::Arguments, measuring::say, servers::Server};
 
-fn main() -> Result<()> {
+pub(crate) fn main() -> Result<()> {
     let arguments = Arguments::parse();
     arguments.etcd.apply()?;
     if rustls::crypto::ring::default_provider().install_default().is_err() {

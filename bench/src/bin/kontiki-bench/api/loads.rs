@@ -9,7 +9,7 @@ use bench::{
     turns,
 };
 
-use crate::{
+use super::{
     arguments::Arguments,
     measuring::{NONE, costed, say, say_head, say_row},
     servers::{Server, Started},

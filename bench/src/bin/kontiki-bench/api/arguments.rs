@@ -8,7 +8,7 @@ use bench::{
 };
 use clap::{Parser, ValueEnum as _, value_parser};
 
-use crate::servers::Server;
+use super::servers::Server;
 
 /// Benchmarks the Kubernetes API against kube-apiserver and the ceiling.
 #[derive(Parser)]

@@ -11,7 +11,7 @@ use bench::{
 };
 use test_cluster::Cluster;
 
-use crate::{
+use super::{
     arguments::Arguments,
     measuring::{NONE, REST, say_head, say_row},
     servers::{Processes, Server},

@@ -1,0 +1,8 @@
+//! Starts the benchmark in `kontiki-bench/api.rs`.
+
+#[path = "../launcher.rs"]
+mod launcher;
+
+fn main() -> std::process::ExitCode {
+    launcher::launch()
+}

@@ -1,0 +1,50 @@
+//! Each benchmark starts under its released name, although they are one program.
+
+use std::{fs, path::Path, process::Command};
+
+const API: &str = env!("CARGO_BIN_EXE_kontiki-bench-api");
+
+/// Whether `--help` succeeds with only these variables, and all that it prints.
+fn help(program: &Path, variables: &[(&str, &str)]) -> (bool, String) {
+    let output = Command::new(program).arg("--help").env_clear().envs(variables.iter().copied()).output();
+    let output = output.expect("the program starts");
+    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+#[test]
+fn each_name_starts_its_own_benchmark() {
+    for (name, subject) in [
+        ("kontiki-bench", "Kontiki's store"),
+        ("kontiki-bench-api", "the Kubernetes API"),
+        ("kontiki-bench-backups", "the backups of volumes"),
+        ("kontiki-bench-cluster", "controllers and scheduler"),
+        ("kontiki-bench-images", "the sharing of images"),
+        ("kontiki-bench-ingress", "the ingress proxy"),
+        ("kontiki-bench-network", "pod-to-pod throughput"),
+        ("kontiki-bench-node", "a node against the kubelet"),
+        ("kontiki-bench-rules", "how fast a node's rules"),
+        ("kontiki-bench-volumes", "local volumes"),
+    ] {
+        let (success, text) = help(&Path::new(API).with_file_name(name), &[]);
+        assert!(success && text.starts_with(&format!("Benchmarks {subject}")), "{name}: {text}");
+        assert!(text.contains(&format!("Usage: {name} ")), "{name}: {text}");
+    }
+}
+
+#[test]
+fn a_launcher_without_the_program_says_how_to_build_it() {
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let alone = dir.path().join("kontiki-bench-api");
+    fs::hard_link(API, &alone).unwrap();
+    let (success, text) = help(&alone, &[]);
+    assert!(!success && text.contains("cargo build --release -p bench --bins"), "{text}");
+}
+
+#[test]
+fn under_cargo_run_the_program_is_built_first() {
+    let with_cargo = |cargo| help(Path::new(API), &[("CARGO", cargo), ("CARGO_PKG_NAME", "bench")]);
+    let (success, text) = with_cargo("/bin/echo");
+    assert!(success && text.starts_with("build --bin kontiki-bench ") && text.contains("Usage:"), "{text}");
+    let (success, text) = with_cargo("/bin/false");
+    assert!(!success && text.contains("cannot build kontiki-bench"), "{text}");
+}
