@@ -1,29 +1,29 @@
-# Functions that make image archives from this system's Debian packages, for tools/test-images and tools/stack-images to source.
+# Functions that make image archives from Debian 12's packages, for tools/test-images, helm-image and stack-images to source.
 # Each archive is an OCI layout with uncompressed layers, plus the manifest.json of `docker save`.
 # Packages are only unpacked: no maintainer script runs, and root is not needed.
 
-# begin DIRECTORY: exits if target/tools/DIRECTORY is up to date with the scripts. Otherwise it empties that directory, and enters a
-# temporary one.
+tools=$(dirname "$(realpath "$0")")
+
+# begin DIRECTORY: exits if target/tools/DIRECTORY is up to date with the scripts. Otherwise it enters a temporary directory.
 begin() {
-	out=$(dirname "$(realpath "$0")")/../target/tools/$1
-	stamp=$(cat "$0" "${BASH_SOURCE[0]}" | sha256sum)
+	out=$tools/../target/tools/$1
+	stamp=$(cat "$0" "${BASH_SOURCE[0]}" "$tools/install-programs" | sha256sum)
 	[ "$(cat "$out/built" 2>/dev/null)" != "$stamp" ] || exit 0
 	command -v apt-get >/dev/null || { echo "the test images are made from Debian's packages, and apt-get is missing" >&2; exit 1; }
 	echo "building target/tools/$1"
 
 	umask 022
-	rm -rf "$out"
-	mkdir -p "$out"
-	out=$(realpath "$out")
 	work=$(mktemp -d)
 	trap 'rm -rf "$work"' EXIT
 	chmod 755 "$work"
 	cd "$work" || exit
-	mkdir debs blobs
+	mkdir debs blobs archives
 }
 
-# finish: records that the directory is up to date.
+# finish: replaces the directory by the new archives.
 finish() {
+	rm -rf "$out"
+	mv archives "$out"
 	echo "$stamp" >"$out/built"
 }
 
@@ -32,7 +32,7 @@ unused='adduser|debconf|e2fsprogs|init-system-helpers|libllvm.*|libz3.*|locales.
 
 # resolve LAYER PACKAGE...: writes the packages and their dependencies to LAYER.list.
 resolve() {
-	apt-get --simulate --no-install-recommends -o Dir::State::status=/dev/null -o Dir::Cache::pkgcache="$work/apt-cache" install "${@:2}" |
+	"$tools/debian-apt" apt-get --simulate --no-install-recommends install "${@:2}" |
 		awk '$1 == "Inst" { print $2 }' | grep -Evx "$unused" | sort >"$1.list"
 }
 
@@ -84,7 +84,7 @@ image() {
 	printf '{"schemaVersion":2,"manifests":[%s,"annotations":{"io.containerd.image.name":"docker.io/library/%s","org.opencontainers.image.ref.name":"%s"}}]}' \
 		"$manifest" "$1" "${1#*:}" >layout/index.json
 	printf '[{"Config":"blobs/sha256/%s","RepoTags":["%s"],"Layers":[%s]}]' "$config" "$1" "${paths#,}" >layout/manifest.json
-	tar -C layout -cf "$out/${1%:*}.tar" oci-layout index.json manifest.json blobs
+	tar -C layout -cf "archives/${1%:*}.tar" oci-layout index.json manifest.json blobs
 }
 
 build_base() {
@@ -123,5 +123,5 @@ without_perl() {
 
 # download PACKAGE...: downloads these packages and those of every list.
 download() {
-	sort -u ./*.list | (cd debs && xargs apt-get download -qq -o APT::Sandbox::User="$(id -un)" "$@")
+	sort -u ./*.list | (cd debs && xargs "$tools/debian-apt" apt-get download -qq "$@")
 }
