@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 # Where rustup puts cargo, also when it was installed a moment ago.
-export PATH := $(PATH):$(HOME)/.cargo/bin
+export PATH := $(HOME)/.cargo/bin:$(PATH)
 # A binary, tarball or .deb of this version to use instead of compiling: make up KONTIKI=FILE
 KONTIKI :=
 # Building needs no root; network namespaces do.
@@ -11,17 +11,24 @@ ifneq ($(SUDO),)
 export CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER := sudo -E
 export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER := sudo -E
 endif
+# Asks for sudo's password at the start, and not again while make runs.
+KEEP_SUDO := tools/keep-sudo $$PPID
+# The benchmarks run kubectl, and sudo resets the PATH.
+BENCH := $(SUDO) env "PATH=$(CURDIR)/target/tools/bin:$(PATH):/usr/sbin:/sbin"
+# The stages that `make test-slow` runs; by default, all.
+STAGES :=
 # The build that `make bench` measures: release, as `make up` runs it, or dist.
 BUILD := release
 # A plain `cargo build` leaves the dashboard out if it cannot be built. Here that is an error.
 export KONTIKI_REQUIRE_UI := 1
 # The shim is no member of the workspace.
 SHIM := node-agent/shim/Cargo.toml
-SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 cluster dist gate helm-image image-archives.sh link-static make-fixtures package rustc-wrapper stack-images stock storage-test systemd-test test-images ui vm-image vm-test wireguard-test) \
+SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 cluster debian-apt dist gate helm-image image-archives.sh install-programs isolate-test keep-sudo link-static make-fixtures package \
+	run-tests rustc-wrapper stack-images stock storage-test systemd-test test-images test-slow ui vm-accelerator vm-image vm-test wireguard-test) \
 	$(wildcard chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run) $(wildcard chaos-tests/tests/vm/* chaos-tests/tests/volumes/*.sh)
 PYTHON_SCRIPTS := tools/list-interface tools/record-api
 
-.PHONY: up down status test test-slow lint bench build dist profile chaos evidence descriptions grpc
+.PHONY: up down status test test-slow list-slow lint bench build dist profile chaos evidence descriptions grpc
 
 up: ## Start three masters and two workers on this machine.
 	@tools/cluster up "$(KONTIKI)"
@@ -35,19 +42,25 @@ status: ## Masters, nodes and pods in one table.
 build: ## Only produce target/release/kontiki.
 	@tools/cluster build "$(KONTIKI)"
 
-dist: ## Build the static, fully optimised program, its tarball and its .deb in target/dist; takes about two hours.
-	@tools/bootstrap bench
+dist: ## Build the static, fully optimised program, its tarball and its .deb in target/dist.
+	@tools/bootstrap build
 	@tools/dist
 
-profile: dist
+profile: ## The same, guided by a profile of the benchmarks; compiles twice, which takes about two hours.
+	@tools/bootstrap bench
+	@tools/dist profile
 
 # One commit has one verdict: properties are tried on the same cases each time, as the simulation is. `make chaos` draws fresh ones.
 test: export PROPTEST_RNG_SEED ?= 1
 test: ## Lint and tests, with the time of each stage; asks for root where hosts are network namespaces.
+	@$(KEEP_SUDO)
 	@tools/gate
 
-test-slow: ## The tests that need a VM, Kubernetes' own kubelet or minutes of waiting.
-	@tools/gate slow
+test-slow: ## The tests that need a VM, Kubernetes' own kubelet or minutes of waiting; resumes: make test-slow STAGES='faults vm' AGAIN=1
+	@tools/test-slow $(if $(AGAIN),--again) $(STAGES)
+
+list-slow: ## The stages of test-slow, and when each last passed.
+	@tools/test-slow --list $(STAGES)
 
 lint: ## Format, clippy, shellcheck, ruff, mypy, ESLint, tsc, licences; the tidy tests are among the tests.
 	@tools/bootstrap lint
@@ -66,11 +79,13 @@ lint: ## Format, clippy, shellcheck, ruff, mypy, ESLint, tsc, licences; the tidy
 
 HOURS := 1
 chaos: ## The store, and the control plane on it, under faults, seed after seed from a fresh one on: make chaos HOURS=8
+	@$(KEEP_SUDO)
 	@tools/bootstrap lint
 	PROPTEST_CASES=10000 cargo test --profile sim --locked -p api -p store --lib
 	KONTIKI_HOURS=$(HOURS) cargo test --profile sim --workspace --locked --test simulation every_seed -- --nocapture
 
 evidence: ## Regenerate the figures of docs/explanation/evidence.md: 1,000 seeds, every fault, a hundred leader kills.
+	@$(KEEP_SUDO)
 	@tools/bootstrap test
 	@tools/evidence
 
@@ -81,21 +96,22 @@ grpc: ## Regenerate proto/src/generated from the .proto files.
 	UPDATE_EXPECT=1 cargo test --locked -p proto --test generated
 
 bench: ## Figures beside etcd, kube-apiserver and the kubelet, as in docs/explanation/performance.md: make bench BUILD=dist KONTIKI_BENCH_ETCD=FILE
+	@$(KEEP_SUDO)
 	@tools/bootstrap bench
 ifeq ($(BUILD),dist)
-	@test -x target/dist/kontiki || { echo "there is no dist build: run make dist first" >&2; exit 1; }
+	@tools/dist benchmarks
 else
 	cargo build --release --locked -p kontiki -p bench --bins
 endif
 	@echo "Figures of the $(BUILD) build."
-	@$(SUDO) target/$(BUILD)/kontiki-bench --kontiki target/$(BUILD)/kontiki
-	@$(SUDO) target/$(BUILD)/kontiki-bench-api --all --kontiki target/$(BUILD)/kontiki
-	@$(SUDO) target/$(BUILD)/kontiki-bench-cluster --kontiki target/$(BUILD)/kontiki
-	@$(SUDO) target/$(BUILD)/kontiki-bench-node --kontiki target/$(BUILD)/kontiki
-	@$(SUDO) target/$(BUILD)/kontiki-bench-network --kontiki target/$(BUILD)/kontiki
-	@$(SUDO) target/$(BUILD)/kontiki-bench-ingress --kontiki target/$(BUILD)/kontiki
-	@$(SUDO) target/$(BUILD)/kontiki-bench-rules --kontiki target/$(BUILD)/kontiki
-	@$(SUDO) target/$(BUILD)/kontiki-bench-volumes --kontiki target/$(BUILD)/kontiki
-	@$(SUDO) target/$(BUILD)/kontiki-bench-backups --kontiki target/$(BUILD)/kontiki
-	@$(SUDO) target/$(BUILD)/kontiki-bench-images --kontiki target/$(BUILD)/kontiki
+	@$(BENCH) target/$(BUILD)/kontiki-bench --kontiki target/$(BUILD)/kontiki
+	@$(BENCH) target/$(BUILD)/kontiki-bench-api --all --kontiki target/$(BUILD)/kontiki
+	@$(BENCH) target/$(BUILD)/kontiki-bench-cluster --kontiki target/$(BUILD)/kontiki
+	@$(BENCH) target/$(BUILD)/kontiki-bench-node --kontiki target/$(BUILD)/kontiki
+	@$(BENCH) target/$(BUILD)/kontiki-bench-network --kontiki target/$(BUILD)/kontiki
+	@$(BENCH) target/$(BUILD)/kontiki-bench-ingress --kontiki target/$(BUILD)/kontiki
+	@$(BENCH) target/$(BUILD)/kontiki-bench-rules --kontiki target/$(BUILD)/kontiki
+	@$(BENCH) target/$(BUILD)/kontiki-bench-volumes --kontiki target/$(BUILD)/kontiki
+	@$(BENCH) target/$(BUILD)/kontiki-bench-backups --kontiki target/$(BUILD)/kontiki
+	@$(BENCH) target/$(BUILD)/kontiki-bench-images --kontiki target/$(BUILD)/kontiki
 	@tools/ui bench target/$(BUILD)/kontiki
