@@ -1,9 +1,10 @@
-//! The `cluster.json` and `node.json` that the released programs wrote (testing/fixtures) are read whole.
+//! The `cluster.json`, `node.json` and `settings.json` that the released programs wrote (testing/fixtures) are read whole.
 
 use std::{fs, path::Path};
 
 use anyhow::Result;
 use kontiki_access::cluster::Cluster;
+use kontiki_local_cluster::up::Settings;
 use kontiki_pki::identity::Node;
 use serde::Serialize;
 use serde_json::Value;
@@ -36,5 +37,12 @@ fn the_released_cluster_file_is_read_and_an_unknown_format_is_refused() {
 fn the_released_node_file_is_read_and_an_unknown_format_is_refused() {
     for release in Release::ALL {
         assert_read_whole(*release, "node.json", Node::load);
+    }
+}
+
+#[test]
+fn the_released_settings_are_read_and_an_unknown_format_is_refused() {
+    for release in Release::WITH_NUMBERED_FORMATS {
+        assert_read_whole(*release, "settings.json", |dir| Settings::load(dir).map(Some));
     }
 }

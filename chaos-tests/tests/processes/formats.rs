@@ -1,4 +1,4 @@
-//! A master's directory and a backup that a released program wrote (testing/fixtures) serve the same cluster.
+//! A master's directory and the backups that a released program wrote (testing/fixtures) serve the same cluster.
 
 use std::{
     fs,
@@ -14,7 +14,11 @@ use chaos_tests::{
 use jiff::{SignedDuration, Timestamp};
 use testing::{eventually_blocking, fixtures::Release};
 
-use crate::program;
+use crate::{
+    hosts::Host,
+    program,
+    volume_steps::{add_images, steps},
+};
 
 /// The address in the fixture's certificates.
 const ADDRESS: &str = "192.0.2.1";
@@ -37,6 +41,21 @@ fn the_released_master_directory_and_backup_keep_secrets_and_tokens_after_five_y
     succeed(Command::new("ip").args(["address", "add", ADDRESS, "dev", "lo"]));
     for release in Release::ALL {
         assert_opens(*release);
+    }
+}
+
+#[test]
+fn the_released_encrypted_backup_gives_back_the_cluster_and_its_volumes() {
+    close_network();
+    for (release, number) in Release::WITH_NUMBERED_FORMATS.iter().zip(1..) {
+        let host = Host::boot(&format!("m{number}"), 0, number);
+        add_images(&host, &["busybox"]);
+        host.ok(&format!(
+            "cd '{}'; mkdir /var/lib/safe; tar -xf volumes.tar.xz -C /var/lib/safe
+            kontiki install server --restore backup.tar.age --recovery-key recovery.key --backup-to /var/lib/safe",
+            release.dir().display()
+        ));
+        steps(&host, "restore_the_fixture; has secret/kept .data.password aW4tcGxhaW4tc2lnaHQ=");
     }
 }
 

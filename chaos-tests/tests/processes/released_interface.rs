@@ -1,4 +1,4 @@
-//! The commands, flags, configuration keys, resources and routes of the last release (testing/fixtures) are still offered.
+//! The commands, flags, configuration keys, resources and routes of every release (testing/fixtures) are still offered.
 
 use std::{
     collections::BTreeSet,
@@ -14,18 +14,25 @@ use crate::program;
 
 const LIST_INTERFACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tools/list-interface");
 
+fn read(release: Release, record: &str) -> String {
+    let file = release.dir().join(format!("{record}.txt"));
+    let text = fs::read_to_string(&file).expect("the record");
+    assert!(text.lines().count() > 50, "{} is nearly empty", file.display());
+    text
+}
+
 /// Fails with the lines of a record that the program no longer offers.
 fn check(record: &str, cluster_dir: Option<&Path>) -> Result<(), String> {
-    let file = Release::LAST.dir().join(format!("{record}.txt"));
-    let released = fs::read_to_string(&file).expect("the record");
-    assert!(released.lines().count() > 50, "{} is nearly empty", file.display());
+    let released: String = Release::WITH_INTERFACE.iter().map(|release| read(*release, record)).collect();
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    fs::write(&file, &released).expect("the records are copied");
     let mut list = Command::new(LIST_INTERFACE);
     let said = run(list.arg(record).arg(program()).args(cluster_dir).stdin(File::open(&file).expect("the record")));
     if !said.success {
         return Err(said.all());
     }
     let offered: BTreeSet<&str> = said.out.lines().collect();
-    let gone: Vec<&str> = released.lines().filter(|line| !offered.contains(line)).collect();
+    let gone: Vec<&str> = released.lines().collect::<BTreeSet<_>>().difference(&offered).copied().collect();
     if gone.is_empty() { Ok(()) } else { Err(format!("released, and gone from {record}:\n  {}", gone.join("\n  "))) }
 }
 

@@ -8,6 +8,7 @@ use ::ingress::translate::gateway::GROUP;
 use client::source::wire::stored_object;
 use client::{Resource, SourceEvent};
 use serde_json::{Value, json};
+use testing::fixtures::{Release, assert_kept};
 
 use super::ledger::HOUR;
 use super::*;
@@ -274,4 +275,14 @@ fn a_ledger_of_format_8_is_read_and_written_unchanged() {
     cluster.put(&CONFIG_MAPS, "kube-system/kontiki-acme-a", json!({"data": {"ledger.json": text}}));
     let ledger = Ledger::read(&cluster.caches, "a", CA).unwrap();
     assert_eq!(json!(ledger), serde_json::from_str::<Value>(text).unwrap());
+}
+
+#[test]
+fn a_released_ledger_is_read_whole() {
+    for release in Release::WITH_NUMBERED_FORMATS {
+        let (cluster, written) = (Cluster::new(""), release.json("ledger.json"));
+        cluster.put(&CONFIG_MAPS, "kube-system/kontiki-acme-a", json!({"data": {"ledger.json": written.to_string()}}));
+        let ledger = Ledger::read(&cluster.caches, "a", written["directory"].as_str().unwrap()).unwrap();
+        assert_kept(&written, &json!(ledger));
+    }
 }

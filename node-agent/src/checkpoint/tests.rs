@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use client::SourceEvent;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
 use node_agent_network::lists::Lists as _;
-use serde_json::json;
+use serde_json::{Value, json};
+use testing::fixtures::Release;
 
 use super::*;
 
@@ -84,6 +85,21 @@ async fn the_fixture_of_format_3_opens() {
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("../testing/fixtures/format-3/state/.");
     assert!(std::process::Command::new("cp").arg("-r").args([&fixture, dir.path()]).status().unwrap().success());
     assert_whole(dir.path()).await;
+}
+
+#[tokio::test]
+async fn a_released_checkpoint_has_its_service_and_its_pod_with_a_secret() {
+    for release in Release::WITH_NUMBERED_FORMATS {
+        let (dir, fixture) = (tempfile::tempdir().unwrap(), release.dir().join("state/."));
+        assert!(std::process::Command::new("cp").arg("-r").args([&fixture, dir.path()]).status().unwrap().success());
+        let checkpoint = open(dir.path(), "w1");
+        checkpoint.contact.observe(&Err::<(), _>(error(503)));
+        assert!(recalled_services(&checkpoint).await.unwrap().contains(&"web".to_owned()));
+        let pods = checkpoint.pods().await;
+        let pod = pods.iter().find(|pod| crate::pod::name(pod) == "web").unwrap();
+        let files: Value = checkpoint.get(crate::pod::uid(pod), "volume/secret").await.unwrap();
+        assert_eq!(files["password"]["content"], "aW4tcGxhaW4tc2lnaHQ=");
+    }
 }
 
 #[tokio::test]

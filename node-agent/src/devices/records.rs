@@ -107,10 +107,20 @@ pub(super) fn remove(directory: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use serde_json::Value;
+    use testing::fixtures::{Release, assert_kept};
 
     use super::*;
 
     const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../testing/fixtures/format-9");
+
+    #[test]
+    fn released_records_are_read_whole() {
+        for release in Release::WITH_NUMBERED_FORMATS {
+            let records = load(&release.dir()).unwrap();
+            assert_eq!(records.grants.values().flatten().next().unwrap().ids, ["gpu-0"]);
+            assert_kept(&release.json(FILE)["records"], &serde_json::to_value(&records).unwrap());
+        }
+    }
 
     #[test]
     fn format_9_is_read_and_written_and_another_is_refused() {

@@ -10,7 +10,11 @@ use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType}
 use serde_json::{Value, json};
 use store::Store;
 use tempfile::TempDir;
-use testing::{eventually, free_address};
+use testing::{
+    eventually,
+    fixtures::{Release, assert_kept},
+    free_address,
+};
 
 use super::{
     applier::{Applier, Report},
@@ -354,4 +358,14 @@ fn claims_of_format_7_are_read_and_later_ones_refused() {
     let claims = claims::decode(row.as_bytes()).unwrap();
     assert_eq!((claims[0].key.to_string().as_str(), claims[0].rank, claims[0].prune), ("Deployment shop/web", 2, true));
     assert!(claims::decode(row.replace("\"format\":7", "\"format\":70").as_bytes()).is_err());
+}
+
+#[test]
+fn released_claims_are_read_whole() {
+    for release in Release::WITH_NUMBERED_FORMATS {
+        let row = release.json("claims.json");
+        let claims = claims::decode(row.to_string().as_bytes()).unwrap();
+        assert_eq!(claims[0].key.to_string(), "ConfigMap listed");
+        assert_kept(&row["claims"], &json!(claims));
+    }
 }

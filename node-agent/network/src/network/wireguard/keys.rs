@@ -107,8 +107,19 @@ pub fn forget_keys(state_dir: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use apimachinery::node_network::Encryption;
+    use testing::fixtures::{Release, assert_kept};
 
     use super::*;
+
+    #[test]
+    fn a_released_file_gives_the_key_that_its_node_published() {
+        for release in Release::WITH_NUMBERED_FORMATS {
+            let stored = Stored::load(&release.dir()).unwrap().unwrap();
+            assert_kept(&release.json(FILE), &serde_json::to_value(&stored).unwrap());
+            let published = fs::read_to_string(release.dir().join("wireguard.pub")).unwrap();
+            assert_eq!(stored.public()[0].public.to_string(), published.trim());
+        }
+    }
 
     #[test]
     fn a_file_of_format_6_opens_and_a_later_one_is_named() {
