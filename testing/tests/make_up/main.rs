@@ -1,7 +1,10 @@
-//! Runs `make up`, `down` and `status` in a copy of the Makefile and the tools.
+//! Runs `make up` and the other commands in a copy of the Makefile and the tools.
 //!
 //! A few lines of C stand in for kontiki, and `tools/package` packs them. Scripts stand in for cargo and for everything
 //! that installs, and record their calls.
+
+mod fresh_machine;
+mod slow_tier;
 
 use std::{
     env::consts::ARCH,
@@ -35,6 +38,10 @@ printf '   Compiling libc v0.2.0\n' >&2
 [ ! -e broken ] || { printf 'error: it does not compile' >&2; exit 101; }
 install -D given/kontiki target/release/kontiki
 "#;
+/// The only programs of this machine that are on the PATH, so that a test decides what else is installed.
+const SYSTEM: &str = "awk bash cat cc chmod cmp cp cut date dirname dpkg-deb du echo env find flock git grep gzip head \
+    install ln ls make md5sum mkdir mktemp mv nice nproc od readelf realpath rm sed sh sha256sum sort stat stdbuf \
+    tail tar tee timeout touch tr true uname xargs xz";
 
 struct Checkout(TempDir);
 
@@ -48,8 +55,14 @@ impl Checkout {
             checkout.script(name, &format!("echo {name} >>calls"));
         }
         checkout.script("cargo", CARGO);
-        checkout.script("ip", "");
-        checkout.script("sudo", "exec env \"$@\"");
+        checkout.sh(&format!("mkdir system && which {SYSTEM} | xargs ln -s -t system"));
+        for name in ["ip", "node", "npm"] {
+            checkout.script(name, "");
+        }
+        checkout.script("df", "echo Avail; echo 99000");
+        checkout.script("id", "echo 1000");
+        checkout.script("kubectl", r#"echo '"minor": "34"'"#);
+        checkout.script("sudo", r#"[ "$1" != -n ] && exec env "$@""#);
         checkout.build("given/kontiki", VERSION);
         checkout
     }
@@ -76,17 +89,25 @@ impl Checkout {
     }
 
     fn sh(&self, line: &str) -> String {
-        let output = Command::new("sh").args(["-c", line]).current_dir(self.0.path()).output().expect("sh runs");
+        // In a git hook, the environment would point git at the real repository.
+        let mut sh = Command::new("sh");
+        sh.env_clear().env("PATH", std::env::var_os("PATH").expect("PATH is set"));
+        let output = sh.args(["-c", line]).current_dir(self.0.path()).output().expect("sh runs");
         assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
     /// Everything that make has printed; an error if it failed.
     fn make(&self, words: &[&str]) -> Result<String, String> {
-        let path = format!("{}:{}", self.path("bin").display(), std::env::var("PATH").expect("PATH is set"));
-        let mut make = Command::new("make");
-        make.args(words).current_dir(self.0.path()).env_clear().env("PATH", path).env("HOME", self.0.path());
-        let output = make.output().expect("make runs");
+        self.run("system/make", words)
+    }
+
+    /// The same for any program in the checkout.
+    fn run(&self, program: &str, words: &[&str]) -> Result<String, String> {
+        let path = format!("{}:{}", self.path("bin").display(), self.path("system").display());
+        let mut command = Command::new(self.path(program));
+        command.args(words).current_dir(self.0.path()).env_clear().env("PATH", path).env("HOME", self.0.path());
+        let output = command.env("KUBECTL_DIR", self.path("bin")).output().expect("the program runs");
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         if output.status.success() { Ok(said) } else { Err(said) }
     }
@@ -204,6 +225,18 @@ fn a_damaged_file_is_refused() {
     checkout.refuses("missing", &["cannot read", "set KONTIKI"]);
     checkout.sh("cc '-DVERSION=\"\"' -Wl,--dynamic-linker=/missing main.c -o unlinked");
     checkout.refuses("unlinked", &["does not run on this machine", "static build"]);
+}
+
+#[test]
+fn dist_compiles_only_the_program_and_only_once() {
+    let checkout = Checkout::new();
+    checkout.script("cargo", &CARGO.replace("target/release", "target/dist"));
+    contains(&checkout.run("tools/dist", &["benchmarks"]).unwrap_err(), &["run make dist"]);
+    checkout.sh("mkdir -p kontiki/src && install -D given/kontiki target/dist/kontiki-bench");
+    contains(&checkout.make(&["dist"]).unwrap(), &["SHA256SUMS", ".tar.gz", ".deb"]);
+    assert_eq!(checkout.calls(), "cargo build --profile dist --locked -p kontiki --bin kontiki\n");
+    checkout.run("tools/dist", &["benchmarks"]).unwrap();
+    assert_eq!(checkout.calls(), "cargo build --profile dist --locked -p bench --bins\n");
 }
 
 #[test]
