@@ -48,7 +48,7 @@ fn the_released_master_directory_and_backup_keep_secrets_and_tokens_after_five_y
 fn the_released_encrypted_backup_gives_back_the_cluster_and_its_volumes() {
     close_network();
     for (release, number) in Release::WITH_NUMBERED_FORMATS.iter().zip(1..) {
-        let host = Host::boot(&format!("m{number}"), 0, number);
+        let host = Host::boot(format!("m{number}").leak(), 0, number);
         add_images(&host, &["busybox"]);
         host.ok(&format!(
             "cd '{}'; mkdir /var/lib/safe; tar -xf volumes.tar.xz -C /var/lib/safe
