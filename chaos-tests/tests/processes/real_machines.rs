@@ -75,6 +75,7 @@ fn the_how_to_builds_a_cluster_across_a_router_and_removes_it() {
     mistakes_install_nothing(&site);
     site.host("w1").ok("mkdir /etc/kontiki; echo 'node-taint: [slow=yes:PreferNoSchedule]' > /etc/kontiki/config.yaml");
     site.follow("Add machines");
+    assert!(site.host("w1").state().contains("/sys/fs/cgroup/"), "a cgroup that is left behind would not be seen");
     for host in ["m2", "w1"].map(|name| site.host(name)) {
         let found =
             host.run("grep -rlas 'kontiki1[.][-_[:alnum:]]' /etc/kontiki /var/log /proc/[0-9]*/{cmdline,environ}");

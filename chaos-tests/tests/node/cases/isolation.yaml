@@ -69,7 +69,7 @@
     up p
     weight() { k exec p -c "$1" -- sh -c 'cat /sys/fs/cgroup/cpu.weight /sys/fs/cgroup/cpu*/cpu.shares 2>/dev/null | head -1'; }
     a=$(weight asks); m=$(weight modest)
-    echo "$( ((m < a)) && echo 'less without a request' || echo "$m without a request, $a with 100m")"
+    echo "$( ((0 < m && m < a)) && echo 'less without a request' || echo "$m without a request, $a with 100m")"
   expect: less without a request
 
 - name: apparmor-annotation

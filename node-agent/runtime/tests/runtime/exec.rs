@@ -225,7 +225,7 @@ async fn a_program_joins_the_first_process_in_a_nested_cgroup() {
     let container = node.start("pod", &spec).await;
     node.wrote(&spec, "waiting").await;
     let group = format!("/sys/fs/cgroup{}", node.runtime.statistics("pod", Some(&container.id)).unwrap().id);
-    let is_v2 = std::path::Path::new(&group).exists();
+    let is_v2 = std::path::Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
     if is_v2 {
         std::fs::create_dir(format!("{group}/init")).unwrap();
         std::fs::write(format!("{group}/init/cgroup.procs"), crate::harness::pid(&container).to_string()).unwrap();

@@ -32,7 +32,13 @@ pub(crate) async fn node() -> Node {
     let group = format!("kontiki-test-{}-{}", std::process::id(), SERIAL.fetch_add(1, Ordering::Relaxed));
     let runtime = Runtime::open(config(&dir, &group)).await.unwrap();
     let images = Images::open(image_config(&dir)).await.unwrap();
-    Node { runtime, images, dir, group }
+    let node = Node { runtime, images, dir, group };
+    assert!(
+        !node.groups().is_empty(),
+        "the cgroup {} is not below /sys/fs/cgroup, so no leak would be seen",
+        node.group
+    );
+    node
 }
 
 fn config(dir: &tempfile::TempDir, group: &str) -> runtime::Config {
