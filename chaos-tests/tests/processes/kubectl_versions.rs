@@ -1,4 +1,4 @@
-//! Every kubectl on the machine, unmodified, against the masters.
+//! The oldest and the newest kubectl on the machine run unmodified against the masters. With `KONTIKI_SLOW=1`, all do.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use chaos_tests::{
 };
 use testing::{
     eventually_blocking,
-    kubectl::{Program, programs, steps},
+    kubectl::{Program, programs_of_this_tier, steps},
 };
 
 use crate::program;
@@ -23,7 +23,7 @@ const COMMANDS: &str = include_str!("../kubectl/pods.txt");
 fn every_kubectl_gets_the_right_answers() {
     let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "1"]);
     // Two at a time: more of them would leave a machine of two cores nothing for the cluster.
-    for some in programs().chunks(2) {
+    for some in programs_of_this_tier().chunks(2) {
         let complaints: Vec<String> = std::thread::scope(|scope| {
             let runs: Vec<_> = some.iter().map(|one| scope.spawn(|| passes(&cluster, one))).collect();
             runs.into_iter().filter_map(|run| run.join().expect("kubectl runs").err()).collect()

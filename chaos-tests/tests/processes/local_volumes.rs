@@ -4,6 +4,7 @@ use chaos_tests::offline::close_network;
 
 use crate::{
     hosts::Host,
+    s3::{ENDPOINT, S3},
     volume_steps::{add_images, install, steps},
 };
 
@@ -15,6 +16,22 @@ fn volumes_are_copied_backed_up_restored_and_moved() {
     m1.ok(&format!("mkdir {location}"));
     install(&[&m1, &w1], &format!("--backup-to {location}"), &["busybox"]);
     steps(&m1, &format!("snapshots_and_clones; backup_restore_and_move {location}"));
+}
+
+#[test]
+fn a_destroyed_machine_and_its_volume_come_back_from_s3() {
+    close_network();
+    let (m1, safe) = (Host::boot("m1", 0, 1), tempfile::tempdir().expect("a directory"));
+    let (_s3, safe) = (S3::start(safe.path()), safe.path().display());
+    let bucket = format!("'s3://backups/prod?endpoint={ENDPOINT}' --backup-credentials {safe}/s3");
+    install(&[&m1], &format!("--backup-to {bucket}"), &["busybox"]);
+    steps(&m1, &format!("back_up_a_note; kontiki backup key >{safe}/key; kontiki backup save"));
+    drop(m1);
+
+    let m2 = Host::boot("m2", 0, 2);
+    add_images(&m2, &["busybox"]);
+    m2.ok(&format!("kontiki install server --restore {bucket} --recovery-key {safe}/key"));
+    steps(&m2, "restore_the_note m1");
 }
 
 #[test]

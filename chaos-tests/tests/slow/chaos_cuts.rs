@@ -33,6 +33,21 @@ fn users_notice_no_cut_of_any_master_in_any_direction() {
     is_whole(&cluster);
 }
 
+#[test]
+fn users_do_not_notice_a_leader_that_hears_the_other_masters_and_is_not_heard() {
+    let cluster = Cluster::up(program(), &["--workers", "1"]);
+    let cut = ["--faults", "cut-masters-out", "--victim", "leader"];
+    let said = run(cluster.chaos(&["run", "--seed", "1", "--for", "15s", "--interval", "100ms"]).args(cut));
+
+    eprintln!("{}", said.out);
+    assert!(said.success, "{}", said.all());
+    for shown in [", the leader\n", "all clients preferred it; ", "; first write after ", "a new Service works after "]
+    {
+        assert!(said.out.contains(shown), "{shown}: {}", said.all());
+    }
+    is_whole(&cluster);
+}
+
 /// m2 and m3 take no API requests, so the proxy and the agent behave as if they never left m1.
 #[test]
 fn clients_that_stay_with_the_victim_break_the_verdict() {

@@ -11,7 +11,7 @@ use chaos_tests::{
 use nix::sys::signal::{Signal, kill};
 use testing::eventually_blocking;
 
-use crate::program;
+use crate::{cgroups, program};
 
 /// Two ports look again each 50 ms for longer than the fault lasts.
 const COMPLAINTS_MAX: usize = 200;
@@ -50,8 +50,7 @@ fn a_master_that_is_short_of_descriptors_memory_or_writes_costs_nothing() {
     nothing_is_short(&cluster, &limit);
 
     let mut run_of = chaos("slow-disk");
-    let group = groups(&cluster).pop().expect("a group's place");
-    eventually_blocking(TIMEOUT, || if group.exists() { Ok(()) } else { Err("no disk is slow") });
+    let group = eventually_blocking(TIMEOUT, || groups(&cluster).pop().ok_or("no disk is slow"));
     run_of.kill().expect("it is killed");
     run_of.wait().expect("it has ended");
     let recorded = cluster.dir().join("chaos/injected.json");
@@ -60,7 +59,7 @@ fn a_master_that_is_short_of_descriptors_memory_or_writes_costs_nothing() {
     nothing_is_short(&cluster, &limit);
 
     // Where the kernel's groups are not to be had, that is said before anything is done.
-    let without = "umount /sys/fs/cgroup/memory && exec \"$@\"";
+    let without = "umount --lazy /sys/fs/cgroup && exec \"$@\"";
     let mut command = Command::new("unshare");
     command.args(["--mount", "sh", "-c", without, "sh"]).arg(program()).args([
         "chaos",
@@ -72,10 +71,9 @@ fn a_master_that_is_short_of_descriptors_memory_or_writes_costs_nothing() {
     refused(&said, 2, "limit-memory cannot be made on this machine: no control group limits memory");
 }
 
-/// Where the groups of this cluster's faults are.
+/// The cgroups of this cluster. It has no workers, so only faults make any.
 fn groups(cluster: &Cluster) -> Vec<PathBuf> {
-    let place = |hierarchy: &str| PathBuf::from(format!("/sys/fs/cgroup/{hierarchy}/kontiki-{}", cluster.tag()));
-    ["memory", "blkio"].map(place).to_vec()
+    cgroups::named(&format!("kontiki-{}", cluster.tag()))
 }
 
 /// How many descriptors each master may have.
@@ -90,6 +88,6 @@ fn limits(cluster: &Cluster) -> Vec<String> {
 fn nothing_is_short(cluster: &Cluster, limit: &[String]) {
     is_whole(cluster);
     assert_eq!(limits(cluster), limit);
-    let left: Vec<PathBuf> = groups(cluster).into_iter().filter(|group| group.exists()).collect();
+    let left = groups(cluster);
     assert!(left.is_empty(), "{left:?}");
 }

@@ -17,7 +17,7 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 use testing::eventually_blocking;
 
-use crate::{pod_network::on, program};
+use crate::{program, traffic::shell};
 
 const OBJECTS: &str = include_str!("gvisor/objects.yaml");
 const RUNSC: &str = "/usr/bin/runsc";
@@ -25,6 +25,10 @@ const RUNSC: &str = "/usr/bin/runsc";
 const SHOWN_EVERYWHERE: &str = "/proc/sys/net/core/rmem_default";
 /// A sysctl that only the node's namespace has, with a path of the same length.
 const SHOWN_ON_THE_NODE: &str = "/proc/sys/net/core/./dev_weight";
+
+fn on(cluster: &Cluster, host: &str, script: &str) -> Command {
+    shell(format!("/run/netns/kontiki-{}-{host}", cluster.tag()), script)
+}
 
 /// A copy of Debian's runsc that recognises the node's network namespace on every kernel.
 fn corrected_runsc(dir: &Path) -> PathBuf {

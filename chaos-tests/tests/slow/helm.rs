@@ -1,107 +1,188 @@
-//! The real Helm installs, upgrades and uninstalls HelmCharts, with the rights of their namespace, and its errors reach the user.
+//! Charts from an HTTPS repository and an OCI registry, each with a private CA and a password.
 
-mod tls;
+use std::{
+    fs,
+    io::{self, BufRead as _, BufReader, Write as _},
+    net::{Ipv4Addr, TcpListener, TcpStream},
+    path::{Path, PathBuf},
+    process::{Child, Command},
+    sync::Arc,
+    thread,
+};
 
-use std::{path::Path, process::Command, time::Duration};
-
-use chaos_tests::{
-    Cluster,
-    cluster::Kubectl,
-    command::{run, succeed},
-    offline::close_network,
+use chaos_tests::command::{run, succeed};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rustls::{
+    ServerConfig, ServerConnection, StreamOwned,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
 };
 use serde_json::{Value, json};
 use testing::eventually_blocking;
 
-use crate::program;
+use crate::helm_cluster::{IMAGE, TIMEOUT, shows, start};
 
-const TIMEOUT: Duration = Duration::from_secs(180);
-const WORDS: &str = "-n shop get configmap web -o jsonpath={.data.words}";
-const IMAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/tools/helm-image/helm.tar");
-
-/// A cluster in a closed network that is ready for HelmCharts.
-fn start() -> (Cluster, Kubectl) {
-    let image = Path::new(IMAGE);
-    assert!(image.exists(), "the image is missing: install micromamba, for conda-forge, and run tools/helm-image");
-    let program = program();
-    close_network();
-    let cluster = Cluster::up(program, &["--masters", "1", "--workers", "1", "--server-arg=--helm-job-image=helm:1"]);
-    succeed(Command::new(program).args(["image", "import", "--dir"]).arg(cluster.dir()).arg(image));
-    let kubectl = cluster.kubectl("kubectl");
-    shows(&kubectl, "api-resources --api-group=helm.cattle.io -o name", "helmcharts.helm.cattle.io");
-    (cluster, kubectl)
-}
+const USER: &str = "shop";
+const PASSWORD: &str = "open-sesame";
+/// The same login for the repository, and with bcrypt for the registry.
+const AUTHORIZATION: &str = "Authorization: Basic c2hvcDpvcGVuLXNlc2FtZQ==";
+const HTPASSWD: &str = "shop:$2b$04$abcdefghijklmnopqrstuuXcjcm5avyCiJoD2uS24xa2lb6fjMB3G\n";
 
 #[test]
-fn helm_installs_upgrades_and_uninstalls_charts() {
-    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
+fn helm_installs_from_https_repositories_and_oci_registries() {
     let (cluster, kubectl) = start();
-    let mut create = kubectl.command("create configmap chart --from-file=web --from-file=web/templates");
-    succeed(create.current_dir(here.join("tests/slow/helm")));
-    kubectl.with_input("apply -f -", include_str!("helm/repository.yaml"));
-    kubectl.ok("wait pod/repository --for=condition=Ready --timeout=180s");
+    // This machine's address in the hosts' network.
+    let [a, b, c, _] = cluster.masters()[0].1.parse::<Ipv4Addr>().expect("an address").octets();
+    let address = Ipv4Addr::new(a, b, c, 1);
+    let servers = Servers::start(address);
+    let ca_file = servers.dir.path().join("ca.crt");
+    succeed(kubectl.command("create configmap ca --from-file").arg(&ca_file));
+    for (name, password) in [("right", PASSWORD), ("wrong", "guess")] {
+        let login = format!("--from-literal=username={USER} --from-literal=password={password}");
+        kubectl.ok(&format!("create secret generic {name} --type=kubernetes.io/basic-auth {login}"));
+        let login = format!("--docker-server={address}:5000 --docker-username={USER} --docker-password={password}");
+        kubectl.ok(&format!("create secret docker-registry {name}-registry {login}"));
+    }
 
-    as_administrator(&cluster, &kubectl);
-    as_tenant(&cluster, &kubectl);
-}
-
-fn as_administrator(cluster: &Cluster, kubectl: &Kubectl) {
-    kubectl.with_input("apply -f -", include_str!("helm/admin.yaml"));
-    shows(kubectl, WORDS, r#"{"a":"content","b":"secret","c":"x,$(NAME)"}"#);
-    kubectl.ok("-n kube-system wait helmchart/web --for=condition=Ready --timeout=180s");
-    kubectl.ok("get clusterrole web");
-    kubectl.fails("get clusterrolebinding kontiki:helm:kube-system:web");
-    explains(cluster, "kube-system", "helmchart/web: is installed");
-
-    let patch = json!({"stringData": {"values.yaml": "words: {b: changed}"}});
-    succeed(kubectl.command("-n kube-system patch secret words -p").arg(patch.to_string()));
-    shows(kubectl, WORDS, r#""b":"changed""#);
-
-    apply(kubectl, "HelmChartConfig", "kube-system", &json!({"valuesContent": "mode: Invalid"}));
-    shows(kubectl, "-n kube-system get events --field-selector=reason=HelmFailed", "no key");
-    explains(cluster, "kube-system", "no key");
-    let repaired = json!({"values": {"words": {"b": "config"}}, "failurePolicy": "retry"});
-    apply(kubectl, "HelmChartConfig", "kube-system", &repaired);
-    shows(kubectl, WORDS, r#""b":"config""#);
-
-    kubectl.ok("-n kube-system delete helmchart web --cascade=foreground --timeout=180s");
-    kubectl.fails("get clusterrole web");
-    assert_eq!(kubectl.ok("-n shop get secrets -o name"), "");
-}
-
-fn as_tenant(cluster: &Cluster, kubectl: &Kubectl) {
-    kubectl.ok("create namespace team");
-    kubectl.ok("label namespace team pod-security.kubernetes.io/enforce=restricted");
-    let content = kubectl.ok("exec repository -- base64 /tmp/served/web-1.0.0.tgz");
-    apply(kubectl, "HelmChart", "team", &json!({"chartContent": content, "createNamespace": true}));
-    shows(kubectl, "-n team get configmap web -o name", "configmap/web");
-
-    apply(kubectl, "HelmChartConfig", "team", &json!({"values": {"clusterRole": true}}));
-    explains(cluster, "team", "--helm-admin-namespaces");
-    kubectl.fails("get clusterrole web");
-    kubectl.ok("delete namespace team --timeout=180s");
-}
-
-fn apply(kubectl: &Kubectl, kind: &str, namespace: &str, spec: &Value) {
-    let metadata = json!({"name": "web", "namespace": namespace});
-    let object = json!({"apiVersion": "helm.cattle.io/v1", "kind": kind, "metadata": metadata, "spec": spec});
-    kubectl.with_input("apply -f -", &object.to_string());
-}
-
-fn explains(cluster: &Cluster, namespace: &str, text: &str) {
-    eventually_blocking(TIMEOUT, || {
-        let said = cluster.kontiki_said("why", &["helmchart/web", "-n", namespace]).all();
-        if said.contains(text) { Ok(()) } else { Err(format!("no {text:?} in {said}")) }
-    });
-}
-
-fn shows(kubectl: &Kubectl, words: &str, text: &str) {
-    eventually_blocking(TIMEOUT, || {
-        let said = run(&mut kubectl.command(words));
-        if said.out.contains(text) {
-            return Ok(());
+    let ca = fs::read_to_string(ca_file).expect("the CA's certificate");
+    let https = |path: &str, secret: &str, ca: &str| {
+        let repo = format!("https://{address}{path}");
+        json!({"repo": repo, "chart": "web", "authSecret": {"name": secret}, "repoCA": ca})
+    };
+    let oci = |secret: &str| {
+        let chart = format!("oci://{address}:5000/charts/web");
+        json!({"chart": chart, "dockerRegistrySecret": {"name": secret}, "repoCAConfigMap": {"name": "ca"}})
+    };
+    let mut indexed = https("/oci", "right", &ca);
+    indexed["dockerRegistrySecret"] = json!({"name": "right-registry"});
+    let charts = [
+        ("https", https("", "right", &ca), None),
+        ("oci", oci("right-registry"), None),
+        ("index-to-oci", indexed, None),
+        ("https-no-ca", https("", "right", ""), Some("certificate signed by unknown authority")),
+        ("https-wrong-password", https("", "wrong", &ca), Some("401 Unauthorized")),
+        ("oci-wrong-password", oci("wrong-registry"), Some("401: unauthorized")),
+    ];
+    for (name, spec, _) in &charts {
+        let chart =
+            json!({"apiVersion": "helm.cattle.io/v1", "kind": "HelmChart", "metadata": {"name": name}, "spec": spec});
+        kubectl.with_input("apply -f -", &chart.to_string());
+    }
+    for (name, _, error) in charts {
+        if let Some(error) = error {
+            let events = format!("get events --field-selector=reason=HelmFailed,involvedObject.name={name} -o json");
+            shows(&kubectl, &events, error);
+            kubectl.fails(&format!("get configmap {name}"));
+        } else {
+            shows(&kubectl, &format!("get helmchart {name} -o jsonpath={{..reason}}"), "Installed");
+            kubectl.ok(&format!("get configmap {name}"));
         }
-        let charts = run(&mut kubectl.command("get helmcharts --all-namespaces -o jsonpath={..status}"));
-        Err(format!("{words}: no {text:?} in {}\n{}", said.all(), charts.all()))
+    }
+}
+
+/// Debian's docker-registry on port 5000, and two repositories on port 443: `/` has the chart, and `/oci` refers to the registry.
+struct Servers {
+    registry: Child,
+    dir: tempfile::TempDir,
+}
+
+impl Servers {
+    fn start(address: Ipv4Addr) -> Self {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let path = dir.path().to_owned();
+        write_files(&path, address);
+        let registry = Command::new("docker-registry").args(["serve", "registry.yml"]).current_dir(&path).spawn();
+        let servers = Self { registry: registry.expect("docker-registry starts: run `tools/bootstrap slow`"), dir };
+
+        let program = unpack_helm(&path);
+        let helm = |words: &str| {
+            let mut command = Command::new(&program);
+            command.args(words.split(' ')).current_dir(&path).env_clear().env("HOME", &path);
+            command
+        };
+        let chart = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/processes/helm/web");
+        succeed(helm("package --destination=served").arg(chart));
+        succeed(&mut helm("repo index served"));
+        let (charts, login) =
+            (format!("oci://{address}:5000/charts"), format!("--username={USER} --password={PASSWORD}"));
+        eventually_blocking(TIMEOUT, || {
+            let said = run(&mut helm(&format!("push served/web-1.0.0.tgz {charts} --ca-file=ca.crt {login}")));
+            if said.success { Ok(()) } else { Err(said.all()) }
+        });
+        let index = fs::read_to_string(path.join("served/index.yaml")).expect("an index");
+        let index = index.replace("web-1.0.0.tgz", &format!("{charts}/web:1.0.0"));
+        fs::create_dir(path.join("served/oci")).expect("a directory");
+        fs::write(path.join("served/oci/index.yaml"), index).expect("a file is written");
+        serve_repositories(path, address);
+        servers
+    }
+}
+
+impl Drop for Servers {
+    fn drop(&mut self) {
+        self.registry.kill().ok();
+        self.registry.wait().ok();
+    }
+}
+
+fn write_files(dir: &Path, address: Ipv4Addr) {
+    let mut ca = CertificateParams::default();
+    ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    ca.distinguished_name.push(DnType::CommonName, "the CA of the charts' servers");
+    let ca = CertifiedIssuer::self_signed(ca, KeyPair::generate().expect("a key")).expect("a CA");
+    let key = KeyPair::generate().expect("a key");
+    let names = CertificateParams::new([address.to_string()]).expect("a valid name");
+    let registry = json!({
+        "version": "0.1", "log": {"level": "error", "accesslog": {"disabled": true}}, "storage": {"inmemory": {}},
+        "auth": {"htpasswd": {"realm": "test", "path": "htpasswd"}},
+        "http": {"addr": format!("{address}:5000"), "tls": {"certificate": "server.crt", "key": "server.key"}},
     });
+    for (file, text) in [
+        ("ca.crt", ca.pem()),
+        ("server.crt", names.signed_by(&key, &ca).expect("a certificate").pem()),
+        ("server.key", key.serialize_pem()),
+        ("htpasswd", HTPASSWD.to_owned()),
+        ("registry.yml", registry.to_string()),
+    ] {
+        fs::write(dir.join(file), text).expect("a file is written");
+    }
+}
+
+/// Takes Helm out of the Job's image.
+fn unpack_helm(dir: &Path) -> PathBuf {
+    succeed(Command::new("tar").args(["-xf", IMAGE]).current_dir(dir));
+    let manifest: Value = serde_json::from_slice(&fs::read(dir.join("manifest.json")).expect("a file")).expect("JSON");
+    let layer = manifest[0]["Layers"][0].as_str().expect("a layer");
+    succeed(Command::new("tar").args(["-xf", layer, "./usr/bin/helm"]).current_dir(dir));
+    dir.join("usr/bin/helm")
+}
+
+/// Serves until the process ends, in the test's own network.
+fn serve_repositories(dir: PathBuf, address: Ipv4Addr) {
+    let certificate = CertificateDer::from_pem_file(dir.join("server.crt")).expect("a certificate");
+    let key = PrivateKeyDer::from_pem_file(dir.join("server.key")).expect("a key");
+    let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().expect("TLS versions").with_no_client_auth();
+    let config = Arc::new(builder.with_single_cert(vec![certificate], key).expect("a matching key"));
+    let listener = TcpListener::bind((address, 443)).expect("the port is free");
+    thread::spawn(move || {
+        while let Ok((socket, _)) = listener.accept() {
+            let session = ServerConnection::new(config.clone()).expect("TLS");
+            // A client without the CA breaks off.
+            respond(&dir.join("served"), StreamOwned::new(session, socket)).ok();
+        }
+    });
+}
+
+fn respond(served: &Path, mut stream: StreamOwned<ServerConnection, TcpStream>) -> io::Result<()> {
+    let lines = BufReader::new(&mut stream).lines();
+    let head: Vec<String> = lines.map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+    let Some(path) = head.first().and_then(|line| line.split(' ').nth(1)) else { return Ok(()) };
+    let (status, body) = if head.iter().any(|line| line == AUTHORIZATION) {
+        ("200 OK", fs::read(served.join(path.trim_start_matches('/')))?)
+    } else {
+        ("401 Unauthorized", Vec::new())
+    };
+    write!(stream, "HTTP/1.1 {status}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", body.len())?;
+    stream.write_all(&body)?;
+    stream.flush()
 }

@@ -8,7 +8,6 @@ mod chaos_cuts;
 mod chaos_limits;
 mod chaos_together;
 mod chaos_traffic;
-mod external_addresses;
 mod fairness;
 mod gvisor;
 mod helm;
@@ -17,26 +16,37 @@ mod hosts;
 mod install;
 mod latency;
 mod leader_losses;
-mod lost_nodes;
 mod lost_site;
 mod move_from_k3s;
 #[path = "../processes/behind_nat/site.rs"]
 mod nat_site;
-mod pod_network;
+mod real_software;
+mod rolling_upgrade;
 mod rotation;
-mod s3;
-mod scheduler;
 mod stack;
-#[allow(dead_code, reason = "the tests in `processes` use the rest")]
-#[path = "../processes/traffic.rs"]
-mod traffic;
 mod upgrade;
 mod upgrade_command;
 #[path = "../volumes/steps.rs"]
 mod volume_steps;
 mod volumes;
 
+/// Modules of the target `processes` that hold no tests.
+#[allow(dead_code, reason = "the tests in `processes` use the rest")]
+#[path = "../processes"]
+mod shared {
+    pub(crate) mod cgroups;
+    pub(crate) mod gateway_kinds;
+    pub(crate) mod helm_cluster;
+    pub(crate) mod outside;
+    pub(crate) mod packages;
+    pub(crate) mod pebble;
+    pub(crate) mod s3;
+    pub(crate) mod traffic;
+}
+
 use std::path::Path;
+
+use self::shared::{cgroups, gateway_kinds, helm_cluster, outside, packages, pebble, s3, traffic};
 
 /// The program under test, of this very build.
 pub(crate) fn program() -> &'static Path {

@@ -4,7 +4,7 @@ mod load;
 
 use std::{
     fs,
-    path::{Path, PathBuf},
+    path::PathBuf,
     process::{Command, Stdio},
     time::Duration,
 };
@@ -12,15 +12,18 @@ use std::{
 use chaos_tests::{
     Cluster,
     cluster::TIMEOUT,
-    command::{Said, run, succeed},
+    command::{Said, run},
     offline::close_network,
 };
 use testing::eventually_blocking;
 
 use self::load::{Traffic, Writers};
-use crate::{hosts::Host, program};
+use crate::{
+    hosts::Host,
+    packages::{Packages, VERSION, assert_run, newer_version, restarts, role},
+    program,
+};
 
-const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// For a whole upgrade, or for the replacement of the ingress proxy's pods.
 const LONG: Duration = Duration::from_secs(300);
 const ALL: [&str; 5] = ["m1", "m2", "m3", "w1", "w2"];
@@ -40,64 +43,11 @@ int main(int count, char **words) {
     puts("{\"version\":\"9.0.0\",\"lowestFeatureLevel\":" LEVEL ",\"featureLevel\":9}");
 }"#;
 
-/// A directory of packages, with their checksums.
-struct Packages(tempfile::TempDir);
-
 impl Packages {
-    fn new() -> Self {
-        Self(tempfile::tempdir().expect("a directory"))
-    }
-
-    /// Runs a script that writes the file `$OUT`.
-    fn make(&self, name: &str, script: &str) -> PathBuf {
-        let mut shell = Command::new("sh");
-        shell.current_dir(&self.0).env("OUT", name).env("PROGRAM", program());
-        succeed(shell.arg("-ec").arg(format!("{script}\nsha256sum $OUT >>SHA256SUMS")));
-        self.0.path().join(name)
-    }
-
-    /// This program with another version.
-    fn newer(&self) -> PathBuf {
-        let (old, new) = (VERSION.replace('.', r"\."), newer_version());
-        self.make("newer", &format!(r"perl -0777 -pe 's/(?:(?<![0-9.])|(?<=kontiki\.)){old}/{new}/g' $PROGRAM >$OUT"))
-    }
-
     fn impostor(&self, name: &str, work: &str, lowest_level: u32) -> PathBuf {
         let source = IMPOSTOR.replace("WORK", work).replace("LEVEL", &format!("\"{lowest_level}\""));
         fs::write(self.0.path().join("impostor.c"), source).expect("a file");
         self.make(name, "cc -o $OUT impostor.c")
-    }
-
-    fn command(&self, cluster: &Cluster, package: &Path, flags: &[&str]) -> Command {
-        let backup = tempfile::Builder::new().tempdir_in(&self.0).expect("a directory").keep().join("backup");
-        let mut command = Command::new(program());
-        command.arg("upgrade").arg(package).arg("--dir").arg(cluster.dir()).arg("--backup").arg(backup).args(flags);
-        command
-    }
-
-    fn upgrade(&self, cluster: &Cluster, package: &Path, flags: &[&str]) -> Said {
-        let said = run(&mut self.command(cluster, package, flags));
-        eprintln!("{}", said.all());
-        said
-    }
-}
-
-fn newer_version() -> String {
-    format!("{}9", &VERSION[..VERSION.len() - 1])
-}
-
-fn role(host: &str) -> &'static str {
-    if host.starts_with('m') { "server" } else { "agent" }
-}
-
-fn version_of(executable: &str) -> String {
-    succeed(Command::new(executable).arg("--version")).trim().replace("kontiki ", "")
-}
-
-#[track_caller]
-fn assert_run(cluster: &Cluster, hosts: &[&str], version: &str) {
-    for host in hosts {
-        assert_eq!(version_of(&format!("/proc/{}/exe", cluster.pid(host, role(host)))), version, "{host}");
     }
 }
 
@@ -111,11 +61,6 @@ fn until_status(cluster: &Cluster, text: &str) {
         let said = cluster.kontiki_said("upgrade", &["--status"]);
         said.out.contains(text).then_some(()).ok_or_else(|| said.all())
     });
-}
-
-/// The services in the order of their restarts.
-fn restarts(output: &str) -> Vec<&str> {
-    output.lines().filter_map(|line| line.strip_suffix(": restarting")?.rsplit(' ').next()).collect()
 }
 
 /// Waits until the ingress proxy has two pods, and both run this version.

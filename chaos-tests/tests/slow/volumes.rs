@@ -152,7 +152,7 @@ fn postgresql_comes_back_from_s3_after_its_node_is_destroyed() {
         "kubectl annotate pvc db --overwrite backup.kontiki.io/request=1; eventually told db 'is not reachable'; more_rows",
     );
     s3.signal(Signal::SIGCONT);
-    steps(&w1, "eventually eval 'ls /var/lib/kontiki/agent/state/local-volumes/*.work/image'");
+    steps(&w1, "POLL=0.2 eventually eval 'ls /var/lib/kontiki/agent/state/local-volumes/*.work/image'");
     w1.ok(&format!("kill -KILL {}; kontiki install agent", w1.pid("agent")));
     steps(&m1, "more_rows; eventually eval 'kontiki volume backups db | grep -cv FAILING | grep 3'");
     steps(&w1, "eventually eval '! ls /var/lib/kontiki/agent/state/local-volumes/*.work'");

@@ -6,11 +6,13 @@ trap 'echo "failed at line $LINENO: $BASH_COMMAND"; [ "$BASH_SUBSHELL" != 0 ] ||
 # same ACTUAL EXPECTED
 same() { [ "$1" = "$2" ] || { echo "expected '$2', found '$1'" && false; }; }
 
+# Each attempt costs CPU time, so the pauses grow from 0.2 s to 1 s, unless POLL sets them.
 eventually() {
-	local deadline=$((SECONDS + ${PATIENCE:-150})) output
+	local deadline=$((SECONDS + ${PATIENCE:-150})) output tenths=0
 	until output=$("$@" 2>&1); do
 		[ $SECONDS -lt $deadline ] || { echo "$output" && return 1; }
-		sleep "${POLL:-0.2}"
+		tenths=$((tenths < 10 ? tenths + 2 : 10))
+		sleep "${POLL:-$((tenths / 10)).$((tenths % 10))}"
 	done
 }
 
@@ -48,9 +50,10 @@ on() { echo "nodeSelector: {kubernetes.io/hostname: $1}"; }
 up() { for name; do eventually inside "$name" true; done; }
 
 # counter NAME CLASS: a StatefulSet that writes each number to the file `a` and then to `b`. So `b` is never ahead of `a`.
+# It slows down once there is a file `calm`.
 counter() {
 	# shellcheck disable=SC2016 # for the container's shell
-	local loop='trap exit TERM; n=$(cat /v/a | wc -l); while n=$((n+1)); do echo $n >>/v/a; sync -d /v/a; echo $n >>/v/b; usleep 5000; done'
+	local loop='trap exit TERM; n=$(cat /v/a | wc -l); while n=$((n+1)); do echo $n >>/v/a; sync -d /v/a; echo $n >>/v/b; usleep 5000; [ ! -e /v/calm ] || usleep 200000; done'
 	claim "$1" "$2"
 	create <<<"{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: $1}, spec: {selector: {matchLabels: {app: $1}}, template: {
     metadata: {labels: {app: $1}, annotations: {backup.kontiki.io/before: 'echo before >>/v/hooks', backup.kontiki.io/after: 'echo after >>/v/hooks'}},
@@ -78,7 +81,7 @@ snapshots_and_clones() {
 		eventually has volumesnapshot/$name .status.readyToUse true
 	done
 	inside raw 'echo later >/dev/v'
-	inside files-0 'echo later >/v/note'
+	inside files-0 'echo later >/v/note; touch /v/calm'
 
 	local snapshot='dataSource: {apiGroup: snapshot.storage.k8s.io, kind: VolumeSnapshot, name'
 	SIZE=64Mi claim earlier local "$snapshot: files}"
@@ -89,6 +92,7 @@ snapshots_and_clones() {
 	pod earlier-raw earlier-raw '' "$device"
 	pod clone clone
 	up earlier earlier-raw clone
+	inside tree-0 'touch /v/calm'
 	prints earlier 'cat /v/note; stat -c %u:%g /v/note; readlink /v/link' 'first 7:8 /etc'
 	inside earlier 'dd if=/dev/zero of=/v/large bs=1M count=48'
 	prints earlier-raw 'head -n 1 /dev/v' first
@@ -126,6 +130,23 @@ backup_restore_and_move() {
 	eventually has pod/tree-0 .spec.nodeName "$other"
 	eventually inside tree-0 "test \$(wc -l </v/b) -gt $count"
 	eventually unlisted "tree +$node"
+}
+
+back_up_a_note() {
+	claim notes local
+	pod writer notes
+	up writer
+	inside writer 'echo kept >/v/note'
+	kontiki volume backup notes
+	kubectl delete pod writer
+}
+
+# restore_the_note NODE: after back_up_a_note, and the loss of that node.
+restore_the_note() {
+	kubectl delete node "$1" --ignore-not-found
+	kontiki volume restore --lost
+	pod reader notes
+	eventually prints reader 'cat /v/note' kept
 }
 
 # How testing/fixtures/format-5 was written.
@@ -210,8 +231,8 @@ none_is_lost() {
 
 runs_elsewhere() { [ "$(field pod/db-0 .spec.nodeName)" != "$1" ] && inside db-0 true; }
 
-# shared_claims CLASS DIRECTORY NODE OTHER: the directory shows the volumes on a server.
-shared_claims() {
+# claims_are_shared_and_handed_over CLASS DIRECTORY NODE OTHER: the directory shows the volumes on a server.
+claims_are_shared_and_handed_over() {
 	local volume
 	MODE=ReadWriteMany claim many "$1"
 	claim once "$1"
@@ -229,7 +250,11 @@ shared_claims() {
 	inside first 'echo handed-over >/v/file'
 	kubectl delete pod first --grace-period=1
 	eventually prints second 'cat /v/file' handed-over
+}
 
+# shared_claims CLASS DIRECTORY NODE OTHER: the same, for a class that has quotas and allows expansion.
+shared_claims() {
+	claims_are_shared_and_handed_over "$@"
 	eventually prints one "df -m /v | awk 'END { print \$(NF-4) }'" 32
 	kubectl patch pvc many -p '{"spec": {"resources": {"requests": {"storage": "64Mi"}}}}'
 	eventually has pvc/many .status.capacity.storage 64Mi

@@ -120,7 +120,6 @@ impl Host {
     }
 
     /// Where other machines find this one's /var/lib.
-    #[allow(dead_code, reason = "only the slow tests use it")]
     pub(super) fn var_lib(&self) -> std::path::PathBuf {
         self.dir.path().join("lib")
     }

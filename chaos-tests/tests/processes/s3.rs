@@ -29,10 +29,7 @@ impl S3 {
     /// Writes the access key to the file `s3` in `dir`.
     pub(crate) fn start(dir: &Path) -> Self {
         let weed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/tools/bin/weed");
-        assert!(
-            weed.exists(),
-            "SeaweedFS is missing: install micromamba, for conda-forge, and run `tools/bootstrap slow`"
-        );
+        assert!(weed.exists(), "SeaweedFS is missing: run `tools/bootstrap test`");
         fs::write(dir.join("s3.json"), IDENTITIES).expect("a file");
         write_private(&dir.join("s3"), "AWS_ACCESS_KEY_ID=test-key\nAWS_SECRET_ACCESS_KEY=test-secret\n");
         let mut server = Command::new(weed);
@@ -57,6 +54,7 @@ impl S3 {
         });
     }
 
+    #[allow(dead_code, reason = "only the slow tests make the server hang")]
     pub(crate) fn signal(&self, signal: Signal) {
         kill(Pid::from_raw(self.0.id().cast_signed()), signal).expect("it runs");
     }

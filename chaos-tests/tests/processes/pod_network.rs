@@ -11,7 +11,7 @@ use testing::eventually_blocking;
 
 use crate::program;
 
-pub(crate) fn on(cluster: &Cluster, host: &str, script: &str) -> Command {
+fn on(cluster: &Cluster, host: &str, script: &str) -> Command {
     let mut command = Command::new("ip");
     command.args(["netns", "exec", &format!("kontiki-{}-{host}", cluster.tag()), "sh", "-ec", script]);
     command

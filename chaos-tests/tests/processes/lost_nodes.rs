@@ -3,6 +3,8 @@
 use std::{
     collections::BTreeSet,
     fs,
+    sync::atomic::{AtomicU8, Ordering},
+    thread,
     time::{Duration, Instant},
 };
 
@@ -18,6 +20,8 @@ use crate::program;
 /// The fence's timeout and the control plane's margin, less one renewal interval.
 const MOVED_MIN: Duration = Duration::from_secs(31);
 const MOVED_MAX: Duration = Duration::from_secs(120);
+/// An overlap that lasts this long is seen.
+const SCAN_INTERVAL: Duration = Duration::from_millis(100);
 const REFUSED: &str = "the cluster refuses this node's identity";
 
 /// A StatefulSet of one pod, whose processes are found on this machine by their command line.
@@ -28,7 +32,8 @@ struct Set {
 
 impl Set {
     fn create(kubectl: &Kubectl, name: &'static str, fence: bool) -> Self {
-        let seconds = format!("9{}{}", std::process::id(), u8::from(fence));
+        static SERIAL: AtomicU8 = AtomicU8::new(0);
+        let seconds = format!("9{}{}", std::process::id(), SERIAL.fetch_add(1, Ordering::Relaxed));
         let container = json!({"name": "c", "image": "kontiki.io/demo:1", "args": ["sleep", seconds]});
         let metadata = json!({"labels": {"app": name}, "annotations": {"kontiki.io/fence": fence.to_string()}});
         let template = json!({"metadata": metadata, "spec": {"containers": [container]}});
@@ -47,12 +52,24 @@ impl Set {
             .collect()
     }
 
+    fn await_one_process(&self) -> BTreeSet<u32> {
+        eventually_blocking(TIMEOUT, || {
+            let found = self.processes();
+            if found.len() == 1 { Ok(found) } else { Err(format!("{} runs as {found:?}", self.name)) }
+        })
+    }
+
     /// Waits for a process that is not among `old`, and tells whether one of those still ran then.
     fn overlaps_its_successor(&self, old: &BTreeSet<u32>) -> bool {
-        eventually_blocking(MOVED_MAX, || {
+        let began = Instant::now();
+        loop {
             let now = self.processes();
-            if now.is_subset(old) { Err(format!("{} has not moved", self.name)) } else { Ok(!now.is_disjoint(old)) }
-        })
+            if !now.is_subset(old) {
+                return !now.is_disjoint(old);
+            }
+            assert!(began.elapsed() < MOVED_MAX, "{} has not moved", self.name);
+            thread::park_timeout(SCAN_INTERVAL);
+        }
     }
 
     fn node(&self, kubectl: &Kubectl) -> String {
@@ -68,10 +85,7 @@ fn a_fenced_pod_moves_without_overlap_and_another_waits_for_the_out_of_service_t
     let (fenced, plain) = (Set::create(&kubectl, "fenced", true), Set::create(&kubectl, "plain", false));
     kubectl.ok("uncordon w2");
     kubectl.ok("wait --for=condition=kontiki.io/FenceArmed pod/fenced-0 --timeout=60s");
-    let (old_fenced, old_plain) = eventually_blocking(TIMEOUT, || match (fenced.processes(), plain.processes()) {
-        (fenced, plain) if fenced.len() == 1 && plain.len() == 1 => Ok((fenced, plain)),
-        other => Err(format!("{other:?}")),
-    });
+    let (old_fenced, old_plain) = (fenced.await_one_process(), plain.await_one_process());
 
     let cut = Instant::now();
     cluster.cut("w1");
@@ -95,16 +109,21 @@ fn a_fenced_pod_moves_without_overlap_and_another_waits_for_the_out_of_service_t
     kubectl.ok("taint node w1 node.kubernetes.io/out-of-service-");
     kubectl.ok("wait --for=condition=Ready node/w1 --timeout=60s");
     assert_eq!(fenced.processes(), moved);
-
-    a_deleted_node_loses_its_fenced_pod_and_says_why(&cluster, &kubectl, &fenced);
 }
 
 /// The node is alive and in contact when it is deleted.
-fn a_deleted_node_loses_its_fenced_pod_and_says_why(cluster: &Cluster, kubectl: &Kubectl, fenced: &Set) {
-    let old = fenced.processes();
+#[test]
+fn a_deleted_node_loses_its_fenced_pod_and_says_why() {
+    let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "2"]);
+    let kubectl = cluster.kubectl("kubectl");
+    kubectl.ok("cordon w1");
+    let fenced = Set::create(&kubectl, "fenced", true);
+    kubectl.ok("uncordon w1");
+    kubectl.ok("wait --for=condition=kontiki.io/FenceArmed pod/fenced-0 --timeout=60s");
+    let old = fenced.await_one_process();
     kubectl.ok("delete node w2");
     assert!(!fenced.overlaps_its_successor(&old), "the fenced pod ran twice");
-    assert_eq!(fenced.node(kubectl), "w1");
+    assert_eq!(fenced.node(&kubectl), "w1");
     assert_eq!(kubectl.ok("get nodes w2 --ignore-not-found -o name"), "");
     // More than half a minute of refused requests has passed.
     let log = fs::read_to_string(cluster.dir().join("hosts/w2/agent.log")).expect("the agent has a log");

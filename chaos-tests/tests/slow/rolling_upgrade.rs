@@ -6,9 +6,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use chaos_tests::{Cluster, command::run};
+use chaos_tests::{Cluster, chaos::is_whole, command::run};
 
-use crate::{chaos_command::is_whole, program};
+use crate::program;
 
 /// Says that it is a kontiki, and cannot do a kontiki's work.
 const BROKEN: &str = "#!/bin/sh\nif [ \"$1\" = --version ]; then echo kontiki 9.9.9; else exit 3; fi\n";
