@@ -29,12 +29,7 @@ fn a_run_of_several_faults_keeps_every_promise_and_says_so() {
     let said = run(cluster
         .chaos(&["run", "--seed", "4", "--for", "22s", "--interval", "1s"])
         .args(["--faults", "kill-leader,partition-leader,pause,agent-kill,flap"])
-        .args([
-            "--probe",
-            &format!("web@w1=http://{web}:8080/"),
-            "--probe",
-            "api=kubectl get deployment web && sleep 1",
-        ])
+        .args(["--probe", &format!("web@w1=http://{web}:8080/"), "--probe", "api=kubectl get deployment web"])
         .args(["--workload", "while kubectl get pods; do sleep 2; done"])
         .arg("--junit")
         .arg(&junit)
