@@ -68,7 +68,7 @@ pub(crate) struct Allocatable {
 impl EvictionManager {
     /// The error names the flag to correct.
     pub(crate) fn new(config: &Config, options: &EvictionOptions) -> Result<Self, String> {
-        Self::with(Settings::parse(options)?, &capacity::amounts(&config.dir))
+        Self::with(Settings::parse(options)?, &capacity::of_node(&config.dir, &config.cgroup_root))
     }
 
     fn with(settings: Settings, amounts: &Amounts) -> Result<Self, String> {

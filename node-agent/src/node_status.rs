@@ -15,7 +15,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
 use kube::api::{Patch, PatchParams, PostParams};
-use node_agent_host::capacity::{amounts, huge_pages};
+use node_agent_host::capacity::{self, huge_pages};
 use node_agent_network::network::PodNetwork;
 use node_agent_network::network::monitor::{self, Health};
 use node_agent_runtime::image::Images;
@@ -284,7 +284,7 @@ fn handlers(inputs: &Inputs) -> Vec<Value> {
 
 fn status(inputs: &Inputs, old: &NodeStatus, readiness: &Readiness, now: Timestamp) -> NodeStatus {
     let config = &inputs.config;
-    let amounts = amounts(&config.dir);
+    let amounts = capacity::of_node(&config.dir, &config.cgroup_root);
     let allocatable = inputs.eviction.allocatable(&amounts);
     // In canonical form, as the API returns them: otherwise they would always seem to have changed.
     let kibibytes = |bytes: i64| apimachinery::quantity::Quantity::from_bytes(bytes / 1024 * 1024).to_string();

@@ -14,7 +14,7 @@ use client::changes::follow_with_placeholders;
 use client::{EventRecorder, HttpSource};
 use futures_util::FutureExt as _;
 use k8s_openapi::api::core::v1::{Node, Pod};
-use node_agent_host::capacity::amounts;
+use node_agent_host::capacity;
 use node_agent_network::network::{self, NetworkError, PodNetwork};
 use node_agent_network::network_policy::{self, NetworkPolicies};
 use node_agent_network::services::Services;
@@ -144,7 +144,7 @@ async fn open(
         services: Services::default(),
         static_pods: Arc::default(),
         table: PodTable::default(),
-        amounts: amounts(&config.dir),
+        amounts: capacity::of_node(&config.dir, &config.cgroup_root),
         checkpoint,
         contact,
         config,

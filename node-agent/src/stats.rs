@@ -145,7 +145,7 @@ async fn serve_summary(State(sampler): State<Arc<Sampler>>, RawQuery(query): Raw
     let config = &sampler.inputs.config;
     let brief = query.unwrap_or_default().split('&').any(|pair| pair == "only_cpu_and_memory=true");
     let disks = (!brief).then(|| sampler.disks());
-    let amounts = capacity::amounts(&config.dir);
+    let amounts = capacity::of_node(&config.dir, &config.cgroup_root);
     let mut document = summary::document(&config.node_name, &sample, &amounts, disks.as_deref());
     if !brief {
         summary::add_volumes(&mut document, &sample, &sampler.inputs.volumes.readings());

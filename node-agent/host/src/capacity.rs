@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use crate::cgroup_limit;
+
 /// Amounts of the machine, in bytes and whole numbers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Amounts {
@@ -44,6 +46,16 @@ pub fn amounts(dir: &Path) -> Amounts {
         amounts.storage_available = bytes(stat.blocks_available());
         amounts.inodes = i64::try_from(stat.files()).unwrap_or(0);
         amounts.inodes_free = i64::try_from(stat.files_available()).unwrap_or(i64::MAX);
+    }
+    amounts
+}
+
+/// The same for a node whose pods are below `cgroup_root`. A memory limit around both them and this process is its size.
+pub fn of_node(dir: &Path, cgroup_root: &str) -> Amounts {
+    let mut amounts = amounts(dir);
+    if let Some((limit, available)) = cgroup_limit::shared_with(cgroup_root) {
+        amounts.memory = amounts.memory.min(limit);
+        amounts.memory_available = amounts.memory_available.min(available);
     }
     amounts
 }

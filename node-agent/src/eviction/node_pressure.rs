@@ -74,8 +74,8 @@ async fn reclaim(inputs: &Inputs, monitor: &mut Monitor) -> Option<Shortage> {
 
 /// Reads the node's levels and brings its conditions up to date.
 async fn observe(inputs: &Inputs, monitor: &mut Monitor) -> Option<Shortage> {
-    let dir = inputs.config.dir.clone();
-    let amounts = tokio::task::spawn_blocking(move || capacity::amounts(&dir)).await.ok()?;
+    let (dir, cgroup_root) = (inputs.config.dir.clone(), inputs.config.cgroup_root.clone());
+    let amounts = tokio::task::spawn_blocking(move || capacity::of_node(&dir, &cgroup_root)).await.ok()?;
     let mut levels = pressure::levels(&amounts);
     let reserved = inputs.manager.settings.reserved.memory;
     if reserved > 0 {
