@@ -91,7 +91,7 @@ impl Cluster {
 
     /// kubectl with the written kubeconfig: its current context leads through the local proxy.
     pub fn kubectl(&self, program: impl AsRef<Path>) -> Kubectl {
-        Kubectl { program: program.as_ref().to_owned(), kubeconfig: self.dir().join("kubeconfig"), context: None }
+        Kubectl::new(program.as_ref(), self.dir().join("kubeconfig"))
     }
 
     /// etcdctl with the written variables, against all masters.
@@ -113,7 +113,7 @@ impl Cluster {
     }
 
     /// The cluster's own record.
-    fn record(&self) -> Value {
+    pub(crate) fn record(&self) -> Value {
         let text = fs::read(self.dir().join("cluster.json")).expect("kontiki up writes cluster.json");
         serde_json::from_slice(&text).expect("cluster.json is JSON")
     }

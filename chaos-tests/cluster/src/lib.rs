@@ -4,6 +4,7 @@
 pub mod chaos;
 pub mod cluster;
 pub mod command;
+mod network;
 pub mod offline;
 pub mod stock;
 

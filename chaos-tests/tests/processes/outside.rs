@@ -79,7 +79,8 @@ pub(crate) fn sh(script: &str) -> String {
     succeed(Command::new("sh").args(["-ec", &format!("PATH=$PATH:/usr/sbin:/sbin\n{script}")]))
 }
 
-fn within<T: Send>(namespace: &Path, work: impl FnOnce() -> T + Send) -> T {
+/// Does some work in another network namespace. A socket stays in the one where it was made.
+pub(crate) fn within<T: Send>(namespace: &Path, work: impl FnOnce() -> T + Send) -> T {
     let enter = || {
         setns(File::open(namespace).expect("a namespace"), CloneFlags::CLONE_NEWNET).expect("it can be entered");
         work()

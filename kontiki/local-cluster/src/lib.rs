@@ -3,6 +3,7 @@
 pub mod down;
 mod gateway;
 mod kill;
+mod memory;
 pub mod network;
 pub mod power;
 pub mod up;

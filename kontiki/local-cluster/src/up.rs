@@ -23,7 +23,7 @@ use kontiki_proxy::credential;
 use nix::fcntl::{Flock, FlockArg};
 use tokio::time::Instant;
 
-use crate::{down, gateway, kill, network};
+use crate::{down, gateway, kill, memory, network};
 
 mod args;
 mod readiness;
@@ -54,7 +54,7 @@ async fn start_cluster(args: UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> R
     }
     let start = Instant::now();
     apiserver::RuntimeConfig::parse(&args.runtime_config).context("--runtime-config")?;
-    kontiki_preflight::check(args.single || args.workers > 0)?;
+    kontiki_preflight::check(args.single || args.machines.is_some() || args.workers > 0)?;
     let dir = absolute(&args.folder.dir)?;
     let known = Cluster::load(&dir)?;
     if args.dual_stack {
@@ -63,6 +63,7 @@ async fn start_cluster(args: UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> R
     let former = Settings::load(&dir)?;
     let settings = former.with(&args)?;
     if let Some(cluster) = &known {
+        check_machines(&args, cluster, &former)?;
         // What a killed `kontiki chaos` left would keep the cluster from coming up.
         heal(cluster, say)?;
         local_credentials::refresh(cluster)?;
@@ -72,6 +73,9 @@ async fn start_cluster(args: UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> R
         bail!("there is a cluster in {}: restore into another directory with --dir", dir.display());
     }
     if let Some(cluster) = &known {
+        if settings.memory != former.memory {
+            memory::change(cluster, settings.memory)?;
+        }
         settings.save(&dir)?;
         stop_for_changes(cluster, &former, &settings, say)?;
         scheduler_config::change(cluster, args.scheduler_config.as_ref(), say)?;
@@ -102,19 +106,43 @@ async fn start_cluster(args: UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> R
     match up.bring_up(fresh, restore, say).await {
         Ok(()) => Ok(()),
         Err(error) => {
-            let mut error = up.explain(error);
-            if fresh {
-                match summary::keep_logs(&up.cluster) {
-                    Ok(Some(dir)) => error = anyhow::anyhow!("{error:#}\nThe logs are kept in {}", dir.display()),
-                    Ok(None) => {}
-                    Err(why) => error = anyhow::anyhow!("{error:#}\nThe logs could not be kept: {why:#}"),
-                }
-                let removed = down::remove_except(&up.cluster, &prepared);
-                removed.context(format!("{error:#}; and what was started could not be removed"))?;
-            }
-            Err(error)
+            let error = up.explain(error);
+            Err(if fresh { abandon(&up.cluster, &prepared, error) } else { error })
         }
     }
+}
+
+/// Removes a new cluster that did not start, and adds to the error where its logs are.
+fn abandon(cluster: &Cluster, prepared: &[OsString], error: anyhow::Error) -> anyhow::Error {
+    let error = match summary::keep_logs(cluster) {
+        Ok(Some(dir)) => anyhow::anyhow!("{error:#}\nThe logs are kept in {}", dir.display()),
+        Ok(None) => error,
+        Err(why) => anyhow::anyhow!("{error:#}\nThe logs could not be kept: {why:#}"),
+    };
+    match down::remove_except(cluster, prepared) {
+        Ok(()) => error,
+        Err(why) => why.context(format!("{error:#}; and what was started could not be removed")),
+    }
+}
+
+/// Refuses `--machines` for an existing cluster that has other hosts.
+fn check_machines(args: &UpArgs, cluster: &Cluster, settings: &Settings) -> Result<()> {
+    let Some(machines) = args.machines else { return Ok(()) };
+    let masters = cluster.masters().count();
+    let workers = cluster.hosts.len() - masters;
+    if settings.machines && masters == usize::from(machines) && [0, workers].contains(&args.workers.into()) {
+        return Ok(());
+    }
+    let made_with = match (settings.machines, cluster.masters().any(|host| host.worker)) {
+        (true, _) => format!("--machines {masters} --workers {workers}"),
+        (false, true) => "--single".to_owned(),
+        (false, false) => format!("--masters {masters} --workers {workers}"),
+    };
+    bail!(
+        "the cluster in {} was made with {made_with}, and its hosts cannot change: use another --dir, or delete it with \
+         `kontiki down` first",
+        cluster.dir.display()
+    )
 }
 
 /// Stops the processes whose flags have changed.
@@ -124,8 +152,10 @@ fn stop_for_changes(
     settings: &Settings,
     say: &mut dyn FnMut(&str),
 ) -> Result<()> {
-    if settings.disabled != former.disabled {
-        say("Stopping masters and agents to change --disable; pods keep running");
+    let is_memory = settings.memory != former.memory;
+    if is_memory || settings.disabled != former.disabled {
+        let flag = if is_memory { "--memory" } else { "--disable" };
+        say(&format!("Stopping masters and agents to change {flag}; pods keep running"));
         kill::kill_all(|| cluster.running().into_iter().map(|(.., process)| process).collect())?;
     } else if settings.agent_args != former.agent_args {
         say("Stopping the agents to change their flags; pods keep running");
@@ -199,12 +229,12 @@ fn plan(args: &UpArgs, dir: PathBuf, settings: &Settings, prepared: &[OsString])
     let lock = std::fs::create_dir_all("/run/lock").and_then(|()| File::create(LOCK));
     let lock = lock.with_context(|| format!("cannot write {LOCK}"))?;
     let lock = Flock::lock(lock, FlockArg::LockExclusive).map_err(|(_, error)| error).context("cannot lock")?;
-    let (masters, workers) = if args.single { (1, 0) } else { (args.masters, args.workers) };
-    let mut cluster = Cluster::plan(dir, 0, kontiki_preflight::free_port()?, masters, workers, args.single);
+    let (masters, workers) = if args.single { (1, 0) } else { (args.machines.unwrap_or(args.masters), args.workers) };
+    let run_pods = args.single || settings.machines;
+    let mut cluster = Cluster::plan(dir, 0, kontiki_preflight::free_port()?, masters, workers, run_pods);
     // Clusters of one machine begin to look at different places, so that their networks rarely move.
     let first = u8::from_str_radix(&cluster.tag[..2], 16).unwrap_or(0);
-    cluster =
-        Cluster::plan(cluster.dir, network::free_subnet(first)?, cluster.proxy_port, masters, workers, args.single);
+    cluster = Cluster::plan(cluster.dir, network::free_subnet(first)?, cluster.proxy_port, masters, workers, run_pods);
     if args.dual_stack {
         cluster.make_dual_stack();
     }
@@ -292,11 +322,17 @@ impl Up {
             if host.master && self.is_missing(&host, "server") {
                 self.start(&host, "server", false)?;
             }
-            if host.worker && self.is_missing(&host, "agent") {
+            if host.worker && self.is_missing(&host, "agent") && !self.awaits_own_master(&host) {
                 self.start(&host, "agent", false)?;
             }
         }
         Ok(())
+    }
+
+    /// As on an installed machine, a new agent joins through the master of its host, which has to join first.
+    fn awaits_own_master(&self, host: &Host) -> bool {
+        let has = |file: &str| self.cluster.host_dir(&host.name).join(file).exists();
+        self.settings.machines && host.master && !has("agent/node.json") && !has("server/master.json")
     }
 
     /// Fails when a process that this command started has ended: starting it again would not help.

@@ -161,6 +161,15 @@ mod tests {
         assert_eq!(agent.server_dir, Some(server.dir));
     }
 
+    /// A default belongs to the flag itself, where `kontiki up --machines` gets it too.
+    #[test]
+    fn an_installation_sets_nothing_that_the_machines_of_a_local_cluster_lack() {
+        let server = plan(Service::Server, &[("init", "true")], &[]).unwrap();
+        assert_eq!(Vec::from_iter(server.config.0.keys()), ["server-dir"]);
+        let agent = plan(Service::Agent, &[("join", "https://m1:6443"), ("token", "secret")], &[]).unwrap();
+        assert!(agent.config.0.is_empty());
+    }
+
     #[test]
     fn contradictions_are_refused() {
         let complaint = |service, given: &[_], file: &[_]| plan(service, given, file).err().unwrap().to_string();

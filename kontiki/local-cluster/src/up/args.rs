@@ -6,6 +6,8 @@ use clap::Args;
 use kontiki_access::cluster::FolderArgs;
 use kontiki_master::SchedulerConfig;
 
+use crate::memory::Limit;
+
 /// Flags of `kontiki up`.
 #[derive(Args, Clone, Debug)]
 pub struct UpArgs {
@@ -14,9 +16,17 @@ pub struct UpArgs {
     /// The number of masters
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
     pub(crate) masters: u8,
-    /// The number of workers; 0 starts only the control plane
+    /// The number of workers; 0 starts only the control plane. With --machines, the default is 0
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(0..=100))]
+    #[arg(default_value_if("machines", clap::builder::ArgPredicate::IsPresent, "0"))]
     pub(crate) workers: u8,
+    /// Start this many hosts that are master and node at once, with the defaults of `kontiki install`
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=9))]
+    #[arg(conflicts_with_all = ["masters", "single"])]
+    pub(crate) machines: Option<u8>,
+    /// The memory of each host, with its pods, such as 2GiB. Remembered until --memory=none
+    #[arg(long, value_name = "SIZE", value_parser = Limit::parse)]
+    pub(crate) memory: Option<Limit>,
     /// One master that also runs pods
     #[arg(long, conflicts_with_all = ["masters", "workers"])]
     pub(crate) single: bool,

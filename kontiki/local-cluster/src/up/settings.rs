@@ -17,6 +17,8 @@ use super::args::UpArgs;
 
 const FILE: &str = "settings.json";
 const FORMAT: u32 = 1;
+/// The format with `--machines` or `--memory`. Earlier releases would start such hosts without them.
+const FORMAT_MACHINES: u32 = 10;
 /// Flags that `kontiki up` itself gives to every agent.
 const OWN_FLAGS: [&str; 8] =
     ["--shared-machine", "--dir", "--images", "--cgroup-root", "--name", "--node-address", "--join", "--token"];
@@ -63,6 +65,12 @@ pub struct Settings {
     /// Further flags of every master, with absolute paths.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) server_args: Vec<String>,
+    /// Whether the cluster was made with `--machines`, so that its hosts run as installed ones do.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) machines: bool,
+    /// The memory of each host, in bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) memory: Option<i64>,
 }
 
 impl Settings {
@@ -79,11 +87,13 @@ impl Settings {
                 disabled: String::new(),
                 load_balancer_pool: None,
                 server_args: Vec::new(),
+                machines: false,
+                memory: None,
             },
             Err(error) => return Err(error).with_context(|| format!("cannot read {}", path.display())),
         };
         ensure!(
-            settings.format == FORMAT,
+            matches!(settings.format, FORMAT | FORMAT_MACHINES),
             "{} has format {}: use the kontiki that created it",
             path.display(),
             settings.format
@@ -103,6 +113,12 @@ impl Settings {
     /// These settings, changed by the flags that were given.
     pub(super) fn with(&self, args: &UpArgs) -> Result<Self> {
         let mut settings = Self { offline: args.offline.unwrap_or(self.offline), ..self.clone() };
+        if args.machines.is_some() && !self.machines {
+            settings.machines = true;
+            settings.load_balancer_pool = Some(String::new());
+        }
+        settings.memory = args.memory.map_or(self.memory, |limit| limit.0);
+        settings.format = if settings.machines || settings.memory.is_some() { FORMAT_MACHINES } else { FORMAT };
         match args.load_balancer_pool.as_deref() {
             None => {}
             Some("auto") => settings.load_balancer_pool = None,
@@ -177,6 +193,20 @@ fn agent_flags(given: &[String]) -> Result<Vec<String>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_machines_and_memory_need_format_10() {
+        let with = |settings: &Settings, flags: &str| {
+            let matches = UpArgs::augment_args(clap::Command::new("up")).get_matches_from(flags.split(' '));
+            settings.with(&clap::FromArgMatches::from_arg_matches(&matches).unwrap()).unwrap()
+        };
+        let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testing/fixtures/format-10");
+        let (stored, default) = (Settings::load(&fixture).unwrap(), Settings::load(&fixture.join("none")).unwrap());
+        assert_eq!(with(&default, "up --machines=3 --memory=512MiB --offline"), stored);
+        assert_eq!(with(&stored, "up --offline"), stored);
+        let limited = with(&default, "up --memory=512MiB");
+        assert_eq!((limited.format, with(&limited, "up --memory=none").format), (10, 1));
+    }
 
     #[test]
     fn a_pool_among_the_addresses_of_services_or_pods_is_refused() {

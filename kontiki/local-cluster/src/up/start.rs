@@ -14,6 +14,7 @@ use kontiki_host::{
 };
 
 use super::{rejoin, settings::Settings};
+use crate::memory;
 
 /// The file of the cluster's directory that tells every agent about mirrors and private registries.
 pub(super) const REGISTRIES: &str = "registries.yaml";
@@ -58,11 +59,14 @@ fn spawn(cluster: &Cluster, host: &Host, role: &str, creates: bool, program: &Pa
     let folder = cluster.host_dir(&host.name);
     let dir = folder.join(role);
     files::private_folder(&folder)?;
-    let mut command = Command::new(std::path::absolute(program)?);
+    let (settings, program) = (Settings::load(&cluster.dir)?, std::path::absolute(program)?);
+    let mut command = match settings.memory {
+        Some(limit) => memory::command(cluster, &host.name, limit, &program)?,
+        None => Command::new(program),
+    };
     command.env(clock_offset::VARIABLE, cluster.clock_file(&host.name));
     // The settings of a Kontiki that is installed on this machine are not those of its local clusters.
     command.env(flags::CONFIG_VARIABLE, "/dev/null").env_remove("KONTIKI_SERVER_DIR");
-    let settings = Settings::load(&cluster.dir)?;
     // A variable, not a flag: `program` may be an earlier release, which does not know the flag.
     command.env("KONTIKI_DISABLE", &settings.disabled);
     if role == "server" {
@@ -71,7 +75,7 @@ fn spawn(cluster: &Cluster, host: &Host, role: &str, creates: bool, program: &Pa
         command.args(server_arguments(cluster, host, &dir, creates)).args(settings.server_args);
         link(cluster, &dir, kontiki_master::MANIFESTS_DIR)?;
     } else {
-        command.args(agent_arguments(cluster, host, &dir)).args(settings.agent_args);
+        command.args(agent_arguments(cluster, host, &dir, settings.machines)).args(settings.agent_args);
         if let Some(working_dir) = settings.agent_working_dir.filter(|working_dir| working_dir.is_dir()) {
             command.current_dir(working_dir);
         }
@@ -82,6 +86,10 @@ fn spawn(cluster: &Cluster, host: &Host, role: &str, creates: bool, program: &Pa
         former.await_release();
     }
     let child = process::spawn_in_netns(&netns, host.name.clone(), command, &log)?;
+    if role == "server" && (settings.machines || settings.memory.is_some()) {
+        // An installed master gets this from its systemd unit. The agent protects itself.
+        node_agent::runtime::protect_from_oom_killer(child.id());
+    }
     if let Some(process) = i32::try_from(child.id()).ok().and_then(Process::find) {
         process.save(&cluster.process_file(&host.name, role))?;
     }
@@ -127,7 +135,7 @@ fn server_arguments(cluster: &Cluster, host: &Host, dir: &Path, creates: bool) -
     arguments
 }
 
-fn agent_arguments(cluster: &Cluster, host: &Host, dir: &Path) -> Vec<String> {
+fn agent_arguments(cluster: &Cluster, host: &Host, dir: &Path, as_installed: bool) -> Vec<String> {
     let mut arguments = vec![
         "agent".to_owned(),
         format!("--dir={}", dir.display()),
@@ -136,7 +144,11 @@ fn agent_arguments(cluster: &Cluster, host: &Host, dir: &Path) -> Vec<String> {
         "--shared-machine".to_owned(),
     ];
     let again = rejoin::arguments(cluster, host, "agent");
-    if again.is_some() || !dir.join("node.json").exists() {
+    let joins_locally = as_installed && host.master;
+    if joins_locally {
+        arguments.push(format!("--server-dir={}", dir.with_file_name("server").display()));
+    }
+    if again.is_some() || !(joins_locally || dir.join("node.json").exists()) {
         arguments.push(format!("--name={}", host.name));
         arguments.push(format!("--node-address={}", host.address));
         arguments.extend(again.unwrap_or_else(|| join_arguments(cluster, "node")));

@@ -1,0 +1,125 @@
+//! `kontiki up --memory`: one limit for everything on a host.
+//!
+//! The limit is on the host's cgroup, `<the cluster's root>/<host>`. The agent makes the pods' cgroups below it, and the server and
+//! the agent run in its child `system`. The agent finds the limit there, and reports it as the node's capacity.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use anyhow::{Context as _, Result, ensure};
+use api::quantity::Quantity;
+use kontiki_access::cluster::Cluster;
+use node_agent_host::{capacity, cgroup_limit::Hierarchy};
+
+/// A master, an agent and the 100 MiB below which the agent evicts pods do not fit into less.
+const MIB_MIN: i64 = 256;
+/// The cgroup of a host's server and agent, below the host's own.
+const SYSTEM: &str = "system";
+/// Joins two cgroups and then becomes the program, which is therefore limited from its first allocation.
+const ENTER: &str = r#"echo $$ >"$1" && echo $$ >"$2" && shift 2 && exec "$@""#;
+
+/// The value of `--memory`: a number of bytes, or no limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Limit(pub(crate) Option<i64>);
+
+impl Limit {
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        Self::within(text, capacity::amounts(Path::new("/")).memory)
+    }
+
+    fn within(text: &str, machine: i64) -> Result<Self, String> {
+        if text == "none" {
+            return Ok(Self(None));
+        }
+        let quantity = text.strip_suffix('B').unwrap_or(text).parse::<Quantity>();
+        match quantity.map_err(|_| "write it like 512MiB or 2GiB, or `none` for no limit")?.value() {
+            bytes if bytes < MIB_MIN << 20 => Err(format!("a host needs at least {MIB_MIN}MiB; write it like 2GiB")),
+            bytes if bytes > machine => Err(format!("this machine has {}MiB; give each host less", machine >> 20)),
+            bytes => Ok(Self(Some(bytes))),
+        }
+    }
+}
+
+/// Changes the limit of every host, unless one of them already uses more.
+pub(crate) fn change(cluster: &Cluster, limit: Option<i64>) -> Result<()> {
+    let memory = hierarchy()?;
+    for host in &cluster.hosts {
+        let used = memory.memory_in_use(&group(cluster, &host.name));
+        let (name, mebibytes) = (&host.name, used >> 20);
+        ensure!(
+            limit.is_none_or(|limit| used < limit),
+            "--memory: {name} uses {mebibytes}MiB; give it more than that, or delete some of its pods first"
+        );
+    }
+    cluster.hosts.iter().try_for_each(|host| set(&memory, &group(cluster, &host.name), limit))
+}
+
+/// A command that runs `program` within a host's limit. It makes the cgroups, which a power cut or a reboot removes.
+pub(crate) fn command(cluster: &Cluster, host: &str, limit: i64, program: &Path) -> Result<Command> {
+    let (memory, group) = (hierarchy()?, group(cluster, host));
+    set(&memory, &group, Some(limit))?;
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", ENTER, "sh"]);
+    // The node's CPU time is read from the same cgroup as its memory.
+    for hierarchy in [Hierarchy::of("cpuacct").unwrap_or_else(|| memory.clone()), memory] {
+        let system = hierarchy.mount.join(&group).join(SYSTEM);
+        create(&system)?;
+        command.arg(system.join("cgroup.procs"));
+    }
+    command.arg(program);
+    Ok(command)
+}
+
+fn set(memory: &Hierarchy, group: &Path, limit: Option<i64>) -> Result<()> {
+    let directory = memory.mount.join(group);
+    create(&directory)?;
+    if memory.is_v2 {
+        for above in Vec::from_iter(group.ancestors().skip(1)).into_iter().rev() {
+            write(&memory.mount.join(above).join("cgroup.subtree_control"), "+memory")
+                .context("--memory needs the memory controller: boot with cgroup_enable=memory")?;
+        }
+    }
+    let (swap, unlimited) = if memory.is_v2 { ("memory.swap.max", "max") } else { ("memory.swappiness", "-1") };
+    // What does not fit must not go to this machine's swap. A kernel without swap lacks the file.
+    if directory.join(swap).exists() {
+        write(&directory.join(swap), "0")?;
+    }
+    write(&memory.limit_file(group), &limit.map_or_else(|| unlimited.to_owned(), |bytes| bytes.to_string()))
+}
+
+fn hierarchy() -> Result<Hierarchy> {
+    Hierarchy::of("memory").context("--memory needs cgroups: mount cgroup2 at /sys/fs/cgroup")
+}
+
+fn group(cluster: &Cluster, host: &str) -> PathBuf {
+    Path::new(&cluster.cgroup_root()).join(host)
+}
+
+fn create(directory: &Path) -> Result<()> {
+    fs::create_dir_all(directory).with_context(|| format!("cannot create the cgroup {}", directory.display()))
+}
+
+fn write(file: &Path, text: &str) -> Result<()> {
+    fs::write(file, text).with_context(|| format!("cannot write {text} to {}", file.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_size_is_read_with_its_unit_and_must_fit_the_machine() {
+        let read = |text| Limit::within(text, 8 << 30);
+        for (text, bytes) in [("2GiB", 2 << 30), ("2Gi", 2 << 30), ("0.5GiB", 512 << 20), ("1GB", 1_000_000_000)] {
+            assert_eq!(read(text), Ok(Limit(Some(bytes))), "{text}");
+        }
+        assert_eq!(read("none"), Ok(Limit(None)));
+        for (text, fix) in [("2", "at least"), ("512m", "at least"), ("-1Gi", "at least"), ("9Gi", "8192MiB")] {
+            assert!(read(text).unwrap_err().contains(fix), "{text}");
+        }
+        assert!(["", "2 gigs"].iter().all(|text| read(text).unwrap_err().contains("write it like")));
+    }
+}
