@@ -68,7 +68,7 @@ pub(crate) enum Target {
     Worker,
     /// The worker that holds the address of a way into the cluster.
     Holder(traffic::Entry),
-    /// All workers that are not masters.
+    /// All workers that are not masters; in a cluster without such, the masters that run pods.
     Nodes,
     /// All hosts at once.
     Every,
@@ -148,7 +148,7 @@ impl Fault {
 
     /// Whether it needs a worker that is not a master.
     pub(crate) fn needs_node(&self) -> bool {
-        self.target == Target::Nodes || self.cut().is_some_and(|cut| cut.from == Group::Nodes)
+        self.cut().is_some_and(|cut| self.target == Target::Nodes || cut.from == Group::Nodes)
     }
 
     /// How long its preparation usually takes.

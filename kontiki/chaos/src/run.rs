@@ -270,14 +270,15 @@ fn report(
     say: &mut dyn FnMut(&str),
 ) -> Result<bool> {
     let findings = oracles::judge(evidence);
-    let (masters, workers) = (cluster.masters().count(), cluster.workers().count());
+    let (masters, workers) = (cluster.masters().count(), cluster.workers().filter(|host| !host.master).count());
+    let with_pods = if plan.size.masters_run_pods { " that run pods" } else { "" };
     let report = Report {
         evidence,
         findings: &findings,
         seed: plan.seed,
         repeat: &plan.repeat,
         began,
-        cluster: format!("{masters} masters, {workers} workers"),
+        cluster: format!("{masters} masters{with_pods}, {workers} workers"),
     };
     if let Some(path) = &args.junit {
         report.write_junit(path)?;

@@ -4,7 +4,7 @@ use client::built_in::Component;
 use kontiki_access::cluster::Cluster;
 use kontiki_local_cluster::up::Settings;
 
-use super::{Action, Fault, Target, fault};
+use super::{Action, Fault, Target, fault, traffic::NO_POOL};
 
 /// The name that selects all of them.
 pub(crate) const GROUP: &str = "applications";
@@ -60,7 +60,7 @@ impl Fault {
 pub(super) fn lacks(cluster: &Cluster) -> Option<String> {
     let settings = Settings::load(&cluster.dir).ok()?;
     if settings.disables(Component::LoadBalancer) || settings.load_balancer_pool.as_deref() == Some("") {
-        return Some("the cluster has no pool of load balancer addresses".to_owned());
+        return Some(NO_POOL.to_owned());
     }
     let needed = [(Component::Ingress, "ingress"), (Component::LocalStorage, "local-storage")];
     let (_, name) = needed.into_iter().find(|(component, _)| settings.disables(*component))?;

@@ -10,7 +10,10 @@ use crate::faults::{Action, Fault, Target, cuts::Group};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Size {
     pub(crate) masters: usize,
+    /// The hosts that run pods, masters among them.
     pub(crate) workers: usize,
+    /// Whether a fault of a worker may hit a master's host.
+    pub(crate) masters_run_pods: bool,
 }
 
 impl Size {
@@ -33,16 +36,17 @@ pub(crate) fn may_overlap(first: &Fault, second: &Fault, size: Size) -> bool {
         && faults.iter().filter(|fault| is_moved(fault)).count() < 2
         && on_workers <= size.workers
         // Whoever hits most masters leaves none to another fault.
-        && (faults.iter().all(|fault| !fault.stops_writes()) || on_workers > 0)
+        && (faults.iter().all(|fault| !fault.stops_writes()) || (on_workers > 0 && !size.masters_run_pods))
         // One that needs votes, or what only a leader does, to show that it took effect.
         && (faults.iter().all(|fault| !needs_majority(fault)) || taken <= size.spare())
         // There is another leader only where the first has lost its place.
-        && (second.target != Target::Leader || !hits_master(first) || (first.target == Target::Leader && first.unseats))
+        && (second.target != Target::Leader || !hits_master(first, size) || (first.target == Target::Leader && first.unseats))
 }
 
 /// How many masters a fault takes away from the others.
 pub(crate) fn masters_taken(fault: &Fault, size: Size) -> usize {
     match (fault.target, fault.action) {
+        (Target::Worker | Target::Holder(_), Action::PowerOff | Action::Filter(_)) if size.masters_run_pods => 1,
         (_, Action::Transfer | Action::Clock(_)) | (Target::Worker | Target::Nodes | Target::Every, _) => 0,
         (Target::Holder(_), _) => 0,
         (_, Action::Cut(cut)) if cut.from == Group::Nodes => 0,
@@ -52,9 +56,9 @@ pub(crate) fn masters_taken(fault: &Fault, size: Size) -> usize {
     }
 }
 
-fn hits_master(fault: &Fault) -> bool {
+fn hits_master(fault: &Fault, size: Size) -> bool {
     // Clocks of every host are moved beside whatever else is done to a host.
-    !matches!(fault.target, Target::Worker | Target::Every)
+    fault.target != Target::Every && (fault.target != Target::Worker || size.masters_run_pods)
 }
 
 fn needs_majority(fault: &Fault) -> bool {
@@ -71,7 +75,7 @@ mod tests {
     use super::*;
     use crate::faults::{ALL, find};
 
-    const USUAL: Size = Size { masters: 3, workers: 2 };
+    const USUAL: Size = Size { masters: 3, workers: 2, masters_run_pods: false };
 
     #[test]
     fn pairs_are_those_of_which_each_can_be_made_and_shown() {
@@ -98,6 +102,22 @@ mod tests {
         }
         let one_worker = Size { workers: 1, ..USUAL };
         assert!(pair(find("agent-kill").unwrap(), find("reboot-worker").unwrap(), one_worker).is_none());
+    }
+
+    #[test]
+    fn a_worker_that_is_also_a_master_counts_as_both() {
+        let machines = Size { masters: 3, workers: 3, masters_run_pods: true };
+        for (first, second, may) in [
+            ("kill-leader", "agent-kill", true),
+            ("kill-leader", "reboot-worker", true),
+            ("reboot-worker", "kill-leader", false),
+            ("kill-all", "reboot-worker", false),
+            ("slow-disk", "partition-worker", false),
+        ] {
+            let (first, second) = (find(first).unwrap(), find(second).unwrap());
+            assert!(may_overlap(first, second, USUAL), "{} then {}", first.name, second.name);
+            assert_eq!(may_overlap(first, second, machines), may, "{} then {}", first.name, second.name);
+        }
     }
 
     #[test]

@@ -8,6 +8,9 @@ use super::{Action, Fault, Target, fault};
 
 /// The name that selects all of them.
 pub(crate) const GROUP: &str = "traffic";
+/// Why a fault that moves an address cannot be made.
+pub(super) const NO_POOL: &str =
+    "the cluster has no pool of load balancer addresses (`kontiki up --load-balancer-pool auto` adds one)";
 
 /// A way into the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +47,7 @@ impl Fault {
         let settings = Settings::load(&cluster.dir).ok()?;
         let needs_ingress = self.action == Action::ChangeRoutes || self.target == Target::Holder(Entry::Ingress);
         if settings.disables(Component::LoadBalancer) || settings.load_balancer_pool.as_deref() == Some("") {
-            return Some("the cluster has no pool of load balancer addresses".to_owned());
+            return Some(NO_POOL.to_owned());
         }
         (needs_ingress && settings.disables(Component::Ingress)).then(|| "the cluster has --disable=ingress".to_owned())
     }

@@ -36,6 +36,7 @@ pub(crate) fn victims(
             let in_order = followers.into_iter().chain([leader?.to_owned()]);
             in_order.filter(|name| !taken.contains(name)).take(1).collect()
         }
+        Target::Nodes if cluster.workers().all(|host| host.master) => names(cluster.workers().collect()),
         Target::Nodes => names(cluster.workers().filter(|host| !host.master).collect()),
         Target::Majority => {
             let others = masters.len() / 2;

@@ -211,7 +211,8 @@ impl Evidence {
         let mut windows: Vec<(Instant, Instant)> = Vec::new();
         for pair in times.windows(2) {
             let under_way = taking.iter().filter(|one| one.began <= pair[0] && pair[1] <= one.healed);
-            let gone: BTreeSet<&str> = under_way.flat_map(|one| one.hosts.iter().map(String::as_str)).collect();
+            // The hosts of masters are called m1, m2 and so on.
+            let gone: BTreeSet<_> = under_way.flat_map(|one| &one.hosts).filter(|host| host.starts_with('m')).collect();
             if gone.len() <= self.size.spare() {
                 continue;
             }
@@ -324,7 +325,7 @@ pub(crate) mod sample {
                 application: Duration::from_secs(1),
                 boot: Duration::from_secs(5),
             },
-            size: Size { masters: 3, workers: 1 },
+            size: Size { masters: 3, workers: 1, masters_run_pods: false },
         }
     }
 

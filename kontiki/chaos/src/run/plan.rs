@@ -54,7 +54,7 @@ impl Plan {
         };
         let faults = chosen(&args.faults, lacks)?;
         let seed = args.seed.unwrap_or_else(draw);
-        let size = cluster.map_or(Size { masters: 3, workers: 2 }, size);
+        let size = cluster.map_or(Size { masters: 3, workers: 2, masters_run_pods: false }, size);
         let pair = |one, other| if args.at_once > 1 { overlap::pair(one, other, size) } else { None };
         if args.at_once > 1 {
             goes_in_pairs(&faults, pair)?;
@@ -154,7 +154,8 @@ fn check_victim(victim: &str, faults: &[&'static Fault], cluster: Option<&Cluste
 
 /// The hosts of a cluster.
 fn size(cluster: &Cluster) -> Size {
-    Size { masters: cluster.masters().count(), workers: cluster.workers().count() }
+    let masters_run_pods = cluster.masters().any(|host| host.worker);
+    Size { masters: cluster.masters().count(), workers: cluster.workers().count(), masters_run_pods }
 }
 
 /// Two at once were asked for: at least two of the faults must go together on this cluster.
@@ -196,10 +197,15 @@ fn lacks(cluster: &Cluster, fault: &Fault) -> Option<String> {
     if fault.needs_node() && cluster.workers().all(|host| host.master) {
         return Some("a worker that is not a master, and this cluster has none".to_owned());
     }
+    // Such a cut has to go unnoticed, and here it would also separate pods. The partitions do that.
+    if size(cluster).masters_run_pods && fault.cut().is_some_and(|cut| cut.from != cuts::Group::Clients) {
+        return Some("masters that run no pods (`partition` cuts off a whole machine)".to_owned());
+    }
     if (matches!(fault.target, Target::Holder(_)) || fault.second().is_some()) && workers < 2 {
         return Some(format!("2 workers, and this cluster has {workers}"));
     }
-    (fault.needs_worker() && workers == 0).then(|| "a worker, and this cluster has none".to_owned())
+    ((fault.needs_worker() || fault.is_of_traffic()) && workers == 0)
+        .then(|| "a worker, and this cluster has none".to_owned())
 }
 
 /// The flags that matter for what happens, as a shell takes them.
