@@ -24,10 +24,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use testing::eventually;
 
-use crate::{
-    kube_rs::{client, refusal, soon},
-    program,
-};
+use crate::kube_rs::{client, refusal, soon};
 
 const NAME: &str = "greetings.example.com";
 const MANAGER: &str = "greeter";
@@ -82,10 +79,9 @@ fn greeting(name: &str, spec: serde_json::Value) -> serde_json::Value {
     json!({ "apiVersion": "example.com/v1", "kind": "Greeting", "metadata": { "name": name }, "spec": spec })
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_kind_and_its_controller_are_written_with_kube() {
-    let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "0"]);
-    let client = client(&cluster).await;
+#[tokio::main]
+pub(crate) async fn a_kind_and_its_controller_are_written_with_kube(cluster: &Cluster) {
+    let client = client(cluster).await;
     let crds: Api<CustomResourceDefinition> = Api::all(client.clone());
     let apply = PatchParams::apply(MANAGER);
     crds.patch(NAME, &apply, &Patch::Apply(Greeting::crd())).await.expect("the definition that kube derived");

@@ -80,10 +80,10 @@ fn value_of(map: &ConfigMap) -> &str {
     map.data.as_ref().and_then(|data| data.get("a")).map_or("", String::as_str)
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn kube_is_served_like_kubectl() {
-    let (cluster, kubectl) = streaming::cluster(&["--masters", "1", "--workers", "1"]);
-    let client = client(&cluster).await;
+#[tokio::main]
+pub(crate) async fn kube_is_served_like_kubectl(cluster: &Cluster) {
+    let kubectl = streaming::start_pods(cluster);
+    let client = client(cluster).await;
     assert!(client.apiserver_version().await.expect("a version").git_version.starts_with("v1.37."));
     kubectl.ok("create namespace kube-rs");
     reads_and_writes(Api::namespaced(client.clone(), "kube-rs")).await;
@@ -94,7 +94,7 @@ async fn kube_is_served_like_kubectl() {
     watches(&client).await;
     uses_subresources(&client).await;
     talks_to_pods(&client).await;
-    acts_as_a_service_account(&cluster, &client).await;
+    acts_as_a_service_account(cluster, &client).await;
 }
 
 async fn reads_and_writes(maps: Api<ConfigMap>) {

@@ -2,7 +2,7 @@
 
 use std::{path::Path, process::Command};
 
-use chaos_tests::command::run;
+use chaos_tests::{Cluster, command::run};
 
 use crate::streaming;
 
@@ -11,10 +11,9 @@ const PYTHON: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/tools/pytho
 /// What it runs.
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/python/client.py");
 
-#[test]
-fn the_python_client_is_served_like_kubectl() {
+pub(crate) fn the_python_client_is_served_like_kubectl(cluster: &Cluster) {
     assert!(Path::new(PYTHON).exists(), "{PYTHON} is missing: run tools/bootstrap test");
-    let (cluster, _) = streaming::cluster(&["--masters", "1", "--workers", "1"]);
+    streaming::start_pods(cluster);
     let home = cluster.dir().join("home");
     let mut python = Command::new(PYTHON);
     python.arg(SCRIPT).env("KUBECONFIG", cluster.dir().join("kubeconfig")).env("HOME", home);

@@ -68,9 +68,7 @@ fn three_masters_run_a_deployment_and_survive_the_loss_of_their_leader_in_a_roll
     assert_eq!(traces(&tag, &dir), Vec::<String>::new());
 }
 
-#[test]
-fn an_image_that_cannot_be_had_says_so_in_status_and_events() {
-    let cluster = Cluster::up(program(), &["--single"]);
+pub(crate) fn an_image_that_cannot_be_had_says_so_in_status_and_events(cluster: &Cluster) {
     let kubectl = cluster.kubectl("kubectl");
     kubectl.ok("run absent --image=127.0.0.1:1/no/such:image");
     eventually_blocking(TIMEOUT, || {

@@ -48,13 +48,21 @@ fn tools_image(folder: &Path) {
 /// A cluster with the image of tools, and a pod that waits.
 pub(crate) fn cluster(flags: &[&str]) -> (Cluster, Kubectl) {
     let cluster = Cluster::up(program(), flags);
-    tools_image(&cluster.dir().join("images"));
+    let kubectl = start_pods(&cluster);
+    (cluster, kubectl)
+}
+
+/// Starts the pods `tools` and `web` in the namespace `default`.
+pub(crate) fn start_pods(cluster: &Cluster) -> Kubectl {
+    if !cluster.dir().join("images/tools.tar").exists() {
+        tools_image(&cluster.dir().join("images"));
+    }
     let kubectl = cluster.kubectl("kubectl");
     let overrides = r#"--overrides={"spec":{"terminationGracePeriodSeconds":1}}"#;
     kubectl.ok(&format!("run tools --image={TOOLS} --image-pull-policy=Never {overrides}"));
     kubectl.ok("run web --image=kontiki.io/demo:1 --port=8080");
     kubectl.ok("wait --for=condition=Ready pod/tools pod/web --timeout=60s");
-    (cluster, kubectl)
+    kubectl
 }
 
 /// Bytes that do not compress and are the same each time.

@@ -1,0 +1,31 @@
+//! Scenarios that inject no fault and need no flag, one after another on one cluster with the worker `w1`.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use chaos_tests::Cluster;
+
+use crate::{kube_controller, kube_rs, program, python_client, smoke};
+
+/// It must not expect an empty cluster. The pods of the namespace `default` are deleted after it.
+type Scenario = fn(&Cluster);
+
+const SCENARIOS: &[(&str, Scenario)] = &[
+    ("missing image", smoke::an_image_that_cannot_be_had_says_so_in_status_and_events),
+    ("Python client", python_client::the_python_client_is_served_like_kubectl),
+    ("kube", kube_rs::kube_is_served_like_kubectl),
+    ("kube controller", kube_controller::a_kind_and_its_controller_are_written_with_kube),
+];
+
+#[test]
+fn every_scenario_without_a_fault_passes() {
+    let cluster = Cluster::up(program(), &["--masters", "1", "--workers", "1"]);
+    let mut failed = Vec::new();
+    for (name, scenario) in SCENARIOS {
+        eprintln!("scenario: {name}");
+        if catch_unwind(AssertUnwindSafe(|| scenario(&cluster))).is_err() {
+            failed.push(name);
+        }
+        cluster.kubectl("kubectl").ok("delete pods --all --now --timeout=60s");
+    }
+    assert!(failed.is_empty(), "these scenarios failed: {failed:?}");
+}
