@@ -4,6 +4,7 @@ use std::{
     fs,
     io::{self, Write as _},
     net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket},
+    ops::Range,
     path::Path,
     process::Command,
     time::{Duration, Instant},
@@ -30,6 +31,16 @@ fn becomes(kubectl: &Kubectl, question: &str, expected: &str) {
     eventually_blocking(TIMEOUT, || {
         let said = run(&mut kubectl.command(question));
         if said.out == expected { Ok(()) } else { Err(format!("{question}: {}", said.all())) }
+    });
+}
+
+/// Waits until a figure of the memory of m1 is in this range.
+fn await_memory(kubectl: &Kubectl, figure: &str, range: Range<u64>) {
+    eventually_blocking(TIMEOUT, || {
+        let summary = run(&mut kubectl.command("get --raw /api/v1/nodes/m1/proxy/stats/summary")).out;
+        let summary: serde_json::Value = serde_json::from_str(&summary).unwrap_or_default();
+        let memory = &summary["node"]["memory"];
+        memory[figure].as_u64().filter(|bytes| range.contains(bytes)).ok_or_else(|| format!("{figure}: {memory}"))
     });
 }
 
@@ -68,6 +79,7 @@ fn three_small_machines_run_as_installed_ones_do_and_survive_faults() {
 
     refused(&cluster.kontiki_said("up", &["--machines", "5"]), 1, "was made with --machines 3");
     assert!(cluster.kontiki("up", &["--machines", "3"]).contains("running already"));
+    assert!(cluster.kontiki("up", &["--workers", "2"]).contains("its hosts cannot change"));
     cluster.kontiki("down", &[]);
     assert_eq!(traces(&tag, &dir), Vec::<String>::new());
 }
@@ -76,8 +88,17 @@ fn three_small_machines_run_as_installed_ones_do_and_survive_faults() {
 fn pods_get_no_more_memory_than_their_host_has_and_the_size_can_change() {
     // Without evictions, only the kernel can end the pod.
     let no_evictions = "--agent-arg=--eviction-hard=nodefs.available<1Mi";
-    let cluster = Cluster::up(program(), &["--single", "--memory", "512MiB", no_evictions]);
+    let cluster = Cluster::up(program(), &["--single", no_evictions]);
     let kubectl = cluster.kubectl("kubectl");
+    // The agent counts toward its node, also without a limit.
+    await_memory(&kubectl, "rssBytes", 1 << 20..512 << 20);
+    cluster.kontiki("up", &["--memory", "512MiB"]);
+    for pid in sh(&format!("ip netns pids kontiki-{}-m1", cluster.tag())).lines() {
+        // It may have ended since.
+        let Ok(groups) = fs::read_to_string(format!("/proc/{pid}/cgroup")) else { continue };
+        let has_ended = fs::read_link(format!("/proc/{pid}/exe")).is_err();
+        assert!(groups.contains(&cluster.tag()) || has_ended, "process {pid} has no limit: {groups}");
+    }
     kubectl.ok("run large --image=kontiki.io/demo:1 --restart=Never -- alloc 600");
     becomes(&kubectl, "get pod large -o jsonpath={.status.containerStatuses[0].state.terminated.reason}", "OOMKilled");
     assert!(cluster.runs("m1", "server") && cluster.runs("m1", "agent"));
@@ -87,17 +108,9 @@ fn pods_get_no_more_memory_than_their_host_has_and_the_size_can_change() {
     succeed(Command::new(program()).args(["image", "import", "--dir"]).args([cluster.dir(), image_archive("busybox")]));
     let holds_memory = "dd if=/dev/zero bs=600M count=1 | sleep 600";
     succeed(kubectl.command("run fits --image=busybox:1 --restart=Never --command -- sh -c").arg(holds_memory));
-    eventually_blocking(TIMEOUT, || {
-        let summary = run(&mut kubectl.command("get --raw /api/v1/nodes/m1/proxy/stats/summary")).out;
-        let summary: serde_json::Value = serde_json::from_str(&summary).unwrap_or_default();
-        let memory = &summary["node"]["memory"];
-        if memory["availableBytes"].as_u64().is_some_and(|bytes| bytes < 424 << 20) {
-            Ok(())
-        } else {
-            Err(memory.clone())
-        }
-    });
-    refused(&cluster.kontiki_said("up", &["--memory", "512MiB"]), 1, "delete some of its pods");
+    await_memory(&kubectl, "availableBytes", 1..424 << 20);
+    // The pod would fit, but not with the reserve below which pods are evicted.
+    refused(&cluster.kontiki_said("up", &["--memory", "690MiB"]), 1, "delete some of its pods");
     assert!(cluster.kontiki("up", &["--memory", "1GiB"]).contains("running already"), "the refusal changed nothing");
     becomes(&kubectl, "get pod fits -o jsonpath={.status.phase}", "Running");
 }

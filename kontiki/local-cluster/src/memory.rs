@@ -11,10 +11,14 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use api::quantity::Quantity;
-use kontiki_access::cluster::Cluster;
+use kontiki_access::cluster::{Cluster, Host};
 use node_agent_host::{capacity, cgroup_limit::Hierarchy};
 
-/// A master, an agent and the 100 MiB below which the agent evicts pods do not fit into less.
+use crate::down;
+
+/// By default, the agent evicts pods when less than this is available.
+const EVICTION_MIB: i64 = 100;
+/// A master, an agent and that reserve do not fit into less.
 const MIB_MIN: i64 = 256;
 /// The cgroup of a host's server and agent, below the host's own.
 const SYSTEM: &str = "system";
@@ -43,18 +47,38 @@ impl Limit {
     }
 }
 
-/// Changes the limit of every host, unless one of them already uses more.
-pub(crate) fn change(cluster: &Cluster, limit: Option<i64>) -> Result<()> {
+/// Changes the limit of every host, unless a lower one would make one of them evict pods.
+pub(crate) fn change(cluster: &Cluster, former: Option<i64>, limit: Option<i64>) -> Result<()> {
     let memory = hierarchy()?;
-    for host in &cluster.hosts {
-        let used = memory.memory_in_use(&group(cluster, &host.name));
-        let (name, mebibytes) = (&host.name, used >> 20);
+    let lowered = limit.filter(|limit| former.is_none_or(|former| *limit < former));
+    for Host { name, .. } in &cluster.hosts {
+        // Without a limit, the server and the agent are not counted yet.
+        let reserve = if former.is_some() { EVICTION_MIB } else { MIB_MIN };
+        let needed = (memory.memory_in_use(&group(cluster, name)) >> 20) + reserve;
         ensure!(
-            limit.is_none_or(|limit| used < limit),
-            "--memory: {name} uses {mebibytes}MiB; give it more than that, or delete some of its pods first"
+            lowered.is_none_or(|limit| needed << 20 <= limit),
+            "--memory: {name} needs {needed}MiB to keep its pods; give it at least that, or delete some of its pods first"
         );
     }
-    cluster.hosts.iter().try_for_each(|host| set(&memory, &group(cluster, &host.name), limit))
+    for Host { name, .. } in &cluster.hosts {
+        set(&memory, &group(cluster, name), limit)?;
+        adopt(cluster, name, &memory)?;
+    }
+    Ok(())
+}
+
+/// Moves the processes of a host that are not in its cgroup there. Some outlive the agent, such as its DNS server.
+fn adopt(cluster: &Cluster, host: &str, memory: &Hierarchy) -> Result<()> {
+    let system = memory.mount.join(group(cluster, host)).join(SYSTEM);
+    create(&system)?;
+    let (all, inside) = (down::found_on(cluster, host), down::in_pods_of(cluster, host));
+    for process in all.iter().filter(|process| !inside.contains(process)) {
+        match write(&system.join("cgroup.procs"), &process.pid().to_string()) {
+            Err(error) if process.is_alive() => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
+    }
+    Ok(())
 }
 
 /// A command that runs `program` within a host's limit. It makes the cgroups, which a power cut or a reboot removes.

@@ -54,7 +54,7 @@ async fn start_cluster(args: UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> R
     }
     let start = Instant::now();
     apiserver::RuntimeConfig::parse(&args.runtime_config).context("--runtime-config")?;
-    kontiki_preflight::check(args.single || args.machines.is_some() || args.workers > 0)?;
+    kontiki_preflight::check(args.single || args.machines.is_some() || args.hosts().1 > 0)?;
     let dir = absolute(&args.folder.dir)?;
     let known = Cluster::load(&dir)?;
     if args.dual_stack {
@@ -63,7 +63,7 @@ async fn start_cluster(args: UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> R
     let former = Settings::load(&dir)?;
     let settings = former.with(&args)?;
     if let Some(cluster) = &known {
-        check_machines(&args, cluster, &former)?;
+        check_hosts(&args, cluster, &former, say)?;
         // What a killed `kontiki chaos` left would keep the cluster from coming up.
         heal(cluster, say)?;
         local_credentials::refresh(cluster)?;
@@ -74,7 +74,7 @@ async fn start_cluster(args: UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> R
     }
     if let Some(cluster) = &known {
         if settings.memory != former.memory {
-            memory::change(cluster, settings.memory)?;
+            memory::change(cluster, former.memory, settings.memory)?;
         }
         settings.save(&dir)?;
         stop_for_changes(cluster, &former, &settings, say)?;
@@ -125,12 +125,15 @@ fn abandon(cluster: &Cluster, prepared: &[OsString], error: anyhow::Error) -> an
     }
 }
 
-/// Refuses `--machines` for an existing cluster that has other hosts.
-fn check_machines(args: &UpArgs, cluster: &Cluster, settings: &Settings) -> Result<()> {
-    let Some(machines) = args.machines else { return Ok(()) };
+/// Says so if the flags ask for other hosts than an existing cluster has. Only `--machines` is refused: earlier releases accept the rest.
+fn check_hosts(args: &UpArgs, cluster: &Cluster, settings: &Settings, say: &mut dyn FnMut(&str)) -> Result<()> {
     let masters = cluster.masters().count();
     let workers = cluster.hosts.len() - masters;
-    if settings.machines && masters == usize::from(machines) && [0, workers].contains(&args.workers.into()) {
+    let counts = [(args.machines.or(args.masters), masters), (args.workers, workers)];
+    if counts.iter().all(|(given, present)| given.is_none_or(|given| usize::from(given) == *present))
+        && (args.machines.is_none() || settings.machines)
+        && (!args.single || cluster.hosts.len() == 1)
+    {
         return Ok(());
     }
     let made_with = match (settings.machines, cluster.masters().any(|host| host.worker)) {
@@ -138,11 +141,14 @@ fn check_machines(args: &UpArgs, cluster: &Cluster, settings: &Settings) -> Resu
         (false, true) => "--single".to_owned(),
         (false, false) => format!("--masters {masters} --workers {workers}"),
     };
-    bail!(
+    let problem = format!(
         "the cluster in {} was made with {made_with}, and its hosts cannot change: use another --dir, or delete it with \
          `kontiki down` first",
         cluster.dir.display()
-    )
+    );
+    anyhow::ensure!(args.machines.is_none(), problem);
+    say(&format!("warning: {problem}"));
+    Ok(())
 }
 
 /// Stops the processes whose flags have changed.
@@ -229,7 +235,7 @@ fn plan(args: &UpArgs, dir: PathBuf, settings: &Settings, prepared: &[OsString])
     let lock = std::fs::create_dir_all("/run/lock").and_then(|()| File::create(LOCK));
     let lock = lock.with_context(|| format!("cannot write {LOCK}"))?;
     let lock = Flock::lock(lock, FlockArg::LockExclusive).map_err(|(_, error)| error).context("cannot lock")?;
-    let (masters, workers) = if args.single { (1, 0) } else { (args.machines.unwrap_or(args.masters), args.workers) };
+    let (masters, workers) = args.hosts();
     let run_pods = args.single || settings.machines;
     let mut cluster = Cluster::plan(dir, 0, kontiki_preflight::free_port()?, masters, workers, run_pods);
     // Clusters of one machine begin to look at different places, so that their networks rarely move.

@@ -13,13 +13,12 @@ use crate::memory::Limit;
 pub struct UpArgs {
     #[command(flatten)]
     pub(crate) folder: FolderArgs,
-    /// The number of masters
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=9))]
-    pub(crate) masters: u8,
-    /// The number of workers; 0 starts only the control plane. With --machines, the default is 0
-    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u8).range(0..=100))]
-    #[arg(default_value_if("machines", clap::builder::ArgPredicate::IsPresent, "0"))]
-    pub(crate) workers: u8,
+    /// The number of masters [default: 3]
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=9))]
+    pub(crate) masters: Option<u8>,
+    /// The number of workers; 0 starts only the control plane [default: 2, or 0 with --machines]
+    #[arg(long, value_parser = clap::value_parser!(u8).range(0..=100))]
+    pub(crate) workers: Option<u8>,
     /// Start this many hosts that are master and node at once, with the defaults of `kontiki install`
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=9))]
     #[arg(conflicts_with_all = ["masters", "single"])]
@@ -64,4 +63,15 @@ pub struct UpArgs {
     /// Run the hosts' DNS relay; `kontiki up` starts it
     #[arg(long, hide = true)]
     pub(crate) run_gateway: bool,
+}
+
+impl UpArgs {
+    /// The numbers of masters and of other hosts in a new cluster.
+    pub(super) fn hosts(&self) -> (u8, u8) {
+        match self.machines {
+            Some(machines) => (machines, self.workers.unwrap_or(0)),
+            None if self.single => (1, 0),
+            None => (self.masters.unwrap_or(3), self.workers.unwrap_or(2)),
+        }
+    }
 }
