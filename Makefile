@@ -26,7 +26,7 @@ SHIM := node-agent/shim/Cargo.toml
 SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 cluster debian-apt dist gate helm-image image-archives.sh install-programs isolate-test keep-sudo link-static make-fixtures package \
 	run-tests rustc-wrapper stack-images stock storage-test systemd-test test-images test-slow ui vm-accelerator vm-image vm-test wireguard-test) \
 	$(wildcard chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run) $(wildcard chaos-tests/tests/vm/* chaos-tests/tests/volumes/*.sh)
-PYTHON_SCRIPTS := tools/list-interface tools/record-api
+PYTHON_SCRIPTS := tools/list-interface tools/record-api testing/fixtures/device-plugin
 
 .PHONY: up down status test test-slow list-slow lint bench build dist profile chaos evidence descriptions grpc
 

@@ -3,6 +3,7 @@
 //! They need root. Each test has its own cluster in a temporary directory, and removes it completely.
 
 mod access_webhooks;
+mod admission_policy;
 mod agent_formats;
 mod availability;
 mod backups;
@@ -13,6 +14,7 @@ mod chaos_applications;
 mod chaos_command;
 mod credentials;
 mod csi;
+mod devices;
 mod disk_errors;
 mod disk_full;
 mod dns_process;

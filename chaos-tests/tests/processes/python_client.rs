@@ -7,7 +7,7 @@ use chaos_tests::{Cluster, command::run};
 use crate::streaming;
 
 /// Where `tools/bootstrap test` lays Python with the package.
-const PYTHON: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/tools/python/bin/python");
+pub(crate) const PYTHON: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/tools/python/bin/python");
 /// What it runs.
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/python/client.py");
 
