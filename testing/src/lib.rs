@@ -16,8 +16,9 @@ pub mod kubectl;
 pub mod kubernetes;
 pub mod reachability;
 
-/// How long to wait between two looks at a condition.
-const PAUSE: Duration = Duration::from_millis(5);
+/// The shortest and the longest pause between two looks at a condition.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Ports that the kernel gives to no outgoing connection.
 const PORTS: std::ops::Range<u32> = 10_000..30_000;
 
@@ -65,11 +66,12 @@ fn is_free(address: SocketAddr) -> io::Result<()> {
 pub async fn eventually<T, E: Display>(deadline: Duration, mut check: impl AsyncFnMut() -> Result<T, E>) -> T {
     let start = Instant::now();
     loop {
+        let look = Instant::now();
         match check().await {
             Ok(value) => return value,
             Err(reason) => assert!(start.elapsed() < deadline, "not within {deadline:?}: {reason}"),
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(pause(start.elapsed(), look.elapsed())).await;
     }
 }
 
@@ -78,12 +80,19 @@ pub async fn eventually<T, E: Display>(deadline: Duration, mut check: impl Async
 pub fn eventually_blocking<T, E: Display>(deadline: Duration, mut check: impl FnMut() -> Result<T, E>) -> T {
     let start = Instant::now();
     loop {
+        let look = Instant::now();
         match check() {
             Ok(value) => return value,
             Err(reason) => assert!(start.elapsed() < deadline, "not within {deadline:?}: {reason}"),
         }
-        std::thread::sleep(PAUSE);
+        std::thread::sleep(pause(start.elapsed(), look.elapsed()));
     }
+}
+
+/// A look that starts a program costs as much CPU time as it lasts, so a long wait leaves most of the time to other tests.
+/// Cheap looks stay frequent, and no wait grows by more than a quarter.
+fn pause(waited: Duration, look: Duration) -> Duration {
+    (look * 9).min(waited / 4).clamp(PAUSE_MIN, PAUSE_MAX)
 }
 
 #[cfg(test)]

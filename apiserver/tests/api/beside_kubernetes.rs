@@ -288,7 +288,8 @@ impl KubeApiserver {
         let port = free_address().port();
         let (etcd, url) = kubernetes::etcd(folder.path()).unwrap();
         let mut server = kubernetes::kube_apiserver(port, folder.path());
-        server.args(flags);
+        // It would take the address of the default route, which a test has none of.
+        server.arg("--advertise-address=192.0.2.1").args(flags);
         let server = Process::spawn(server.arg(format!("--etcd-servers={url}")), &folder.path().join("log")).unwrap();
         let this = Self { port, tls: administrator(&authority), _processes: [server, etcd], _folder: folder };
         testing::eventually(TIMEOUT, async || this.is_ready().await).await;

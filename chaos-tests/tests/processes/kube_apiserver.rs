@@ -42,6 +42,8 @@ fn store(cluster: &Cluster) -> Vec<String> {
     vec![
         format!("--etcd-servers={}", urls.join(",")),
         "--etcd-prefix=/kube-apiserver".into(),
+        // It would take the address of the default route, which a test has none of.
+        "--advertise-address=192.0.2.1".into(),
         format!("--etcd-cafile={}", file("ca.crt")),
         format!("--etcd-certfile={}", file("client.crt")),
         format!("--etcd-keyfile={}", file("client.key")),

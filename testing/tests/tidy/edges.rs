@@ -46,7 +46,10 @@ const EDGES: &str = "
     node-agent-wireguard: apimachinery;
     proto:;
     released-api: api apimachinery apiserver bench cel client controllers ingress kontiki node-agent proto
-        scheduler store test-cluster testing;
+        scheduler store test-cluster testing kontiki-access kontiki-admin kontiki-agent kontiki-allocator kontiki-backup
+        kontiki-chaos kontiki-config kontiki-host kontiki-inspect kontiki-local-cluster kontiki-master kontiki-pki
+        kontiki-preflight kontiki-proxy kontiki-simulate kontiki-upgrade node-agent-host node-agent-network
+        node-agent-runtime node-agent-sys node-agent-wireguard;
     scheduler: apimachinery cel client;
     simulation:;
     store: proto;
