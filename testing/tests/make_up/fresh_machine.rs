@@ -69,10 +69,11 @@ fn up_provides_a_kubectl_and_leaves_the_users_own_alone() {
 #[test]
 fn apt_is_asked_for_chromium_only_where_it_has_it() {
     let checkout = Checkout::new();
-    checkout.script("apt-get", r#"echo "$*" >>calls"#);
+    // Its failure ends the installation before the downloads.
+    checkout.script("apt-get", r#"echo "$*" >>calls; [ $1 != install ]"#);
     for (candidate, is_asked) in [("140.0-1", true), ("(none)", false)] {
         checkout.script("apt-cache", &format!("echo '  Candidate: {candidate}'"));
-        checkout.run("tools/bootstrap", &["compile-tests"]).unwrap();
+        contains(&checkout.run("tools/bootstrap", &["test"]).unwrap_err(), &["apt failed"]);
         let calls = checkout.calls();
         assert_eq!(calls.matches("install -y").count(), 1, "{calls}");
         assert_eq!(calls.contains("chromium"), is_asked, "{calls}");

@@ -4,6 +4,7 @@
 //! that installs, and record their calls.
 
 mod fresh_machine;
+mod gate;
 mod slow_tier;
 
 use std::{

@@ -1,0 +1,42 @@
+//! `make test` fails with any of its stages, and stops when it is told to. Scripts stand in for the stages.
+
+use std::{fs, time::Duration};
+
+use testing::eventually_blocking;
+
+use crate::{Checkout, contains};
+
+/// A checkout in which the tool that is called as `call` runs `action`, and all others succeed.
+fn checkout_where(call: &str, action: &str) -> Checkout {
+    let checkout = Checkout::new();
+    for tool in ["bootstrap", "run-tests", "ui", "cargo", "make"] {
+        checkout.script(tool, &format!("echo {tool} $1 >>calls\n[ \"{tool} $1\" != '{call}' ] || {{ {action}; }}"));
+    }
+    checkout.sh("mv bin/bootstrap bin/run-tests bin/ui tools && which nice pkill sleep | xargs ln -sf -t system");
+    checkout
+}
+
+#[test]
+fn every_stage_can_fail_the_gate_and_only_the_first_two_end_it() {
+    checkout_where("nothing", "false").make(&["test"]).unwrap();
+    let calls =
+        ["bootstrap test", "run-tests --no-run", "make --no-print-directory", "run-tests ", "cargo test", "ui test"];
+    for (number, call) in calls.into_iter().enumerate() {
+        let checkout = checkout_where(call, "false");
+        contains(&checkout.make(&["test"]).unwrap_err(), &["FAILED"]);
+        assert_eq!(checkout.calls().contains("ui test"), number >= 2, "{call}");
+    }
+}
+
+#[test]
+fn a_signal_ends_the_gate_and_its_test_runner() {
+    // nextest handles Ctrl-C itself, and then exits as after a failure.
+    for action in ["kill -INT $PPID; exit 100", "kill -TERM $PPID; exec sleep 120 >/dev/null 2>&1"] {
+        let checkout = checkout_where("run-tests ", &format!("printf $$ >runner; {action}"));
+        // A shell cannot trap a signal that its caller ignores, as a job in the background does.
+        checkout.run("system/env", &["--default-signal=INT", "tools/gate"]).unwrap_err();
+        assert!(!checkout.calls().contains("ui test"), "{action}");
+        let program = format!("/proc/{}/exe", checkout.sh("cat runner"));
+        eventually_blocking(Duration::from_secs(60), || fs::read_link(&program).err().ok_or("the runner goes on"));
+    }
+}
