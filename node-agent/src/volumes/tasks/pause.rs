@@ -131,15 +131,16 @@ mod tests {
         assert!(pause.check().unwrap_err().to_string().contains(MAX_PAUSE));
     }
 
-    /// About one attempt in a hundred meets a fork.
+    /// On cgroup v1, about one attempt in a hundred meets a fork.
     #[test]
-    fn a_container_that_keeps_forking_is_frozen_on_cgroup_v1() {
-        let Ok(group) = tempfile::Builder::new().prefix("kontiki-test-").tempdir_in("/sys/fs/cgroup/freezer") else {
-            return eprintln!("skipped: this machine has no cgroup v1 freezer");
-        };
+    fn a_container_that_keeps_forking_is_frozen() {
+        testing::require_root();
+        let hierarchy = node_agent_host::cgroup_limit::Hierarchy::of("freezer").expect("cgroups are mounted");
+        let freezer = if hierarchy.is_v2 { "cgroup.freeze" } else { "freezer.state" };
+        let group = tempfile::Builder::new().prefix("kontiki-test-").tempdir_in(&hierarchy.mount).unwrap();
         let (group, script) = (group.keep(), "echo $$ >cgroup.procs; while :; do /bin/true; /bin/true & wait; done");
         let mut forking = std::process::Command::new("sh").args(["-c", script]).current_dir(&group).spawn().unwrap();
-        let result = (0..300).try_for_each(|_| Pause::of_containers(&[group.join("freezer.state")], 30).map(drop));
+        let result = (0..300).try_for_each(|_| Pause::of_containers(&[group.join(freezer)], 30).map(drop));
         forking.kill().unwrap();
         forking.wait().unwrap();
         eventually_blocking(Duration::from_secs(60), || fs::remove_dir(&group));
