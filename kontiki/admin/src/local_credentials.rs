@@ -133,9 +133,26 @@ pub fn hand_over(cluster: &Cluster) -> Result<()> {
         let entries = std::fs::read_dir(&folder)?.collect::<std::io::Result<Vec<_>>>()?;
         paths.extend(entries.into_iter().map(|entry| entry.path()).filter(|path| !path.ends_with("hosts")));
     }
-    for path in paths {
-        let done = std::os::unix::fs::lchown(&path, Some(user), Some(group));
-        done.with_context(|| format!("cannot change the owner of {} to the user", path.display()))?;
+    paths.iter().try_for_each(|path| change_owner(path, user, group))
+}
+
+/// A file may be gone since it was listed: the cluster's processes write theirs under a temporary name.
+fn change_owner(path: &std::path::Path, user: u32, group: u32) -> Result<()> {
+    match std::os::unix::fs::lchown(path, Some(user), Some(group)) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        done => done.with_context(|| format!("cannot change the owner of {} to the user", path.display())),
     }
-    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_is_gone_needs_no_owner_but_other_errors_count() {
+        let dir = tempfile::tempdir().unwrap();
+        change_owner(&dir.path().join("proxy.pid.new"), 1000, 1000).unwrap();
+        std::fs::write(dir.path().join("file"), "").unwrap();
+        assert!(change_owner(&dir.path().join("file/below"), 1000, 1000).is_err());
+    }
 }

@@ -12,6 +12,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail};
 use client::Kubeconfig;
+use kontiki_host::process::Process;
 use kontiki_host::runtime::block_on;
 use kontiki_pki::Pair;
 use serde_json::json;
@@ -77,7 +78,13 @@ pub async fn ensure_proxy(dir: &Path, address: SocketAddr) -> Result<()> {
     }
     let mut command = proxy_command()?;
     command.arg("--dir").arg(dir);
-    start(command, &dir.join("proxy.log"), address).await
+    start(command, &dir.join("proxy.log"), address).await?;
+    // It records itself only once it has the port. Until then, `kontiki down` would not find it.
+    let deadline = Instant::now() + PROXY_START_TIMEOUT;
+    while Instant::now() < deadline && !Process::load(&dir.join("proxy.pid")).is_some_and(|proxy| proxy.is_alive()) {
+        tokio::time::sleep(PAUSE).await;
+    }
+    Ok(())
 }
 
 fn proxy_command() -> Result<Command> {
