@@ -40,3 +40,18 @@ fn a_signal_ends_the_gate_and_its_test_runner() {
         eventually_blocking(Duration::from_secs(60), || fs::read_link(&program).err().ok_or("the runner goes on"));
     }
 }
+
+#[test]
+fn tests_that_run_through_sudo_get_the_home_directory_of_root() {
+    let checkout = Checkout::new();
+    checkout.script("sudo", r#"printf '%s\n' "sudo $*" >>~/calls"#);
+    for name in ["cargo", "cargo-nextest", "rustc"] {
+        checkout.script(name, "");
+    }
+    checkout.sh("mkdir -p ui/node_modules && touch ui/package-lock.json ui/node_modules/.installed");
+    for (tool, words) in [("tools/run-tests", &[][..]), ("tools/ui", &["test", "given/kontiki"])] {
+        checkout.run(tool, words).unwrap();
+        let calls = checkout.calls();
+        assert!(calls.starts_with("sudo -E -H ") && !calls.contains(" HOME="), "{calls}");
+    }
+}
