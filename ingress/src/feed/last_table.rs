@@ -19,8 +19,10 @@ use super::Snapshot;
 
 /// The format's number is part of the key, so a file of another format is not found.
 const FORMAT: u32 = 3;
-/// How often the token is checked for a rotation, and a failed write is repeated.
-const RECHECK: Duration = Duration::from_secs(1);
+/// How often the token is checked for a rotation. A proxy that crashes before it has noticed one cannot read its table.
+const RECHECK: Duration = Duration::from_millis(50);
+/// How often a failed write is repeated.
+const RETRY: Duration = Duration::from_secs(1);
 /// Changes are collected for this long.
 const DELAY: Duration = Duration::from_millis(200);
 
@@ -61,9 +63,12 @@ impl LastTable {
     pub(super) async fn keep(self, mut snapshots: watch::Receiver<Option<Snapshot>>) {
         let (mut stored_as, mut is_stored, mut is_failing) = (None, false, false);
         loop {
-            if let Ok(Ok(())) = tokio::time::timeout(RECHECK, snapshots.changed()).await {
+            let pause = if is_failing { RETRY } else { RECHECK };
+            if let Ok(Ok(())) = tokio::time::timeout(pause, snapshots.changed()).await {
                 is_stored = false;
-                tokio::time::sleep(DELAY).await;
+                if self.key().ok().map(|key| key.file) == stored_as {
+                    tokio::time::sleep(DELAY).await;
+                }
             }
             let Some((snapshot, key)) = snapshots.borrow_and_update().clone().zip(self.key().ok()) else { continue };
             let (file, directory) = (key.file.clone(), self.directory.clone());
@@ -98,8 +103,13 @@ fn write(directory: &Path, key: &Key, snapshot: &Snapshot) -> io::Result<()> {
     let mut file = File::create(&temporary)?;
     file.write_all(&nonce)?;
     file.write_all(&content)?;
+    let path = directory.join(&key.file);
+    // The first file of a key replaces nothing, so it can be read before a slow disk has flushed it.
+    if path.exists() {
+        file.sync_data()?;
+    }
+    fs::rename(temporary, path)?;
     file.sync_data()?;
-    fs::rename(temporary, directory.join(&key.file))?;
     File::open(directory)?.sync_all()
 }
 
@@ -124,6 +134,19 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_token_is_followed_within_a_tenth_of_a_second_of_simulated_time() {
+        let (tables, account) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let last = LastTable { directory: tables.path().to_owned(), token: account.path().join("token") };
+        let sender = watch::Sender::new(Some(Snapshot::default()));
+        tokio::spawn(last.clone().keep(sender.subscribe()));
+        for token in ["first", "second"] {
+            fs::write(&last.token, token).unwrap();
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            assert!(last.load().is_some(), "{token}");
+        }
+    }
 
     #[tokio::test]
     async fn the_table_follows_the_token_and_is_unreadable_without_it() {
