@@ -2,20 +2,22 @@
 
 use std::time::Duration;
 
+use api::kind::KINDS;
 use prometheus_client::{
     encoding::EncodeLabelSet,
-    metrics::{
-        counter::Counter,
-        family::{Family, MetricConstructor},
-        gauge::Gauge,
-        histogram::Histogram,
-    },
+    metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
     registry::Registry,
 };
 
-use crate::{registry::storage::Storage, request::info::RequestInfo, version};
+use self::series::Series;
+use crate::{
+    registry::{resource::Resources, storage::Storage},
+    request::info::RequestInfo,
+    version,
+};
 
 mod external;
+mod series;
 mod text;
 
 pub(crate) use external::ExternalCounter;
@@ -104,24 +106,15 @@ struct Outage {
     reason: &'static str,
 }
 
-#[derive(Clone)]
-struct Classes;
-
-impl MetricConstructor<Histogram> for Classes {
-    fn new_metric(&self) -> Histogram {
-        Histogram::new(SECONDS)
-    }
-}
-
 /// The server's counters.
 #[derive(Clone)]
 pub(crate) struct Metrics {
-    requests: Family<Finished, Counter>,
-    durations: Family<Timed, Histogram, Classes>,
-    terminations: Family<Finished, Counter>,
-    long_running: Family<Target, Gauge>,
+    requests: Series<Finished, Counter>,
+    durations: Series<Timed, Histogram>,
+    terminations: Series<Finished, Counter>,
+    long_running: Series<Target, Gauge>,
     in_flight: Family<Sort, Gauge>,
-    objects: Family<Stored, Gauge>,
+    objects: Series<Stored, Gauge>,
     healthy: Family<Check, Gauge>,
     build: Family<Build, Gauge>,
     unavailable: Family<ApiService, Gauge>,
@@ -143,32 +136,32 @@ impl Metrics {
     /// Makes the counters known: all but those of health to `registry`, those to `indicators`.
     pub(crate) fn register(registry: &mut Registry, indicators: &mut Registry) -> Self {
         let metrics = Self {
-            requests: Family::default(),
-            durations: Family::new_with_constructor(Classes),
-            terminations: Family::default(),
-            long_running: Family::default(),
+            requests: Series::new(Counter::default),
+            durations: Series::new(|| Histogram::new(SECONDS)),
+            terminations: Series::new(Counter::default),
+            long_running: Series::new(Gauge::default),
             in_flight: Family::default(),
-            objects: Family::default(),
+            objects: Series::new(Gauge::default),
             healthy: Family::default(),
             build: Family::default(),
             unavailable: Family::default(),
             outages: Family::default(),
             lifetimes: Histogram::new(LIFETIMES),
         };
-        registry.register("apiserver_request", "Completed requests", metrics.requests.clone());
+        registry.register("apiserver_request", "Completed requests", metrics.requests.family());
         let help = "Request latency in seconds, excluding long-running requests";
-        registry.register("apiserver_request_duration_seconds", help, metrics.durations.clone());
+        registry.register("apiserver_request_duration_seconds", help, metrics.durations.family());
         // Kubernetes leaves the time in webhooks and queues out of this one. Alerts on the API's error budget read it.
-        registry.register("apiserver_request_sli_duration_seconds", help, metrics.durations.clone());
+        registry.register("apiserver_request_sli_duration_seconds", help, metrics.durations.family());
         let help = "The remaining lifetime of the client certificates of requests, in seconds";
         registry.register("apiserver_client_certificate_expiration_seconds", help, metrics.lifetimes.clone());
         let help = "Requests that the server terminated to protect itself";
-        registry.register("apiserver_request_terminations", help, metrics.terminations.clone());
+        registry.register("apiserver_request_terminations", help, metrics.terminations.family());
         let help = "Long-running requests, such as watches";
-        registry.register("apiserver_longrunning_requests", help, metrics.long_running.clone());
+        registry.register("apiserver_longrunning_requests", help, metrics.long_running.family());
         let help = "Requests in flight, excluding long-running requests";
         registry.register("apiserver_current_inflight_requests", help, metrics.in_flight.clone());
-        registry.register("apiserver_storage_objects", "Objects in the store", metrics.objects.clone());
+        registry.register("apiserver_storage_objects", "Objects in the store", metrics.objects.family());
         registry.register("kubernetes_build_info", "Always 1; the version is in the labels", metrics.build.clone());
         metrics.build.get_or_create(&Build { git_version: version::git_version() }).set(1);
         let help = "1 if this master's last check of an aggregated API server failed";
@@ -184,20 +177,34 @@ impl Metrics {
     pub(crate) fn finished(&self, info: &RequestInfo, known: bool, code: u16, took: Duration) {
         let timed = Timed { target: target(info, known), dry_run: if info.dry_run { "All" } else { "" } };
         if !info.is_long_running() {
-            self.durations.get_or_create(&timed).observe(took.as_secs_f64());
+            self.durations.with(&timed, |histogram| histogram.observe(took.as_secs_f64()));
         }
         let finished = Finished { timed, code };
-        self.requests.get_or_create(&finished).inc();
+        self.requests.with(&finished, Counter::inc);
         if matches!(code, 429 | 504) {
-            self.terminations.get_or_create(&finished).inc();
+            self.terminations.with(&finished, Counter::inc);
         }
     }
 
     /// Counts a request as long as it stays open.
     pub(crate) fn open(&self, info: &RequestInfo) -> Open {
-        let gauge = self.long_running.get_or_create(&target(info, true)).clone();
+        let gauge = self.long_running.with(&target(info, true), Gauge::clone);
         gauge.inc();
         Open(gauge)
+    }
+
+    /// Drops the series of custom resources that are no longer served. One that a late request brings back goes the next time.
+    pub(crate) fn forget_deleted(&self, resources: &Resources) {
+        let exists =
+            |of: &Target| of.resource.is_empty() || resources.known(&of.group, &of.version, &of.resource).is_some();
+        self.requests.retain(|labels| exists(&labels.timed.target));
+        self.terminations.retain(|labels| exists(&labels.timed.target));
+        self.durations.retain(|labels| exists(&labels.target));
+        self.long_running.retain(exists);
+        self.objects.retain(|Stored { resource }| {
+            let (plural, group) = resource.split_once('.').unwrap_or((resource, ""));
+            resources.get(group, plural).is_some()
+        });
     }
 
     /// Takes down what is counted by looking.
@@ -212,7 +219,7 @@ impl Metrics {
             }
             let name = api::status::Grouped::new(resource.kind.group, resource.kind.plural).to_string();
             let count = i64::try_from(view.count(resource.root.as_bytes())).unwrap_or(i64::MAX);
-            self.objects.get_or_create(&Stored { resource: name }).set(count);
+            self.objects.with(&Stored { resource: name }, |gauge| gauge.set(count));
         }
     }
 
@@ -243,7 +250,8 @@ impl Metrics {
 }
 
 fn target(info: &RequestInfo, known: bool) -> Target {
-    let own = |text: &str| if known && info.is_resource { text.to_owned() } else { String::new() };
+    let exists = known && info.is_resource && has_subresource(info);
+    let own = |text: &str| if exists { text.to_owned() } else { String::new() };
     let scope = match (info.is_resource, info.name.is_empty(), info.namespace.is_empty()) {
         (false, ..) => "",
         (true, false, _) => "resource",
@@ -259,6 +267,14 @@ fn target(info: &RequestInfo, known: bool) -> Target {
         subresource: own(&info.subresource),
         scope,
     }
+}
+
+/// Whether the request names no subresource, or one that its resource can have.
+fn has_subresource(info: &RequestInfo) -> bool {
+    let built_in = KINDS.iter().filter(|kind| kind.plural == info.resource && kind.group == info.group);
+    let names = built_in.flat_map(|kind| kind.subresources).map(|subresource| subresource.name);
+    // Custom resources have no others than these.
+    ["", "status", "scale"].into_iter().chain(names).any(|name| name == info.subresource)
 }
 
 /// Writes are counted under HTTP's names, reads under Kubernetes'.
@@ -280,7 +296,48 @@ fn verb(info: &RequestInfo) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::runtime_config::RuntimeConfig;
     use http::Method;
+
+    /// Counts a request for a served resource in every family.
+    fn count(metrics: &Metrics, path: &str) {
+        let info = RequestInfo::new(&Method::GET, &path.parse().unwrap());
+        metrics.finished(&info, true, 429, Duration::ZERO);
+        drop(metrics.open(&info));
+    }
+
+    fn lines(registry: &Registry, word: &str) -> usize {
+        let mut text = String::new();
+        prometheus_client::encoding::text::encode(&mut text, registry).unwrap();
+        text.lines().filter(|line| line.contains(word)).count()
+    }
+
+    #[test]
+    fn a_made_up_subresource_gets_no_series() {
+        let mut registry = Registry::default();
+        let metrics = Metrics::register(&mut registry, &mut Registry::default());
+        for (name, exists) in [("made-up", false), ("token", false), ("log", true), ("exec", true), ("status", true)] {
+            count(&metrics, &format!("/api/v1/namespaces/a/pods/b/{name}"));
+            assert_eq!(lines(&registry, &format!("subresource=\"{name}\"")) > 0, exists, "{name}");
+        }
+    }
+
+    #[test]
+    fn the_series_of_a_deleted_resource_go_and_all_others_stay() {
+        let mut registry = Registry::default();
+        let metrics = Metrics::register(&mut registry, &mut Registry::default());
+        let add = |path, resource: &str| {
+            count(&metrics, path);
+            metrics.objects.with(&Stored { resource: resource.into() }, |gauge| gauge.set(1));
+        };
+        add("/version", "pods");
+        add("/apis/networking.k8s.io/v1/ingresses", "ingresses.networking.k8s.io");
+        let before = lines(&registry, "");
+        add("/apis/example.com/v1/things", "things.example.com");
+        assert!(lines(&registry, "things") > 0);
+        metrics.forget_deleted(&Resources::new(&RuntimeConfig::default()));
+        assert_eq!((lines(&registry, "things"), lines(&registry, "")), (0, before));
+    }
 
     #[test]
     fn requests_are_counted_under_the_names_dashboards_ask_for() {

@@ -85,6 +85,7 @@ impl Registry {
         server.conversions.set(self.converters.clone());
         server.custom.set_custom(all);
         server.storage.resources().set_custom(kinds);
+        server.metrics.forget_deleted(server.storage.resources());
         server.custom.definitions.store(Arc::new(self.definitions.clone()));
         server.custom.changes.send_modify(|count| *count += 1);
     }
