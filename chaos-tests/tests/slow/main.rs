@@ -20,6 +20,7 @@ mod lost_site;
 mod move_from_k3s;
 #[path = "../processes/behind_nat/site.rs"]
 mod nat_site;
+mod overload;
 mod real_software;
 mod rolling_upgrade;
 mod rotation;

@@ -18,12 +18,19 @@ use tokio::net::TcpStream;
 pub(crate) struct Api {
     address: SocketAddr,
     tls: Arc<ClientConfig>,
+    /// The header that carries a bearer token.
+    authorization: Option<String>,
     sender: Option<SendRequest<Full<Bytes>>>,
 }
 
 impl Api {
     pub(crate) fn new(address: SocketAddr, tls: Arc<ClientConfig>) -> Self {
-        Self { address, tls, sender: None }
+        Self { address, tls, authorization: None, sender: None }
+    }
+
+    /// The same client, which sends this bearer token.
+    pub(crate) fn with_token(self, token: &str) -> Self {
+        Self { authorization: Some(format!("Bearer {token}")), ..self }
     }
 
     /// Of the address that the current context names, with the administrator's certificate: what kubectl uses.
@@ -58,13 +65,16 @@ impl Api {
             None => self.sender.insert(connect(self.address, &self.tls).await?),
         };
         let content_type = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
-        let request = Request::builder()
+        let mut request = Request::builder()
             .method(method)
             .uri(path)
             .header("host", "kubernetes")
             .header("user-agent", "kontiki-chaos")
             .header("content-type", content_type)
             .body(Full::new(body))?;
+        if let Some(authorization) = &self.authorization {
+            request.headers_mut().insert("authorization", authorization.parse()?);
+        }
         // The connection's task may not have finished with the last response yet.
         sender.ready().await?;
         Ok(sender.send_request(request).await?)

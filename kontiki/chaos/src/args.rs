@@ -61,10 +61,10 @@ pub(crate) struct PowerOffArgs {
 /// Flags of `kontiki chaos run`.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RunArgs {
-    /// Which faults, by name (`kontiki chaos list`), `cuts` for all cuts between clients, nodes and masters, `traffic` for those under load from outside, `applications` for those without masters, or `all` for the others that this cluster can take
+    /// Which faults, by name (`kontiki chaos list`), `cuts` for all cuts between clients, nodes and masters, `traffic` for those under load from outside, `applications` for those without masters, `overload` for a tenant's excesses, or `all` for the others that this cluster can take
     #[arg(long, value_delimiter = ',', default_value = faults::DEFAULT)]
     pub(crate) faults: Vec<String>,
-    /// The duration of the run
+    /// The duration of the run; overloads share it equally
     #[arg(long = "for", value_name = "DURATION", default_value = "60s", value_parser = duration)]
     pub(crate) length: Duration,
     /// The longest pause before each fault

@@ -3,8 +3,10 @@
 pub(crate) mod applications;
 pub(crate) mod probes;
 pub(crate) mod registers;
+pub(crate) mod rollout;
 pub(crate) mod service;
 pub(crate) mod session;
+pub(crate) mod tenant;
 pub(crate) mod traffic;
 pub(crate) mod user;
 pub(crate) mod watchers;

@@ -41,6 +41,9 @@ pub fn heal_leftovers(cluster: &Cluster, say: &mut dyn FnMut(&str)) -> Result<()
             for undone in record::heal_all_but_starts(cluster)? {
                 say(&format!("Healed what `kontiki chaos` left: {}", undone.describe()));
             }
+            if !record::load(cluster)?.is_empty() {
+                say("`kontiki chaos` left the namespace of an overload: run `kontiki chaos heal` once the masters run");
+            }
         }
         None => say("A `kontiki chaos` run is in progress and will heal its own faults"),
     }

@@ -26,6 +26,7 @@ pub(crate) mod injection;
 pub(crate) mod link;
 pub(crate) mod no_quorum;
 pub(crate) mod overlap;
+pub(crate) mod overload;
 pub(crate) mod power;
 pub(crate) mod process;
 pub(crate) mod record;
@@ -113,6 +114,8 @@ pub(crate) enum Action {
     ChangeRoutes,
     /// SIGKILL, and a second fault on a worker before they are started again.
     NoQuorum(no_quorum::Second),
+    /// A tenant asks for too much; its namespace is deleted when healed.
+    Overload(overload::Load),
 }
 
 /// Which packets a host loses.
@@ -168,7 +171,9 @@ impl Fault {
             Action::Slow => Some(("tc", "iproute2")),
             Action::Kill | Action::Stop | Action::PowerOff | Action::Pause | Action::Flap | Action::Transfer => None,
             Action::LimitDescriptors | Action::LimitMemory | Action::SlowDisk | Action::NoQuorum(_) => None,
-            Action::Upgrade | Action::Clock(_) | Action::RollBackend | Action::ChangeRoutes => None,
+            Action::Upgrade | Action::Clock(_) | Action::RollBackend | Action::ChangeRoutes | Action::Overload(_) => {
+                None
+            }
         }
     }
 
@@ -200,7 +205,7 @@ const fn fault(
     Fault { name, about, target, action, lasts: Duration::from_millis(lasts_ms), unseats }
 }
 
-/// The faults of `--faults all`, by name. The [`cuts`] and those of [`traffic`] and [`no_quorum`] are asked for separately.
+/// The faults of `--faults all`, by name. The [`cuts`] and those of [`traffic`], [`no_quorum`] and [`overload`] are asked for separately.
 #[rustfmt::skip]
 pub(crate) const ALL: &[Fault] = &[
     fault("agent-kill", "kill -9 the agent of a worker; its pods must keep running", Target::Worker, Action::Kill, 2500, false),
@@ -237,7 +242,7 @@ pub(crate) const DEFAULT: &str = "kill-leader,kill-follower,pause-leader,partiti
 
 /// Every fault that can be named.
 pub(crate) fn named() -> impl Iterator<Item = &'static Fault> {
-    ALL.iter().chain(cuts::ALL).chain(traffic::ALL).chain(no_quorum::ALL)
+    ALL.iter().chain(cuts::ALL).chain(traffic::ALL).chain(no_quorum::ALL).chain(overload::ALL)
 }
 
 /// The fault of this name.

@@ -17,6 +17,7 @@ mod no_evictions;
 mod nodes_stay_ready;
 mod one_leader;
 mod outside_traffic;
+mod overload;
 mod pods_untouched;
 mod recovery;
 mod run_completed;
@@ -58,6 +59,10 @@ const ALL: &[(&str, Check)] = &[
     ("the database keeps every acknowledged write", applications::database_writes::check),
     ("no healthy container of an application restarts", applications::no_restarts::check),
     ("a StatefulSet's pod never runs twice", applications::never_twice::check),
+    ("no master or agent dies of an overload", overload::nobody_dies),
+    ("another namespace's rollouts finish during an overload", overload::rollouts_finish),
+    ("an overloading tenant's acknowledged writes stay", overload::tenant_writes_stay),
+    ("an overloading tenant's namespace can be deleted", overload::namespace_goes),
     ("writes and probes go on soon", bounded_outages::check),
     ("the user's workload runs on", users_workload::check),
     ("every fault took effect", faults_took_effect::check),

@@ -12,6 +12,7 @@ mod html;
 mod junit;
 mod markdown;
 mod outages;
+mod overloads;
 mod style;
 mod timeline;
 mod verdict;
@@ -58,6 +59,24 @@ impl Report<'_> {
 
 fn write(path: &Path, text: &str) -> Result<()> {
     std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
+}
+
+/// The tables that only some runs have, with their titles. The first row is the heading, and a run without one has no rows.
+fn tables(evidence: &Evidence) -> [(&'static str, Vec<Vec<String>>); 2] {
+    [("Applications", outages::table(evidence)), ("Overloads", overloads::table(evidence))]
+}
+
+/// A table in columns, for the terminal.
+fn columns(table: &[Vec<String>]) -> Vec<String> {
+    let width = |column: usize| table.iter().map(|row| row[column].len()).max().unwrap_or(0);
+    let line = |row: &Vec<String>| {
+        let cells = row.iter().enumerate().map(|(column, cell)| match (column, width(column)) {
+            (0, width) => format!("{cell:<width$}"),
+            (_, width) => format!("{cell:>width$}"),
+        });
+        cells.collect::<Vec<_>>().join("  ")
+    };
+    table.iter().map(line).collect()
 }
 
 /// Text as it may stand in XML and HTML.

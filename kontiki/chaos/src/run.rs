@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use futures_util::future::OptionFuture;
 use kontiki_access::cluster::Cluster;
-use kontiki_host::shutdown;
+use kontiki_host::{machine, shutdown};
 use parking_lot::Mutex;
 use tokio::{task::block_in_place, time::sleep};
 
@@ -30,7 +30,7 @@ use crate::{
     observer::Observer,
     oracles::{
         self,
-        evidence::{Evidence, Injected, Written, rebooted},
+        evidence::{API_WRITER, Evidence, Injected, Written, rebooted},
     },
     report::Report,
     usage::cluster,
@@ -60,7 +60,11 @@ pub(crate) async fn run(args: &RunArgs, say: &mut dyn FnMut(&str)) -> Result<boo
     let held = preflight::take(&cluster, say)?;
     let began = jiff::Timestamp::now();
     // A killed run's namespace may still be on its way out: a run that follows at once needs another name.
-    let session = Session::open(&cluster, began.as_millisecond()).await?;
+    let mut session = Session::open(&cluster, began.as_millisecond()).await?;
+    if plan.schedule.iter().any(|planned| planned.fault.load().is_some()) {
+        session.write_lightly(plan.length);
+        machine::use_all_descriptors();
+    }
     let observer = session.observe(&cluster);
     preflight::healthy(&cluster, &observer, &session.kube).await?;
     session.clean_up().await?;
@@ -155,7 +159,7 @@ impl Clients {
             watchers,
             etcd: Writer::through_etcd(&cluster.dir, &masters, &session.place)?,
             api: Writer::through_kubeconfig(&cluster.dir, &session.place)?,
-            registers: Registers::start(&session.access, &session.urls, &session.place.prefix, plan.seed),
+            registers: Registers::start(&session.access, &session.urls, &session.place, plan.seed),
             service,
             probers: plan.probes.iter().map(|probe| Prober::start(probe.clone(), cluster)).collect::<Result<_>>()?,
             workload: plan.workload.as_deref().map(|command| Workload::start(command, cluster)).transpose()?,
@@ -238,7 +242,7 @@ async fn collect(
         length,
         writers: vec![
             Written { name: "etcd port", history: clients.etcd, found: keys },
-            Written { name: "Kubernetes API", history: clients.api, found: objects },
+            Written { name: API_WRITER, history: clients.api, found: objects },
         ],
         operations: clients.operations,
         heard,

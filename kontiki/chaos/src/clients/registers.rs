@@ -25,13 +25,12 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
+use super::writer::Place;
 use crate::linearizability::Effect;
 
 /// Few, so that clients meet.
 const REGISTERS: usize = 4;
-const CLIENTS: u64 = 4;
-/// The pause of a client between two operations.
-const PERIOD: Duration = Duration::from_millis(40);
+const CLIENTS: u32 = 4;
 const TIMEOUT: Duration = Duration::from_millis(1000);
 
 /// What one client asked and was told.
@@ -55,21 +54,21 @@ pub(crate) struct Registers {
 }
 
 impl Registers {
-    /// Begins, with keys below `prefix`, through the etcd ports at these URLs.
-    pub(crate) fn start(access: &Access, urls: &[String], prefix: &str, seed: u64) -> Self {
+    /// Begins, through the etcd ports at these URLs. Together they keep the pace of one writer.
+    pub(crate) fn start(access: &Access, urls: &[String], place: &Place, seed: u64) -> Self {
         let (operations, stop) = (Arc::new(Mutex::new(Vec::new())), CancellationToken::new());
         let mut clients = JoinSet::new();
-        for number in 0..CLIENTS {
+        for number in 0..u64::from(CLIENTS) {
             let client = Client {
                 number,
                 access: access.clone(),
                 urls: urls.to_vec(),
                 channels: vec![None; urls.len()],
-                prefix: prefix.to_owned(),
+                prefix: place.prefix.clone(),
                 last_seen: vec![None; REGISTERS],
                 random: StdRng::seed_from_u64(seed.wrapping_add(number)),
             };
-            clients.spawn(client.run(operations.clone(), stop.clone()));
+            clients.spawn(client.run(place.period * CLIENTS, operations.clone(), stop.clone()));
         }
         Self { operations, clients, stop }
     }
@@ -97,8 +96,8 @@ struct Client {
 type Answer = (Effect<String>, Option<i64>);
 
 impl Client {
-    async fn run(mut self, operations: Arc<Mutex<Vec<Operation>>>, stop: CancellationToken) {
-        let mut pace = interval(PERIOD);
+    async fn run(mut self, period: Duration, operations: Arc<Mutex<Vec<Operation>>>, stop: CancellationToken) {
+        let mut pace = interval(period);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         for count in 0_u64.. {
             tokio::select! { _ = pace.tick() => {}, () = stop.cancelled() => return }

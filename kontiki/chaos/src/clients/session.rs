@@ -38,6 +38,9 @@ const PREFIX: &str = "/kontiki-chaos/";
 pub(crate) const NAMESPACE: &str = "kontiki-chaos-";
 /// The pause between two writes of a writer.
 const PERIOD: Duration = Duration::from_millis(10);
+/// In a run with overloads, a writer makes about this many writes, unless that needs longer pauses than the watchers bear.
+const LIGHT_WRITES: u32 = 5000;
+const PERIOD_MAX: Duration = Duration::from_millis(500);
 /// A crowded machine may need some hundred milliseconds for a new connection.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(800);
 /// How long a healed cluster may take for one of these requests.
@@ -54,7 +57,7 @@ pub(crate) struct Session {
     pub(crate) urls: Vec<String>,
     pub(crate) kube: kube::Client,
     pub(crate) place: Place,
-    addresses: Vec<SocketAddr>,
+    pub(super) addresses: Vec<SocketAddr>,
     names: Vec<String>,
     pub(super) kubeconfig: Kubeconfig,
     _stop_probing: DropGuard,
@@ -83,6 +86,11 @@ impl Session {
             kubeconfig,
             _stop_probing: stop.drop_guard(),
         })
+    }
+
+    /// Slows the writers for a run of this length, so that their own objects do not fill small masters.
+    pub(crate) fn write_lightly(&mut self, length: Duration) {
+        self.place.period = (length / LIGHT_WRITES).clamp(PERIOD, PERIOD_MAX);
     }
 
     /// Begins to ask who leads.
@@ -290,7 +298,8 @@ fn after(prefix: &str) -> Bytes {
     end.into()
 }
 
-async fn until<T>(mut ask: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+/// Tries until it succeeds, for as long as a healed cluster may take.
+pub(super) async fn until<T>(mut ask: impl AsyncFnMut() -> Result<T>) -> Result<T> {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         let why = match timeout(ATTEMPT_TIMEOUT, ask()).await {

@@ -140,8 +140,9 @@ impl Injection {
             Action::Flap => hosts(Undo::PlugIn),
             Action::Slow => hosts(Undo::Unslow),
             Action::Clock(_) => hosts(Undo::SetClock),
-            // An upgrade writes down each step of its own.
-            Action::Transfer | Action::Upgrade | Action::RollBackend | Action::ChangeRoutes => Vec::new(),
+            // An upgrade and an overload write down their own steps.
+            Action::Upgrade | Action::Overload(_) => Vec::new(),
+            Action::Transfer | Action::RollBackend | Action::ChangeRoutes => Vec::new(),
             Action::LimitDescriptors => {
                 let limits = self.processes.iter().zip(&self.before.descriptors);
                 limits.map(|(process, limit)| Undo::Descriptors(*process, *limit)).collect()
@@ -188,7 +189,7 @@ impl Injection {
             }
             Action::SlowDisk => self.confine(cluster, Short::Disk),
             Action::Clock(moved) => self.move_clocks(cluster, moved, 0),
-            Action::Upgrade | Action::RollBackend | Action::ChangeRoutes => Ok(()),
+            Action::Upgrade | Action::RollBackend | Action::ChangeRoutes | Action::Overload(_) => Ok(()),
         }
     }
 
@@ -332,7 +333,7 @@ impl Injection {
                 Ok(format!("{} was ended by the kernel for want of memory", listed(&self.processes)))
             }
             Action::Upgrade => bail!("nothing was upgraded"),
-            Action::RollBackend | Action::ChangeRoutes => bail!("it did not come to its end"),
+            Action::RollBackend | Action::ChangeRoutes | Action::Overload(_) => bail!("it did not come to its end"),
             Action::Clock(_) => self.clocks.proof(&self.hosts),
             Action::SlowDisk => {
                 ensure!(self.processes.iter().all(Process::is_alive), "a process did not survive it");

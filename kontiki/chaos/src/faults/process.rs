@@ -55,6 +55,13 @@ pub(crate) fn is_stopped(process: &Process) -> bool {
     stat.rsplit_once(')').is_some_and(|(_, fields)| fields.trim_start().starts_with('T'))
 }
 
+/// The resident memory that no file backs, which the kernel cannot take back (proc(5), `RssAnon`).
+pub(crate) fn anonymous_bytes(process: &Process) -> Option<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", process.pid())).ok()?;
+    let amount = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?;
+    Some(amount.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

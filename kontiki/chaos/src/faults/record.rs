@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     cgroup::{self, Short},
-    clock, descriptors, filter, link,
+    clock, descriptors, filter, link, overload, process,
 };
 
 /// How long a killed process may take to be gone.
@@ -57,6 +57,8 @@ pub(crate) enum Undo {
     Start(String, String),
     /// The same, when this process has ended: it was told to, and may be at it for a while.
     Restart(String, String, Process),
+    /// Delete the namespace of an overload.
+    DeleteNamespace(String),
 }
 
 impl Undo {
@@ -70,6 +72,7 @@ impl Undo {
             Self::Continue(process) => process.signal(Signal::SIGCONT)?,
             Self::Descriptors(process, limit) => descriptors::restore(process, *limit)?,
             Self::Release(host, short, back) => cgroup::remove(cluster, host, *short, back)?,
+            Self::DeleteNamespace(name) => overload::delete_namespace(cluster, name)?,
             Self::Start(host, role) => return start_if_ended(cluster, host, role),
             Self::Restart(host, role, ending) => {
                 kill(ending)?;
@@ -90,6 +93,7 @@ impl Undo {
             Self::Continue(process) => format!("process {} is resumed", process.pid()),
             Self::Descriptors(process, limit) => format!("process {} may open {limit} files", process.pid()),
             Self::Release(host, short, _) => format!("the {} of {host} are its own again", short.of()),
+            Self::DeleteNamespace(name) => format!("the namespace {name} is deleted"),
             Self::Start(host, role) | Self::Restart(host, role, _) => format!("{role} on {host} runs"),
         }
     }
@@ -170,9 +174,19 @@ pub(crate) fn heal(cluster: &Cluster) -> Result<(Vec<Undo>, Vec<Child>)> {
     undo(cluster, |_| true)
 }
 
-/// The same, without starting processes: `kontiki up` does that by itself.
+/// The same, without starting processes: `kontiki up` does that by itself. A namespace stays in the record while a master is down.
 pub(crate) fn heal_all_but_starts(cluster: &Cluster) -> Result<Vec<Undo>> {
-    Ok(undo(cluster, |one| !matches!(one, Undo::Start(..) | Undo::Restart(..)))?.0)
+    let masters_run = cluster.masters().all(|host| process::of(cluster, &host.name, "server").is_ok());
+    let must_wait = |one: &Undo| !masters_run && matches!(one, Undo::DeleteNamespace(_));
+    let (all, _) = undo(cluster, |one| !matches!(one, Undo::Start(..) | Undo::Restart(..)) && !must_wait(one))?;
+    let (waiting, undone): (Vec<Undo>, Vec<Undo>) = all.into_iter().partition(must_wait);
+    add(cluster, &waiting)?;
+    Ok(undone)
+}
+
+/// Starts the processes that have ended, and leaves the record as it is: they may end again.
+pub(crate) fn restart(cluster: &Cluster, starts: &[Undo]) -> Result<Vec<Child>> {
+    apply_all(cluster, starts.iter())
 }
 
 /// Undoes one fault of several: what is written down of this and nothing else. Gives the processes that were started for it.
@@ -311,6 +325,16 @@ mod tests {
         add(&cluster, &[Undo::Start("m9".into(), "server".into())]).unwrap();
         assert!(heal(&cluster).unwrap_err().to_string().contains("m9"));
         assert_eq!(load(&cluster).unwrap().len(), 1);
+    }
+
+    #[test]
+    fn a_namespace_does_not_keep_stopped_masters_from_starting() {
+        let dir = tempfile::tempdir().unwrap();
+        let cluster = cluster(dir.path());
+        let all = [Undo::Start("m1".into(), "server".into()), Undo::DeleteNamespace("full".into())];
+        add(&cluster, &all).unwrap();
+        assert_eq!(heal_all_but_starts(&cluster).unwrap(), all[..1]);
+        assert_eq!(load(&cluster).unwrap(), all[1..]);
     }
 
     #[test]

@@ -2,6 +2,8 @@
 //!
 //! Faults run singly or in pairs, each after a pause. Every fault is drawn once before any is repeated. The victim is
 //! chosen at injection time, when the leader is known, using a number drawn here.
+//!
+//! A run with overloads has each fault only once, and the overloads share the time that is left.
 
 use std::time::Duration;
 
@@ -60,11 +62,13 @@ pub(crate) fn draw(
             needed.as_secs_f64().ceil(),
         )));
     }
+    let overloads = faults.iter().filter_map(|fault| fault.load()).map(|_| 1).sum();
+    let share = (length - needed).checked_div(overloads).unwrap_or_default();
     let part = |whole: Duration, random: &mut StdRng| whole.mul_f64(random.random_range(0.6..1.0));
     let mut planned: Vec<Planned> = Vec::new();
     let mut at = Duration::ZERO;
     loop {
-        if deck.is_empty() {
+        if deck.is_empty() && overloads == 0 {
             deck = deal(faults, &pair, &mut random);
         }
         let Some(round) = deck.pop() else { break };
@@ -81,6 +85,8 @@ pub(crate) fn draw(
             // A cut needs its full length to outlast a node's grace period, and a holder's power cut to show a long outage.
             let lasts = if fault.cut().is_some() || fault.is_of_traffic() || fault.second().is_some() {
                 fault.lasts
+            } else if fault.load().is_some() {
+                fault.lasts + share
             } else {
                 part(fault.lasts, &mut random)
             };
@@ -178,6 +184,17 @@ mod tests {
             }
             let end = |round: &[Planned]| round.iter().map(|one| one.at + one.lasts).max().unwrap();
             assert!(rounds.windows(2).all(|pair| end(pair[0]) < pair[1][0].at), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn overloads_come_once_and_share_the_run() {
+        let faults = faults(&["overload-events", "overload-rewrite", "flap"]);
+        for seed in 0..200 {
+            let schedule = draw(seed, &faults, MINUTE * 240 + 3 * QUIET + faults[2].lasts, QUIET, alone).unwrap();
+            let overloads = schedule.iter().filter(|one| one.fault.load().is_some());
+            assert_eq!(overloads.map(|one| one.lasts).collect::<Vec<_>>(), [MINUTE * 120; 2], "seed {seed}");
+            assert_eq!(schedule.len(), 3, "seed {seed}");
         }
     }
 

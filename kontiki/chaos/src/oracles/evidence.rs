@@ -9,8 +9,8 @@ use kontiki_access::objects::Containers;
 
 use crate::{
     clients::{
-        applications::Observed, probes::Probed, registers::Operation, service::Asked, user::Experience,
-        watchers::Heard, workload::Ended, writer::History,
+        applications::Observed, probes::Probed, registers::Operation, service::Asked, tenant::ReadBack,
+        user::Experience, watchers::Heard, workload::Ended, writer::History,
     },
     faults::{
         Action, Target,
@@ -20,6 +20,9 @@ use crate::{
     },
     observer::Look,
 };
+
+/// The name of the writer that creates ConfigMaps in the run's namespace.
+pub(crate) const API_WRITER: &str = "Kubernetes API";
 
 /// What a run saw.
 pub(crate) struct Evidence {
@@ -96,6 +99,24 @@ pub(crate) struct Injected {
     pub(crate) user: Option<Experience>,
     /// What was done to a worker while these masters were off.
     pub(crate) pair: Option<Pair>,
+    /// How the cluster fared, if it is an overload.
+    pub(crate) overloaded: Option<Overloaded>,
+}
+
+/// What was seen of an overload.
+#[derive(Clone, Debug)]
+pub(crate) struct Overloaded {
+    /// When the tenant stopped.
+    pub(crate) ended: Instant,
+    /// The servers and agents that died.
+    pub(crate) dead: Vec<String>,
+    /// By master, the most anonymous memory that its server had.
+    pub(crate) peak_bytes: BTreeMap<String, u64>,
+    /// How long each rollout in the run's namespace took, or why it did not finish.
+    pub(crate) rollouts: Vec<Result<Duration, String>>,
+    pub(crate) read_back: Result<Vec<ReadBack>, String>,
+    /// How long the deletion of the tenant's namespace took.
+    pub(crate) removal: Result<Duration, String>,
 }
 
 /// The second fault of a pair.
@@ -148,6 +169,11 @@ impl Evidence {
     /// The faults without masters, each with its second fault.
     pub(crate) fn pairs(&self) -> impl Iterator<Item = (&Injected, &Pair)> {
         self.injected.iter().filter_map(|one| Some((one, one.pair.as_ref()?)))
+    }
+
+    /// The overloads, each with what was seen.
+    pub(crate) fn overloads(&self) -> impl Iterator<Item = (&Injected, &Overloaded)> {
+        self.injected.iter().filter_map(|one| Some((one, one.overloaded.as_ref()?)))
     }
 
     /// Seconds from the beginning of the run.
@@ -342,6 +368,23 @@ pub(crate) mod sample {
         evidence
     }
 
+    /// The same with an overload in place of the kill.
+    pub(crate) fn with_overload() -> Evidence {
+        let mut evidence = evidence();
+        let overload = &mut evidence.injected[0];
+        overload.planned.fault = find("overload-rewrite").unwrap();
+        overload.hosts = ["m1", "m2", "m3"].map(str::to_owned).to_vec();
+        overload.overloaded = Some(Overloaded {
+            ended: overload.healed,
+            dead: Vec::new(),
+            peak_bytes: overload.hosts.iter().cloned().zip([300 << 20, 200 << 20, 100 << 20]).collect(),
+            rollouts: vec![Ok(Duration::from_secs(2)), Ok(Duration::from_secs(1))],
+            read_back: Ok(vec![ReadBack { name: "large-0".into(), acknowledged: 40, found: Some(40) }]),
+            removal: Ok(Duration::from_secs(1)),
+        });
+        evidence
+    }
+
     fn ready(node: &str) -> (String, Option<String>) {
         (node.to_owned(), Some("2026-01-01T00:00:00Z".to_owned()))
     }
@@ -370,6 +413,7 @@ pub(crate) mod sample {
             leaders: ("m1".into(), Some("m2".into())),
             user: None,
             pair: None,
+            overloaded: None,
         }
     }
 }

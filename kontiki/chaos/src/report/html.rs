@@ -1,6 +1,6 @@
 //! The HTML report: one self-contained file without scripts.
 
-use super::{Report, escape, gaps, outages, shown, style, thousands, timeline, verdict};
+use super::{Report, escape, gaps, shown, style, tables, thousands, timeline, verdict};
 use crate::oracles::{evidence::Injected, watches};
 
 /// All of it.
@@ -16,22 +16,21 @@ pub(super) fn page(report: &Report<'_>) -> String {
         cards(report),
         pictures(report),
         promises(report),
-        applications(report),
+        tables(report.evidence).map(|(title, table)| section(title, &table)).concat(),
         schedule(report),
         kinds(report),
         repeat(report),
     )
 }
 
-fn applications(report: &Report<'_>) -> String {
-    let table = outages::table(report.evidence);
+fn section(title: &str, table: &[Vec<String>]) -> String {
     let Some((heads, rows)) = table.split_first() else { return String::new() };
     let row = |tag: &str, cells: &[String]| {
         let cells: String = cells.iter().map(|cell| format!("<{tag}>{}</{tag}>", escape(cell))).collect();
         format!("<tr>{cells}</tr>\n")
     };
     let rows: String = rows.iter().map(|cells| row("td", cells)).collect();
-    format!("<h2>Applications</h2>\n<div class=\"scroll\"><table>\n{}{rows}</table></div>\n", row("th", heads))
+    format!("<h2>{title}</h2>\n<div class=\"scroll\"><table>\n{}{rows}</table></div>\n", row("th", heads))
 }
 
 fn header(report: &Report<'_>) -> String {
@@ -93,7 +92,7 @@ fn pictures(report: &Report<'_>) -> String {
          Latency is on a logarithmic scale. Red: no write was acknowledged, or a probe or a connection to the run's own Service failed. Point at a shape for its numbers.</p>\n\
          <figure>{}</figure>\n\
          <h2>Write gaps</h2>\n<p class=\"note\">For each fault, or two at once, the longest time without an acknowledged write, from its injection until the cluster was whole again. \
-         Writers write about every 10 ms, so that is the least.</p>\n\
+         Writers write about every 10 ms, or less often in a long run with overloads, so that is the least.</p>\n\
          <figure><div class=\"legend\"><span><i style=\"background:var(--etcd)\"></i>through the etcd port</span>\
          <span><i style=\"background:var(--api)\"></i>through the Kubernetes API</span></div>{}</figure>\n",
         timeline::svg(report.evidence),

@@ -1,6 +1,6 @@
 //! The Markdown summary, for CI systems.
 
-use super::{Report, gaps, outages, verdict};
+use super::{Report, gaps, tables, verdict};
 
 /// The file's text.
 pub(super) fn page(report: &Report<'_>) -> String {
@@ -14,7 +14,7 @@ pub(super) fn page(report: &Report<'_>) -> String {
         };
         page.push_str(&row([finding.promise.to_owned(), outcome]));
     }
-    if let Some((heads, rows)) = outages::table(report.evidence).split_first() {
+    for (heads, rows) in tables(report.evidence).iter().filter_map(|(_, table)| table.split_first()) {
         page.push_str(&format!("\n{}{}", row(heads.iter().cloned()), row(heads.iter().map(|_| "---".to_owned()))));
         page.extend(rows.iter().cloned().map(row));
     }

@@ -21,20 +21,6 @@ pub(super) fn table(evidence: &Evidence) -> Vec<Vec<String>> {
     table
 }
 
-/// The same in columns, for the terminal.
-pub(super) fn lines(evidence: &Evidence) -> Vec<String> {
-    let table = table(evidence);
-    let width = |column: usize| table.iter().map(|row| row[column].len()).max().unwrap_or(0);
-    let line = |row: &Vec<String>| {
-        let cells = row.iter().enumerate().map(|(column, cell)| match (column, width(column)) {
-            (0, width) => format!("{cell:<width$}"),
-            (_, width) => format!("{cell:>width$}"),
-        });
-        cells.collect::<Vec<_>>().join("  ")
-    };
-    table.iter().map(line).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -46,7 +32,7 @@ mod tests {
         fail(&mut evidence, Way::Ingress, 31..36);
         fail(&mut evidence, Way::Database, 31..60);
         assert_eq!(
-            lines(&evidence),
+            crate::report::columns(&table(&evidence)),
             [
                 "longest outage          Ingress  LoadBalancer   DNS  Service by name  database  worker serves after",
                 "no-quorum-reboot of w1   0.50 s          none  none             none    2.90 s               1.00 s",

@@ -1,6 +1,6 @@
 //! The verdict line, preceded by a line for each violation.
 
-use super::{Report, outages, shown, thousands};
+use super::{Report, columns, shown, tables, thousands};
 use crate::oracles::{OUTSIDE_TRAFFIC, faults_took_effect, watches};
 
 /// What the terminal shows in the end.
@@ -23,7 +23,7 @@ pub(super) fn lines(report: &Report<'_>) -> Vec<String> {
         let traffic = report.findings.iter().filter(|finding| finding.promise == OUTSIDE_TRAFFIC);
         lines.extend(traffic.filter_map(|finding| finding.outcome.clone().ok()));
     }
-    lines.extend(outages::lines(report.evidence));
+    lines.extend(tables(report.evidence).iter().flat_map(|(_, table)| columns(table)));
     lines.push(line(report));
     lines
 }

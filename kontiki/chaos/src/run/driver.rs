@@ -26,6 +26,7 @@ use crate::{
 };
 
 mod no_quorum;
+mod overload;
 
 /// How long another master may take to lead, beyond the time that the fault is left to work.
 const UNSEAT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -118,6 +119,10 @@ impl Driver<'_> {
             let injected = self.inject_pair(planned, second, (hosts, leader), say).await;
             return injected.map(Some).with_context(|| format!("{} failed", fault.name));
         }
+        if let Some(load) = fault.load() {
+            let injected = self.inject_overload(planned, load, leader, say).await;
+            return injected.map(Some).with_context(|| format!("{} failed", fault.name));
+        }
         let mut injection = Injection::prepare(self.cluster, fault, hosts.clone(), lasts, pick).await?;
         let role = if fault.target == Target::EachMaster && hosts.contains(&leader) { ", the leader" } else { "" };
         let line =
@@ -138,7 +143,18 @@ impl Driver<'_> {
             Some(user) => proof.map(|proof| format!("{proof}; {}", user.summary())),
             None => proof,
         };
-        Ok(Some(Injected { planned, hosts, began, healed, recovered: None, proof, leaders, user, pair: None }))
+        Ok(Some(Injected {
+            planned,
+            hosts,
+            began,
+            healed,
+            recovered: None,
+            proof,
+            leaders,
+            user,
+            pair: None,
+            overloaded: None,
+        }))
     }
 
     /// Whom it hits, who leads, and in which term; beside another fault, that may have to be waited for. Nothing, when the run is

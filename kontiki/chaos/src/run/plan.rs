@@ -11,6 +11,7 @@ use crate::{
         self, Action, Fault, Target, cuts,
         no_quorum::{self, Second},
         overlap::{self, Size},
+        overload,
         schedule::{self, Planned},
         traffic,
     },
@@ -111,8 +112,9 @@ impl Plan {
 
 /// The faults of these names; one that is lacking something is refused by name, and left out of a group.
 fn chosen(names: &[String], lacks: impl Fn(&Fault) -> Option<String>) -> Result<Vec<&'static Fault>, Usage> {
-    let under_load = [(traffic::GROUP, traffic::ALL), (no_quorum::GROUP, no_quorum::ALL)];
-    let groups = [[("all", faults::ALL), (cuts::GROUP, cuts::ALL)], under_load].concat();
+    let under_load =
+        [(traffic::GROUP, traffic::ALL), (no_quorum::GROUP, no_quorum::ALL), (overload::GROUP, overload::ALL)];
+    let groups = [[("all", faults::ALL), (cuts::GROUP, cuts::ALL)].as_slice(), &under_load].concat();
     let named_groups = groups.iter().filter(|(group, _)| names.iter().any(|name| name == group));
     let mut chosen: Vec<&'static Fault> =
         named_groups.flat_map(|(_, faults)| *faults).filter(|fault| lacks(fault).is_none()).collect();
@@ -204,7 +206,7 @@ fn lacks(cluster: &Cluster, fault: &Fault) -> Option<String> {
     if (matches!(fault.target, Target::Holder(_)) || fault.second().is_some()) && workers < 2 {
         return Some(format!("2 workers, and this cluster has {workers}"));
     }
-    ((fault.needs_worker() || fault.is_of_traffic()) && workers == 0)
+    ((fault.needs_worker() || fault.is_of_traffic() || fault.load().is_some()) && workers == 0)
         .then(|| "a worker, and this cluster has none".to_owned())
 }
 
@@ -319,6 +321,8 @@ mod tests {
             (args(&["applications"]), cluster(3, 1), "no-quorum-agent-kill needs 2 workers"),
             (RunArgs { keep_run_dir: true, ..args(&["no-quorum-dns"]) }, cluster(3, 2), "is for no-quorum-reboot"),
             (args(&["traffic"]), cluster(3, 0), "needs a worker"),
+            (args(&["overload"]), cluster(3, 0), "overload-events needs a worker"),
+            (RunArgs { at_once: 2, ..args(&["overload", "pause"]) }, cluster(3, 2), "--at-once 2 needs two faults"),
             (args(&["cut-master"]), cluster(3, 0), "did you mean cut-masters?"),
             (RunArgs { victim: Some("m1".into()), ..args(&["pause"]) }, cluster(3, 0), "such as cut-masters"),
             (RunArgs { victim: Some("w1".into()), ..args(&["cut-nodes"]) }, cluster(3, 1), "one of m1, m2, m3"),

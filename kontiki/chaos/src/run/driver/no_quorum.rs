@@ -78,6 +78,7 @@ impl Driver<'_> {
             leaders: (leader, None),
             user: None,
             pair: Some(Pair { second, worker, hit, undone, served }),
+            overloaded: None,
         })
     }
 

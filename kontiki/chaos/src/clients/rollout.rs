@@ -1,0 +1,71 @@
+//! A Deployment in the run's namespace, which is rolled out while a tenant overloads the masters.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use http::Method;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::session::Session;
+
+const NAME: &str = "rollout";
+const REPLICAS: usize = 2;
+const TIMEOUT: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Creates the Deployment unless it exists, and waits for its pods.
+pub(crate) async fn prepare(session: &Session) -> Result<()> {
+    session.ask(Method::POST, &collection(session), deployment(NAME, REPLICAS).to_string()).await?;
+    finished(session, Instant::now()).await.map(drop)
+}
+
+/// Replaces its pods, and returns how long that took.
+pub(crate) async fn restart(session: &Session) -> Result<Duration> {
+    let began = Instant::now();
+    let annotations = json!({ "kubectl.kubernetes.io/restartedAt": jiff::Timestamp::now().to_string() });
+    let patch = json!({ "spec": { "template": { "metadata": { "annotations": annotations } } } });
+    let (status, _) = session.ask(Method::PATCH, &format!("{}/{NAME}", collection(session)), patch.to_string()).await?;
+    ensure!(status.is_success(), "its change was refused with {status}");
+    finished(session, began).await
+}
+
+async fn finished(session: &Session, began: Instant) -> Result<Duration> {
+    loop {
+        let (_, body) = session.ask(Method::GET, &format!("{}/{NAME}", collection(session)), String::new()).await?;
+        let deployment: Value = serde_json::from_slice(&body)?;
+        let status = &deployment["status"];
+        let counts =
+            ["replicas", "updatedReplicas", "availableReplicas"].map(|name| status[name].as_u64().unwrap_or(0));
+        let is_current = status["observedGeneration"] == deployment["metadata"]["generation"];
+        if is_current && counts == [REPLICAS as u64; 3] {
+            return Ok(began.elapsed());
+        }
+        let ([all, updated, available], seconds) = (counts, TIMEOUT.as_secs());
+        let has_time = began.elapsed() < TIMEOUT;
+        ensure!(has_time || is_current, "its controller has not seen it after {seconds} s");
+        ensure!(has_time, "of its {all} pods, {updated} are updated and {available} available after {seconds} s");
+        sleep(PAUSE).await;
+    }
+}
+
+fn collection(session: &Session) -> String {
+    format!("/apis/apps/v1/namespaces/{}/deployments", session.place.namespace)
+}
+
+/// A Deployment of the demo image.
+pub(super) fn deployment(name: &str, replicas: usize) -> Value {
+    let labels = json!({ "kontiki-chaos": name });
+    let pod = json!({
+        "terminationGracePeriodSeconds": 0,
+        "containers": [{ "name": "demo", "image": "kontiki.io/demo:1" }],
+    });
+    json!({
+        "metadata": { "name": name },
+        "spec": {
+            "replicas": replicas,
+            "selector": { "matchLabels": labels },
+            "template": { "metadata": { "labels": labels }, "spec": pod },
+        },
+    })
+}
