@@ -28,7 +28,7 @@ SCRIPTS := $(addprefix tools/,bootstrap build-release check-arm64 cluster debian
 	$(wildcard chaos-tests/tests/node/*.sh) $(addprefix packaging/,debian/postinst debian/postrm debian/prerm test/run) $(wildcard chaos-tests/tests/vm/* chaos-tests/tests/volumes/*.sh)
 PYTHON_SCRIPTS := tools/list-interface tools/record-api testing/fixtures/device-plugin
 
-.PHONY: up down status test test-slow list-slow lint bench build dist profile chaos evidence descriptions grpc
+.PHONY: up down status test test-slow list-slow lint bench build dist profile chaos soak evidence descriptions grpc
 
 up: ## Start three masters and two workers on this machine.
 	@tools/cluster up "$(KONTIKI)"
@@ -83,6 +83,13 @@ chaos: ## The store, and the control plane on it, under faults, seed after seed 
 	@tools/bootstrap lint
 	PROPTEST_CASES=10000 cargo test --profile sim --locked -p api -p store --lib
 	KONTIKI_HOURS=$(HOURS) cargo test --profile sim --workspace --locked --test simulation every_seed -- --nocapture
+
+MINUTES := 120
+soak: ## Create and delete namespaces, pods, claims and CRDs; fails if a master or an agent keeps growing: make soak MINUTES=480
+	@$(KEEP_SUDO)
+	@tools/bootstrap bench
+	cargo build --release --locked -p kontiki -p bench --bins
+	@$(BENCH) target/release/kontiki-bench-soak --kontiki target/release/kontiki --minutes $(MINUTES)
 
 evidence: ## Regenerate the figures of docs/explanation/evidence.md: 1,000 seeds, every fault, a hundred leader kills.
 	@$(KEEP_SUDO)

@@ -22,6 +22,7 @@ pub mod pod_starts;
 pub mod processes;
 pub mod running;
 pub mod server;
+pub mod soak;
 pub mod table;
 pub mod turns;
 pub mod watchers;

@@ -111,7 +111,12 @@ pub fn added_mebibytes(parent: i32, name: &str) -> f64 {
         let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
         status.starts_with(&format!("Name:\t{name}\n")) && status.contains(&format!("\nPPid:\t{parent}\n"))
     };
-    pids.filter(is_wanted).flat_map(|pid| mebibytes(pid, "status", "RssAnon:")).sum()
+    pids.filter(is_wanted).flat_map(anonymous_mebibytes).sum()
+}
+
+/// The resident memory of a process that no file backs, in MiB.
+pub(crate) fn anonymous_mebibytes(pid: i32) -> Result<f64> {
+    mebibytes(pid, "status", "RssAnon:")
 }
 
 /// An amount in one of a process's files; see proc(5).

@@ -23,6 +23,7 @@ fn each_name_starts_its_own_benchmark() {
         ("kontiki-bench-network", "pod-to-pod throughput"),
         ("kontiki-bench-node", "a node against the kubelet"),
         ("kontiki-bench-rules", "how fast a node's rules"),
+        ("kontiki-bench-soak", "the growth of masters"),
         ("kontiki-bench-volumes", "local volumes"),
     ] {
         let (success, text) = help(&Path::new(API).with_file_name(name), &[]);

@@ -36,13 +36,21 @@ pub fn close_network() {
 pub fn one_node(program: impl Into<PathBuf>) -> Cluster {
     close_network();
     let cluster = Cluster::up(program, &["--masters", "1", "--workers", "1"]);
-    let images = cluster.dir().join("images");
-    fs::create_dir_all(&images).expect("the cluster's directory is writable");
     for name in ["busybox", "debian"] {
-        // The node must not see half an archive.
-        let partial = cluster.dir().join("partial");
-        fs::copy(image_archive(name), &partial).expect("the archive is copied");
-        fs::rename(&partial, images.join(format!("{name}.tar"))).expect("the archive is moved");
+        add_image(&cluster, name);
     }
     cluster
+}
+
+/// Gives all nodes the image of an [`image_archive`].
+///
+/// # Panics
+/// When it has not been built.
+pub fn add_image(cluster: &Cluster, name: &str) {
+    let images = cluster.dir().join("images");
+    fs::create_dir_all(&images).expect("the cluster's directory is writable");
+    // The node must not see half an archive.
+    let partial = cluster.dir().join("partial");
+    fs::copy(image_archive(name), &partial).expect("the archive is copied");
+    fs::rename(&partial, images.join(format!("{name}.tar"))).expect("the archive is moved");
 }

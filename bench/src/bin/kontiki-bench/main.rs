@@ -24,6 +24,7 @@ fn main() -> anyhow::Result<()> {
         Some("kontiki-bench-network") => network::main(),
         Some("kontiki-bench-node") => node::main(),
         Some("kontiki-bench-rules") => rules::main(),
+        Some("kontiki-bench-soak") => bench::soak::main(),
         Some("kontiki-bench-volumes") => volumes::main(),
         _ => store::main(),
     }
