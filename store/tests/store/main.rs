@@ -13,6 +13,7 @@ mod formats;
 mod framing;
 mod kube_apiserver;
 mod membership;
+mod power_loss;
 mod recipes;
 mod refusals;
 mod scripts;
