@@ -1,6 +1,6 @@
 //! Bootstraps the cluster: system namespaces, default roles, and the `kubernetes` Service with the addresses of all
-//! ready masters. The leader writes these through the normal pipeline, fenced by its term. Every master publishes its
-//! own address.
+//! ready masters. The leader writes these through the normal pipeline, fenced by its term, and restores them whenever they
+//! change. Every master publishes its own address.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -18,18 +18,23 @@ use crate::{
     server::Server,
 };
 
+mod changes;
 mod controller_roles;
 pub(crate) mod defaults;
 mod flow_control;
 mod masters;
 mod namespaced_roles;
 mod policy;
+mod repair;
 pub(crate) mod writer;
 
+use changes::Changes;
 use writer::Writer;
 
 const NAMESPACES: [&str; 4] = ["default", "kube-system", "kube-public", "kube-node-lease"];
 const RETRY: Duration = Duration::from_millis(200);
+/// The longest pause between two attempts at an object that a webhook or a quota refuses.
+const RETRY_MAX: Duration = Duration::from_secs(5);
 
 /// The server's own tasks, until shutdown.
 pub(crate) async fn run(server: Arc<Server>) {
@@ -44,56 +49,56 @@ pub(crate) async fn run(server: Arc<Server>) {
 /// The leader's part, for one term.
 async fn act(server: Arc<Server>, fence: Fence) {
     let writer = Writer::new(server.clone(), fence);
-    while !ensure(&writer, &server).await {
-        tokio::time::sleep(RETRY).await;
-    }
     tokio::join!(
+        keep_objects(&writer, &server),
         masters::keep_endpoints(&writer, &server),
-        follow_client_authority(&writer, &server),
-        async {
-            make_defaults(&writer, &server).await;
-            flow_control::run(&writer, &server).await;
-        },
+        flow_control::keep_conditions(&writer, &server),
         quota::run(&server, fence),
         api_services::status::keep(&writer, &server),
     );
 }
 
-/// Writes every system object that is missing or differs; false when one could not be written.
-async fn ensure(writer: &Writer, server: &Server) -> bool {
-    let namespaces =
-        NAMESPACES.map(|name| json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": name } }));
-    // Nothing can be made in a namespace before the namespace. Roles come first too, since what follows makes a master ready.
-    let first = namespaces.into_iter().chain(policy::cluster_roles()).collect();
-    let aggregated = join_all(policy::aggregated_roles().into_iter().map(|role| writer.create(role)));
-    if !tokio::join!(all(writer, first), aggregated).0 {
-        return false;
+/// Goes through all built-in objects whenever one of them has changed. One that cannot be written holds up no other.
+async fn keep_objects(writer: &Writer, server: &Server) {
+    let mut authorities = server.authenticator.authorities.subscribe();
+    let mut front_proxy = server.aggregation.front_proxy.subscribe();
+    let (mut once, mut dns_address, mut retry) = (defaults::replaceable(), None, RETRY);
+    loop {
+        dns_address = present_dns_address(server).or(dns_address);
+        let [first, second, mut rest] = stages(server, dns_address.clone());
+        let keys = first.iter().chain(&second).chain(&rest).filter_map(|object| writer.key(object));
+        let changes = Changes::of_keys(server, keys);
+        rest.extend(once.iter().cloned());
+        let essential = all(writer, first).await & all(writer, second).await;
+        dns_address = present_dns_address(server).or(dns_address);
+        if all(writer, rest).await && essential {
+            (once, retry) = (Vec::new(), RETRY);
+            tokio::select! {
+                biased;
+                Ok(()) = authorities.changed() => {}
+                Ok(()) = front_proxy.changed() => {}
+                () = changes.settled() => {}
+            }
+        } else {
+            tokio::time::sleep(retry).await;
+            retry = (retry * 2).min(RETRY_MAX);
+        }
     }
-    let mut objects = policy::cluster_role_bindings();
-    objects.extend(service(server));
-    objects.push(policy::authentication_reader());
-    objects.extend(client_authority(server));
-    // Pods are told of it when they start. What hinders it is seen to later.
-    let (written, _) = tokio::join!(all(writer, objects), make_name_service(writer, server));
-    written
 }
 
-/// Makes what else a cluster begins with, which may not hold up what must be. Its users may change it, but for the roles of
-/// controllers.
-async fn make_defaults(writer: &Writer, server: &Server) {
-    loop {
-        let objects = defaults::objects(server).into_iter().chain(policy::aggregated_roles());
-        let created = join_all(objects.map(|object| writer.create(object))).await;
-        let named = make_name_service(writer, server).await;
-        // The masters may have been given a second range since the object was created.
-        let ranges = &server.config.service_cidrs;
-        let is_current = ranges.len() < 2 || writer.ensure(defaults::service_cidr(ranges)).await;
-        let roles = controller_roles::objects().into_iter().chain(namespaced_roles::objects());
-        if all(writer, roles.collect()).await && named && is_current && created.into_iter().all(|created| created) {
-            return;
-        }
-        tokio::time::sleep(RETRY).await;
-    }
+/// The built-in objects in the order of their creation: namespaces and roles, what makes a master ready, and the rest.
+fn stages(server: &Server, dns_address: Option<String>) -> [Vec<Value>; 3] {
+    let namespaces =
+        NAMESPACES.map(|name| json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": { "name": name } }));
+    let first = namespaces.into_iter().chain(policy::cluster_roles()).chain(policy::aggregated_roles());
+    let mut second = policy::cluster_role_bindings();
+    second.extend(service(server));
+    second.push(policy::authentication_reader());
+    second.extend(client_authority(server));
+    second.push(dns_service(server, dns_address));
+    let rest =
+        defaults::objects(server).into_iter().chain(controller_roles::objects()).chain(namespaced_roles::objects());
+    [first.collect(), second, rest.collect()]
 }
 
 /// Writes all at once, so that they share the store's batches.
@@ -119,14 +124,25 @@ fn service(server: &Server) -> Option<Value> {
     }))
 }
 
-/// The Service by which pods find names: at the tenth address of the range as everywhere, or at another one if that is taken.
-async fn make_name_service(writer: &Writer, server: &Server) -> bool {
+fn present_dns_address(server: &Server) -> Option<String> {
+    let service = server.storage.local_json("", "services", "kube-system", "kube-dns")?;
+    let address: std::net::IpAddr = service["spec"]["clusterIP"].as_str()?.parse().ok()?;
+    server.config.service_cidrs.first()?.contains(address).then(|| address.to_string())
+}
+
+/// The Service by which pods find names. It gets the first address that is free: its `former` one, which running pods use, the
+/// tenth of the range as everywhere, or any.
+fn dns_service(server: &Server, former: Option<String>) -> Value {
     let usual = server.config.service_cidrs.first().and_then(|range| range.nth(10));
     // A machine within another cluster may ask that cluster's server there, and nodes take over every Service's address.
     let usual = usual.filter(|address| !server.config.resolvers.contains(address));
-    let is_free = |address: &String| server.storage.view().get(allocator::address(address).as_bytes()).is_none();
-    let address = usual.map(|address| address.to_string()).filter(is_free);
-    let service = json!({
+    // It may be deleted before this is written.
+    let own = present_dns_address(server);
+    let is_free = |address: &String| {
+        own.as_ref() == Some(address) || server.storage.view().get(allocator::address(address).as_bytes()).is_none()
+    };
+    let address = former.into_iter().chain(usual.map(|address| address.to_string())).find(is_free);
+    json!({
         "apiVersion": "v1", "kind": "Service",
         "metadata": {
             "name": "kube-dns", "namespace": "kube-system",
@@ -136,8 +152,7 @@ async fn make_name_service(writer: &Writer, server: &Server) -> bool {
             { "name": "dns", "port": 53, "protocol": "UDP" },
             { "name": "dns-tcp", "port": 53, "protocol": "TCP" },
         ] },
-    });
-    writer.create(service).await
+    })
 }
 
 /// Tells API servers beside this one which client certificates this one trusts.
@@ -160,26 +175,6 @@ fn client_authority(server: &Server) -> Option<Value> {
     })
 }
 
-/// Tells them again when the CAs are rotated.
-async fn follow_client_authority(writer: &Writer, server: &Server) {
-    let mut authorities = server.authenticator.authorities.subscribe();
-    let mut front_proxy = server.aggregation.front_proxy.subscribe();
-    // They may have changed while the system objects were written.
-    if authorities.borrow().is_some() || front_proxy.borrow().is_some() {
-        authorities.mark_changed();
-    }
-    loop {
-        tokio::select! {
-            Ok(()) = authorities.changed() => {}
-            Ok(()) = front_proxy.changed() => {}
-            else => return,
-        }
-        while !all(writer, client_authority(server).into_iter().collect()).await {
-            tokio::time::sleep(RETRY).await;
-        }
-    }
-}
-
 /// Notes when the system objects have reached this master's replica.
 async fn note_ready(server: &Server) {
     let mut ticks = interval(Duration::from_millis(20));
@@ -193,9 +188,12 @@ async fn note_ready(server: &Server) {
         let rbac = "rbac.authorization.k8s.io";
         let there = NAMESPACES.iter().all(|name| storage.local_uid("", "namespaces", "", name).is_some())
             && storage.local_uid(rbac, "clusterrolebindings", "", "cluster-admin").is_some()
-            && storage.local_uid("", "services", "default", "kubernetes").is_some()
-            && server.aggregation.loaded.load(Ordering::Acquire);
-        if there {
+            && storage.local_uid("", "services", "default", "kubernetes").is_some();
+        // This is created after them and cannot be deleted. A quota that keeps one of them from returning can only be lifted
+        // through a ready master.
+        let were_there =
+            storage.local_uid("scheduling.k8s.io", "priorityclasses", "", "system-node-critical").is_some();
+        if (there || were_there) && server.aggregation.loaded.load(Ordering::Acquire) {
             server.readiness.system_objects.store(true, Ordering::Release);
             return;
         }

@@ -1,4 +1,4 @@
-//! Default objects other than roles. They are created if missing, and never reset.
+//! Default objects other than roles.
 
 use api::scheduling::v1::priority_class;
 use serde_json::{Value, json};
@@ -19,14 +19,18 @@ const PRIORITY_CLASSES: [&str; 2] = [
     "For pods a node cannot do without, which must not be moved to another one.",
 ];
 
-/// What is made once, and left to its users from then on.
+/// Those that come back when they are deleted.
 pub(super) fn objects(server: &Server) -> Vec<Value> {
     let mut objects = priority_classes();
     objects.push(service_cidr(&server.config.service_cidrs));
     objects.extend(api_services(server.custom.catalog().groups()));
-    objects.extend(resource_metrics::VERSIONS.map(|version| api_service(resource_metrics::GROUP, version)));
     objects.extend(crate::flow_control::defaults::objects());
     objects
+}
+
+/// Those that only a new leader creates: Helm installs metrics-server only once they are deleted, and nothing depends on them.
+pub(super) fn replaceable() -> Vec<Value> {
+    resource_metrics::VERSIONS.map(|version| api_service(resource_metrics::GROUP, version)).into()
 }
 
 /// The two classes of priority above all of the users'.
@@ -41,7 +45,7 @@ fn priority_classes() -> Vec<Value> {
 }
 
 /// The range from which the masters give addresses to Services.
-pub(super) fn service_cidr(ranges: &[Cidr]) -> Value {
+fn service_cidr(ranges: &[Cidr]) -> Value {
     let ranges: Vec<String> = ranges.iter().map(Cidr::to_string).collect();
     json!({
         "apiVersion": "networking.k8s.io/v1", "kind": "ServiceCIDR", "metadata": { "name": "kubernetes" },

@@ -1,33 +1,27 @@
-//! The leader's part in flow control: the `Dangling` condition of FlowSchemas, and restoring the default objects.
+//! The leader's part in flow control: the `Dangling` condition of FlowSchemas.
 
 use std::time::Duration;
 
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::writer::Writer;
 use crate::{
     flow_control::{
         ObjectKind,
-        defaults::{self, AUTO_UPDATE, GROUP},
+        defaults::{self, GROUP},
         level_of, name,
     },
     server::Server,
 };
 
-/// As in Kubernetes, a default object that was deleted or changed is restored within a minute.
-const RESTORE: Duration = Duration::from_secs(60);
 /// Conditions are written when nothing has changed for this long, so a schema that is applied just before its level never dangles.
 const QUIET: Duration = Duration::from_millis(500);
 const QUIET_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Runs for as long as this master leads.
-pub(super) async fn run(writer: &Writer, server: &Server) {
-    tokio::join!(keep_conditions(writer, server), keep_defaults(writer, server));
-}
-
-async fn keep_conditions(writer: &Writer, server: &Server) {
+pub(super) async fn keep_conditions(writer: &Writer, server: &Server) {
     let mut changes = server.flow_control.changes();
     loop {
         let latest = Instant::now() + QUIET_WAIT_MAX;
@@ -59,20 +53,4 @@ async fn set_condition(writer: &Writer, server: &Server, schema: &Value, danglin
     let patch = json!({ "status": { "conditions": conditions } });
     let (code, _) = writer.send(Method::PATCH, &path, "application/merge-patch+json", &patch).await;
     code.is_success() || code == StatusCode::NOT_FOUND
-}
-
-async fn keep_defaults(writer: &Writer, server: &Server) {
-    loop {
-        sleep(RESTORE).await;
-        let stored = ObjectKind::ALL.map(|kind| server.flow_control.stored(kind));
-        for mut object in defaults::objects() {
-            let present = stored[ObjectKind::of(&object) as usize].get(name(&object));
-            let is_ours = |present: &Value| present["metadata"]["annotations"][AUTO_UPDATE] == "true";
-            // Validation fixes the mandatory objects, except for what an administrator may change.
-            if present.is_none_or(|present| is_ours(present) && !defaults::is_mandatory(name(present))) {
-                object.as_object_mut().map(|object| object.remove("status"));
-                writer.ensure(object).await;
-            }
-        }
-    }
 }

@@ -11,7 +11,7 @@ use store::{
 };
 use tokio::time::sleep;
 
-use super::writer::Writer;
+use super::{changes::Changes, writer::Writer};
 use crate::server::Server;
 
 const PREFIX: &str = "/kontiki/masters/";
@@ -97,31 +97,46 @@ pub(super) async fn keep_endpoints(writer: &Writer, server: &Server) {
         let range =
             WatchRange { key: PREFIX.into(), range_end: PREFIX_END.into(), start_revision, ..WatchRange::default() };
         let mut changes = store.watch(range);
-        while !write(writer, server).await {
+        let by_port = published(server);
+        let objects = slices(&by_port).into_iter().chain([endpoints(&by_port)]);
+        let edits = Changes::of_keys(server, objects.filter_map(|object| writer.key(&object)));
+        if !write(writer, server, &by_port).await {
             sleep(super::RETRY).await;
+            continue;
         }
-        match changes.next().await {
-            Ok(_) | Err(store::Error::Compacted { .. }) => {}
-            Err(_) => return,
+        tokio::select! {
+            biased;
+            changed = changes.next() => match changed {
+                Ok(_) | Err(store::Error::Compacted { .. }) => {}
+                Err(_) => return,
+            },
+            () = edits.settled() => {}
         }
     }
 }
 
-async fn write(writer: &Writer, server: &Server) -> bool {
-    let Ok(page) = server.storage.view().prefix(PREFIX.as_bytes(), b"", usize::MAX, 0) else { return false };
+/// The masters that have published their address, by port.
+fn published(server: &Server) -> BTreeMap<u16, Vec<Master>> {
+    let page = server.storage.view().prefix(PREFIX.as_bytes(), b"", usize::MAX, 0);
     let mut by_port: BTreeMap<u16, Vec<Master>> = BTreeMap::new();
-    for master in page.kvs.iter().filter_map(|row| serde_json::from_slice::<Master>(&row.value).ok()) {
+    for master in
+        page.iter().flat_map(|page| &page.kvs).filter_map(|row| serde_json::from_slice::<Master>(&row.value).ok())
+    {
         by_port.entry(master.port).or_default().push(master);
     }
+    by_port.values_mut().for_each(|masters| masters.sort());
+    by_port
+}
+
+async fn write(writer: &Writer, server: &Server, by_port: &BTreeMap<u16, Vec<Master>>) -> bool {
     // With no master known there is nothing better to say than what was said before.
     if by_port.is_empty() {
         return true;
     }
-    by_port.values_mut().for_each(|masters| masters.sort());
-    let slices = slices(&by_port);
+    let slices = slices(by_port);
     remove_others(writer, server, &slices).await;
-    let mut written = writer.ensure(endpoints(&by_port)).await;
-    let annotations = annotations(&by_port);
+    let mut written = writer.ensure(endpoints(by_port)).await;
+    let annotations = annotations(by_port);
     for mut slice in slices {
         let name = slice["metadata"]["name"].as_str().unwrap_or_default();
         let present = server.storage.local_json("discovery.k8s.io", "endpointslices", "default", name);

@@ -8,6 +8,7 @@ use http::{Method, Request, StatusCode, header};
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
 
+use super::repair::{self, Repair};
 use crate::{
     pipeline,
     request::user::{API_SERVER, Fence, MASTERS, UserInfo},
@@ -28,18 +29,8 @@ impl Writer {
         Self { server, fence, user: UserInfo::new(API_SERVER, [MASTERS]) }
     }
 
-    /// Creates the object, or sets in the present one what differs, its status too if it is given. False when that did
-    /// not work.
-    pub(super) async fn ensure(&self, desired: Value) -> bool {
-        self.write(desired, true).await
-    }
-
-    /// Creates the object and sees to its status; what else the present one holds is its users' matter.
-    pub(super) async fn create(&self, desired: Value) -> bool {
-        self.write(desired, false).await
-    }
-
-    async fn write(&self, mut desired: Value, keep: bool) -> bool {
+    /// Creates the object or repairs the present one, and gives it its first status. False when that has to be tried again.
+    pub(super) async fn ensure(&self, mut desired: Value) -> bool {
         let Some((collection, name)) = self.address(&desired) else {
             tracing::error!(%desired, "a system object has no address");
             return false;
@@ -47,13 +38,24 @@ impl Writer {
         let object = format!("{collection}/{name}");
         let status = desired.as_object_mut().and_then(|desired| desired.remove("status"));
         let present = self.get(&desired);
-        let written = match &present {
-            Some(present) if !keep || covers(present, &desired) => true,
-            Some(_) => accepted(&object, self.send(Method::PATCH, &object, MERGE_PATCH, &desired).await),
+        let written = match present.as_ref().map(|(present, revision)| (repair::of(present, &desired), revision)) {
             None => accepted(&object, self.send(Method::POST, &collection, "application/json", &desired).await),
+            Some((Repair::Nothing, _)) => true,
+            Some((Repair::Patch(mut patch), revision)) => {
+                patch["metadata"]["resourceVersion"] = revision.to_string().into();
+                accepted(&object, self.send(Method::PATCH, &object, MERGE_PATCH, &patch).await)
+            }
+            Some((Repair::Replace, revision)) => {
+                let options = json!({ "preconditions": { "resourceVersion": revision.to_string() } });
+                accepted(&object, self.send(Method::DELETE, &object, "application/json", &options).await)
+                    && accepted(&object, self.send(Method::POST, &collection, "application/json", &desired).await)
+            }
         };
         match status {
-            Some(status) if written && !present.is_some_and(|present| covers(&present["status"], &status)) => {
+            // Later conditions are a controller's.
+            Some(status)
+                if written && present.is_none_or(|(present, _)| present["status"]["conditions"][0].is_null()) =>
+            {
                 let path = format!("{object}/status");
                 let patch = json!({ "status": with_times(status, self.server.config.surroundings.now()) });
                 accepted(&path, self.send(Method::PATCH, &path, MERGE_PATCH, &patch).await)
@@ -70,13 +72,26 @@ impl Writer {
         }
     }
 
-    fn get(&self, desired: &Value) -> Option<Value> {
+    /// The present object and its revision.
+    fn get(&self, desired: &Value) -> Option<(Value, i64)> {
+        let [group, plural, namespace, name] = self.identity(desired)?;
+        let object = self.server.storage.local(group, plural, namespace, name)?;
+        Some((serde_json::from_slice(object.json()).ok()?, object.revision()))
+    }
+
+    /// The object's key in the store.
+    pub(super) fn key(&self, desired: &Value) -> Option<String> {
+        let [group, plural, namespace, name] = self.identity(desired)?;
+        Some(self.server.storage.resources().get(group, plural)?.key(namespace, name))
+    }
+
+    /// Group, plural, namespace and name.
+    fn identity<'a>(&'a self, desired: &'a Value) -> Option<[&'a str; 4]> {
         let (group, _) = split_api_version(desired["apiVersion"].as_str()?);
         let mut resources = self.server.storage.resources().iter();
         let kind = resources.find(|own| own.kind.group == group && own.kind.kind == desired["kind"])?.kind;
         let metadata = &desired["metadata"];
-        let namespace = metadata["namespace"].as_str().unwrap_or_default();
-        self.server.storage.local_json(group, kind.plural, namespace, metadata["name"].as_str()?)
+        Some([group, kind.plural, metadata["namespace"].as_str().unwrap_or_default(), metadata["name"].as_str()?])
     }
 
     /// The path of the object's collection, and its name.
@@ -147,31 +162,4 @@ fn with_times(mut status: Value, now: jiff::Timestamp) -> Value {
         condition["lastTransitionTime"] = now.as_str().into();
     }
     status
-}
-
-/// True when everything of `desired` is so in `present`.
-fn covers(present: &Value, desired: &Value) -> bool {
-    match (present, desired) {
-        (Value::Object(present), Value::Object(desired)) => {
-            desired.iter().all(|(key, value)| present.get(key).is_some_and(|own| covers(own, value)))
-        }
-        (Value::Array(present), Value::Array(desired)) => {
-            present.len() == desired.len() && present.iter().zip(desired).all(|(own, value)| covers(own, value))
-        }
-        _ => present == desired,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_the_server_added_is_no_difference() {
-        let present = json!({"a": {"b": 1, "uid": "x"}, "list": [{"name": "https", "protocol": "TCP"}]});
-        assert!(covers(&present, &json!({"a": {"b": 1}, "list": [{"name": "https"}]})));
-        assert!(!covers(&present, &json!({"a": {"b": 2}})));
-        assert!(!covers(&present, &json!({"list": []})));
-        assert!(!covers(&present, &json!({"c": 1})));
-    }
 }
