@@ -1,4 +1,4 @@
-//! On a full disk, deletions work, other writes are rejected, and recovery is automatic.
+//! On a full disk, deletions work, other writes are rejected once the extra reserve is used, and recovery is automatic.
 
 use std::{
     fs,
@@ -109,8 +109,8 @@ fn large_deletions(cluster: &Cluster, count: u8) -> usize {
     })
 }
 
-/// Stops a master and starts it again with its data on a small disk.
-fn on_a_small_disk(cluster: &Cluster, master: &str) -> (SmallDisk, Server) {
+/// Stops a master and starts it again with its data on a small disk, and with so many extra segments in the log's reserve.
+fn on_a_small_disk(cluster: &Cluster, master: &str, extra_segments: u8) -> (SmallDisk, Server) {
     cluster.signal(master, "server", Signal::SIGTERM);
     let pid = cluster.pid(master, "server");
     eventually_blocking(TIMEOUT, || {
@@ -118,6 +118,11 @@ fn on_a_small_disk(cluster: &Cluster, master: &str) -> (SmallDisk, Server) {
         if state.is_empty() || state.contains(") Z ") { Ok(()) } else { Err(state) }
     });
     let disk = SmallDisk::over(&cluster.host_dir(master, "server").join("data"));
+    // The master makes them over its first minutes, and never on so small a disk.
+    for extra in 0..4 {
+        let zeros = vec![0; if extra < extra_segments { 16 * MIB } else { 0 }];
+        fs::write(disk.at.join(format!("wal/{}.reserve", 3 + extra)), zeros).expect("a reserved segment");
+    }
     (disk, cluster.start_server(master, &[]))
 }
 
@@ -128,7 +133,7 @@ fn store_status(cluster: &Cluster) -> Said {
 #[test]
 fn a_full_disk_of_one_master_of_three_stops_nothing() {
     let cluster = Cluster::up(program(), &["--workers", "0", "--masters", "3"]);
-    let (disk, mut server) = on_a_small_disk(&cluster, "m3");
+    let (disk, mut server) = on_a_small_disk(&cluster, "m3", 0);
     until_ok(&cluster, &["put", "/kept", "while there is room"]);
     disk.fill_up_to(0);
     let until_said = |full: bool| {
@@ -156,7 +161,7 @@ fn a_full_disk_refuses_what_needs_room_and_nothing_else_and_recovers_by_itself()
     for n in 0..20 {
         until_ok(&cluster, &["put", &format!("/goes/{n}"), "value"]);
     }
-    let (disk, mut server) = on_a_small_disk(&cluster, "m1");
+    let (disk, mut server) = on_a_small_disk(&cluster, "m1", 0);
     until_ok(&cluster, &["put", "/kept", "while there is room"]);
 
     // Little room: an alarm, and what needs room is refused.
@@ -202,4 +207,30 @@ fn a_full_disk_refuses_what_needs_room_and_nothing_else_and_recovers_by_itself()
     eprintln!("on the full disk {} MiB of deletions were logged", before + more);
     server.signal(Signal::SIGTERM);
     assert!(server.ended(), "{}", server.log());
+}
+
+#[test]
+fn all_writes_go_on_while_the_extra_reserve_lasts() {
+    let cluster = Cluster::up(program(), &["--workers", "0", "--masters", "1"]);
+    let (disk, mut server) = on_a_small_disk(&cluster, "m1", 3);
+    until_ok(&cluster, &["put", "/kept", "while there is room"]);
+    disk.fill_up_to(0);
+    eventually_blocking(TIMEOUT, || {
+        let log = server.log();
+        if log.contains("writes go on from the log's reserve") { Ok(()) } else { Err(log) }
+    });
+    assert_eq!(large_deletions(&cluster, 24), 24, "{}", server.log());
+    let said = etcdctl(&cluster, &["put", "/kept", "on the full disk"]);
+    assert!(said.success, "{}", said.all());
+    server.signal(Signal::SIGTERM);
+    assert!(server.ended(), "{}", server.log());
+    drop(server);
+
+    let server = cluster.start_server("m1", &[]);
+    until_ok(&cluster, &["put", "/more", "after a restart"]);
+    assert_eq!(etcdctl(&cluster, &["get", "/kept"]).out, "/kept\non the full disk\n");
+    while disk.at.join("wal/3.reserve").exists() {
+        assert_eq!(large_deletions(&cluster, 4), 4, "{}", server.log());
+    }
+    until_refused(&cluster);
 }
