@@ -62,6 +62,7 @@ pub use member::{
 };
 pub use membership::{JoinOptions, Member};
 pub use mvcc::{
+    overflow::set_overflow,
     range::KeyRange,
     revision::{Event, Record},
 };

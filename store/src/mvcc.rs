@@ -10,6 +10,7 @@
 pub(crate) mod compaction;
 mod hash;
 pub(crate) mod index;
+pub(crate) mod overflow;
 pub(crate) mod range;
 pub(crate) mod revision;
 
@@ -220,7 +221,7 @@ impl Writer<'_> {
             None => (Bytes::copy_from_slice(key), revision, 1),
         };
         let value = match value {
-            Value::New(value) => Bytes::copy_from_slice(value),
+            Value::New(value) => overflow::copy(value, self.mvcc.bytes),
             Value::Same(value) => value,
         };
         let kv = KeyValue { key, create_revision, mod_revision: revision, version, value, lease };

@@ -5,6 +5,7 @@ pub mod bpf;
 pub mod child;
 pub mod clock;
 pub mod loop_device;
+pub mod mapped_file;
 pub mod name_service;
 pub mod packet;
 pub mod poll;

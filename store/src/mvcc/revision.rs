@@ -35,7 +35,7 @@ impl Record {
     }
 
     /// What the record costs, for quotas: bytes of key and value and a flat share for the indexes.
-    pub(crate) fn size(&self) -> u64 {
+    pub fn size(&self) -> u64 {
         Self::size_of(&self.kv.key, &self.kv.value)
     }
 

@@ -10,7 +10,10 @@ use proto::{
 
 use crate::{
     error::Error,
-    mvcc::range::KeyRange,
+    mvcc::{
+        range::KeyRange,
+        revision::{Event, Record},
+    },
     state_machine::{
         Position, State,
         lease::{Lease, Leases},
@@ -85,6 +88,29 @@ impl View {
     /// Bytes of all keys and values, old versions included, with a flat share for the indexes.
     pub fn bytes(&self) -> u64 {
         self.state.mvcc.bytes
+    }
+
+    /// The live version of every key.
+    pub fn live(&self) -> impl Iterator<Item = &Record> {
+        self.state.mvcc.current.iter().map(|current| &*current.0)
+    }
+
+    /// Every change after a revision, each with what it replaced; `None` if some of that is compacted.
+    pub fn events_after(&self, revision: i64) -> Option<impl Iterator<Item = &Event>> {
+        let mvcc = &self.state.mvcc;
+        let is_complete = (mvcc.compacted.max(mvcc.history_start() - 1)..=mvcc.revision).contains(&revision);
+        is_complete.then(|| mvcc.log.iter_from((revision + 1, 0)).flat_map(|batch| batch.events.iter()))
+    }
+
+    /// The first revision whose compaction frees so many bytes, or the current one. It may be compacted already, and not freed yet.
+    pub fn revision_that_frees(&self, bytes: u64) -> i64 {
+        let mut freed = 0;
+        let last = self.state.mvcc.log.iter().flat_map(|batch| batch.events.iter()).find(|event| {
+            let deletion = Some(&event.record).filter(|record| record.tombstone);
+            freed += event.previous.iter().chain(deletion).map(|record| record.size()).sum::<u64>();
+            freed >= bytes
+        });
+        last.map_or(self.revision(), Event::revision)
     }
 
     /// Whether old versions that were compacted are still on their way out.

@@ -14,6 +14,7 @@ use crate::{
     mvcc::{
         Mvcc,
         index::Tree,
+        overflow,
         revision::{Record, RecordAt},
     },
     state_machine::{
@@ -129,14 +130,13 @@ pub(crate) fn record_at(mut row: &[u8]) -> Result<RecordAt, Damage> {
     Ok((row.try_get_i64()?, sub))
 }
 
+/// The record shares the bytes of the row.
 pub(crate) fn decode_record(mut from: Bytes) -> Result<Record, Damage> {
     let tombstone = from.try_get_u8()? != 0;
     let sub = from.try_get_u32()?;
     let (create_revision, mod_revision) = (from.try_get_i64()?, from.try_get_i64()?);
     let (version, lease) = (from.try_get_i64()?, from.try_get_i64()?);
-    let key = get_bytes(&mut from)?;
-    // Copied, so that no row keeps the block alive that it came in.
-    let (key, value) = (Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&from));
+    let (key, value) = (get_bytes(&mut from)?, from);
     Ok(Record { kv: KeyValue { key, create_revision, mod_revision, version, value, lease }, sub, tombstone })
 }
 
@@ -190,6 +190,8 @@ pub(crate) struct Collector {
     leases: Vec<Lease>,
     sessions: Sessions,
     at_hand: Option<Mvcc>,
+    /// The size of the state at hand and of the records that it lacks.
+    bytes: u64,
     /// Rows are counted and not kept.
     pub(crate) only_counts: bool,
     pub(crate) rows: u64,
@@ -198,6 +200,7 @@ pub(crate) struct Collector {
 impl Collector {
     /// Shares the records that are in this key space too.
     pub(crate) fn share(&mut self, at_hand: Mvcc) {
+        self.bytes += at_hand.bytes;
         self.at_hand = Some(at_hand);
     }
 
@@ -208,9 +211,15 @@ impl Collector {
         }
         match Tag::ALL.into_iter().find(|known| known.byte() == tag) {
             Some(Tag::Record) => {
-                let record = decode_record(row)?;
+                let mut record = decode_record(row)?;
                 let known = self.at_hand.as_ref().and_then(|at_hand| at_hand.find(&record)).cloned();
-                self.records.push(known.unwrap_or_else(|| Arc::new(record)));
+                self.records.push(known.unwrap_or_else(|| {
+                    // Copied, so that no row keeps the block alive that it came in.
+                    record.kv.key = Bytes::copy_from_slice(&record.kv.key);
+                    record.kv.value = overflow::copy(&record.kv.value, self.bytes);
+                    self.bytes += record.size();
+                    Arc::new(record)
+                }));
             }
             Some(Tag::Lease) => self.leases.push(Lease { id: row.try_get_i64()?, ttl: row.try_get_i64()? }),
             Some(Tag::Session) => {
