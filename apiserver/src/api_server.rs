@@ -115,6 +115,7 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
         admission: crate::admission::dynamic::Dynamic::default(),
         admission_options: std::sync::OnceLock::new(),
         policy_metrics: crate::admission::dynamic::policy_metrics::PolicyMetrics::register(&mut registry),
+        memory: Arc::default(),
         turns: Turns::default(),
         auditor: std::sync::OnceLock::new(),
         metrics,
@@ -133,6 +134,11 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
             server.0.tasks.spawn(feed_roles(server.clone(), at, kind, events));
         }
     }
+    spawn_tasks(&server);
+    Ok(server)
+}
+
+fn spawn_tasks(server: &ApiServer) {
     server.0.tasks.spawn(server.0.watches.clone().run(server.0.storage.store().clone()));
     server.0.tasks.spawn(server.0.authorizer.node.clone().follow(server.0.shutdown.clone()));
     server.0.tasks.spawn(follow_revocations(server.0.clone()));
@@ -147,7 +153,6 @@ pub fn router(store: Store, config: Config) -> Result<ApiServer, StartError> {
     server.0.tasks.spawn(crd_registry::follow(server.0.clone()));
     server.0.tasks.spawn(crd::run(server.0.clone()));
     server.0.tasks.spawn(crate::controllers::api_services::follow(server.0.clone()));
-    Ok(server)
 }
 
 async fn follow_revocations(server: Arc<Server>) {
@@ -203,6 +208,18 @@ impl ApiServer {
     /// Returns the revision of the local replica. Every local source says when it has told all changes up to it.
     pub fn request_bookmarks(&self) -> i64 {
         self.0.hubs.request_bookmarks()
+    }
+
+    /// Keeps the store, watches and requests within so many bytes of this master's memory. Only the first call has an effect.
+    pub fn set_memory_budget(&self, bytes: u64) {
+        let (server, store) = (&self.0, self.0.storage.store());
+        if server.memory.enable(bytes, store) {
+            server.flow_control.shrink(crate::memory::AMPLE_BUDGET.div_ceil(bytes.max(1)));
+            server.hubs.space.set_limit(bytes / 16);
+            let gauges = crate::memory::report::Gauges(server.memory.clone(), store.clone());
+            server.registry.write().register_collector(Box::new(gauges));
+            server.tasks.spawn(crate::controllers::memory_budget::run(server.clone()));
+        }
     }
 
     /// Runs StorageVersionMigrations whenever this master leads. As in Kubernetes, an API server alone does not.

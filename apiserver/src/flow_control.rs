@@ -23,6 +23,7 @@ use prometheus_client::registry::Registry;
 use serde_json::Value;
 use tokio::{sync::watch, time::Instant};
 
+mod backlog;
 mod borrowing;
 pub(crate) mod connections;
 mod cpu;
@@ -34,6 +35,7 @@ mod metrics;
 mod schema;
 mod ticket;
 
+pub(crate) use backlog::Backlog;
 pub(crate) use cpu::Load;
 pub(crate) use ledger::Owner;
 pub(crate) use ticket::{Cost, Reader, ResponseSize, Ticket};
@@ -129,6 +131,11 @@ impl FlowControl {
         };
         flow_control.rebalance(true);
         flow_control
+    }
+
+    /// Divides the limits on what clients hold in memory, for a master with a small budget.
+    pub(crate) fn shrink(&self, divisor: u64) {
+        self.ledger.shrink(usize::try_from(divisor).unwrap_or(usize::MAX));
     }
 
     /// Puts these objects in force in place of the earlier ones of their kind. Requests that wait keep their places.

@@ -21,6 +21,7 @@ mod discovery;
 mod error;
 mod flow_control;
 mod handlers;
+mod memory;
 mod metrics;
 mod node_usage;
 mod pipeline;
@@ -49,6 +50,7 @@ pub use config::{
     dialer::{Connection, DirectDialer, NodeDialer},
     runtime_config::{BadSwitch, RuntimeConfig},
 };
+pub use memory::report::MemoryReport;
 pub use registry::storage::{
     encryption::{EncryptionError, KEYS_PREFIX as DATA_KEYS, Reencryption, opens_data_key},
     revocation,

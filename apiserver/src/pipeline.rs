@@ -21,7 +21,7 @@ use crate::{
     audit::{self, Record},
     authentication::{self, impersonation, peers::Peer},
     authorization::{Attributes, Verdict, node::view},
-    error::Result,
+    error::{Error, Result},
     flow_control::{Cost, Ticket},
     handlers::{aggregated, cost, resource_metrics, verbs},
     registry::resource::Resources,
@@ -39,6 +39,7 @@ use crate::{
 
 /// As in Kubernetes, a request may spend a quarter of its time waiting for seats.
 const WAIT_FRACTION: u32 = 4;
+const THROTTLE_DELAY: Duration = Duration::from_millis(100);
 const REPRESENTATIONS: [&str; 5] = [
     "application/json",
     "application/yaml",
@@ -152,12 +153,33 @@ async fn serve<'a>(
         if let Some(record) = record {
             record.body(&bytes, &call.parts.headers);
         }
+        if let Err(refusal) = throttle(&call) {
+            drop(bytes);
+            return Err(Box::pin(slowly(&call, ticket, refusal)).await);
+        }
         let cost = cost::of(&call, &bytes);
         execute(ticket, &call.user, &call.info, cost, wait, pin!(verbs::serve(&call, Body::from(bytes)))).await
     };
     let mut response = result.unwrap_or_else(IntoResponse::into_response);
     call.warnings.write(response.headers_mut());
     Ok(response)
+}
+
+/// Refuses a writer whom the memory budget throttles, before any object is decoded.
+fn throttle(call: &Call) -> Result<()> {
+    // Other subresources may delete, as an eviction does, or store nothing.
+    let stores =
+        matches!((call.info.verb, call.info.subresource.as_str()), ("create" | "update" | "patch", "" | "status"));
+    if stores { call.server.memory.throttle(&call.write_of(call.namespace(), &call.info.name)) } else { Ok(()) }
+}
+
+/// Delays a refusal, which also slows a client that ignores `Retry-After`. The control plane's workers have other things to do.
+async fn slowly(call: &Call, ticket: &mut Ticket<'_>, refusal: Error) -> Error {
+    ticket.release_body();
+    if call.fence().is_none() {
+        tokio::time::sleep(THROTTLE_DELAY).await;
+    }
+    refusal
 }
 
 /// Runs a handler once there are seats for it and memory for its response. The seats are free again when it returns.

@@ -23,6 +23,7 @@ use crate::{
 };
 
 mod devices;
+pub(crate) mod object_bytes;
 pub(crate) mod resource_list;
 pub(crate) mod scope;
 pub(crate) mod usage;
@@ -43,6 +44,10 @@ impl Quota {
     /// What may be used of what.
     pub(crate) fn hard(&self) -> Amounts {
         resource_list::from_json(&self.spec["hard"])
+    }
+
+    fn is_unscoped(&self) -> bool {
+        self.spec["scopes"].is_null() && self.spec["scopeSelector"].is_null()
     }
 
     /// What the books say is used of what is limited; `None` where they do not say.
@@ -102,6 +107,9 @@ pub(crate) fn count(storage: &Storage, view: &View, namespace: &str, quota: &Quo
             count_one(storage, view, namespace, &resource, quota, &mut used)?;
         }
     }
+    if let Some(bytes) = used.get_mut(object_bytes::NAME) {
+        *bytes = object_bytes::count(storage, view, namespace, quota)?;
+    }
     Ok(used)
 }
 
@@ -121,8 +129,7 @@ fn count_one(
     let prefix = resource.prefix(namespace);
     let counted = format!("count/{}", api::status::Grouped::new(resource.kind.group, resource.kind.plural));
     let by_number = used.keys().all(|name| !usage::concerns(resource.kind, name) || *name == counted);
-    let unscoped = quota.spec["scopes"].is_null() && quota.spec["scopeSelector"].is_null();
-    if by_number && unscoped {
+    if by_number && quota.is_unscoped() {
         used.insert(counted, resource_list::count(view.count(prefix.as_bytes())));
         return Ok(());
     }

@@ -64,6 +64,8 @@ const OWN_BODY_BYTES: usize = 64 * 1024;
 const OWN_BODIES: usize = 2;
 /// A streaming client (one watch a kind, many kinds) needs far more than HTTP/2's usual hundred.
 const STREAMS: u32 = 1000;
+/// What the kernel queues for a client that does not read; by default it takes megabytes. Bytes in flight are not limited.
+const UNSENT_BYTES: u32 = 64 * 1024;
 
 /// Where connections come in: the machine's TCP, or that of a simulated network.
 pub trait Port: Send + Sync {
@@ -86,6 +88,8 @@ impl Port for TcpListener {
         let (stream, _) = self.accept().await?;
         // Nothing waits for more to send with it.
         stream.set_nodelay(true)?;
+        // A kernel without this option, such as a sandbox's, only buffers more.
+        socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES).ok();
         Ok(stream)
     }
 

@@ -8,4 +8,5 @@ pub(crate) mod frame;
 pub(crate) mod hub;
 pub(crate) mod hubs;
 pub(crate) mod quorum;
+mod ring_space;
 pub(crate) mod source;

@@ -9,7 +9,7 @@ use super::{Change, Operation};
 use crate::{
     error::{Error, Result},
     quota::{
-        self, Quota, Turn, Turns,
+        self, Quota, Turn, Turns, object_bytes,
         resource_list::{self, Amounts},
         scope, usage,
     },
@@ -24,8 +24,8 @@ pub(crate) struct Charges {
     _turn: Option<Turn>,
 }
 
-/// Refuses an object that uses too much, or books what it uses.
-pub(crate) async fn charge(change: &Change<'_>, turns: &Turns, object: &Object) -> Result<Charges> {
+/// Refuses an object that uses too much, or books what it uses. `growth` is how many bytes larger it gets.
+pub(crate) async fn charge(change: &Change<'_>, turns: &Turns, object: &Object, growth: u64) -> Result<Charges> {
     let part = change.subresource.is_empty() || change.is_part("pods", "resize");
     if change.namespace.is_empty() || !part || !quota::counts(change.kind.storage()) {
         return Ok(Charges::default());
@@ -38,7 +38,11 @@ pub(crate) async fn charge(change: &Change<'_>, turns: &Turns, object: &Object) 
     let mut sums = Vec::new();
     for quota in quota::all(change.storage, &view, change.namespace)? {
         let hard = quota.hard();
-        let more = increase(change, object, &quota, &hard);
+        let mut more = increase(change, object, &quota, &hard);
+        let limits_bytes = hard.contains_key(object_bytes::NAME) && object_bytes::counts(change.kind.storage());
+        if growth > 0 && limits_bytes && scope::matches(&quota.spec, change.kind, object) {
+            more.insert(object_bytes::NAME.to_owned(), object_bytes::amount(growth));
+        }
         if more.is_empty() {
             continue;
         }

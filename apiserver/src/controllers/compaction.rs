@@ -1,5 +1,5 @@
-//! Periodic compaction of old revisions, by the leader. The retention limits how far watches and paginated lists can
-//! lag.
+//! Periodic compaction of old revisions, by the leader. The retention and the memory budget limit how far watches and
+//! paginated lists can lag.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -13,6 +13,8 @@ const REVISIONS_MAX: i64 = 500_000;
 /// Old versions go with the writes that follow a compaction, which take several times as long until then. So a busy store forgets
 /// a little at a time, as soon as there are this many revisions to forget.
 const STEP: i64 = 512;
+/// The same in bytes, for a history that exceeds the memory budget.
+const STEP_BYTES: u64 = 1 << 20;
 /// The most that are forgotten at once, which is more than are made between two looks.
 const STEP_MAX: i64 = REVISIONS_MAX / 8;
 /// How often the number of revisions is looked at.
@@ -36,13 +38,18 @@ pub(crate) async fn run(server: &Server) {
         let (revision, compacted) = (store.view().revision(), store.view().compacted());
         server.timeline.record(revision, compacted, server.config.surroundings.now());
         let due = history.due(revision, compacted, Instant::now());
-        pause = if revision - seen >= BUSY { LOOK_BUSY } else { LOOK };
+        let excess = server.memory.look(store);
+        pause = if revision - seen >= BUSY || excess.bytes > 0 && revision > seen { LOOK_BUSY } else { LOOK };
         seen = revision;
         let acting = store.leadership().borrow().acting;
-        if let Some(revision) = due.filter(|_| acting) {
-            let request = CompactionRequest { revision, physical: false };
-            if let Err(error) = store.compact(request).await {
-                tracing::warn!(%error, revision, "cannot compact the store");
+        // A little more than is needed, so that not every write is followed by a compaction.
+        let for_memory = (excess.bytes > 0 && acting || excess.is_urgent)
+            .then(|| store.view().revision_that_frees(excess.bytes + STEP_BYTES));
+        if let Some(revision) = due.filter(|_| acting).max(for_memory).filter(|revision| *revision > compacted) {
+            let request = CompactionRequest { revision, physical: excess.is_urgent };
+            match store.compact(request).await {
+                Ok(_) | Err(store::Error::Compacted { .. }) => {}
+                Err(error) => tracing::warn!(%error, revision, "cannot compact the store"),
             }
         }
     }

@@ -3,7 +3,13 @@
 //! Each is limited for one user, for the service accounts of one namespace together, and for all users together. The cluster's own
 //! components have a total of their own, which other users cannot use up.
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -32,7 +38,7 @@ pub(super) enum Item {
 impl Item {
     const COUNT: usize = 6;
 
-    /// For a user, a namespace, and all users.
+    /// For a user, a namespace, and all users, on a master with ample memory.
     const fn limits(self) -> [usize; 3] {
         match self {
             Self::Requests => [1000, 2000, 8000],
@@ -67,6 +73,11 @@ impl Owner {
         }
     }
 
+    /// Identifies this tenant's writes to one resource in one namespace.
+    pub(crate) fn writer_of(self, resource: &str, namespace: &str) -> u64 {
+        hash((self.tenant, resource, namespace))
+    }
+
     fn accounts(self) -> [u64; 3] {
         [self.user, self.tenant, u64::from(self.system)]
     }
@@ -78,11 +89,12 @@ pub(super) struct Exceeded {
     item: Item,
     /// An index into [`Item::limits`].
     scope: usize,
+    limit: usize,
 }
 
 impl std::fmt::Display for Exceeded {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let limit = self.item.limits()[self.scope];
+        let limit = self.limit;
         let scope = ["one user", "the service accounts of one namespace", "all users"][self.scope];
         let (limit, what) = match self.item {
             Item::Requests => (limit, "open requests"),
@@ -101,6 +113,8 @@ pub(super) struct Ledger {
     accounts: Mutex<HashMap<u64, [usize; Item::COUNT]>>,
     /// Memory for responses has become free.
     freed: Notify,
+    /// What the limits on memory are divided by; 0 counts as 1.
+    divisor: AtomicUsize,
 }
 
 /// An amount that is counted until dropped.
@@ -112,6 +126,21 @@ pub(super) struct Charge {
 }
 
 impl Ledger {
+    pub(super) fn shrink(&self, divisor: usize) {
+        self.divisor.store(divisor, Ordering::Relaxed);
+    }
+
+    fn limits(&self, item: Item) -> [usize; 3] {
+        let divisor_max = match item {
+            Item::BodyBytes => 8,
+            Item::ResponseBytes => 16,
+            Item::Watches => 4,
+            Item::Requests | Item::Uploads | Item::Streams => return item.limits(),
+        };
+        let divisor = self.divisor.load(Ordering::Relaxed).clamp(1, divisor_max);
+        item.limits().map(|limit| limit / divisor)
+    }
+
     /// A charge of nothing yet.
     pub(super) fn open(self: &Arc<Self>, owner: Owner, item: Item) -> Charge {
         Charge { ledger: self.clone(), owner, item, amount: 0 }
@@ -137,19 +166,20 @@ impl Ledger {
     pub(super) fn check_overdraft(&self, owner: Owner) -> Result<(), Exceeded> {
         let item = Item::ResponseBytes;
         let held = self.accounts.lock().get(&owner.tenant).map_or(0, |account| account[item as usize]);
-        if held > 2 * item.limits()[1] { Err(Exceeded { item, scope: 1 }) } else { Ok(()) }
+        let limit = self.limits(item)[1];
+        if held > 2 * limit { Err(Exceeded { item, scope: 1, limit }) } else { Ok(()) }
     }
 }
 
 impl Charge {
     /// Changes the amount, if the limits allow it. An amount over the user's limit counts as all of it, so it runs alone.
     pub(super) fn resize(&mut self, amount: usize) -> Result<(), Exceeded> {
-        self.set(amount.min(self.item.limits()[0]), true)
+        self.set(amount.min(self.ledger.limits(self.item)[0]), true)
     }
 
     /// The same for an amount that was an estimate: up to twice as much is granted without a check.
     pub(super) fn correct(&mut self, amount: usize) -> Result<(), Exceeded> {
-        self.set(amount.min(self.item.limits()[0]), amount > 2 * self.amount)
+        self.set(amount.min(self.ledger.limits(self.item)[0]), amount > 2 * self.amount)
     }
 
     /// Changes the amount, whatever the limits say.
@@ -165,10 +195,10 @@ impl Charge {
         let mut accounts = self.ledger.accounts.lock();
         if checked && amount > self.amount {
             let held = keys.map(|key| accounts.get(&key).map_or(0, |account| account[item as usize]));
-            let (held, limits) = (held.map(|held| held - self.amount + amount), item.limits());
+            let (held, limits) = (held.map(|held| held - self.amount + amount), self.ledger.limits(item));
             let guaranteed = held[1] <= limits[0] / GUARANTEED_FRACTION;
             if let Some(scope) = (0..3).find(|scope| held[*scope] > limits[*scope]).filter(|_| !guaranteed) {
-                return Err(Exceeded { item, scope });
+                return Err(Exceeded { item, scope, limit: limits[scope] });
             }
         }
         for key in keys {

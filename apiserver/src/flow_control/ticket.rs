@@ -138,7 +138,7 @@ impl FlowControl {
         }
     }
 
-    /// Makes a page of a watch's initial events, or a large batch of later ones. It counts as unread until it is dropped.
+    /// Makes a page of a watch's initial events. It counts as unread until it is dropped.
     pub(crate) async fn initial_events(
         &self,
         Reader { owner, connection }: Reader,
@@ -195,6 +195,11 @@ impl Ticket<'_> {
         let bytes = body::read_counted(body, count).await?;
         self.body = memory;
         Ok(bytes)
+    }
+
+    /// Stops counting a body that was dropped.
+    pub(crate) fn release_body(&mut self) {
+        self.body = None;
     }
 
     /// Waits until there is memory for the response, but not beyond `deadline`.
@@ -343,7 +348,7 @@ fn too_many() -> Error {
 }
 
 /// Making a user's responses is timed apart from the user's requests, which need not wait for it.
-fn response_account(owner: Owner) -> u64 {
+pub(super) fn response_account(owner: Owner) -> u64 {
     owner.user.wrapping_add(1)
 }
 
@@ -357,7 +362,7 @@ fn paced(flow_control: &FlowControl, owner: Owner, body: Body) -> Body {
 }
 
 /// Closes the connection unless the returned sender is dropped in time. Nothing else frees what the HTTP layer has buffered.
-fn close_unless_read(connection: &Arc<Connection>, bytes: usize) -> oneshot::Sender<()> {
+pub(super) fn close_unless_read(connection: &Arc<Connection>, bytes: usize) -> oneshot::Sender<()> {
     let ((read, is_read), connection) = (oneshot::channel(), Arc::downgrade(connection));
     let time = READ_TIME + Duration::from_secs(u64::try_from(bytes / SLOWEST_READER).unwrap_or_default());
     tokio::spawn(async move {
@@ -379,9 +384,9 @@ struct Held {
 }
 
 /// Bytes that keep something alive.
-struct Counted<T> {
-    bytes: Bytes,
-    _held: T,
+pub(super) struct Counted<T> {
+    pub(super) bytes: Bytes,
+    pub(super) _held: T,
 }
 
 impl<T> AsRef<[u8]> for Counted<T> {

@@ -6,10 +6,14 @@ use std::{
     time::Duration,
 };
 
-use axum::{body::Body, response::Response};
+use axum::{
+    body::Body,
+    response::{IntoResponse as _, Response},
+};
 use http::{HeaderValue, StatusCode, header, request::Parts};
 
 use crate::{
+    memory::report::MemoryReport,
     metrics,
     request::info::{RequestInfo, query_pairs},
     server::Server,
@@ -44,6 +48,9 @@ pub(crate) fn path(server: &Arc<Server>, info: &RequestInfo, parts: &Parts) -> O
         "/.well-known/openid-configuration" => {
             let uri = format!("https://{}:{}/openid/v1/jwks", server.config.advertise_address, server.config.port);
             return Some(json("application/json", &server.keys.discovery(&uri)));
+        }
+        MemoryReport::PATH => {
+            return Some(axum::Json(server.memory.report(server.storage.store())?).into_response());
         }
         _ if path.starts_with("/debug/") => {
             let (query, now) = (parts.uri.query().unwrap_or_default(), server.config.surroundings.now());

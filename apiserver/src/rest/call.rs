@@ -53,6 +53,12 @@ impl Call {
         if self.resource.kind.is_namespaced() { &self.info.namespace } else { "" }
     }
 
+    /// A write of this request, as the memory budget sees it.
+    pub(crate) fn write_of<'a>(&'a self, namespace: &'a str, name: &'a str) -> crate::memory::Write<'a> {
+        let (user, resource, subresource) = (&*self.user, &*self.resource, self.info.subresource.as_str());
+        crate::memory::Write { user, is_control_plane: self.fence().is_some(), resource, subresource, namespace, name }
+    }
+
     /// Tells the client something beside the answer.
     pub(crate) fn warn(&self, text: impl Into<String>) {
         self.warnings.add(text);

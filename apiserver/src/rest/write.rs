@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::{
     admission::{self, Change, Operation, resource_quota},
     error::{Error, Result},
+    memory::{Pending, Write},
     registry::{
         allocator,
         storage::{Commit, Committed, Expected, Within},
@@ -235,6 +236,23 @@ fn at_revision(mut object: Object, stored: &Bytes, revision: i64) -> Attempt<Wri
     Attempt::Done(Written { object, created: false, raw: Raw::of(stored, revision) })
 }
 
+/// Fits a write into the memory budget. `old` and `new` are the object's sizes; a write that removes it is never refused.
+fn budget<'a>(
+    call: &'a Call,
+    write: &Write<'_>,
+    old: Option<usize>,
+    new: Option<usize>,
+    options: &WriteOptions,
+) -> Result<Pending<'a>> {
+    let memory = &call.server.memory;
+    new.map_or(Ok(()), |_| memory.throttle(write))?;
+    let pending = memory.admit(call.server.storage.store(), write, old, new.unwrap_or(0))?;
+    if let Some(old) = old.filter(|_| !options.dry_run) {
+        memory.replace(write, old);
+    }
+    Ok(pending)
+}
+
 /// Books quota for an admitted object and commits it.
 async fn commit(
     call: &Call,
@@ -251,8 +269,10 @@ async fn commit(
         Ok(stored) => stored,
         Err(error) => return Ok(Attempt::Unknown(error)),
     };
-    let charges = resource_quota::charge(change, &call.server.turns, &object).await?;
     let json = stored.slice(1..);
+    let (write, old_bytes) = (call.write_of(call.namespace(), name), live.map(|live| live.json.len()));
+    let growth = write.refusable_growth(old_bytes, json.len());
+    let charges = resource_quota::charge(change, &call.server.turns, &object, growth).await?;
     if let Some(live) = live
         && live.json == json
     {
@@ -269,6 +289,7 @@ async fn commit(
             Err(error) => return Ok(Attempt::Unknown(error)),
         }
     }
+    let _pending = budget(call, &write, old_bytes, (!gone).then_some(json.len()), options)?;
     let commit = Commit {
         resource: &call.resource,
         key: &key,

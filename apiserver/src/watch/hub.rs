@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     audience::{Audience, Told, Topic},
     frame::Cached,
+    ring_space::RingSpace,
 };
 use crate::registry::{
     resource::Resource,
@@ -34,6 +35,8 @@ const RING_BYTES: usize = 8 << 20;
 const RING_EVENTS: usize = 16_384;
 /// One batch in this many goes to the audiences of all nodes, so that they drop old events and the ended ones are removed.
 const SWEEP_EVERY: u64 = 64;
+/// A watcher has at least this long to read an event that the store has compacted.
+const EXPIRY_PAUSE: Duration = Duration::from_secs(4);
 
 /// One change of one object.
 pub(crate) struct Event {
@@ -66,18 +69,42 @@ struct Ring {
     first: i64,
     /// Every event up to this revision is here.
     reached: i64,
+    space: Arc<RingSpace>,
+}
+
+impl Drop for Ring {
+    fn drop(&mut self) {
+        self.space.release(self.bytes);
+    }
 }
 
 impl Ring {
+    fn new(reached: i64, space: Arc<RingSpace>) -> Self {
+        Self { events: VecDeque::new(), bytes: 0, first: reached + 1, reached, space }
+    }
+
     fn push(&mut self, events: &[Arc<Event>], reached: i64) {
-        self.bytes += events.iter().map(|event| event.size()).sum::<usize>();
+        let bytes = events.iter().map(|event| event.size()).sum::<usize>();
+        self.bytes += bytes;
+        self.space.take(bytes);
         self.events.extend(events.iter().cloned());
         self.reached = reached;
-        while self.bytes > RING_BYTES || self.events.len() > RING_EVENTS {
-            let Some(oldest) = self.events.front().map(|event| event.revision) else { break };
+        self.trim(0);
+    }
+
+    /// Drops the oldest events while there is no room for them, and those up to a compacted revision: they would keep the versions
+    /// alive that the store has given up.
+    fn trim(&mut self, compacted: i64) {
+        while let Some(oldest) = self.events.front().map(|event| event.revision) {
+            let is_full =
+                self.bytes > RING_BYTES || self.events.len() > RING_EVENTS || self.space.is_exceeded_by(self.bytes);
+            if oldest > compacted && !is_full {
+                return;
+            }
             // A revision is never split.
             while let Some(event) = self.events.pop_front_if(|event| event.revision == oldest) {
                 self.bytes -= event.size();
+                self.space.release(event.size());
             }
             self.first = oldest + 1;
         }
@@ -101,6 +128,12 @@ impl Ring {
     }
 }
 
+/// How things stood when old events were last dropped.
+struct Expiry {
+    at: Instant,
+    compacted: i64,
+}
+
 /// The events of one resource.
 pub(crate) struct Hub {
     storage: Storage,
@@ -120,10 +153,11 @@ impl Hub {
     pub(crate) fn new(
         storage: Storage,
         resource: Arc<Resource>,
+        space: Arc<RingSpace>,
         shutdown: CancellationToken,
     ) -> (Arc<Self>, impl Future<Output = ()> + Send) {
         let reached = storage.view().revision();
-        let ring = Ring { events: VecDeque::new(), bytes: 0, first: reached + 1, reached };
+        let ring = Ring::new(reached, space);
         let (asked, looked) = (Notify::new(), watch::Sender::new(()));
         let hub =
             Arc::new(Self { storage, resource, ring: Mutex::new(ring), audiences: Mutex::default(), asked, looked });
@@ -133,6 +167,7 @@ impl Hub {
 
     async fn feed(self: Arc<Self>, shutdown: CancellationToken) {
         let mut rows = self.rows(self.ring.lock().reached + 1);
+        let mut expiry = Expiry { at: Instant::now(), compacted: 0 };
         for turn in 0_u64.. {
             let (item, is_asked) = tokio::select! {
                 () = shutdown.cancelled() => return,
@@ -148,6 +183,7 @@ impl Hub {
                 Err(store::Error::Compacted { .. }) => rows = self.restart(),
                 Err(error) => return tracing::debug!(%error, resource = self.resource.kind.plural, "watch ended"),
             }
+            self.expire(&mut expiry);
             if is_asked {
                 self.looked.send_replace(());
             }
@@ -155,6 +191,20 @@ impl Hub {
                 yield_now().await;
             }
         }
+    }
+
+    /// Drops the events that were compacted a while ago, and the audiences that have ended.
+    fn expire(&self, last: &mut Expiry) {
+        if last.at.elapsed() < EXPIRY_PAUSE {
+            return;
+        }
+        let mut ring = self.ring.lock();
+        ring.trim(last.compacted);
+        let (kept, reached) = (ring.events.len(), ring.reached);
+        ring.events.shrink_to(2 * kept);
+        drop(ring);
+        self.publish(&[], reached, true);
+        *last = Expiry { at: Instant::now(), compacted: self.storage.view().compacted() };
     }
 
     /// Waits until every event up to a revision of the local replica has been told.
@@ -193,7 +243,8 @@ impl Hub {
     fn restart(&self) -> WatchStream {
         let reached = self.storage.view().revision();
         let audiences = self.audiences.lock();
-        *self.ring.lock() = Ring { events: VecDeque::new(), bytes: 0, first: reached + 1, reached };
+        let space = self.ring.lock().space.clone();
+        *self.ring.lock() = Ring::new(reached, space);
         audiences.values().filter_map(Weak::upgrade).for_each(|audience| audience.restart(reached));
         drop(audiences);
         self.rows(reached + 1)
@@ -337,6 +388,11 @@ impl Cursor {
         Ok(batch)
     }
 
+    /// Has the events from this revision on told again.
+    pub(crate) fn rewind(&mut self, revision: i64) {
+        (self.next, self.past) = (revision, None);
+    }
+
     /// One last batch, at once and from the store itself: the hub may have ended before it told it.
     pub(crate) fn last(&self) -> Option<Batch> {
         let Ok(Step::Events(batch)) = self.hub.rows(self.next).step() else { return None };
@@ -390,12 +446,31 @@ mod tests {
     use super::*;
 
     #[test]
+    fn rings_share_their_space_and_drop_what_is_compacted() {
+        let event = |revision| Arc::new(Event { revision, object: None, previous: None, cached: Cached::default() });
+        let events: Vec<_> = (1..=100).map(event).collect();
+        let space = Arc::new(RingSpace::default());
+        space.set_limit(64 * events[0].size() as u64);
+        let filled = || {
+            let mut ring = Ring::new(0, space.clone());
+            ring.push(&events, 100);
+            ring
+        };
+        let mut rings = [filled(), filled(), filled()];
+        assert_eq!(rings.each_ref().map(|ring| ring.events.len()), [32, 16, 8]);
+        rings[0].trim(98);
+        assert_eq!((rings[0].first, rings[0].events.len()), (99, 2));
+        drop(rings);
+        assert_eq!(filled().events.len(), 32);
+    }
+
+    #[test]
     fn an_object_is_read_once_while_it_is_recent() {
         let row = |revision| {
             let json = format!(r#"J{{"kind":"Pod","apiVersion":"v1","metadata":{{"name":"{revision}"}}}}"#);
             KeyValue { value: json.into(), mod_revision: revision, ..KeyValue::default() }
         };
-        let mut ring = Ring { events: VecDeque::new(), bytes: 0, first: 5, reached: 4 };
+        let mut ring = Ring::new(4, Arc::default());
         // One change of two objects, and one of another.
         let rows = [row(5), row(5), row(6)];
         let objects = rows.clone().map(|row| Arc::new(StoredObject::parse(&row.value, row.mod_revision, &[]).unwrap()));

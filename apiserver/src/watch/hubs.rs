@@ -14,6 +14,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     hub::Hub,
+    ring_space::RingSpace,
     source::{self, SourceEvent, SourceItem, Target},
 };
 use crate::registry::{resource::Resource, storage::Storage};
@@ -23,6 +24,7 @@ pub(crate) struct Hubs {
     pub(super) storage: Storage,
     /// The highest revision for which sources were asked for a bookmark.
     pub(super) requested: watch::Sender<i64>,
+    pub(crate) space: Arc<RingSpace>,
     tasks: TaskTracker,
     shutdown: CancellationToken,
     /// By the address of the resource, which a running hub keeps alive. A hub ends when its resource is no longer served.
@@ -31,14 +33,22 @@ pub(crate) struct Hubs {
 
 impl Hubs {
     pub(crate) fn new(storage: Storage, tasks: TaskTracker, shutdown: CancellationToken) -> Arc<Self> {
-        Arc::new(Self { storage, requested: watch::Sender::new(0), tasks, shutdown, running: Mutex::default() })
+        Arc::new(Self {
+            storage,
+            requested: watch::Sender::new(0),
+            space: Arc::default(),
+            tasks,
+            shutdown,
+            running: Mutex::default(),
+        })
     }
 
     /// The hub of a resource, started by the first caller.
     pub(crate) fn get(&self, resource: &Arc<Resource>) -> Arc<Hub> {
         let (mut running, key) = (self.running.lock(), Arc::as_ptr(resource).addr());
         running.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let (hub, feed) = Hub::new(self.storage.clone(), resource.clone(), self.shutdown.clone());
+            let (hub, feed) =
+                Hub::new(self.storage.clone(), resource.clone(), self.space.clone(), self.shutdown.clone());
             self.tasks.spawn(feed);
             running.retain(|_, hub| hub.strong_count() > 0);
             running.insert(key, Arc::downgrade(&hub));

@@ -31,6 +31,7 @@ mod limit_range;
 mod limits;
 mod logs;
 mod managed_fields;
+mod memory_budget;
 mod node_network;
 mod nodes;
 mod oidc;

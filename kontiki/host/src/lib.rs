@@ -4,6 +4,7 @@ pub mod clock_offset;
 pub mod files;
 pub mod flags;
 pub mod machine;
+pub mod memory;
 pub mod process;
 pub mod runtime;
 pub mod shutdown;

@@ -53,6 +53,12 @@ pub(crate) fn shared_with(pods: &str) -> Option<(i64, i64)> {
     Hierarchy::of("memory")?.limit_around(&own_group()?, Path::new(pods.trim_matches('/')))
 }
 
+/// The lowest memory limit among the cgroups that hold this process.
+pub fn own_limit() -> Option<i64> {
+    let own = own_group()?;
+    Hierarchy::of("memory")?.limit_around(&own, &own).map(|(limit, _)| limit)
+}
+
 /// Whether the memory of this process counts toward that of a cgroup.
 pub fn is_inside(group: &str) -> bool {
     own_group().is_some_and(|own| own.starts_with(group.trim_matches('/')))

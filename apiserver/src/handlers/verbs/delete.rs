@@ -150,6 +150,7 @@ async fn attempt(
     Ok(match call.server.storage.commit_or_rehearse(commit, options.dry_run).await {
         Ok(Committed::Done(revision)) => {
             if !options.dry_run {
+                call.server.memory.replace(&call.write_of(namespace, name), live.json.len());
                 call.server.admission.wait_for_effect(kind.group, kind.plural, revision).await;
             }
             // What goes at once never was an object that is to go.

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     conversion::{self, Converter},
     error::Result,
-    flow_control::{Cost, Load, Owner, Reader, connections::Connection},
+    flow_control::{Backlog, Cost, Owner, Reader, connections::Connection},
     handlers::{cost, websocket},
     metrics::Open,
     registry::{
@@ -46,8 +46,6 @@ const FRAMING: usize = 96;
 const INITIAL_PAGE: usize = 500;
 /// A page of large objects has fewer of them.
 const INITIAL_PAGE_BYTES: usize = 1 << 20;
-/// Events that leave together are a copy for each watcher. Above this size it counts as an unread response.
-const UNCOUNTED_BATCH_BYTES: usize = 64 * 1024;
 
 pub(super) async fn watch(call: &Call) -> Result<Response> {
     let mut options = ListOptions::parse(call.query(), true)?;
@@ -94,10 +92,10 @@ pub(super) async fn watch(call: &Call) -> Result<Response> {
         last_bookmark: options.bookmarks.then(|| end - BEFORE_END.min(Duration::from_secs(seconds) / 2)),
         end,
         ended,
-        reader: Reader {
+        backlog: Backlog::new(Reader {
             owner: Owner::of(&call.user),
             connection: call.parts.extensions.get::<Arc<Connection>>().cloned(),
-        },
+        }),
         _open: call.server.metrics.open(&call.info),
         _heartbeats: Watched::by(call),
     };
@@ -182,18 +180,25 @@ struct Watcher {
     end: Instant,
     /// Cancelled at shutdown, and when the quorum is lost.
     ended: CancellationToken,
-    reader: Reader,
+    backlog: Backlog,
     _open: Open,
     _heartbeats: Option<Watched>,
 }
 
-/// About how many bytes are copied to send a batch.
-fn copied_bytes(batch: &Batch) -> usize {
-    if batch.events.len() < 2 {
-        return 0;
-    }
+/// About how many bytes it takes to send a batch.
+fn size(batch: &Batch) -> usize {
     let objects = batch.events.iter().filter_map(|(_, event)| event.object.as_ref().or(event.previous.as_ref()));
     objects.map(|object| object.json().len()).sum()
+}
+
+fn frames(batch: &Batch, resource: &Resource, encoding: Encoding, show: &mut Show) -> Result<Bytes> {
+    let mut frames = Vec::new();
+    for (meaning, event) in &batch.events {
+        frames.push(frame::event(event, *meaning, resource, encoding, *show)?);
+        show.columns_known |= matches!(encoding.target, Target::Table(_));
+    }
+    // One event leaves as the very bytes that all watchers share.
+    Ok(if frames.len() == 1 { frames.swap_remove(0) } else { frames.concat().into() })
 }
 
 impl Watcher {
@@ -271,8 +276,7 @@ impl Watcher {
                     }
                     other => crate::error::Error::from(other),
                 })?;
-                let batch = self.converted(batch).await?;
-                self.counted_frames(&batch).await
+                self.counted_frames(batch).await
             }
             () = tick => Ok(self.bookmark()),
             () = last_bookmark => {
@@ -313,7 +317,7 @@ impl Watcher {
             return Ok(Bytes::new());
         }
         let batch = self.converted(batch).await?;
-        self.frames(&batch)
+        frames(&batch, &self.resource, self.encoding, &mut self.show)
     }
 
     fn converter(&self, converting: &Converting) -> Arc<Converter> {
@@ -332,26 +336,19 @@ impl Watcher {
         frame::bookmark(&self.resource, reached, false, self.encoding, self.show)
     }
 
-    /// Waits for memory first if the frames are a large copy.
-    async fn counted_frames(&mut self, batch: &Batch) -> Result<Bytes> {
-        let bytes = copied_bytes(batch);
-        if bytes <= UNCOUNTED_BATCH_BYTES {
-            return self.frames(batch);
+    /// Without memory for the frames it waits, and leaves the events to be read again.
+    async fn counted_frames(&mut self, batch: Batch) -> Result<Bytes> {
+        let Some(first) = batch.events.first().map(|(_, event)| event.revision) else { return Ok(Bytes::new()) };
+        let bytes = size(&batch);
+        if !self.backlog.try_reserve(&self.server.flow_control, bytes) {
+            drop(batch);
+            self.cursor.rewind(first);
+            Box::pin(self.ended.run_until_cancelled(self.backlog.wait(&self.server.flow_control, bytes))).await;
+            return Ok(Bytes::new());
         }
-        let (server, reader) = (self.server.clone(), self.reader.clone());
-        let cost = Cost { bytes, response_bytes: bytes, load: Load::Unknown };
-        Box::pin(server.flow_control.initial_events(reader, cost, async { self.frames(batch) })).await
-    }
-
-    fn frames(&mut self, batch: &Batch) -> Result<Bytes> {
-        let mut frames = Vec::new();
-        for (meaning, event) in &batch.events {
-            let frame = frame::event(event, *meaning, &self.resource, self.encoding, self.show)?;
-            self.show.columns_known |= matches!(self.encoding.target, Target::Table(_));
-            frames.push(frame);
-        }
-        // One event leaves as the very bytes that all watchers share.
-        Ok(if frames.len() == 1 { frames.swap_remove(0) } else { frames.concat().into() })
+        let batch = self.converted(batch).await?;
+        let make = || frames(&batch, &self.resource, self.encoding, &mut self.show);
+        self.backlog.make(&self.server.flow_control, make).await
     }
 
     fn shown(&mut self, out: &mut Vec<u8>, frame: &[u8]) {
