@@ -9,6 +9,7 @@ pub mod kubeconfig;
 pub mod leave;
 pub mod local_credentials;
 mod master_dir;
+mod memory_budget;
 pub mod network;
 pub mod output;
 mod pod_traffic;

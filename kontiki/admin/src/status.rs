@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     connection::{Connection, TargetArgs, is_denied, kontiki_version},
+    memory_budget,
     output::Output,
     pod_traffic::PodTraffic,
     upgrade,
@@ -54,6 +55,7 @@ struct Status {
     restart: Restart,
     api_vip: Option<IpAddr>,
     backup: Option<BackupReport>,
+    memory: Option<apiserver::MemoryReport>,
     /// The state of an upgrade that is not over.
     upgrade: Option<String>,
     warnings: Vec<String>,
@@ -102,12 +104,15 @@ pub async fn show(args: &StatusArgs, say: &mut dyn FnMut(&str)) -> Result<()> {
         member: member.clone(),
         may_restart: restart::may_restart(&report, member),
     };
+    let memory = async { memory_budget::ask(&connection.api().ok()?).await };
+    let (memory, upgrade) = tokio::join!(memory, open_upgrade(&connection, &report));
     let mut status = Status {
         masters: report.members.iter().map(row).collect(),
         restart: Restart::of(&report, VERSION),
         api_vip: report.api_vip,
         backup: report.backup.clone(),
-        upgrade: open_upgrade(&connection, &report).await,
+        memory,
+        upgrade,
         warnings: report.warnings.clone(),
         workload: Workload::default(),
         error: None,
@@ -246,6 +251,10 @@ fn master_table(status: &Status) -> String {
             let label = if problem.failing { "BACKUPS ARE FAILING" } else { "Backup warning" };
             lines.push(format!("{label}: {}; {}", problem.message, problem.fix));
         }
+    }
+    if let Some(memory) = &status.memory {
+        lines.push(format!("Memory: {}", memory.summary()));
+        lines.extend(memory.problems.iter().map(|(message, fix)| format!("Memory warning: {message}; {fix}")));
     }
     lines.extend(status.warnings.iter().cloned());
     let lines: Vec<String> = lines.iter().map(|line| printable(line)).collect();

@@ -23,6 +23,7 @@ use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::hosts::{self, Host};
+use crate::memory_budget;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -107,7 +108,7 @@ fn member(member: &MemberReport) -> Option<Finding> {
     Some(Finding::warning("masters", message, "put its directory on an SSD that nothing else keeps busy"))
 }
 
-/// Reads the certificate and the clock of each master that is up, at its API port.
+/// Reads the certificate, the clock and the memory budget of each master that is up, at its API port.
 pub(super) async fn ask(access: &ApiAccess, store: &StoreReport) -> Result<(Vec<Host>, Vec<Finding>)> {
     let known = access.addresses().await?;
     let port = known.first().context("no master's address is known")?.port();
@@ -117,8 +118,9 @@ pub(super) async fn ask(access: &ApiAccess, store: &StoreReport) -> Result<(Vec<
         let address = known.iter().copied().find(|it| it.ip() == ip).unwrap_or(SocketAddr::new(ip, port));
         requests.push(ask_one(access, member, address));
     }
-    let (hosts, findings): (Vec<Host>, Vec<Option<Finding>>) = join_all(requests).await.into_iter().unzip();
-    Ok((hosts, findings.into_iter().flatten().collect()))
+    let (replies, memory) = tokio::join!(join_all(requests), memory_budget::ask(access));
+    let (hosts, findings): (Vec<Host>, Vec<Option<Finding>>) = replies.into_iter().unzip();
+    Ok((hosts, findings.into_iter().flatten().chain(memory_budget::findings(memory.as_ref())).collect()))
 }
 
 async fn ask_one(access: &ApiAccess, member: &MemberReport, address: SocketAddr) -> (Host, Option<Finding>) {

@@ -1,0 +1,32 @@
+//! Asks the masters about their memory budget, for `kontiki status` and `kontiki doctor`.
+
+use std::time::Duration;
+
+use apiserver::MemoryReport;
+use futures_util::future::join_all;
+use kontiki_access::api_access::ApiAccess;
+use kontiki_preflight::Finding;
+use tokio::time::timeout;
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// One report with the writers of all masters. There is none if no master responds, or all are of a release without a budget.
+pub(crate) async fn ask(access: &ApiAccess) -> Option<MemoryReport> {
+    let addresses = timeout(TIMEOUT, access.addresses()).await.ok()?.ok()?;
+    let ask = |address| timeout(TIMEOUT, access.get_json::<MemoryReport>(address, MemoryReport::PATH));
+    let reports = join_all(addresses.into_iter().map(ask)).await;
+    reports.into_iter().flatten().flatten().reduce(|mut all, mut next| {
+        next.problems.retain(|problem| !all.problems.contains(problem));
+        all.problems.append(&mut next.problems);
+        all.writers.append(&mut next.writers);
+        all.writers.sort_by_key(|(_, rate)| std::cmp::Reverse(*rate));
+        all
+    })
+}
+
+pub(crate) fn findings(report: Option<&MemoryReport>) -> Vec<Finding> {
+    let Some(report) = report else { return vec![Finding::skipped("budget", "no master reports its memory budget")] };
+    let problems =
+        report.problems.iter().map(|(message, fix)| Finding::warning("budget", message.clone(), fix.clone()));
+    [Finding::ok("budget", report.summary())].into_iter().chain(problems).collect()
+}
