@@ -23,6 +23,7 @@ use crate::{scheduler_config::SchedulerConfig, snapshot_schedule::Schedule};
 mod acme;
 mod auth_and_audit;
 mod backups;
+mod memory;
 mod webhooks;
 
 const CLIENT_PORT: u16 = 2379;
@@ -110,6 +111,8 @@ pub struct ServerArgs {
     #[arg(long, value_name = "COUNT", env = "KONTIKI_TERMINATED_POD_GC_THRESHOLD")]
     #[arg(default_value_t = controllers::pod_gc::terminated::DEFAULT_THRESHOLD, allow_negative_numbers = true)]
     pub(crate) terminated_pod_gc_threshold: i32,
+    #[command(flatten)]
+    memory: memory::MemoryArgs,
     /// The maximum size of the in-memory store, including old versions
     #[arg(long, value_name = "BYTES", env = "KONTIKI_QUOTA_BACKEND_BYTES", value_parser = clap::value_parser!(u64).range(16 << 20..))]
     #[arg(default_value_t = store::Limits::default().quota_bytes)]

@@ -32,7 +32,7 @@ const EDGES: &str = "
     kontiki-local-cluster: api apiserver client controllers kontiki-access kontiki-admin kontiki-agent kontiki-config
         kontiki-host kontiki-master kontiki-pki kontiki-preflight kontiki-proxy node-agent node-agent-host;
     kontiki-master: api apiserver client controllers kontiki-access kontiki-host kontiki-pki node-agent proto
-        scheduler store kontiki-backup kontiki-upgrade;
+        scheduler store kontiki-backup kontiki-upgrade node-agent-host node-agent-sys;
     kontiki-pki: api apiserver client kontiki-host store;
     kontiki-preflight: apimachinery node-agent-host;
     kontiki-proxy: client ingress kontiki-access kontiki-host kontiki-pki;
