@@ -2,6 +2,7 @@
 //!
 //! [`run`] is several independent loops, so that a slow disk scan never delays an eviction for memory.
 
+pub(crate) mod ballast;
 mod node_pressure;
 mod pressure;
 mod settings;
@@ -22,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use pressure::{Monitor, Signal};
 pub(crate) use pressure::{Pressure, Pressures};
-use settings::Settings;
+use settings::{Reserved, Settings};
 #[cfg(test)]
 pub(crate) use usage::ContainerDiskUsage;
 pub(crate) use usage::{PodDiskUsage, pod_disk_usage};
@@ -38,10 +39,14 @@ use crate::pod::table::PodTable;
 /// How often resources and storage limits are checked.
 const INTERVAL: Duration = Duration::from_secs(10);
 const MEMORY_PRESSURE_TAINT: &str = "node.kubernetes.io/memory-pressure";
+/// A master on this machine gets a quarter of its CPUs, but no more than this.
+const MASTER_MILLI_CPU_MAX: i64 = 1000;
 
 /// What the node has left, and what it is short of.
 pub(crate) struct EvictionManager {
     settings: Settings,
+    /// The size of the [`ballast`]; zero without one.
+    ballast: i64,
     pressures: watch::Sender<Pressures>,
 }
 
@@ -68,10 +73,19 @@ pub(crate) struct Allocatable {
 impl EvictionManager {
     /// The error names the flag to correct.
     pub(crate) fn new(config: &Config, options: &EvictionOptions) -> Result<Self, String> {
-        Self::with(Settings::parse(options)?, &capacity::of_node(&config.dir, &config.cgroup_root))
+        let amounts = capacity::of_node(&config.dir, &config.cgroup_root);
+        let master = options.local_master.as_ref();
+        Self::with(options, &amounts, master.map_or(0, |master| ballast::size(&config.dir, &master.data_dir, &amounts)))
     }
 
-    fn with(settings: Settings, amounts: &Amounts) -> Result<Self, String> {
+    fn with(options: &EvictionOptions, amounts: &Amounts, ballast: i64) -> Result<Self, String> {
+        let for_master = options.local_master.as_ref().map(|master| Reserved {
+            milli_cpu: (amounts.cpus * 250).min(MASTER_MILLI_CPU_MAX),
+            memory: master.memory(amounts.memory),
+            storage: ballast,
+            pids: 0,
+        });
+        let settings = Settings::parse(options, for_master.unwrap_or_default())?;
         let reserved = settings.reserved;
         for (resource, reserved, capacity) in [
             ("cpu", reserved.milli_cpu, amounts.cpus * 1000),
@@ -80,15 +94,19 @@ impl EvictionManager {
             ("pid", reserved.pids, amounts.processes_max),
         ] {
             if reserved > 0 && reserved >= capacity {
-                return Err(format!(
-                    "--kube-reserved and --system-reserved leave no {resource} for pods: reserve less"
-                ));
+                return Err(match for_master {
+                    None => format!("--kube-reserved and --system-reserved leave no {resource} for pods: reserve less"),
+                    Some(_) => format!(
+                        "the reservations leave no {resource} for pods: lower --memory-budget, --kube-reserved or \
+                         --system-reserved, or set --reserve-for-master=false"
+                    ),
+                });
             }
         }
         // Known from the start, so that a restart of the agent does not lift a condition for a moment.
         let mut monitor = Monitor::new(&settings.thresholds, settings.transition_period);
         let (pressures, _) = monitor.observe(&pressure::levels(amounts), Instant::now());
-        Ok(Self { settings, pressures: watch::Sender::new(pressures) })
+        Ok(Self { settings, ballast, pressures: watch::Sender::new(pressures) })
     }
 
     /// The node's capacity less what is reserved and what the hard thresholds keep free.
@@ -144,6 +162,7 @@ pub(crate) async fn run(inputs: Inputs, stop: CancellationToken) {
     tokio::select! {
         () = limit_pods(&inputs) => {}
         () = node_pressure::run(&inputs) => {}
+        () = ballast::keep(&inputs) => {}
         () = storage_limits::run(&inputs) => {}
         () = stop.cancelled() => {}
     }
@@ -178,7 +197,7 @@ mod tests {
     }
 
     fn manager(flags: &str, amounts: &Amounts) -> Result<EvictionManager, String> {
-        EvictionManager::with(settings::tests::parse(flags)?, amounts)
+        EvictionManager::with(&settings::tests::options(flags), amounts, 0)
     }
 
     #[test]
@@ -208,5 +227,23 @@ mod tests {
         }
         let expected = Rejection::new("Evicted", "The node had condition: [MemoryPressure DiskPressure]. ");
         assert_eq!(manager("", &nothing).unwrap().rejection(&pods[0]), Some(expected));
+    }
+
+    #[test]
+    fn a_local_master_gets_its_budget_and_a_share_of_the_cpus() {
+        let left = |flags: &str, budget: Option<u64>, cpus: i64, mebibytes: i64| {
+            let (mut options, amounts) =
+                (settings::tests::options(flags), Amounts { cpus, memory: mebibytes << 20, ..healthy() });
+            options.local_master = Some(crate::options::LocalMaster::new("/".into(), budget, |machine| machine / 2));
+            let left = EvictionManager::with(&options, &amounts, 0)?.allocatable(&amounts);
+            Ok::<_, String>((left.milli_cpu, left.memory >> 20))
+        };
+        assert_eq!(left("", None, 1, 512), Ok((750, 156)));
+        assert_eq!(left("", Some(300 << 20), 16, 2000), Ok((15_000, 1600)));
+        assert_eq!(
+            left("--kube-reserved=cpu=1,memory=1Mi --system-reserved=memory=50Mi", None, 2, 2000),
+            Ok((1000, 850))
+        );
+        assert!(left("", Some(1 << 30), 2, 1024).unwrap_err().contains("--memory-budget"));
     }
 }

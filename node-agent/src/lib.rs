@@ -46,8 +46,8 @@ pub use node_agent_runtime::self_test::test_runtime;
 pub use node_agent_runtime::{cgroup, image, runtime};
 pub use node_agent_sys::name_service::use_builtin_name_services;
 pub use options::{
-    EvictionOptions, EvictionOptions as ProtectionOptions, ImageOptions, NetworkOptions, Options, PodValidator,
-    SecurityOptions, ServiceOptions,
+    EvictionOptions, EvictionOptions as ProtectionOptions, ImageOptions, LocalMaster, NetworkOptions, Options,
+    PodValidator, SecurityOptions, ServiceOptions,
 };
 pub use run::{RunError, clean_up, run, run_with};
 pub use server::ServeError;

@@ -8,7 +8,7 @@ mod service;
 
 use clap::{Args, FromArgMatches};
 
-pub use eviction::EvictionOptions;
+pub use eviction::{EvictionOptions, LocalMaster};
 pub use images::ImageOptions;
 pub use network::NetworkOptions;
 pub use security::SecurityOptions;

@@ -317,6 +317,7 @@ pub async fn clean_up(config: &Config) -> Result<(), RunError> {
     runtime.shutdown(true).await?;
     dns::clean_up(&config.run_dir).await.map_err(failed(&config.run_dir))?;
     remove_checkpoint(&config.dir).map_err(failed(&config.dir))?;
+    node_agent_host::files::remove_all(&eviction::ballast::path(&config.dir)).map_err(failed(&config.dir))?;
     PodNetwork::open(network_settings(config)).await?.clean_up().await?;
     let agent = config.agent_identity();
     let services = service_proxy::clean_up(&agent).await.map_err(RunError::Services);

@@ -26,6 +26,7 @@ use crate::{
 };
 
 const CAPACITIES: &str = "get nodes -o jsonpath={.items[*].status.capacity.memory}";
+const ALLOCATABLE: &str = "get nodes -o jsonpath={.items[*].status.allocatable.memory}";
 
 fn becomes(kubectl: &Kubectl, question: &str, expected: &str) {
     eventually_blocking(TIMEOUT, || {
@@ -55,6 +56,13 @@ fn three_small_machines_run_as_installed_ones_do_and_survive_faults() {
     assert_eq!(kubectl.ok("get nodes -o name"), "node/m1\nnode/m2\nnode/m3\n");
     assert_eq!(kubectl.ok(CAPACITIES), "1Gi 1Gi 1Gi");
 
+    // The machine has room for this pod, but half of it is the master's.
+    assert_eq!(kubectl.ok(ALLOCATABLE), "412Mi 412Mi 412Mi");
+    kubectl.ok("run large --image=kontiki.io/demo:1 --restart=Never -- alloc 530");
+    becomes(&kubectl, "get pod large -o jsonpath={.status.phase}", "Failed");
+    kubectl.ok("delete all --all --wait=false");
+    becomes(&kubectl, "get services -o name", "service/kubernetes\n");
+
     // Without a pool, a LoadBalancer has the nodes' own addresses.
     kubectl.ok("create service loadbalancer web --tcp=8080");
     let addresses = Vec::from_iter(cluster.masters().into_iter().map(|(_, address)| address));
@@ -76,6 +84,7 @@ fn three_small_machines_run_as_installed_ones_do_and_survive_faults() {
         }
     }
     assert_eq!(kubectl.ok(CAPACITIES), "1Gi 1Gi 1Gi");
+    assert_eq!(kubectl.ok(ALLOCATABLE), "412Mi 412Mi 412Mi");
 
     refused(&cluster.kontiki_said("up", &["--machines", "5"]), 1, "was made with --machines 3");
     assert!(cluster.kontiki("up", &["--machines", "3"]).contains("running already"));

@@ -237,6 +237,9 @@ async fn join(args: &AgentArgs, via: &Via, former: Option<&Node>, keys: Keys) ->
     Pair { cert: response.serving_cert, key: serving_key }.save(&pki, "serving")?;
     Pair { cert: response.client_cert, key: client_key }.save(&pki, "client")?;
     let node = Node::new(name, address, response.cluster_domain, response.masters);
+    if former.is_none() && via.master().is_some() {
+        crate::reservation::make_default(args)?;
+    }
     // A directory with this file is a complete node.
     node.save(&args.dir)?;
     remove_joining_keys(&pki)?;

@@ -5,6 +5,7 @@ mod certificates;
 mod joining;
 pub mod known_masters;
 mod outage;
+mod reservation;
 mod run;
 mod static_pods;
 mod systemd;

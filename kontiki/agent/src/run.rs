@@ -14,7 +14,7 @@ use crate::{
     args::{AgentArgs, DEFAULT_DIR},
     certificates::{Certificates, Link, Standing},
     joining::{own_node, refused_at_first_contact},
-    known_masters, outage, static_pods, systemd,
+    known_masters, outage, reservation, static_pods, systemd,
     upgrade::NodeLink,
 };
 
@@ -59,6 +59,7 @@ async fn serve(args: AgentArgs, restart: &Restart) -> Result<()> {
     let mut renewal = JoinSet::new();
     let mut options = args.options.clone();
     options.disabled = client::built_in::Disabled::union(&args.disable);
+    options.protection.local_master = reservation::local_master(&args)?;
     options.network.second_node_ip = args.node_address.get(1).copied();
     // An agent with another directory may share the machine with other nodes.
     options.kubelet_dir = (args.dir == Path::new(DEFAULT_DIR)).then(|| node_agent::KUBELET_DIR.into());

@@ -47,6 +47,29 @@ impl Limit {
     }
 }
 
+/// The value of `--memory-budget` among the masters' arguments. Their agents reserve it.
+pub(crate) fn budget(server_args: &[String]) -> Option<&str> {
+    let words = server_args.iter().flat_map(|argument| argument.splitn(2, '='));
+    words.skip_while(|word| *word != "--memory-budget").nth(1)
+}
+
+/// Refuses a lower limit if the pods of a master would no longer fit beside its budget.
+pub(crate) fn check_reservations(cluster: &Cluster, limit: i64, server_args: &[String]) -> Result<()> {
+    let own = budget(server_args).and_then(|size| kontiki_host::memory::parse_budget(size).ok());
+    let reserved = own.unwrap_or_else(|| kontiki_host::memory::default_budget(limit.unsigned_abs()));
+    let left = (limit.saturating_sub_unsigned(reserved) >> 20) - EVICTION_MIB;
+    for Host { name, .. } in cluster.hosts.iter().filter(|host| host.master) {
+        let used = hierarchy()?.memory_in_use(&group(cluster, name).join("kubepods")) >> 20;
+        ensure!(
+            used <= left,
+            "--memory: the pods of {name} use {used}MiB, and its master's budget would leave them {}MiB; give it more, or \
+             delete some of its pods first",
+            left.max(0)
+        );
+    }
+    Ok(())
+}
+
 /// Changes the limit of every host, unless a lower one would make one of them evict pods.
 pub(crate) fn change(cluster: &Cluster, former: Option<i64>, limit: Option<i64>) -> Result<()> {
     let memory = hierarchy()?;
@@ -145,5 +168,14 @@ mod tests {
             assert!(read(text).unwrap_err().contains(fix), "{text}");
         }
         assert!(["", "2 gigs"].iter().all(|text| read(text).unwrap_err().contains("write it like")));
+    }
+
+    #[test]
+    fn the_budget_is_found_in_either_form() {
+        for (line, expected) in
+            [("--a --memory-budget=1GiB", Some("1GiB")), ("--memory-budget 2GiB --a", Some("2GiB")), ("--a=b", None)]
+        {
+            assert_eq!(budget(&Vec::from_iter(line.split(' ').map(str::to_owned))), expected);
+        }
     }
 }

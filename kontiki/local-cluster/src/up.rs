@@ -74,6 +74,10 @@ async fn start_cluster(args: UpArgs, heal: Heal, say: &mut dyn FnMut(&str)) -> R
     }
     if let Some(cluster) = &known {
         if settings.memory != former.memory {
+            let lowered = settings.memory.filter(|limit| former.memory.is_none_or(|former| *limit < former));
+            if let Some(limit) = lowered.filter(|_| settings.machines) {
+                memory::check_reservations(cluster, limit, &settings.server_args)?;
+            }
             memory::change(cluster, former.memory, settings.memory)?;
         }
         settings.save(&dir)?;

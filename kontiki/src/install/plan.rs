@@ -183,4 +183,12 @@ mod tests {
             plan(Service::Agent, &[("agent-dir", "/b")], &file).is_err_and(|it| it.to_string().contains("uninstall"))
         );
     }
+
+    #[test]
+    fn the_agent_learns_its_masters_memory_budget() {
+        let plan = plan(Service::Server, &[("memory-budget", "300MiB")], &[]).unwrap();
+        for service in Service::ALL {
+            assert!(plan.config.flags_of(service).contains(&"--memory-budget=300MiB".to_owned()));
+        }
+    }
 }

@@ -152,7 +152,7 @@ fn announce(inputs: &Inputs, pressure: Pressure, holds: bool) {
     record(inputs, Severity::Normal, reason, format!("Node {} status is now: {reason}", inputs.config.node_name));
 }
 
-fn record(inputs: &Inputs, severity: Severity, reason: &str, message: String) {
+pub(super) fn record(inputs: &Inputs, severity: Severity, reason: &str, message: String) {
     // The kubelet gives the node's name as its uid, and `kubectl describe node` looks for that.
     let about = node_reference(&inputs.config.node_name);
     inputs.recorder.record(Note { about, severity, reason: reason.to_owned(), message });

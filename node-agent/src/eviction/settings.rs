@@ -28,7 +28,7 @@ pub(super) struct Settings {
     pub(super) pod_max_pids: Option<u64>,
 }
 
-/// The sum of `--kube-reserved` and `--system-reserved`.
+/// What is withheld from pods.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Reserved {
     pub(super) milli_cpu: i64,
@@ -38,10 +38,13 @@ pub(super) struct Reserved {
 }
 
 impl Settings {
-    /// The error names the flag to correct.
-    pub(super) fn parse(options: &EvictionOptions) -> Result<Self, String> {
+    /// A master is one of the processes of `--kube-reserved`, so that is at least `for_master`. The error names the flag to correct.
+    pub(super) fn parse(options: &EvictionOptions, for_master: Reserved) -> Result<Self, String> {
         let mut reserved = Reserved::default();
         reserved.add(options.kube_reserved.as_deref()).map_err(in_flag("kube-reserved"))?;
+        reserved.milli_cpu = reserved.milli_cpu.max(for_master.milli_cpu);
+        reserved.memory = reserved.memory.max(for_master.memory);
+        reserved.storage = reserved.storage.max(for_master.storage);
         reserved.add(options.system_reserved.as_deref()).map_err(in_flag("system-reserved"))?;
         let mut thresholds = thresholds(options)?;
         if reserved.memory > 0 {
@@ -174,9 +177,13 @@ pub(super) mod tests {
     use super::*;
 
     pub(in crate::eviction) fn parse(flags: &str) -> Result<Settings, String> {
+        Settings::parse(&options(flags), Reserved::default())
+    }
+
+    pub(in crate::eviction) fn options(flags: &str) -> EvictionOptions {
         let command = EvictionOptions::augment_args(clap::Command::new("agent").no_binary_name(true));
         let matches = command.try_get_matches_from(flags.split_whitespace()).unwrap();
-        Settings::parse(&EvictionOptions::from_arg_matches(&matches).unwrap())
+        EvictionOptions::from_arg_matches(&matches).unwrap()
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Flags for reserved resources, eviction and log rotation.
 
+use std::path::PathBuf;
+
 use clap::Args;
 
 /// Reserved resources, eviction and log rotation. The values have the syntax of the kubelet's flags.
@@ -40,4 +42,27 @@ pub struct EvictionOptions {
     /// The maximum number of processes and threads in one pod; -1 means no limit
     #[arg(long, value_name = "N", default_value_t = -1, allow_negative_numbers = true)]
     pub pod_max_pids: i64,
+    /// The master on this machine, if memory, CPU and disk space are reserved for it.
+    #[arg(skip)]
+    pub local_master: Option<LocalMaster>,
+}
+
+/// A master that shares its machine with this node's pods.
+#[derive(Debug, Clone)]
+pub struct LocalMaster {
+    pub(crate) data_dir: PathBuf,
+    budget: Option<u64>,
+    default_budget: fn(u64) -> u64,
+}
+
+impl LocalMaster {
+    /// Its log is in `data_dir`. Without a memory `budget` in bytes, `default_budget` derives one from the node's memory.
+    pub fn new(data_dir: PathBuf, budget: Option<u64>, default_budget: fn(u64) -> u64) -> Self {
+        Self { data_dir, budget, default_budget }
+    }
+
+    pub(crate) fn memory(&self, capacity: i64) -> i64 {
+        let bytes = self.budget.unwrap_or_else(|| (self.default_budget)(capacity.unsigned_abs()));
+        i64::try_from(bytes).unwrap_or(i64::MAX)
+    }
 }

@@ -75,6 +75,7 @@ fn spawn(cluster: &Cluster, host: &Host, role: &str, creates: bool, program: &Pa
         command.args(server_arguments(cluster, host, &dir, creates)).args(settings.server_args);
         link(cluster, &dir, kontiki_master::MANIFESTS_DIR)?;
     } else {
+        command.envs(memory::budget(&settings.server_args).map(|size| ("KONTIKI_MEMORY_BUDGET", size)));
         command.args(agent_arguments(cluster, host, &dir, settings.machines)).args(settings.agent_args);
         if let Some(working_dir) = settings.agent_working_dir.filter(|working_dir| working_dir.is_dir()) {
             command.current_dir(working_dir);
