@@ -11,6 +11,7 @@ mod empty_dir;
 mod host_path;
 mod huge_pages;
 mod kubelet_dir;
+mod limits;
 pub(crate) mod local_report;
 mod manager;
 mod mounts;
@@ -67,6 +68,9 @@ pub(crate) enum VolumeError {
     /// A CSI driver has refused a call that must not be repeated as it is.
     #[error("{0}")]
     Refused(String),
+    /// The agent would have to write more than [`limits`] allows.
+    #[error("{what} exceed {mebibytes} MiB: mount fewer keys, or put the data into an image or a claim")]
+    TooLarge { what: &'static str, mebibytes: usize },
     /// The API did not answer.
     #[error("cannot read {what}: {source}")]
     Api { what: String, source: kube::Error },
@@ -102,6 +106,7 @@ pub(crate) struct Volumes {
     checkpoint: Checkpoint,
     tokens: service_account_token::Tokens,
     certificates: pod_certificate::Certificates,
+    sizes: limits::PodSizes,
     kubelet_dir: Arc<KubeletDir>,
     /// What pods get as `/var/log`.
     var_log: PathBuf,
@@ -117,6 +122,7 @@ impl Volumes {
         let tokens = service_account_token::Tokens::new(client.clone());
         Self {
             tokens,
+            sizes: limits::PodSizes::default(),
             certificates: pod_certificate::Certificates::new(client.clone()),
             kubelet_dir,
             var_log,
@@ -170,7 +176,12 @@ impl Volumes {
             return Err(VolumeError::Unmet("the volume manager sets up volumes of this type".to_owned()));
         };
         let entry = format!("volume/{}", volume.name);
-        let payload = self.checkpoint.remember(crate::pod::uid(pod), &entry, self.payload(pod, volume, facts)).await?;
+        let uid = crate::pod::uid(pod);
+        let admitted = async {
+            let payload = self.payload(pod, volume, facts).await?;
+            self.sizes.admit(uid, &volume.name, &payload).map(|()| payload)
+        };
+        let payload = self.checkpoint.remember(uid, &entry, admitted).await?;
         let in_memory = volume.secret.is_some() || volume.projected.is_some() || volume.downward_api.is_some();
         blocking(move || {
             create_parent(&target)?;
@@ -199,6 +210,7 @@ impl Volumes {
 
     /// Removes the pod's volumes. What lies in `hostPath` volumes stays.
     pub(crate) async fn tear_down(&self, uid: &str, pod_dir: &Path) -> Result<(), VolumeError> {
+        self.sizes.forget(uid);
         self.tokens.forget(uid);
         self.certificates.forget(uid);
         let (kubelet_dir, uid, pod_dir) = (self.kubelet_dir.clone(), uid.to_owned(), pod_dir.to_owned());

@@ -37,8 +37,8 @@ use control::Sockets;
 pub use supervisor::{Supervisor, clean_up};
 use upstream::{Transport, Upstream};
 pub use zone::Zone;
-pub(crate) use zone::endpoint_address;
 use zone::{Found, TTL};
+pub(crate) use zone::{POD_PORTS_MAX, endpoint_address};
 
 /// The longest datagram that is read or sent: what passes every link whole.
 const DATAGRAM_MAX: u16 = 1232;

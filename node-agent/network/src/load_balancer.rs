@@ -193,7 +193,7 @@ impl State {
     }
 }
 
-fn reference(service: &Service) -> ObjectReference {
+pub(crate) fn reference(service: &Service) -> ObjectReference {
     ObjectReference {
         api_version: Some("v1".to_owned()),
         kind: Some("Service".to_owned()),

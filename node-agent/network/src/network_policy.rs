@@ -5,6 +5,7 @@
 //! [`NetworkPolicies`]. The table outlives the agent, and the next agent replaces it only when it has read everything that the rules
 //! depend on. While the cluster has no policy there is no table.
 
+mod breadth;
 mod chains;
 mod enforcer;
 mod kernel;

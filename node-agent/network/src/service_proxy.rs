@@ -10,6 +10,7 @@ mod external_ips;
 mod frontends;
 mod health_checks;
 mod kernel;
+mod limits;
 mod loopback;
 mod observed;
 mod ruleset;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apimachinery::cidr::Cidr;
+use client::EventRecorder;
 use client::changes::Change;
 use futures_util::future::BoxFuture;
 use k8s_openapi::api::core::v1::{Node, Service};
@@ -40,6 +42,7 @@ use external_ips::Protected;
 use frontends::{Place, Proxied};
 use health_checks::HealthChecks;
 use kernel::Kernel;
+use limits::Excess;
 use loopback::Loopback;
 pub use observed::{Destinations, observe_services};
 
@@ -86,11 +89,23 @@ pub fn run(
     slices: mpsc::Receiver<Change<EndpointSlice>>,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, ()> {
-    Box::pin(program(inputs, services, slices, shutdown))
+    Box::pin(program(inputs, None, services, slices, shutdown))
+}
+
+/// As [`run`], and records an Event on each Service that exceeds a limit.
+pub fn run_with_events(
+    inputs: Inputs,
+    recorder: EventRecorder,
+    services: mpsc::Receiver<Change<Service>>,
+    slices: mpsc::Receiver<Change<EndpointSlice>>,
+    shutdown: CancellationToken,
+) -> BoxFuture<'static, ()> {
+    Box::pin(program(inputs, Some(recorder), services, slices, shutdown))
 }
 
 async fn program(
     inputs: Inputs,
+    recorder: Option<EventRecorder>,
     services: mpsc::Receiver<Change<Service>>,
     slices: mpsc::Receiver<Change<EndpointSlice>>,
     shutdown: CancellationToken,
@@ -98,8 +113,12 @@ async fn program(
     let (sender, places) = watch::channel(place(&inputs));
     let kernel = Kernel::new(&table(inputs.network.agent()), inputs.network.pod_link_prefix());
     let filter = Loopback::new(HealthChecks::new(kernel));
-    let known =
-        Known { zone: Some(inputs.zone.clone()), balancers: inputs.balancers.clone(), ..Known::new(place(&inputs)) };
+    let known = Known {
+        zone: Some(inputs.zone.clone()),
+        balancers: inputs.balancers.clone(),
+        recorder,
+        ..Known::new(place(&inputs))
+    };
     tokio::select! {
         () = follow(filter, known, &inputs.services, (services, slices, places), shutdown) => {}
         () = follow_place(&inputs, sender) => {}
@@ -229,6 +248,7 @@ struct Known {
     place: Place,
     /// Where their names are written, if anybody asks for them.
     zone: Option<Zone>,
+    recorder: Option<EventRecorder>,
     services_listed: bool,
     slices_listed: bool,
     slices: BTreeMap<Key, EndpointSlice>,
@@ -246,6 +266,7 @@ impl Known {
         Self {
             place,
             zone: None,
+            recorder: None,
             services_listed: false,
             slices_listed: false,
             slices: BTreeMap::new(),
@@ -333,9 +354,8 @@ impl Known {
     /// Reads what has changed.
     fn refresh(&mut self, services: &Services) -> Update {
         for key in std::mem::take(&mut self.changed) {
-            if let Some(before) = self.proxied.remove(&key) {
-                self.claims.remove(&key, &before);
-            }
+            let before = self.proxied.remove(&key).unwrap_or_default();
+            self.claims.remove(&key, &before);
             let Some(service) = services.get(&key) else {
                 self.zone.iter().for_each(|zone| zone.remove(&key));
                 self.balancers.forget(&key);
@@ -345,11 +365,16 @@ impl Known {
             let slices = names.filter_map(|name| self.slices.get(&(key.0.clone(), name.clone())));
             let slices: Vec<_> = slices.map(|it| pod_health::correct(&service, it, &self.place.pod_health)).collect();
             let slices = slices.iter().map(|slice| &**slice);
-            if let Some(zone) = &self.zone {
-                zone.set(&key, &service, slices.clone());
-            }
+            let has_all_records = self.zone.as_ref().is_none_or(|zone| zone.set(&key, &service, slices.clone()));
             let exposure = self.balancers.observe(&key, &service, slices.clone());
-            let proxied = frontends::of(&service, slices, &exposure, &self.place);
+            let mut proxied = frontends::of(&service, slices, &exposure, &self.place);
+            proxied.excesses.extend((!has_all_records).then_some(Excess::SrvRecords));
+            for note in proxied.excesses.difference(&before.excesses).map(|excess| excess.note(&service)) {
+                tracing::warn!(namespace = key.0, service = key.1, "{}", note.message);
+                if let Some(recorder) = &self.recorder {
+                    recorder.record(note);
+                }
+            }
             self.claims.add(&key, &proxied);
             self.proxied.insert(key, proxied);
         }

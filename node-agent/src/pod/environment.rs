@@ -1,13 +1,15 @@
 //! A container's environment, command and arguments: literals, references and `$(VAR)`.
 
+mod budget;
 pub(crate) mod file;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::{ConfigMap, Container, EnvVarSource, Pod, Secret};
 
 use super::ConfigError;
 use super::field_ref::{self, Facts};
+pub(crate) use budget::{Budget, VARIABLES_MAX};
 
 /// The objects a container's environment refers to, by name; the caller has fetched them.
 #[derive(Debug, Default)]
@@ -19,9 +21,9 @@ pub(crate) struct Sources {
 }
 
 /// The names of the ConfigMaps and Secrets that `container` refers to.
-pub(crate) fn references(container: &Container) -> (Vec<String>, Vec<String>) {
-    let mut config_maps = Vec::new();
-    let mut secrets = Vec::new();
+pub(crate) fn references(container: &Container) -> (BTreeSet<String>, BTreeSet<String>) {
+    let mut config_maps = BTreeSet::new();
+    let mut secrets = BTreeSet::new();
     for from in container.env_from.iter().flatten() {
         config_maps.extend(from.config_map_ref.iter().map(|reference| reference.name.clone()));
         secrets.extend(from.secret_ref.iter().map(|reference| reference.name.clone()));
@@ -33,29 +35,34 @@ pub(crate) fn references(container: &Container) -> (Vec<String>, Vec<String>) {
     (config_maps, secrets)
 }
 
-/// The container's variables. `services` are those that describe Services; any other variable wins over them.
+/// The container's variables, sorted by name. `services` are those that describe Services; any other variable wins over them.
 pub(crate) fn variables(
     pod: &Pod,
     container: &Container,
     sources: &Sources,
     services: &BTreeMap<String, String>,
     facts: &Facts,
+    budget: &mut Budget,
 ) -> Result<Vec<(String, String)>, ConfigError> {
+    services.iter().try_for_each(|(name, value)| budget.take_item(name.len() + value.len()))?;
     let mut own: BTreeMap<String, String> = BTreeMap::new();
     for from in container.env_from.iter().flatten() {
         let prefix = from.prefix.as_deref().unwrap_or_default();
-        let entries = imported(pod, from, sources)?;
-        own.extend(entries.into_iter().map(|(key, value)| (format!("{prefix}{key}"), value)));
+        for (key, value) in imported(pod, from, sources)? {
+            budget.take_item(prefix.len() + key.len() + value.len())?;
+            own.insert(format!("{prefix}{key}"), value);
+        }
     }
     for variable in container.env.iter().flatten() {
         let value = match (&variable.value, &variable.value_from) {
             (Some(value), _) if !value.is_empty() => {
-                Some(expand(value, |name| own.get(name).or_else(|| services.get(name))))
+                Some(expand(value, budget, |name| own.get(name).or_else(|| services.get(name)))?)
             }
             (_, Some(source)) => referred(pod, container, source, sources, facts)?,
             (_, None) => Some(String::new()),
         };
         if let Some(value) = value {
+            budget.take_item(variable.name.len() + value.len())?;
             own.insert(variable.name.clone(), value);
         }
     }
@@ -64,14 +71,46 @@ pub(crate) fn variables(
     Ok(all.into_iter().collect())
 }
 
-/// Command or arguments with `$(VAR)` replaced.
-pub(crate) fn words(words: Option<&Vec<String>>, variables: &[(String, String)]) -> Vec<String> {
-    let lookup = |name: &str| variables.iter().find(|(key, _)| key == name).map(|(_, value)| value);
-    words.into_iter().flatten().map(|word| expand(word, lookup)).collect()
+/// Command or arguments with `$(VAR)` replaced. `variables` are sorted by name.
+pub(crate) fn words(
+    words: Option<&Vec<String>>,
+    variables: &[(String, String)],
+    budget: &mut Budget,
+) -> Result<Vec<String>, ConfigError> {
+    let expanded = |word: &String| {
+        let word = expand(word, budget, |name| value_of(variables, name))?;
+        budget.take_item(word.len()).map(|()| word)
+    };
+    words.into_iter().flatten().map(expanded).collect()
 }
 
-/// Replaces `$(NAME)`; `$$` stands for `$`, and an unknown name stays as it is written.
-pub(crate) fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a String>) -> String {
+/// A `subPathExpr` with `$(VAR)` replaced. `variables` are sorted by name.
+pub(crate) fn sub_path(expression: &str, variables: &[(String, String)]) -> Result<String, ConfigError> {
+    let mut missing = BTreeSet::new();
+    let path = expand(expression, &Budget::of_path(), |name| {
+        // An empty value would give the container more of the volume than its own part.
+        let value = value_of(variables, name).filter(|value| !value.is_empty());
+        missing.extend(value.is_none().then(|| name.to_owned()));
+        value
+    })?;
+    if missing.is_empty() {
+        return Ok(path);
+    }
+    Err(ConfigError(format!("missing value for {}", Vec::from_iter(missing).join(", "))))
+}
+
+fn value_of<'a>(variables: &'a [(String, String)], name: &str) -> Option<&'a String> {
+    variables.binary_search_by(|(key, _)| key.as_str().cmp(name)).ok().map(|at| &variables[at].1)
+}
+
+/// Replaces `$(NAME)`; `$$` stands for `$`, and an unknown name stays as it is written. It stops once it outgrows the budget.
+fn expand<'a>(
+    text: &str,
+    budget: &Budget,
+    mut lookup: impl FnMut(&str) -> Option<&'a String>,
+) -> Result<String, ConfigError> {
+    // The length of the end that has no `)`, which must not be searched again for each `$(`.
+    let unclosed = text.rsplit(')').next().map_or(0, str::len);
     let mut result = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.find('$') {
@@ -80,11 +119,14 @@ pub(crate) fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a String>
         if let Some(escaped) = after.strip_prefix('$') {
             result.push('$');
             rest = escaped;
-        } else if let Some((name, tail)) = after.strip_prefix('(').and_then(|reference| reference.split_once(')')) {
+        } else if let Some((name, tail)) =
+            after.strip_prefix('(').filter(|_| after.len() > unclosed).and_then(|reference| reference.split_once(')'))
+        {
             match lookup(name) {
                 Some(value) => result.push_str(value),
                 None => result.push_str(&rest[at..rest.len() - tail.len()]),
             }
+            budget.check(result.len())?;
             rest = tail;
         } else {
             result.push('$');
@@ -92,7 +134,7 @@ pub(crate) fn expand<'a>(text: &str, lookup: impl Fn(&str) -> Option<&'a String>
         }
     }
     result.push_str(rest);
-    result
+    Ok(result)
 }
 
 type EnvFrom = k8s_openapi::api::core::v1::EnvFromSource;
@@ -208,7 +250,7 @@ mod tests {
         let pod = pod(container);
         let services = BTreeMap::from([("KUBERNETES_SERVICE_HOST".to_owned(), "10.96.0.1".to_owned())]);
         let container = &pod.spec.as_ref().unwrap().containers[0];
-        let found = variables(&pod, container, &sources(), &services, &Facts::default())?;
+        let found = variables(&pod, container, &sources(), &services, &Facts::default(), &mut Budget::of_process(1))?;
         Ok(found.into_iter().collect())
     }
 
@@ -224,7 +266,7 @@ mod tests {
             ("$$$(A)", "$1"),
             ("$(A)$(A)", "11"),
         ] {
-            assert_eq!(expand(text, |name| known.get(name)), expected, "{text}");
+            assert_eq!(expand(text, &Budget::of_process(1), |name| known.get(name)).unwrap(), expected, "{text}");
         }
     }
 
@@ -261,5 +303,40 @@ mod tests {
             let error = evaluate(json!({ "name": "a", "env": [{ "name": "X", "valueFrom": source }] })).unwrap_err();
             assert_eq!(error.to_string(), message);
         }
+    }
+
+    #[test]
+    fn variables_that_double_each_other_end_at_the_limit() {
+        let doubled = |times: usize| {
+            let mut env = vec![json!({ "name": "A", "value": "x" })];
+            env.extend(vec![json!({ "name": "A", "value": "$(A)$(A)" }); times]);
+            evaluate(json!({ "name": "a", "env": env }))
+        };
+        assert_eq!(doubled(20).unwrap()["A"].len(), 1 << 20);
+        assert!(doubled(64).unwrap_err().0.contains("exceed 4096 KiB"));
+    }
+
+    #[test]
+    fn every_copy_of_a_large_value_counts() {
+        let large = "x".repeat(1 << 20);
+        let map: ConfigMap = serde_json::from_value(json!({ "data": { "k": large } })).unwrap();
+        let sources = Sources { config_maps: [("large".to_owned(), map)].into(), ..Sources::default() };
+        let by_key = json!({ "name": "A", "valueFrom": { "configMapKeyRef": { "name": "large", "key": "k" } } });
+        for (field, item) in [("envFrom", json!({ "configMapRef": { "name": "large" } })), ("env", by_key)] {
+            for (copies, containers, fits) in [(3, 1, true), (1000, 1, false), (1, 31, true), (1, 1000, false)] {
+                let pod = pod(json!({ "name": "a", field: vec![&item; copies] }));
+                let (container, mut budget) = (&crate::pod::containers(&pod)[0], Budget::of_process(containers));
+                assert_eq!(references(container).0.len(), 1, "it is fetched once");
+                let found = variables(&pod, container, &sources, &BTreeMap::new(), &Facts::default(), &mut budget);
+                assert_eq!(found.is_ok(), fits, "{field} {copies} {containers}");
+            }
+        }
+        let known = [("A".to_owned(), large)];
+        for arguments in [vec!["$(A)".repeat(250_000)], vec!["$(A)".to_owned(); 250_000]] {
+            assert!(words(Some(&arguments), &known, &mut Budget::of_process(1)).is_err());
+        }
+        assert!(sub_path("$(A)", &known).unwrap_err().0.contains("subPathExpr"));
+        let unclosed = vec!["$(".repeat(1 << 19)];
+        assert!(words(Some(&unclosed), &known, &mut Budget::of_process(1)).unwrap() == unclosed);
     }
 }

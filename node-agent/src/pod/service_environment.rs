@@ -17,6 +17,10 @@ pub(crate) fn variables(pod: &Pod, services: &[Arc<Service>]) -> BTreeMap<String
         if is_api || (links && of == namespace) {
             describe(service, name, &mut variables);
         }
+        // The container is refused for these already.
+        if variables.len() > super::environment::VARIABLES_MAX {
+            break;
+        }
     }
     variables
 }

@@ -69,6 +69,6 @@ impl Context {
 
     /// How pods find names: by the Service for it, wherever that leads.
     pub(crate) fn cluster_dns(&self) -> ClusterDns {
-        ClusterDns { domain: self.config.cluster_domain.clone(), servers: self.services.dns_servers() }
+        ClusterDns { domain: self.config.cluster_domain.clone(), servers: self.services.dns_servers_for_pods() }
     }
 }

@@ -151,7 +151,10 @@ fn start_service_proxy(tasks: &mut Tasks, context: &Context, names: Names, balan
     let (sender, slices) = mpsc::channel(CHANGES_MAX);
     tasks.spawn_until_stop("watch endpoint slices", follow(source(), sender));
     let slices = super::api_endpoints::translate(tasks, context, slices);
-    tasks.spawn("services", service_proxy::run(inputs, services, slices, tasks.stop_token()));
+    tasks.spawn(
+        "services",
+        service_proxy::run_with_events(inputs, context.recorder.clone(), services, slices, tasks.stop_token()),
+    );
 }
 
 /// What the load balancer may ask the kubelet.

@@ -1,7 +1,5 @@
 //! A container's volume mounts as bind mounts of the runtime.
 
-use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
 use std::path::{Component, Path, PathBuf};
 
@@ -10,7 +8,7 @@ use node_agent_runtime::runtime::{Mount, Propagation};
 
 use super::{Directories, atomic_writer, declared, fs_group, host_path, is_api_data, sub_path};
 use crate::pod::ConfigError;
-use crate::pod::environment::expand;
+use crate::pod::environment;
 
 /// The mounts of one container.
 #[derive(Debug, Default)]
@@ -28,7 +26,7 @@ struct Placed<'a> {
     api_data: Option<&'a Path>,
 }
 
-/// The mounts of `container`, except those of `image` volumes; `variables` serve `subPathExpr`.
+/// The mounts of `container`, except those of `image` volumes; `variables`, sorted by name, serve `subPathExpr`.
 pub(crate) fn of_container(
     pod: &Pod,
     container: &Container,
@@ -105,19 +103,7 @@ pub(crate) fn mount_target(path: &str) -> PathBuf {
 fn part(mount: &VolumeMount, variables: &[(String, String)]) -> Result<Option<PathBuf>, ConfigError> {
     let mut text = mount.sub_path.clone().unwrap_or_default();
     if let Some(expression) = mount.sub_path_expr.as_deref().filter(|expression| !expression.is_empty()) {
-        // An empty value would give the container more of the volume than its own part.
-        let missing = RefCell::new(BTreeSet::new());
-        text = expand(expression, |name| {
-            let value = variables.iter().rfind(|(key, _)| key == name).map(|(_, value)| value);
-            if value.is_none_or(String::is_empty) {
-                missing.borrow_mut().insert(name.to_owned());
-            }
-            value
-        });
-        let missing = Vec::from_iter(missing.into_inner());
-        if !missing.is_empty() {
-            return Err(ConfigError(format!("missing value for {}", missing.join(", "))));
-        }
+        text = environment::sub_path(expression, variables)?;
     }
     let path: PathBuf = Path::new(&text).components().filter(|part| *part != Component::CurDir).collect();
     if path.components().any(|part| !matches!(part, Component::Normal(_))) {

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, DownwardAPIVolumeFile, KeyToPath, Po
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::VolumeError;
+use super::limits::VolumeSize;
 use crate::pod::field_ref::{self, Facts};
 
 const DEFAULT_MODE: u32 = 0o644;
@@ -76,7 +77,7 @@ pub(super) fn downward_api(
     items: Option<&[DownwardAPIVolumeFile]>,
     access: Access,
 ) -> Result<Payload, VolumeError> {
-    let mut payload = Payload::new();
+    let (mut payload, mut size) = (Payload::new(), VolumeSize::default());
     for item in items.unwrap_or_default() {
         let value = if let Some(reference) = &item.field_ref {
             field_ref::field(pod, facts, &reference.field_path)
@@ -89,6 +90,7 @@ pub(super) fn downward_api(
             continue;
         };
         let content = value.map_err(|error| VolumeError::Unmet(error.to_string()))?.into_bytes();
+        size.add(&item.path, &content)?;
         add(&mut payload, &item.path, content, access.with(item.mode, item.user))?;
     }
     Ok(payload)
@@ -101,16 +103,20 @@ fn select(
     optional: bool,
     missing: &str,
 ) -> Result<Payload, VolumeError> {
-    let mut payload = Payload::new();
+    let (mut payload, mut size) = (Payload::new(), VolumeSize::default());
     let Some(items) = items.filter(|items| !items.is_empty()) else {
         for (key, value) in entries {
+            size.add(key, value)?;
             add(&mut payload, key, value.to_vec(), access)?;
         }
         return Ok(payload);
     };
     for item in items {
         match entries.get(item.key.as_str()) {
-            Some(value) => add(&mut payload, &item.path, value.to_vec(), access.with(item.mode, item.user))?,
+            Some(value) => {
+                size.add(&item.path, value)?;
+                add(&mut payload, &item.path, value.to_vec(), access.with(item.mode, item.user))?;
+            }
             None if optional => {}
             None => return Err(VolumeError::Unmet(format!("{missing}: {}", item.key))),
         }

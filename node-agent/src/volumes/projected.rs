@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::{Pod, ProjectedVolumeSource, VolumeProjection};
 
+use super::limits::VolumeSize;
 use super::payload::{self, Access, Payload};
 use super::pod_certificate::Credential;
 use super::{VolumeError, Volumes, trust_bundle};
@@ -16,9 +17,11 @@ impl Volumes {
         facts: &Facts,
     ) -> Result<Payload, VolumeError> {
         let access = Access { mode: source.default_mode, user: source.default_user };
-        let mut all = Payload::new();
+        let (mut all, mut size) = (Payload::new(), VolumeSize::default());
         for (position, projection) in source.sources.as_deref().unwrap_or_default().iter().enumerate() {
-            all.extend(self.projection(pod, (volume, position), projection, access, facts).await?);
+            let files = self.projection(pod, (volume, position), projection, access, facts).await?;
+            size.add_all(&files)?;
+            all.extend(files);
         }
         Ok(all)
     }

@@ -43,7 +43,7 @@ impl Fixture {
     }
 
     fn mounts(&self) -> Result<mounts::Prepared, ConfigError> {
-        let variables = [("POD".to_owned(), "web-0".to_owned()), ("EMPTY".to_owned(), String::new())];
+        let variables = [("EMPTY".to_owned(), String::new()), ("POD".to_owned(), "web-0".to_owned())];
         container_mounts(&self.pod, &crate::pod::containers(&self.pod)[0], &self.directories, &variables)
     }
 }

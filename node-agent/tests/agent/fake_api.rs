@@ -88,10 +88,15 @@ impl FakeApi {
 
     /// The reasons of all Events about the object of that name.
     pub(crate) fn reasons(&self, name: &str) -> Vec<String> {
+        self.events(name, "reason")
+    }
+
+    /// One field of these Events.
+    pub(crate) fn events(&self, name: &str, field: &str) -> Vec<String> {
         let state = self.state.lock().unwrap();
         let events = state.objects.iter().filter(|(path, _)| path.contains("/events/")).map(|(_, event)| event);
         let about = events.filter(|event| event["involvedObject"]["name"] == name);
-        about.map(|event| event["reason"].as_str().unwrap_or_default().to_owned()).collect()
+        about.map(|event| event[field].as_str().unwrap_or_default().to_owned()).collect()
     }
 
     /// Creates an object in the collection at `path`.

@@ -7,6 +7,7 @@ mod devices;
 mod eviction;
 mod fake_api;
 mod kubelet_paths;
+mod limits;
 mod lost_cluster;
 mod network_policies;
 mod node_shutdown;

@@ -26,6 +26,10 @@ use tokio_util::sync::CancellationToken;
 /// Seconds for which an answer is good, "no such name" too: Services come and go.
 pub(super) const TTL: u32 = 5;
 const VERSION: &str = "1.1.0";
+/// The ports of all pods of one Service. Further pods have addresses, but no SRV records.
+pub(crate) const POD_PORTS_MAX: usize = 100_000;
+/// No message of 64 KiB holds more records than this.
+const RECORDS_MAX: usize = 4096;
 
 /// Namespace and name.
 pub(super) type Key = (String, String);
@@ -170,9 +174,16 @@ impl Zone {
         (keys.map(|key| (key.clone(), known.services.get(&key).cloned())).collect(), known.is_whole)
     }
 
-    /// Takes over what a Service is now.
-    pub(crate) fn set<'a>(&self, key: &Key, service: &Service, slices: impl Iterator<Item = &'a EndpointSlice>) {
-        self.put(key, self.entry(key, service, slices));
+    /// Takes over what a Service is now. Returns whether all of its SRV records fit.
+    pub(crate) fn set<'a>(
+        &self,
+        key: &Key,
+        service: &Service,
+        slices: impl Iterator<Item = &'a EndpointSlice>,
+    ) -> bool {
+        let mut pod_ports = 0;
+        self.put(key, self.entry(key, service, slices, &mut pod_ports));
+        pod_ports <= POD_PORTS_MAX
     }
 
     pub(super) fn put(&self, key: &Key, entry: Option<Entry>) {
@@ -271,8 +282,8 @@ impl Zone {
                 let (Some(port), Some(protocol)) = (port.strip_prefix('_'), protocol.strip_prefix('_')) else {
                     return Found::NoName;
                 };
-                let mut hosts = self.hosts(key, entry, None);
-                hosts.retain(|host| !port.is_empty() && host.port.name == port && host.port.protocol == protocol);
+                let is_asked = |own: &Port| !port.is_empty() && own.name == port && own.protocol == protocol;
+                let hosts = self.hosts(key, entry, None, is_asked);
                 return match kind {
                     _ if hosts.is_empty() => Found::NoName,
                     RecordType::SRV | RecordType::ANY => locations(name, &hosts),
@@ -284,18 +295,25 @@ impl Zone {
         // Beyond the specification, as in CoreDNS: clustered databases find their peers this way.
         match found {
             Found::Nothing if kind == RecordType::SRV => {
-                locations(name, &self.hosts(key, entry, before.first().copied()))
+                locations(name, &self.hosts(key, entry, before.first().copied(), |_| true))
             }
             found => found,
         }
     }
 
-    /// Every port of a Service, or of its pod with this label, at each address.
-    fn hosts<'a>(&self, (namespace, service): &Key, entry: &'a Entry, label: Option<&str>) -> Vec<Host<'a>> {
+    /// The ports that are asked for of a Service, or of its pod with this label, at each address.
+    fn hosts<'a>(
+        &self,
+        (namespace, service): &Key,
+        entry: &'a Entry,
+        label: Option<&str>,
+        is_asked: impl Fn(&Port) -> bool,
+    ) -> Vec<Host<'a>> {
         let mut hosts = Vec::new();
         let mut add = |labels: &[&str], address: IpAddr, ports: &'a [Port]| {
-            if let Some(name) = self.name(labels) {
-                hosts.extend(ports.iter().map(|port| Host { name: name.clone(), address, port }));
+            let mut asked = ports.iter().filter(|port| is_asked(port)).take(RECORDS_MAX - hosts.len()).peekable();
+            if let Some(name) = asked.peek().and_then(|_| self.name(labels)) {
+                hosts.extend(asked.map(|port| Host { name: name.clone(), address, port }));
             }
         };
         if let (At::Address { addresses, ports }, None) = (&entry.at, label) {
@@ -318,7 +336,7 @@ impl Zone {
             return Found::Nothing;
         }
         let record = |to: &Name| Record::from_rdata(name.clone(), TTL, RData::PTR(PTR(to.clone())));
-        Found::Records { answers: names.iter().map(record).collect(), further: Vec::new() }
+        Found::Records { answers: names.iter().take(RECORDS_MAX).map(record).collect(), further: Vec::new() }
     }
 
     /// A name of the cluster's domain.
@@ -331,6 +349,7 @@ impl Zone {
         key: &Key,
         service: &Service,
         slices: impl Iterator<Item = &'a EndpointSlice>,
+        pod_ports: &mut usize,
     ) -> Option<Entry> {
         let spec = service.spec.as_ref()?;
         let (namespace, name) = (key.0.as_str(), key.1.as_str());
@@ -339,7 +358,7 @@ impl Zone {
             target.set_fqdn(true);
             return Some(Entry { at: At::Alias(Target(target)), pods: Vec::new(), pointers: Vec::new() });
         }
-        let (pods, names) = self.pods(key, slices);
+        let (pods, names) = self.pods(key, slices, pod_ports);
         if spec.cluster_ip.as_deref() != Some("None") {
             let listed = spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip);
             let addresses: BTreeSet<IpAddr> = listed.filter_map(|address| address.parse().ok()).collect();
@@ -352,11 +371,12 @@ impl Zone {
         Some(Entry { at: At::Pods, pods, pointers: names })
     }
 
-    /// The ready pods of a Service, and the names that those have which chose one.
+    /// The ready pods of a Service, and the names that those have which chose one. Counts their ports in `pod_ports`.
     fn pods<'a>(
         &self,
         (namespace, name): &Key,
         slices: impl Iterator<Item = &'a EndpointSlice>,
+        pod_ports: &mut usize,
     ) -> (Vec<PodName>, Vec<(IpAddr, Target)>) {
         let (mut pods, mut pointers) = (Vec::new(), Vec::new());
         for slice in slices {
@@ -370,7 +390,9 @@ impl Zone {
                     pointers.push((address, Target(host)));
                 }
                 let label = given.unwrap_or_else(|| address.to_string().replace(['.', ':'], "-"));
-                pods.push(PodName { label, address, ports: ports.clone() });
+                *pod_ports += ports.len();
+                let ports = if *pod_ports <= POD_PORTS_MAX { ports.clone() } else { Vec::new() };
+                pods.push(PodName { label, address, ports });
             }
         }
         (pods, pointers)
@@ -413,7 +435,7 @@ fn locations(name: &Name, hosts: &[Host<'_>]) -> Found {
 fn addresses(name: &Name, kind: RecordType, addresses: &BTreeSet<IpAddr>) -> Found {
     let records = addresses.iter().map(|address| address_record(name, *address));
     let answers: Vec<Record> =
-        records.filter(|record| kind == RecordType::ANY || kind == record.record_type()).collect();
+        records.filter(|record| kind == RecordType::ANY || kind == record.record_type()).take(RECORDS_MAX).collect();
     if answers.is_empty() { Found::Nothing } else { Found::Records { answers, further: Vec::new() } }
 }
 
@@ -626,5 +648,25 @@ mod tests {
     fn nothing_is_denied_before_everything_is_known() {
         let zone = Zone::new("cluster.local");
         assert_eq!(said(&zone, "web.shop.svc.cluster.local.", RecordType::A), "Unknown");
+    }
+
+    #[test]
+    fn the_largest_slice_keeps_all_addresses_and_a_bounded_number_of_srv_records() {
+        let ports = Vec::from_iter((1..=20_000).map(|port| json!({ "name": format!("p{port}"), "port": port })));
+        let endpoints =
+            Vec::from_iter((0..1000).map(|n| json!({ "addresses": [format!("10.244.{}.{}", n / 256, n % 256)] })));
+        let zone = zone();
+        put(
+            &zone,
+            "db",
+            json!({ "clusterIP": "None" }),
+            &[json!({ "addressType": "IPv4", "ports": ports, "endpoints": endpoints })],
+        );
+        for (name, kind, count) in
+            [("db", RecordType::A, 1000), ("db", RecordType::SRV, RECORDS_MAX), ("_p20000._tcp.db", RecordType::SRV, 5)]
+        {
+            let found = zone.find(&Name::from_ascii(format!("{name}.shop.svc.cluster.local.")).unwrap(), kind);
+            assert!(matches!(found, Found::Records { answers, .. } if answers.len() == count), "{name} {kind}");
+        }
     }
 }

@@ -89,7 +89,8 @@ impl Set {
                 addresses.iter().map(|address| (*address, None)).collect()
             }
             Content::Port(protocol, name) => {
-                let ports = member.pod.ports.iter().filter(|port| port.0 == *name && port.1 == *protocol);
+                let from = &member.pod.ports[member.pod.ports.partition_point(|port| port.0 < *name)..];
+                let ports = from.iter().take_while(|port| port.0 == *name).filter(|port| port.1 == *protocol);
                 ports.flat_map(|port| addresses.iter().map(move |address| (*address, Some(port.2)))).collect()
             }
             Content::Pods(_) | Content::Ranges(_) => Vec::new(),
@@ -100,12 +101,12 @@ impl Set {
 impl Chain {
     /// The chain of a pod that these policies isolate.
     pub(super) fn of_pod(direction: Direction, mut policies: Vec<Arc<Self>>) -> Arc<Self> {
+        let needs_peers = policies.iter().any(|policy| policy.needs_peers);
         policies.retain(|policy| !policy.rules.is_empty());
         let names: Vec<&str> = policies.iter().map(|policy| policy.name.as_str()).collect();
         let jumps = names.iter().map(|name| (None, vec![Step::Jump((*name).to_owned())]));
         let rules = jumps.chain([(None, vec![Step::Count, Step::Drop])]).collect();
         let name = named(direction.name(), &names);
-        let needs_peers = policies.iter().any(|policy| policy.needs_peers);
         Arc::new(Self { name, rules, calls: policies, sets: Vec::new(), needs_peers })
     }
 

@@ -240,6 +240,7 @@ impl Enforcer {
         });
         let (kernel, state, result) = work.await?;
         (self.kernel, self.state) = (kernel, state);
+        self.state.take_too_broad().iter().for_each(|policy| self.report_unusable(policy));
         self.failure = result.err().map(|error| error.to_string());
         self.has_inherited_table &= self.failure.is_some();
         self.figures.load_failures += u64::from(self.failure.is_some());

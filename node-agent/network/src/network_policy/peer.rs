@@ -1,6 +1,6 @@
 //! What policies can see of a pod.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ pub(super) struct Peer {
     pub(super) labels: Labels,
     /// None for a pod on the host's network, and for a finished pod, whose addresses may be another's by now.
     pub(super) addresses: Vec<IpAddr>,
-    /// The named ports: name, protocol and number.
+    /// The named ports in order: name, protocol and number.
     pub(super) ports: Vec<(String, u8, u16)>,
 }
 
@@ -41,7 +41,7 @@ impl Peer {
             namespace: pod::namespace(pod).to_owned(),
             labels: pod.metadata.labels.clone().unwrap_or_default(),
             addresses: addresses.filter_map(|address| address.ip.parse().ok()).collect(),
-            ports: named.collect(),
+            ports: BTreeSet::from_iter(named).into_iter().collect(),
         }
     }
 }

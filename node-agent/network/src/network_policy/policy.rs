@@ -15,6 +15,8 @@ pub(super) const UDP: u8 = 17;
 const SCTP: u8 = 132;
 /// The rules, selector peers and ports of one policy. Each may need a set, and the kernel finds sets by a linear search.
 const ENTRIES_MAX: usize = 2000;
+/// The labels, expressions and values of its peers' selectors. Every pod of the cluster is compared with each.
+const SELECTOR_TERMS_MAX: usize = 10_000;
 
 /// Which connections of a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,6 +122,13 @@ impl Policy {
         if entries.sum::<usize>() > ENTRIES_MAX {
             return Err(format!("it has more than {ENTRIES_MAX} rules, selector peers and ports: split it"));
         }
+        let peers = ingress.iter().chain(&egress).flat_map(|(peers, _)| peers.unwrap_or_default());
+        let selectors = peers.flat_map(|peer| peer.namespace_selector.iter().chain(&peer.pod_selector));
+        if selectors.map(terms).sum::<usize>() > SELECTOR_TERMS_MAX {
+            return Err(format!(
+                "its peers have more than {SELECTOR_TERMS_MAX} labels and values: give them a common label"
+            ));
+        }
         let mut rules = [None, None];
         for (index, given) in [ingress, egress].into_iter().enumerate().filter(|(index, _)| isolates[*index]) {
             let read = given.into_iter().map(|(peers, ports)| {
@@ -201,6 +210,11 @@ pub(super) fn protocol_number(name: Option<&str>) -> Option<u8> {
         Some("SCTP") => Some(SCTP),
         Some(_) => None,
     }
+}
+
+fn terms(selector: &meta::LabelSelector) -> usize {
+    let values = selector.match_expressions.iter().flatten().map(|it| it.values.as_ref().map_or(0, Vec::len).max(1));
+    selector.match_labels.as_ref().map_or(0, Labels::len) + values.sum::<usize>()
 }
 
 /// A missing selector selects everything.
@@ -303,7 +317,9 @@ mod tests {
     fn a_policy_that_cannot_be_used_isolates_and_allows_nothing() {
         let ports = vec![json!({ "port": 80 }); ENTRIES_MAX];
         let odd = json!({ "matchExpressions": [{ "key": "a", "operator": "Near" }] });
+        let long = json!({ "matchExpressions": [{ "key": "a", "operator": "In", "values": vec!["b"; SELECTOR_TERMS_MAX + 1] }] });
         for (bad, why) in [
+            (json!({ "from": [{ "podSelector": long }] }), "common label"),
             (json!({ "ports": ports }), "split it"),
             (json!({ "ports": [{ "port": 65536 }] }), "port"),
             (json!({ "from": [{}] }), "empty peer"),

@@ -1,11 +1,12 @@
 //! What the node knows of policies, namespaces and pods, and which pods' rules each change affects.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use client::changes::Change;
 
+use super::breadth::{self, Breadth};
 use super::chains::{Chain, Dns};
 use super::peer::{Labels, Member, OwnPod, Peer};
 use super::policy::{Direction, Policy, has_labels};
@@ -30,6 +31,10 @@ pub(super) struct State {
     changed_members: BTreeSet<String>,
     /// Local pods that may need other chains.
     changed_subjects: BTreeSet<String>,
+    /// The pods as each [`Breadth`] has counted them, by UID.
+    counted: HashMap<String, Member>,
+    /// The policies that have become too broad and have no Event yet.
+    too_broad: Vec<Policy>,
 }
 
 /// A policy is compiled only when it selects a local pod.
@@ -37,6 +42,14 @@ pub(super) struct State {
 struct Entry {
     policy: Policy,
     chains: OnceLock<[Option<Arc<Chain>>; 2]>,
+    /// Known once it has been compiled.
+    breadth: Option<Breadth>,
+}
+
+impl Entry {
+    fn is_too_broad(&self) -> bool {
+        self.breadth.as_ref().is_some_and(Breadth::is_excessive)
+    }
 }
 
 #[derive(Debug)]
@@ -101,7 +114,7 @@ impl State {
 
     fn put_policy(&mut self, policy: Policy) {
         let policies = self.policies.entry(policy.namespace.clone()).or_default();
-        policies.insert(policy.name.clone(), Entry { policy, chains: OnceLock::new() });
+        policies.insert(policy.name.clone(), Entry { policy, chains: OnceLock::new(), breadth: None });
     }
 
     /// Forgets which policies select the local pods of a namespace, or of all.
@@ -204,10 +217,16 @@ impl State {
         });
         let chains = [0, 1].map(|index| {
             let policies: Vec<Arc<Chain>> =
-                selecting.iter().flatten().filter_map(|entry| self.compiled(entry)[index].clone()).collect();
+                selecting.iter().flatten().filter_map(|entry| self.chain(entry, index)).collect();
             (selecting.is_none() || !policies.is_empty()).then(|| Chain::of_pod(Direction::BOTH[index], policies))
         });
         chains.iter().any(Option::is_some).then(|| Subject { link: local.link.clone(), chains })
+    }
+
+    /// A policy that is too broad allows nothing. Its peers stay watched, so that it works again when they are fewer.
+    fn chain(&self, entry: &Entry, direction: usize) -> Option<Arc<Chain>> {
+        let chain = self.compiled(entry)[direction].clone()?;
+        Some(if entry.is_too_broad() { Arc::new(Chain { needs_peers: true, ..Chain::default() }) } else { chain })
     }
 
     fn compiled<'a>(&self, entry: &'a Entry) -> &'a [Option<Arc<Chain>>; 2] {
@@ -256,12 +275,45 @@ impl State {
 
     /// What has changed since the last call.
     pub(super) fn take_changes(&mut self) -> Changes {
-        let (members, subjects) =
-            (std::mem::take(&mut self.changed_members), std::mem::take(&mut self.changed_subjects));
-        Changes {
-            members: members.iter().map(|uid| (uid.clone(), self.member(uid))).collect(),
-            subjects: subjects.iter().map(|uid| (uid.clone(), self.subject(uid).cloned())).collect(),
+        let members = std::mem::take(&mut self.changed_members);
+        let members = Vec::from_iter(members.iter().map(|uid| (uid.clone(), self.member(uid))));
+        self.measure_policies(&members);
+        let subjects = std::mem::take(&mut self.changed_subjects);
+        Changes { members, subjects: subjects.iter().map(|uid| (uid.clone(), self.subject(uid).cloned())).collect() }
+    }
+
+    /// Finds the policies that these changes of pods take over the limit, or back below it.
+    fn measure_policies(&mut self, members: &[(String, Option<Member>)]) {
+        let (mut left, mut came) = (Vec::new(), Vec::new());
+        for (uid, new) in members {
+            if self.counted.get(uid) != new.as_ref() {
+                left.extend(self.counted.remove(uid));
+                came.extend(new.clone());
+                self.counted.extend(new.clone().map(|new| (uid.clone(), new)));
+            }
         }
+        // This compiles the policies that are about to be loaded.
+        for uid in &self.changed_subjects {
+            self.subject(uid);
+        }
+        let mut namespaces = BTreeSet::new();
+        for entry in self.policies.values_mut().flat_map(BTreeMap::values_mut) {
+            let was_too_broad = entry.is_too_broad();
+            match &mut entry.breadth {
+                Some(breadth) => breadth.update(&left, &came),
+                None => entry.breadth = entry.chains.get().map(|chains| Breadth::of(chains, &self.counted)),
+            }
+            if entry.is_too_broad() != was_too_broad {
+                namespaces.insert(entry.policy.namespace.clone());
+                self.too_broad.extend((!was_too_broad).then(|| breadth::refusal(&entry.policy)));
+            }
+        }
+        namespaces.iter().for_each(|namespace| self.select_again(Some(namespace)));
+    }
+
+    /// The policies that have become too broad since the last call, each with that as its problem.
+    pub(super) fn take_too_broad(&mut self) -> Vec<Policy> {
+        std::mem::take(&mut self.too_broad)
     }
 
     /// All that an empty table has to be told.
@@ -269,5 +321,44 @@ impl State {
         self.changed_subjects = self.locals.keys().cloned().collect();
         self.changed_members = self.peers.iter().flat_map(BTreeMap::keys).chain(self.locals.keys()).cloned().collect();
         self.take_changes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_policy_allows_nothing_while_its_rules_select_too_many_pods() {
+        let pod = |n: u8| Peer {
+            uid: n.to_string(),
+            namespace: "shop".to_owned(),
+            addresses: vec![IpAddr::from([10, 244, 0, n])],
+            ..Peer::default()
+        };
+        let everybody = |n| json!({ "matchExpressions": [{ "key": format!("k{n}"), "operator": "DoesNotExist" }] });
+        let rules = Vec::from_iter((0..1000).map(|n| json!({ "from": [{ "podSelector": everybody(n) }] })));
+        let mut policy = Policy::closed("shop", "broad", "uid", 1);
+        policy.read(&serde_json::from_value(json!({ "ingress": rules })).unwrap()).unwrap();
+        let mut state = State::new(10053);
+        state.take_policies(Change::Applied(policy), 1);
+        state.put_local(
+            OwnPod { uid: "0".to_owned(), revision: 1, peer: Some(pod(0)) },
+            "link".to_owned(),
+            pod(0).addresses,
+        );
+        for (change, is_usable) in [
+            (Change::Reset((0..=100).map(pod).collect()), false),
+            (Change::Deleted(pod(100)), true),
+            (Change::Applied(pod(100)), false),
+        ] {
+            state.take_peers(change);
+            let subject = state.take_changes().subjects.remove(0).1.unwrap();
+            assert_eq!(subject.chains[0].as_ref().unwrap().calls.len(), usize::from(is_usable));
+            assert_eq!(state.take_too_broad().len(), usize::from(!is_usable));
+            assert!(state.needs_peers() && !state.has_changes());
+        }
     }
 }

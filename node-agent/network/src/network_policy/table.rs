@@ -64,6 +64,8 @@ pub(super) struct Table {
 struct FilledSet {
     set: Arc<Set>,
     users: usize,
+    /// It was filled in this transaction, so it has the changed pods already.
+    is_new: bool,
     /// How many pods contribute each element: a new pod may have the address of one that the API still lists.
     elements: BTreeMap<Element, usize>,
 }
@@ -98,7 +100,7 @@ impl Table {
 
     /// Takes over the changes, and adds to `batch` what does the same in the kernel.
     pub(super) fn apply(&mut self, changes: &Changes, batch: &mut Batch) {
-        self.apply_members(&changes.members, batch);
+        let (left, came) = self.take_members(&changes.members);
         let mut unused = Vec::new();
         for (uid, new) in &changes.subjects {
             if self.subjects.get(uid).map(Subject::names) == new.as_ref().map(Subject::names) {
@@ -123,9 +125,15 @@ impl Table {
             }
             self.subjects.insert(uid.clone(), new.clone());
         }
-        // Last, so that what old and new chains share stays.
+        // Only now, so that what old and new chains share stays.
         for chain in unused {
             self.release(&chain, batch);
+        }
+        // Last, so that the pods which make a policy too broad are never put into its sets.
+        for filled in self.sets.values_mut() {
+            if !std::mem::take(&mut filled.is_new) {
+                filled.update(&left, &came, batch);
+            }
         }
     }
 
@@ -158,7 +166,8 @@ impl Table {
         batch.expect(self.rules, counts);
     }
 
-    fn apply_members(&mut self, members: &[(String, Option<Member>)], batch: &mut Batch) {
+    /// Returns the former and the new versions of the pods that have changed.
+    fn take_members<'a>(&mut self, members: &'a [(String, Option<Member>)]) -> (Vec<Member>, Vec<&'a Member>) {
         let (mut left, mut came): (Vec<Member>, Vec<&Member>) = (Vec::new(), Vec::new());
         for (uid, new) in members {
             if self.members.get(uid) != new.as_ref() {
@@ -167,9 +176,7 @@ impl Table {
                 self.members.extend(new.clone().map(|new| (uid.clone(), new)));
             }
         }
-        if !(left.is_empty() && came.is_empty()) {
-            self.sets.values_mut().for_each(|filled| filled.update(&left, &came, batch));
-        }
+        (left, came)
     }
 
     fn acquire(&mut self, chain: &Chain, batch: &mut Batch) {
@@ -233,7 +240,7 @@ impl FilledSet {
                 }
             }
         }
-        let mut filled = Self { set: set.clone(), users: 0, elements: BTreeMap::new() };
+        let mut filled = Self { set: set.clone(), users: 0, is_new: true, elements: BTreeMap::new() };
         filled.update(&[], &members.values().collect::<Vec<_>>(), batch);
         filled
     }

@@ -1,16 +1,18 @@
 //! Computes a Service's frontends and their endpoints on this node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use apimachinery::cidr::Cidr;
-use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
-use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
+use k8s_openapi::api::core::v1::{Service, ServiceSpec};
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::claims::Claim;
 use super::health_checks::HealthCheck;
+use super::limits::{ENDPOINTS_MAX, Excess, FRONTENDS_MAX, RANGE_USES_MAX, RANGES_MAX};
 use crate::dns;
 use crate::load_balancer::Exposure;
 use crate::network::netfilter::Family;
@@ -118,6 +120,8 @@ pub(crate) struct Proxied {
     pub(crate) tcp_node_ports: Vec<SocketAddr>,
     /// What balancers ask this node.
     pub(crate) health_check: Option<HealthCheck>,
+    /// The limits that it exceeds.
+    pub(super) excesses: BTreeSet<Excess>,
 }
 
 /// An endpoint of one port of a Service.
@@ -184,10 +188,24 @@ fn add_frontends(
     let internal_is_local = spec.internal_traffic_policy.as_deref() == Some("Local");
     let external_is_local = spec.external_traffic_policy.as_deref() == Some("Local");
     let (sticky_seconds, sources) = (sticky_seconds(spec), source_ranges(service, spec, family));
-    let balanced = external(exposure.addresses.iter().copied(), family);
-    let external_ips = external(spec.external_ips.iter().flatten().filter_map(|text| text.parse().ok()), family);
+    let mut balanced = external(exposure.addresses.iter().copied(), family);
+    let mut external_ips = external(spec.external_ips.iter().flatten().filter_map(|text| text.parse().ok()), family);
     proxied.pooled.extend(balanced.iter().filter(|_| exposure.exclusive));
-    for port in spec.ports.iter().flatten() {
+    let ports = spec.ports.as_deref().unwrap_or_default();
+    let ranges = sources.as_ref().filter(|_| !balanced.is_empty()).map_or(0, Vec::len);
+    if ranges > RANGES_MAX || ranges * ports.len() * balanced.len() > RANGE_USES_MAX {
+        proxied.excesses.insert(Excess::SourceRanges);
+        balanced.clear();
+    }
+    if ports.len() * (balanced.len() + external_ips.len()) > FRONTENDS_MAX {
+        proxied.excesses.insert(Excess::Frontends);
+        (balanced, external_ips) = (Vec::new(), Vec::new());
+    }
+    let node_ports = ports.iter().filter(|port| port.node_port.is_some()).count();
+    let frontends = ports.len() * (1 + balanced.len() + external_ips.len()) + node_ports;
+    let targets = Targets::of(slices, place, (ENDPOINTS_MAX / frontends.max(1)).max(1));
+    proxied.excesses.extend(targets.is_subset.then_some(Excess::Endpoints));
+    for port in ports {
         let Some((protocol, number)) = Protocol::of(port.protocol.as_deref()).zip(port_number(port.port)) else {
             continue;
         };
@@ -195,7 +213,7 @@ fn add_frontends(
             Some(own) if number == dns::PORT => {
                 [(own, Candidate { ready: true, is_here: true, ..Candidate::default() })].into()
             }
-            _ => candidates(slices, port, protocol, place),
+            _ => targets.candidates(port.name.as_deref().unwrap_or_default(), protocol),
         };
         let mut at = |address: IpAddr, port: u16, claim: Claim, sources: Option<Vec<Cidr>>| {
             let is_external = claim != Claim::Address;
@@ -264,23 +282,60 @@ fn own_dns(service: &Service, place: &Place, family: Family) -> Option<(IpAddr, 
     place.address(family).zip(place.dns_port).filter(|_| own == dns::SERVICE && !has_pods)
 }
 
-fn candidates(slices: &[&EndpointSlice], port: &ServicePort, protocol: Protocol, place: &Place) -> Candidates {
-    let name = port.name.as_deref().unwrap_or_default();
-    let mut candidates = BTreeMap::new();
-    for slice in slices {
-        let is_this = |port: &&EndpointPort| {
-            port.name.as_deref().unwrap_or_default() == name && Protocol::of(port.protocol.as_deref()) == Some(protocol)
-        };
-        let Some(port) = slice.ports.iter().flatten().find(is_this).and_then(|port| port_number(port.port?)) else {
-            continue;
-        };
-        for endpoint in slice.endpoints.iter().flatten() {
-            if let Some(address) = dns::endpoint_address(slice, endpoint) {
-                candidates.insert((address, port), candidate(endpoint, place));
+/// The endpoints of one family, read once for all ports of a Service.
+struct Targets<'a> {
+    by_slice: Vec<Vec<(IpAddr, Candidate)>>,
+    /// By a port's name and protocol: its number in each slice that has it.
+    ports: BTreeMap<(&'a str, Protocol), BTreeMap<usize, u16>>,
+    is_subset: bool,
+}
+
+impl<'a> Targets<'a> {
+    /// Of more than `most` endpoints it keeps the usable and local ones first. Each node picks others, so that the load spreads.
+    fn of(slices: &[&'a EndpointSlice], place: &Place, most: usize) -> Self {
+        let mut targets = Self { by_slice: vec![Vec::new(); slices.len()], ports: BTreeMap::new(), is_subset: false };
+        let mut all = Vec::new();
+        for (index, slice) in slices.iter().copied().enumerate() {
+            for port in slice.ports.iter().flatten() {
+                if let Some((protocol, number)) =
+                    Protocol::of(port.protocol.as_deref()).zip(port.port.and_then(port_number))
+                {
+                    let numbers =
+                        targets.ports.entry((port.name.as_deref().unwrap_or_default(), protocol)).or_default();
+                    numbers.entry(index).or_insert(number);
+                }
+            }
+            for endpoint in slice.endpoints.iter().flatten() {
+                all.extend(
+                    dns::endpoint_address(slice, endpoint).map(|address| (index, address, candidate(endpoint, place))),
+                );
             }
         }
+        if all.len() > most {
+            let hasher = BuildHasherDefault::<DefaultHasher>::default();
+            all.sort_by_cached_key(|(_, address, it)| {
+                (
+                    !(it.ready || it.lingers),
+                    it.is_silent,
+                    !it.ready,
+                    !it.is_here,
+                    hasher.hash_one((&place.node, address)),
+                )
+            });
+            all.truncate(most);
+            targets.is_subset = true;
+        }
+        all.into_iter().for_each(|(index, address, candidate)| targets.by_slice[index].push((address, candidate)));
+        targets
     }
-    candidates
+
+    fn candidates(&self, name: &'a str, protocol: Protocol) -> Candidates {
+        let mut candidates = Candidates::new();
+        for (slice, port) in self.ports.get(&(name, protocol)).into_iter().flatten() {
+            candidates.extend(self.by_slice[*slice].iter().map(|(address, candidate)| ((*address, *port), *candidate)));
+        }
+        candidates
+    }
 }
 
 fn candidate(endpoint: &Endpoint, place: &Place) -> Candidate {
@@ -581,5 +636,46 @@ mod tests {
         let slices = [slice(json!([{ "port": 80 }]), &[THERE, simulated])];
         let proxied = read(service(json!([{ "port": 80 }]), json!({})), &slices);
         assert_eq!(shown(&proxied), ["10.96.0.7:80/6 -> 10.244.2.2:80"]);
+    }
+
+    fn numbered_ports(count: usize) -> Value {
+        (1..=count).map(|port| json!({ "name": format!("p{port}"), "port": port })).collect()
+    }
+
+    fn numbered_addresses(count: usize) -> Vec<String> {
+        (0..count).map(|number| format!("198.18.{}.{}", number / 256, number % 256)).collect()
+    }
+
+    #[test]
+    fn too_many_endpoints_for_its_ports_leave_a_service_a_subset_with_the_local_one() {
+        let addresses = numbered_addresses(999);
+        let mut endpoints = Vec::from_iter(addresses.iter().map(|address| (address.as_str(), "n2", true, true, false)));
+        endpoints.push(HERE);
+        for (ports, each, excess) in [(100, 1000, None), (10_000, 10, Some(&Excess::Endpoints))] {
+            let proxied =
+                read(service(numbered_ports(ports), json!({})), &[slice(numbered_ports(2 * ports), &endpoints)]);
+            assert_eq!((proxied.frontends.len(), proxied.excesses.first()), (ports, excess));
+            for (frontend, backends) in &proxied.frontends {
+                assert!(backends.endpoints.len() == each && backends.has(&(HERE.0.parse().unwrap(), frontend.port)));
+            }
+        }
+    }
+
+    #[test]
+    fn too_many_addresses_or_source_ranges_close_a_service_to_the_outside() {
+        for (ports, external, ranges, frontends, excess) in [
+            (10_000, 2, 10, 40_000, None),
+            (10_000, 1000, 0, 10_000, Some(&Excess::Frontends)),
+            (10_000, 0, 11, 10_000, Some(&Excess::SourceRanges)),
+            (1, 0, RANGES_MAX, 2, None),
+            (1, 0, RANGES_MAX + 1, 1, Some(&Excess::SourceRanges)),
+        ] {
+            let ranges = Vec::from_iter(numbered_addresses(ranges).iter().map(|address| format!("{address}/32")));
+            let more = json!({ "externalIPs": numbered_addresses(external), "loadBalancerSourceRanges": ranges });
+            let mut service = service(numbered_ports(ports), more);
+            service["status"] = json!({ "loadBalancer": { "ingress": [{ "ip": "203.0.113.7" }] } });
+            let proxied = read(service, &[]);
+            assert_eq!((proxied.frontends.len(), proxied.excesses.first()), (frontends, excess));
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! The node resources that a pod occupies: requests and host ports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use apimachinery::pod_resources::at_most;
 use apimachinery::quantity::Quantity;
@@ -20,15 +20,15 @@ const FIRST: [&str; 4] = ["pods", "cpu", "memory", "ephemeral-storage"];
 #[derive(Debug)]
 pub(super) struct Claim {
     requests: Amounts,
-    ports: Vec<HostPort>,
+    ports: BTreeSet<HostPort>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct HostPort {
-    /// `None` is every address of the node.
-    address: Option<String>,
-    protocol: String,
     port: i32,
+    protocol: String,
+    /// `None` is every address of the node, and sorts first.
+    address: Option<String>,
 }
 
 impl Claim {
@@ -70,7 +70,7 @@ impl Claim {
             }
         }
         let mut taken = others.iter().flat_map(|other| &other.ports);
-        if taken.any(|taken| self.ports.iter().any(|wanted| wanted.collides(taken))) {
+        if taken.any(|taken| taken.collides(&self.ports)) {
             return Err(predicate("NodePorts", "node(s) didn't have free ports for the requested pod ports"));
         }
         Ok(())
@@ -108,9 +108,12 @@ impl Claim {
 }
 
 impl HostPort {
-    fn collides(&self, other: &Self) -> bool {
-        (self.port, &self.protocol) == (other.port, &other.protocol)
-            && (self.address.is_none() || other.address.is_none() || self.address == other.address)
+    fn collides(&self, others: &BTreeSet<Self>) -> bool {
+        let everywhere = Self { port: self.port, protocol: self.protocol.clone(), address: None };
+        others.range(everywhere..).next().is_some_and(|first| {
+            (self.port, &self.protocol) == (first.port, &first.protocol)
+                && (self.address.is_none() || first.address.is_none() || others.contains(self))
+        })
     }
 }
 

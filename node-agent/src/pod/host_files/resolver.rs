@@ -29,6 +29,8 @@ pub(crate) struct Resolver {
     servers: Vec<String>,
     searches: Vec<String>,
     options: Vec<String>,
+    /// The pod asks for cluster DNS, and gets the node's servers instead.
+    pub(crate) lacks_cluster_dns: bool,
 }
 
 impl Resolver {
@@ -42,14 +44,21 @@ impl Resolver {
             "Default" | "ClusterFirst" if host_network => Self::parse(&node.own),
             "Default" => Self::inherited(node, cluster_servers),
             // A cluster without a DNS service yet: the node's resolver is better than none.
-            _ if cluster.servers.is_empty() && host_network => Self::parse(&node.own),
-            _ if cluster.servers.is_empty() => Self::inherited(node, Vec::new()),
+            _ if cluster.servers.is_empty() && host_network => {
+                Self { lacks_cluster_dns: true, ..Self::parse(&node.own) }
+            }
+            _ if cluster.servers.is_empty() => Self { lacks_cluster_dns: true, ..Self::inherited(node, Vec::new()) },
             _ => {
                 let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
                 let domain = &cluster.domain;
                 let mut searches = vec![format!("{namespace}.svc.{domain}"), format!("svc.{domain}"), domain.clone()];
                 searches.extend(Self::parse(&node.own).searches);
-                Self { servers: cluster_servers, searches, options: vec!["ndots:5".to_owned()] }
+                Self {
+                    servers: cluster_servers,
+                    searches,
+                    options: vec!["ndots:5".to_owned()],
+                    lacks_cluster_dns: false,
+                }
             }
         };
         if let Some(own) = spec.and_then(|spec| spec.dns_config.as_ref()) {
@@ -180,7 +189,10 @@ mod tests {
             assert_eq!(resolver(spec.clone(), NODE, "").render(), expected, "{spec}");
         }
         let node = NodeFiles { own: NODE.into(), ..NodeFiles::default() };
-        assert_eq!(Resolver::of(&pod(json!({})), &ClusterDns::default(), &node).render(), from_node);
+        for (policy, is_reported) in [("ClusterFirst", true), ("Default", false)] {
+            let resolver = Resolver::of(&pod(json!({ "dnsPolicy": policy })), &ClusterDns::default(), &node);
+            assert_eq!((resolver.render().as_str(), resolver.lacks_cluster_dns), (from_node, is_reported));
+        }
     }
 
     #[test]

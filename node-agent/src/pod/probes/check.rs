@@ -1,5 +1,6 @@
 //! One check: a TCP connection, an HTTP or a gRPC request from the node to the pod, or a program in the container.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use node_agent_runtime::runtime::Ran;
 
 use super::connection::Endpoint;
 use super::{grpc, http};
-use crate::pod::environment;
+use crate::pod::environment::{self, Budget};
 
 /// How a check went.
 #[derive(Debug, PartialEq, Eq)]
@@ -38,7 +39,11 @@ pub(super) struct Target<'a> {
 
 pub(super) async fn check(probe: &Probe, at: &Target<'_>, programs: &Programs, limit: Duration) -> Outcome {
     if let Some(action) = &probe.exec {
-        let command = environment::words(action.command.as_ref(), &literals(at.container));
+        let command =
+            match environment::words(action.command.as_ref(), &literals(at.container), &mut Budget::of_process(1)) {
+                Ok(command) => command,
+                Err(error) => return Outcome::Unknown(error.to_string()),
+            };
         return judge(&command, programs(at.id.to_owned(), command.clone(), limit).await, limit);
     }
     match tokio::time::timeout(limit, over_the_network(probe, at)).await {
@@ -49,8 +54,9 @@ pub(super) async fn check(probe: &Probe, at: &Target<'_>, programs: &Programs, l
 
 /// `$(NAME)` in a probe's command stands for a variable's `value` as it is written. The last definition counts.
 fn literals(container: &Container) -> Vec<(String, String)> {
-    let variables = container.env.iter().flatten().rev();
-    variables.map(|variable| (variable.name.clone(), variable.value.clone().unwrap_or_default())).collect()
+    let variables = container.env.iter().flatten();
+    let pairs = variables.map(|variable| (variable.name.clone(), variable.value.clone().unwrap_or_default()));
+    BTreeMap::from_iter(pairs).into_iter().collect()
 }
 
 /// An error is a probe that cannot be made.

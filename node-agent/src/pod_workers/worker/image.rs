@@ -1,6 +1,5 @@
 //! The images that a container needs: its own, and those that it mounts.
 
-use std::cell::Cell;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,7 +13,7 @@ use node_agent_runtime::runtime::{ContainerSpec, Mount};
 use super::Worker;
 use super::sandbox::chain;
 use crate::pod::any_container;
-use crate::pod::environment::expand;
+use crate::pod::environment;
 use crate::pod::worker_state::Failure;
 
 /// Between two tries that ask no registry.
@@ -185,17 +184,7 @@ impl Worker {
 fn mounted_part(tree: &Path, mount: &VolumeMount, variables: &[(String, String)]) -> Result<PathBuf, String> {
     let mut part = mount.sub_path.clone().unwrap_or_default();
     if let Some(expression) = mount.sub_path_expr.as_deref().filter(|expression| !expression.is_empty()) {
-        let missing = Cell::new(None);
-        part = expand(expression, |name| {
-            let value = variables.iter().rfind(|(key, _)| key == name).map(|(_, value)| value);
-            if value.is_none_or(String::is_empty) {
-                missing.set(Some(name.to_owned()));
-            }
-            value
-        });
-        if let Some(name) = missing.take() {
-            return Err(format!("subPathExpr: missing value for {name}"));
-        }
+        part = environment::sub_path(expression, variables).map_err(|error| format!("subPathExpr: {error}"))?;
     }
     volumes::sub_path(tree, &part).map_err(|error| format!("subPath {part:?}: {error}"))
 }

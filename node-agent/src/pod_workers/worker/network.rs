@@ -121,6 +121,11 @@ impl Worker {
             None => NodeFiles { own: read_if_there("/etc/resolv.conf"), behind_stub: read_if_there(BEHIND_STUB) },
         };
         let mut resolver = Resolver::of(pod, cluster, &node);
+        if resolver.lacks_cluster_dns {
+            let message = "This node knows no cluster IP of the Service kube-system/kube-dns, so the pod gets the node's name \
+                           servers and cannot resolve Services: delete the pod once that Service has one";
+            self.events.warn("MissingClusterDNS", message.to_owned());
+        }
         for warning in resolver.fit() {
             self.events.warn("DNSConfigForming", warning);
         }

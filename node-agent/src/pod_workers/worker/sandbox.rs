@@ -38,7 +38,9 @@ impl Worker {
         }
         let result = match handler {
             Err(refusal) => Err((refusal.message, RETRY_REFUSED)),
-            Ok(handler) => self.try_create_sandbox(pod, handler).await.map_err(|message| (message, RETRY)),
+            Ok(handler) => self.try_create_sandbox(pod, handler).await.map_err(|message| {
+                (message, if std::mem::take(&mut self.volumes.is_too_large) { RETRY_REFUSED } else { RETRY })
+            }),
         };
         let now = self.clock.now();
         self.memory.sandbox_failure = result.err().map(|(message, pause)| {

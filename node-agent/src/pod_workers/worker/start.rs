@@ -14,7 +14,7 @@ use node_agent_runtime::runtime::{
 use super::Worker;
 use super::sandbox::chain;
 use crate::pod::admission::fields;
-use crate::pod::environment::{self, Sources};
+use crate::pod::environment::{self, Budget, Sources};
 use crate::pod::lifecycle;
 use crate::pod::runs::{self, Run};
 use crate::pod::worker_state::Failure;
@@ -37,6 +37,10 @@ const PROXY_TABLE_DIR: &str = "/var/lib/kontiki-proxy";
 fn is_ingress_proxy(container: &Container) -> bool {
     let command = container.args.iter().flatten().next().filter(|_| container.command.is_none());
     container.image.as_deref() == Some(program::REFERENCE) && command.is_some_and(|word| word == "ingress-proxy")
+}
+
+fn json_bytes(object: &impl serde::Serialize) -> usize {
+    serde_json::to_vec(object).map_or(0, |json| json.len())
 }
 
 impl Worker {
@@ -189,14 +193,15 @@ impl Worker {
         }
         let facts = self.context.facts(&addresses).within(pod);
         let sources = self.sources(pod, container).await?;
-        let services = service_environment::variables(pod, &self.context.services.all());
-        let variables = environment::variables(pod, container, &sources, &services, &facts)?;
+        let services = service_environment::variables(pod, &self.context.services.all_for_pods());
+        let mut budget = Budget::of_process(crate::pod::init_containers(pod).len() + crate::pod::containers(pod).len());
+        let variables = environment::variables(pod, container, &sources, &services, &facts, &mut budget)?;
         let mut mounts = self.volume_mounts(pod, container, &variables).await?;
         let logs = self.log_dir(pod).join(&container.name);
         mounts.extend(self.own_mounts(container, attempt, &mounts)?);
         Ok(ContainerSpec {
-            command: environment::words(container.command.as_ref(), &variables),
-            args: environment::words(container.args.as_ref(), &variables),
+            command: environment::words(container.command.as_ref(), &variables, &mut budget)?,
+            args: environment::words(container.args.as_ref(), &variables, &mut budget)?,
             env: variables,
             working_dir: container.working_dir.clone().filter(|directory| !directory.is_empty()),
             mounts,
@@ -277,14 +282,16 @@ impl Worker {
         let failed = |kind: &str, name: &str, error: &kube::Error| {
             ConfigError(format!("cannot read {kind} \"{name}\": {error}"))
         };
-        let mut sources = Sources::default();
+        let (mut sources, mut budget) = (Sources::default(), Budget::of_sources());
         for name in config_maps {
             if let Some(map) = self.config_map(pod, &name).await.map_err(|error| failed("configmap", &name, &error))? {
+                budget.take_item(json_bytes(&map))?;
                 sources.config_maps.insert(name, map);
             }
         }
         for name in secrets {
             if let Some(secret) = self.secret(pod, &name).await.map_err(|error| failed("secret", &name, &error))? {
+                budget.take_item(json_bytes(&secret))?;
                 sources.secrets.insert(name, secret);
             }
         }
@@ -295,6 +302,7 @@ impl Worker {
             let (path, key) = (reference.path.clone(), reference.key.clone());
             let read = tokio::task::spawn_blocking(move || environment::file::read(&volume, &path, &key)).await;
             if let Some(value) = read.map_err(|error| ConfigError(error.to_string()))?.map_err(ConfigError)? {
+                budget.take_item(value.len())?;
                 sources.files.insert([reference.volume_name, reference.path, reference.key], value);
             }
         }

@@ -10,7 +10,10 @@ use node_agent_runtime::runtime::{BlockDevice, Mount, SandboxState};
 use super::sandbox::chain;
 use super::{Desired, Worker};
 use crate::pod::{ConfigError, is_host_network};
-use crate::volumes::{self, Directories, Ready, container_mounts, mount_target};
+use crate::volumes::{self, Directories, Ready, VolumeError, container_mounts, mount_target};
+
+/// So many volumes of a pod are fetched and held in memory at a time.
+const AT_ONCE: usize = 4;
 
 /// What a worker knows of its pod's volumes.
 #[derive(Debug, Default)]
@@ -23,6 +26,8 @@ pub(super) struct VolumeState {
     pub(super) devices: Vec<BlockDevice>,
     /// The volumes that are read-only whatever a container asks for.
     read_only: BTreeSet<String>,
+    /// The last attempt at a sandbox ended at a limit on the size of volumes.
+    pub(super) is_too_large: bool,
 }
 
 impl Worker {
@@ -94,11 +99,20 @@ impl Worker {
         };
         let facts = self.context.facts(&addresses).within(pod);
         let pod_dir = self.context.config.pod_dir(&self.uid);
-        let mut tasks = Vec::new();
-        for volume in &due {
-            tasks.push(self.context.volumes.set_up(pod, volume, &pod_dir, &facts));
+        let mut results = Vec::new();
+        for some in due.chunks(AT_ONCE) {
+            let mut tasks = Vec::new();
+            for volume in some {
+                tasks.push(self.context.volumes.set_up(pod, volume, &pod_dir, &facts));
+            }
+            results.extend(join_all(tasks).await);
+            // The pod cannot start, so the rest would be fetched in vain at every attempt.
+            let is_too_large = results.iter().any(|result| matches!(result, Err(VolumeError::TooLarge { .. })));
+            if is_too_large && self.context.runtime.pod(&self.uid).is_none() {
+                (all_ready, self.volumes.is_too_large) = (false, true);
+                break;
+            }
         }
-        let results = join_all(tasks).await;
         for (volume, result) in due.into_iter().zip(results) {
             let name = &volume.name;
             // A volume that cannot be refreshed keeps its content, and containers can still be restarted with it.
