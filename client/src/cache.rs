@@ -3,6 +3,9 @@
 //! The object is the source's own `Arc` (on a master, the API server's), so a cache costs one map entry and the
 //! projection `P` per object. Listeners are notified after a change is visible, and only mark keys dirty. Reads are
 //! level-triggered: they see the current state.
+//!
+//! A panic in a projection, an index or a listener is reported for its object, and the feed goes on. A version without a
+//! projection is skipped, so the cache keeps the one before it.
 
 use std::collections::btree_map::Entry as MapEntry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -20,6 +23,7 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::panics::guard;
 use crate::source::{Selection, Source, SourceEvent};
 
 /// A cache that has not [reached](Cache::reach) a revision in this time is so far behind that a list is no slower.
@@ -132,6 +136,9 @@ struct State<P> {
     by_term: BTreeMap<String, BTreeSet<Key>>,
     /// Newest first.
     changed_last: VecDeque<Key>,
+    /// Whether an object was ever left out because its projection panicked.
+    has_skipped: bool,
+    last_deletion: Option<Instant>,
 }
 
 /// Listens as long as it lives.
@@ -165,6 +172,8 @@ impl<P: Send + Sync + 'static> Cache<P> {
             by_owner: HashMap::new(),
             by_term: BTreeMap::new(),
             changed_last: VecDeque::new(),
+            has_skipped: false,
+            last_deletion: None,
         };
         let inner = Inner {
             selection,
@@ -273,7 +282,7 @@ impl<P: Send + Sync + 'static> Cache<P> {
 
     fn remove_absent(&self, objects: &[Arc<StoredObject>]) {
         // A list names each object once, so nothing is absent if the numbers agree.
-        if self.len() == objects.len() {
+        if self.len() == objects.len() && !self.inner.state.read().has_skipped {
             return;
         }
         let mut absent: BTreeSet<Key> = self.inner.state.read().keys().collect();
@@ -289,13 +298,17 @@ impl<P: Send + Sync + 'static> Cache<P> {
         if self.inner.state.read().has(&object) {
             return;
         }
-        let (received, projection) = (Instant::now(), (self.inner.project)(&object));
+        let received = Instant::now();
+        let Some(projection) = guard("a cache", &object, || (self.inner.project)(&object)) else {
+            self.inner.state.write().has_skipped = true;
+            return;
+        };
         let after = Arc::new(Entry { object, projection, received });
-        let terms = (self.inner.terms)(&after);
+        let terms = self.terms(&after);
         let mut state = self.inner.state.write();
         let Some((key, before)) = state.put(&after) else { return };
         state.index(&key, before.as_deref(), Some(&after));
-        state.index_terms(&key, before.as_deref().map(self.inner.terms).unwrap_or_default(), terms);
+        state.index_terms(&key, before.as_deref().map(|before| self.terms(before)).unwrap_or_default(), terms);
         state.changed_last.truncate(CHANGED_LAST - 1);
         state.changed_last.push_front(key.clone());
         drop(state);
@@ -305,16 +318,22 @@ impl<P: Send + Sync + 'static> Cache<P> {
     fn remove(&self, key: &Key) {
         let mut state = self.inner.state.write();
         let Some((key, before)) = state.remove(key) else { return };
+        state.last_deletion = Some(Instant::now());
         state.index(&key, Some(&before), None);
-        state.index_terms(&key, (self.inner.terms)(&before), Vec::new());
+        state.index_terms(&key, self.terms(&before), Vec::new());
         drop(state);
         self.announce(Change { key, before: Some(before), after: None });
     }
 
+    fn terms(&self, entry: &Entry<P>) -> Vec<String> {
+        guard("an index", &entry.object, || (self.inner.terms)(entry)).unwrap_or_default()
+    }
+
     fn announce(&self, change: Change<P>) {
+        let Some(entry) = change.after.as_ref().or(change.before.as_ref()) else { return };
         let listeners: Vec<_> = self.inner.listeners.lock().values().cloned().collect();
         for listener in listeners {
-            listener(&change);
+            guard("an event handler", &entry.object, || listener(&change));
         }
     }
 
@@ -331,6 +350,11 @@ impl<P: Send + Sync + 'static> Cache<P> {
             }
         };
         Subscription { remove: Some(Box::new(remove)) }
+    }
+
+    /// Whether one is a clone of the other.
+    pub fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.inner, &other.inner)
     }
 
     /// What it mirrors.
@@ -369,6 +393,11 @@ impl<P: Send + Sync + 'static> Cache<P> {
     pub fn changed_last(&self) -> Vec<Arc<Entry<P>>> {
         let state = self.inner.state.read();
         state.changed_last.iter().filter_map(|key| state.get(key).cloned()).collect()
+    }
+
+    /// When an object last left the cache.
+    pub fn last_deletion(&self) -> Option<Instant> {
+        self.inner.state.read().last_deletion
     }
 
     /// All objects of a namespace.
@@ -612,5 +641,33 @@ mod tests {
         drop(subscription);
         cache.apply(SourceEvent::Deleted(object("a", "x", 6, None), 8));
         assert_eq!((changes.load(Ordering::Relaxed), cache.len(), cache.revision()), (4, 0, 8));
+    }
+
+    #[test]
+    fn a_panic_in_a_projection_an_index_or_a_listener_affects_only_its_object() {
+        let cache = Cache::indexed(
+            Selection::all(Resource::new("", "v1", "pods")),
+            |object| assert_ne!(&*object.header().name, "projection"),
+            |entry| {
+                assert_ne!(&*entry.object.header().name, "index");
+                vec!["all".to_owned()]
+            },
+        );
+        let heard = Arc::new(AtomicUsize::new(0));
+        let counter = heard.clone();
+        let _broken = cache.subscribe(|change| assert_ne!(&*change.key.name, "listener"));
+        let _sound = cache.subscribe(move |_| {
+            counter.fetch_add(1, Ordering::Relaxed);
+        });
+        let objects = ["projection", "index", "listener", "sound"].map(|name| object("a", name, 1, None));
+        cache.apply(SourceEvent::Reset(objects.into(), 1));
+        assert_eq!(names(&cache.list()), ["index", "listener", "sound"]);
+        assert_eq!(names(&cache.by_term("all")), ["listener", "sound"]);
+        assert_eq!(heard.load(Ordering::Relaxed), 3);
+
+        // The numbers agree, and yet "index" is gone.
+        let objects = ["projection", "listener", "sound"].map(|name| object("a", name, 1, None));
+        cache.apply(SourceEvent::Reset(objects.into(), 2));
+        assert_eq!(names(&cache.list()), ["listener", "sound"]);
     }
 }

@@ -4,6 +4,7 @@
 //! first. As in Kubernetes, each object is rate-limited to a burst and then one Event every five minutes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use apimachinery::env::Surroundings;
@@ -26,6 +27,12 @@ const BATCH_MAX: usize = 32;
 /// A write is tried this often while no master completes it, which outlasts a failover.
 const ATTEMPTS: usize = 5;
 const RETRY: Duration = Duration::from_secs(1);
+/// A message may quote an object.
+const MESSAGE_BYTES_MAX: usize = 16 << 10;
+/// Most Events are normal and never repeated. They are remembered for this long, and others for as long as they are stored.
+const SINGLE_REMEMBERED: Duration = Duration::from_secs(600);
+const STORED: Duration = Duration::from_secs(3600);
+const SWEEP_PERIOD: Duration = Duration::from_secs(60);
 const BURST: f64 = 25.0;
 const REFILL: Duration = Duration::from_secs(300);
 
@@ -77,6 +84,7 @@ pub struct EventWriter {
     buckets: BTreeMap<String, Bucket>,
     /// The time of the latest Event. Names are made from it, and sort in the order of recording.
     latest: Timestamp,
+    swept: Instant,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,7 +93,7 @@ struct Identity {
     object: String,
     severity: Severity,
     reason: String,
-    message: String,
+    message_hash: u64,
 }
 
 struct Remembered {
@@ -117,12 +125,16 @@ impl EventRecorder {
             remembered: BTreeMap::new(),
             buckets: BTreeMap::new(),
             latest: Timestamp::MIN,
+            swept: Instant::now(),
         };
         (Self { sender }, writer)
     }
 
     /// Notes it; drops it when too much is waiting already.
-    pub fn record(&self, note: Note) {
+    pub fn record(&self, mut note: Note) {
+        if note.message.len() > MESSAGE_BYTES_MAX {
+            note.message = format!("{}...", &note.message[..note.message.floor_char_boundary(MESSAGE_BYTES_MAX)]);
+        }
         if let Err(error) = self.sender.try_send((Instant::now(), note)) {
             tracing::debug!(%error, "an event was dropped");
         }
@@ -160,6 +172,7 @@ impl EventWriter {
     }
 
     async fn write(&mut self, client: &kube::Client, notes: Vec<(Instant, Note)>) {
+        self.sweep();
         let mut writes = Vec::new();
         for (last, note) in notes {
             if self.allowed(&note.about, note.severity, last) {
@@ -200,6 +213,19 @@ impl EventWriter {
             reporting_instance: Some(self.host.clone()),
             ..Event::default()
         }
+    }
+
+    /// Forgets the objects that have had no Event for a while; most of them are gone.
+    fn sweep(&mut self) {
+        if self.swept.elapsed() < SWEEP_PERIOD {
+            return;
+        }
+        self.swept = Instant::now();
+        self.buckets.retain(|_, bucket| bucket.filled.elapsed() < REFILL.mul_f64(BURST - bucket.tokens));
+        self.remembered.retain(|identity, event| {
+            let is_single = event.count == 1 && identity.severity == Severity::Normal;
+            event.last.elapsed() < if is_single { SINGLE_REMEMBERED } else { STORED }
+        });
     }
 
     fn remember(&mut self, identity: Identity, event: Remembered) {
@@ -272,7 +298,7 @@ impl Identity {
             object: identity_of(&note.about),
             severity: note.severity,
             reason: note.reason.clone(),
-            message: note.message.clone(),
+            message_hash: BuildHasherDefault::<DefaultHasher>::default().hash_one(&note.message),
         }
     }
 }
@@ -358,5 +384,21 @@ mod tests {
             });
         }
         assert_eq!(writer.notes.len(), QUEUE_EVENTS_MAX);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn long_messages_are_cut_and_quiet_objects_are_forgotten() {
+        let (recorder, mut writer) = EventRecorder::new("test", "host");
+        let (reason, message) = ("Long".to_owned(), "€".repeat(MESSAGE_BYTES_MAX));
+        recorder.record(Note { about: node_reference("a"), severity: Severity::Normal, reason, message });
+        let (last, note) = writer.notes.recv().await.unwrap();
+        assert_eq!(note.message.len(), MESSAGE_BYTES_MAX + 2);
+        assert!(writer.allowed(&note.about, note.severity, last));
+        writer.remember(Identity::of(&note), Remembered { name: String::new(), count: 1, last });
+        for (wait, kept) in [(SWEEP_PERIOD, 1), (SINGLE_REMEMBERED, 0)] {
+            tokio::time::advance(wait).await;
+            writer.sweep();
+            assert_eq!((writer.buckets.len(), writer.remembered.len()), (kept, kept));
+        }
     }
 }

@@ -1,5 +1,7 @@
 //! Builds a [`kube::Client`] on any transport that implements `tower::Service`.
 
+use std::time::Duration;
+
 use http::{HeaderValue, Request, Response, header};
 use kube::client::Body;
 use tower::{BoxError, ServiceExt};
@@ -14,6 +16,13 @@ pub struct Identity {
     pub user: &'static str,
     /// The User-Agent, hence the field manager of what it writes.
     pub component: &'static str,
+}
+
+/// How long the server asks to wait, if the error is a 429: between a second and a minute.
+pub fn retry_after(error: &kube::Error) -> Option<Duration> {
+    let kube::Error::Api(status) = error else { return None };
+    let seconds = status.details.as_ref().map_or(0, |details| details.retry_after_seconds);
+    (status.code == 429).then(|| Duration::from_secs(seconds.clamp(1, 60).into()))
 }
 
 /// A client over the balancer. `component` becomes the User-Agent, hence the field manager of what it writes.

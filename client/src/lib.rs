@@ -23,6 +23,7 @@ pub mod local_storage;
 pub mod manifests;
 pub mod masters;
 pub mod matching;
+pub mod panics;
 pub mod pod;
 pub mod proxy;
 pub mod readable;

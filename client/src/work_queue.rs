@@ -1,15 +1,19 @@
 //! A deduplicating work queue: a key is queued at most once and is never processed by two workers at a time.
 //!
 //! A key added during processing is requeued when the worker is done. The queue also implements delays and back-off.
-//! Keys carry no payload, so its length is bounded by the number of objects.
+//! Keys carry no payload, so its length is bounded by the number of objects. In a [fair](WorkQueue::fair) queue, namespaces take turns.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
+
+use self::turns::Turns;
+
+mod turns;
 
 /// How long a failing key waits: doubling from `first` to `most`.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +48,7 @@ struct Inner<T> {
 }
 
 struct State<T> {
-    ready: VecDeque<T>,
+    ready: Turns<T>,
     /// In `ready`, or to be put there when its worker is done; with the time at which it was added.
     dirty: BTreeMap<T, Instant>,
     processing: BTreeSet<T>,
@@ -59,8 +63,13 @@ struct State<T> {
 impl<T: Ord + Clone> WorkQueue<T> {
     /// An empty queue.
     pub fn new(back_off: BackOff) -> Self {
+        Self::fair(back_off, |_| Arc::default(), usize::MAX)
+    }
+
+    /// An empty queue in which the keys' namespaces take turns, and each occupies at most `workers` workers.
+    pub fn fair(back_off: BackOff, namespace: fn(&T) -> Arc<str>, workers: usize) -> Self {
         let state = State {
-            ready: VecDeque::new(),
+            ready: Turns::new(namespace, workers),
             dirty: BTreeMap::new(),
             processing: BTreeSet::new(),
             delayed: BTreeSet::new(),
@@ -104,6 +113,12 @@ impl<T: Ord + Clone> WorkQueue<T> {
         delay
     }
 
+    /// Hands out no key of this key's namespace for a while.
+    pub fn pause_namespace(&self, key: &T, duration: Duration) {
+        self.inner.state.lock().ready.pause(key, Instant::now() + duration);
+        self.inner.changed.notify_one();
+    }
+
     /// The key did well: its next failure is its first.
     pub fn forget(&self, key: &T) {
         self.inner.state.lock().failures.remove(key);
@@ -126,7 +141,7 @@ impl<T: Ord + Clone> WorkQueue<T> {
                     }
                     return (key, added.elapsed());
                 }
-                state.delayed.first().map(|(at, _)| *at)
+                state.delayed.first().map(|(at, _)| *at).into_iter().chain(state.ready.next_resume()).min()
             };
             let changed = self.inner.changed.notified();
             match next {
@@ -139,9 +154,13 @@ impl<T: Ord + Clone> WorkQueue<T> {
     /// The worker that got `key` is finished with it.
     pub fn done(&self, key: &T) {
         let mut state = self.inner.state.lock();
-        state.processing.remove(key);
+        if state.processing.remove(key) {
+            state.ready.done(key);
+        }
         if state.dirty.contains_key(key) {
             state.ready.push_back(key.clone());
+        }
+        if !state.ready.is_empty() || !state.backlog.is_empty() {
             drop(state);
             self.inner.changed.notify_one();
         }
@@ -183,6 +202,7 @@ impl<T: Ord + Clone> State<T> {
     }
 
     fn promote(&mut self, now: Instant) {
+        self.ready.resume(now);
         while let Some((at, _)) = self.delayed.first() {
             if *at > now {
                 return;
@@ -194,11 +214,22 @@ impl<T: Ord + Clone> State<T> {
         }
     }
 
+    /// The first key or else the last, so that one namespace that has to wait does not hold up the backlog.
+    fn take_from_backlog(&mut self) -> Option<T> {
+        if self.ready.admits(self.backlog.first()?) {
+            self.backlog.pop_first()
+        } else if self.ready.admits(self.backlog.last()?) {
+            self.backlog.pop_last()
+        } else {
+            None
+        }
+    }
+
     fn pop(&mut self) -> Option<(T, Instant)> {
         self.is_backlog_turn = !self.is_backlog_turn;
         let mut admit = self.is_backlog_turn;
-        while (admit || self.ready.is_empty())
-            && let Some(key) = self.backlog.pop_first()
+        while (admit || !self.ready.has_next())
+            && let Some(key) = self.take_from_backlog()
         {
             self.add(key);
             admit = false;
@@ -256,7 +287,7 @@ mod tests {
         state.promote(at(2));
         assert!(state.ready.is_empty());
         state.promote(at(3));
-        assert_eq!(state.ready, ["a"]);
+        assert_eq!(state.ready.pop_front(), Some("a"));
         assert!(state.delayed.is_empty() && state.due.is_empty());
     }
 
@@ -289,5 +320,25 @@ mod tests {
         assert_eq!(order[0], "busy");
         order.retain(|key| *key != "busy");
         assert_eq!(order, ["a", "b", "c", "d"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn namespaces_take_turns_and_none_occupies_all_workers() {
+        let queue = WorkQueue::<&str>::fair(BackOff::default(), |key| key[..1].into(), 2);
+        for key in ["a1", "a2", "a3", "a4", "b1"] {
+            queue.add(key);
+        }
+        assert_eq!([queue.get().await, queue.get().await, queue.get().await], ["a1", "b1", "a2"]);
+        queue.add_to_backlog("a5");
+        queue.add_to_backlog("c1");
+        assert_eq!(queue.get().await, "c1");
+        assert!(tokio::time::timeout(Duration::from_secs(60), queue.get()).await.is_err());
+
+        let paused = Instant::now();
+        queue.pause_namespace(&"a1", Duration::from_secs(3));
+        queue.done(&"a1");
+        queue.add("b2");
+        assert_eq!((queue.get().await, paused.elapsed().as_secs()), ("b2", 0));
+        assert_eq!((queue.get().await, paused.elapsed().as_secs()), ("a3", 3));
     }
 }
